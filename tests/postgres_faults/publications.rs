@@ -342,3 +342,20 @@ fn partitions_that_come_and_go_are_no_news() {
     rig.assert_delivered(Repeats::Forbidden);
     watched.relay.stop(LIMIT).unwrap().assert_success();
 }
+
+#[test]
+fn rows_that_an_outbox_got_under_another_name_or_in_another_schema_are_its_rows() {
+    let rig = Rig::ready("once_called", &["public.outbox"]);
+    let insert = |table: &str, seq: i64| {
+        rig.sql(&format!("INSERT INTO {table} SELECT gen_random_uuid(), 'order', 'key', 'Changed', '{{}}', {seq}"));
+    };
+    rig.sql("ALTER TABLE outbox RENAME TO former");
+    insert("former", 0);
+    rig.sql("ALTER TABLE former RENAME TO outbox; CREATE SCHEMA elsewhere; ALTER TABLE outbox SET SCHEMA elsewhere");
+    insert("elsewhere.outbox", 1);
+    rig.sql("ALTER TABLE elsewhere.outbox SET SCHEMA public");
+    insert("outbox", 2);
+    let relay = rig.start();
+    rig.assert_delivered(Repeats::Forbidden);
+    relay.stop(LIMIT).unwrap().assert_success();
+}

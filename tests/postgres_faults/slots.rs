@@ -1,7 +1,7 @@
 //! The slot is taken away, moved or made anew, or the server is set back to older data, under a running relay. Each ends it with a code of its own, and what was committed
 //! meanwhile comes from the table.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use walpost_testkit::checker::Repeats;
@@ -136,6 +136,13 @@ fn copy_of_data(postgres: &mut Postgres) -> PathBuf {
     copy
 }
 
+/// Starts a server that is stopped on such a copy.
+fn set_back(postgres: &mut Postgres, older: &Path) {
+    std::fs::remove_dir_all(postgres.data()).unwrap();
+    std::fs::rename(older, postgres.data()).unwrap();
+    postgres.start_again().unwrap();
+}
+
 /// A relay on the server that has published.
 fn published(postgres: &Postgres, label: &str, has_file: bool) -> Watched {
     let mut rig = Rig::with_tables_on(postgres.endpoint(), shared_kafka(), label, &["public.outbox"]);
@@ -168,9 +175,7 @@ fn a_server_that_is_set_back_to_older_data_is_refused_by_a_file_and_gone_on_from
     }
     postgres.stop(Stop::Fast, LIMIT).unwrap();
     relays[0].assert_unready(&Sight { state: "reconnecting", reason: "Connection refused" });
-    std::fs::remove_dir_all(postgres.data()).unwrap();
-    std::fs::rename(older, postgres.data()).unwrap();
-    postgres.start_again().unwrap();
+    set_back(&mut postgres, &older);
     let [by_row, Watched { rig, relay }] = relays;
     relay.wait(LIMIT).unwrap().assert_said(30, &["restored from older data", "walpost repair"]);
     let findings = findings(&rig);
@@ -182,6 +187,43 @@ fn a_server_that_is_set_back_to_older_data_is_refused_by_a_file_and_gone_on_from
         assert_eq!(ids.len(), 20);
         rig.consumer().read_ids(&ids, LIMIT).unwrap();
         wait_until_ready(&relay);
+        relay.stop(LIMIT).unwrap().assert_success();
+    }
+}
+
+#[test]
+fn a_server_that_was_set_back_and_has_written_past_the_checkpoint_is_refused_each_time_and_all_that_it_has_arrives() {
+    let mut postgres = Postgres::start().unwrap();
+    let mut by_topic = Rig::with_tables_on(postgres.endpoint(), shared_kafka(), "past_topic", &["public.outbox"]);
+    let name = format!("{:?}", by_topic.database.name());
+    by_topic.configure(|config| config.set("", "name", &name));
+    by_topic.keep_all_in_kafka();
+    by_topic.init();
+    let relays = [published(&postgres, "past_file", true), Watched::start(by_topic)];
+    let older = copy_of_data(&mut postgres);
+    let rigs = relays.map(|Watched { rig, relay }| {
+        rig.sql("CREATE TABLE other AS SELECT md5(random()::text) FROM generate_series(1, 50000)");
+        rig.insert("vanished", 0, 10);
+        rig.assert_delivered(Repeats::Forbidden);
+        relay.stop(LIMIT).unwrap().assert_success();
+        rig
+    });
+    let written = rigs[0].value("SELECT pg_current_wal_lsn()");
+    postgres.stop(Stop::Fast, LIMIT).unwrap();
+    set_back(&mut postgres, &older);
+    rigs.iter().for_each(|rig| rig.insert("restored", 0, 10));
+    rigs[0].sql("CREATE TABLE other AS SELECT md5(random()::text) FROM generate_series(1, 200000)");
+    assert_eq!(rigs[0].value(&format!("SELECT pg_current_wal_flush_lsn() > '{written}'")), "t");
+    for rig in rigs {
+        rig.insert("restored", 10, 10);
+        // As a supervisor does that starts it again whatever it ended with.
+        for _ in 0..2 {
+            rig.call(&["run"]).assert_said(30, &["restored from older data", "walpost repair --adopt-slot --yes"]);
+        }
+        eventually("the slot to be free", || rig.walsender().is_none());
+        rig.call(&["repair", "--adopt-slot", "--yes"]).assert_said(0, &["loses nothing that this server has"]);
+        let relay = rig.start();
+        rig.consumer().read_ids(&rig.committed(), LIMIT).unwrap();
         relay.stop(LIMIT).unwrap().assert_success();
     }
 }

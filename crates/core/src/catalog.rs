@@ -7,6 +7,9 @@
 //! the shape is told. Until the answer comes the relation is unknown here, so that no row can be read by a shape that is stale or
 //! half known; whoever feeds the catalog takes no frame meanwhile ([`Catalog::is_awaiting`]).
 //!
+//! The log tells of a table by the name that it had when the row was written. So an outbox is known by its name, or else by the OID that it has
+//! today: the rows that it got before it was renamed, or moved into another schema, are its rows.
+//!
 //! Before a shape that needs them come its types that are not built in, a domain with the name of its base. That is what is left of
 //! a domain which the catalogue has forgotten meanwhile.
 
@@ -30,6 +33,8 @@ use shape::Shape;
 #[derive(Debug)]
 pub struct Catalog {
     outboxes: Outboxes,
+    /// What the relations are called today that are outboxes.
+    names: BTreeMap<u32, TableName>,
     relations: BTreeMap<u32, Entry>,
     /// The base types of domains, where those are ones whose values we can read.
     bases: BTreeMap<u32, u32>,
@@ -75,7 +80,13 @@ impl Catalog {
     /// Nothing is known yet.
     #[must_use]
     pub fn new(outboxes: Outboxes) -> Self {
-        Self { outboxes, relations: BTreeMap::new(), bases: BTreeMap::new(), undescribed: None }
+        Self { outboxes, names: BTreeMap::new(), relations: BTreeMap::new(), bases: BTreeMap::new(), undescribed: None }
+    }
+
+    /// Takes these relations for these outboxes, whatever the log calls them.
+    #[must_use]
+    pub fn with_relations(self, names: BTreeMap<u32, TableName>) -> Self {
+        Self { names, ..self }
     }
 
     /// The server told the shape of a relation. It replaces what was known of it; that of an outbox once it is
@@ -87,7 +98,9 @@ impl Catalog {
         // The server sends the empty name for its own schema (`logicalrep_write_namespace` in proto.c).
         let schema = if relation.namespace.is_empty() { "pg_catalog" } else { relation.namespace };
         let is_named = |table: &TableName| table.schema == schema && table.table == relation.name;
-        match self.outboxes.iter().position(|outbox| is_named(&outbox.table)) {
+        let today = self.names.get(&relation.id);
+        let by_oid = || self.outboxes.iter().position(|outbox| Some(&outbox.table) == today);
+        match self.outboxes.iter().position(|outbox| is_named(&outbox.table)).or_else(by_oid) {
             Some(place) => {
                 self.relations.remove(&relation.id);
                 self.undescribed = Some(Undescribed { place, shape: Shape::of(relation), is_asked: false });

@@ -75,6 +75,8 @@ pub struct Feedback {
     /// The connection started beyond what the store holds.
     is_start_unsaved: bool,
     confirmed: Lsn,
+    /// The slot stays where it is: it may keep rows that the checkpoint takes for settled and that are not.
+    is_retracing: bool,
     /// The watermark that is being saved.
     saving: Option<Watermark>,
     /// When the last checkpoint was asked for.
@@ -100,7 +102,8 @@ impl Feedback {
             checkpointed: start.checkpointed,
             checkpointed_events: 0,
             is_start_unsaved: start.position > start.checkpointed,
-            confirmed: start.checkpointed,
+            confirmed: start.retraces_from.unwrap_or(start.checkpointed),
+            is_retracing: start.retraces_from.is_some(),
             saving: None,
             asked_at: now,
             not_before: None,
@@ -109,6 +112,11 @@ impl Feedback {
             is_reply_owed: true,
             is_reply_wanted: false,
         }
+    }
+
+    /// The log up to the start is the one that was settled.
+    pub fn retraced(&mut self) {
+        self.is_retracing = false;
     }
 
     /// The server asked for a status update.
@@ -152,13 +160,13 @@ impl Feedback {
 
     /// The status update to send now, if one is due. The timer runs to the end: a last checkpoint may be slow.
     pub fn poll_status(&mut self, now: Moment) -> Option<StatusUpdate> {
-        let has_news = self.checkpointed > self.confirmed;
+        let has_news = self.confirmable() > self.confirmed;
         let is_due = self.is_reply_owed || self.is_reply_wanted || has_news || now >= self.status_due();
         if !is_due {
             return None;
         }
         self.is_reply_owed = false;
-        self.confirmed = self.checkpointed;
+        self.confirmed = self.confirmable();
         self.told_at = now;
         Some(StatusUpdate { confirmed: self.confirmed, reply_requested: std::mem::take(&mut self.is_reply_wanted) })
     }
@@ -191,7 +199,7 @@ impl Feedback {
     /// As [`deadline`](Self::deadline), while no checkpoint may be written.
     #[must_use]
     pub fn deadline_of_status(&self, now: Moment) -> Moment {
-        let is_due = self.is_reply_owed || self.is_reply_wanted || self.checkpointed > self.confirmed;
+        let is_due = self.is_reply_owed || self.is_reply_wanted || self.confirmable() > self.confirmed;
         if is_due { now } else { self.status_due() }
     }
 
@@ -233,6 +241,10 @@ impl Feedback {
         }
     }
 
+    fn confirmable(&self) -> Lsn {
+        if self.is_retracing { self.confirmed } else { self.checkpointed }
+    }
+
     fn status_due(&self) -> Moment {
         self.told_at.after(self.settings.status_interval)
     }
@@ -241,25 +253,12 @@ impl Feedback {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::port::Ticket;
     use crate::position::Timeline;
 
     const START: u64 = 1000;
 
     fn feedback(position: u64) -> Feedback {
-        let start = Start {
-            position: Lsn::new(position),
-            checkpointed: Lsn::new(START),
-            timeline: Timeline(1),
-            commit_time: None,
-            first_owed: None,
-            settled_ahead: std::sync::Arc::default(),
-            settled_rows: None,
-            lessons: crate::session::Lessons::default(),
-            inventory: crate::poison::Inventory::default(),
-            first_ticket: Ticket(0),
-            seed: 0,
-        };
+        let start = Start { checkpointed: Lsn::new(START), ..Start::at(Lsn::new(position), Timeline(1), 0) };
         let mut feedback = Feedback::new(Settings::default(), &start, at(0));
         assert!(feedback.poll_status(at(0)).is_some(), "the first is due at once");
         feedback

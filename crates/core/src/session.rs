@@ -23,6 +23,7 @@
 //!     transaction, of all that was handed over: records, letters, and how letters ended; and nothing is handed over while it is under way.
 //! 11. Of a letter that goes again the same commit makes durable that it went. One that has ended is not taken up again.
 //! 12. A group is not held open in the midst of a transaction for more than a grace: it is given up.
+//! 13. Where the stream begins before the position, nothing is confirmed or published until the log up to there is known to be the one that was settled.
 
 mod commit;
 mod ending;
@@ -31,6 +32,7 @@ mod inbound;
 mod lessons;
 mod letters;
 mod outbound;
+mod retrace;
 #[cfg(test)]
 mod simulation;
 mod terms;
@@ -56,6 +58,7 @@ pub use inbound::{Counters, Notice, SessionError};
 pub use lessons::Lessons;
 use letters::Letters;
 use outbound::Outbound;
+pub use retrace::Diverged;
 pub use terms::{Action, Cause, End, Settings, Start};
 pub use view::View;
 
@@ -153,13 +156,15 @@ impl Session {
                 }
             }),
             Frame::Keepalive(keepalive) => {
-                self.inbound.on_keepalive(keepalive, &mut self.outbound.ledger);
                 if keepalive.reply_requested {
                     self.feedback.reply_requested();
                 }
-                Ok(())
+                self.inbound.on_keepalive(keepalive, &mut self.outbound.ledger)
             }
         };
+        if !self.inbound.is_retracing() {
+            self.feedback.retraced();
+        }
         match applied {
             Err(error) => self.end(Cause::Broken(error), now),
             Ok(()) if self.has_reached_its_stop() => self.stop(now),

@@ -54,10 +54,18 @@ struct Look {
     memory: Option<Memory>,
     /// The stored checkpoint, moved on to what is remembered.
     known: Option<Checkpoint>,
-    /// Where the stream is to start.
+    /// Where the session is to start.
     position: Lsn,
     /// What the slot has confirmed.
     acknowledged: Lsn,
+}
+
+impl Look {
+    /// See [`session::Start::retraces_from`].
+    fn retraces_from(&self) -> Option<Lsn> {
+        let is_dated = self.known.as_ref().is_some_and(|known| known.commit_time.is_some());
+        (is_dated && self.acknowledged < self.position).then_some(self.acknowledged)
+    }
 }
 
 /// What was read, and what it comes to.
@@ -199,7 +207,8 @@ impl Supervisor {
         let Look { sql, position, acknowledged, .. } = look;
         let source = self.settings.source();
         let (slot, publications) = (source.slot().clone(), source.publications().to_vec());
-        let settings = StreamSettings::new(slot, publications, *position, *acknowledged)
+        let start = look.retraces_from().unwrap_or(*position);
+        let settings = StreamSettings::new(slot, publications, start, *acknowledged)
             .with_wal_sender_timeout(source.wal_sender_timeout());
         let stream =
             Stream::connect(source.connection(), sql.endpoint(), &settings).await.map_err(Trouble::Postgres)?;
@@ -291,6 +300,8 @@ impl Supervisor {
             checkpointed: position,
             timeline: look.server.timeline,
             commit_time: checkpoint.commit_time,
+            retraces_from: look.retraces_from(),
+            relations: self.coverage.as_ref().map(preflight::Coverage::relations).unwrap_or_default(),
             first_owed: memory.and_then(Memory::first_owed),
             settled_ahead: memory.map(|_| Arc::clone(&self.settled_ahead)).unwrap_or_default(),
             settled_rows: checkpoint.settled_rows,

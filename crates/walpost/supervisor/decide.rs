@@ -252,6 +252,12 @@ fn session_ended(cause: Cause, rest: Rest, source_error: Option<PostgresError>, 
             Decision::end_with(Exit::BadRow, sentence)
         }
         Cause::Broken(error @ SessionError::Updated(_)) => Decision::End(Err(Ended::because(Exit::BadRow, error))),
+        Cause::Broken(SessionError::Diverged(diverged)) => Decision::end_with(
+            Exit::Future,
+            format!(
+                "{diverged}; nothing is lost, for the slot keeps them; connect source.url to the current primary; if this server is to stay, go on from its slot: walpost repair --adopt-slot --yes"
+            ),
+        ),
         Cause::Broken(error) => Decision::Again(chain(&error)),
         Cause::Aborted(_, failure) => transaction_failed(failure, relay.sink_refusal),
         Cause::Undeliverable(identity, failure) => Decision::End(Err(undeliverable(identity, &failure, relay))),

@@ -145,7 +145,7 @@ impl Session {
         Some(End {
             cause,
             position: if self.group.is_some() { self.checkpointed_position() } else { watermark.position },
-            commit_time: watermark.commit_time,
+            commit_time: watermark.commit_time.filter(|_| self.group.is_none()),
             first_owed: if self.group.is_some() { None } else { self.first_owed() },
             settled_ahead: match &self.group {
                 Some(_) => Arc::default(),

@@ -20,6 +20,7 @@ use crate::time::Timestamp;
 use crate::traffic::Traffic;
 
 use super::Start;
+use super::retrace::{Diverged, Retrace};
 
 /// So many rows are remembered that were settled while one before them was not: 5 MB of them. Each connection that is lost meanwhile may add as many as are
 /// taken from the log at once; what is beyond them is published again.
@@ -38,6 +39,9 @@ pub enum SessionError {
     /// The order of the messages is not that of the protocol.
     #[error("the server broke the replication protocol: {0}")]
     Protocol(#[from] ProtocolFault),
+    /// The server's log is not the one that was settled.
+    #[error(transparent)]
+    Diverged(#[from] Diverged),
     /// A row of an outbox cannot become a record, and the configuration says to stop in front of it.
     #[error("a row of {table} cannot be published ({id}commit {commit}, insert {place} of its transaction): {fault}",
         id = .event_id.as_ref().map(|id| format!("id {id}, ")).unwrap_or_default(),
@@ -164,6 +168,8 @@ pub(super) struct Inbound {
     catalog: Catalog,
     timeline: Timeline,
     start: Lsn,
+    /// Until the stream has reached the start, on the log that was settled.
+    retrace: Option<Retrace>,
     on_bad_row: OnBadRow,
     /// See [`Start::first_owed`]; forgotten once its transaction is complete.
     first_owed: Option<Identity>,
@@ -196,9 +202,10 @@ struct Transaction {
 impl Inbound {
     pub(super) fn new(outboxes: Outboxes, on_bad_row: OnBadRow, start: &Start) -> Self {
         Self {
-            catalog: Catalog::new(outboxes),
+            catalog: Catalog::new(outboxes).with_relations(start.relations.clone()),
             timeline: start.timeline,
             start: start.position,
+            retrace: Retrace::of(start),
             on_bad_row,
             // On another timeline the same place in the log can hold another transaction.
             first_owed: start.first_owed.filter(|first| first.timeline == start.timeline),
@@ -239,11 +246,27 @@ impl Inbound {
     }
 
     /// While a transaction is open the server's WAL end says nothing about what was sent of it.
-    pub(super) fn on_keepalive(&mut self, keepalive: &Keepalive, ledger: &mut Ledger) {
+    pub(super) fn on_keepalive(&mut self, keepalive: &Keepalive, ledger: &mut Ledger) -> Result<(), SessionError> {
         if self.open.is_none() {
+            self.reach(keepalive.wal_end)?;
             self.received = self.received.max(keepalive.wal_end);
             ledger.rest_at(keepalive.wal_end);
         }
+        Ok(())
+    }
+
+    /// Whether the log before the start is not known to be the one that was settled.
+    pub(super) fn is_retracing(&self) -> bool {
+        self.retrace.is_some()
+    }
+
+    /// The server has sent everything that committed before this place.
+    fn reach(&mut self, place: Lsn) -> Result<(), Diverged> {
+        if let Some(retrace) = self.retrace.filter(|_| place >= self.start) {
+            retrace.judge()?;
+            self.retrace = None;
+        }
+        Ok(())
     }
 
     /// Whether a part of a transaction was taken in: of the open one, or of one that the last connection broke off and that
@@ -340,10 +363,11 @@ impl Inbound {
         }
     }
 
-    fn on_begin(&mut self, begin: Begin) -> Result<(), ProtocolFault> {
+    fn on_begin(&mut self, begin: Begin) -> Result<(), SessionError> {
         if let Some(open) = &self.open {
-            return Err(ProtocolFault::NestedBegin { open: open.commit_lsn, next: begin.final_lsn });
+            return Err(ProtocolFault::NestedBegin { open: open.commit_lsn, next: begin.final_lsn }.into());
         }
+        self.reach(begin.final_lsn)?;
         // The server's own rule: a transaction is settled if and only if its commit record starts before the position
         // (`SnapBuildXactNeedsSkip` in snapbuild.c).
         let is_skipped = begin.final_lsn < self.start;
@@ -367,6 +391,7 @@ impl Inbound {
         if open.is_skipped {
             self.open = None;
             self.counters.skipped_transactions += 1;
+            self.retrace.iter_mut().for_each(|retrace| retrace.on_commit(commit.commit_time));
             return Ok(());
         }
         if commit.end_lsn <= commit.commit_lsn || commit.end_lsn < self.complete {
@@ -402,10 +427,11 @@ impl Inbound {
         let identity = Identity { timeline: self.timeline, commit_lsn: open.commit_lsn, ordinal: open.ordinal };
         let lookup = self.catalog.outbox_of(insert.relation).ok_or(ProtocolFault::UnknownRelation(insert.relation))?;
         let Lookup::Outbox { outbox, binding, head } = lookup else {
-            self.counters.other_inserts += 1;
+            self.counters.other_inserts += u64::from(!open.is_skipped);
             return Ok(None);
         };
         if open.is_skipped {
+            self.retrace.iter_mut().for_each(|retrace| retrace.on_row(open.commit_time));
             return Ok(None);
         }
         let is_settled = self.settled_rows.is_some_and(|rows| rows.contain(open.commit_lsn, frame.wal_start));

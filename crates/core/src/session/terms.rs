@@ -1,5 +1,6 @@
 //! What a session is given when it begins, what it asks for, and what it leaves when it ends.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -71,6 +72,11 @@ pub struct Start {
     pub timeline: Timeline,
     /// When the last settled transaction committed, if known.
     pub commit_time: Option<Timestamp>,
+    /// The slot's confirmed position, where the stream begins there and not at the position, so that a log which is not the one that was settled is
+    /// found out ([`Diverged`](super::Diverged)). That takes the `commit_time`.
+    pub retraces_from: Option<Lsn>,
+    /// The relations that the outboxes are today, by their OIDs. The log tells of a table by the name that it had then.
+    pub relations: BTreeMap<u32, TableName>,
     /// The first event after the position that the last session of this process did not settle, where it knows one: those
     /// of its transaction that come before it are not published again.
     pub first_owed: Option<Identity>,
@@ -97,6 +103,8 @@ impl Start {
             checkpointed: position,
             timeline,
             commit_time: None,
+            retraces_from: None,
+            relations: BTreeMap::new(),
             first_owed: None,
             settled_ahead: Arc::default(),
             settled_rows: None,
@@ -146,7 +154,7 @@ pub struct End {
     pub cause: Cause,
     /// The watermark. The checkpoint store may not hold it yet where the next session of this process takes up.
     pub position: Lsn,
-    /// When the last settled transaction committed, if known.
+    /// When the last transaction before the position committed, where the checkpoint store may not know it.
     pub commit_time: Option<Timestamp>,
     /// See [`Start::first_owed`].
     pub first_owed: Option<Identity>,

@@ -8,6 +8,7 @@ mod groups;
 mod letters;
 mod progress;
 mod protocol;
+mod retrace;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -70,10 +71,10 @@ impl Desk {
     /// The relations are told and described already, and so is the first status update told.
     fn at(start: Start, settings: Settings) -> Self {
         let now = Moment::since_origin(Duration::from_secs(100));
-        let checkpointed = start.checkpointed.get();
+        let confirmed = start.retraces_from.unwrap_or(start.checkpointed).get();
         let mut desk = Self { session: Session::new(settings, outboxes(), start, now), now };
         desk.tell_shape(0).receive(&relation(FOREIGN, 0));
-        assert!(desk.asked().contains(&Asked::Confirm(checkpointed)));
+        assert!(desk.asked().contains(&Asked::Confirm(confirmed)));
         desk
     }
 
@@ -89,17 +90,13 @@ impl Desk {
 
     fn start_of_next(&self, end: &End, timeline: u32) -> Start {
         Start {
-            position: end.position,
             checkpointed: self.session.checkpointed_position(),
-            timeline: Timeline(timeline),
             commit_time: end.commit_time,
             first_owed: end.first_owed,
             settled_ahead: Arc::clone(&end.settled_ahead),
-            settled_rows: None,
             lessons: (*end.lessons).clone(),
-            inventory: Inventory::default(),
             first_ticket: end.next_ticket,
-            seed: 2,
+            ..Start::at(end.position, Timeline(timeline), 2)
         }
     }
 

@@ -84,12 +84,9 @@ const CLAIM: &str = upsert!(
     )
 );
 
-const REPLACE: &str = upsert!(
-    "excluded.position",
-    "coalesce(excluded.commit_time, stored.commit_time)",
-    "excluded.settled_commit_lsn",
-    "excluded.settled_through"
-);
+// The time is that of the last commit before the position: of another position it says nothing.
+const REPLACE: &str =
+    upsert!("excluded.position", "excluded.commit_time", "excluded.settled_commit_lsn", "excluded.settled_through");
 
 const SAVE: &str = "
 UPDATE walpost.checkpoint SET format_version = $2, system_identifier = $3::text::numeric, timeline = $4, database = $5,

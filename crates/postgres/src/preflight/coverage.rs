@@ -36,6 +36,12 @@ impl Coverage {
         Self(subject.outboxes.iter().map(|outbox| (outbox.table.clone(), entries(&outbox.table))).collect())
     }
 
+    /// The outboxes by their OIDs.
+    #[must_use]
+    pub fn relations(&self) -> BTreeMap<u32, TableName> {
+        self.0.iter().filter_map(|(table, entries)| Some((entries.first()?.relation?, table.clone()))).collect()
+    }
+
     /// The outboxes that are published by nothing of what they were published by before as it was then.
     #[must_use]
     pub fn changes_since<'a>(&self, before: &'a Self) -> Vec<(&'a TableName, Change)> {

@@ -467,19 +467,7 @@ impl World {
         if may_repeat {
             self.facts.allow_repeats_from(self.store.position, 0);
         }
-        self.begin(&Start {
-            position: self.store.position,
-            checkpointed: self.store.position,
-            timeline: Timeline(1),
-            commit_time: self.store.commit_time,
-            first_owed: None,
-            settled_ahead: Arc::default(),
-            settled_rows: None,
-            lessons: Lessons::default(),
-            inventory: Inventory::default(),
-            first_ticket: Ticket(0),
-            seed: 0,
-        });
+        self.begin(&Start { commit_time: self.store.commit_time, ..Start::at(self.store.position, Timeline(1), 0) });
     }
 
     /// The same process connects anew.
@@ -501,17 +489,12 @@ impl World {
             self.tally.given_up += 1;
         }
         self.begin(&Start {
-            position: end.position,
             checkpointed: self.session.checkpointed_position(),
-            timeline: Timeline(1),
             commit_time: end.commit_time,
             first_owed: end.first_owed,
             settled_ahead: Arc::clone(&end.settled_ahead),
-            settled_rows: None,
-            lessons: Lessons::default(),
-            inventory: Inventory::default(),
             first_ticket: end.next_ticket,
-            seed: 0,
+            ..Start::at(end.position, Timeline(1), 0)
         });
     }
 
@@ -548,13 +531,16 @@ impl World {
         }
         let (timeline, inventory) = (Timeline(self.server.timeline), self.letters.inventory());
         self.letters.inventoried(&self.facts);
-        let start = Start { timeline, inventory, seed: self.random.next(), ..start.clone() };
+        // No server is restored here, so none may be taken for one, whatever its clock did.
+        let slot = Lsn::new(self.server.confirmed);
+        let retraces_from = (start.commit_time.is_some() && slot < start.checkpointed).then_some(slot);
+        let start = Start { timeline, inventory, retraces_from, seed: self.random.next(), ..start.clone() };
         note!(self, "connected: {start:?}");
         self.session = Session::new(self.settings.clone(), configured(self.is_mended), start.clone(), self.now);
         self.watch = Watch::new(&start, &self.session, self.now);
         // Either is right: what the server sends from before the position is skipped.
         let asked_for = self.random.pick(&[start.position, start.checkpointed]);
-        self.stream = Some(self.server.stream(asked_for, &mut self.random));
+        self.stream = Some(self.server.stream(retraces_from.unwrap_or(asked_for), &mut self.random));
     }
 
     /// Nobody waits any more for what was being saved.
