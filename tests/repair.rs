@@ -4,6 +4,7 @@ mod bytes;
 mod lettered;
 mod standby;
 mod transactional;
+mod whole;
 
 use std::path::PathBuf;
 

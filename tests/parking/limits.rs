@@ -7,7 +7,7 @@ use super::{
     wait_until_all_are_sent,
 };
 use crate::observe::{value, wait_until_ready, wait_until_unready};
-use crate::rig::eventually;
+use crate::rig::{LIMIT, eventually};
 
 #[test]
 fn beyond_the_flood_limit_the_relay_holds_and_says_so_until_a_letter_is_dropped() {
@@ -53,13 +53,14 @@ fn beyond_the_flood_limit_the_relay_holds_and_says_so_until_a_letter_is_dropped(
 #[test]
 fn beyond_the_bytes_that_may_be_parked_the_relay_holds_and_says_so_until_there_is_room() {
     let mut rig = narrow("parked");
-    rig.configure(|config| config.set("dead_letter", "parked_bytes", "1024"));
+    rig.configure(|config| config.set("dead_letter", "parked_bytes", "1024").set("http", "stalled_after_ms", "2000"));
     let relay = rig.start_streaming();
     insert_large(&rig, "a", 0);
     rig.insert("a", 1, 30);
     rig.insert("b", 0, 1);
     wait_until_unready(&relay, "holding", "dead_letter.parked_bytes is 1024");
     status_of(&mut rig, &relay).assert_said(10, &["dead_letter.parked_bytes is 1024"]);
+    relay.wait_for_log("dead_letter.parked_bytes is 1024", LIMIT).unwrap();
     let parked = count(&rig, "cause = 'parked'");
     assert!((2..30).contains(&parked), "{parked}");
     assert_eq!(delivered(&rig, "b"), Vec::<i64>::new());

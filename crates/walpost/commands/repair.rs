@@ -59,7 +59,7 @@ pub enum Way {
 pub struct Fill {
     /// How much earlier than the checkpoint's time it begins.
     pub margin: Duration,
-    /// When it begins, whatever the checkpoint says.
+    /// When it begins at the latest.
     pub since: Option<Timestamp>,
     /// The column that tells when a row came.
     pub by: Option<String>,
@@ -137,6 +137,19 @@ impl Found {
         let server = inspect::server_state(&sql, connection).await.map_err(refused)?;
         let state = start::compare(&server, slot.as_ref(), stored.as_ref(), &relay::wanted(settings));
         Ok(Self { sql, store, facts, server, slot, stored, doubt, state, can_keep })
+    }
+
+    /// The checkpoint, unless it tells of another log than this server's.
+    fn on_our_log(&self) -> Option<&Checkpoint> {
+        let is_elsewhere = matches!(
+            self.state,
+            StartState::Future { .. }
+                | StartState::TimelineBehind { .. }
+                | StartState::Promoted { .. }
+                | StartState::OtherSystem { .. }
+                | StartState::OtherCheckpoint { .. }
+        );
+        self.stored.as_ref().filter(|_| !is_elsewhere)
     }
 
     /// The slot is to be one that standbys have too, and can be.

@@ -14,6 +14,7 @@ use walpost_core::time::Moment;
 
 use super::board::{Link, Phase, Sight};
 use super::recorder::class_word;
+use crate::config::Settings;
 
 /// A loop that has not turned for so long is stuck. Idle, it turns every second.
 pub const STUCK_AFTER: Duration = Duration::from_secs(10);
@@ -30,6 +31,18 @@ pub struct Limits {
     pub stalled_after: Duration,
     /// `wal_sender_timeout` of the stream: the server is given up after it.
     pub silence_timeout: Duration,
+}
+
+impl Limits {
+    /// As they are configured.
+    #[must_use]
+    pub fn of(settings: &Settings) -> Self {
+        Self {
+            stuck_after: STUCK_AFTER,
+            stalled_after: settings.http().stalled_after(),
+            silence_timeout: settings.source().wal_sender_timeout(),
+        }
+    }
 }
 
 /// What was judged.
@@ -107,10 +120,12 @@ fn held(link: &Link, now: Moment) -> Option<String> {
     Some(format!("rows have been held for {since} s ({class}): {}", failure.reason))
 }
 
-/// What is owed and does not move, while there is a stream.
+/// What is owed and does not move, while there is a stream; first why it is held, if it is.
 #[must_use]
 pub fn stalls(sight: &Sight, now: Moment, limits: Limits) -> Vec<String> {
-    sight.link.as_ref().map(|link| of_link(sight, link, now, limits)).unwrap_or_default()
+    let Some(link) = &sight.link else { return Vec::new() };
+    let stalls = of_link(sight, link, now, limits);
+    held(link, now).filter(|_| !stalls.is_empty()).into_iter().chain(stalls).collect()
 }
 
 fn of_link(sight: &Sight, link: &Link, now: Moment, limits: Limits) -> Vec<String> {

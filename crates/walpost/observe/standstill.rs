@@ -1,8 +1,9 @@
 //! Says in the log that something is owed and does not move, for whoever reads nothing else: a broker that answers and takes no record, for want of
 //! replicas, is otherwise known to `/readyz` and the figures alone.
 //!
-//! It judges nothing itself, and tells of a standstill once, and of its end.
+//! It judges nothing itself, and tells of a standstill once, again when it gets another reason, and of its end.
 
+use std::convert::Infallible;
 use std::time::Duration;
 
 use super::board::Board;
@@ -12,16 +13,16 @@ use super::health::{self, Limits};
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Looks for ever.
-pub async fn tell(board: Board, limits: Limits) {
-    let mut is_told = false;
+pub async fn tell(board: Board, limits: Limits) -> Infallible {
+    let mut told = 0;
     loop {
         tokio::time::sleep(INTERVAL).await;
         let reasons = health::stalls(&board.read(), board.clock().now(), limits);
-        match (is_told, reasons.is_empty()) {
-            (false, false) => tracing::warn!(reason = reasons.join("; "), "what is owed does not move"),
-            (true, true) => tracing::info!("what is owed moves again"),
-            (false, true) | (true, false) => {}
+        if reasons.len() > told {
+            tracing::warn!(reason = reasons.join("; "), "what is owed does not move");
+            told = reasons.len();
+        } else if reasons.is_empty() && std::mem::take(&mut told) > 0 {
+            tracing::info!("what is owed moves again");
         }
-        is_told = !reasons.is_empty();
     }
 }

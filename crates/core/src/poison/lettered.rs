@@ -3,7 +3,7 @@
 //! A row of a table has no place in the log by which its letter could be found. What both have is what identifies the row in its table: the cells of
 //! its key, as the log told them, or all of them where it told no key.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use sha2::{Digest as _, Sha256};
 
@@ -11,13 +11,17 @@ use super::DeadLetter;
 use super::reference::{FULL, is_key};
 use crate::outbox::TableName;
 use crate::pgoutput::{Cell, Message, Relation, Tuple};
+use crate::position::Place;
 
 /// See the module's documentation.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LetteredRows {
     /// By the columns that identify rows: those may have been others when another letter was set aside.
-    tables: BTreeMap<TableName, BTreeMap<Vec<String>, BTreeSet<[u8; 32]>>>,
+    tables: BTreeMap<TableName, BTreeMap<Vec<String>, Places>>,
 }
+
+/// Where rows stood in the log, by a digest of what identifies them.
+type Places = BTreeMap<[u8; 32], Place>;
 
 impl LetteredRows {
     /// Adds the row of a letter. One whose messages cannot be read is none that a table could have.
@@ -31,7 +35,7 @@ impl LetteredRows {
         let (columns, cells): (Vec<_>, Vec<_>) = identity.map(|(column, cell)| (column.name.to_owned(), *cell)).unzip();
         if !columns.is_empty() {
             let rows = self.tables.entry(letter.table.clone()).or_default().entry(columns).or_default();
-            rows.insert(digest(cells.into_iter()));
+            rows.entry(digest(cells.into_iter())).or_insert(Place::of(letter.identity, letter.commit_time));
         }
     }
 
@@ -41,20 +45,18 @@ impl LetteredRows {
         self.tables.is_empty()
     }
 
-    /// Whether a letter tells of this row of the relation, which goes by its table's name.
+    /// Where this row stood in the log, if a letter tells of it. The relation goes by its table's name.
     #[must_use]
-    pub fn has(&self, relation: &Relation<'_>, row: &Tuple<'_>) -> bool {
+    pub fn place_of(&self, relation: &Relation<'_>, row: &Tuple<'_>) -> Option<Place> {
         let is_table = |table: &&TableName| table.schema == relation.namespace && table.table == relation.name;
-        let Some(table) = self.tables.keys().find(is_table).and_then(|table| self.tables.get(table)) else {
-            return false;
-        };
+        let table = self.tables.get(self.tables.keys().find(is_table)?)?;
         let cell = |name: &String| {
             let place = relation.columns.iter().position(|column| column.name == name)?;
             row.cells.get(place).copied()
         };
-        table.iter().any(|(columns, rows)| {
+        table.iter().find_map(|(columns, rows)| {
             let cells: Option<Vec<Cell<'_>>> = columns.iter().map(cell).collect();
-            cells.is_some_and(|cells| rows.contains(&digest(cells.into_iter())))
+            rows.get(&digest(cells?.into_iter())).copied()
         })
     }
 }
@@ -112,6 +114,12 @@ mod tests {
             row: Row { relation: encoded(&Message::Relation(relation.clone())), insert, reference: None },
         };
         letter.keeping(keep)
+    }
+
+    impl LetteredRows {
+        fn has(&self, relation: &Relation<'_>, row: &Tuple<'_>) -> bool {
+            self.place_of(relation, row).is_some()
+        }
     }
 
     fn of(letters: &[DeadLetter]) -> LetteredRows {

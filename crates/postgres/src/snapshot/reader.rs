@@ -39,7 +39,8 @@ pub(super) struct Reader {
     rows: Pin<Box<CopyOutStream>>,
     pub(super) head: Option<Row>,
     is_done: bool,
-    /// Since when the next row has been waited for, where one came before.
+    has_begun: bool,
+    /// Since when the next row has been waited for. While a broker keeps us waiting, nobody asks for it.
     waits_since: Option<Instant>,
     silence: Duration,
     /// Keeps the transaction.
@@ -72,6 +73,7 @@ impl Reader {
             rows: Box::pin(rows),
             head: None,
             is_done: false,
+            has_begun: false,
             waits_since: None,
             silence: SILENCE,
             _session: session,
@@ -93,14 +95,14 @@ impl Reader {
     /// The next line. Whoever stops waiting and comes back goes on waiting.
     async fn line(&mut self) -> Result<Option<Bytes>, Error> {
         let next = poll_fn(|context| self.rows.as_mut().poll_next(context));
-        let line = match self.waits_since {
-            None => next.await,
-            Some(since) => {
-                let late = Error::Deadline { phase: Phase::Query, after: self.silence };
-                timeout_at(since + self.silence, next).await.map_err(|_| late)?
-            }
+        let line = if self.has_begun {
+            let since = *self.waits_since.get_or_insert_with(Instant::now);
+            let late = Error::Deadline { phase: Phase::Query, after: self.silence };
+            timeout_at(since + self.silence, next).await.map_err(|_| late)?
+        } else {
+            next.await
         };
-        self.waits_since = Some(Instant::now());
+        (self.has_begun, self.waits_since) = (true, None);
         line.transpose().map_err(|error| Error::from_sql(error, Phase::Query))
     }
 }
@@ -209,6 +211,19 @@ mod tests {
             }
         };
         assert!(matches!(error, Error::Deadline { .. }), "{error}");
+    }
+
+    #[tokio::test]
+    async fn the_time_in_which_nobody_asks_for_a_row_is_not_the_servers_silence() {
+        let mut reader = open(up_to_a_row()).await.unwrap();
+        reader.silence = Duration::from_millis(100);
+        reader.fill().await.unwrap();
+        reader.head = None;
+        // As long as a broker is away.
+        tokio::time::sleep(2 * reader.silence).await;
+        let since = Instant::now();
+        reader.fill().await.expect_err("nothing came");
+        assert!(since.elapsed() >= reader.silence);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Tables as a source: each read in its order, all merged into one.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -9,9 +9,9 @@ use tokio::sync::oneshot;
 use walpost_core::frame::{Frame, StatusUpdate, XLogData};
 use walpost_core::lsn::Lsn;
 use walpost_core::pgoutput::{Begin, Commit, Message, Relation};
-use walpost_core::poison::LetteredRows;
+use walpost_core::poison::{LetteredRows, Parked};
 use walpost_core::port::Source;
-use walpost_core::position::Identity;
+use walpost_core::position::{Identity, Place};
 use walpost_core::time::Timestamp;
 
 use super::reader::{Reader, Row, insert};
@@ -26,7 +26,8 @@ const MAX_BATCH_BYTES: usize = 256 << 10;
 #[derive(Debug, Default)]
 pub struct Lettered {
     rows: LetteredRows,
-    met: Mutex<BTreeSet<Identity>>,
+    /// Of each, where it stands among the rows of the tables, and where it stood in the log.
+    met: Mutex<BTreeMap<Identity, (Place, Place)>>,
 }
 
 impl Lettered {
@@ -42,19 +43,32 @@ impl Lettered {
         self.met.lock().unwrap_or_else(PoisonError::into_inner).len()
     }
 
+    /// Tells where the first letters of these keys stand among the rows of the tables, as far as they were met: a place in the log says nothing there.
+    /// What comes before was published before, and must not come again behind the letters. A row that was updated has moved, and tells nothing.
+    pub fn place(&self, parked: &mut [Parked]) {
+        let met = self.met.lock().unwrap_or_else(PoisonError::into_inner);
+        let in_log = |place: &Place| (place.commit_lsn, place.ordinal);
+        let unmoved = met.values().filter(|(read, logged)| read.commit_time <= logged.commit_time);
+        let places: BTreeMap<_, _> = unmoved.rev().map(|(read, logged)| (in_log(logged), *read)).collect();
+        for Parked { first, .. } in parked {
+            *first = places.get(&in_log(first)).copied().unwrap_or(*first);
+        }
+    }
+
     /// Whether the row of these messages is one, which then is met.
-    fn meets(&self, identity: Identity, relation: &[u8], insert: &[u8]) -> bool {
+    fn meets(&self, identity: Identity, time: Timestamp, relation: &[u8], insert: &[u8]) -> bool {
         if self.rows.is_empty() {
             return false;
         }
-        let is_one = match (Message::parse(relation), Message::parse(insert)) {
-            (Ok(Message::Relation(relation)), Ok(Message::Insert(insert))) => self.rows.has(&relation, &insert.new),
-            _ => false,
+        let logged = match (Message::parse(relation), Message::parse(insert)) {
+            (Ok(Message::Relation(relation)), Ok(Message::Insert(insert))) => {
+                self.rows.place_of(&relation, &insert.new)
+            }
+            _ => None,
         };
-        if is_one {
-            self.met.lock().unwrap_or_else(PoisonError::into_inner).insert(identity);
-        }
-        is_one
+        let Some(logged) = logged else { return false };
+        self.met.lock().unwrap_or_else(PoisonError::into_inner).insert(identity, (Place::of(identity, time), logged));
+        true
     }
 }
 
@@ -68,14 +82,16 @@ pub struct Rows {
     /// And those of which letters tell.
     lettered: Arc<Lettered>,
     has_told_of_strangers: bool,
-    /// Tells that there are no more.
-    exhausted: Option<oneshot::Sender<()>>,
+    /// The end of the last transaction that was handed over.
+    end: Lsn,
+    /// Tells it, once there are no more.
+    exhausted: Option<oneshot::Sender<Lsn>>,
 }
 
 impl Rows {
     /// Opens the tables under a snapshot, a session each. `skipped` and `lettered` are passed over; their places count.
     ///
-    /// The answer completes once the last row was handed over.
+    /// The answer tells where the last transaction ends, once that was handed over. It fails where the rows are dropped before.
     ///
     /// # Errors
     /// A session cannot be had, or may not read its table, or the snapshot is gone.
@@ -87,15 +103,37 @@ impl Rows {
         since: Timestamp,
         skipped: BTreeSet<Identity>,
         lettered: Arc<Lettered>,
-    ) -> Result<(Self, oneshot::Receiver<()>), Error> {
+    ) -> Result<(Self, oneshot::Receiver<Lsn>), Error> {
         let mut readers = Vec::new();
         for table in tables {
             readers.push(Reader::open(connection, endpoint, snapshot, table, since).await?);
         }
         let (exhausted, is_exhausted) = oneshot::channel();
-        let rows =
-            Self { readers, open: None, skipped, lettered, has_told_of_strangers: false, exhausted: Some(exhausted) };
+        let rows = Self {
+            readers,
+            open: None,
+            skipped,
+            lettered,
+            has_told_of_strangers: false,
+            end: Lsn::INVALID,
+            exhausted: Some(exhausted),
+        };
         Ok((rows, is_exhausted))
+    }
+
+    /// Reads up to this time for nothing but to meet the rows of letters.
+    ///
+    /// # Errors
+    /// A table cannot be read so far.
+    pub async fn meet_letters(mut self, until: Timestamp) -> Result<(), Error> {
+        let mut frames = Vec::new();
+        while self.open.is_none_or(|(time, _)| time <= until)
+            && let Some(place) = self.next_reader().await?
+        {
+            self.tell(place, &mut frames);
+            frames.clear();
+        }
+        Ok(())
     }
 
     /// The reader whose row comes next, when all of them were waited for.
@@ -127,7 +165,7 @@ impl Rows {
         }
         let Some(reader) = self.readers.get_mut(place) else { return 0 };
         let insert = insert(reader.id, &cells);
-        if self.lettered.meets(identity, &reader.relation, &insert) {
+        if self.lettered.meets(identity, time, &reader.relation, &insert) {
             self.tell_of_stranger(time, into);
             return 0;
         }
@@ -152,6 +190,7 @@ impl Rows {
     fn close(&mut self, into: &mut Vec<Frame>) {
         if let Some((time, _)) = self.open.take() {
             into.push(commit(time));
+            self.end = end_of(time);
         }
     }
 }
@@ -174,7 +213,7 @@ impl Source for Rows {
         if into.is_empty() {
             if let Some(exhausted) = self.exhausted.take() {
                 // Nobody is left to be told.
-                let _ = exhausted.send(());
+                let _ = exhausted.send(self.end);
             }
             pending::<()>().await;
         }
@@ -200,9 +239,12 @@ fn begin(time: Timestamp) -> Frame {
 }
 
 fn commit(time: Timestamp) -> Frame {
-    let commit_lsn = place_of(time);
-    let end_lsn = Lsn::new(commit_lsn.get() + 1);
+    let (commit_lsn, end_lsn) = (place_of(time), end_of(time));
     frame(time, encoded(&Message::Commit(Commit { flags: 0, commit_lsn, end_lsn, commit_time: time })))
+}
+
+fn end_of(time: Timestamp) -> Lsn {
+    Lsn::new(place_of(time).get() + 1)
 }
 
 fn frame(time: Timestamp, data: Bytes) -> Frame {

@@ -19,6 +19,7 @@ use std::hash::{BuildHasher as _, Hasher as _};
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 use walpost_core::failure::{Class, chain};
 use walpost_core::feedback;
@@ -27,7 +28,6 @@ use walpost_core::poison::{Inventory, OnBadRow, Policy};
 use walpost_core::port::{Checkpoints, DeadLetters as _, Sink as _};
 use walpost_core::position::{Checkpoint, Epoch, Identity};
 use walpost_core::session::{self, Cause, End, Session, SessionError};
-use walpost_core::start::StartState;
 use walpost_core::time::Timestamp;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::snapshot::{Lettered, NO_TIMELINE, NewSlot, Rows, Table, place_of};
@@ -41,8 +41,9 @@ use crate::driver::{Checkpointer, Clock, LetterWriter, Signals, Staff, drive};
 use crate::exit::{Ended, Exit};
 use crate::letters::{self, AnyLetters};
 use crate::observe::board::Board;
-use crate::observe::log;
+use crate::observe::health::Limits;
 use crate::observe::recorder::Recorder;
+use crate::observe::{log, standstill};
 use crate::signals::Stop;
 use crate::sink::AnySink;
 use crate::{journal, relay};
@@ -56,6 +57,9 @@ const ASK: Duration = Duration::from_secs(5);
 
 /// How often it is said how far it came.
 const PROGRESS: Duration = Duration::from_secs(10);
+
+/// How often it is looked whether the last rows are settled.
+const LOOK: Duration = Duration::from_millis(20);
 
 /// How long a sink may take to go.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -156,7 +160,7 @@ impl<'a> Filling<'a> {
     /// Answers where the checkpoint stands, and when the last row that was published was committed.
     async fn go(&mut self) -> Result<(Lsn, Option<Timestamp>), Ended> {
         // Before anything is touched: it may be refused.
-        self.letters().await?;
+        let parked = self.letters().await?.map(|(_, inventory)| inventory.parked).unwrap_or_default();
         self.lettered = Arc::new(Lettered::new(lettered::rows(self.settings).await?));
         self.mark().await?;
         let refused = |error| postgres_refused(&error);
@@ -168,6 +172,9 @@ impl<'a> Filling<'a> {
         let slot =
             NewSlot::create(source.connection(), endpoint, source.slot(), for_standbys).await.map_err(refused)?;
         tracing::info!(position = %slot.consistent, since = self.since.to_rfc3339(), "the slot is made anew; publishing the rows of the gap");
+        if let Some(until) = parked.iter().map(|parked| parked.first.commit_time).max() {
+            self.meet_letters(&slot, until).await?;
+        }
         let last = self.publish(&slot).await?;
         self.settle(slot.consistent, last).await?;
         Ok((slot.consistent, last))
@@ -181,9 +188,10 @@ impl<'a> Filling<'a> {
         Policy { on_bad_row, ..poison }
     }
 
-    /// Where rows are set aside, if any may be, and what lies there.
+    /// Where rows are set aside, if any may be, and what lies there. Keys that are parked stay so, whatever becomes of bad rows.
     async fn letters(&self) -> Result<Option<(AnyLetters, Inventory)>, Ended> {
-        if !self.poison().needs_store() {
+        let parks = self.settings.session().poison.on_bad_row == OnBadRow::Park;
+        if !parks && !self.poison().needs_store() {
             return Ok(None);
         }
         let mut store = AnyLetters::new(self.settings);
@@ -194,22 +202,14 @@ impl<'a> Filling<'a> {
     /// Holds the checkpoint, fences whoever had it, and makes it one that no start can go on from once the new slot is there.
     async fn mark(&mut self) -> Result<(), Ended> {
         let refused = |error| checkpoint_refused(&error);
-        let store = &mut self.found.store;
-        let is_elsewhere = matches!(
-            self.found.state,
-            StartState::Future { .. }
-                | StartState::TimelineBehind { .. }
-                | StartState::Promoted { .. }
-                | StartState::OtherSystem { .. }
-                | StartState::OtherCheckpoint { .. }
-        );
-        let on_our_log = self.found.stored.as_ref().filter(|_| !is_elsewhere);
+        let on_our_log = self.found.on_our_log();
         let position = on_our_log.map_or(Lsn::new(1), |stored| stored.position);
         let mark = match on_our_log {
             Some(stored) if self.asked.since.is_none() => stored.clone(),
             // The next run begins no later than this one.
             _ => relay::checkpoint_at(self.settings, position, Some(self.since), None, &self.found.server),
         };
+        let store = &mut self.found.store;
         store.replace(&mark).await.map_err(refused)?;
         store.claim(&mark).await.map_err(refused)?;
         Ok(())
@@ -233,6 +233,26 @@ impl<'a> Filling<'a> {
         let checkpoint = relay::checkpoint_at(self.settings, consistent, commit_time, None, &server);
         self.found.store.replace(&checkpoint).await.map_err(|error| checkpoint_refused(&error))?;
         Ok(())
+    }
+
+    /// The rows since then, and where they end.
+    async fn rows(&self, slot: &NewSlot, since: Timestamp) -> Result<(Rows, oneshot::Receiver<Lsn>), Ended> {
+        let (connection, endpoint) = (self.settings.source().connection(), self.found.sql.endpoint());
+        let (skipped, lettered) = (self.skipped.clone(), Arc::clone(&self.lettered));
+        let opened = Rows::open(connection, endpoint, &slot.snapshot, &self.tables, since, skipped, lettered);
+        opened.await.map_err(|error| postgres_refused(&error))
+    }
+
+    /// Finds out where the rows of letters stand among the others, before any of their keys is published or parked.
+    async fn meet_letters(&self, slot: &NewSlot, until: Timestamp) -> Result<(), Ended> {
+        let (table_rows, _) = self.rows(slot, self.since).await?;
+        let (mut stop, mut watcher) = (self.stop.clone(), self.found.sql.watcher());
+        tokio::select! {
+            met = table_rows.meet_letters(until) => met.map_err(|error| postgres_refused(&error)),
+            () = stop.asked() => Err(Ended::with_sentence(Exit::ForcedStop, stopped(0))),
+            error = watcher.ended() => Err(postgres_refused(&error)),
+            never = keep_asking(&self.found.sql, self.settings) => match never {},
+        }
     }
 
     /// Publishes all rows, in as many sessions as there are rows to be passed over.
@@ -281,29 +301,19 @@ impl<'a> Filling<'a> {
         mut beginning: session::Start,
         clock: Clock,
     ) -> Result<(End, Option<PostgresError>), Ended> {
-        let (source, endpoint) = (self.settings.source(), self.found.sql.endpoint());
         let since = Timestamp::from_postgres_micros(i64::try_from(beginning.position.get()).unwrap_or(i64::MAX));
-        let skipped = self.skipped.clone();
-        let opened = Rows::open(
-            source.connection(),
-            endpoint,
-            &slot.snapshot,
-            &self.tables,
-            since,
-            skipped,
-            Arc::clone(&self.lettered),
-        );
-        let (table_rows, exhausted) = opened.await.map_err(|error| postgres_refused(&error))?;
+        let (table_rows, exhausted) = self.rows(slot, since).await?;
         let staff = self.staff(&mut beginning).await?;
         let outboxes = self.settings.outboxes().clone();
         let mut session = Session::new(self.session_settings(), outboxes, beginning, clock.now());
         let mut stop = self.stop.clone();
         let mut watcher = self.found.sql.watcher();
-        let mut recorder = Recorder::new(Board::new(clock));
+        let board = Board::new(clock);
+        let mut recorder = Recorder::new(board.clone());
         let signals = Signals {
             stop: async {
                 tokio::select! {
-                    _ = exhausted => {}
+                    () = all_settled(exhausted, &board) => {}
                     () = stop.asked() => {}
                 }
             },
@@ -317,10 +327,12 @@ impl<'a> Filling<'a> {
             stop.asked().await;
             sleep(patience).await;
         };
+        let limits = Limits { silence_timeout: FOR_EVER, ..Limits::of(self.settings) };
         let driven = tokio::select! {
             driven = drive(&mut session, table_rows, &mut self.sink, staff, signals, clock) => Some(driven),
             () = given_up => None,
-            () = keep_asking(&self.found.sql, source.connection().connect_timeout()) => None,
+            never = keep_asking(&self.found.sql, self.settings) => match never {},
+            never = standstill::tell(board.clone(), limits) => match never {},
         };
         let owed = driven.as_ref().map_or_else(|| session.owed().records, |driven| driven.end.unsettled);
         self.count += session.counters().events.saturating_sub(u64::try_from(owed).unwrap_or(u64::MAX));
@@ -349,6 +361,7 @@ impl<'a> Filling<'a> {
         let letters = match self.letters().await? {
             Some((store, inventory)) => {
                 beginning.inventory = inventory;
+                self.lettered.place(&mut beginning.inventory.parked);
                 Some(LetterWriter::start(store, !self.poison().is_parking(), letters::Error::with_remedy))
             }
             None => None,
@@ -391,8 +404,19 @@ impl<'a> Filling<'a> {
     }
 }
 
-/// Has the session given up once nobody answers, as the sessions that copy cannot: a server that sorts is silent too. Never completes.
-async fn keep_asking(sql: &sql::Session, patience: Duration) {
+/// Completes once the last row was read and is settled, and never where the reading is broken off. A session that was told to stop any sooner would act
+/// upon no mark, and so not get past a limit of the dead letters.
+async fn all_settled(exhausted: oneshot::Receiver<Lsn>, board: &Board) {
+    let Ok(end) = exhausted.await else { return std::future::pending().await };
+    while board.read().last.is_none_or(|view| view.watermark < end) {
+        // The board tells nobody when it is written.
+        sleep(LOOK).await;
+    }
+}
+
+/// Has the session given up once nobody answers, as the sessions that copy cannot: a server that sorts is silent too.
+async fn keep_asking(sql: &sql::Session, settings: &Settings) -> Infallible {
+    let patience = settings.source().connection().connect_timeout();
     loop {
         sleep(ASK).await;
         // Of the session's end the watcher tells.

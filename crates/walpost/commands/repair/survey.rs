@@ -56,6 +56,13 @@ impl Survey {
         if survey.since.is_none() {
             survey.obstacles.push(format!("{}; say it with --since TIME", no_beginning(found)));
         }
+        if let Some((asked, settled)) = fill.since.zip(settled(found)).filter(|_| survey.since != fill.since) {
+            survey.notes.push(format!(
+                "the rows begin before {}, for the relay has settled nothing after {}, and what the slot keeps goes with it",
+                asked.to_rfc3339(),
+                settled.to_rfc3339()
+            ));
+        }
         let tracked = repair::tracks_commits(&found.sql).await?;
         for outbox in settings.outboxes().iter() {
             if let Some(surveyed) = survey.outbox(found, outbox, fill, tracked).await? {
@@ -75,6 +82,12 @@ impl Survey {
     /// How many rows lie in the gap, where that is known of every outbox.
     pub(super) fn rows(&self) -> Option<i64> {
         self.outboxes.iter().map(|surveyed| surveyed.tally.as_ref().map(|tally| tally.rows)).sum()
+    }
+
+    /// How many rows lie before the gap of which no checkpoint tells that they were published.
+    pub(super) fn unvouched(&self, found: &Found) -> i64 {
+        let older = self.outboxes.iter().filter_map(|surveyed| surveyed.tally.as_ref()).map(|tally| tally.older);
+        if settled(found).is_some() { 0 } else { older.sum() }
     }
 
     async fn outbox(
@@ -260,20 +273,28 @@ fn table(
     }
 }
 
-/// When the gap begins, less the margin.
+/// When the gap begins, less the margin. The slot goes with all that it keeps, so no time counts that lies behind what was settled.
 fn since(found: &Found, fill: &Fill) -> Option<Timestamp> {
-    if fill.since.is_some() {
-        return fill.since;
-    }
-    let begins = match &found.state {
-        StartState::SlotMissing { .. }
-        | StartState::SlotLost { .. }
-        | StartState::SlotAhead { .. }
-        | StartState::SlotUnfinished { .. } => found.stored.as_ref()?.commit_time?,
-        _ => return None,
-    };
+    let Some(settled) = settled(found).map(Timestamp::postgres_micros) else { return fill.since };
     let margin = i64::try_from(fill.margin.as_micros()).unwrap_or(i64::MAX);
-    Some(Timestamp::from_postgres_micros(begins.postgres_micros().saturating_sub(margin)))
+    let begins = Timestamp::from_postgres_micros(settled.saturating_sub(margin));
+    match (fill.since, &found.state) {
+        (Some(asked), _) if asked.postgres_micros() <= settled.saturating_add(1) => Some(asked),
+        (Some(_), _)
+        | (
+            None,
+            StartState::SlotMissing { .. }
+            | StartState::SlotLost { .. }
+            | StartState::SlotAhead { .. }
+            | StartState::SlotUnfinished { .. },
+        ) => Some(begins),
+        (None, _) => None,
+    }
+}
+
+/// When the last transaction committed that is known to be settled on this server's log.
+fn settled(found: &Found) -> Option<Timestamp> {
+    found.on_our_log()?.commit_time
 }
 
 /// Why it is not known when the gap begins.

@@ -109,8 +109,15 @@ pub(super) fn filling(found: &Found, survey: &Survey, fill: &Fill) -> Result<Str
         return Err(reasons);
     }
     let count = survey.rows().map_or_else(|| "the rows".to_owned(), rows);
+    let loses = match survey.unvouched(found) {
+        0 => "loses nothing that still stands in its table".to_owned(),
+        older => format!(
+            "LOSES what is not published yet of {} from before that time, of which no checkpoint tells",
+            rows(older)
+        ),
+    };
     Ok(format!(
-        "loses nothing that still stands in its table: publishes {count} since {}, then the stream goes on behind them; repeats what was published since then; order is that of their times",
+        "{loses}: publishes {count} since {}, then the stream goes on behind them; repeats what was published since then; order is that of their times",
         written(survey)
     ))
 }
@@ -133,11 +140,17 @@ fn filling_command(survey: &Survey, fill: &Fill) -> String {
     } else if let Some(since) = fill.since {
         command.push_str(&format!(" --since {}", since.to_rfc3339()));
     }
+    if fill.margin != Fill::default().margin {
+        command.push_str(&format!(" --margin {}s", fill.margin.as_millis().div_ceil(1000)));
+    }
     if let Some(by) = &fill.by {
         command.push_str(&format!(" --by {by}"));
     }
     if fill.rows_are_kept {
         command.push_str(" --rows-are-kept");
+    }
+    if fill.skips_bad {
+        command.push_str(" --skip-bad");
     }
     command
 }

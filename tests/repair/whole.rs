@@ -1,0 +1,107 @@
+//! A fill that ends with 0 has published all that was owed, and in the order of its key: whatever time it is told, and whatever happens on its way.
+
+use walpost_testkit::checker::Repeats;
+use walpost_testkit::servers::{Postgres, shared_kafka};
+
+use super::{assert_whole, drop_slot, rested_on, tracking};
+use crate::dead_letters::{insert_large, open, stop, wait_for_open};
+use crate::rig::{LIMIT, PARTITIONS, Rig};
+
+fn now(rig: &Rig) -> String {
+    rig.value(r#"SELECT to_char(now() AT TIME ZONE 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS.US"Z"')"#)
+}
+
+fn insert_routed(rig: &Rig, route: &str, key: &str) {
+    rig.sql(&format!("INSERT INTO outbox SELECT gen_random_uuid(), '{route}', '{key}', 'Made', '{{}}', 0"));
+}
+
+#[test]
+fn a_fill_since_a_time_that_the_relay_has_not_reached_publishes_what_the_slot_kept_too() {
+    let postgres = tracking().start().unwrap();
+    let rig = rested_on(&postgres, "backlog");
+    rig.insert("backlog", 0, 10);
+    let since = now(&rig);
+    rig.insert("backlog", 10, 10);
+    let filled = rig.call(&["repair", "--fill", "--since", &since, "--yes"]);
+    filled.assert_said(0, &["the rows begin before", "30 rows published"]);
+    assert_whole(&rig);
+    drop_slot(&rig);
+    rig.call(&["repair", "--margin", "2h"]).assert_said(21, &["walpost repair --fill --margin 7200s"]);
+    rig.call(&["checkpoint", "forget"]).assert_success();
+    let unknown = rig.call(&["repair", "--fill", "--since", &since]);
+    unknown.assert_said(0, &["LOSES what is not published yet of 20 rows from before that time"]);
+}
+
+#[test]
+fn a_fill_whose_reading_is_broken_off_says_so_and_leaves_the_checkpoint_where_it_was() {
+    let postgres = tracking().start().unwrap();
+    let mut rig = rested_on(&postgres, "cut_off");
+    rig.configure(|config| config.set("limits", "in_flight_records", "100"));
+    drop_slot(&rig);
+    // Behind a row that waits for its topic, more than sockets hold.
+    insert_routed(&rig, "late", "key");
+    rig.sql(
+        "INSERT INTO outbox SELECT gen_random_uuid(), 'order', 'lost', 'Made', to_jsonb(repeat('x', 20000)), n \
+         FROM generate_series(1, 3000) AS n",
+    );
+    let filling = rig.walpost.begin(&["repair", "--fill", "--yes"]).unwrap();
+    let topic = rig.outboxes[0].route().replace("${routedByValue}", "late");
+    filling.wait_for_log(&topic, LIMIT).unwrap();
+    let copying = "FROM pg_stat_activity WHERE state = 'active' AND query LIKE 'COPY%'";
+    assert_eq!(rig.value(&format!("SELECT count(pg_terminate_backend(pid)) {copying}")), "1");
+    shared_kafka().create_topic(&topic, PARTITIONS).unwrap();
+    filling.wait(LIMIT).unwrap().assert_said(12, &["the checkpoint has not moved", "run this again"]);
+    rig.call(&["repair"]).assert_said(24, &["slot-ahead", "3011 rows"]);
+}
+
+#[test]
+fn a_fill_that_is_held_at_the_flood_limit_says_so_and_goes_on_once_a_letter_is_dropped() {
+    let postgres = tracking().start().unwrap();
+    let mut rig = rested_on(&postgres, "flooded");
+    rig.configure(|config| config.set("dead_letter", "flood_limit", "1").set("http", "stalled_after_ms", "2000"));
+    drop_slot(&rig);
+    insert_routed(&rig, "no topic", "first");
+    insert_routed(&rig, "no topic", "second");
+    rig.insert("lost", 0, 5);
+    let filling = rig.walpost.begin(&["repair", "--fill", "--yes"]).unwrap();
+    filling.wait_for_log("dead_letter.flood_limit is 1", LIMIT).unwrap();
+    wait_for_open(&rig, 1);
+    rig.call(&["dlq", "drop", "--key", "first", "--yes"]).assert_success();
+    filling.wait(LIMIT).unwrap().assert_success();
+    assert_eq!(open(&rig, &["--key", "second"]).len(), 1);
+    rig.sql("DELETE FROM outbox WHERE aggregatetype = 'no topic'");
+    assert_whole(&rig);
+}
+
+/// Of a key, row 0 is published, 1 is a letter, and 2 lies in the gap.
+fn assert_keeps_the_order_around_a_letter(postgres: &Postgres, label: &str, options: &[&str]) {
+    let mut rig = Rig::with_tables_on(postgres.endpoint(), shared_kafka(), label, &["public.outbox"]);
+    rig.sql("ALTER TABLE outbox ADD made timestamptz NOT NULL DEFAULT now()");
+    rig.configure(|config| config.set("sink.kafka", "message.max.bytes", r#""5000""#));
+    rig.init();
+    let relay = rig.start_streaming();
+    rig.insert("a", 0, 1);
+    rig.assert_delivered(Repeats::Forbidden);
+    insert_large(&rig, "a", 1, 9_000);
+    wait_for_open(&rig, 1);
+    stop(relay);
+    drop_slot(&rig);
+    rig.insert("a", 2, 1);
+    rig.call(&[&["repair", "--fill", "--yes"], options].concat()).assert_success();
+    rig.configure(|config| config.unset("sink.kafka", "message.max.bytes"));
+    let relay = rig.start_streaming();
+    rig.call(&["dlq", "replay", "--all", "--yes"]).assert_success();
+    wait_for_open(&rig, 0);
+    stop(relay);
+    let seq = |text: String| serde_json::from_str::<serde_json::Value>(&text).unwrap()["seq"].as_i64().unwrap();
+    let mut consumer = rig.consumer();
+    let read: Vec<i64> = consumer.read_to_end(LIMIT).unwrap().iter().map(|record| seq(record.value_text())).collect();
+    assert_eq!(read, [0, 0, 1, 2], "{options:?}");
+}
+
+#[test]
+fn a_fill_repeats_in_front_of_a_letter_what_was_in_front_of_it_and_parks_what_is_behind() {
+    let postgres = tracking().start().unwrap();
+    assert_keeps_the_order_around_a_letter(&postgres, "around_commit", &[]);
+    assert_keeps_the_order_around_a_letter(&postgres, "around_column", &["--by", "made", "--skip-bad"]);
+}
