@@ -1,5 +1,6 @@
 //! Exactly once into Kafka: what a reader of committed records sees, whatever happens to those who write.
 
+mod aged;
 mod large;
 
 use std::cell::Cell;

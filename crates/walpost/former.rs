@@ -1,4 +1,5 @@
-//! Whether this relay had another name, under which rows are set aside still: it would send what comes behind them.
+//! Whether rows are set aside still that this relay no longer looks after, because it had another name, another store or another policy then: it would send
+//! what comes behind them.
 
 use walpost_core::finding::Finding;
 use walpost_postgres::{Error as PostgresError, former, sql};
@@ -15,11 +16,41 @@ pub enum Unknown {
     Letters(letters::Error),
 }
 
-/// What stands in the way, if letters of a former name are open.
+/// What stands in the way, if such letters are open.
 ///
 /// # Errors
 /// The checkpoints or the letters cannot be read.
 pub async fn letters(sql: &sql::Session, settings: &Settings) -> Result<Option<Finding>, Unknown> {
+    match of_a_store(sql, settings).await? {
+        None => of_a_name(sql, settings).await,
+        finding => Ok(finding),
+    }
+}
+
+/// Letters of this relay where it keeps none any more.
+async fn of_a_store(sql: &sql::Session, settings: &Settings) -> Result<Option<Finding>, Unknown> {
+    let (dead_letter, name) = (settings.dead_letter(), settings.name());
+    let left = |open: u64, place: &str| {
+        let sentence = format!(
+            "{} in {place} would be overtaken by the rows behind: as it is configured now, this relay keeps none there",
+            counted(open)
+        );
+        let remedy = "configure it as it was (dead_letter.on_bad_row, dead_letter.store, checkpoint.store), at least until they are sent or dropped";
+        (open > 0).then(|| Finding::error("dead_letter", sentence, remedy))
+    };
+    let mut finding = None;
+    if !dead_letter.is_used_table() {
+        finding = left(former::open_letters(sql, name).await.map_err(Unknown::Postgres)?, "walpost.dead_letter");
+    }
+    if finding.is_none() && !dead_letter.is_used() {
+        let open = letters::open_of(settings, name).await.map_err(Unknown::Letters)?;
+        finding = left(open, &format!("topic \"{}\"", dead_letter.topic()));
+    }
+    Ok(finding)
+}
+
+/// Letters of a former name.
+async fn of_a_name(sql: &sql::Session, settings: &Settings) -> Result<Option<Finding>, Unknown> {
     let dead_letter = settings.dead_letter();
     // Elsewhere nothing tells whose slot it was: a file has the checkpoint of one relay, and where nothing may be published twice, a start without one
     // is refused anyway.
@@ -39,12 +70,15 @@ pub async fn letters(sql: &sql::Session, settings: &Settings) -> Result<Option<F
     Ok(None)
 }
 
+fn counted(letters: u64) -> String {
+    if letters == 1 { "1 dead letter".to_owned() } else { format!("{letters} dead letters") }
+}
+
 fn finding(settings: &Settings, former: &str, open: u64) -> Finding {
     let (name, slot) = (settings.name(), settings.source().slot());
-    let letters = if open == 1 { "1 dead letter" } else { "dead letters" };
-    let count = if open == 1 { String::new() } else { format!("{open} ") };
+    let letters = counted(open);
     let sentence = format!(
-        "the slot \"{slot}\" was read by a relay of the name \"{former}\", and {count}{letters} of that name would be overtaken by the rows behind: this relay knows nothing of them"
+        "the slot \"{slot}\" was read by a relay of the name \"{former}\", and {letters} of that name would be overtaken by the rows behind: this relay knows nothing of them"
     );
     let quoted = |text: &str| format!("'{}'", text.replace('\'', "''"));
     let back = format!("write name = \"{former}\", at least until they are sent or dropped");

@@ -9,7 +9,7 @@ use walpost_postgres::dead_letter::{self, Fetched, LetterStore, RowReader};
 use walpost_postgres::error::Class;
 
 #[cfg(feature = "kafka")]
-use walpost_kafka::{LetterError, LetterMemory, LetterTopic};
+use walpost_kafka::{LetterError, LetterMemory, LetterTopic, ReadError};
 
 use crate::config::settings::{self, Settings};
 use crate::exit::{Ended, Exit};
@@ -193,6 +193,18 @@ impl AnyLetters {
         }
     }
 
+    /// Reads what another instance writes, where letters have to be read before they can be counted: a topic.
+    ///
+    /// # Errors
+    /// It cannot be read.
+    pub async fn read_along(&mut self) -> Result<(), Error> {
+        match &mut self.store {
+            Store::Table(_) => Ok(()),
+            #[cfg(feature = "kafka")]
+            Store::Topic(topic) => Ok(topic.catch_up().await?),
+        }
+    }
+
     /// Looks for the rows of those that keep references. Those behind what is read at once stay marked for the next look.
     async fn fetch(&mut self, mut marked: Vec<Marked>) -> Result<Vec<Marked>, Error> {
         let mut bytes = 0;
@@ -212,7 +224,7 @@ impl AnyLetters {
     }
 }
 
-/// How many letters of another name lie open in the topic.
+/// How many letters of this name lie open in the topic. Of one that is missing or forbidden none are known.
 ///
 /// # Errors
 /// The topic cannot be read.
@@ -222,7 +234,10 @@ pub async fn open_of(settings: &Settings, relay: &str) -> Result<u64, Error> {
         #[cfg(feature = "kafka")]
         settings::LetterStore::Kafka(kafka) => {
             let (topic, keep) = (settings.dead_letter().topic(), settings.dead_letter().keep_ended());
-            Ok(LetterTopic::new(kafka.clone(), relay, topic, keep).inventory().await?.letters)
+            match LetterTopic::new(kafka.clone(), relay, topic, keep).inventory().await {
+                Err(LetterError::Read(ReadError::Missing { .. } | ReadError::Forbidden { .. })) => Ok(0),
+                inventory => Ok(inventory?.letters),
+            }
         }
         _ => Ok(0),
     }
@@ -270,7 +285,8 @@ impl Store {
         match dead_letter.store() {
             settings::LetterStore::Postgres => {
                 let connection = settings.source().connection().clone();
-                Self::Table(LetterStore::new(connection, settings.name(), dead_letter.keep_ended()))
+                let table = LetterStore::new(connection, settings.name(), dead_letter.keep_ended());
+                Self::Table(table.for_standbys(settings.source().is_for_standbys()))
             }
             #[cfg(feature = "kafka")]
             settings::LetterStore::Kafka(kafka) => {
@@ -316,6 +332,14 @@ impl DeadLetters for AnyLetters {
             Store::Table(table) => Ok(table.conclude(ends).await?),
             #[cfg(feature = "kafka")]
             Store::Topic(topic) => Ok(topic.conclude(ends).await?),
+        }
+    }
+
+    async fn tidy(&mut self) {
+        match &mut self.store {
+            Store::Table(table) => table.tidy().await,
+            #[cfg(feature = "kafka")]
+            Store::Topic(topic) => topic.tidy().await,
         }
     }
 }

@@ -106,8 +106,6 @@ impl Error {
             #[cfg(feature = "kafka")]
             Self::Kafka(CheckpointError::Write(_)) => Exit::SinkRefused,
             #[cfg(feature = "kafka")]
-            Self::Kafka(CheckpointError::Read(ReadError::TooLarge { .. })) => Exit::CheckpointRefused,
-            #[cfg(feature = "kafka")]
             Self::Kafka(CheckpointError::Read(_)) => Exit::SinkRefused,
             #[cfg(feature = "kafka")]
             Self::Kafka(CheckpointError::NotClaimed) => Exit::Unexpected,
@@ -429,7 +427,6 @@ mod tests {
                 true,
             ),
             (CheckpointError::Read(ReadError::Deadline { topic: topic() }), true, true),
-            (CheckpointError::Read(ReadError::TooLarge { topic: topic() }), false, false),
             (CheckpointError::Write(Failure::new(FailureClass::Configuration, "no right")), false, false),
             (CheckpointError::NewerFormat { found: 9 }, false, false),
         ] {

@@ -24,7 +24,7 @@ use walpost_postgres::preflight::Coverage;
 use crate::commands::Outcome;
 use crate::config::Settings;
 use crate::driver::Clock;
-use crate::letters;
+use crate::letters::{self, AnyLetters};
 use crate::observe::recorder::Recorder;
 use crate::signals::Stop;
 use crate::sink::AnySink;
@@ -54,6 +54,8 @@ pub struct Supervisor {
     /// What the last session settled behind what it owed; see `memory`.
     settled_ahead: Arc<[Identity]>,
     letter_memory: letters::Memory,
+    /// Reads them into that memory while another instance writes them.
+    letters_of_another: Option<AnyLetters>,
     next_ticket: Ticket,
     has_streamed: bool,
     /// What may be created was created, or was there.
@@ -83,6 +85,7 @@ impl Supervisor {
         let (initial, ceiling) = (session_settings.retry_initial, session_settings.retry_ceiling);
         Self {
             letter_memory: letters::Memory::new(&settings),
+            letters_of_another: None,
             settings,
             session_settings,
             sink,
@@ -112,6 +115,7 @@ impl Supervisor {
         loop {
             let trouble = self.attempt(&on_first_stream).await;
             let cause = trouble.word();
+            let is_fenced = matches!(trouble, Trouble::Fenced(_));
             match decide(trouble, self.relay()) {
                 Decision::End(outcome) => {
                     self.recorder.stopping();
@@ -125,11 +129,15 @@ impl Supervisor {
                     self.wait(wait).await;
                 }
                 Decision::StandBy(reason) => {
+                    if is_fenced {
+                        self.recorder.reconnecting(cause, &reason);
+                    }
                     self.recorder.standing_by(&reason);
                     self.ask_again_soon(reason, "standing by").await;
+                    self.read_along().await;
                 }
                 Decision::Linger(reason) => {
-                    self.recorder.lingering(&reason);
+                    self.recorder.reconnecting(cause, &reason);
                     self.ask_again_soon(reason, "waiting for the end of our own last connection").await;
                 }
             }
@@ -154,6 +162,21 @@ impl Supervisor {
         self.backoff.reset();
         let wait = self.patience.next_wait();
         self.wait(wait).await;
+    }
+
+    /// Keeps up with the dead letters while standing by, so that a takeover does not take longer the more there are.
+    async fn read_along(&mut self) {
+        if !self.session_settings.poison.needs_store() {
+            return;
+        }
+        let open = || AnyLetters::of_sink(&self.settings, &self.sink, &self.letter_memory);
+        let letters = self.letters_of_another.get_or_insert_with(open);
+        tokio::select! {
+            read = letters.read_along() => if let Err(error) = read {
+                tracing::debug!(reason = error.sentence(), "the dead letters are read when the slot is taken over");
+            },
+            () = self.stop.asked() => {}
+        }
     }
 
     /// Waits, but not beyond a stop; the next attempt sees it.

@@ -650,7 +650,8 @@ fn a_letter_that_a_newer_walpost_wrote_keeps_the_relay_from_starting_until_it_is
     rewrite(&topic, &written, &[None, Some(newer)]);
 
     let drop = "walpost dlq drop --id 2 --yes";
-    let words = ["offset 2 of topic", ":letter:1, cannot be read", "it has format 9", "a newer one", drop];
+    let named = format!("{}, cannot be read", written.key_text());
+    let words = ["offset 2 of topic", &named, "it has format 9", "a newer one", drop];
     rig.start().wait(LIMIT).unwrap().assert_said(11, &words);
     rig.call(&["dlq", "list"]).assert_said(0, &["2  unreadable", "it has format 9", drop]);
     let listed = open(&rig, &[]);

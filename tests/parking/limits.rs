@@ -75,3 +75,18 @@ fn beyond_the_bytes_that_may_be_parked_the_relay_holds_and_says_so_until_there_i
     rig.assert_delivered(Repeats::Allowed);
     stop(relay);
 }
+
+#[test]
+fn letters_that_ended_long_ago_are_deleted_also_while_none_is_open() {
+    let rig = narrow("tidied");
+    let relay = rig.start_streaming();
+    insert_large(&rig, "a", 0);
+    // More than a start deletes.
+    rig.insert("a", 1, 1_100);
+    wait_for_open(&rig, 1_101);
+    stop(relay);
+    rig.sql("UPDATE walpost.dead_letter SET state = 'dropped', ended_at = now() - interval '1 year'");
+    let relay = rig.start_streaming();
+    eventually("all of them to be deleted", || count(&rig, "true") == 0);
+    stop(relay);
+}

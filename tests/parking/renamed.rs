@@ -1,4 +1,4 @@
-//! A relay whose name was changed knows nothing of the letters that it set aside under its former one, and must not send what comes behind them.
+//! A relay whose name, store or policy was changed knows nothing of the letters that it set aside before, and must not send what comes behind them.
 
 use super::busy::narrow_of_topic;
 use super::{LARGE, insert_large, narrow, stop, wait_for_delivered};
@@ -70,4 +70,21 @@ fn a_relay_that_was_renamed_refuses_to_overtake_its_letters_in_a_topic_until_the
     rig.insert("a", 3, 1);
     eventually("the row behind all", || super::delivered(&rig, "a").last() == Some(&3));
     stop(relay);
+}
+
+#[test]
+fn a_relay_that_would_no_longer_look_where_its_letters_lie_refuses_to_overtake_them() {
+    let into_a_topic = |rig: &mut Rig| rig.configure(|config| config.set("dead_letter", "store", r#""kafka""#));
+    for (mut rig, change, place) in [
+        (narrow("stops_now"), Rig::stop_at_bad_rows as fn(&mut Rig), "walpost.dead_letter"),
+        (narrow("moved_now"), into_a_topic, "walpost.dead_letter"),
+        (narrow_of_topic("stops_topic", |_, _| {}), Rig::stop_at_bad_rows, "topic"),
+    ] {
+        let relay = rig.start_streaming();
+        insert_large(&rig, "a", 0);
+        crate::dead_letters::wait_for_open(&rig, 1);
+        stop(relay);
+        change(&mut rig);
+        rig.call(&["run"]).assert_said(REFUSED, &[&format!("1 dead letter in {place}"), "would be overtaken"]);
+    }
 }

@@ -130,17 +130,44 @@ fn on_a_standby_that_was_promoted_without_the_slot_the_gap_is_filled() {
     assert_whole_on(&rig, rig.start(), &standby);
 }
 
-#[test]
-fn while_a_standby_that_is_waited_for_lags_the_relay_is_not_ready_and_says_why() {
+/// A server that waits for the slot of a standby, which stays where it is.
+fn lagging(label: &str) -> (Postgres, Rig) {
     let postgres = Postgres::builder()
         .programs(&postgres_of(17).unwrap())
         .setting("synchronized_standby_slots", "standby")
         .start()
         .unwrap();
     postgres.psql("postgres", "SELECT pg_create_physical_replication_slot('standby', true)").unwrap();
-    let mut rig = Rig::with_tables_on(postgres.endpoint(), shared_kafka(), "lagging", &["public.outbox"]);
+    let mut rig = Rig::with_tables_on(postgres.endpoint(), shared_kafka(), label, &["public.outbox"]);
     rig.configure(|config| config.set("source", "failover", "true").set("http", "stalled_after_ms", "2000"));
     rig.init();
+    (postgres, rig)
+}
+
+#[test]
+fn a_row_that_is_set_aside_stays_in_the_slot_until_the_standbys_have_its_letter() {
+    let (_postgres, rig) = lagging("letter_lags");
+    let catch_up =
+        || rig.value("SELECT end_lsn FROM pg_replication_slot_advance('standby', pg_current_wal_flush_lsn())");
+    let row = "INSERT INTO outbox SELECT gen_random_uuid(), 'no topic', 'key', 'Made', '{}', 0";
+    let before_commit =
+        rig.value(&format!("WITH made AS ({row} RETURNING 1) SELECT pg_current_wal_insert_lsn() FROM made"));
+    let is_confirmed = || rig.slot(&format!("confirmed_flush_lsn > '{before_commit}'")) == "t";
+    catch_up();
+    let relay = rig.start_streaming();
+    assert_told(&rig, &relay, "holding", "a standby of synchronized_standby_slots does not have them yet");
+    assert!(!is_confirmed());
+    eventually("the row to be confirmed", || {
+        catch_up();
+        is_confirmed()
+    });
+    assert_eq!(rig.value("SELECT count(*) FROM walpost.dead_letter"), "1");
+    relay.stop(LIMIT).unwrap().assert_success();
+}
+
+#[test]
+fn while_a_standby_that_is_waited_for_lags_the_relay_is_not_ready_and_says_why() {
+    let (_postgres, rig) = lagging("lagging");
     let relay = rig.start_streaming();
     rig.insert("key", 0, 10);
     assert_told(&rig, &relay, "streaming", "synchronized_standby_slots");

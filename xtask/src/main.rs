@@ -64,7 +64,7 @@ Commands:
                              --rate N              single-event transactions a second, may be given several times; by default 500 and 5,000
                              --seconds S           for how long each, after three that do not count; by default 20
                              --runs R, --json FILE as above
-  chaos [--minutes N] [--seed S] [--faults A,B] [--store postgres|file | --exactly-once] [--release] [--list]
+  chaos [--minutes N] [--seed S] [--faults A,B] [--store postgres|file | --exactly-once] [--pause-ms N] [--release] [--list]
                            Let writers write, do one fault after another to relay, servers and network for three minutes, and
                            hold every row against every record that came. Fails if anything is lost, out of order, altered, not
                            committed, or repeated without need, and if a fault did not hit. A seed that was printed can be replayed;

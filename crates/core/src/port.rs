@@ -180,6 +180,9 @@ pub trait DeadLetters {
     /// # Errors
     /// The store cannot be written.
     fn conclude(&mut self, ends: &[(LetterId, Conclusion)]) -> impl Future<Output = Result<(), Self::Error>>;
+
+    /// Deletes some of the letters that ended long ago, if it is time to. For whoever has nothing else to ask; what fails is tried again another time.
+    fn tidy(&mut self) -> impl Future<Output = ()>;
 }
 
 /// Asks the catalogue for what pgoutput does not tell.

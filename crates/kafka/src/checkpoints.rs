@@ -20,7 +20,7 @@ use walpost_core::position::{Checkpoint, Epoch};
 use crate::compacted::{self, Purpose, Refused};
 use crate::settings::Settings;
 use crate::settle::settle;
-use crate::topic::{ReadError, read_partition};
+use crate::topic::{ReadError, read_last};
 use crate::transactional::{PARTITION, Transactional};
 
 use form::Fault;
@@ -31,14 +31,19 @@ const SETTLE_LIMIT: Duration = Duration::from_secs(70);
 /// How long a writer may take to go.
 const CLOSE: Duration = Duration::from_secs(2);
 
-/// Only segments that are closed are compacted, and a start reads all that was not. At ten checkpoints a second the broker's default of
-/// 1 GiB would be weeks of them.
+/// A relay that has been away reads what others wrote meanwhile and was not compacted. Only segments that are closed are, and at ten checkpoints a second
+/// the broker's default of 1 GiB would be weeks of them; the markers of their transactions stay for `delete.retention.ms`.
 const PURPOSE: Purpose = Purpose {
     things: "checkpoints",
     thing: "a checkpoint",
     key: "checkpoint.topic",
     where_deleted: "and a relay that was idle starts without one",
-    config: &[("cleanup.policy", "compact"), ("segment.bytes", "16777216"), ("min.cleanable.dirty.ratio", "0.1")],
+    config: &[
+        ("cleanup.policy", "compact"),
+        ("segment.bytes", "16777216"),
+        ("min.cleanable.dirty.ratio", "0.1"),
+        ("delete.retention.ms", "3600000"),
+    ],
     largest_record: None,
 };
 
@@ -86,9 +91,6 @@ impl CheckpointError {
     #[must_use]
     pub fn remedy(&self) -> Option<String> {
         match self {
-            Self::Read(ReadError::TooLarge { .. }) => {
-                Some("name a topic in checkpoint.topic that holds nothing but checkpoints".to_owned())
-            }
             Self::Read(error) => compacted::remedy_of_reading(error, &PURPOSE),
             Self::Write(failure) => compacted::remedy_of_writing(failure),
             Self::NotClaimed => None,
@@ -214,12 +216,10 @@ impl port::Checkpoints for CheckpointTopic {
 
     /// The last that was committed. Nothing that is written meanwhile is waited for.
     async fn load(&mut self) -> Result<Option<Checkpoint>, CheckpointError> {
-        let (settings, topic) = (self.settings.clone(), self.topic.clone());
-        let read = tokio::task::spawn_blocking(move || read_partition(&settings, &topic, PARTITION)).await;
+        let (settings, topic, relay) = (self.settings.clone(), self.topic.clone(), self.relay.clone());
+        let read = tokio::task::spawn_blocking(move || read_last(&settings, &topic, PARTITION, relay.as_bytes())).await;
         let lost = |_| ReadError::Kafka { topic: self.topic.clone(), reason: "the reader has died".to_owned() };
-        let values = read.map_err(lost).flatten().map_err(CheckpointError::Read)?;
-        let ours = values.into_iter().find(|(key, _)| key == self.relay.as_bytes());
-        let Some((_, Some(value))) = ours else { return Ok(None) };
+        let Some(value) = read.map_err(lost).flatten().map_err(CheckpointError::Read)? else { return Ok(None) };
         let checkpoint = form::decode(&value).map_err(|fault| match fault {
             Fault::Newer(found) => CheckpointError::NewerFormat { found },
             Fault::Damaged(reason) => {

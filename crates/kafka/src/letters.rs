@@ -228,7 +228,11 @@ impl LetterTopic {
         compacted::check(&self.settings, self.records.topic(), &PURPOSE).await
     }
 
-    async fn catch_up(&mut self) -> Result<(), LetterError> {
+    /// Reads what was committed since it was last read, and writes nothing.
+    ///
+    /// # Errors
+    /// The topic cannot be read.
+    pub async fn catch_up(&mut self) -> Result<(), LetterError> {
         self.reader.catch_up().await.map_err(LetterError::Read)?;
         self.ending.clear();
         Ok(())
@@ -239,12 +243,16 @@ impl LetterTopic {
         move |failure| LetterError::Write(letter_failure(failure, &topic))
     }
 
+    fn is_tidy(&self) -> bool {
+        self.tidied.is_some_and(|at| at.elapsed() < TIDY_INTERVAL)
+    }
+
     /// Gives up the keys of some of the letters that ended long ago. Where it fails it is tried again by the next look.
     ///
     /// A row whose letter is gone, and that comes again after all, is a new one: a relay would have to be away for as long as letters are kept, from the
     /// second on in which it ended one. That is a repeat, and no loss.
-    async fn tidy(&mut self) {
-        if self.tidied.is_some_and(|at| at.elapsed() < TIDY_INTERVAL) {
+    async fn purge(&mut self) {
+        if self.is_tidy() {
             return;
         }
         let now = now();
@@ -275,7 +283,7 @@ impl DeadLetters for LetterTopic {
         let settled = settle(&self.settings, self.records.topic(), PARTITION, self.settle_limit).await;
         settled.map_err(LetterError::Read)?;
         self.catch_up().await?;
-        self.tidy().await;
+        self.purge().await;
         let index = self.reader.index();
         let mut unreadable = index.unreadable().into_iter();
         match unreadable.next() {
@@ -312,7 +320,7 @@ impl DeadLetters for LetterTopic {
 
     async fn marked(&mut self, limit: usize, is_overtaking: bool) -> Result<Vec<Marked>, LetterError> {
         self.catch_up().await?;
-        self.tidy().await;
+        self.purge().await;
         let chosen = {
             let mut index = self.reader.index();
             let chosen = index.marked(limit, ANSWER_BYTES, is_overtaking);
@@ -352,6 +360,19 @@ impl DeadLetters for LetterTopic {
             self.reader.index().has_acted(*id);
         }
         Ok(())
+    }
+
+    async fn tidy(&mut self) {
+        if self.is_tidy() {
+            return;
+        }
+        match self.catch_up().await {
+            Ok(()) => self.purge().await,
+            Err(error) => {
+                self.tidied = Some(Instant::now());
+                debug!(?error, "ended letters are kept for longer");
+            }
+        }
     }
 }
 

@@ -34,6 +34,7 @@ pub(crate) async fn settle(
         let reader = topic::connect_to_undecided(&given, None, &name)?;
         topic::partitions_of(&reader, &name, |id| id == partition)?;
         let written = topic::end_of(&reader, &name, partition)?;
+        beside_the_loop(move || drop(reader));
         Ok((written, Reader::new(topic::connect(&given, None, &name)?)))
     })
     .await?;

@@ -1,4 +1,4 @@
-//! Reads a small compacted topic from its beginning to its end: that of a Connect cluster's offsets, or of checkpoints.
+//! Reads a compacted topic: a Connect cluster's offsets, checkpoints, dead letters.
 //!
 //! It joins no group, commits nothing and waits for nothing that is written meanwhile. Of transactions it sees what was committed.
 
@@ -16,6 +16,7 @@ use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 use tracing::debug;
 
 use crate::context::is_rejection;
+use crate::letters::beside_the_loop;
 use crate::properties;
 use crate::settings::Settings;
 
@@ -34,6 +35,10 @@ const LISTEN: Duration = Duration::from_millis(100);
 /// The keys and their last values together; far more than any cluster has offsets. What was written before them, and not compacted
 /// yet, does not count.
 const MAX_BYTES: usize = 256 << 20;
+
+/// How many offsets before the end a key is looked for first, and how many times as many each time that it is not found.
+const TAIL: i64 = 256;
+const WIDER: i64 = 32;
 
 /// The last value of each key; `None` where the last record is a tombstone.
 pub type LastValues = Vec<(Vec<u8>, Option<Vec<u8>>)>;
@@ -129,33 +134,8 @@ impl ReadError {
 /// # Errors
 /// The topic is missing or too large, or the brokers cannot be reached or refuse.
 pub fn read_topic(settings: &Settings, servers: Option<&str>, topic: &str) -> Result<LastValues, ReadError> {
-    read_partitions(settings, servers, topic, |_| true)
-}
-
-/// The same of one partition.
-pub(crate) fn read_partition(settings: &Settings, topic: &str, partition: i32) -> Result<LastValues, ReadError> {
-    read_partitions(settings, None, topic, |id| id == partition)
-}
-
-/// Whether there is this partition, and whether this user may read it.
-pub(crate) fn look_at_partition(settings: &Settings, topic: &str, partition: i32) -> Result<usize, ReadError> {
-    let consumer = connect(settings, None, topic)?;
-    let (_, replicas) = one_of(partitions_with_replicas(&consumer, topic, |id| id == partition)?, topic)?;
-    end_of(&consumer, topic, partition).map(|_| replicas)
-}
-
-fn one_of<T>(partitions: Vec<T>, topic: &str) -> Result<T, ReadError> {
-    partitions.into_iter().next().ok_or_else(|| ReadError::Missing { topic: topic.to_owned() })
-}
-
-fn read_partitions(
-    settings: &Settings,
-    servers: Option<&str>,
-    topic: &str,
-    is_wanted: impl Fn(i32) -> bool,
-) -> Result<LastValues, ReadError> {
     let consumer = connect(settings, servers, topic)?;
-    let partitions = partitions_of(&consumer, topic, is_wanted)?;
+    let partitions = partitions_of(&consumer, topic, |_| true)?;
     let mut last: BTreeMap<Vec<u8>, Option<Vec<u8>>> = BTreeMap::new();
     let (mut bytes, since) = (0, Instant::now());
     let mut take = |message: &BorrowedMessage<'_>| {
@@ -174,6 +154,47 @@ fn read_partitions(
         read_until(&consumer, topic, (partition, Offset::Beginning), end, &mut take)?;
     }
     Ok(last.into_iter().collect())
+}
+
+/// The last value of one key, looked for from the end of a partition. Compaction leaves the newest segment alone, and the marker of each transaction for
+/// `delete.retention.ms`: of a busy relay that is millions of records, of which it is nearly always the last that counts.
+pub(crate) fn read_last(
+    settings: &Settings,
+    topic: &str,
+    partition: i32,
+    key: &[u8],
+) -> Result<Option<Vec<u8>>, ReadError> {
+    let mut tail = TAIL;
+    loop {
+        // A new one each time, for what it still had of the end would be taken for all there is.
+        let consumer = connect(settings, None, topic)?;
+        partitions_of(&consumer, topic, |id| id == partition)?;
+        let end = end_of(&consumer, topic, partition)?;
+        let start = if end > tail { Offset::Offset(end - tail) } else { Offset::Beginning };
+        let mut last = None;
+        read_until(&consumer, topic, (partition, start), end, |message| {
+            if message.key() == Some(key) {
+                last = Some(message.payload().map(<[u8]>::to_vec));
+            }
+            Ok(())
+        })?;
+        beside_the_loop(move || drop(consumer));
+        if last.is_some() || start == Offset::Beginning {
+            return Ok(last.flatten());
+        }
+        tail = tail.saturating_mul(WIDER);
+    }
+}
+
+/// Whether there is this partition, and whether this user may read it.
+pub(crate) fn look_at_partition(settings: &Settings, topic: &str, partition: i32) -> Result<usize, ReadError> {
+    let consumer = connect(settings, None, topic)?;
+    let (_, replicas) = one_of(partitions_with_replicas(&consumer, topic, |id| id == partition)?, topic)?;
+    end_of(&consumer, topic, partition).map(|_| replicas)
+}
+
+fn one_of<T>(partitions: Vec<T>, topic: &str) -> Result<T, ReadError> {
+    partitions.into_iter().next().ok_or_else(|| ReadError::Missing { topic: topic.to_owned() })
 }
 
 /// A client for reading what was committed, which has asked nobody anything yet.
@@ -407,6 +428,12 @@ fn config(settings: &Settings, servers: Option<&str>) -> ClientConfig {
         .set("enable.partition.eof", "true")
         // A broker that has nothing more would otherwise let half a second pass before it says so, and before the client can ask for something else.
         .set("fetch.wait.max.ms", "10")
+        // By default librdkafka reads 64 MiB ahead, and then rests for a second. A fetch is counted as it is compressed, and held as it is not; a
+        // larger batch comes all the same (KIP-74).
+        .set("max.partition.fetch.bytes", "131072")
+        .set("queued.max.messages.kbytes", "2048")
+        .set("queued.min.messages", "2000")
+        .set("fetch.queue.backoff.ms", "1")
         .set("isolation.level", "read_committed")
         .set("auto.offset.reset", "earliest")
         .set("allow.auto.create.topics", "false");

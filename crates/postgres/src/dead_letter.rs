@@ -42,6 +42,9 @@ pub enum Error {
         #[source]
         source: SqlError,
     },
+    /// Letters are written, and would be lost in a failover.
+    #[error("a standby of synchronized_standby_slots does not have them yet; bring it back, or take its name out")]
+    StandbyLags,
     /// Nobody has made the table.
     #[error("the table walpost.dead_letter does not exist")]
     NoTable,
@@ -93,6 +96,7 @@ impl Error {
     pub fn class(&self) -> Class {
         match self {
             Self::Postgres { source } | Self::Rows { source } => source.class(),
+            Self::StandbyLags => Class::Transient,
             Self::NoTable => Class::NeedsOperator("run: walpost init"),
             Self::TooLarge { .. } => Class::NeedsOperator(
                 "let the broker take the record (max.message.bytes of its topic, message.max.bytes of sink.kafka), or go on without its \

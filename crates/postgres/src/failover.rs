@@ -6,6 +6,9 @@
 //!
 //! What it does not do: look at a standby.
 
+use std::time::{Duration, Instant};
+
+use tokio_postgres::types::PgLsn;
 use walpost_core::finding::Finding;
 
 use crate::connection::{ConnectionSettings, Endpoint};
@@ -38,6 +41,29 @@ SELECT current_setting('server_version_num')::int AS version,
                 (SELECT count(*) FROM pg_stat_replication r WHERE state = 'streaming' AND NOT EXISTS (
                     SELECT FROM pg_replication_slots s WHERE s.active_pid = r.pid AND s.slot_type = 'logical'))) AS standbys,
        coalesce(current_setting('synchronized_standby_slots', true), '') AS waits_for";
+
+// As `StandbySlotsHaveCaughtup` in slot.c has it: a slot that is named and missing lags too.
+const HAVE_CAUGHT_UP: &str = "
+SELECT coalesce(bool_and(coalesce(s.restart_lsn >= $1, false)), true)
+FROM regexp_matches(lower(current_setting('synchronized_standby_slots', true)), '[a-z0-9_]+', 'g') AS named
+LEFT JOIN pg_replication_slots s ON s.slot_name = named[1]";
+
+/// Between two looks at the slots of the standbys.
+const LOOK_AGAIN: Duration = Duration::from_millis(10);
+
+/// Waits until the standbys of `synchronized_standby_slots` have all that is committed by now; answers whether they do within `limit`.
+pub(crate) async fn wait_for_standbys(session: &Session, limit: Duration) -> Result<bool, Error> {
+    let flushed: PgLsn = field(&session.query_one("SELECT pg_current_wal_flush_lsn()", &[]).await?, 0)?;
+    let since = Instant::now();
+    while since.elapsed() < limit {
+        if field(&session.query_one(HAVE_CAUGHT_UP, &[&flushed]).await?, 0)? {
+            return Ok(true);
+        }
+        // The server tells nobody but its walsenders when a slot has moved.
+        tokio::time::sleep(LOOK_AGAIN).await;
+    }
+    Ok(false)
+}
 
 /// Looks at server and slot.
 ///

@@ -35,10 +35,10 @@ pub async fn open_letters(session: &Session, relay: &str) -> Result<u64, Error> 
     Ok(counts.first().and_then(|count| u64::try_from(*count).ok()).unwrap_or_default())
 }
 
-/// `undefined_table`; a schema that does not exist is told so as well.
+/// `undefined_table`, as a schema that does not exist is told too; and `insufficient_privilege`, for a role needs no right to a table that it does not use.
 fn or_nothing<T: Default>(answer: Result<T, Error>) -> Result<T, Error> {
     match answer {
-        Err(error) if error.sqlstate() == Some("42P01") => Ok(T::default()),
+        Err(error) if matches!(error.sqlstate(), Some("42P01" | "42501")) => Ok(T::default()),
         answer => answer,
     }
 }

@@ -72,7 +72,7 @@ async fn source_findings(settings: &Settings, with_start: bool) -> Result<Vec<Fi
     Ok(findings)
 }
 
-/// Letters of a name that the relay had before. What keeps them from being read is told elsewhere.
+/// Letters of a name, or in a store, that the relay had before. What keeps them from being read is told elsewhere.
 async fn former_letters(settings: &Settings, sql: &sql::Session) -> Option<Finding> {
     former::letters(sql, settings).await.unwrap_or_else(|unknown| {
         tracing::debug!(?unknown, "letters of a former name could not be looked for");

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 use walpost_core::poison::{Conclusion, DeadLetter, Inventory, LetterId, Marked};
 use walpost_core::port::{DeadLetters, Ticket};
 
@@ -21,6 +21,9 @@ const LOOK_FOR_MARKED: Duration = Duration::from_secs(1);
 
 /// How long a store that told of nothing but what is known is left alone at first. A commit comes into sight within a moment.
 const LOOK_BEHIND: Duration = Duration::from_millis(20);
+
+/// How long a store is asked for nothing before it is told to tidy.
+const IDLE: Duration = Duration::from_secs(2);
 
 /// How many marked letters are taken at once: what one transaction of a store takes back when they have ended.
 const MARKED_AT_ONCE: usize = BATCH;
@@ -119,7 +122,7 @@ impl LetterWriter {
         let (works, mut incoming) = mpsc::channel(1);
         let (outgoing, answers) = mpsc::channel(1);
         tokio::task::spawn_local(async move {
-            while let Some(work) = incoming.recv().await {
+            while let Some(work) = tidy_until_asked(&mut store, &mut incoming).await {
                 let is_look = matches!(work, Work::Look(_));
                 let failed = |error| match describe(&error) {
                     reason if is_look => Failed::Look { reason: reason.into(), is_new: true },
@@ -263,6 +266,16 @@ impl LetterWriter {
     /// Since when it is not known which letters are marked, where a look has failed or is not answered yet.
     pub(super) fn unread(&self) -> Option<Unread> {
         self.unread.clone().or(self.looking_since.map(|since| Unread { since, reason: None }))
+    }
+}
+
+/// Waits for the next work. While no letter is open there is none, and those that have ended grow old all the same.
+async fn tidy_until_asked<L: DeadLetters>(store: &mut L, incoming: &mut mpsc::Receiver<Work>) -> Option<Work> {
+    loop {
+        match timeout(IDLE, incoming.recv()).await {
+            Ok(work) => return work,
+            Err(_) => store.tidy().await,
+        }
     }
 }
 

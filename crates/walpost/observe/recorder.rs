@@ -153,11 +153,6 @@ impl Recorder {
         self.enter(Phase::Reconnecting(reason.to_owned()));
     }
 
-    /// Our own last connection still has the slot, as this says: there is no other attempt until it has not.
-    pub fn lingering(&mut self, reason: &str) {
-        self.enter(Phase::Reconnecting(reason.to_owned()));
-    }
-
     /// Another has the slot.
     pub fn standing_by(&mut self, reason: &str) {
         self.enter(Phase::StandingBy(reason.to_owned()));

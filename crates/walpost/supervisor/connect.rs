@@ -95,6 +95,7 @@ impl Supervisor {
         self.check_outboxes(&look).await?;
         let stream = self.take_slot(&look).await?;
         let checkpoint = self.take_checkpoint(&mut look).await?;
+        self.letters_of_another = None;
         // After the claim: what another relay of this name set aside is there, and so is what a transaction left whose end nobody heard.
         let (letters, inventory) = self.take_inventory().await?;
         let beginning = self.beginning(&look, &checkpoint, inventory);

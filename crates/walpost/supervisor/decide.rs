@@ -53,7 +53,7 @@ pub(super) enum Trouble {
     Unpublished(Finding),
     /// No row of an outbox could be published; all that is wrong.
     Misfit(Vec<Finding>),
-    /// Rows lie there that were set aside under a name that the relay had before.
+    /// Rows lie there that were set aside under a name, or in a store, that the relay had before.
     Renamed(Finding),
     /// The checkpoint has moved between our look at it and our hold of the slot.
     Moved,

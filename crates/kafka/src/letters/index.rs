@@ -12,11 +12,13 @@
 
 mod ended;
 mod entry;
+mod written;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::ops::Bound;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use tracing::warn;
 use walpost_core::poison::operator::{State, Unreadable, Why};
@@ -33,6 +35,10 @@ use super::parts::{Gathered, PartOf};
 
 /// How many damaged records are remembered by name.
 const NAMED: usize = 20;
+
+/// Tombstones are compacted away after `delete.retention.ms`, a day by default. Who has not read for that long may miss the end of a letter, and would keep
+/// its key parked for ever.
+const STALE_AFTER: Duration = Duration::from_hours(12);
 
 /// A record of the topic.
 #[derive(Debug, Clone, Copy)]
@@ -64,12 +70,16 @@ pub(crate) struct Index {
     /// How often it was cleared: who reads into it goes on only with what he began with.
     generation: u64,
     next: i64,
+    /// When it was last read to its end.
+    read_at: Option<Instant>,
     /// The last record that was read, and a hash of it: by them the topic is known again.
     witness: Option<(i64, u64)>,
     letters: BTreeMap<RowId, Entry>,
     /// Letters that have ended, of which little is kept; and those of which all is kept though they had ended once.
     ended: BTreeMap<RowId, Ended>,
     reopened: BTreeSet<RowId>,
+    /// The parts of letters that were written more than once.
+    other_writings: BTreeSet<(RowId, Kind)>,
     /// The letters that are whole, by their numbers, in the order in which they were set aside.
     ids: BTreeMap<i64, RowId>,
     /// Of each key the letters that have not ended.
@@ -109,10 +119,12 @@ impl Index {
             is_detailed,
             generation: 0,
             next: 0,
+            read_at: None,
             witness: None,
             letters: BTreeMap::new(),
             ended: BTreeMap::new(),
             reopened: BTreeSet::new(),
+            other_writings: BTreeSet::new(),
             ids: BTreeMap::new(),
             queues: BTreeMap::new(),
             going: BTreeSet::new(),
@@ -134,6 +146,14 @@ impl Index {
     /// Everything up to this offset was read, markers of transactions among it.
     pub(super) fn has_read_to(&mut self, end: i64) {
         self.next = self.next.max(end);
+        self.read_at = Some(Instant::now());
+    }
+
+    /// Forgets everything if it is too old to be read on from.
+    pub(super) fn clear_if_stale(&mut self, now: Instant) {
+        if self.read_at.is_some_and(|read_at| now.duration_since(read_at) > STALE_AFTER) {
+            self.clear();
+        }
     }
 
     /// Forgets everything, to be read from the beginning.
@@ -168,19 +188,24 @@ impl Index {
         match key::read(&self.relay, told.key) {
             None => {}
             Some(Err(NoKey)) => self.name_damaged(told.offset, "its key is none that a relay wrote"),
-            Some(Ok((row, kind))) if self.fold_ended(row, kind, told) => {}
-            Some(Ok((row, kind))) => {
-                let before = self.strike_out(&row);
-                if let Err((offset, fault)) = self.take(row, kind, told) {
-                    self.take_fault(row, kind, offset, &fault.to_string());
-                }
-                let after = self.enter(&row);
-                if let Some((id, queue)) = after.or(before) {
-                    self.mark_from(id, &queue);
-                }
-                self.shorten(row);
-            }
+            Some(Ok((row, kind))) => self.fold_ours(row, kind, told),
         }
+    }
+
+    fn fold_ours(&mut self, row: RowId, kind: Kind, told: &Told<'_>) {
+        self.note_key(row, kind, told.value.is_none());
+        if self.fold_ended(row, kind, told) {
+            return;
+        }
+        let before = self.strike_out(&row);
+        if let Err((offset, fault)) = self.take(row, kind, told) {
+            self.take_fault(row, kind, offset, &fault.to_string());
+        }
+        let after = self.enter(&row);
+        if let Some((id, queue)) = after.or(before) {
+            self.mark_from(id, &queue);
+        }
+        self.shorten(row);
     }
 
     fn name_damaged(&mut self, offset: i64, reason: &str) {
@@ -195,8 +220,8 @@ impl Index {
         let entry = self.letters.entry(row).or_default();
         let place = match kind {
             Kind::Standing => &mut entry.unread_standing,
-            Kind::Part(_) if entry.letter.is_none() => &mut entry.unread_letter,
-            Kind::Part(_) | Kind::Mark => return self.name_damaged(offset, reason),
+            Kind::Part(..) if entry.letter.is_none() => &mut entry.unread_letter,
+            Kind::Part(..) | Kind::Mark => return self.name_damaged(offset, reason),
         };
         warn!(offset, reason, "a dead letter of this relay cannot be read");
         let key = key::write(&self.relay, &row, kind);
@@ -214,18 +239,10 @@ impl Index {
     pub(super) fn keys_of_unreadable(&self, ids: &[i64]) -> (Vec<String>, usize) {
         let is_meant = |entry: &Entry| entry.unreadable().is_some_and(|letter| ids.contains(&letter.id));
         let meant: Vec<_> = self.letters.iter().filter(|(_, entry)| is_meant(entry)).collect();
-        (meant.iter().flat_map(|(row, entry)| self.keys(row, entry)).collect(), meant.len())
-    }
-
-    /// All keys that were written of a letter; how it stands is last.
-    fn keys(&self, row: &RowId, entry: &Entry) -> impl Iterator<Item = String> + use<'_> {
-        self.keys_of(*row, entry.parts, entry.marking.is_some())
-    }
-
-    fn keys_of(&self, row: RowId, parts: u32, is_marked: bool) -> impl Iterator<Item = String> + use<'_> {
-        let parts = (1..=parts).map(Kind::Part);
-        let mark = is_marked.then_some(Kind::Mark);
-        parts.chain(mark).chain([Kind::Standing]).map(move |kind| key::write(&self.relay, &row, kind))
+        (
+            meant.iter().flat_map(|(row, entry)| self.keys_of(**row, entry.written, entry.marking.is_some())).collect(),
+            meant.len(),
+        )
     }
 
     /// The fault comes with the offset of the record that has it: of a letter the first of its parts.
@@ -242,15 +259,13 @@ impl Index {
                 entry.marking = Some((told.offset, form::read_marking(value).map_err(here)?));
             }
             // A letter that has lost a part is none.
-            (Kind::Part(_), None) => {
+            (Kind::Part(..), None) => {
                 entry.gathering.clear();
                 entry.letter = None;
                 entry.unread_letter = None;
             }
-            (Kind::Part(number), Some(value)) => {
-                entry.parts = entry.parts.max(number);
+            (Kind::Part(number, _), Some(value)) => {
                 let of = PartOf::read(number, told.part, told.writing).ok_or(here(Fault::Field("headers")))?;
-                entry.parts = entry.parts.max(of.count);
                 if let Some(gathered) = entry.gathering.take(told.offset, number, of, value) {
                     let first = gathered.offsets.first().copied().unwrap_or(told.offset);
                     return self.add(row, gathered).map_err(|fault| (first, fault));
@@ -504,10 +519,14 @@ impl Index {
     pub(super) fn ended_before(&self, time: Timestamp, limit: usize) -> Vec<String> {
         let is_over = |entry: &Entry| !entry.is_open() && entry.ended_at().is_some_and(|at| at < time);
         let whole = self.letters.iter().filter(|(_, entry)| is_over(entry));
-        let whole = whole.map(|(row, entry)| (*row, entry.parts, entry.marking.is_some()));
+        let whole = whole.map(|(row, entry)| (*row, entry.written, entry.marking.is_some()));
         let short = self.ended.iter().filter(|(_, ended)| ended.at < time);
-        let short = short.map(|(row, ended)| (*row, ended.parts, ended.is_marked));
-        whole.chain(short).take(limit).flat_map(|(row, parts, is_marked)| self.keys_of(row, parts, is_marked)).collect()
+        let short = short.map(|(row, ended)| (*row, ended.written, ended.is_marked));
+        whole
+            .chain(short)
+            .take(limit)
+            .flat_map(|(row, written, is_marked)| self.keys_of(row, written, is_marked))
+            .collect()
     }
 }
 

@@ -1,8 +1,9 @@
 //! The keys of the records: whose letter, of which row, and which of its records.
 //!
-//! `orders:1:16/B3748000:4:800000000123456:letter:1`. A relay's name has no colon, and neither has anything else of a key.
+//! `orders:1:16/B3748000:4:800000000123456:letter:1:9f3a07c2`. A relay's name has no colon, and neither has anything else of a key.
 
 use std::fmt;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use walpost_core::lsn::Lsn;
 use walpost_core::poison::DeadLetter;
@@ -37,11 +38,32 @@ impl fmt::Display for RowId {
     }
 }
 
+/// Which writing of a letter a part belongs to.
+///
+/// Compaction keeps the last record of each key. Were the keys of two writings the same, a part that a frozen relay writes late would take the place of
+/// one of the letter that counts: that would be whole no more, or stand behind the letters that wait for it. The default is that of a key which names none.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Writing([u8; 4]);
+
+impl Writing {
+    /// Of the writing of this name.
+    pub(super) fn of(name: &str) -> Self {
+        let mut hasher = DefaultHasher::new();
+        name.hash(&mut hasher);
+        let [a, b, c, d, ..] = hasher.finish().to_be_bytes();
+        Self([a, b, c, d])
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        u32::from_str_radix(text, 16).ok().map(|number| Self(number.to_be_bytes()))
+    }
+}
+
 /// Which of a letter's records.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
     /// A part of the letter itself, counted from 1.
-    Part(u32),
+    Part(u32, Writing),
     /// How it stands.
     Standing,
     /// What an operator asked for.
@@ -51,7 +73,8 @@ pub(super) enum Kind {
 impl fmt::Display for Kind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Part(number) => write!(f, "letter:{number}"),
+            Self::Part(number, writing) if *writing == Writing::default() => write!(f, "letter:{number}"),
+            Self::Part(number, Writing(bytes)) => write!(f, "letter:{number}:{:08x}", u32::from_be_bytes(*bytes)),
             Self::Standing => f.write_str("state"),
             Self::Mark => f.write_str("mark"),
         }
@@ -80,7 +103,10 @@ fn parse(text: &str) -> Option<(RowId, Kind)> {
     let ordinal = fields.next()?.parse().ok()?;
     let commit_time = Timestamp::from_postgres_micros(fields.next()?.parse().ok()?);
     let kind = match (fields.next()?, fields.next()) {
-        ("letter", Some(number)) => Kind::Part(number.parse().ok().filter(|number| *number > 0)?),
+        ("letter", Some(number)) => {
+            let writing = fields.next().map_or(Some(Writing::default()), Writing::parse)?;
+            Kind::Part(number.parse().ok().filter(|number| *number > 0)?, writing)
+        }
         ("state", None) => Kind::Standing,
         ("mark", None) => Kind::Mark,
         _ => return None,
@@ -101,8 +127,8 @@ mod tests {
     #[test]
     fn keys_are_read_back_and_sort_a_letters_records_together() {
         for (kind, expected) in [
-            (Kind::Part(1), "orders:1:16/B3748000:4:800000000123456:letter:1"),
-            (Kind::Part(u32::MAX), "orders:1:16/B3748000:4:800000000123456:letter:4294967295"),
+            (Kind::Part(1, Writing([0, 0x3a, 7, 0xc2])), "orders:1:16/B3748000:4:800000000123456:letter:1:003a07c2"),
+            (Kind::Part(u32::MAX, Writing::default()), "orders:1:16/B3748000:4:800000000123456:letter:4294967295"),
             (Kind::Standing, "orders:1:16/B3748000:4:800000000123456:state"),
             (Kind::Mark, "orders:1:16/B3748000:4:800000000123456:mark"),
         ] {
@@ -128,6 +154,7 @@ mod tests {
             "1:16/B3748000:4:5:letter",
             "1:16/B3748000:4:5:letter:0",
             "1:16/B3748000:4:5:letter:x",
+            "1:16/B3748000:4:5:letter:1:x",
             "1:16/B3748000:4:5:state:1",
             "1:16/B3748000:4:5:mark:",
             "x:16/B3748000:4:5:mark",

@@ -82,6 +82,7 @@ impl Reader {
     /// Reads into the index what was committed by now and is not there yet.
     pub(super) async fn catch_up(&mut self) -> Result<(), ReadError> {
         let index = self.index.clone();
+        index.lock().clear_if_stale(Instant::now());
         if self.has_read && index.lock().next() == 0 {
             // What a client still holds continues what was read; from the beginning nothing does.
             self.drop_client();

@@ -10,7 +10,7 @@ use walpost_core::record::{Header, Headers, Record};
 use walpost_core::time::Timestamp;
 
 use super::form::{self, Marking, Standing};
-use super::key::{self, Kind, RowId};
+use super::key::{self, Kind, RowId, Writing};
 use super::parts::{self, PART, PartOf, WRITING};
 use crate::transactional::PARTITION;
 
@@ -43,7 +43,7 @@ impl Records {
         let (row, writing) = (RowId::of(letter), parts::new_writing(now));
         let part = |(number, bytes): (u32, usize)| {
             let headers = [(PART, PartOf::header(number, count)), (WRITING, writing.clone())];
-            let record = self.record(&row, Kind::Part(number), rest.split_to(bytes), now);
+            let record = self.record(&row, Kind::Part(number, Writing::of(&writing)), rest.split_to(bytes), now);
             Record { headers: headers.into_iter().map(header).collect(), ..record }
         };
         (1..).zip(cut).map(part).collect()

@@ -19,11 +19,15 @@ use super::parked::{self, Share};
 use super::text::{self, Repertoire};
 use crate::connection::ConnectionSettings;
 use crate::error::Error as SqlError;
+use crate::failover;
 use crate::server_time::ServerTime;
 use crate::sql::Session;
 
 /// How long a statement may take: a letter is as large as its row.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How long standbys are waited for before it is said that they lag.
+const STANDBY_LIMIT: Duration = Duration::from_secs(5);
 
 /// What [`DeadLetters::marked`] answers at once weighs no more than this, unless it is one letter.
 const ANSWER_BYTES: i64 = 16 << 20;
@@ -201,6 +205,7 @@ pub struct LetterStore {
     connection: ConnectionSettings,
     relay: String,
     keep_ended: Duration,
+    is_for_standbys: bool,
     session: Option<Session>,
     repertoire: Option<Repertoire>,
     purged: Option<Instant>,
@@ -219,11 +224,27 @@ impl LetterStore {
             connection,
             relay: relay.into(),
             keep_ended,
+            is_for_standbys: false,
             session: None,
             repertoire: None,
             purged: None,
             told: BTreeMap::new(),
         }
+    }
+
+    /// Whether a letter counts as durable only once the standbys have it that the stream waits for. Their slot follows ours: without the letter, its row
+    /// would be neither an event nor a letter after a failover.
+    #[must_use]
+    pub fn for_standbys(self, is_for_standbys: bool) -> Self {
+        Self { is_for_standbys, ..self }
+    }
+
+    async fn wait_for_standbys(&mut self) -> Result<(), Error> {
+        // By the session that wrote: another might be one of the standby, promoted without what was written.
+        let session = self.session.take().ok_or(SqlError::Ended)?;
+        let has_arrived = failover::wait_for_standbys(&session, STANDBY_LIMIT).await?;
+        self.session = Some(session);
+        if has_arrived { Ok(()) } else { Err(Error::StandbyLags) }
     }
 
     /// Runs statements, all or none, and answers their rows. Once more on a session that turns out to be dead: each of them may run twice.
@@ -336,6 +357,9 @@ impl DeadLetters for LetterStore {
                 new.insert(letter::identity(&row)?);
             }
         }
+        if self.is_for_standbys {
+            self.wait_for_standbys().await?;
+        }
         // The same row twice is one letter.
         Ok(letters.iter().map(|letter| new.remove(&letter.identity)).collect())
     }
@@ -379,6 +403,10 @@ impl DeadLetters for LetterStore {
         }
         self.purge().await;
         Ok(())
+    }
+
+    async fn tidy(&mut self) {
+        self.purge().await;
     }
 }
 

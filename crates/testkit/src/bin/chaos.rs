@@ -8,8 +8,7 @@ use std::time::Duration;
 use walpost_testkit::chaos::{Error, Fault, Options, PAUSE, Schedule, Store, faults_of, run};
 use walpost_testkit::checker::Repeats;
 
-const USAGE: &str =
-    "usage: chaos WALPOST [--minutes N] [--seed S] [--faults A,B] [--store postgres|file | --exactly-once] [--list]";
+const USAGE: &str = "usage: chaos WALPOST [--minutes N] [--seed S] [--faults A,B] [--store postgres|file | --exactly-once] [--pause-ms N] [--list]";
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -35,6 +34,7 @@ struct Wanted {
     faults: Vec<Fault>,
     store: Option<Store>,
     repeats: Repeats,
+    pause: Duration,
     is_list: bool,
 }
 
@@ -55,7 +55,7 @@ fn play(arguments: &[String]) -> Result<bool, Error> {
         )));
     }
     let faults = if faults.is_empty() { possible } else { faults };
-    let options = Options { program: wanted.program, seed, store, repeats: wanted.repeats, pause: PAUSE };
+    let options = Options { program: wanted.program, seed, store, repeats: wanted.repeats, pause: wanted.pause };
     let outcome = run(&options, Schedule::of_seed(seed, &faults), Duration::from_secs(60 * wanted.minutes), say)?;
     say(&outcome.to_string());
     if !outcome.is_good() {
@@ -78,7 +78,8 @@ fn parse(arguments: &[String]) -> Result<Wanted, String> {
     let mut words = arguments.iter().map(String::as_str);
     let program = words.next().ok_or(USAGE)?.into();
     let (faults, repeats) = (Vec::new(), Repeats::Allowed);
-    let mut wanted = Wanted { program, minutes: 3, seed: None, faults, store: None, repeats, is_list: false };
+    let mut wanted =
+        Wanted { program, minutes: 3, seed: None, faults, store: None, repeats, pause: PAUSE, is_list: false };
     while let Some(word) = words.next() {
         let mut value = || words.next().ok_or(format!("{word} needs a value"));
         let number = |text: &str| text.parse().map_err(|_| format!("{word}: {text:?} is no number"));
@@ -88,6 +89,7 @@ fn parse(arguments: &[String]) -> Result<Wanted, String> {
             "--faults" => wanted.faults = value()?.split(',').map(str::parse).collect::<Result<_, _>>()?,
             "--store" => wanted.store = Some(store(value()?)?),
             "--exactly-once" => wanted.repeats = Repeats::Forbidden,
+            "--pause-ms" => wanted.pause = Duration::from_millis(number(value()?)?),
             "--list" => wanted.is_list = true,
             unknown => return Err(format!("there is no option {unknown}; {USAGE}")),
         }

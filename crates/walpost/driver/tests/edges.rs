@@ -265,6 +265,8 @@ impl DeadLetters for Letters {
         Self::attempt(&self.failing_looks).map(|()| marked())
     }
 
+    async fn tidy(&mut self) {}
+
     async fn conclude(&mut self, ends: &[(LetterId, Conclusion)]) -> Result<(), LettersAway> {
         Self::attempt(&self.failures).map(|()| self.ended.borrow_mut().extend_from_slice(ends))
     }

@@ -13,14 +13,14 @@ use walpost_core::time::Timestamp;
 use super::super::form;
 use super::super::key::{Kind, RowId};
 use super::super::parts::PartOf;
+use super::written::Written;
 use super::{Entry, Index, Told};
 
 /// See the module's documentation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Ended {
     pub(super) at: Timestamp,
-    /// The highest number of a part that was ever seen.
-    pub(super) parts: u32,
+    pub(super) written: Written,
     pub(super) is_marked: bool,
     /// No part of it was given up.
     is_whole: bool,
@@ -31,7 +31,7 @@ impl Ended {
         let is_over = !entry.is_open() && entry.letter.is_some() && entry.gathering.is_empty();
         let is_read = entry.unread_letter.is_none() && entry.unread_standing.is_none();
         let at = entry.ended_at().filter(|_| is_over && is_read)?;
-        Some(Self { at, parts: entry.parts, is_marked: entry.marking.is_some(), is_whole: true })
+        Some(Self { at, written: entry.written, is_marked: entry.marking.is_some(), is_whole: true })
     }
 }
 
@@ -98,9 +98,9 @@ impl Ended {
                 News::Damaged("the mark of an ended letter")
             }
             (Kind::Mark, Some(_)) => News::Ended(Self { is_marked: true, ..self }),
-            (Kind::Part(_), None) => News::Ended(Self { is_whole: false, ..self }),
-            (Kind::Part(number), Some(_)) => match PartOf::read(number, *part, *writing) {
-                Some(of) => News::Ended(Self { parts: self.parts.max(number).max(of.count), is_whole: true, ..self }),
+            (Kind::Part(..), None) => News::Ended(Self { is_whole: false, ..self }),
+            (Kind::Part(number, _), Some(_)) => match PartOf::read(number, *part, *writing) {
+                Some(_) => News::Ended(Self { is_whole: true, ..self }),
                 None => News::Damaged("the headers of a part of an ended letter"),
             },
         }

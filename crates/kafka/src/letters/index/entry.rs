@@ -9,13 +9,13 @@ use walpost_core::time::Timestamp;
 
 use super::super::form::{self, Document, Marking, Standing};
 use super::super::parts::Gathering;
+use super::written::Written;
 
 /// What is known of one row.
 #[derive(Debug, Default)]
 pub(in super::super) struct Entry {
     pub(super) gathering: Gathering,
-    /// The highest number of a part that was ever seen.
-    pub(super) parts: u32,
+    pub(super) written: Written,
     pub(in super::super) letter: Option<Known>,
     pub(super) standing: Option<Standing>,
     pub(super) marking: Option<(i64, Marking)>,

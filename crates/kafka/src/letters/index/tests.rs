@@ -209,8 +209,43 @@ fn the_same_row_again_is_the_same_letter_in_its_place() {
     assert_eq!((entry.attempts(), entry.last_at()), (2, Some(later(9))));
     assert_eq!(topic.ids(), ids);
     topic.compact();
-    assert_eq!(topic.ids().len(), 6);
+    assert_eq!(topic.ids(), ids);
     assert_eq!(topic.index.inventory().letters, 6);
+}
+
+#[test]
+fn whatever_a_frozen_relay_writes_late_of_a_letter_compaction_leaves_it_whole_and_in_front_and_tidying_leaves_nothing()
+{
+    let root = letter(0, Some("a"), bad());
+    let late = Topic::new().records.letter(&root, now());
+    for (frozen, killed) in (0..late.len()).flat_map(|frozen| (frozen..=late.len()).map(move |killed| (frozen, killed)))
+    {
+        let mut topic = Topic::new();
+        topic.index = Index::new("orders", false);
+        topic.append(late[..frozen].to_vec());
+        topic.set_aside(&root);
+        topic.set_aside(&letter(1, Some("a"), Cause::Parked));
+        let ids = topic.ids();
+        topic.append(late[frozen..killed].to_vec());
+        topic.compact();
+        assert_eq!((topic.ids(), topic.states()), (ids.clone(), "waiting waiting".to_owned()), "{frozen} {killed}");
+        assert!(ids.iter().all(|id| topic.conclude(*id, &Conclusion::Dropped)));
+        let keys = topic.index.ended_before(later(2), 10);
+        topic.append(keys.into_iter().map(|key| topic.records.tombstone(key, later(2))).collect());
+        assert!(topic.index.other_writings.is_empty());
+        topic.compact();
+        assert!(topic.log.iter().all(|(_, record)| record.value.is_none()), "{frozen} {killed}");
+    }
+}
+
+#[test]
+fn what_was_read_longer_ago_than_tombstones_are_kept_is_read_anew() {
+    let (mut topic, _) = queues();
+    topic.index.has_read_to(topic.end);
+    for (hours, next) in [(1, topic.end), (23, 0)] {
+        topic.index.clear_if_stale(Instant::now() + Duration::from_hours(hours));
+        assert_eq!(topic.index.next(), next);
+    }
 }
 
 #[test]
@@ -283,7 +318,7 @@ fn another_relays_records_are_none_of_ours_and_damaged_ones_are_named() {
         of("orders:what", "x"),
         of(&key::write("orders", &row, Kind::Standing), "{}"),
         of(&key::write("orders", &row, Kind::Mark), "x"),
-        of(&key::write("orders", &row, Kind::Part(1)), "{}"),
+        of(&key::write("orders", &row, Kind::Part(1, key::Writing::default())), "{}"),
     ];
     topic.append(records);
     assert_eq!(topic.ids(), ids);
@@ -319,11 +354,12 @@ fn a_letter_of_ours_that_is_damaged_or_newer_is_kept_as_unreadable_until_it_is_w
         topic.records = Records::new("orders", "letters", "1000000");
         topic.append(topic.records.letter(&letter(0, Some("b"), bad()), now()));
         let written = topic.records.letter(&ours, now());
+        let its_key = written[0].key.clone().unwrap();
         topic.append(written.into_iter().map(spoil).collect());
         let unreadable = topic.index.unreadable();
         assert_eq!(unreadable.len(), 1, "{reason}");
         let Unreadable { id, key, reason: told } = &unreadable[0];
-        assert_eq!((*id, key.as_str()), (1, key::write("orders", &row, Kind::Part(1)).as_str()));
+        assert_eq!((*id, key.as_bytes()), (1, &*its_key));
         assert!(told.contains(reason), "{reason} in {told}");
         assert_eq!(topic.index.inventory().letters, 1, "the other one");
 

@@ -24,7 +24,7 @@ impl Conversion<'_> {
         {
             self.fault(
                 &typed.topic,
-                "checkpoints are kept in this topic, which is read as a whole at each start; name another",
+                "checkpoints are kept in this topic, and that of dead letters is read as a whole at each start; name another",
             );
         }
         let flood_limit = self.at_least_one(&typed.flood_limit);

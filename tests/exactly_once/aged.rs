@@ -1,0 +1,86 @@
+//! Topics of checkpoints and letters that have grown: what a start and a takeover read of them, counted on the wire, and in how much memory.
+
+use walpost_testkit::proxy::Direction;
+
+use super::*;
+use crate::dead_letters::{insert_large, stop};
+use crate::observe::wait_for_value;
+
+/// Bytes of each record that others leave in a topic.
+const OTHERS_BYTES: u64 = 1_000;
+
+/// Has other relays write so many records into the topic of checkpoints.
+fn let_others_write(stage: &Stage, settings: &Settings, records: u64) {
+    let value = Some(Bytes::from(vec![b'x'; usize::try_from(OTHERS_BYTES).unwrap()]));
+    let record = Record { topic: stage.checkpoints.as_str().into(), value, ..stage.record(0) };
+    stage.runtime.block_on(async {
+        let (mut producer, mut done) = (walpost_kafka::Producer::new(settings.clone()).unwrap(), Vec::new());
+        for number in 0..records {
+            while let Err(refusal) = producer.publish(Ticket(number), &record) {
+                assert_eq!(refusal, Refusal::Full);
+                producer.next_deliveries(&mut done).await;
+            }
+        }
+        done.extend(producer.close(LIMIT).await);
+        assert_eq!(done.iter().filter(|delivery| delivery.outcome.is_ok()).count() as u64, records);
+    });
+}
+
+#[test]
+fn a_checkpoint_is_found_however_far_from_the_end_it_lies_and_what_lies_before_it_is_not_read() {
+    const OTHERS: u64 = 10_000;
+    let (kafka, stage) = (breakable_kafka(), Stage::new("aged"));
+    let address = kafka.network().address().to_string();
+    let given = [("bootstrap.servers", address.as_str()), ("compression.type", "none")];
+    let settings = Settings::from_properties(given, Limits { records: 10_000, bytes: 16 << 20 }).unwrap();
+    let store = || CheckpointTopic::new(settings.clone(), &stage.relay, &stage.checkpoints);
+    let position = || {
+        stage.runtime.block_on(store().settle(LIMIT)).unwrap();
+        stage.runtime.block_on(store().load()).unwrap().map(|checkpoint| checkpoint.position.get())
+    };
+    stage.runtime.block_on(store().create()).unwrap();
+    stage.runtime.block_on(store().replace(&stage.checkpoint(5))).unwrap();
+    let_others_write(&stage, &settings, OTHERS);
+    assert_eq!(position(), Some(5));
+    stage.runtime.block_on(store().replace(&stage.checkpoint(7))).unwrap();
+    let before = kafka.network().bytes(Direction::ToClient);
+    assert_eq!(position(), Some(7));
+    let read = kafka.network().bytes(Direction::ToClient) - before;
+    assert!(read < OTHERS * OTHERS_BYTES / 4, "{read} bytes");
+    assert!(stage.runtime.block_on(store().forget()).unwrap());
+    let_others_write(&stage, &settings, 1_000);
+    assert_eq!(position(), None, "no older one stands in for one that was forgotten");
+}
+
+#[test]
+fn a_second_instance_reads_the_letters_while_it_stands_by_in_little_memory_and_not_again_when_it_takes_over() {
+    const LETTERS: u32 = 2_000;
+    const PAYLOAD: u64 = 20_000;
+    // A letter has it twice: in its record, and in its row.
+    let bytes = 2 * PAYLOAD * u64::from(LETTERS);
+    let kafka = breakable_kafka();
+    let read = || kafka.network().bytes(Direction::ToClient);
+    let mut rig = Rig::with_tables_on(shared_postgres(), kafka.endpoint(), "along", &["public.outbox"]);
+    rig.keep_all_in_kafka();
+    rig.init();
+    rig.configure(|config| config.set("sink.kafka", "compression.type", r#""none""#));
+    let first = rig.start_streaming();
+    insert_large(&rig, "a", 0, 2_000_000);
+    rig.sql(&format!(
+        "INSERT INTO outbox SELECT gen_random_uuid(), 'order', 'a', 'Made', to_jsonb(repeat('x', {PAYLOAD})), n \
+         FROM generate_series(1, {LETTERS}) AS n"
+    ));
+    rig.insert("b", 0, 1);
+    let mut consumer = rig.consumer();
+    consumer.read_count(1, LIMIT).unwrap();
+    rig.reach_kafka_by_network(&kafka);
+    let before = read();
+    let second = rig.start();
+    eventually("the letters to be read", || read() - before > bytes);
+    first.kill9().unwrap();
+    wait_for_value(&second, "walpost_dead_letters_open", &[], f64::from(LETTERS + 1));
+    assert!(read() - before < 2 * bytes, "{} bytes", read() - before);
+    let peak = second.peak_memory().unwrap();
+    assert!(peak < bytes, "{peak} bytes");
+    stop(second);
+}
