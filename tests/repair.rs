@@ -86,9 +86,6 @@ fn a_dropped_slot_is_filled_from_the_table_and_only_rows_of_the_margin_are_repea
     let preview = rig.call(&["repair", "--fill"]);
     preview.assert_said(0, &["30 rows", "first id", "nothing was done"]);
     assert_eq!(rig.value("SELECT count(*) FROM pg_replication_slots"), "0", "a preview changes nothing");
-    // Without a margin what was published is not repeated.
-    let after = rig.value("SELECT to_char((commit_time + interval '1 microsecond') AT TIME ZONE 'UTC', 'YYYY-MM-DD\"T\"HH24:MI:SS.US\"Z\"') FROM walpost.checkpoint");
-    rig.call(&["repair", "--fill", "--since", &after]).assert_said(0, &["publishes 20 rows"]);
     rig.call(&["repair", "--fill", "--yes"]).assert_said(0, &["30 rows published", "walpost run"]);
     assert_whole(&rig);
     assert_repeats_only(&rig, "key");
@@ -122,11 +119,9 @@ fn by_a_column_the_gap_is_filled_where_the_server_does_not_keep_the_times_of_com
         rig.insert("lost", seq, 1);
     }
     // A repeat would bear the column's time, where the stream gave it the commit's.
-    let after = "max(made) + interval '1 microsecond'";
-    let after = rig.value(&format!("SELECT to_char(({after}) AT TIME ZONE 'UTC', 'YYYY-MM-DD\"T\"HH24:MI:SS.US\"Z\"') FROM outbox WHERE aggregateid = 'key'"));
-    let preview = rig.call(&["repair", "--fill", "--by", "made", "--since", &after]);
+    let preview = rig.call(&["repair", "--fill", "--by", "made", "--margin", "0s"]);
     preview.assert_said(0, &["5 rows", "by their column \"made\"", "its time is the records'", "nothing was done"]);
-    let filled = rig.call(&["repair", "--fill", "--by", "made", "--since", &after, "--yes"]);
+    let filled = rig.call(&["repair", "--fill", "--by", "made", "--margin", "0s", "--yes"]);
     filled.assert_said(0, &["5 rows published"]);
     let relay = rig.start_streaming();
     rig.insert("after", 0, 10);

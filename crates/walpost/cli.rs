@@ -168,7 +168,7 @@ struct Repair {
     /// How much earlier than the checkpoint's last commit the rows are to begin: longer than any commit takes; by a column, longer than any transaction takes
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = duration)]
     margin: Duration,
-    /// When the rows are to begin, without a margin: as RFC 3339 has it. Where the relay has not come so far, they begin as without it
+    /// When the rows are to begin at the latest, as RFC 3339 has it; they begin earlier where the checkpoint's last commit, less the margin, is earlier
     #[arg(long, value_name = "TIME", value_parser = time)]
     since: Option<Timestamp>,
     /// The column of the outboxes that tells when a row was made, instead of the commit's time

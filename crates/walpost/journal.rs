@@ -6,6 +6,7 @@ use std::time::Duration;
 use walpost_core::description::Description;
 use walpost_core::failure::Failure;
 use walpost_core::finding::{Finding, Severity};
+use walpost_core::lsn::Lsn;
 use walpost_core::outbox::{Outbox, TableName};
 use walpost_core::poison::{Cause, Conclusion, DeadLetter, LetterId};
 use walpost_core::port::Refusal;
@@ -33,6 +34,13 @@ pub fn start(state: &StartState) {
         StartState::Resume { .. } => tracing::debug!("{sentence}"),
         _ => tracing::warn!("{}", with_remedy(&sentence, state.remedy().as_deref())),
     }
+}
+
+/// The server refused while it sent what lies between slot and checkpoint, as it does of a publication that was made in between.
+pub fn not_retraced(slot: &str, position: Lsn) {
+    tracing::warn!(
+        "the stream ended before it had reached the checkpoint; unless the server was restored from an older copy, all before that is published, and this passes over it: SELECT pg_replication_slot_advance('{slot}', '{position}')"
+    );
 }
 
 /// How an outbox is published has changed since it was last looked at.

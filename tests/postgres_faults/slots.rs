@@ -40,7 +40,7 @@ pub(super) fn fill(rig: &Rig) -> Ended {
     let since = rig.value(&format!(
         "SELECT to_char(({after}) AT TIME ZONE 'UTC', 'YYYY-MM-DD\"T\"HH24:MI:SS.US\"Z\"') FROM outbox"
     ));
-    rig.call(&["repair", "--fill", "--by", "made", "--since", &since, "--rows-are-kept", "--yes"])
+    rig.call(&["repair", "--fill", "--by", "made", "--since", &since, "--margin", "0s", "--rows-are-kept", "--yes"])
 }
 
 /// The same, and goes on: nothing is lost, and nothing comes twice.

@@ -157,10 +157,9 @@ fn a_row_that_is_set_aside_stays_in_the_slot_until_the_standbys_have_its_letter(
     let relay = rig.start_streaming();
     assert_told(&rig, &relay, "holding", "a standby of synchronized_standby_slots does not have them yet");
     assert!(!is_confirmed());
-    eventually("the row to be confirmed", || {
-        catch_up();
-        is_confirmed()
-    });
+    // Once: it lags behind whatever is written after.
+    catch_up();
+    eventually("the row to be confirmed", is_confirmed);
     assert_eq!(rig.value("SELECT count(*) FROM walpost.dead_letter"), "1");
     relay.stop(LIMIT).unwrap().assert_success();
 }

@@ -73,6 +73,30 @@ fn a_fill_that_is_held_at_the_flood_limit_says_so_and_goes_on_once_a_letter_is_d
     assert_whole(&rig);
 }
 
+#[test]
+fn a_fill_that_loses_its_server_while_it_is_held_ends_and_the_next_takes_no_row_for_the_letter_of_another() {
+    let postgres = tracking().start().unwrap();
+    let mut rig = rested_on(&postgres, "shifted");
+    rig.configure(|config| config.set("dead_letter", "flood_limit", "2").set("stop", "timeout_ms", "500"));
+    drop_slot(&rig);
+    rig.sql(
+        "INSERT INTO outbox SELECT gen_random_uuid(), 'no topic', n, 'Made', '{}', 0 FROM generate_series(1, 4) AS n",
+    );
+    let filling = rig.walpost.begin(&["repair", "--fill", "--yes"]).unwrap();
+    wait_for_open(&rig, 2);
+    rig.sql("SELECT pg_terminate_backend(pid) FROM pg_locks WHERE locktype = 'advisory'");
+    filling.wait(LIMIT).unwrap().assert_said(12, &["the checkpoint has not moved"]);
+    // The others of its transaction move up.
+    rig.sql("DELETE FROM outbox WHERE aggregateid = '1'");
+    rig.configure(|config| config.unset("dead_letter", "flood_limit"));
+    let again = ["repair", "--fill", "--rows-are-kept", "--yes"];
+    rig.call(&again).assert_success();
+    assert_eq!(rig.sql("SELECT key FROM walpost.dead_letter ORDER BY id").concat(), ["1", "2", "3", "4"]);
+    drop_slot(&rig);
+    rig.stop_at_bad_rows();
+    rig.call(&again).assert_said(11, &["4 dead letters in walpost.dead_letter would be overtaken"]);
+}
+
 /// Of a key, row 0 is published, 1 is a letter, and 2 lies in the gap.
 fn assert_keeps_the_order_around_a_letter(postgres: &Postgres, label: &str, options: &[&str]) {
     let mut rig = Rig::with_tables_on(postgres.endpoint(), shared_kafka(), label, &["public.outbox"]);

@@ -23,7 +23,7 @@
 //!     transaction, of all that was handed over: records, letters, and how letters ended; and nothing is handed over while it is under way.
 //! 11. Of a letter that goes again the same commit makes durable that it went. One that has ended is not taken up again.
 //! 12. A group is not held open in the midst of a transaction for more than a grace: it is given up.
-//! 13. Where the stream begins before the position, nothing is confirmed or published until the log up to there is known to be the one that was settled.
+//! 13. Where the stream begins before the position, nothing is confirmed and no row of it published until the log up to there is known to be the one that was settled.
 
 mod commit;
 mod ending;
@@ -384,8 +384,10 @@ impl Session {
     fn goes_on(&self) -> bool {
         match &self.phase {
             Phase::Running => true,
-            // A stop waits for the end of the transaction that is open, so that a restart repeats none of it.
-            Phase::Ending { cause: Cause::Stopped, .. } => !self.is_source_lost && self.inbound.is_in_transaction(),
+            // A stop waits for the end of the transaction that is open, so that a restart repeats none of it; and until its position can be confirmed.
+            Phase::Ending { cause: Cause::Stopped, .. } => {
+                !self.is_source_lost && (self.inbound.is_in_transaction() || self.inbound.is_retracing())
+            }
             Phase::Ending { .. } | Phase::Ended => false,
         }
     }

@@ -51,9 +51,13 @@ LEFT JOIN pg_replication_slots s ON s.slot_name = named[1]";
 /// Between two looks at the slots of the standbys.
 const LOOK_AGAIN: Duration = Duration::from_millis(10);
 
-/// Waits until the standbys of `synchronized_standby_slots` have all that is committed by now; answers whether they do within `limit`.
-pub(crate) async fn wait_for_standbys(session: &Session, limit: Duration) -> Result<bool, Error> {
-    let flushed: PgLsn = field(&session.query_one("SELECT pg_current_wal_flush_lsn()", &[]).await?, 0)?;
+/// The end of all that is committed by now.
+pub(crate) async fn flushed(session: &Session) -> Result<PgLsn, Error> {
+    field(&session.query_one("SELECT pg_current_wal_flush_lsn()", &[]).await?, 0)
+}
+
+/// Waits until the standbys of `synchronized_standby_slots` have the log up to here; answers whether they do within `limit`.
+pub(crate) async fn wait_for_standbys(session: &Session, flushed: PgLsn, limit: Duration) -> Result<bool, Error> {
     let since = Instant::now();
     while since.elapsed() < limit {
         if field(&session.query_one(HAVE_CAUGHT_UP, &[&flushed]).await?, 0)? {

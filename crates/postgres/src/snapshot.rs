@@ -17,8 +17,8 @@
 //! one statement `ctid` is where they lie, which on fresh pages is how they came.
 //!
 //! Where a row stood in the log nobody knows any more. So rows of one time are told as one transaction, with that time for its commit LSN
-//! and on timeline 0, which no server has: a filled row is never taken for a streamed one, and the same row again is the same event, as
-//! long as none before it within the same microsecond is deleted.
+//! and on timeline 0, which no server has: a filled row is never taken for a streamed one, nor for one that an earlier fill has set aside, whose
+//! ordinals are left out.
 //!
 //! What it refuses to do: judge whether rows were deleted. That is for [`repair`](crate::repair).
 

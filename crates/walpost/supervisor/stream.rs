@@ -39,6 +39,10 @@ impl Supervisor {
         let (driven, gap) = self.drive(&mut session, stream, staff, &sql).await;
         let is_fenced = self.sink.is_fenced();
         self.look_back(&session, start, &driven.end);
+        let is_refusal = |error: &PostgresError| matches!(error.class(), Class::NeedsOperator(_) | Class::Undecodable);
+        if session.confirmed() < start && driven.source_error.as_ref().is_some_and(is_refusal) {
+            journal::not_retraced(self.settings.source().slot().as_str(), start);
+        }
         self.memory = Some(Memory::of(&driven.end, &server, epoch));
         let lost_sink = if driven.end.needs_reset { self.reset_sink().await } else { None };
         match what_ended(driven, is_fenced, lost_sink, gap) {

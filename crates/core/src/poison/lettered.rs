@@ -3,7 +3,7 @@
 //! A row of a table has no place in the log by which its letter could be found. What both have is what identifies the row in its table: the cells of
 //! its key, as the log told them, or all of them where it told no key.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use sha2::{Digest as _, Sha256};
 
@@ -11,13 +11,14 @@ use super::DeadLetter;
 use super::reference::{FULL, is_key};
 use crate::outbox::TableName;
 use crate::pgoutput::{Cell, Message, Relation, Tuple};
-use crate::position::Place;
+use crate::position::{Identity, Place};
 
 /// See the module's documentation.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LetteredRows {
     /// By the columns that identify rows: those may have been others when another letter was set aside.
     tables: BTreeMap<TableName, BTreeMap<Vec<String>, Places>>,
+    taken: BTreeSet<Identity>,
 }
 
 /// Where rows stood in the log, by a digest of what identifies them.
@@ -37,6 +38,18 @@ impl LetteredRows {
             let rows = self.tables.entry(letter.table.clone()).or_default().entry(columns).or_default();
             rows.entry(digest(cells.into_iter())).or_insert(Place::of(letter.identity, letter.commit_time));
         }
+    }
+
+    /// A letter has this identity from an earlier reading of the tables. Rows may have been deleted since, and another that got the same would be taken
+    /// for that letter, and be neither published nor set aside.
+    pub fn reserve(&mut self, identity: Identity) {
+        self.taken.insert(identity);
+    }
+
+    /// Whether no row may get this identity.
+    #[must_use]
+    pub fn is_reserved(&self, identity: Identity) -> bool {
+        self.taken.contains(&identity)
     }
 
     /// Whether there is none.
@@ -80,7 +93,7 @@ mod tests {
     use crate::lsn::Lsn;
     use crate::pgoutput::{Column, Insert};
     use crate::poison::{Cause, Keep, Row};
-    use crate::position::{Identity, Timeline};
+    use crate::position::Timeline;
     use crate::time::Timestamp;
 
     fn relation(replica_identity: u8, key: &[&str], columns: &[&'static str]) -> Relation<'static> {

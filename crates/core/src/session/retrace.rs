@@ -2,7 +2,7 @@
 //!
 //! A server that is set back to a copy of its disk keeps its system identifier and its timeline, and writes other transactions at the same places.
 //! Its log ends before the checkpoint only until it has written as much again; from then on it looks like any server whose slot is behind after a
-//! crash. So that part of the log is not left for the server to skip: it is read once more, and nothing of it is published. The server decodes it
+//! crash. So that part of the log is not left for the server to skip: it is read once more, and nothing of it is published. The server reads it
 //! either way, from the slot's `restart_lsn`.
 //!
 //! On the same log, the last transaction before the position is the one whose time the checkpoint has. Those before it may bear later times, for a

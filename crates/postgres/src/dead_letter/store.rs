@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use tokio_postgres::Row;
-use tokio_postgres::types::ToSql;
+use tokio_postgres::types::{PgLsn, ToSql};
 use walpost_core::failure::chain;
 use walpost_core::poison::operator::FOLLOWS;
 use walpost_core::poison::{Conclusion, DeadLetter, Inventory, LetterId, Marked, Request};
@@ -207,6 +207,8 @@ pub struct LetterStore {
     keep_ended: Duration,
     is_for_standbys: bool,
     session: Option<Session>,
+    /// No letter lies behind this place of the log, as that session found.
+    written: Option<PgLsn>,
     repertoire: Option<Repertoire>,
     purged: Option<Instant>,
     /// When the letters were marked that were told of and have not ended.
@@ -226,6 +228,7 @@ impl LetterStore {
             keep_ended,
             is_for_standbys: false,
             session: None,
+            written: None,
             repertoire: None,
             purged: None,
             told: BTreeMap::new(),
@@ -239,10 +242,15 @@ impl LetterStore {
         Self { is_for_standbys, ..self }
     }
 
-    async fn wait_for_standbys(&mut self) -> Result<(), Error> {
+    /// For letters that were there already it waits where it did before: a standby that always lags would never reach a place that moves.
+    async fn wait_for_standbys(&mut self, has_new: bool) -> Result<(), Error> {
         // By the session that wrote: another might be one of the standby, promoted without what was written.
         let session = self.session.take().ok_or(SqlError::Ended)?;
-        let has_arrived = failover::wait_for_standbys(&session, STANDBY_LIMIT).await?;
+        let written = match self.written.filter(|_| !has_new) {
+            Some(written) => written,
+            None => *self.written.insert(failover::flushed(&session).await?),
+        };
+        let has_arrived = failover::wait_for_standbys(&session, written, STANDBY_LIMIT).await?;
         self.session = Some(session);
         if has_arrived { Ok(()) } else { Err(Error::StandbyLags) }
     }
@@ -273,6 +281,7 @@ impl LetterStore {
         match self.session.take().filter(|session| !session.is_closed()) {
             Some(session) => Ok(session),
             None => {
+                self.written = None;
                 let session = Session::connect(&self.connection, STATEMENT_TIMEOUT).await?;
                 session.execute_batch("SET synchronous_commit = on; SET default_transaction_read_only = off").await?;
                 Ok(session)
@@ -358,7 +367,7 @@ impl DeadLetters for LetterStore {
             }
         }
         if self.is_for_standbys {
-            self.wait_for_standbys().await?;
+            self.wait_for_standbys(!new.is_empty()).await?;
         }
         // The same row twice is one letter.
         Ok(letters.iter().map(|letter| new.remove(&letter.identity)).collect())

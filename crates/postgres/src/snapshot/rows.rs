@@ -157,8 +157,12 @@ impl Rows {
                 0
             }
         };
-        self.open = Some((time, ordinal + 1));
-        let identity = Identity { timeline: NO_TIMELINE, commit_lsn: place_of(time), ordinal };
+        let mut identity = Identity { timeline: NO_TIMELINE, commit_lsn: place_of(time), ordinal };
+        while self.lettered.rows.is_reserved(identity) {
+            self.tell_of_stranger(time, into);
+            identity.ordinal += 1;
+        }
+        self.open = Some((time, identity.ordinal + 1));
         if self.skipped.contains(&identity) {
             self.tell_of_stranger(time, into);
             return 0;

@@ -3,7 +3,7 @@
 //! # Broken off at any moment, it can be run again
 //!
 //! The checkpoint moves at the very end, in one write, to where the new slot's log begins. Until then it stands where the gap begins, or
-//! at the very start of the log where it could not be compared with this server's, and always before the new slot: a relay that is
+//! at the very start of the log where that is known by a time alone, and always before the new slot: a relay that is
 //! started meanwhile finds the slot ahead and refuses, and so does the next `walpost repair`, which offers to fill since
 //! the same time again. What was published by then is published again.
 //!
@@ -46,9 +46,9 @@ use crate::observe::recorder::Recorder;
 use crate::observe::{log, standstill};
 use crate::signals::Stop;
 use crate::sink::AnySink;
-use crate::{journal, relay};
+use crate::{former, journal, relay};
 
-/// Longer than anything here may take: a broker that is away is waited for, as by the relay, and so is the server's sorting. Whether the server
+/// Longer than anything here may take: the server's sorting is waited for. Whether the server
 /// is there at all another session is asked.
 const FOR_EVER: Duration = Duration::from_secs(366 * 24 * 3600);
 
@@ -160,6 +160,9 @@ impl<'a> Filling<'a> {
     /// Answers where the checkpoint stands, and when the last row that was published was committed.
     async fn go(&mut self) -> Result<(Lsn, Option<Timestamp>), Ended> {
         // Before anything is touched: it may be refused.
+        if let Some(finding) = former::letters(&self.found.sql, self.settings).await.map_err(unknown)? {
+            return Err(Ended::with_sentence(Exit::CheckpointRefused, finding.without_severity()));
+        }
         let parked = self.letters().await?.map(|(_, inventory)| inventory.parked).unwrap_or_default();
         self.lettered = Arc::new(Lettered::new(lettered::rows(self.settings).await?));
         self.mark().await?;
@@ -202,12 +205,10 @@ impl<'a> Filling<'a> {
     /// Holds the checkpoint, fences whoever had it, and makes it one that no start can go on from once the new slot is there.
     async fn mark(&mut self) -> Result<(), Ended> {
         let refused = |error| checkpoint_refused(&error);
-        let on_our_log = self.found.on_our_log();
-        let position = on_our_log.map_or(Lsn::new(1), |stored| stored.position);
-        let mark = match on_our_log {
+        let mark = match self.found.on_our_log() {
             Some(stored) if self.asked.since.is_none() => stored.clone(),
             // The next run begins no later than this one.
-            _ => relay::checkpoint_at(self.settings, position, Some(self.since), None, &self.found.server),
+            _ => relay::checkpoint_at(self.settings, Lsn::new(1), Some(self.since), None, &self.found.server),
         };
         let store = &mut self.found.store;
         store.replace(&mark).await.map_err(refused)?;
@@ -321,22 +322,13 @@ impl<'a> Filling<'a> {
             // Nobody asks how this fares but its log.
             recorder: &mut recorder,
         };
-        let mut stop = self.stop.clone();
-        let patience = self.settings.stop_timeout();
-        let given_up = async {
-            stop.asked().await;
-            sleep(patience).await;
-        };
         let limits = Limits { silence_timeout: FOR_EVER, ..Limits::of(self.settings) };
         let driven = tokio::select! {
-            driven = drive(&mut session, table_rows, &mut self.sink, staff, signals, clock) => Some(driven),
-            () = given_up => None,
+            driven = drive(&mut session, table_rows, &mut self.sink, staff, signals, clock) => driven,
             never = keep_asking(&self.found.sql, self.settings) => match never {},
             never = standstill::tell(board.clone(), limits) => match never {},
         };
-        let owed = driven.as_ref().map_or_else(|| session.owed().records, |driven| driven.end.unsettled);
-        self.count += session.counters().events.saturating_sub(u64::try_from(owed).unwrap_or(u64::MAX));
-        let Some(driven) = driven else { return Err(Ended::with_sentence(Exit::ForcedStop, stopped(self.count))) };
+        self.count += session.counters().events.saturating_sub(u64::try_from(driven.end.unsettled).unwrap_or(u64::MAX));
         if let Some(verdict) = driven.sink_verdict {
             return Err(Ended::with_sentence(self.sink.exit(), verdict.reason));
         }
@@ -349,7 +341,6 @@ impl<'a> Filling<'a> {
         session::Settings {
             poison: self.poison(),
             silence_timeout: FOR_EVER,
-            drain_timeout: FOR_EVER,
             feedback: feedback::Settings { checkpoint_interval: PROGRESS, ..ours.feedback },
             grouping: None,
             ..ours
@@ -423,6 +414,13 @@ async fn keep_asking(sql: &sql::Session, settings: &Settings) -> Infallible {
         if let Err(error @ PostgresError::Deadline { .. }) = sql.ping(patience).await {
             sql.give_up(error);
         }
+    }
+}
+
+fn unknown(why: former::Unknown) -> Ended {
+    match why {
+        former::Unknown::Postgres(error) => postgres_refused(&error),
+        former::Unknown::Letters(error) => error.into(),
     }
 }
 

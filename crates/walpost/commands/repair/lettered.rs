@@ -2,6 +2,8 @@
 
 use walpost_core::poison::LetteredRows;
 use walpost_core::poison::operator::{Filter, State};
+use walpost_core::position::Identity;
+use walpost_postgres::snapshot::NO_TIMELINE;
 
 use crate::commands::dlq::desk::Desk;
 use crate::config::Settings;
@@ -41,14 +43,20 @@ pub(super) async fn rows(settings: &Settings) -> Result<LetteredRows, Ended> {
         );
         return Err(Ended::with_sentence(Exit::CheckpointRefused, sentence));
     }
-    let mut behind = -1;
+    let (all, mut behind) = (Filter { states: State::ALL.to_vec(), ..filter() }, -1);
     loop {
-        let listed = desk.list(&filter(), behind).await?;
+        let listed = desk.list(&all, behind).await?;
         let Some(last) = listed.last() else { return Ok(rows) };
         behind = last.id;
         for letter in &listed {
+            if letter.timeline == i64::from(NO_TIMELINE.0) {
+                let (commit_lsn, ordinal) = (letter.commit_lsn, letter.ordinal.cast_unsigned());
+                rows.reserve(Identity { timeline: NO_TIMELINE, commit_lsn, ordinal });
+            }
             // One that is gone by now ended long ago.
-            if let Some((_, letter)) = desk.show(letter.id).await? {
+            if letter.state != State::Sent.word()
+                && let Some((_, letter)) = desk.show(letter.id).await?
+            {
                 rows.add(&letter);
             }
         }

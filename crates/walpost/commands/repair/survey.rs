@@ -58,7 +58,7 @@ impl Survey {
         }
         if let Some((asked, settled)) = fill.since.zip(settled(found)).filter(|_| survey.since != fill.since) {
             survey.notes.push(format!(
-                "the rows begin before {}, for the relay has settled nothing after {}, and what the slot keeps goes with it",
+                "the rows begin before {}, for by the checkpoint all is owed since {} less the margin, and what the slot keeps goes with it; to have your time count all the same, run first: walpost checkpoint forget",
                 asked.to_rfc3339(),
                 settled.to_rfc3339()
             ));
@@ -273,15 +273,14 @@ fn table(
     }
 }
 
-/// When the gap begins, less the margin. The slot goes with all that it keeps, so no time counts that lies behind what was settled.
+/// When the gap begins, less the margin. The slot goes with all that it keeps, so no later time counts than the checkpoint gives.
 fn since(found: &Found, fill: &Fill) -> Option<Timestamp> {
     let Some(settled) = settled(found).map(Timestamp::postgres_micros) else { return fill.since };
     let margin = i64::try_from(fill.margin.as_micros()).unwrap_or(i64::MAX);
     let begins = Timestamp::from_postgres_micros(settled.saturating_sub(margin));
     match (fill.since, &found.state) {
-        (Some(asked), _) if asked.postgres_micros() <= settled.saturating_add(1) => Some(asked),
-        (Some(_), _)
-        | (
+        (Some(asked), _) => Some(asked.min(begins)),
+        (
             None,
             StartState::SlotMissing { .. }
             | StartState::SlotLost { .. }

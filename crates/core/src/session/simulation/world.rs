@@ -11,10 +11,10 @@ use crate::lsn::Lsn;
 use crate::outbox::{Outbox, Outboxes, TableName};
 use crate::pgoutput::Message;
 use crate::poison::{Inventory, Marked, OnBadRow, Request};
-use crate::port::{Delivery, Ticket};
+use crate::port::Delivery;
 use crate::position::{Identity, Progress, Timeline};
 use crate::router::{Options, Router};
-use crate::session::{Action, Cause, End, Lessons, Session, SessionError, Settings, Start};
+use crate::session::{Action, Cause, End, Session, SessionError, Settings, Start};
 use crate::time::{Moment, Timestamp};
 
 use super::broker::Broker;

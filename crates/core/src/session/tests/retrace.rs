@@ -50,7 +50,11 @@ fn rows_before_the_position_that_are_younger_than_it_end_the_session_and_stay_in
 }
 
 #[test]
-fn a_stop_on_the_way_to_the_position_leaves_the_slot_where_it_is() {
-    let asked = retraced(&[(60, true)]).stop().asked_besides(SLOT);
-    assert!(matches!(asked.as_slice(), [Asked::End(End { cause: Cause::Stopped, .. })]), "{asked:?}");
+fn a_stop_on_the_way_to_the_position_waits_for_the_verdict() {
+    let mut same = retraced(&[(SETTLED, true)]);
+    assert_eq!(same.stop().asked_besides(SLOT), []);
+    let asked = same.keepalive(START, false).asked();
+    assert!(matches!(asked[..], [Asked::Confirm(START), Asked::End(End { cause: Cause::Stopped, .. })]), "{asked:?}");
+    let asked = retraced(&[(60, true)]).stop().keepalive(START, false).asked_besides(SLOT);
+    assert!(matches!(asked[..], [Asked::End(End { cause: Cause::Broken(_), .. })]), "{asked:?}");
 }
