@@ -98,10 +98,17 @@ pub const PROGRAMS_VARIABLE: &str = "WALPOST_POSTGRES_BIN";
 /// The folder of PostgreSQL's programs: what [`PROGRAMS_VARIABLE`] names, else the newest of Debian's, else where
 /// `pg_config` says.
 pub(super) fn postgres_programs() -> Option<PathBuf> {
+    std::env::var_os(PROGRAMS_VARIABLE).map(PathBuf::from).or_else(installed_programs)
+}
+
+/// PostgreSQL's client itself. What Debian has on the path is a Perl script in front of it, which takes three times as long as a query does.
+pub(super) fn psql_program() -> PathBuf {
+    let installed = installed_programs().map(|folder| folder.join("psql"));
+    installed.filter(|program| program.is_file()).unwrap_or_else(|| "psql".into())
+}
+
+fn installed_programs() -> Option<PathBuf> {
     let has_server = |folder: &PathBuf| folder.join("postgres").is_file() && folder.join("initdb").is_file();
-    if let Some(named) = std::env::var_os(PROGRAMS_VARIABLE) {
-        return Some(PathBuf::from(named));
-    }
     let version = |folder: &Path| folder.file_name()?.to_str()?.parse::<u32>().ok();
     let entries = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten().map(|entry| entry.path());
     let mut installed: Vec<(u32, PathBuf)> = entries

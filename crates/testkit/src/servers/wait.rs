@@ -8,6 +8,9 @@ use super::{Error, Result};
 /// Between two looks at a condition. Short beside what is waited for, long beside what a look costs.
 const PAUSE: Duration = Duration::from_millis(15);
 
+/// The most that is added to it after a look that took long.
+const LONGEST_REST: Duration = Duration::from_millis(120);
+
 /// A limit that has begun to run.
 #[derive(Clone, Copy, Debug)]
 pub struct Patience {
@@ -49,10 +52,15 @@ impl Patience {
 /// [`Error::TimedOut`], naming `waiting_for`, when it is still false after `limit`.
 pub fn wait_until(waiting_for: &str, limit: Duration, mut condition: impl FnMut() -> bool) -> Result<Duration> {
     let patience = Patience::of(limit);
-    while !condition() {
+    loop {
+        let since = Instant::now();
+        if condition() {
+            return Ok(patience.spent());
+        }
+        // A look that starts a program would otherwise take the processors from what is waited for.
+        thread::sleep((3 * since.elapsed()).min(LONGEST_REST));
         patience.pause(waiting_for)?;
     }
-    Ok(patience.spent())
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::io::Write as _;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use crate::servers::install::psql_program;
 use crate::servers::process::check;
 use crate::servers::{Error, Result};
 
@@ -95,7 +96,7 @@ impl PostgresEndpoint {
     ///
     /// [`Error::Command`] with what `psql` wrote when the server cannot be reached or refuses a statement.
     pub fn psql(&self, database: &str, sql: &str) -> Result<Vec<Row>> {
-        let mut psql = Command::new("psql");
+        let mut psql = Command::new(psql_program());
         psql.args(["--no-psqlrc", "--quiet", "--no-align", "--tuples-only", "--no-password", "--set=ON_ERROR_STOP=1"]);
         psql.arg(format!("--field-separator={CELL_END}")).args(["--file=-", "--dbname"]).arg(self.url(database));
         // Nothing of the caller's own servers.
