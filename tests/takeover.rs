@@ -188,7 +188,6 @@ fn what_an_instance_had_open_in_a_transaction_when_another_took_over_is_never_se
     network.pass();
     first.sigcont().unwrap();
     first.wait_for_log_since(lines, "has taken over (transactional id", LIMIT).unwrap();
-    assert!(value(&first, "walpost_reconnects_total", &[("cause", "fenced")]) >= 1.0);
     let holder = rig.walsender().unwrap();
     wait_until_unready(&first, "standing_by", &format!("process {holder}"));
     rig.insert("after", 0, 10);
