@@ -221,7 +221,7 @@ const FAULTS: &[Fault] = &[
         strike: |stage| stage.signal_walsender(Signal::Stop),
         sight: Sight { state: "reconnecting", reason: "which is our own last connection" },
         log: SILENT,
-        cause: "source_silent",
+        cause: "lingering",
         heal: |stage| stage.signal_walsender(Signal::Continue),
     },
     Fault {

@@ -34,12 +34,16 @@ fn leaves_parking(rig: &Rig, repeats: Repeats) {
         eventually("rows to wait behind the letter", || parked() >= 100.0);
         rig.limit_records(LARGE);
         // A broker takes a moment to heed that. Only what came back is marked again.
+        let mut marked_after = None;
         eventually("the key to leave parking while it is written", || {
-            let is_free = value(&relay, "walpost_parked_keys", &[]) == 0.0;
-            if !is_free {
-                rig.call(&["dlq", "replay", "--cause", "row", "--yes"]).assert_success();
+            let returned = value(&relay, "walpost_dead_letters_ended_total", &[("outcome", "returned")]);
+            if marked_after != Some(returned) {
+                let marked = rig.call(&["dlq", "replay", "--cause", "row", "--yes"]);
+                marked.assert_success();
+                // A return is counted a moment before it can be read.
+                marked_after = marked.output.contains("marked\n").then_some(returned);
             }
-            is_free
+            value(&relay, "walpost_parked_keys", &[]) == 0.0
         });
         assert!(!writer.is_finished(), "it was let go for want of rows");
         let (parked_before, delivered_before) = (parked(), delivered());
