@@ -10,19 +10,24 @@ use super::{LARGE, SMALL, insert_large, narrow, stop};
 use crate::observe::value;
 use crate::rig::{Rig, eventually};
 
-/// Some hundred rows a second of one key, a transaction each, until somebody lays the pen down.
+/// Seconds between two rows: less than it takes to store a letter, find it and send it, so that there is always a next one. And enough for the letters to
+/// catch up with the writer on a machine that does much else, for their speed is not what is tested.
+const PAUSE_FOR_TABLE: &str = "0.002";
+const PAUSE_FOR_TOPIC: &str = "0.02";
+
+/// Rows of one key, a transaction each, until somebody lays the pen down.
 const WRITE: &str = "
 DO $$ BEGIN
     FOR seq IN 2..30000 LOOP
         INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, seq)
         VALUES (gen_random_uuid(), 'order', 'a', 'Changed', jsonb_build_object('seq', seq), seq);
         COMMIT;
-        PERFORM pg_sleep(0.002);
-        EXIT WHEN to_regclass('public.pen_down') IS NOT NULL;
+        PERFORM pg_sleep(PAUSE);
+        EXIT WHEN to_regclass('public.pen_down') IS NOT NULL OR clock_timestamp() > statement_timestamp() + interval '4 minutes';
     END LOOP;
 END $$";
 
-fn leaves_parking(rig: &Rig, repeats: Repeats) {
+fn leaves_parking(rig: &Rig, pause: &str) {
     let relay = rig.start_streaming();
     let parked = || value(&relay, "walpost_dead_letters_total", &[("cause", "parked")]);
     let delivered = || value(&relay, "walpost_delivered_records_total", &[]);
@@ -30,7 +35,7 @@ fn leaves_parking(rig: &Rig, repeats: Repeats) {
     insert_large(rig, "a", 1);
     thread::scope(|scope| {
         let database = &rig.database;
-        let writer = scope.spawn(|| database.psql(WRITE).unwrap());
+        let writer = scope.spawn(|| database.psql(&WRITE.replace("PAUSE", pause)).unwrap());
         eventually("rows to wait behind the letter", || parked() >= 100.0);
         rig.limit_records(LARGE);
         // A broker takes a moment to heed that. Only what came back is marked again.
@@ -53,7 +58,7 @@ fn leaves_parking(rig: &Rig, repeats: Repeats) {
         rig.sql("CREATE TABLE pen_down ()");
     });
     rig.call(&["dlq", "list"]).assert_said(0, &["no letter fits"]);
-    rig.assert_delivered(repeats);
+    rig.assert_delivered(Repeats::Forbidden);
     stop(relay);
 }
 
@@ -82,15 +87,15 @@ pub(super) fn exactly_once(rig: &mut Rig, name: &str) {
 
 #[test]
 fn a_key_with_events_all_the_time_leaves_parking_by_one_replay_of_its_letter_in_the_table() {
-    leaves_parking(&narrow("busy"), Repeats::Forbidden);
+    leaves_parking(&narrow("busy"), PAUSE_FOR_TABLE);
 }
 
 #[test]
 fn a_key_with_events_all_the_time_leaves_parking_by_one_replay_of_its_letter_in_a_topic() {
-    leaves_parking(&narrow_of_topic("busytopic", |_, _| {}), Repeats::Forbidden);
+    leaves_parking(&narrow_of_topic("busytopic", |_, _| {}), PAUSE_FOR_TOPIC);
 }
 
 #[test]
 fn a_key_with_events_all_the_time_leaves_parking_by_one_replay_of_its_letter_exactly_once() {
-    leaves_parking(&narrow_of_topic("busyonce", exactly_once), Repeats::Forbidden);
+    leaves_parking(&narrow_of_topic("busyonce", exactly_once), PAUSE_FOR_TOPIC);
 }
