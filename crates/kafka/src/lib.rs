@@ -5,6 +5,7 @@
 //! [`check`] looks at the brokers and topics before anything is sent. What an error of Kafka means is decided in one place,
 //! in the classes of [`walpost_core::failure::Class`], and nobody outside this crate sees an error of Kafka.
 
+mod bootstrap;
 mod check;
 mod checkpoints;
 mod classify;

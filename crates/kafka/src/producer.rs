@@ -82,12 +82,12 @@ impl Producer {
         let client = connect(&settings, Context::default())?;
         Ok(Self {
             opening: Box::new(Opening::new(&settings)),
+            pulse: Pulse::new(settings.servers()),
             settings,
             client,
             outstanding: 0,
             reports: Vec::new(),
             ripe_at: None,
-            pulse: Pulse::new(),
             last: None,
             is_recalled: false,
             is_told: false,
@@ -134,10 +134,12 @@ impl Producer {
         self.collect();
         while self.outstanding > 0 {
             let inbox = self.client.client().context().inbox();
-            if timeout_at(deadline, inbox.arrived()).await.is_err() {
-                return;
+            tokio::select! {
+                biased;
+                () = inbox.arrived() => self.collect(),
+                () = sleep_until(deadline) => return,
+                () = self.pulse.beat(&self.client, true) => {}
             }
-            self.collect();
         }
     }
 
@@ -187,6 +189,9 @@ impl Producer {
 
     /// The client has accepted a record.
     fn taken(&mut self, ticket: Ticket, record: &Record, first: Option<First>) {
+        if self.outstanding == 0 {
+            self.pulse.begins_to_wait();
+        }
         self.outstanding += 1;
         self.last = Some((ticket, record.timestamp_ms));
         if let Some(first) = first {
@@ -273,7 +278,7 @@ impl Sink for Producer {
             let inbox = self.client.client().context().inbox();
             tokio::select! {
                 () = inbox.arrived() => self.ripe_at = Some(Instant::now() + GATHER),
-                () = self.pulse.beat(&self.client), if self.outstanding == 0 => {}
+                () = self.pulse.beat(&self.client, self.outstanding > 0) => {}
             }
         }
     }

@@ -17,6 +17,7 @@ use rdkafka::producer::{Producer as _, ThreadedProducer};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 
+use crate::bootstrap::Bootstrap;
 use crate::context::Context;
 
 /// How long nothing may be heard before brokers are asked.
@@ -38,11 +39,13 @@ pub(crate) struct Pulse {
     question: Option<JoinHandle<Answer>>,
     topic: Option<Arc<str>>,
     away: Option<String>,
+    bootstrap: Bootstrap,
 }
 
 impl Pulse {
-    pub(crate) fn new() -> Self {
-        Self { ask_at: Instant::now() + QUIET, question: None, topic: None, away: None }
+    pub(crate) fn new(servers: &str) -> Self {
+        let bootstrap = Bootstrap::new(servers);
+        Self { ask_at: Instant::now() + QUIET, question: None, topic: None, away: None, bootstrap }
     }
 
     /// Why nothing is heard, once a question was not answered.
@@ -57,10 +60,18 @@ impl Pulse {
         }
     }
 
+    /// A record is on its way, and none was.
+    pub(crate) fn begins_to_wait(&mut self) {
+        if self.away.is_none() {
+            self.bootstrap.postpone();
+        }
+    }
+
     /// There is another client. What the one before was asked is of no interest any more.
     pub(crate) fn renew(&mut self) {
         self.question = None;
         self.ask_at = Instant::now() + ASK_AGAIN;
+        self.bootstrap.postpone();
     }
 
     /// A broker has answered, whatever it was asked. A question that is still out is an old one, and its answer is not waited for.
@@ -68,12 +79,18 @@ impl Pulse {
         self.question = None;
         self.ask_at = Instant::now() + QUIET;
         self.away = None;
+        self.bootstrap.postpone();
     }
 
-    /// Asks whenever it is time. It is never done. Cancel-safe.
-    pub(crate) async fn beat(&mut self, client: &ThreadedProducer<Context>) {
+    /// Asks whenever it is time, unless a report is awaited, and keeps the client from being [without brokers](crate::bootstrap). It is never done.
+    /// Cancel-safe.
+    pub(crate) async fn beat(&mut self, client: &ThreadedProducer<Context>, awaits_report: bool) {
         loop {
             match &mut self.question {
+                _ if awaits_report => {
+                    sleep_until(self.bootstrap.due_at()).await;
+                    self.bootstrap.repeat_if_due(client);
+                }
                 Some(question) => {
                     let answer = question.await;
                     self.question = None;
@@ -106,6 +123,7 @@ impl Pulse {
         let reason = context.last_error().unwrap_or_else(silence);
         context.on_silence(&reason);
         self.away = Some(reason);
+        self.bootstrap.repeat_if_due(client);
     }
 }
 

@@ -5,6 +5,7 @@
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "helpers of tests; a panic is how they fail")]
 
+mod bootstrap;
 mod cluster;
 mod delivery;
 mod letters;

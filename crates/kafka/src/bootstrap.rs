@@ -1,0 +1,59 @@
+//! Tells a client of `bootstrap.servers` again when nothing is heard, for it may know of no broker any more.
+//!
+//! A broker that its controller has fenced (after a pause of more than `broker.session.timeout.ms`, or on its way down) leaves itself out of the metadata,
+//! and where all are fenced it names none. librdkafka 2.12.1 then forgets every broker, those of the bootstrap too
+//! (`rd_kafka_metadata_decommission_unavailable_brokers`), and the same answer may stop the timer that was to bring these back
+//! (`rd_kafka_handle_Metadata`). Such a client never connects again. A new one would, but it would repeat what the old one had sent and not heard of.
+
+use std::ffi::CString;
+use std::time::Duration;
+
+use rdkafka::bindings::rd_kafka_brokers_add;
+use rdkafka::producer::{Producer as _, ThreadedProducer};
+use tokio::time::Instant;
+use tracing::debug;
+
+use crate::context::Context;
+
+/// How long nothing may be heard at first, and at most. The wait grows, for the client keeps every list that it is given.
+const FIRST_WAIT: Duration = Duration::from_secs(5);
+const LONGEST_WAIT: Duration = Duration::from_secs(30);
+
+/// The servers, and when to tell of them.
+#[derive(Debug)]
+pub(crate) struct Bootstrap {
+    servers: CString,
+    wait: Duration,
+    due_at: Instant,
+}
+
+impl Bootstrap {
+    pub(crate) fn new(servers: &str) -> Self {
+        // With a NUL in them there would be no client.
+        let servers = CString::new(servers).unwrap_or_default();
+        Self { servers, wait: FIRST_WAIT, due_at: Instant::now() + FIRST_WAIT }
+    }
+
+    pub(crate) fn due_at(&self) -> Instant {
+        self.due_at
+    }
+
+    /// Silence counts from now on.
+    pub(crate) fn postpone(&mut self) {
+        (self.wait, self.due_at) = (FIRST_WAIT, Instant::now() + FIRST_WAIT);
+    }
+
+    /// Looks up no name and waits for no broker. A client that has a connection makes no use of it.
+    #[allow(unsafe_code, reason = "rdkafka has no safe form of this call")]
+    pub(crate) fn repeat_if_due(&mut self, client: &ThreadedProducer<Context>) {
+        let now = Instant::now();
+        if now < self.due_at {
+            return;
+        }
+        self.wait = (2 * self.wait).min(LONGEST_WAIT);
+        self.due_at = now + self.wait;
+        debug!("nothing is heard of Kafka; the client is told of bootstrap.servers again");
+        // SAFETY: the handle lives as long as the client is borrowed; the function takes the handle's lock, and copies the text, which ends with a NUL.
+        unsafe { rd_kafka_brokers_add(client.client().native_ptr(), self.servers.as_ptr()) };
+    }
+}
