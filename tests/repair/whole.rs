@@ -1,6 +1,7 @@
 //! A fill that ends with 0 has published all that was owed, and in the order of its key: whatever time it is told, and whatever happens on its way.
 
 use walpost_testkit::checker::Repeats;
+use walpost_testkit::relay::Relay;
 use walpost_testkit::servers::{Postgres, shared_kafka};
 
 use super::{assert_whole, drop_slot, rested_on, tracking};
@@ -97,35 +98,103 @@ fn a_fill_that_loses_its_server_while_it_is_held_ends_and_the_next_takes_no_row_
     rig.call(&again).assert_said(11, &["4 dead letters in walpost.dead_letter would be overtaken"]);
 }
 
-/// Of a key, row 0 is published, 1 is a letter, and 2 lies in the gap.
-fn assert_keeps_the_order_around_a_letter(postgres: &Postgres, label: &str, options: &[&str]) {
+const BY_COLUMN: [&str; 6] = ["repair", "--fill", "--by", "made", "--rows-are-kept", "--yes"];
+
+/// A relay that takes small records only, and has published row 0 of a table whose column `made` is so far ahead of the clock.
+fn dated(postgres: &Postgres, label: &str, ahead: &str) -> (Rig, Relay) {
     let mut rig = Rig::with_tables_on(postgres.endpoint(), shared_kafka(), label, &["public.outbox"]);
-    rig.sql("ALTER TABLE outbox ADD made timestamptz NOT NULL DEFAULT now()");
+    rig.sql(&format!("ALTER TABLE outbox ADD made timestamptz NOT NULL DEFAULT now() + '{ahead}'"));
     rig.configure(|config| config.set("sink.kafka", "message.max.bytes", r#""5000""#));
     rig.init();
     let relay = rig.start_streaming();
     rig.insert("a", 0, 1);
     rig.assert_delivered(Repeats::Forbidden);
+    (rig, relay)
+}
+
+/// Of a key, row 0 is published, 1 is a letter, and 2 lies in the gap.
+fn assert_keeps_the_order_around_a_letter(postgres: &Postgres, label: &str, ahead: &str, options: &[&str]) {
+    let (mut rig, relay) = dated(postgres, label, ahead);
     insert_large(&rig, "a", 1, 9_000);
     wait_for_open(&rig, 1);
     stop(relay);
     drop_slot(&rig);
     rig.insert("a", 2, 1);
     rig.call(&[&["repair", "--fill", "--yes"], options].concat()).assert_success();
+    replay_all(&mut rig);
+    assert_eq!(arrived(&rig), [0, 0, 1, 2], "{label}");
+}
+
+fn replay_all(rig: &mut Rig) {
     rig.configure(|config| config.unset("sink.kafka", "message.max.bytes"));
     let relay = rig.start_streaming();
     rig.call(&["dlq", "replay", "--all", "--yes"]).assert_success();
-    wait_for_open(&rig, 0);
+    wait_for_open(rig, 0);
     stop(relay);
+}
+
+/// The numbers of all records.
+fn arrived(rig: &Rig) -> Vec<i64> {
     let seq = |text: String| serde_json::from_str::<serde_json::Value>(&text).unwrap()["seq"].as_i64().unwrap();
     let mut consumer = rig.consumer();
-    let read: Vec<i64> = consumer.read_to_end(LIMIT).unwrap().iter().map(|record| seq(record.value_text())).collect();
-    assert_eq!(read, [0, 0, 1, 2], "{options:?}");
+    consumer.read_to_end(LIMIT).unwrap().iter().map(|record| seq(record.value_text())).collect()
 }
 
 #[test]
 fn a_fill_repeats_in_front_of_a_letter_what_was_in_front_of_it_and_parks_what_is_behind() {
     let postgres = tracking().start().unwrap();
-    assert_keeps_the_order_around_a_letter(&postgres, "around_commit", &[]);
-    assert_keeps_the_order_around_a_letter(&postgres, "around_column", &["--by", "made", "--skip-bad"]);
+    assert_keeps_the_order_around_a_letter(&postgres, "around_commit", "0", &[]);
+    assert_keeps_the_order_around_a_letter(&postgres, "around_column", "0", &["--by", "made", "--skip-bad"]);
+    assert_keeps_the_order_around_a_letter(&postgres, "around_ahead", "1 hour", &["--by", "made"]);
+}
+
+#[test]
+fn the_letter_of_a_fill_keeps_its_place_before_rows_of_the_log_and_in_the_next_fill_whatever_its_column_says() {
+    let postgres = Postgres::start().unwrap();
+    for (label, ahead) in [("filled_now", "0"), ("filled_ahead", "1 hour")] {
+        let (mut rig, relay) = dated(&postgres, label, ahead);
+        stop(relay);
+        drop_slot(&rig);
+        insert_large(&rig, "a", 1, 9_000);
+        insert_routed(&rig, "no topic", "between");
+        rig.call(&BY_COLUMN).assert_success();
+        rig.call(&["dlq", "drop", "--key", "between", "--yes"]).assert_success();
+        let relay = rig.start_streaming();
+        wait_for_open(&rig, 1);
+        rig.insert("a", 2, 1);
+        wait_for_open(&rig, 2);
+        stop(relay);
+        drop_slot(&rig);
+        rig.call(&BY_COLUMN).assert_success();
+        replay_all(&mut rig);
+        assert_eq!(arrived(&rig), [0, 0, 0, 1, 2], "{label}");
+    }
+}
+
+#[test]
+fn a_column_that_tells_of_a_time_to_come_hides_no_row_from_the_next_fill() {
+    let postgres = Postgres::start().unwrap();
+    let (rig, relay) = dated(&postgres, "to_come", "1 hour");
+    stop(relay);
+    drop_slot(&rig);
+    rig.call(&BY_COLUMN).assert_success();
+    rig.sql("ALTER TABLE outbox ALTER made SET DEFAULT now()");
+    rig.insert("a", 1, 1);
+    drop_slot(&rig);
+    rig.call(&BY_COLUMN).assert_success();
+    assert_eq!(arrived(&rig), [0, 0, 1, 0], "in the order of their times");
+}
+
+#[test]
+fn a_fill_that_was_broken_off_is_taken_up_as_far_back_as_its_margin_reached() {
+    let postgres = Postgres::start().unwrap();
+    let (mut rig, relay) = dated(&postgres, "margin", "-1 hour");
+    stop(relay);
+    drop_slot(&rig);
+    insert_large(&rig, "a", 1, 9_000);
+    rig.stop_at_bad_rows();
+    rig.call(&[&BY_COLUMN[..], &["--margin", "2h"]].concat()).assert_said(7, &["run this again"]);
+    rig.configure(|config| config.unset("sink.kafka", "message.max.bytes"));
+    rig.call(&BY_COLUMN).assert_said(0, &["2 rows published"]);
+    assert_eq!(arrived(&rig).last(), Some(&1));
 }

@@ -11,6 +11,9 @@ pub struct SystemIdentifier(pub u64);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timeline(pub u32);
 
+/// The timeline of rows that were read from their table, to fill a gap. No server has it.
+pub const NO_TIMELINE: Timeline = Timeline(0);
+
 /// The identity of an event, the same in every repeat.
 ///
 /// A row's own LSN is not unique (rows of one COPY share it), and the commit's end is known only at the end, so the commit
@@ -36,19 +39,22 @@ pub struct Place {
     pub ordinal: u64,
     /// When the transaction committed, by the server's clock.
     pub commit_time: Timestamp,
+    /// It is of [no timeline](NO_TIMELINE): its time may be any column's, and stands for its LSN too.
+    pub is_filled: bool,
 }
 
 impl Place {
     /// The place of this row. A promotion does not change it.
     #[must_use]
-    pub fn of(Identity { commit_lsn, ordinal, .. }: Identity, commit_time: Timestamp) -> Self {
-        Self { commit_lsn, ordinal, commit_time }
+    pub fn of(Identity { timeline, commit_lsn, ordinal }: Identity, commit_time: Timestamp) -> Self {
+        Self { commit_lsn, ordinal, commit_time, is_filled: timeline == NO_TIMELINE }
     }
 
-    /// Whether a row of this place comes before one of the other beyond doubt: in the log, and by the clock.
+    /// Whether a row of this place comes before one of the other beyond doubt: in the log, and by the clock. Neither tells that of a row of the log and one
+    /// of a fill.
     #[must_use]
     pub fn is_before(&self, other: &Self) -> bool {
-        self.in_log() < other.in_log() && self.commit_time <= other.commit_time
+        self.is_filled == other.is_filled && self.in_log() < other.in_log() && self.commit_time <= other.commit_time
     }
 
     /// The earlier of the two, in the log and by the clock each by itself: what is before it is before both.

@@ -14,6 +14,7 @@ use walpost_core::time::Timestamp;
 
 use crate::error::Error;
 use crate::identifier::{SlotName, quote_identifier};
+use crate::server_time::ServerTime;
 use crate::snapshot::Table;
 use crate::sql::{Session, field};
 
@@ -198,6 +199,15 @@ pub async fn lock(session: &Session, slot: &SlotName) -> Result<Result<(), Optio
 /// Somebody reads it, or the session has ended.
 pub async fn drop_slot(session: &Session, slot: &SlotName) -> Result<(), Error> {
     session.query("SELECT pg_drop_replication_slot($1)", &[&slot.as_str()]).await.map(drop)
+}
+
+/// The server's clock.
+///
+/// # Errors
+/// The server does not answer.
+pub async fn now(session: &Session) -> Result<Timestamp, Error> {
+    let row = session.query_one("SELECT clock_timestamp() AS now", &[]).await?;
+    Ok(field::<ServerTime>(&row, "now")?.0)
 }
 
 /// Makes the slot.

@@ -14,7 +14,7 @@
 //!
 //! The time comes first: of the commit, where the server tracks it, else of a column. Within the same time, which is one transaction unless
 //! two committed in one microsecond, `cmin` is the number of the statement, and tells the order across tables too; for the rows of
-//! one statement `ctid` is where they lie, which on fresh pages is how they came.
+//! one statement `ctid` is where they lie, which is how they came unless one found room on an earlier page.
 //!
 //! Where a row stood in the log nobody knows any more. So rows of one time are told as one transaction, with that time for its commit LSN
 //! and on timeline 0, which no server has: a filled row is never taken for a streamed one, nor for one that an earlier fill has set aside, whose
@@ -35,7 +35,6 @@ use walpost_core::outbox::TableName;
 use walpost_core::pgoutput::{Column, Message, Relation};
 #[cfg(doc)]
 use walpost_core::port::Source;
-use walpost_core::position::Timeline;
 use walpost_core::time::Timestamp;
 
 use crate::connection::{ConnectionSettings, Endpoint};
@@ -44,9 +43,6 @@ use crate::identifier::{SlotName, quote_identifier, quote_table};
 use crate::replication;
 
 pub use rows::{Lettered, Rows};
-
-/// The timeline of rows that were not read from a log.
-pub const NO_TIMELINE: Timeline = Timeline(0);
 
 /// How long the slot may take to be made: the server waits for every transaction that is running.
 const SLOT_TIMEOUT: Duration = Duration::from_secs(300);

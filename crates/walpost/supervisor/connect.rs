@@ -197,7 +197,7 @@ impl Supervisor {
         }
         match former::letters(sql, &self.settings).await {
             Ok(None) => Ok(()),
-            Ok(Some(finding)) => Err(Trouble::Renamed(finding)),
+            Ok(Some(finding)) => Err(Trouble::FormerLetters(finding)),
             Err(Unknown::Postgres(error)) => Err(Trouble::Postgres(error)),
             Err(Unknown::Letters(error)) => Err(self.letters_trouble(error)),
         }

@@ -277,7 +277,12 @@ impl Desk {
 
 /// A letter of the key of the rows lies there.
 fn start_with_a_letter() -> Start {
-    let first = Place { commit_lsn: Lsn::new(0x800), ordinal: 0, commit_time: Timestamp::from_postgres_micros(0) };
+    let first = Place {
+        commit_lsn: Lsn::new(0x800),
+        ordinal: 0,
+        commit_time: Timestamp::from_postgres_micros(0),
+        is_filled: false,
+    };
     let parked = vec![Parked { key: parking_key(), letters: 1, first }];
     Start { inventory: Inventory { letters: 1, parked, roots: 1, parked_bytes: 0 }, ..start() }
 }

@@ -276,6 +276,7 @@ pub(super) fn place(row: &SqlRow) -> Result<Place, Error> {
         commit_lsn: Lsn::new(field::<PgLsn>(row, "commit_lsn")?.into()),
         ordinal: columns.number("ordinal")?,
         commit_time: field::<ServerTime>(row, "commit_time")?.0,
+        is_filled: field(row, "is_filled")?,
     })
 }
 

@@ -68,7 +68,7 @@ mod tests {
     }
 
     fn place(ordinal: u64) -> Place {
-        Place { commit_lsn: Lsn::new(1), ordinal, commit_time: Timestamp::default() }
+        Place { commit_lsn: Lsn::new(1), ordinal, commit_time: Timestamp::default(), is_filled: false }
     }
 
     fn share(queue: u8, key: Result<Option<ParkingKey>, &'static str>, kept: Option<i64>, ordinal: u64) -> Share {

@@ -87,7 +87,7 @@ RETURNING id, timeline, commit_lsn, ordinal, attempts = 1 AS is_new";
 const PARKED_KEYS: &str = "
 SELECT queue, outbox_schema, outbox_table, route, key, min(id) AS id, min(id) FILTER (WHERE state <> 'drop') AS kept, count(*) AS letters,
        min(commit_time) AS commit_time, (array_agg(commit_lsn ORDER BY commit_lsn, ordinal))[1] AS commit_lsn,
-       greatest(0, (array_agg(ordinal ORDER BY commit_lsn, ordinal))[1]) AS ordinal
+       greatest(0, (array_agg(ordinal ORDER BY commit_lsn, ordinal))[1]) AS ordinal, bool_and(timeline = 0) AS is_filled
 FROM walpost.dead_letter
 WHERE relay = $1 AND state IN ('waiting', 'replay', 'drop') AND (queue IS NOT NULL OR key IS NOT NULL)
 GROUP BY queue, outbox_schema, outbox_table, route, key ORDER BY min(id)";

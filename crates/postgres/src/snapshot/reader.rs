@@ -11,7 +11,7 @@ use tokio_postgres::CopyOutStream;
 use walpost_core::pgoutput::{Cell, Insert, Message, Tuple};
 use walpost_core::time::Timestamp;
 
-use super::{Table, encoded};
+use super::{Table, Time, encoded};
 use crate::connection::{ConnectionSettings, Endpoint};
 use crate::error::{Error, Phase};
 use crate::identifier::quote_literal;
@@ -36,6 +36,7 @@ pub(super) struct Reader {
     pub(super) id: u32,
     pub(super) relation: Bytes,
     pub(super) is_told: bool,
+    pub(super) is_by_commit: bool,
     rows: Pin<Box<CopyOutStream>>,
     pub(super) head: Option<Row>,
     is_done: bool,
@@ -70,6 +71,7 @@ impl Reader {
             id: table.id,
             relation: table.relation(),
             is_told: false,
+            is_by_commit: table.time == Time::Commit,
             rows: Box::pin(rows),
             head: None,
             is_done: false,

@@ -11,11 +11,11 @@ use walpost_core::lsn::Lsn;
 use walpost_core::pgoutput::{Begin, Commit, Message, Relation};
 use walpost_core::poison::{LetteredRows, Parked};
 use walpost_core::port::Source;
-use walpost_core::position::{Identity, Place};
+use walpost_core::position::{Identity, NO_TIMELINE, Place};
 use walpost_core::time::Timestamp;
 
 use super::reader::{Reader, Row, insert};
-use super::{NO_TIMELINE, Table, encoded, place_of};
+use super::{Table, encoded, place_of};
 use crate::connection::{ConnectionSettings, Endpoint};
 use crate::error::Error;
 
@@ -26,8 +26,8 @@ const MAX_BATCH_BYTES: usize = 256 << 10;
 #[derive(Debug, Default)]
 pub struct Lettered {
     rows: LetteredRows,
-    /// Of each, where it stands among the rows of the tables, and where it stood in the log.
-    met: Mutex<BTreeMap<Identity, (Place, Place)>>,
+    /// Of each, where it stands among the rows of the tables, and where it stood in the log; nothing of one that an update has moved.
+    met: Mutex<BTreeMap<Identity, Option<(Place, Place)>>>,
 }
 
 impl Lettered {
@@ -44,30 +44,33 @@ impl Lettered {
     }
 
     /// Tells where the first letters of these keys stand among the rows of the tables, as far as they were met: a place in the log says nothing there.
-    /// What comes before was published before, and must not come again behind the letters. A row that was updated has moved, and tells nothing.
+    /// What comes before was published before, and must not come again behind the letters.
     pub fn place(&self, parked: &mut [Parked]) {
         let met = self.met.lock().unwrap_or_else(PoisonError::into_inner);
         let in_log = |place: &Place| (place.commit_lsn, place.ordinal);
-        let unmoved = met.values().filter(|(read, logged)| read.commit_time <= logged.commit_time);
-        let places: BTreeMap<_, _> = unmoved.rev().map(|(read, logged)| (in_log(logged), *read)).collect();
+        let places: BTreeMap<_, _> =
+            met.values().flatten().rev().map(|(read, logged)| (in_log(logged), *read)).collect();
         for Parked { first, .. } in parked {
             *first = places.get(&in_log(first)).copied().unwrap_or(*first);
         }
     }
 
-    /// Whether the row of these messages is one, which then is met.
-    fn meets(&self, identity: Identity, time: Timestamp, relation: &[u8], insert: &[u8]) -> bool {
+    /// Whether the row of this message is one, which then is met.
+    fn meets(&self, identity: Identity, time: Timestamp, reader: &Reader, insert: &[u8]) -> bool {
         if self.rows.is_empty() {
             return false;
         }
-        let logged = match (Message::parse(relation), Message::parse(insert)) {
+        let logged = match (Message::parse(&reader.relation), Message::parse(insert)) {
             (Ok(Message::Relation(relation)), Ok(Message::Insert(insert))) => {
                 self.rows.place_of(&relation, &insert.new)
             }
             _ => None,
         };
         let Some(logged) = logged else { return false };
-        self.met.lock().unwrap_or_else(PoisonError::into_inner).insert(identity, (Place::of(identity, time), logged));
+        // A column may tell any time, and the order is that of its times all the same.
+        let has_moved = reader.is_by_commit && time > logged.commit_time;
+        let places = (!has_moved).then_some((Place::of(identity, time), logged));
+        self.met.lock().unwrap_or_else(PoisonError::into_inner).insert(identity, places);
         true
     }
 }
@@ -121,15 +124,13 @@ impl Rows {
         Ok((rows, is_exhausted))
     }
 
-    /// Reads up to this time for nothing but to meet the rows of letters.
+    /// Reads all for nothing but to meet the rows of letters.
     ///
     /// # Errors
-    /// A table cannot be read so far.
-    pub async fn meet_letters(mut self, until: Timestamp) -> Result<(), Error> {
+    /// A table cannot be read.
+    pub async fn meet_letters(mut self) -> Result<(), Error> {
         let mut frames = Vec::new();
-        while self.open.is_none_or(|(time, _)| time <= until)
-            && let Some(place) = self.next_reader().await?
-        {
+        while let Some(place) = self.next_reader().await? {
             self.tell(place, &mut frames);
             frames.clear();
         }
@@ -169,7 +170,7 @@ impl Rows {
         }
         let Some(reader) = self.readers.get_mut(place) else { return 0 };
         let insert = insert(reader.id, &cells);
-        if self.lettered.meets(identity, time, &reader.relation, &insert) {
+        if self.lettered.meets(identity, time, reader, &insert) {
             self.tell_of_stranger(time, into);
             return 0;
         }

@@ -26,11 +26,11 @@ use walpost_core::feedback;
 use walpost_core::lsn::Lsn;
 use walpost_core::poison::{Inventory, OnBadRow, Policy};
 use walpost_core::port::{Checkpoints, DeadLetters as _, Sink as _};
-use walpost_core::position::{Checkpoint, Epoch, Identity};
+use walpost_core::position::{Checkpoint, Epoch, Identity, NO_TIMELINE};
 use walpost_core::session::{self, Cause, End, Session, SessionError};
 use walpost_core::time::Timestamp;
 use walpost_postgres::Error as PostgresError;
-use walpost_postgres::snapshot::{Lettered, NO_TIMELINE, NewSlot, Rows, Table, place_of};
+use walpost_postgres::snapshot::{Lettered, NewSlot, Rows, Table, place_of};
 use walpost_postgres::{inspect, repair, sql};
 
 use super::survey::{Survey, rows};
@@ -165,8 +165,9 @@ impl<'a> Filling<'a> {
         }
         let parked = self.letters().await?.map(|(_, inventory)| inventory.parked).unwrap_or_default();
         self.lettered = Arc::new(Lettered::new(lettered::rows(self.settings).await?));
-        self.mark().await?;
         let refused = |error| postgres_refused(&error);
+        let begun = repair::now(&self.found.sql).await.map_err(refused)?;
+        self.mark(begun).await?;
         let (source, for_standbys) = (self.settings.source(), self.found.is_for_standbys(self.settings));
         if self.found.slot.is_some() {
             repair::drop_slot(&self.found.sql, source.slot()).await.map_err(refused)?;
@@ -175,11 +176,11 @@ impl<'a> Filling<'a> {
         let slot =
             NewSlot::create(source.connection(), endpoint, source.slot(), for_standbys).await.map_err(refused)?;
         tracing::info!(position = %slot.consistent, since = self.since.to_rfc3339(), "the slot is made anew; publishing the rows of the gap");
-        if let Some(until) = parked.iter().map(|parked| parked.first.commit_time).max() {
-            self.meet_letters(&slot, until).await?;
+        if !parked.is_empty() {
+            self.meet_letters(&slot).await?;
         }
         let last = self.publish(&slot).await?;
-        self.settle(slot.consistent, last).await?;
+        self.settle(slot.consistent, last, begun).await?;
         Ok((slot.consistent, last))
     }
 
@@ -203,12 +204,14 @@ impl<'a> Filling<'a> {
     }
 
     /// Holds the checkpoint, fences whoever had it, and makes it one that no start can go on from once the new slot is there.
-    async fn mark(&mut self) -> Result<(), Ended> {
+    async fn mark(&mut self, begun: Timestamp) -> Result<(), Ended> {
         let refused = |error| checkpoint_refused(&error);
         let mark = match self.found.on_our_log() {
-            Some(stored) if self.asked.since.is_none() => stored.clone(),
-            // The next run begins no later than this one.
-            _ => relay::checkpoint_at(self.settings, Lsn::new(1), Some(self.since), None, &self.found.server),
+            Some(stored) if self.asked.since.is_none() && self.asked.margin <= Fill::default().margin => stored.clone(),
+            // The next run begins no later than this one, whatever it is told.
+            _ => {
+                relay::checkpoint_at(self.settings, Lsn::new(1), Some(self.since.min(begun)), None, &self.found.server)
+            }
         };
         let store = &mut self.found.store;
         store.replace(&mark).await.map_err(refused)?;
@@ -216,8 +219,9 @@ impl<'a> Filling<'a> {
         Ok(())
     }
 
-    /// Moves the checkpoint to where the new slot's log begins.
-    async fn settle(&mut self, consistent: Lsn, last: Option<Timestamp>) -> Result<(), Ended> {
+    /// Moves the checkpoint to where the new slot's log begins. Its time is no later than when the fill had `begun`: a column may tell of times to come,
+    /// and the next fill would leave out all rows until then.
+    async fn settle(&mut self, consistent: Lsn, last: Option<Timestamp>, begun: Timestamp) -> Result<(), Ended> {
         let refused = |error| postgres_refused(&error);
         let source = self.settings.source();
         let slot = inspect::slot_state(&self.found.sql, source.slot()).await.map_err(refused)?;
@@ -230,8 +234,8 @@ impl<'a> Filling<'a> {
         }
         let server = inspect::server_state(&self.found.sql, source.connection()).await.map_err(refused)?;
         let commit_time =
-            last.or(self.found.stored.as_ref().and_then(|stored| stored.commit_time)).or(Some(self.since));
-        let checkpoint = relay::checkpoint_at(self.settings, consistent, commit_time, None, &server);
+            last.or(self.found.stored.as_ref().and_then(|stored| stored.commit_time)).unwrap_or(self.since);
+        let checkpoint = relay::checkpoint_at(self.settings, consistent, Some(commit_time.min(begun)), None, &server);
         self.found.store.replace(&checkpoint).await.map_err(|error| checkpoint_refused(&error))?;
         Ok(())
     }
@@ -245,11 +249,11 @@ impl<'a> Filling<'a> {
     }
 
     /// Finds out where the rows of letters stand among the others, before any of their keys is published or parked.
-    async fn meet_letters(&self, slot: &NewSlot, until: Timestamp) -> Result<(), Ended> {
+    async fn meet_letters(&self, slot: &NewSlot) -> Result<(), Ended> {
         let (table_rows, _) = self.rows(slot, self.since).await?;
         let (mut stop, mut watcher) = (self.stop.clone(), self.found.sql.watcher());
         tokio::select! {
-            met = table_rows.meet_letters(until) => met.map_err(|error| postgres_refused(&error)),
+            met = table_rows.meet_letters() => met.map_err(|error| postgres_refused(&error)),
             () = stop.asked() => Err(Ended::with_sentence(Exit::ForcedStop, stopped(0))),
             error = watcher.ended() => Err(postgres_refused(&error)),
             never = keep_asking(&self.found.sql, self.settings) => match never {},

@@ -2,8 +2,7 @@
 
 use walpost_core::poison::LetteredRows;
 use walpost_core::poison::operator::{Filter, State};
-use walpost_core::position::Identity;
-use walpost_postgres::snapshot::NO_TIMELINE;
+use walpost_core::position::{Identity, NO_TIMELINE};
 
 use crate::commands::dlq::desk::Desk;
 use crate::config::Settings;

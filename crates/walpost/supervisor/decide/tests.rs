@@ -93,7 +93,7 @@ fn what_ends_an_attempt_leads_to_a_new_one_to_waiting_or_to_a_code_of_its_own() 
         ("a standby at the start", Trouble::Start(StartState::InRecovery), "35", "standby"),
         ("a standby in a failover", Trouble::NoPrimary(StartState::InRecovery), "again", "standby"),
         ("unpublished", Trouble::Unpublished(finding), "4", "walpost init"),
-        ("renamed", Trouble::Renamed(renamed), "11", "write name"),
+        ("renamed", Trouble::FormerLetters(renamed), "11", "write name"),
         ("misfits", Trouble::Misfit(misfits.into()), "4", "2 faults"),
         ("starting up", Trouble::Postgres(refused("57P03")), "again", "57P03"),
         ("cut", lost(PostgresError::Ended), "again", "ended"),
