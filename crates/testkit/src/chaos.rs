@@ -10,7 +10,7 @@
 //! may be.
 //!
 //! **Repeats** are held against the promise (`docs/guarantees.md`): what was published and not yet checkpointed when the relay
-//! crashed may come again, identical in every byte, and nothing else. See [`Window`] for how that is
+//! crashed may come again, identical in every byte, and what it gave up in doubt; nothing else. See [`Window`] for how that is
 //! told, and [`Repeats::Forbidden`] for a relay that promises none at all.
 //!
 //! **A fault that did not hit** fails the run: a schedule that only passes by the traffic proves nothing.
@@ -20,6 +20,7 @@
 
 mod clock;
 mod disk;
+mod doubt;
 mod fault;
 mod letters;
 mod operator;
@@ -228,7 +229,7 @@ impl Run {
         let_pass(step.pause);
         self.keep_up();
         self.weather.turn();
-        let struck_ms = now_ms();
+        let (checkpoint_ms, struck_ms) = (self.supervisor.checkpoint_ms(), now_ms());
         let blow = strike(self, &step)?;
         let (healed_ms, delivered) = (now_ms(), self.facts().delivered);
         let since = Instant::now();
@@ -249,7 +250,17 @@ impl Run {
         self.weather.turn();
         let is_hit = blow.is_done && blow.owed > 0;
         let Blow { facts, owed, .. } = blow;
-        Ok(Act { step, struck_ms, healed_ms, is_hit, facts, owed, first_delivery: first.ok(), caught_up })
+        Ok(Act {
+            step,
+            struck_ms,
+            checkpoint_ms,
+            healed_ms,
+            is_hit,
+            facts,
+            owed,
+            first_delivery: first.ok(),
+            caught_up,
+        })
     }
 
     fn finish(mut self, options: &Options, acts: Vec<Act>) -> Result<Outcome, Error> {
@@ -272,11 +283,11 @@ impl Run {
         reader.read_to_end(LIMIT)?;
         let (starts, peak_memory) = (supervisor.starts(), supervisor.peak());
         let mut died = supervisor.deaths();
-        let logs = died.iter().map(|death| death.log.clone()).collect();
+        let logs: Vec<String> = died.iter().map(|death| death.log.clone()).collect();
         died.truncate(deaths);
         violations.extend(supervisor.trouble());
         violations.extend(died.iter().filter_map(violation));
-        let mut windows = windows_of(&died, sleeps);
+        let mut windows = windows_of(&died, [sleeps, doubt::windows(&acts, &logs)].concat());
         let (census, letters) = (reader.finish(), all_letters(&stage.walpost)?);
         let (repeats, mut unexcused) = (census.repeats().len(), excuse(census.repeats(), &mut windows));
         let others = unexcused.len();
@@ -318,10 +329,10 @@ fn violation(death: &Death) -> Option<String> {
     }
 }
 
-/// What the relay may repeat, crash by crash and sleep by sleep.
-fn windows_of(died: &[Death], sleeps: Vec<Window>) -> Vec<Window> {
+/// What the relay may repeat, for its crashes and for these other reasons.
+fn windows_of(died: &[Death], others: Vec<Window>) -> Vec<Window> {
     let crashes = died.iter().filter(|death| death.code != Some(0)).map(window);
-    let mut windows: Vec<Window> = crashes.chain(sleeps).collect();
+    let mut windows: Vec<Window> = crashes.chain(others).collect();
     windows.sort_by_key(|window| window.crash_ms);
     windows
 }

@@ -3,12 +3,14 @@
 //! Reading changes nothing: no consumer group, no committed offsets, always from the beginning, so that a record that came
 //! twice is read twice.
 
+mod client;
 mod kafka;
 mod line;
 
 use std::fmt;
 use std::time::Duration;
 
+pub(crate) use client::Client;
 pub use kafka::Consumer;
 pub(crate) use kafka::Peek;
 pub use line::parse_line;

@@ -10,15 +10,15 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use rdkafka::Message as _;
-use rdkafka::consumer::BaseConsumer;
 use serde_json::Value;
 use tokio::runtime::Runtime;
 use tokio_postgres::Client;
 
 use super::Error;
-use super::clock::let_pass;
+use super::clock::{let_pass, unix_ms};
 use super::probe::{LIMIT, reader_of};
 use crate::checker::{Census, Letter, LetterState, Letters};
+use crate::consumer;
 use crate::relay::Walpost;
 use crate::servers::wait_until;
 use crate::workload::connection::connect;
@@ -90,7 +90,7 @@ impl Drop for Watch {
 #[allow(clippy::large_enum_variant, reason = "a run has one of them")]
 enum Store {
     Table { url: String, runtime: Runtime, client: Option<Client>, latest: i64 },
-    Topic { reader: BaseConsumer },
+    Topic { reader: consumer::Client },
 }
 
 impl Store {
@@ -187,38 +187,9 @@ pub(super) fn all_letters(walpost: &Walpost) -> Result<Letters, Error> {
     Ok(letters)
 }
 
-/// Milliseconds since 1970 of a time in UTC such as `2026-01-31T12:00:00.123456Z`.
-fn unix_ms(text: &str) -> Option<i64> {
-    let (date, time) = text.strip_suffix('Z')?.split_once('T')?;
-    let number = |text: Option<&str>| text?.parse::<i64>().ok();
-    let mut date = date.split('-');
-    let (year, month, day) = (number(date.next())?, number(date.next())?, number(date.next())?);
-    let mut time = time.split([':', '.']);
-    let (hour, minute, second) = (number(time.next())?, number(time.next())?, number(time.next())?);
-    let fraction: String = time.next().unwrap_or("0").chars().chain("000".chars()).take(3).collect();
-    // Howard Hinnant's days_from_civil: years begin in March, so that the odd day is the last.
-    let (year, month) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
-    let days = 365 * year + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + day - 719_469;
-    let seconds = ((days * 24 + hour) * 60 + minute) * 60 + second;
-    Some(seconds * 1_000 + fraction.parse::<i64>().ok()?)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_time_of_a_mark_is_read_as_it_is_told() {
-        for (text, expected) in [
-            ("1970-01-01T00:00:00Z", Some(0)),
-            ("2000-02-29T00:00:00.5Z", Some(951_782_400_500)),
-            ("2026-11-30T08:30:48.235787Z", Some(1_796_027_448_235)),
-            ("2026-11-30 08:30:48", None),
-            ("yesterday", None),
-        ] {
-            assert_eq!(unix_ms(text), expected, "{text}");
-        }
-    }
 
     #[test]
     fn the_id_of_a_row_is_found_in_a_part_of_its_letter() {

@@ -15,6 +15,8 @@ pub struct Act {
     pub step: Step,
     /// When it began, in milliseconds since 1970.
     pub struck_ms: i64,
+    /// When the commit was made that the checkpoint stood at then.
+    pub checkpoint_ms: i64,
     /// When it was undone.
     pub healed_ms: i64,
     /// Whether it did what it is for while events were on their way.
@@ -184,7 +186,7 @@ impl fmt::Display for Outcome {
         let crashes = self.windows.len();
         writeln!(
             f,
-            "repeats: {} after {crashes} crashes and sleeps, {} of them letters, {} unexcused",
+            "repeats: {} after {crashes} crashes, sleeps and refusals in doubt, {} of them letters, {} unexcused",
             self.repeats,
             self.repeated_letters,
             self.unexcused.len()
@@ -248,6 +250,7 @@ mod tests {
         let act = Act {
             step,
             struck_ms: 10,
+            checkpoint_ms: 1,
             healed_ms: 20,
             is_hit: true,
             facts: "it died".to_owned(),
@@ -318,7 +321,7 @@ mod tests {
                 outcome.verdict.letters = LetterCounts { open: 1, sent: 0, dropped: 1, parked: 0 }
             }),
             ("1 after 1 relay-kill", |outcome| {
-                outcome.unexcused.push(Repeat { id: [0; 2], committed_ms: 5, read_ms: 15 });
+                outcome.unexcused.push(Repeat { id: [0; 2], committed_ms: 5, read_ms: 15, first_read_ms: 6 });
             }),
             ("2 after relay-kill, where 1 may", |outcome| outcome.windows[0].most = Some(1)),
             ("VIOLATION: it ended", |outcome| outcome.violations.push("it ended".to_owned())),

@@ -4,12 +4,13 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use rdkafka::consumer::{BaseConsumer, Consumer as _};
+use rdkafka::consumer::Consumer as _;
 use rdkafka::{ClientConfig, Message as _, Offset, TopicPartitionList};
 use tokio::runtime::Runtime;
 use tokio_postgres::Client;
 
 use super::Error;
+use crate::consumer;
 use crate::workload::connection::connect;
 
 /// A server that does not answer for so long is away.
@@ -38,7 +39,7 @@ pub(super) struct Probe {
     runtime: Runtime,
     client: Option<Client>,
     /// Of the store in Kafka, and what it has read.
-    reader: Option<BaseConsumer>,
+    reader: Option<consumer::Client>,
     newest: Option<i64>,
 }
 
@@ -96,11 +97,11 @@ fn commit_ms(checkpoint: &serde_json::Value) -> Option<i64> {
     Some(checkpoint.get("commit_time_postgres_micros")?.as_i64()? / 1_000 + POSTGRES_EPOCH_MS)
 }
 
-pub(super) fn reader_of(bootstrap: &str, topic: &str) -> Option<BaseConsumer> {
+pub(super) fn reader_of(bootstrap: &str, topic: &str) -> Option<consumer::Client> {
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", bootstrap).set("group.id", "walpost-testkit").set("enable.auto.commit", "false");
     config.set("isolation.level", "read_committed").set("auto.offset.reset", "earliest");
-    let reader: BaseConsumer = config.create().ok()?;
+    let reader = consumer::Client::new(&config).ok()?;
     let mut list = TopicPartitionList::new();
     list.add_partition_offset(topic, 0, Offset::Beginning).ok()?;
     reader.assign(&list).ok()?;

@@ -6,17 +6,15 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use rdkafka::ClientConfig;
-use rdkafka::consumer::{BaseConsumer, Consumer as _};
 
 use super::Error;
 use super::clock::now_ms;
 use crate::checker::Census;
-use crate::consumer::{self, Consumer, Peek};
+use crate::consumer::{self, Client, Consumer, Peek};
 use crate::servers::wait_until;
 
 /// A partition that stands still for so long is asked for anew: after a restart of the broker a client may wait for ever.
 const STILL: Duration = Duration::from_secs(15);
-const QUESTION_LIMIT: Duration = Duration::from_secs(5);
 
 /// A reader at work.
 pub(super) struct Reader {
@@ -24,9 +22,9 @@ pub(super) struct Reader {
     is_ending: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
     /// Asks how far there is to read.
-    questions: BaseConsumer,
+    questions: Client,
     /// Asks how far there is to read for those who do not mind what is committed.
-    unsettled: BaseConsumer,
+    unsettled: Client,
     peek: Peek,
     partitions: Vec<(String, i32)>,
 }
@@ -56,7 +54,7 @@ impl Reader {
         });
         let asking = |isolation: &str| {
             let client =
-                ClientConfig::new().set("bootstrap.servers", bootstrap).set("isolation.level", isolation).create();
+                Client::new(ClientConfig::new().set("bootstrap.servers", bootstrap).set("isolation.level", isolation));
             client.map_err(|source| consumer::Error::Kafka { doing: "make a consumer".to_owned(), source })
         };
         let (questions, unsettled) = (asking("read_committed")?, asking("read_uncommitted")?);
@@ -79,10 +77,10 @@ impl Reader {
             let mut end = None;
             let waiting_for = format!("the end of {topic}/{partition} to be read");
             wait_until(&waiting_for, limit, || {
-                end = end.or_else(|| self.questions.fetch_watermarks(topic, *partition, QUESTION_LIMIT).ok());
+                end = end.or_else(|| self.questions.end_of(topic, *partition).ok());
                 let position = self.census().position(topic, *partition);
                 let is_behind = || !self.peek.has_record_from(topic, *partition, position);
-                end.is_some_and(|(_, end)| position >= end || is_behind())
+                end.is_some_and(|end| position >= end || is_behind())
             })?;
         }
         Ok(())
@@ -90,9 +88,7 @@ impl Reader {
 
     /// How many records the broker has taken, committed or not, with the marks of transactions.
     pub(super) fn taken(&self) -> i64 {
-        let end = |(topic, partition): &(String, i32)| {
-            self.unsettled.fetch_watermarks(topic, *partition, QUESTION_LIMIT).map_or(0, |(_, end)| end)
-        };
+        let end = |(topic, partition): &(String, i32)| self.unsettled.end_of(topic, *partition).unwrap_or(0);
         self.partitions.iter().map(end).sum()
     }
 

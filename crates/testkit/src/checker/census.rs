@@ -42,6 +42,7 @@ pub struct Census {
 struct Seen {
     digest: u64,
     offset: i64,
+    read_ms: i64,
     /// Topic and partition, by their number in the census.
     place: u16,
     is_expected: bool,
@@ -56,6 +57,8 @@ pub struct Repeat {
     pub committed_ms: i64,
     /// When it was read, by the same clock.
     pub read_ms: i64,
+    /// When the first record of its row was read.
+    pub first_read_ms: i64,
 }
 
 impl Census {
@@ -70,7 +73,7 @@ impl Census {
         self.latest_ms = self.latest_ms.max(committed_ms);
         let digest = digest_of(record);
         let Some(first) = self.seen.get(&id) else {
-            let seen = Seen { digest, offset: record.offset, place, is_expected: false };
+            let seen = Seen { digest, offset: record.offset, read_ms: now_ms, place, is_expected: false };
             self.seen.insert(id, seen);
             self.since.1 += usize::from(committed_ms > self.since.0);
             self.replayed += usize::from(self.aside.remove(&id));
@@ -80,7 +83,7 @@ impl Census {
             let offset = first.offset;
             self.altered.add(|| format!("{record} differs from its first record at offset {offset}"));
         }
-        self.repeats.push(Repeat { id, committed_ms, read_ms: now_ms });
+        self.repeats.push(Repeat { id, committed_ms, read_ms: now_ms, first_read_ms: first.read_ms });
     }
 
     /// How many records were read.

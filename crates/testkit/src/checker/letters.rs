@@ -126,7 +126,9 @@ impl Letters {
         let Some(marked_ms) = self.letters.get(&repeat.id).and_then(|known| known.letter.marked_ms) else {
             return false;
         };
-        let excuses = |window: &&mut Window| (marked_ms - SKEW_MS..=repeat.read_ms).contains(&window.crash_ms);
+        // The store knows the last mark only. A record from before it proves an earlier one.
+        let sent_since = marked_ms.min(repeat.first_read_ms);
+        let excuses = |window: &&mut Window| (sent_since - SKEW_MS..=repeat.read_ms).contains(&window.crash_ms);
         let window = windows.iter_mut().rev().find(excuses);
         window.map(|window| window.count += 1).is_some()
     }

@@ -9,6 +9,9 @@
 //! included. It drops what is in flight before it does anything else, and sends that again unless somebody else has: a window
 //! of as many records as may be in flight, up to the moment at which it froze.
 //!
+//! A record that the broker refuses ends its producer, and the next one cannot ask what became of records whose acknowledgements were lost. That is
+//! a window of the same size, up to the first refusal after a fault that loses any. What came again before that refusal has no excuse.
+//!
 //! Times of commits are not quite in the order of the log (a backend takes the time before it takes its place), so a window
 //! begins [`SKEW_MS`] early.
 //!
@@ -20,14 +23,14 @@ use super::census::Repeat;
 /// How far two times of commits may be out of the order of their commits.
 pub const SKEW_MS: i64 = 1_000;
 
-/// What a crash, or a sleep, excuses.
+/// What a crash excuses, or a sleep, or a refusal while records are in doubt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Window {
     /// What happened to the relay.
     pub cause: String,
     /// When the commit that the checkpoint stood at was made, in milliseconds since 1970.
     pub checkpoint_ms: i64,
-    /// When it died, or fell asleep.
+    /// When it died, fell asleep, or was refused.
     pub crash_ms: i64,
     /// How many records may come again; `None` where nobody can tell, as the store of the checkpoints was away.
     pub most: Option<usize>,
@@ -83,7 +86,8 @@ mod tests {
         ];
         for (name, committed_ms, read_ms, is_excused) in cases {
             let mut windows = [window(40_000, 60_000)];
-            let without = excuse(&[Repeat { id: [0; 2], committed_ms, read_ms }], &mut windows);
+            let without =
+                excuse(&[Repeat { id: [0; 2], committed_ms, read_ms, first_read_ms: committed_ms }], &mut windows);
             assert_eq!(without.is_empty(), is_excused, "{name}");
             assert_eq!(windows[0].count, usize::from(is_excused), "{name}");
         }
@@ -91,13 +95,13 @@ mod tests {
 
     #[test]
     fn without_a_crash_no_repeat_is_excused() {
-        assert_eq!(excuse(&[Repeat { id: [0; 2], committed_ms: 1, read_ms: 2 }], &mut []).len(), 1);
+        assert_eq!(excuse(&[Repeat { id: [0; 2], committed_ms: 1, read_ms: 2, first_read_ms: 1 }], &mut []).len(), 1);
     }
 
     #[test]
     fn the_last_crash_that_excuses_a_repeat_counts_it_and_too_many_are_an_excess() {
         let mut windows = [window(40_000, 60_000), window(40_000, 70_000), window(69_000, 80_000)];
-        let repeat = Repeat { id: [0; 2], committed_ms: 50_000, read_ms: 90_000 };
+        let repeat = Repeat { id: [0; 2], committed_ms: 50_000, read_ms: 90_000, first_read_ms: 50_000 };
         assert!(excuse(&[repeat; 3], &mut windows).is_empty());
         assert_eq!(windows.each_ref().map(|window| window.count), [0, 3, 0]);
         assert_eq!(windows.each_ref().map(Window::excess), [0, 2, 0]);

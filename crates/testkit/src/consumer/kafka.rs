@@ -3,25 +3,24 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use rdkafka::consumer::{BaseConsumer, Consumer as _};
+use rdkafka::consumer::Consumer as _;
 use rdkafka::error::{KafkaError, KafkaResult};
 use rdkafka::message::{BorrowedMessage, Headers as _};
 use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
 
+use super::client::{Client, QUESTION_LIMIT};
 use super::{Error, Received};
 use crate::servers::wait_until;
 
-/// How long one question to the broker may take.
-const QUESTION_LIMIT: Duration = Duration::from_secs(5);
 /// Between two looks at the deadline, and at topics that may be new.
 const POLL: Duration = Duration::from_millis(100);
 
 /// Reads all partitions of some topics from their beginning.
 pub struct Consumer {
     bootstrap: String,
-    client: BaseConsumer,
+    client: Client,
     /// Asks and never reads: on the reader's connection a question would wait for the fetch in front of it.
-    questions: BaseConsumer,
+    questions: Client,
     topics: Topics,
     assigned: BTreeSet<(String, i32)>,
     records: Vec<Received>,
@@ -77,8 +76,8 @@ impl Consumer {
             // More than the largest batch that a topic of any test takes.
             .set("fetch.message.max.bytes", "4000000")
             .set("fetch.wait.max.ms", "50");
-        let client = config.create().map_err(error("make a consumer"))?;
-        let questions = config.create().map_err(error("make a consumer"))?;
+        let client = Client::new(&config).map_err(error("make a consumer"))?;
+        let questions = Client::new(&config).map_err(error("make a consumer"))?;
         let (assigned, records) = (BTreeSet::new(), Vec::new());
         let bootstrap = bootstrap.to_owned();
         Ok(Self { bootstrap, client, questions, topics, assigned, records, trouble: None, looked_at: None })
@@ -170,10 +169,7 @@ impl Consumer {
         let mut peek = None;
         self.assign_new().map_err(error("list the topics"))?;
         for (topic, partition) in self.assigned.clone() {
-            let (_, end) = self
-                .questions
-                .fetch_watermarks(&topic, partition, QUESTION_LIMIT)
-                .map_err(error("ask for the end of a partition"))?;
+            let end = self.questions.end_of(&topic, partition).map_err(error("ask for the end of a partition"))?;
             while self.position(&topic, partition) < end {
                 if since.elapsed() >= limit {
                     return Err(self.timed_out(&format!("offset {end} of {topic}/{partition}"), limit));
@@ -241,7 +237,7 @@ impl Consumer {
 
     /// Assigns the partitions that are there and not assigned yet.
     fn assign_new(&mut self) -> KafkaResult<()> {
-        let metadata = self.questions.fetch_metadata(None, QUESTION_LIMIT)?;
+        let metadata = self.questions.metadata()?;
         let mut list = TopicPartitionList::new();
         for topic in metadata.topics().iter().filter(|topic| topic.error().is_none()) {
             let Topics { named, prefix } = &self.topics;
@@ -270,21 +266,21 @@ impl Consumer {
 /// Tells whether there is a record from an offset on. The end of a partition does not: what stands before it may be the marker of a transaction, or
 /// events of one that was aborted, and no reader of committed records ever gets these.
 pub(crate) struct Peek {
-    client: BaseConsumer,
+    client: Client,
 }
 
 impl Peek {
     pub(crate) fn new(bootstrap: &str) -> Result<Self, Error> {
-        let client = ClientConfig::new()
+        let mut config = ClientConfig::new();
+        config
             .set("bootstrap.servers", bootstrap)
             .set("group.id", "walpost-testkit")
             .set("enable.auto.commit", "false")
             .set("enable.partition.eof", "true")
             .set("auto.offset.reset", "earliest")
             .set("isolation.level", "read_committed")
-            .set("fetch.wait.max.ms", "50")
-            .create();
-        Ok(Self { client: client.map_err(error("make a consumer"))? })
+            .set("fetch.wait.max.ms", "50");
+        Ok(Self { client: Client::new(&config).map_err(error("make a consumer"))? })
     }
 
     /// Whether one is there, or nobody can tell.

@@ -91,7 +91,7 @@ fn a_repeat_is_known_by_the_commit_of_its_row_and_by_when_it_was_read() {
     records.push(record(7));
     assert_eq!(
         census(&records).repeats(),
-        [Repeat { id: parse_uuid(&row(7).id).unwrap(), committed_ms: 1_007, read_ms: 9_000 }]
+        [Repeat { id: parse_uuid(&row(7).id).unwrap(), committed_ms: 1_007, read_ms: 9_000, first_read_ms: 9_000 }]
     );
 }
 
@@ -219,11 +219,19 @@ fn a_letter_of_no_committed_row_one_that_ended_unasked_and_two_of_one_row_are_fo
 
 #[test]
 fn a_letter_that_was_on_its_way_at_a_crash_is_excused_when_it_is_sent_again() {
-    let letters = letters(&[letter(5, LetterState::Sent), letter(9, LetterState::Open)]);
-    let repeat = |number: i64, read_ms| Repeat { id: parse_uuid(&row(number).id).unwrap(), committed_ms: 1, read_ms };
+    let marked_anew = (6, Letter { state: LetterState::Sent, is_parked: false, marked_ms: Some(8_000) });
+    let letters = letters(&[letter(5, LetterState::Sent), marked_anew, letter(9, LetterState::Open)]);
+    let repeat = |number: i64, read_ms| Repeat {
+        id: parse_uuid(&row(number).id).unwrap(),
+        committed_ms: 1,
+        read_ms,
+        first_read_ms: 5_200,
+    };
     for (name, repeat, is_excused) in [
         ("marked, crashed, sent again", repeat(5, 7_000), true),
         ("before the crash", repeat(5, 5_500), false),
+        ("sent, crashed, marked anew, sent again", repeat(6, 9_000), true),
+        ("crashed, marked, sent twice", Repeat { first_read_ms: 8_500, ..repeat(6, 9_000) }, false),
         ("never marked", repeat(9, 7_000), false),
         ("no letter", repeat(1, 7_000), false),
     ] {

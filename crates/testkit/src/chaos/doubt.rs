@@ -1,0 +1,64 @@
+//! Where a refusal met records whose acknowledgements were lost: the one way in which a fault of the broker [repeats](Window) anything.
+
+use super::clock::unix_ms;
+use super::stage::IN_FLIGHT;
+use super::{Act, Fault};
+use crate::checker::Window;
+
+/// What the relay logs of a record that came back.
+const UNDELIVERED: &str = "a record was not delivered";
+
+/// A window for each fault after which the broker refused a row before the relay had caught up.
+pub(super) fn windows(acts: &[Act], logs: &[String]) -> Vec<Window> {
+    let lines = logs.iter().flat_map(|log| log.lines());
+    let refusals = lines.filter(|line| line.contains(UNDELIVERED) && line.contains("class=Row"));
+    let refusals: Vec<i64> = refusals.filter_map(|line| unix_ms(line.split(' ').next()?)).collect();
+    let window = |act: &Act| {
+        let caught_up_ms = act.healed_ms + i64::try_from(act.caught_up?.as_millis()).ok()?;
+        let crash_ms = *refusals.iter().find(|ms| (act.struck_ms..=caught_up_ms).contains(ms))?;
+        let cause = format!("a refusal after {}", act.step.fault);
+        Some(Window { cause, checkpoint_ms: act.checkpoint_ms, crash_ms, most: Some(IN_FLIGHT), count: 0 })
+    };
+    acts.iter().filter(|act| loses_acknowledgements(act.step.fault)).filter_map(window).collect()
+}
+
+/// Or keeps them for longer than a producer that ends waits for them.
+fn loses_acknowledgements(fault: Fault) -> bool {
+    fault == Fault::AcksLost || fault.name().starts_with("broker-")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::chaos::Step;
+
+    #[test]
+    fn only_a_refusal_between_a_fault_of_the_broker_and_the_recovery_excuses_anything() {
+        for (fault, second, class, expected) in [
+            (Fault::BrokerHalfOpen, 21, "Row", Some(21_000)),
+            (Fault::AcksLost, 11, "Row", Some(11_000)),
+            (Fault::AcksLost, 9, "Row", None),
+            (Fault::AcksLost, 23, "Row", None),
+            (Fault::AcksLost, 21, "Sink", None),
+            (Fault::SourceHalfOpen, 21, "Row", None),
+        ] {
+            let act = Act {
+                step: Step { number: 1, fault, pause: Duration::ZERO, lasts: Duration::ZERO, dice: 0 },
+                checkpoint_ms: 8_000,
+                struck_ms: 10_000,
+                healed_ms: 20_000,
+                is_hit: true,
+                facts: String::new(),
+                owed: 1,
+                first_delivery: None,
+                caught_up: Some(Duration::from_secs(2)),
+            };
+            let log =
+                format!("1970-01-01T00:00:{second:02}.000Z  WARN walpost::journal: {UNDELIVERED}; … class={class}");
+            let found = windows(&[act], &[log]).pop().map(|window| (window.checkpoint_ms, window.crash_ms));
+            assert_eq!(found, expected.map(|ms| (8_000, ms)), "{fault} {second} {class}");
+        }
+    }
+}
