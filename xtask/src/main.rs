@@ -28,6 +28,7 @@ mod fuzz;
 mod handover;
 mod interrupt;
 mod mutants;
+mod panics;
 mod services;
 mod slowest;
 mod steps;

@@ -7,6 +7,7 @@ use std::time::Instant;
 use anyhow::{Result, bail};
 
 use crate::interrupt::{self, Interrupted};
+use crate::panics::Panics;
 use crate::slowest::{self, Slowest};
 
 /// The checks that have run.
@@ -55,12 +56,18 @@ pub(crate) fn run_cargo(arguments: &[&str], environment: &[(&str, &str)]) -> Res
 
 /// Runs `cargo test` with these arguments and filters, tells which tests were slow, and refuses unless it succeeds.
 pub(crate) fn run_tests(arguments: &[&str], filters: &[&str], environment: &[(&str, &str)]) -> Result<()> {
-    let mut slowest = Slowest::default();
+    let (mut slowest, mut panics) = (Slowest::default(), Panics::default());
     let mut command = cargo();
     command.args(arguments).args(slowest::CARGO).arg("--").args(slowest::HARNESS).args(filters);
-    let status =
-        interrupt::run_heard(command.envs(environment.iter().copied()), |line| say!("{}", slowest.read(line)))?;
-    if status.success() { Ok(()) } else { bail!("`cargo {}`: {status}", [arguments, filters].concat().join(" ")) }
+    let status = interrupt::run_heard(command.envs(environment.iter().copied()), |line| {
+        panics.read(line);
+        say!("{}", slowest.read(line));
+    })?;
+    if status.success() {
+        Ok(())
+    } else {
+        bail!("`cargo {}`: {status}{}", [arguments, filters].concat().join(" "), panics.told())
+    }
 }
 
 /// The root of the workspace.
