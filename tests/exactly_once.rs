@@ -238,14 +238,14 @@ fn a_transaction_that_outlives_its_timeout_is_given_up_by_the_broker_and_looks_l
     let stage = Stage::new("overdue");
     let Stage { runtime, .. } = &stage;
     runtime.block_on(stage.store().create()).unwrap();
-    let mut sink = stage.sink(&[("transaction.timeout.ms", "2000")]);
+    let mut sink = stage.sink(&[("transaction.timeout.ms", "6000")]);
     runtime.block_on(sink.open()).unwrap();
     stage.publish(&mut sink, 0..3);
     // Nothing of it is ever seen, and the reader gets past it, so the broker has given it up.
     assert_eq!(stage.committed(), numbers(0..0));
     let failure = runtime.block_on(sink.commit(&stage.checkpoint(1))).unwrap_err();
     assert!(sink.is_fenced(), "{failure}");
-    assert!(failure.reason.contains("transaction.timeout.ms = 2000"), "{failure}");
+    assert!(failure.reason.contains("transaction.timeout.ms = 6000"), "{failure}");
     runtime.block_on(sink.open()).unwrap();
     stage.publish(&mut sink, 0..3);
     runtime.block_on(sink.commit(&stage.checkpoint(1))).unwrap();
@@ -257,11 +257,7 @@ pub(crate) fn rig(kafka: &KafkaEndpoint, label: &str) -> Rig {
     let mut rig = Rig::with_tables_on(shared_postgres(), kafka, label, &["public.outbox"]);
     let topic = format!("checkpoint-{}", rig.database.name());
     rig.configure(|config| {
-        config
-            .set("checkpoint", "store", r#""kafka""#)
-            .set("checkpoint", "topic", &format!("{topic:?}"))
-            // A killed relay's slot is free again soon.
-            .set("source", "wal_sender_timeout_ms", "2000")
+        config.set("checkpoint", "store", r#""kafka""#).set("checkpoint", "topic", &format!("{topic:?}"))
     });
     rig.init();
     rig
@@ -352,7 +348,8 @@ fn each_event_is_seen_exactly_once_over_kills_of_the_relay_and_of_the_broker() {
 
 #[test]
 fn a_relay_that_slept_while_another_took_over_stands_by_and_takes_over_again() {
-    let rig = rig(shared_kafka(), "slept");
+    let mut rig = rig(shared_kafka(), "slept");
+    rig.give_up_sleepers();
     let running = rig.workload().pause(Duration::from_millis(10)).start();
     let mut consumer = rig.consumer();
     let first = rig.start_streaming();
@@ -410,7 +407,6 @@ fn narrow(label: &str) -> Rig {
             .set("dead_letter", "topic", &format!("{letters:?}"))
             .set("dead_letter", "flood_limit", "100000")
             .set("sink.kafka", "compression.type", r#""none""#)
-            .set("source", "wal_sender_timeout_ms", "2000")
     });
     rig.limit_records(5_000);
     rig.init();

@@ -36,6 +36,7 @@ fn wait_until_confirmed(rig: &Rig, limit: Duration) {
 #[test]
 fn a_row_of_200_mb_passes_in_three_times_its_memory_where_the_sink_takes_it() {
     let mut rig = Rig::ready("row_200_mb", &["public.outbox"]);
+    rig.follow_idle_log();
     rig.configure(|config| config.stdout().set("sink", "type", r#""null""#));
     let relay = rig.start_streaming();
     insert_large(&rig, "large", LARGE);
@@ -48,7 +49,8 @@ fn a_row_of_200_mb_passes_in_three_times_its_memory_where_the_sink_takes_it() {
 
 #[test]
 fn a_row_of_200_mb_that_the_broker_does_not_take_is_set_aside_and_keeps_nobody_waiting() {
-    let rig = Rig::ready("letter_200_mb", &["public.outbox"]);
+    let mut rig = Rig::ready("letter_200_mb", &["public.outbox"]);
+    rig.follow_idle_log();
     let relay = rig.start_streaming();
     insert_large(&rig, "large", LARGE);
     rig.insert("small", 0, 10);
@@ -74,6 +76,7 @@ fn a_row_of_200_mb_that_the_broker_does_not_take_is_set_aside_and_keeps_nobody_w
 #[test]
 fn a_row_of_20_mb_is_a_letter_in_a_topic_and_is_made_one_in_so_many_times_its_memory() {
     let mut rig = Rig::with_tables("letter_20_mb", &["public.outbox"]);
+    rig.follow_idle_log();
     let topic = format!("letters-{}", rig.database.name());
     rig.configure(|config| {
         config.set("dead_letter", "store", r#""kafka""#).set("dead_letter", "topic", &format!("{topic:?}"))

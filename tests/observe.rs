@@ -50,9 +50,20 @@ pub(crate) fn readiness(relay: &Relay) -> (bool, String, String) {
 #[track_caller]
 pub(crate) fn assert_told(rig: &Rig, relay: &Relay, state: &str, reason: &str) {
     wait_until_unready(relay, state, reason);
-    let said = status(rig, relay);
-    let findings = said["findings"].to_string();
-    assert!(said["healthy"] == false && findings.contains(reason), "{reason:?} is not in {said}");
+    wait_for_status(rig, relay, reason, |said| {
+        said["healthy"] == false && said["findings"].to_string().contains(reason)
+    });
+}
+
+/// Asks until `walpost status` says so: a relay that tries again is another thing from one moment to the next.
+#[track_caller]
+pub(crate) fn wait_for_status(rig: &Rig, relay: &Relay, what: &str, is_so: impl Fn(&Value) -> bool) {
+    let mut said = Value::Null;
+    let outcome = wait_until(&format!("status to say {what:?}"), LIMIT, || {
+        said = status(rig, relay);
+        is_so(&said)
+    });
+    outcome.unwrap_or_else(|error| panic!("{error}; it says {said}"));
 }
 
 /// What `walpost status --json` says of this relay. It has to end with 10 if it finds anything, and with 0 if not.

@@ -14,7 +14,7 @@ mod routes;
 
 use walpost_testkit::relay::Relay;
 
-use crate::observe::{assert_told, readiness, status, value, wait_until_ready, wait_until_unready};
+use crate::observe::{assert_told, value, wait_for_status, wait_until_ready, wait_until_unready};
 use crate::rig::{Rig, eventually};
 
 /// Standing still so long with something owed, or with a sink that is away, is told. In milliseconds.
@@ -59,6 +59,5 @@ fn assert_over(rig: &Rig, relay: &Relay) {
     for figure in ["walpost_sink_away_seconds", "walpost_unacknowledged_seconds"] {
         eventually(&format!("{figure} to be 0"), || value(relay, figure, &[]) == 0.0);
     }
-    let said = status(rig, relay);
-    assert!(said["healthy"] == true && said["endpoint"]["ready"] == true, "{said} {:?}", readiness(relay));
+    wait_for_status(rig, relay, "all is well", |said| said["healthy"] == true && said["endpoint"]["ready"] == true);
 }

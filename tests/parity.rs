@@ -50,6 +50,7 @@ impl Played {
 
 #[test]
 fn every_recorded_case_is_published_as_debezium_published_it() {
+    let _processors = crate::rig::processors();
     let all = Case::read_all().unwrap();
     let names: BTreeSet<&str> = all.iter().map(|case| case.name.as_str()).collect();
     assert_eq!(names.len(), all.len(), "two cases have one name");

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::ops::{Deref, DerefMut};
-use std::sync::{LazyLock, Mutex, MutexGuard, TryLockError};
+use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError, TryLockError};
 use std::time::{Duration, Instant};
 
 use walpost_testkit::checker::{Repeats, Truth, Verdict, check};
@@ -39,6 +39,12 @@ pub(crate) fn eventually(what: &str, condition: impl FnMut() -> bool) {
 pub(crate) fn let_pass(duration: Duration) {
     let since = Instant::now();
     eventually("time to pass", || since.elapsed() >= duration);
+}
+
+/// Held by a test that takes all that the processors have, and by one in which a relay has to outrun a writer.
+pub(crate) fn processors() -> MutexGuard<'static, ()> {
+    static PROCESSORS: Mutex<()> = Mutex::new(());
+    PROCESSORS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Does something while another session holds a lock, as `LOCK TABLE x` takes it: for as long as it takes, and no longer.
@@ -220,6 +226,18 @@ impl Rig {
         self.walpost.configure(&self.config).unwrap();
     }
 
+    /// Has the slot follow what other tests write within a moment, however little that is.
+    pub(crate) fn follow_idle_log(&mut self) {
+        self.configure(|config| {
+            config.set("checkpoint", "idle_interval_ms", "500").set("checkpoint", "idle_max_age_ms", "1000")
+        });
+    }
+
+    /// Has the server take the slot from a frozen relay soon, and not from one that a busy machine holds up.
+    pub(crate) fn give_up_sleepers(&mut self) {
+        self.configure(|config| config.set("source", "wal_sender_timeout_ms", "8000"));
+    }
+
     /// Has the relay stop in front of a bad row.
     pub(crate) fn stop_at_bad_rows(&mut self) {
         self.configure(|config| config.set("dead_letter", "on_bad_row", r#""stop""#));
@@ -282,8 +300,8 @@ impl Rig {
     #[track_caller]
     pub(crate) fn start_streaming(&self) -> Relay {
         let relay = self.start();
-        eventually("the relay to stream", || self.walsender().is_some() || !relay.is_running());
-        assert!(relay.is_running(), "the relay ended:\n{}", relay.log());
+        // The slot is taken some steps before, and may be another's.
+        relay.wait_for_log("streaming", LIMIT).unwrap();
         relay
     }
 

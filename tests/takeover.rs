@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use walpost_testkit::checker::Repeats;
 use walpost_testkit::consumer::Consumer;
+use walpost_testkit::neighbour::OpenTransaction;
 use walpost_testkit::relay::{Relay, toml_string};
 use walpost_testkit::servers::{shared_kafka, shared_postgres};
 
@@ -107,13 +108,8 @@ fn an_instance_that_wakes_after_its_deadline_takes_back_what_it_had_queued() {
     let network = kafka.network();
     let mut rig = Rig::ready_on(shared_postgres(), kafka.endpoint(), "woken", &["public.outbox"]);
     let direct = kafka.bootstrap().to_owned();
-    rig.configure(|config| {
-        config.set("source", "wal_sender_timeout_ms", "2000").set(
-            "sink.kafka",
-            "batch.num.messages",
-            &toml_string(&BATCH.to_string()),
-        )
-    });
+    rig.give_up_sleepers();
+    rig.configure(|config| config.set("sink.kafka", "batch.num.messages", &toml_string(&BATCH.to_string())));
     rig.reach_kafka_by_network(&kafka);
     let first = rig.start_streaming();
     wait_until_ready(&first);
@@ -123,6 +119,7 @@ fn an_instance_that_wakes_after_its_deadline_takes_back_what_it_had_queued() {
     // What is not checkpointed comes again, whoever goes on.
     eventually("a checkpoint behind them", || rig.slot(&format!("confirmed_flush_lsn > '{start}'")) == "t");
     network.stall();
+    let since = rig.value("SELECT clock_timestamp()");
     rig.insert("stalled", 0, ROWS);
     rig.wait_until_sent();
     eventually("the first to have it all", || value(&first, "walpost_owed_records", &[]) >= 1_000.0);
@@ -137,11 +134,13 @@ fn an_instance_that_wakes_after_its_deadline_takes_back_what_it_had_queued() {
     wait_until_unready(&first, "standing_by", &format!("process {}", rig.walsender().unwrap()));
     first.wait_for_log_since(lines, "standing by", LIMIT).unwrap();
     network.pass();
+    let is_saved = format!("SELECT commit_time > '{since}' FROM walpost.checkpoint");
+    eventually("the second's checkpoint", || rig.value(&is_saved) == "t");
     second.kill9().unwrap();
     wait_until_ready(&first);
     rig.insert("after", 0, 10);
     let verdict = rig.assert_delivered(Repeats::Allowed);
-    // What was on the wire when it was frozen, and what the second had not checkpointed, which was all long ago.
+    // What was on the wire when it was frozen.
     assert!(verdict.repeated.count() <= 5 * BATCH, "it sent what it should have taken back: {verdict}");
     first.stop(LIMIT).unwrap().assert_success();
 }
@@ -154,6 +153,7 @@ fn what_an_instance_had_open_in_a_transaction_when_another_took_over_is_never_se
     network.listen_to_kafka();
     let endpoint = kafka.endpoint().clone();
     let mut rig = exactly_once::rig(&endpoint, "woken_fenced");
+    rig.give_up_sleepers();
     // Ten rows a request, and nothing that makes them smaller: the transaction takes its time on a slow network.
     rig.configure(|config| {
         config.set("sink.kafka", "batch.num.messages", r#""10""#).set("sink.kafka", "compression.type", r#""none""#)
@@ -197,4 +197,17 @@ fn what_an_instance_had_open_in_a_transaction_when_another_took_over_is_never_se
     ended.assert_said(9, &[&format!("stopped with {ROWS} rows neither delivered nor set aside")]);
     second.stop(LIMIT).unwrap().assert_success();
     exactly_once::assert_exactly_once(&rig, &endpoint);
+}
+
+#[test]
+fn a_relay_that_is_fenced_by_one_without_the_slot_counts_it_and_goes_on_exactly_once() {
+    let rig = exactly_once::rig(shared_kafka(), "usurped");
+    let relay = rig.start_streaming();
+    let id = format!("walpost-{}", rig.database.name());
+    drop(OpenTransaction::begin(shared_kafka().bootstrap(), &id, &[]).unwrap());
+    rig.insert("a", 0, 10);
+    rig.assert_delivered(Repeats::Forbidden);
+    assert_eq!(value(&relay, "walpost_reconnects_total", &[("cause", "fenced")]), 1.0, "{}", relay.log());
+    relay.stop(LIMIT).unwrap().assert_success();
+    exactly_once::assert_exactly_once(&rig, shared_kafka());
 }

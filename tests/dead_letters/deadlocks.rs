@@ -22,7 +22,8 @@ COMMIT";
 fn against_another<T>(database: &Database, act: impl FnOnce() -> T) -> T {
     thread::scope(|scope| {
         let other = scope.spawn(|| database.psql(OTHER_HAND).unwrap());
-        let has_it = "SELECT count(*) FROM pg_locks WHERE mode = 'RowExclusiveLock' AND relation = 'walpost.dead_letter'::regclass";
+        let has_it = "SELECT count(*) FROM pg_locks WHERE mode = 'RowExclusiveLock' AND relation = 'walpost.dead_letter'::regclass \
+                      AND pid IN (SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'PgSleep')";
         eventually("the other hand to have letter 4", || database.value(has_it).unwrap() == "1");
         let done = act();
         other.join().unwrap();

@@ -28,10 +28,9 @@ fn referring(label: &str, kept: Kept) -> Rig {
         match kept {
             Kept::InTheTable => config.set("dead_letter", "store", r#""postgres""#),
             Kept::InTheTopic => config,
-            Kept::WithTheEvents => config
-                .set("checkpoint", "store", r#""kafka""#)
-                .set("checkpoint", "topic", &checkpoints)
-                .set("source", "wal_sender_timeout_ms", "2000"),
+            Kept::WithTheEvents => {
+                config.set("checkpoint", "store", r#""kafka""#).set("checkpoint", "topic", &checkpoints)
+            }
         }
     });
     rig.init();

@@ -1,9 +1,10 @@
-//! Topics of checkpoints and letters that have grown: what a start and a takeover read of them, counted on the wire, and in how much memory.
+//! Topics of checkpoints and letters that have grown: what a start and a takeover read of them, counted on the wire, and in how much memory;
+//! and what the broker's cleaner leaves of them.
 
 use walpost_testkit::proxy::Direction;
 
 use super::*;
-use crate::dead_letters::{insert_large, stop};
+use crate::dead_letters::{insert_large, stop, wait_for_open};
 use crate::observe::wait_for_value;
 
 /// Bytes of each record that others leave in a topic.
@@ -83,4 +84,53 @@ fn a_second_instance_reads_the_letters_while_it_stands_by_in_little_memory_and_n
     let peak = second.peak_memory().unwrap();
     assert!(peak < bytes, "{peak} bytes");
     stop(second);
+}
+
+/// The offsets of the records of a topic behind which stands another of their key.
+fn superseded(topic: &str) -> Vec<i64> {
+    let mut consumer = Consumer::of_topics(shared_kafka().bootstrap(), &[topic]).unwrap();
+    let mut last = std::collections::BTreeMap::new();
+    consumer.read_to_end(LIMIT).unwrap().iter().filter_map(|record| last.insert(&record.key, record.offset)).collect()
+}
+
+#[test]
+fn checkpoint_letters_and_their_order_outlast_the_brokers_cleaner_and_a_kill() {
+    let mut rig = Rig::with_tables("cleaned", &["public.outbox"]);
+    rig.keep_all_in_kafka();
+    // So a letter has several parts.
+    rig.configure(|config| config.set("sink.kafka", "message.max.bytes", r#""20000""#));
+    rig.init();
+    let relay = rig.start_streaming();
+    insert_large(&rig, "kept", 0, 50_000);
+    insert_large(&rig, "dropped", 0, 50_000);
+    rig.insert("dropped", 1, 3);
+    wait_for_open(&rig, 5);
+    eventually("both to come back twice", || {
+        rig.call(&["dlq", "replay", "--cause", "row", "--yes"]).assert_success();
+        crate::observe::value(&relay, "walpost_dead_letters_ended_total", &[("outcome", "returned")]) >= 4.0
+    });
+    let given_up = ["dlq", "drop", "--key", "dropped", "--cause", "row", "--state", "waiting,replay", "--yes"];
+    rig.call(&given_up).assert_success();
+    wait_for_open(&rig, 1);
+    let eager = [("cleanup.policy", "compact"), ("segment.ms", "100"), ("min.cleanable.dirty.ratio", "0")];
+    let topics = ["checkpoint", "letters"].map(|name| format!("{name}-{}", rig.database.name())).map(|topic| {
+        let last = superseded(&topic).into_iter().max().expect("there is something to clean");
+        shared_kafka().configure_topic(&topic, &eager).unwrap();
+        (topic, last)
+    });
+    let mut parked = 0;
+    eventually("the cleaner to have been there", || {
+        // It leaves the newest segment alone, and only a record begins another.
+        parked += 1;
+        rig.insert("kept", parked, 1);
+        topics.iter().all(|(topic, last)| superseded(topic).iter().all(|offset| offset > last))
+    });
+    relay.kill9().unwrap();
+    rig.configure(|config| config.unset("sink.kafka", "message.max.bytes"));
+    let relay = rig.start_streaming();
+    wait_for_open(&rig, usize::try_from(parked).unwrap() + 1);
+    rig.call(&["dlq", "replay", "--all", "--yes"]).assert_success();
+    rig.sql("DELETE FROM outbox WHERE aggregateid = 'dropped' AND seq = 0");
+    rig.assert_delivered(Repeats::Forbidden);
+    stop(relay);
 }

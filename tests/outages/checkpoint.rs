@@ -8,7 +8,7 @@ use std::process::Command;
 use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::{Relay, toml_string};
 
-use super::{Sign, assert_over, assert_seen, start_ready, status};
+use super::{Sign, assert_over, assert_seen, start_ready};
 use crate::observe::value;
 use crate::rig::{LIMIT, Rig, WALPOST, eventually};
 
@@ -156,8 +156,13 @@ fn a_checkpoint_file_that_is_damaged_under_a_running_relay_ends_it_with_the_reme
     let relay = start_ready(&mut rig);
     rig.insert("before", 0, 10);
     rig.assert_delivered(Repeats::Forbidden);
-    fs::write(&path, "{").unwrap();
-    rig.insert("after", 0, 10);
+    // A checkpoint that is just being written takes the place of the damage.
+    let mut seq = 0..;
+    eventually("the relay to end", || {
+        fs::write(&path, "{").unwrap();
+        rig.insert("after", seq.next().unwrap(), 1);
+        !relay.is_running()
+    });
     relay.wait(LIMIT).unwrap().assert_said(11, &["damaged", "walpost checkpoint adopt-slot"]);
     rig.call(&["checkpoint", "adopt-slot"]).assert_success();
     let relay = start_ready(&mut rig);
@@ -189,7 +194,7 @@ fn a_table_of_the_checkpoint_that_is_locked_is_told_and_one_that_is_dropped_ends
     relay.wait(LIMIT).unwrap().assert_said(4, &["walpost.checkpoint", "walpost init"]);
     rig.init();
     let relay = start_ready(&mut rig);
-    assert_eq!(status(&rig, &relay)["healthy"], true);
+    assert_over(&rig, &relay);
     rig.assert_delivered(Repeats::Allowed);
     relay.stop(LIMIT).unwrap().assert_success();
 }

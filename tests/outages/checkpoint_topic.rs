@@ -90,6 +90,7 @@ fn rights_to_the_topic_of_checkpoints_that_are_taken_away_hold_everything_until_
 #[test]
 fn a_topic_of_checkpoints_that_is_deleted_is_waited_for_and_one_without_the_checkpoint_ends_the_relay() {
     let (mut rig, topic) = transactional(shared_kafka(), "checkpointless");
+    rig.follow_idle_log();
     let relay = start_ready(&mut rig);
     rig.insert("before", 0, 10);
     rig.assert_delivered(Repeats::Forbidden);

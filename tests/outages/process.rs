@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use walpost_testkit::checker::Repeats;
 
-use super::{assert_over, start_ready, status};
-use crate::observe::value;
+use super::{assert_over, start_ready};
+use crate::observe::{status, value};
 use crate::rig::{LIMIT, Rig, eventually, let_pass};
 
 /// Writers that leave some air.

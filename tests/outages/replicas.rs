@@ -29,10 +29,11 @@ fn what_too_few_replicas_would_keep_is_held_and_not_set_aside_until_they_are_eno
     rig.insert("one", 0, 10);
     rig.assert_delivered(Repeats::Forbidden);
     want_in_step("2");
+    let lines = relay.log_lines();
     rig.insert("refused", 0, 10);
     assert_seen(&rig, &relay, &UNACKNOWLEDGED);
-    let line = relay.wait_for_log("what is owed does not move", LIMIT).unwrap();
-    assert!(line.contains(UNACKNOWLEDGED.reason), "{line}");
+    let line = relay.wait_for_log_since(lines, UNACKNOWLEDGED.reason, LIMIT).unwrap();
+    assert!(line.contains("what is owed does not move"), "{line}");
     wait_for_value(&relay, "walpost_owed_records", &[], 10.0);
     assert_eq!(rig.value("SELECT count(*) FROM walpost.dead_letter"), "0");
     want_in_step("1");

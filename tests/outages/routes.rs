@@ -4,9 +4,9 @@ use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::Relay;
 use walpost_testkit::servers::{KafkaUser, Operation, Resource, Right, shared_kafka, shared_postgres};
 
-use super::{Figure, STALLED_AFTER, Sign, assert_over, assert_seen, start_ready, status};
+use super::{Figure, STALLED_AFTER, Sign, assert_over, assert_seen, start_ready};
 use crate::exactly_once;
-use crate::observe::{value, wait_until_unready};
+use crate::observe::{status, value, wait_until_unready};
 use crate::rig::{LIMIT, PARTITIONS, Rig, eventually};
 use crate::security::{guarded_kafka, log_in};
 
@@ -105,6 +105,7 @@ fn rows_that_are_too_old_for_their_topic_are_no_bad_rows_and_hold_the_stream_unt
 #[test]
 fn with_transactions_too_rows_that_are_too_old_for_their_topic_are_no_bad_rows() {
     let mut rig = exactly_once::rig(shared_kafka(), "agedonce");
+    rig.follow_idle_log();
     // A broker holds the markers that end a transaction to the limit too, and one that it refuses leaves the transaction open for ever.
     let end = insert_too_old(&rig, "10000");
     rig.configure(|config| config.set("http", "stalled_after_ms", STALLED_AFTER).unset("log", "level"));

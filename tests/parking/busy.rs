@@ -8,26 +8,23 @@ use walpost_testkit::servers::{shared_kafka, shared_postgres};
 
 use super::{LARGE, SMALL, insert_large, narrow, stop};
 use crate::observe::value;
-use crate::rig::{Rig, eventually};
+use crate::rig::{Rig, eventually, processors};
 
-/// Seconds between two rows: less than it takes to store a letter, find it and send it, so that there is always a next one. And enough for the letters to
-/// catch up with the writer on a machine that does much else, for their speed is not what is tested.
-const PAUSE_FOR_TABLE: &str = "0.002";
-const PAUSE_FOR_TOPIC: &str = "0.02";
-
-/// Rows of one key, a transaction each, until somebody lays the pen down.
+/// Rows of one key, a transaction each, until somebody lays the pen down. Between two is less time than it takes to store a letter, find it and
+/// send it, so that there is always a next one.
 const WRITE: &str = "
 DO $$ BEGIN
     FOR seq IN 2..30000 LOOP
         INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, seq)
         VALUES (gen_random_uuid(), 'order', 'a', 'Changed', jsonb_build_object('seq', seq), seq);
         COMMIT;
-        PERFORM pg_sleep(PAUSE);
+        PERFORM pg_sleep(0.002);
         EXIT WHEN to_regclass('public.pen_down') IS NOT NULL OR clock_timestamp() > statement_timestamp() + interval '4 minutes';
     END LOOP;
 END $$";
 
-fn leaves_parking(rig: &Rig, pause: &str) {
+fn leaves_parking(rig: &Rig) {
+    let _processors = processors();
     let relay = rig.start_streaming();
     let parked = || value(&relay, "walpost_dead_letters_total", &[("cause", "parked")]);
     let delivered = || value(&relay, "walpost_delivered_records_total", &[]);
@@ -35,7 +32,7 @@ fn leaves_parking(rig: &Rig, pause: &str) {
     insert_large(rig, "a", 1);
     thread::scope(|scope| {
         let database = &rig.database;
-        let writer = scope.spawn(|| database.psql(&WRITE.replace("PAUSE", pause)).unwrap());
+        let writer = scope.spawn(|| database.psql(WRITE).unwrap());
         eventually("rows to wait behind the letter", || parked() >= 100.0);
         rig.limit_records(LARGE);
         // A broker takes a moment to heed that. Only what came back is marked again.
@@ -87,15 +84,15 @@ pub(super) fn exactly_once(rig: &mut Rig, name: &str) {
 
 #[test]
 fn a_key_with_events_all_the_time_leaves_parking_by_one_replay_of_its_letter_in_the_table() {
-    leaves_parking(&narrow("busy"), PAUSE_FOR_TABLE);
+    leaves_parking(&narrow("busy"));
 }
 
 #[test]
 fn a_key_with_events_all_the_time_leaves_parking_by_one_replay_of_its_letter_in_a_topic() {
-    leaves_parking(&narrow_of_topic("busytopic", |_, _| {}), PAUSE_FOR_TOPIC);
+    leaves_parking(&narrow_of_topic("busytopic", |_, _| {}));
 }
 
 #[test]
 fn a_key_with_events_all_the_time_leaves_parking_by_one_replay_of_its_letter_exactly_once() {
-    leaves_parking(&narrow_of_topic("busyonce", exactly_once), PAUSE_FOR_TOPIC);
+    leaves_parking(&narrow_of_topic("busyonce", exactly_once));
 }
