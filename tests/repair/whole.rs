@@ -165,9 +165,12 @@ fn the_letter_of_a_fill_keeps_its_place_before_rows_of_the_log_and_in_the_next_f
         wait_for_open(&rig, 2);
         stop(relay);
         drop_slot(&rig);
+        // As of a transaction that began between the two letters.
+        rig.insert("a", 3, 1);
+        rig.sql("UPDATE outbox SET made = (SELECT made FROM outbox WHERE aggregateid = 'between') WHERE seq = 3");
         rig.call(&BY_COLUMN).assert_success();
         replay_all(&mut rig);
-        assert_eq!(arrived(&rig), [0, 0, 0, 1, 2], "{label}");
+        assert_eq!(arrived(&rig), [0, 0, 0, 1, 2, 3], "{label}");
     }
 }
 

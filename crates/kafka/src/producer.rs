@@ -138,8 +138,17 @@ impl Producer {
                 biased;
                 () = inbox.arrived() => self.collect(),
                 () = sleep_until(deadline) => return,
-                () = self.pulse.beat(&self.client, true) => {}
+                never = self.pulse.beat(&self.client, true) => match never {},
             }
+        }
+    }
+
+    /// Waits for something that takes an answer of the brokers and is no record.
+    pub(crate) async fn wait_for<T>(&mut self, answer: impl Future<Output = T>) -> T {
+        self.pulse.begins_to_wait();
+        tokio::select! {
+            answer = answer => answer,
+            never = self.pulse.beat(&self.client, true) => match never {},
         }
     }
 
@@ -278,7 +287,7 @@ impl Sink for Producer {
             let inbox = self.client.client().context().inbox();
             tokio::select! {
                 () = inbox.arrived() => self.ripe_at = Some(Instant::now() + GATHER),
-                () = self.pulse.beat(&self.client, self.outstanding > 0) => {}
+                never = self.pulse.beat(&self.client, self.outstanding > 0) => match never {},
             }
         }
     }

@@ -9,6 +9,7 @@
 //! answer. Whoever has published asks about that topic; whoever has not asks about all of them once, and picks a small one out of the answer: one that
 //! exists, for a question may create a topic where the settings allow it, and that the user may see, for brokers log what they refuse.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -60,7 +61,7 @@ impl Pulse {
         }
     }
 
-    /// A record is on its way, and none was.
+    /// An answer is awaited, and none was.
     pub(crate) fn begins_to_wait(&mut self) {
         if self.away.is_none() {
             self.bootstrap.postpone();
@@ -82,12 +83,11 @@ impl Pulse {
         self.bootstrap.postpone();
     }
 
-    /// Asks whenever it is time, unless a report is awaited, and keeps the client from being [without brokers](crate::bootstrap). It is never done.
-    /// Cancel-safe.
-    pub(crate) async fn beat(&mut self, client: &ThreadedProducer<Context>, awaits_report: bool) {
+    /// Asks whenever it is time, unless another answer is awaited, and keeps the client from being [without brokers](crate::bootstrap). Cancel-safe.
+    pub(crate) async fn beat(&mut self, client: &ThreadedProducer<Context>, awaits_answer: bool) -> Infallible {
         loop {
             match &mut self.question {
-                _ if awaits_report => {
+                _ if awaits_answer => {
                     sleep_until(self.bootstrap.due_at()).await;
                     self.bootstrap.repeat_if_due(client);
                 }

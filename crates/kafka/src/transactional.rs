@@ -347,7 +347,7 @@ impl Transactional {
     }
 
     async fn call(&mut self, call: Call, limit: Duration) -> Result<(), Failure> {
-        let outcome = call::make(self.producer.client.clone(), call, limit).await;
+        let outcome = self.producer.wait_for(call::make(self.producer.client.clone(), call, limit)).await;
         outcome.map_err(|failed| {
             self.is_fenced |= failed.is_fence();
             let was_allowed = self.producer.client.client().context().has_delivered();

@@ -287,6 +287,7 @@ impl Run {
         died.truncate(deaths);
         violations.extend(supervisor.trouble());
         violations.extend(died.iter().filter_map(violation));
+        let crashes = windows_of(&died, sleeps.clone());
         let mut windows = windows_of(&died, [sleeps, doubt::windows(&acts, &logs)].concat());
         let (census, letters) = (reader.finish(), all_letters(&stage.walpost)?);
         let (repeats, mut unexcused) = (census.repeats().len(), excuse(census.repeats(), &mut windows));
@@ -294,7 +295,7 @@ impl Run {
         unexcused.retain(|repeat| !letters.excuse(repeat, &mut windows));
         let repeated_letters = others - unexcused.len();
         // Nothing excuses a row that is there twice over where none may come again.
-        let excuses = if options.repeats == Repeats::Allowed { &*windows } else { &[] };
+        let excuses = if options.repeats == Repeats::Allowed { &*crashes } else { &[] };
         let verdict = audited(census.audit(PARTITIONS).with_letters(letters, excuses), &stage)?;
         let misfits = count_misfits(&stage)?;
         let deeds = operator.deeds();
@@ -340,7 +341,7 @@ fn windows_of(died: &[Death], others: Vec<Window>) -> Vec<Window> {
 fn window(death: &Death) -> Window {
     let cause = death.cause.clone().unwrap_or_else(|| "an end by itself".to_owned());
     let most = (!death.is_store_away).then_some(MOST_REPEATS);
-    Window { cause, checkpoint_ms: death.checkpoint_ms, crash_ms: death.at_ms, most, count: 0 }
+    Window { cause, checkpoint_ms: death.checkpoint_ms, crash_ms: death.at_ms, until_ms: None, most, count: 0 }
 }
 
 /// Holds every committed row against the records and letters.

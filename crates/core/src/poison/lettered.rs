@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use sha2::{Digest as _, Sha256};
 
-use super::DeadLetter;
 use super::reference::{FULL, is_key};
+use super::{DeadLetter, ParkingKey};
 use crate::outbox::TableName;
 use crate::pgoutput::{Cell, Message, Relation, Tuple};
 use crate::position::{Identity, Place};
@@ -19,6 +19,7 @@ pub struct LetteredRows {
     /// By the columns that identify rows: those may have been others when another letter was set aside.
     tables: BTreeMap<TableName, BTreeMap<Vec<String>, Places>>,
     taken: BTreeSet<Identity>,
+    firsts: BTreeMap<ParkingKey, Place>,
 }
 
 /// Where rows stood in the log, by a digest of what identifies them.
@@ -38,6 +39,19 @@ impl LetteredRows {
             let rows = self.tables.entry(letter.table.clone()).or_default().entry(columns).or_default();
             rows.entry(digest(cells.into_iter())).or_insert(Place::of(letter.identity, letter.commit_time));
         }
+    }
+
+    /// This letter has not ended. Letters are told in the order in which they were set aside, which their places do not tell once some are of a fill.
+    pub fn note_open(&mut self, letter: &DeadLetter) {
+        if let Some(key) = &letter.parking_key {
+            self.firsts.entry(key.clone()).or_insert(Place::of(letter.identity, letter.commit_time));
+        }
+    }
+
+    /// The place of the first open letter of a key.
+    #[must_use]
+    pub fn first_of(&self, key: &ParkingKey) -> Option<Place> {
+        self.firsts.get(key).copied()
     }
 
     /// A letter has this identity from an earlier reading of the tables. Rows may have been deleted since, and another that got the same would be taken

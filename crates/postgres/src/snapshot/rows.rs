@@ -50,8 +50,10 @@ impl Lettered {
         let in_log = |place: &Place| (place.commit_lsn, place.ordinal);
         let places: BTreeMap<_, _> =
             met.values().flatten().rev().map(|(read, logged)| (in_log(logged), *read)).collect();
-        for Parked { first, .. } in parked {
-            *first = places.get(&in_log(first)).copied().unwrap_or(*first);
+        for Parked { key, first, .. } in parked {
+            let Some(logged) = self.rows.first_of(key) else { continue };
+            // No row of a fill is before a place in the log: behind a letter that was not met, all wait.
+            *first = places.get(&in_log(&logged)).copied().unwrap_or(Place { is_filled: false, ..logged });
         }
     }
 

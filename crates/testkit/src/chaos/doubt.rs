@@ -16,15 +16,16 @@ pub(super) fn windows(acts: &[Act], logs: &[String]) -> Vec<Window> {
     let window = |act: &Act| {
         let caught_up_ms = act.healed_ms + i64::try_from(act.caught_up?.as_millis()).ok()?;
         let crash_ms = *refusals.iter().find(|ms| (act.struck_ms..=caught_up_ms).contains(ms))?;
+        let until_ms = acts.iter().map(|next| next.healed_ms).find(|healed_ms| *healed_ms > act.healed_ms);
         let cause = format!("a refusal after {}", act.step.fault);
-        Some(Window { cause, checkpoint_ms: act.checkpoint_ms, crash_ms, most: Some(IN_FLIGHT), count: 0 })
+        Some(Window { cause, checkpoint_ms: act.checkpoint_ms, crash_ms, until_ms, most: Some(IN_FLIGHT), count: 0 })
     };
     acts.iter().filter(|act| loses_acknowledgements(act.step.fault)).filter_map(window).collect()
 }
 
-/// Or keeps them for longer than a producer that ends waits for them.
+/// Or keeps them for longer than a producer that ends waits for them. A kill of the relay has its own window.
 fn loses_acknowledgements(fault: Fault) -> bool {
-    fault == Fault::AcksLost || fault.name().starts_with("broker-")
+    fault == Fault::AcksLost || (fault.name().starts_with("broker-") && fault != Fault::BrokerFreezeRelayKill)
 }
 
 #[cfg(test)]
@@ -42,6 +43,7 @@ mod tests {
             (Fault::AcksLost, 9, "Row", None),
             (Fault::AcksLost, 23, "Row", None),
             (Fault::AcksLost, 21, "Sink", None),
+            (Fault::BrokerFreezeRelayKill, 21, "Row", None),
             (Fault::SourceHalfOpen, 21, "Row", None),
         ] {
             let act = Act {

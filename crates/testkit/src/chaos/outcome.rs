@@ -273,7 +273,7 @@ mod tests {
             repeats: 2,
             repeated_letters: 0,
             unexcused: Vec::new(),
-            windows: vec![Window { cause, checkpoint_ms: 1, crash_ms: 12, most: Some(2), count: 2 }],
+            windows: vec![Window { cause, checkpoint_ms: 1, crash_ms: 12, until_ms: None, most: Some(2), count: 2 }],
             violations: Vec::new(),
             starts: 2,
             peak_memory: 50 << 20,

@@ -128,7 +128,7 @@ impl Letters {
         };
         // The store knows the last mark only. A record from before it proves an earlier one.
         let sent_since = marked_ms.min(repeat.first_read_ms);
-        let excuses = |window: &&mut Window| (sent_since - SKEW_MS..=repeat.read_ms).contains(&window.crash_ms);
+        let excuses = |window: &&mut Window| sent_since - SKEW_MS <= window.crash_ms && window.is_followed_by(repeat);
         let window = windows.iter_mut().rev().find(excuses);
         window.map(|window| window.count += 1).is_some()
     }

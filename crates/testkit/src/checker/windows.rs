@@ -10,7 +10,7 @@
 //! of as many records as may be in flight, up to the moment at which it froze.
 //!
 //! A record that the broker refuses ends its producer, and the next one cannot ask what became of records whose acknowledgements were lost. That is
-//! a window of the same size, up to the first refusal after a fault that loses any. What came again before that refusal has no excuse.
+//! a window of the same size, up to the first refusal after a fault that loses any. What came again before that refusal, or after the next fault, has no excuse.
 //!
 //! Times of commits are not quite in the order of the log (a backend takes the time before it takes its place), so a window
 //! begins [`SKEW_MS`] early.
@@ -32,6 +32,8 @@ pub struct Window {
     pub checkpoint_ms: i64,
     /// When it died, fell asleep, or was refused.
     pub crash_ms: i64,
+    /// By when all that it excuses was read, where that is known.
+    pub until_ms: Option<i64>,
     /// How many records may come again; `None` where nobody can tell, as the store of the checkpoints was away.
     pub most: Option<usize>,
     /// How many came again.
@@ -50,8 +52,13 @@ impl Window {
         (self.checkpoint_ms - SKEW_MS..=self.crash_ms).contains(&committed_ms)
     }
 
+    /// Whether a repeat came at a time at which it may be of this.
+    pub(super) fn is_followed_by(&self, repeat: &Repeat) -> bool {
+        (self.crash_ms..=self.until_ms.unwrap_or(i64::MAX)).contains(&repeat.read_ms)
+    }
+
     fn excuses(&self, repeat: &Repeat) -> bool {
-        self.crash_ms <= repeat.read_ms && self.holds(repeat.committed_ms)
+        self.is_followed_by(repeat) && self.holds(repeat.committed_ms)
     }
 }
 
@@ -73,7 +80,7 @@ mod tests {
     use super::*;
 
     fn window(checkpoint_ms: i64, crash_ms: i64) -> Window {
-        Window { cause: "a kill".to_owned(), checkpoint_ms, crash_ms, most: Some(1), count: 0 }
+        Window { cause: "a kill".to_owned(), checkpoint_ms, crash_ms, until_ms: None, most: Some(1), count: 0 }
     }
 
     #[test]
@@ -83,9 +90,10 @@ mod tests {
             ("covered by the checkpoint", 38_000, 61_000, false),
             ("committed after the crash", 60_001, 61_000, false),
             ("repeated before the crash", 50_000, 59_000, false),
+            ("repeated when it was all over", 50_000, 70_001, false),
         ];
         for (name, committed_ms, read_ms, is_excused) in cases {
-            let mut windows = [window(40_000, 60_000)];
+            let mut windows = [Window { until_ms: Some(70_000), ..window(40_000, 60_000) }];
             let without =
                 excuse(&[Repeat { id: [0; 2], committed_ms, read_ms, first_read_ms: committed_ms }], &mut windows);
             assert_eq!(without.is_empty(), is_excused, "{name}");

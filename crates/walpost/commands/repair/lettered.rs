@@ -54,9 +54,12 @@ pub(super) async fn rows(settings: &Settings) -> Result<LetteredRows, Ended> {
             }
             // One that is gone by now ended long ago.
             if letter.state != State::Sent.word()
-                && let Some((_, letter)) = desk.show(letter.id).await?
+                && let Some((_, body)) = desk.show(letter.id).await?
             {
-                rows.add(&letter);
+                rows.add(&body);
+                if letter.state != State::Dropped.word() {
+                    rows.note_open(&body);
+                }
             }
         }
     }

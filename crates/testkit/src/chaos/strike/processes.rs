@@ -44,7 +44,7 @@ pub(super) fn freeze_relay(run: &mut Run, step: &Step) -> Result<Blow, Error> {
     if step.lasts + SLACK >= SILENCE {
         let (checkpoint_ms, crash_ms) = (run.supervisor.checkpoint_ms(), now_ms());
         let cause = step.fault.name().to_owned();
-        run.sleeps.push(Window { cause, checkpoint_ms, crash_ms, most: Some(IN_FLIGHT), count: 0 });
+        run.sleeps.push(Window { cause, checkpoint_ms, crash_ms, until_ms: None, most: Some(IN_FLIGHT), count: 0 });
     }
     let still = stand_still(run, step.lasts, Stops::Everything);
     run.supervisor.signal(Signal::Continue)?;

@@ -169,7 +169,7 @@ fn others() -> Vec<i64> {
 
 /// A crash before which rows 0 to 11 were committed and not checkpointed.
 fn crash() -> Window {
-    Window { cause: "a kill".to_owned(), checkpoint_ms: 1_000, crash_ms: 6_000, most: None, count: 0 }
+    Window { cause: "a kill".to_owned(), checkpoint_ms: 1_000, crash_ms: 6_000, until_ms: None, most: None, count: 0 }
 }
 
 #[test]
