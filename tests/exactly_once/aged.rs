@@ -99,7 +99,7 @@ fn checkpoint_letters_and_their_order_outlast_the_brokers_cleaner_and_a_kill() {
     rig.keep_all_in_kafka();
     // So a letter has several parts.
     rig.configure(|config| config.set("sink.kafka", "message.max.bytes", r#""20000""#));
-    rig.init();
+    rig.call(&["init"]).assert_said(0, &["-- made the topic of dead letters"]);
     let relay = rig.start_streaming();
     insert_large(&rig, "kept", 0, 50_000);
     insert_large(&rig, "dropped", 0, 50_000);

@@ -201,3 +201,14 @@ fn a_fill_that_was_broken_off_is_taken_up_as_far_back_as_its_margin_reached() {
     rig.call(&BY_COLUMN).assert_said(0, &["2 rows published"]);
     assert_eq!(arrived(&rig).last(), Some(&1));
 }
+
+#[test]
+fn rows_that_cannot_be_counted_are_not_said_to_be_none() {
+    let postgres = Postgres::start().unwrap();
+    let (rig, relay) = dated(&postgres, "uncounted", "0");
+    stop(relay);
+    drop_slot(&rig);
+    rig.insert("a", 1, 5);
+    rig.call(&["repair"]).assert_said(21, &["not published yet (no one knows how many)"]);
+    rig.call(&["repair", "--by", "made"]).assert_said(21, &["not published yet (they are among 6 rows since"]);
+}

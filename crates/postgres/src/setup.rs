@@ -156,7 +156,7 @@ impl std::fmt::Display for Plan {
             }
         }
         if self.is_empty() {
-            writeln!(f, "-- everything is there already")?;
+            writeln!(f, "-- everything is there already in the database")?;
         }
         for Difference { sentence, sql } in &self.differences {
             writeln!(f, "-- note: {sentence}")?;

@@ -311,7 +311,7 @@ fn what_now(mark: Mark, count: i64) -> String {
     let letters = are(count);
     match mark {
         Mark::Replay | Mark::ReplayChanged => format!(
-            "{letters} marked\na relay that runs sends them within seconds, in order; what is left: walpost dlq list --state replay"
+            "{letters} marked\na relay that runs sends them within seconds, in order; what is left, or failed again: walpost dlq list"
         ),
         Mark::Drop => format!(
             "{letters} marked\na relay that runs gives them up within seconds; what is left: walpost dlq list --state drop"

@@ -46,7 +46,9 @@ pub async fn init(settings: Settings, options: Init) -> Outcome {
     }
     preparation.refuse_lacks()?;
     preparation.show();
-    create_letters(&settings).await?;
+    if let Some(made) = create_letters(&settings).await? {
+        say!("-- {made}");
+    }
     let (applied, position) = preparation.apply(&settings).await?;
     for unpublished in &applied.unpublished {
         say!("-- note: {unpublished}");
@@ -79,7 +81,9 @@ async fn create_unless(settings: &Settings, is_refused: fn(&StartState) -> bool)
     let mut preparation = Preparation::look(settings, Asker::Relay, is_refused).await?;
     preparation.refuse_obstacles()?;
     preparation.refuse_lacks()?;
-    create_letters(settings).await?;
+    if let Some(made) = create_letters(settings).await? {
+        tracing::info!("{made}");
+    }
     if preparation.plan.is_empty() {
         // Another relay reads the slot, and the topic of checkpoints is all that is missing.
         return if preparation.lacks_place { preparation.make_place().await } else { Ok(()) };
@@ -264,14 +268,14 @@ impl Preparation {
     }
 }
 
-/// Makes the topic of dead letters, where they are kept in one and any row may be set aside.
-async fn create_letters(settings: &Settings) -> Result<(), Hindrance> {
-    if settings.dead_letter().is_used()
-        && let Some(place) = AnyLetters::new(settings).create().await?
-    {
-        tracing::info!(place, "made the topic of dead letters, with the brokers' default number of replicas");
+/// Makes the topic of dead letters, where they are kept in one and any row may be set aside; answers with a sentence if it had to.
+async fn create_letters(settings: &Settings) -> Result<Option<String>, Hindrance> {
+    if !settings.dead_letter().is_used() {
+        return Ok(None);
     }
-    Ok(())
+    let place = AnyLetters::new(settings).create().await?;
+    Ok(place
+        .map(|place| format!("made the topic of dead letters, with the brokers' default number of replicas: {place}")))
 }
 
 /// What the store holds that nothing hides any more.

@@ -33,6 +33,8 @@ pub(super) struct Survey {
     pub(super) since: Option<Timestamp>,
     /// The outboxes that can be read, with their rows where a time is known to count from.
     pub(super) outboxes: Vec<Surveyed>,
+    /// There are others.
+    is_partial: bool,
     pub(super) obstacles: Vec<String>,
     pub(super) doubts: Vec<String>,
     /// What the operator should know although nothing is refused.
@@ -65,8 +67,9 @@ impl Survey {
         }
         let tracked = repair::tracks_commits(&found.sql).await?;
         for outbox in settings.outboxes().iter() {
-            if let Some(surveyed) = survey.outbox(found, outbox, fill, tracked).await? {
-                survey.outboxes.push(surveyed);
+            match survey.outbox(found, outbox, fill, tracked).await? {
+                Some(surveyed) => survey.outboxes.push(surveyed),
+                None => survey.is_partial = true,
             }
         }
         Ok(survey)
@@ -81,6 +84,9 @@ impl Survey {
 
     /// How many rows lie in the gap, where that is known of every outbox.
     pub(super) fn rows(&self) -> Option<i64> {
+        if self.is_partial {
+            return None;
+        }
         self.outboxes.iter().map(|surveyed| surveyed.tally.as_ref().map(|tally| tally.rows)).sum()
     }
 

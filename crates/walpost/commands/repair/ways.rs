@@ -89,7 +89,7 @@ pub(super) fn adopting(found: &Found) -> Result<String, Vec<String>> {
 pub(super) fn recreating(found: &Found, survey: &Survey) -> String {
     let lost = match survey.rows() {
         Some(count) if survey.since.is_some() => {
-            format!("{} since {} among which those are", rows(count), written(survey))
+            format!("they are among {} since {}", rows(count), written(survey))
         }
         _ => "no one knows how many".to_owned(),
     };
