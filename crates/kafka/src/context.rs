@@ -223,9 +223,13 @@ impl ClientContext for Context {
         if matches!(facility, "ADDPARTS" | "TXNERR") {
             self.link().abortion.get_or_insert_with(|| without_thread(text).to_owned());
         }
+        // This comes as no error. Nor does it that all brokers are down, as long as one of several has a connection that is about to time out.
+        if facility == "REQTMOUT" && matches!(level, RDKafkaLogLevel::Warning) {
+            self.on_silence(without_thread(text));
+        }
         // Failed connections come as errors too, and those are told once. What is said about settings concerns either
         // what walpost sets itself or what it has judged already.
-        let is_told_elsewhere = matches!(facility, "FAIL" | "ERROR" | "FATAL" | "CONFWARN");
+        let is_told_elsewhere = matches!(facility, "FAIL" | "ERROR" | "FATAL" | "REQTMOUT" | "CONFWARN");
         match level {
             RDKafkaLogLevel::Emerg
             | RDKafkaLogLevel::Alert
@@ -329,5 +333,16 @@ mod tests {
         assert_eq!(context.verdict(), None);
         assert!(!context.is_shut());
         assert_eq!(context.last_error().as_deref(), Some("invalid credentials"));
+    }
+
+    #[test]
+    fn a_request_that_times_out_is_an_outage_until_a_broker_answers() {
+        let context = Context::default();
+        context.log(RDKafkaLogLevel::Warning, "METADATAUPDATE", "[thrd:main]: new leader-1 not found in cache");
+        assert!(!context.link().is_away);
+        context.log(RDKafkaLogLevel::Warning, "REQTMOUT", "[thrd:k:1/1]: k:1/1: Timed out 1 in-flight requests");
+        assert!(context.link().is_away);
+        context.on_answer();
+        assert!(!context.link().is_away);
     }
 }
