@@ -238,7 +238,7 @@ fn a_replay_takes_along_what_waits_behind_and_tells_what_stands_in_front() {
     );
     desk.dlq(&["replay", "--reason", "large", "--yes"]).assert_said(
         0,
-        &["3 letters are marked", "a relay that runs sends them within seconds", "or failed again: walpost dlq list\n"],
+        &["3 letters are marked", "a relay that runs sends them within seconds", "or failed again: walpost dlq list"],
     );
     assert_eq!(desk.states(), "1 replay, 2 replay, 3 replay, 4 waiting, 5 waiting, 6 waiting");
     desk.dlq(&["replay", "--id", "4", "--yes"]).assert_said(0, &["2 letters are marked"]);

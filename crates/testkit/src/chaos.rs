@@ -255,6 +255,7 @@ impl Run {
             struck_ms,
             checkpoint_ms,
             healed_ms,
+            settled_ms: now_ms(),
             is_hit,
             facts,
             owed,
@@ -287,7 +288,6 @@ impl Run {
         died.truncate(deaths);
         violations.extend(supervisor.trouble());
         violations.extend(died.iter().filter_map(violation));
-        let crashes = windows_of(&died, sleeps.clone());
         let mut windows = windows_of(&died, [sleeps, doubt::windows(&acts, &logs)].concat());
         let (census, letters) = (reader.finish(), all_letters(&stage.walpost)?);
         let (repeats, mut unexcused) = (census.repeats().len(), excuse(census.repeats(), &mut windows));
@@ -295,7 +295,7 @@ impl Run {
         unexcused.retain(|repeat| !letters.excuse(repeat, &mut windows));
         let repeated_letters = others - unexcused.len();
         // Nothing excuses a row that is there twice over where none may come again.
-        let excuses = if options.repeats == Repeats::Allowed { &*crashes } else { &[] };
+        let excuses = if options.repeats == Repeats::Allowed { &*windows } else { &[] };
         let verdict = audited(census.audit(PARTITIONS).with_letters(letters, excuses), &stage)?;
         let misfits = count_misfits(&stage)?;
         let deeds = operator.deeds();

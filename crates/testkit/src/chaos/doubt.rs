@@ -1,5 +1,7 @@
 //! Where a refusal met records whose acknowledgements were lost: the one way in which a fault of the broker [repeats](Window) anything.
 
+use std::collections::BTreeSet;
+
 use super::clock::unix_ms;
 use super::stage::IN_FLIGHT;
 use super::{Act, Fault};
@@ -8,19 +10,25 @@ use crate::checker::Window;
 /// What the relay logs of a record that came back.
 const UNDELIVERED: &str = "a record was not delivered";
 
-/// A window for each fault after which the broker refused a row before the relay had caught up.
+/// A window for each time that the broker refused a row between such a fault and the first checkpoint behind it.
 pub(super) fn windows(acts: &[Act], logs: &[String]) -> Vec<Window> {
     let lines = logs.iter().flat_map(|log| log.lines());
     let refusals = lines.filter(|line| line.contains(UNDELIVERED) && line.contains("class=Row"));
-    let refusals: Vec<i64> = refusals.filter_map(|line| unix_ms(line.split(' ').next()?)).collect();
-    let window = |act: &Act| {
-        let caught_up_ms = act.healed_ms + i64::try_from(act.caught_up?.as_millis()).ok()?;
-        let crash_ms = *refusals.iter().find(|ms| (act.struck_ms..=caught_up_ms).contains(ms))?;
-        let until_ms = acts.iter().map(|next| next.healed_ms).find(|healed_ms| *healed_ms > act.healed_ms);
-        let cause = format!("a refusal after {}", act.step.fault);
-        Some(Window { cause, checkpoint_ms: act.checkpoint_ms, crash_ms, until_ms, most: Some(IN_FLIGHT), count: 0 })
+    // A batch has a line for each of its records.
+    let refusals: BTreeSet<i64> = refusals.filter_map(|line| unix_ms(line.split(' ').next()?)).collect();
+    let window = |crash_ms: i64| {
+        let mut acts = acts.iter();
+        let act = acts.find(|act| (act.struck_ms..=act.settled_ms).contains(&crash_ms))?;
+        loses_acknowledgements(act.step.fault).then(|| Window {
+            cause: format!("a refusal after {}", act.step.fault),
+            checkpoint_ms: act.checkpoint_ms,
+            crash_ms,
+            until_ms: acts.next().map(|next| next.settled_ms),
+            most: Some(IN_FLIGHT),
+            count: 0,
+        })
     };
-    acts.iter().filter(|act| loses_acknowledgements(act.step.fault)).filter_map(window).collect()
+    refusals.into_iter().filter_map(window).collect()
 }
 
 /// Or keeps them for longer than a producer that ends waits for them. A kill of the relay has its own window.
@@ -51,11 +59,12 @@ mod tests {
                 checkpoint_ms: 8_000,
                 struck_ms: 10_000,
                 healed_ms: 20_000,
+                settled_ms: 22_000,
                 is_hit: true,
                 facts: String::new(),
                 owed: 1,
                 first_delivery: None,
-                caught_up: Some(Duration::from_secs(2)),
+                caught_up: Some(Duration::ZERO),
             };
             let log =
                 format!("1970-01-01T00:00:{second:02}.000Z  WARN walpost::journal: {UNDELIVERED}; … class={class}");

@@ -19,6 +19,8 @@ pub struct Act {
     pub checkpoint_ms: i64,
     /// When it was undone.
     pub healed_ms: i64,
+    /// When a checkpoint was seen behind all that was committed until then.
+    pub settled_ms: i64,
     /// Whether it did what it is for while events were on their way.
     pub is_hit: bool,
     /// By which facts.
@@ -252,6 +254,7 @@ mod tests {
             struck_ms: 10,
             checkpoint_ms: 1,
             healed_ms: 20,
+            settled_ms: 30,
             is_hit: true,
             facts: "it died".to_owned(),
             owed: 7,

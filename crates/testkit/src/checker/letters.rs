@@ -128,7 +128,11 @@ impl Letters {
         };
         // The store knows the last mark only. A record from before it proves an earlier one.
         let sent_since = marked_ms.min(repeat.first_read_ms);
-        let excuses = |window: &&mut Window| sent_since - SKEW_MS <= window.crash_ms && window.is_followed_by(repeat);
+        let was_under_way = |window: &Window| sent_since - SKEW_MS <= window.crash_ms && window.is_followed_by(repeat);
+        // Its row was published, came again, and was set aside then: the letter is a repeat whenever it is sent.
+        let between = repeat.first_read_ms - SKEW_MS..=repeat.read_ms;
+        let was_published = |window: &Window| window.holds(repeat.committed_ms) && between.contains(&window.crash_ms);
+        let excuses = |window: &&mut Window| was_under_way(window) || was_published(window);
         let window = windows.iter_mut().rev().find(excuses);
         window.map(|window| window.count += 1).is_some()
     }

@@ -10,7 +10,7 @@
 //! of as many records as may be in flight, up to the moment at which it froze.
 //!
 //! A record that the broker refuses ends its producer, and the next one cannot ask what became of records whose acknowledgements were lost. That is
-//! a window of the same size, up to the first refusal after a fault that loses any. What came again before that refusal, or after the next fault, has no excuse.
+//! a window of the same size, up to a refusal between a fault that loses any and the next checkpoint. What came again before that refusal, or after the next fault, has no excuse.
 //!
 //! Times of commits are not quite in the order of the log (a backend takes the time before it takes its place), so a window
 //! begins [`SKEW_MS`] early.

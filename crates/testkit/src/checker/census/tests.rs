@@ -276,3 +276,15 @@ fn only_the_text_of_a_uuid_is_one() {
         assert_eq!(parse_uuid(text), None, "{text}");
     }
 }
+
+#[test]
+fn the_letter_of_a_row_that_was_published_in_doubt_is_excused_however_late_it_is_sent() {
+    let letters = letters(&[letter(5, LetterState::Sent)]);
+    let id = parse_uuid(&row(5).id).unwrap();
+    for (committed_ms, first_read_ms, is_excused) in [(4_000, 4_100, true), (4_000, 8_000, false), (500, 4_100, false)]
+    {
+        let mut windows = [Window { checkpoint_ms: 3_000, until_ms: Some(7_000), ..crash() }];
+        let repeat = Repeat { id, committed_ms, first_read_ms, read_ms: 60_000 };
+        assert_eq!(letters.excuse(&repeat, &mut windows), is_excused, "{repeat:?}");
+    }
+}
