@@ -54,7 +54,7 @@ pub struct Producer {
     pub(crate) reports: Vec<Report>,
     /// When the reports in the inbox are worth taking; `None` while it may be empty.
     ripe_at: Option<Instant>,
-    pulse: Pulse,
+    pulse: Box<Pulse>,
     opening: Box<Opening>,
     /// The record that was accepted last and its timestamp: of one that is sent alone, its own.
     last: Option<(Ticket, i64)>,
@@ -82,7 +82,7 @@ impl Producer {
         let client = connect(&settings, Context::default())?;
         Ok(Self {
             opening: Box::new(Opening::new(&settings)),
-            pulse: Pulse::new(settings.servers()),
+            pulse: Box::new(Pulse::new(settings.servers())),
             settings,
             client,
             outstanding: 0,
