@@ -34,6 +34,8 @@ async fn a_client_that_knows_of_no_living_broker_finds_back_and_delivers_what_it
     cluster.broker_up(1).unwrap();
     line.publish("orders", 2..4).await;
     assert_eq!(delivered(&line.deliveries(2).await), [2, 3]);
+    // A reader may ask either first.
+    cluster.broker_up(2).unwrap();
     let values = consume(&cluster, "orders", 0..1, 4, |message| rdkafka::Message::payload(message).unwrap().to_vec());
     assert_eq!(values.concat(), b"0123");
 }
