@@ -9,10 +9,11 @@ use walpost_testkit::servers::{Identity, Postgres, Signal, shared_kafka};
 use super::watched::Watched;
 use crate::rig::{LIMIT, Rig, eventually};
 
-/// The server's process of the newest session that looks at the publications.
+/// The server's process of the newest session that looks at the publications. That statement is its last for an instant only: the look for
+/// missing tables follows.
 fn session_beside(rig: &Rig) -> Option<Identity> {
     let query = format!(
-        "SELECT pid FROM pg_stat_activity WHERE application_name = '{}' AND query LIKE '%FROM pg_publication%' \
+        "SELECT pid FROM pg_stat_activity WHERE application_name = '{}' AND query ~ 'FROM pg_publication|AS wanted.schema, name.' \
          ORDER BY backend_start DESC",
         rig.database.name()
     );
