@@ -195,6 +195,14 @@ impl Case {
         self.loose.is_some()
     }
 
+    /// Whether it alters what the log does not tell and the catalogue does, so that the bytes of its first rows depend on when that is read.
+    pub(super) fn alters_what_is_described(&self) -> bool {
+        let alters = |statement: &String| {
+            ["set default", "drop default", "add value"].iter().any(|words| statement.to_lowercase().contains(words))
+        };
+        self.dml.iter().any(alters)
+    }
+
     /// What the publication publishes, as SQL; a case may leave out the words in front of its tables.
     pub(super) fn published(&self) -> String {
         let clause = self.publication_for.as_deref().unwrap_or(&self.table).trim();

@@ -178,7 +178,14 @@ impl<'a> Play<'a> {
     /// All rows but the bad ones arrive, and those are set aside.
     fn go_on(&mut self) -> Outcome {
         let relay = self.start()?;
-        self.write()?;
+        // In the recordings the catalogue was read after the last statement. A relay that is quicker reads another.
+        if self.case.alters_what_is_described() {
+            relay.sigstop()?;
+            self.write()?;
+            relay.sigcont()?;
+        } else {
+            self.write()?;
+        }
         self.wait_for_marker(&relay)?;
         let ended = relay.stop(STEP)?;
         if ended.code() != Some(0) {
