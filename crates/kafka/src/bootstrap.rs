@@ -8,12 +8,12 @@
 use std::ffi::CString;
 use std::time::Duration;
 
-use rdkafka::bindings::rd_kafka_brokers_add;
-use rdkafka::producer::{Producer as _, ThreadedProducer};
+use rdkafka::producer::ThreadedProducer;
 use tokio::time::Instant;
 use tracing::debug;
 
 use crate::context::Context;
+use crate::raw;
 
 /// How long nothing may be heard at first, and at most. The wait grows, for the client keeps every list that it is given.
 const FIRST_WAIT: Duration = Duration::from_secs(5);
@@ -43,8 +43,7 @@ impl Bootstrap {
         (self.wait, self.due_at) = (FIRST_WAIT, Instant::now() + FIRST_WAIT);
     }
 
-    /// Looks up no name and waits for no broker. A client that has a connection makes no use of it.
-    #[allow(unsafe_code, reason = "rdkafka has no safe form of this call")]
+    /// A client that has a connection makes no use of it.
     pub(crate) fn repeat_if_due(&mut self, client: &ThreadedProducer<Context>) {
         let now = Instant::now();
         if now < self.due_at {
@@ -53,7 +52,6 @@ impl Bootstrap {
         self.wait = (2 * self.wait).min(LONGEST_WAIT);
         self.due_at = now + self.wait;
         debug!("nothing is heard of Kafka; the client is told of bootstrap.servers again");
-        // SAFETY: the handle lives as long as the client is borrowed; the function takes the handle's lock, and copies the text, which ends with a NUL.
-        unsafe { rd_kafka_brokers_add(client.client().native_ptr(), self.servers.as_ptr()) };
+        raw::add_brokers(client, &self.servers);
     }
 }

@@ -7,7 +7,7 @@
 //! Once the broker has taken one batch it holds every later one against it. That lasts as long as the client: librdkafka asks for another producer id only after a
 //! failure that ends this client here too, and of one whose epoch it raised itself a broker that knew the old one takes number 0 alone.
 //!
-//! It costs one round trip for each partition, `linger.ms` with it, and a few comparisons for each record once they are open.
+//! It costs one round trip for each partition, and a few comparisons for each record once they are open.
 //!
 //! Where a record goes is decided here, so that a topic that grows has no partition that librdkafka knows before we do. How many there are is asked
 //! for with the first record, and again as often as librdkafka asks. Until it is known, one record of the topic is on its way at a time: to brokers

@@ -23,8 +23,10 @@ use walpost_core::record::Record;
 use crate::classify::{self, Undelivered};
 use crate::context::Context;
 use crate::inbox::{Report, Tag};
+use crate::linger::Linger;
 use crate::opening::{Admission, First, Opening};
 use crate::pulse::Pulse;
+use crate::raw;
 use crate::settings::Settings;
 
 /// How long a reset waits for answers to what is on the wire already. Each that comes is a record that is not repeated.
@@ -38,6 +40,9 @@ const PURGE_AGAIN: Duration = Duration::from_secs(1);
 
 /// How long a report may wait for others. Taken one by one, each would cost a wake-up, and that is more than the record did.
 const GATHER: Duration = Duration::from_millis(1);
+
+/// How long the flush of a wave lasts at most. By then its records have lingered as long as they may anyway.
+const FLUSH: Duration = Duration::from_millis(20);
 
 /// How long closing may take beyond the time that it was given, for the threads of the client to end.
 const LAST_BREATH: Duration = Duration::from_secs(5);
@@ -54,6 +59,9 @@ pub struct Producer {
     pub(crate) reports: Vec<Report>,
     /// When the reports in the inbox are worth taking; `None` while it may be empty.
     ripe_at: Option<Instant>,
+    linger: Box<Linger>,
+    /// Whether the client has taken a record since the last wave left.
+    is_unflushed: bool,
     pulse: Box<Pulse>,
     opening: Box<Opening>,
     /// The record that was accepted last and its timestamp: of one that is sent alone, its own.
@@ -82,12 +90,14 @@ impl Producer {
         let client = connect(&settings, Context::default())?;
         Ok(Self {
             opening: Box::new(Opening::new(&settings)),
+            linger: Box::new(Linger::new(settings.queued_records())),
             pulse: Box::new(Pulse::new(settings.servers())),
             settings,
             client,
             outstanding: 0,
             reports: Vec::new(),
             ripe_at: None,
+            is_unflushed: false,
             last: None,
             is_recalled: false,
             is_told: false,
@@ -101,8 +111,8 @@ impl Producer {
         self.opening.renew();
         let flushing = self.client.clone();
         let deadline = Instant::now() + timeout;
-        let flush = tokio::task::spawn_blocking(move || flushing.flush(timeout));
-        if !matches!(timeout_at(deadline + LAST_BREATH, flush).await, Ok(Ok(Ok(())))) {
+        let flush = tokio::task::spawn_blocking(move || raw::flush(&flushing, timeout));
+        if !matches!(timeout_at(deadline + LAST_BREATH, flush).await, Ok(Ok(true))) {
             warn!("not everything could be delivered before the end; what is missing is sent after the next start");
         }
         let purged = self.purge(PurgeConfig::default().queue().inflight(), deadline + LAST_BREATH).await;
@@ -124,13 +134,16 @@ impl Producer {
     fn collect(&mut self) {
         let known = self.reports.len();
         let count = self.client.client().context().inbox().take(&mut self.reports);
-        self.opening.reported(self.reports.get(known..).unwrap_or_default());
+        let fresh = self.reports.get(known..).unwrap_or_default();
+        fresh.iter().for_each(|report| self.linger.reported(report.ticket));
+        self.opening.reported(fresh);
         self.opening.tend(Instant::now());
         self.outstanding = self.outstanding.saturating_sub(count);
     }
 
     /// Takes reports until none is outstanding or the deadline passes.
     pub(crate) async fn collect_until(&mut self, deadline: Instant) {
+        self.flush_wave();
         self.collect();
         while self.outstanding > 0 {
             let inbox = self.client.client().context().inbox();
@@ -196,12 +209,54 @@ impl Producer {
         }
     }
 
+    /// Hands a record to the client. A timestamp of 0 becomes 1 ms, because librdkafka takes 0 for "now", and a repeat has to carry
+    /// the same timestamp; a negative one is the row's fault, as it is for Kafka's Java client.
+    pub(crate) fn enqueue(&mut self, ticket: Ticket, record: &Record) -> Result<(), Refusal> {
+        let about = undelivered(record);
+        if self.client.client().context().is_shut() {
+            return Err(self.shut_reason(&about).into());
+        }
+        let mut message = message(ticket, record)?;
+        if self.outstanding == 0 {
+            self.opening.tend(Instant::now());
+        }
+        let (partition, first) = match self.opening.admit(record) {
+            Admission::Go(partition) => (partition, None),
+            Admission::First(first) => (first.partition(), Some(first)),
+            Admission::Wait => return Err(Refusal::Full),
+        };
+        message.partition = partition.and_then(|partition| i32::try_from(partition).ok()).or(record.partition);
+        let Err((error, _)) = self.client.send(message) else {
+            self.taken(ticket, record, first);
+            return Ok(());
+        };
+        let is_ours = partition.is_some() && record.partition.is_none();
+        if is_ours && error.rdkafka_error_code() == Some(Code::UnknownPartition) {
+            // The topic has fewer than it had. Told of none, the client chooses.
+            self.opening.forget(&record.topic);
+            return self.enqueue(ticket, record);
+        }
+        Err(self.refusal(&error, record))
+    }
+
+    /// Whoever waits for reports offers nothing more for now: what has gathered leaves.
+    pub(crate) fn flush_wave(&mut self) {
+        if std::mem::take(&mut self.is_unflushed)
+            && !self.settings.is_linger_fixed()
+            && self.linger.leaves(Instant::now())
+        {
+            let client = self.client.clone();
+            tokio::task::spawn_blocking(move || raw::flush(&client, FLUSH));
+        }
+    }
+
     /// The client has accepted a record.
     fn taken(&mut self, ticket: Ticket, record: &Record, first: Option<First>) {
         if self.outstanding == 0 {
             self.pulse.begins_to_wait();
         }
         self.outstanding += 1;
+        self.is_unflushed = true;
         self.last = Some((ticket, record.timestamp_ms));
         if let Some(first) = first {
             self.opening.sent(ticket, first);
@@ -239,37 +294,16 @@ impl Producer {
 }
 
 impl Sink for Producer {
-    /// Accepts a record. A timestamp of 0 becomes 1 ms, because librdkafka takes 0 for "now", and a repeat has to carry
-    /// the same timestamp; a negative one is the row's fault, as it is for Kafka's Java client.
+    /// Accepts a record, unless it has to wait for the [wave](crate::linger) in front of it.
     fn publish(&mut self, ticket: Ticket, record: &Record) -> Result<(), Refusal> {
-        let about = undelivered(record);
-        if self.client.client().context().is_shut() {
-            return Err(self.shut_reason(&about).into());
+        if !self.linger.admits(Instant::now) {
+            return Err(Refusal::Full);
         }
-        let mut message = message(ticket, record)?;
-        if self.outstanding == 0 {
-            self.opening.tend(Instant::now());
-        }
-        let (partition, first) = match self.opening.admit(record) {
-            Admission::Go(partition) => (partition, None),
-            Admission::First(first) => (first.partition(), Some(first)),
-            Admission::Wait => return Err(Refusal::Full),
-        };
-        message.partition = partition.and_then(|partition| i32::try_from(partition).ok()).or(record.partition);
-        let Err((error, _)) = self.client.send(message) else {
-            self.taken(ticket, record, first);
-            return Ok(());
-        };
-        let is_ours = partition.is_some() && record.partition.is_none();
-        if is_ours && error.rdkafka_error_code() == Some(Code::UnknownPartition) {
-            // The topic has fewer than it had. Told of none, the client chooses.
-            self.opening.forget(&record.topic);
-            return self.publish(ticket, record);
-        }
-        Err(self.refusal(&error, record))
+        self.enqueue(ticket, record).map(|()| self.linger.taken(ticket))
     }
 
     async fn next_deliveries(&mut self, into: &mut Vec<Delivery>) {
+        self.flush_wave();
         loop {
             if let Some(ripe_at) = self.ripe_at {
                 sleep_until(ripe_at).await;
@@ -286,7 +320,7 @@ impl Sink for Producer {
             }
             let inbox = self.client.client().context().inbox();
             tokio::select! {
-                () = inbox.arrived() => self.ripe_at = Some(Instant::now() + GATHER),
+                () = inbox.arrived() => self.ripe_at = Some(Instant::now() + GATHER).max(self.linger.pauses_until()),
                 never = self.pulse.beat(&self.client, self.outstanding > 0) => match never {},
             }
         }

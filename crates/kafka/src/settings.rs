@@ -30,6 +30,7 @@ pub struct Limits {
 pub struct Settings {
     properties: BTreeMap<String, String>,
     warnings: Vec<String>,
+    is_linger_fixed: bool,
 }
 
 /// Values that stand where the operator says nothing: what the promises rest on, then what is only wise.
@@ -45,7 +46,8 @@ const DEFAULTS: &[(&str, &str)] = &[
     // What Kafka's Java client, and so Debezium, does with keys. librdkafka's own default hashes differently, and the
     // order per key would break across a migration.
     ("partitioner", "murmur2_random"),
-    ("linger.ms", "5"),
+    // Not waited for as long as waves are flushed (see `linger`): it is the time that one may take to be handed over.
+    ("linger.ms", "20"),
     ("compression.type", "lz4"),
     ("batch.size", "1000000"),
     ("batch.num.messages", "10000"),
@@ -83,9 +85,10 @@ impl Settings {
     ) -> Result<Self, Vec<SettingFault>> {
         let (mut properties, mut faults) = refusal::sift(given);
         let warnings = refusal::warnings_about(&properties);
+        let is_linger_fixed = properties.contains_key("linger.ms");
         complete(&mut properties, limits);
         faults.extend(refusal::queue_fault(&properties));
-        if faults.is_empty() { Ok(Self { properties, warnings }) } else { Err(faults) }
+        if faults.is_empty() { Ok(Self { properties, warnings, is_linger_fixed }) } else { Err(faults) }
     }
 
     /// What is allowed and still worth a warning, each in one sentence.
@@ -117,7 +120,7 @@ impl Settings {
         let millis: u64 = timeout.parse().unwrap_or(0);
         properties.insert("delivery.timeout.ms".to_owned(), (millis - millis / 10).to_string());
         properties.insert("transactional.id".to_owned(), id.to_owned());
-        Ok(Self { properties, warnings: self.warnings.clone() })
+        Ok(Self { properties, ..self.clone() })
     }
 
     /// How old the broker lets a transaction become.
@@ -130,6 +133,16 @@ impl Settings {
     /// Whether records become visible together.
     pub(crate) fn is_transactional(&self) -> bool {
         self.properties.contains_key("transactional.id")
+    }
+
+    /// Whether the operator has said how long records wait for company.
+    pub(crate) fn is_linger_fixed(&self) -> bool {
+        self.is_linger_fixed
+    }
+
+    /// How many records the client's queue takes.
+    pub(crate) fn queued_records(&self) -> usize {
+        number(&self.properties, MESSAGES)
     }
 
     /// How keys become partitions.
@@ -239,7 +252,7 @@ mod tests {
             ("delivery.timeout.ms", "0"),
             ("partitioner", "murmur2_random"),
             ("allow.auto.create.topics", "false"),
-            ("linger.ms", "5"),
+            ("linger.ms", "20"),
             ("compression.type", "lz4"),
             ("message.max.bytes", "1048576"),
             ("client.id", "walpost"),
@@ -255,7 +268,7 @@ mod tests {
     #[test]
     fn what_the_operator_sets_replaces_the_default_under_any_of_its_names() {
         let settings = settings(&[
-            ("queue.buffering.max.ms", "20"),
+            ("queue.buffering.max.ms", "30"),
             ("compression.codec", "zstd"),
             ("request.required.acks", "-1"),
             ("message.timeout.ms", "0"),
@@ -264,7 +277,7 @@ mod tests {
             ("client.id", "orders"),
         ]);
         for (name, value) in [
-            ("linger.ms", "20"),
+            ("linger.ms", "30"),
             ("compression.type", "zstd"),
             ("acks", "-1"),
             ("max.in.flight.requests.per.connection", "1"),
@@ -272,6 +285,7 @@ mod tests {
         ] {
             assert_eq!(settings.get(name), value, "{name}");
         }
+        assert!(settings.is_linger_fixed());
         assert!(!settings.properties.contains_key("compression.codec"));
     }
 

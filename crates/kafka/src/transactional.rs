@@ -208,7 +208,9 @@ impl Transactional {
         mut hand_over: impl FnMut(&mut Self) -> Result<(), Refusal>,
     ) -> Result<(), Failure> {
         loop {
-            match hand_over(self) {
+            let offered = hand_over(self);
+            self.producer.flush_wave();
+            match offered {
                 Ok(()) => return Ok(()),
                 // The client tells nobody when there is room, but for the reports, which are not ours alone.
                 Err(Refusal::Full) if Instant::now() < deadline => tokio::time::sleep(FULL).await,
@@ -222,7 +224,7 @@ impl Transactional {
     fn hand_letters_on(&mut self) -> Result<(), Refusal> {
         let Some(letters) = &mut self.letters else { return Ok(()) };
         while let Some(record) = letters.next() {
-            match self.producer.publish(LETTER, record) {
+            match self.producer.enqueue(LETTER, record) {
                 Ok(()) => letters.handed_on(),
                 Err(Refusal::Full) => return Err(Refusal::Full),
                 Err(Refusal::Failed(failure)) => {
@@ -283,7 +285,7 @@ impl Transactional {
     async fn send_checkpoint(&mut self, checkpoint: Option<&Checkpoint>, deadline: Instant) -> Result<(), Failure> {
         let record = self.record_of(checkpoint);
         self.offer(deadline, |sink| {
-            sink.producer.publish(CHECKPOINT, &record).map_err(|refusal| match refusal {
+            sink.producer.enqueue(CHECKPOINT, &record).map_err(|refusal| match refusal {
                 Refusal::Full => Refusal::Full,
                 Refusal::Failed(failure) => sink.checkpoint_failure(failure).into(),
             })

@@ -42,7 +42,7 @@ impl Writer {
     pub(super) async fn write(&mut self, record: &Record) -> Result<(), Failure> {
         let ticket = Ticket(self.next);
         loop {
-            match self.producer()?.publish(ticket, record) {
+            match self.producer()?.enqueue(ticket, record) {
                 Ok(()) => {
                     self.next += 1;
                     return Ok(());

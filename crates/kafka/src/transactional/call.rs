@@ -12,6 +12,7 @@ use walpost_core::failure::{Class, Failure};
 use crate::classify;
 use crate::compacted;
 use crate::context::Context;
+use crate::raw;
 
 /// How long one call may wait; librdkafka resumes it with the next. In between it is seen whether anybody still waits for it.
 const SLICE: Duration = Duration::from_secs(1);
@@ -21,10 +22,6 @@ const PAUSE: Duration = Duration::from_millis(50);
 
 /// How long the client may take to forget records whose reports it has given. A flush within a commit would look at them only every 100 ms.
 const FORGETTING: Duration = Duration::from_millis(20);
-
-/// Between two looks whether it has. The client tells nobody when it forgets, and a commit waits for it; on a thread of its own, a short sleep
-/// costs nobody else anything.
-const LOOK_AGAIN: Duration = Duration::from_micros(100);
 
 /// What is called.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -91,11 +88,7 @@ fn once(client: &ThreadedProducer<Context>, call: Call) -> Result<(), KafkaError
     match call {
         Call::Open => client.init_transactions(SLICE)?,
         Call::Commit => {
-            let since = Instant::now();
-            while client.in_flight_count() > 0 && since.elapsed() < FORGETTING {
-                // The client tells nobody when its queue is empty.
-                std::thread::sleep(LOOK_AGAIN);
-            }
+            raw::flush(client, FORGETTING);
             client.commit_transaction(SLICE)?;
         }
         Call::Abort => return client.abort_transaction(SLICE),

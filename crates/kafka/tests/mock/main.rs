@@ -9,5 +9,6 @@ mod bootstrap;
 mod cluster;
 mod delivery;
 mod letters;
+mod linger;
 mod opening;
 mod transactions;

@@ -45,7 +45,7 @@ pub(super) const PRODUCER: Group = Group {
         "buffer.memory", "33554432", "" .. "", Better: "`limits.in_flight_bytes`.";
         "max.request.size", "1048576", "" .. "", Same: "`message.max.bytes`.";
         "batch.size", "16384", "" .. "", Same: "`[sink.kafka]`; 1 MB unless it is set.";
-        "linger.ms", "0", "" .. "", Same: "`[sink.kafka]`; 5 ms unless it is set.";
+        "linger.ms", "0", "" .. "", Same: "`[sink.kafka]`; unless it is set it follows the load, from 0 to 20 ms.";
         "compression.type", "none", "" .. "", Same: "`[sink.kafka]`; lz4 unless it is set.";
         "compression.gzip.level", "", "" .. "", Same: "`compression.level`.";
         "compression.lz4.level", "", "" .. "", Same: "`compression.level`.";
