@@ -210,7 +210,6 @@ fn a_peer_that_falls_silent_is_given_up_and_found_again() {
 #[test]
 fn a_slow_network_delays_and_loses_nothing() {
     let (proxy, mut rig) = behind_a_proxy("slow");
-    // A row has to come within it: of a part of a row the relay does not hear.
     rig.configure(|config| config.set("source", "wal_sender_timeout_ms", "4000"));
     let relay = rig.start_streaming();
     proxy.slow(200_000);
@@ -218,6 +217,24 @@ fn a_slow_network_delays_and_loses_nothing() {
     rig.workload().keys(1, 0).payload_bytes(150_000).transactions(10).run(LIMIT).unwrap();
     rig.assert_delivered(Repeats::Forbidden);
     assert!(since.elapsed() > Duration::from_secs(3), "the network was not slow: {:?}", since.elapsed());
+    relay.stop(LIMIT).unwrap().assert_success();
+}
+
+#[test]
+fn a_row_that_takes_twice_the_timeout_to_arrive_passes_on_the_same_connection() {
+    let (proxy, mut rig) = behind_a_proxy("trickle");
+    rig.configure(|config| config.set("source", "wal_sender_timeout_ms", "4000"));
+    let relay = rig.start_streaming();
+    let walsender = rig.walsender();
+    proxy.slow(100_000);
+    let since = Instant::now();
+    rig.sql(
+        "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, seq) \
+         VALUES (gen_random_uuid(), 'order', 'key', 'Changed', jsonb_build_object('filling', repeat('x', 900000)), 0)",
+    );
+    rig.assert_delivered(Repeats::Forbidden);
+    assert!(since.elapsed() > Duration::from_secs(8), "the network was not slow: {:?}", since.elapsed());
+    assert_eq!(rig.walsender(), walsender);
     relay.stop(LIMIT).unwrap().assert_success();
 }
 

@@ -36,6 +36,8 @@ pub(crate) fn guarded_postgres() -> &'static Postgres {
             .setting("listen_addresses", "127.0.0.1,127.0.0.2")
             .hba(&format!("hostssl all {CERTIFIED} 127.0.0.1/32 cert"))
             .hba(&format!("local all {BY_SOCKET} scram-sha-256"))
+            .hba("host all by_md5 127.0.0.1/32 md5")
+            .hba("host all by_password 127.0.0.1/32 password")
             .hba("host all all 127.0.0.2/32 scram-sha-256")
             .start()
             .unwrap();
@@ -222,6 +224,33 @@ fn libpqs_variable_gives_the_password_that_the_url_leaves_out() {
     reach(&mut rig, &bare);
     rig.walpost.set_variable("PGPASSWORD", PASSWORD);
     assert_let_in(&rig);
+}
+
+#[test]
+fn every_kind_of_password_and_channel_binding_lets_in_and_refuses_whom_libpq_does() {
+    let (mut rig, by_scram) = guarded("binding");
+    for role in ["by_md5", "by_password"] {
+        rig.sql(&format!("SET password_encryption = md5; {}; {}", create_role(role), grants(role)));
+    }
+    for (role, mode, binding, is_expected) in [
+        (by_scram.as_str(), "require", "require", true),
+        (&by_scram, "require", "disable", true),
+        (&by_scram, "disable", "require", false),
+        ("by_md5", "require", "prefer", true),
+        ("by_md5", "require", "require", false),
+        ("by_password", "require", "prefer", true),
+        ("by_password", "require", "require", false),
+    ] {
+        let url = rig.database.endpoint().url_for(role, Some(PASSWORD), rig.database.name());
+        let url = format!("{url}?sslmode={mode}&channel_binding={binding}");
+        assert_eq!(libpq_gets_in(&url), is_expected, "libpq: {url}");
+        reach(&mut rig, &url);
+        if is_expected {
+            assert_let_in(&rig);
+        } else {
+            assert_refused(&rig, &["channel_binding=require", "scram-sha-256 in pg_hba.conf"]);
+        }
+    }
 }
 
 #[test]

@@ -16,7 +16,7 @@ pub trait Source {
     /// Why a stream ended.
     type Error: std::error::Error + Send + Sync + 'static;
 
-    /// Waits until at least one frame is there and appends all that are at hand, in order.
+    /// Waits until something comes from the server and appends all frames that are at hand, in order: none, where it was a part of a long one.
     ///
     /// Cancel-safe: a dropped future has taken no frame that it did not append.
     ///

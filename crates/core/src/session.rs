@@ -147,8 +147,7 @@ impl Session {
         if !self.wants_frames() {
             return self.end(Cause::Broken(SessionError::NotReady), now);
         }
-        self.heard_at = now;
-        self.is_asked_for_life = false;
+        self.heard(now);
         let applied = match frame {
             Frame::XLogData(data) => self.inbound.apply(data, &mut self.outbound.ledger).map(|item| {
                 if let Some(item) = item {

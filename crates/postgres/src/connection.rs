@@ -1,6 +1,6 @@
 //! How to reach a server: the same settings for the ordinary and for the replication session.
 //!
-//! libpq's names and rules are kept where both sessions can follow them; what only one of the two libraries could do is
+//! libpq's names and rules are kept where both sessions can follow them; what they cannot is
 //! refused with a sentence instead of being dropped. A password is never shown, not even by `Debug`.
 
 mod passfile;
@@ -44,12 +44,22 @@ pub enum TlsMode {
     Prefer,
     /// TLS or no connection; nothing is verified, unless a root certificate is named: then as `VerifyCa`, as in libpq.
     Require,
-    /// The server's certificate must come from a trusted authority. The replication session's library wants the host's name
-    /// in it too (it tells a wrong name from a wrong authority only by an error that rustls no longer gives), so a name that
-    /// does not match is refused there.
+    /// The server's certificate must come from a trusted authority.
     VerifyCa,
     /// And it must bear the host's name.
     VerifyFull,
+}
+
+/// Whether a login by SCRAM proves that both ends see the same certificate, so that nobody stands in between (`channel_binding`).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum ChannelBinding {
+    /// Never.
+    Disable,
+    /// Where the server offers it.
+    #[default]
+    Prefer,
+    /// Or no login.
+    Require,
 }
 
 /// The TLS side of a connection.
@@ -61,6 +71,8 @@ pub struct TlsSettings {
     pub root_certificate: Option<PathBuf>,
     /// The PEM files of the client's certificate and key.
     pub client: Option<(PathBuf, PathBuf)>,
+    /// Whether the login is bound to it.
+    pub channel_binding: ChannelBinding,
 }
 
 impl TlsSettings {
@@ -74,7 +86,7 @@ impl TlsSettings {
     }
 }
 
-/// TCP keepalive of the ordinary session. The replication session has the server's pings and a deadline instead.
+/// TCP keepalive of a session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Keepalive {
     /// Whether it is on.
@@ -252,7 +264,7 @@ impl ConnectionSettings {
         }
     }
 
-    /// TCP keepalive of the ordinary session.
+    /// TCP keepalive.
     #[must_use]
     pub fn keepalive(&self) -> &Keepalive {
         &self.keepalive

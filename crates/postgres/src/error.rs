@@ -32,9 +32,9 @@ pub struct ServerError {
     pub sqlstate: Option<String>,
     /// The message.
     pub message: String,
-    /// The detail; never known of a replication session.
+    /// The detail, unless it may be what a row holds.
     pub detail: Option<String>,
-    /// The hint; never known of a replication session.
+    /// The hint.
     pub hint: Option<String>,
 }
 
@@ -84,6 +84,9 @@ pub enum Error {
     /// The server asks for a password and none is configured.
     #[error("PostgreSQL asks for a password and none is configured")]
     NoPassword,
+    /// `channel_binding=require`, and the login would not be bound to the TLS channel.
+    #[error("channel_binding=require, and the login at PostgreSQL cannot be bound to the channel")]
+    NoChannelBinding,
     /// The server said what its protocol does not allow.
     #[error("PostgreSQL's answer {phase} could not be read: {reason}")]
     Protocol {
@@ -100,7 +103,7 @@ pub enum Error {
         /// The deadline.
         after: Duration,
     },
-    /// The stream was closed by this side, or its cause of death was lost with a cancelled read.
+    /// The stream was closed in order by either side, or its cause of death was lost with a cancelled read.
     #[error("the replication stream has ended")]
     Ended,
     /// The catalogue holds what cannot be.

@@ -12,7 +12,7 @@ use tokio_postgres::types::PgLsn;
 use walpost_core::finding::Finding;
 
 use crate::connection::{ConnectionSettings, Endpoint};
-use crate::error::{Error, Phase};
+use crate::error::Error;
 use crate::identifier::SlotName;
 use crate::replication;
 use crate::sql::{Session, field};
@@ -129,7 +129,7 @@ pub(crate) fn too_old(version: i32) -> String {
 
 /// The command that makes a slot one that is carried over.
 pub(crate) fn command(slot: &SlotName) -> String {
-    format!("ALTER_REPLICATION_SLOT {slot} (FAILOVER true)")
+    format!("ALTER_REPLICATION_SLOT \"{slot}\" (FAILOVER true)")
 }
 
 /// Makes a slot one that is carried over. SQL cannot; a replication session can.
@@ -137,12 +137,8 @@ pub(crate) fn command(slot: &SlotName) -> String {
 /// # Errors
 /// Somebody reads the slot, or no replication session can be had.
 pub async fn carry_over(settings: &ConnectionSettings, endpoint: &Endpoint, slot: &SlotName) -> Result<(), Error> {
-    let after = settings.connect_timeout();
-    let mut client = replication::open_gated(settings, endpoint, "").await?;
-    let answer = tokio::time::timeout(after, client.simple_query(&command(slot))).await;
-    let answer = answer.map_err(|_| Error::Deadline { phase: Phase::Starting, after });
-    client.abort();
-    answer?.map(drop).map_err(|error| Error::from_replication(error, Phase::Starting))
+    let mut session = replication::Session::connect(settings, endpoint, "").await?;
+    session.command(&command(slot), settings.connect_timeout()).await.map(drop)
 }
 
 #[cfg(test)]

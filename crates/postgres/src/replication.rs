@@ -1,93 +1,148 @@
-//! What every replication session has in common: where it goes, as whom, and with which settings of the server's.
+//! A replication session: a connection to a walsender, which takes commands and can be made to stream.
 //!
-//! The library's configuration prints its password with `Debug`; it is never logged and never leaves this crate.
+//! tokio-postgres has no such mode, so the protocol is spoken here, by the rules of the ordinary session: [`socket`] connects and encrypts,
+//! [`authentication`] logs in, [`reader`] cuts what comes into messages. Nothing here knows what a stream carries.
+//!
+//! "Message Flow" and "Streaming Replication Protocol" in PostgreSQL's manual are the sources.
 
-use std::borrow::Cow;
-use std::net::IpAddr;
+mod authentication;
+mod low_water;
+pub(crate) mod message;
+pub(crate) mod reader;
+mod socket;
+
+use std::io;
 use std::time::Duration;
 
-use pgwire_replication::{PgWireError, ReplicationClient, ReplicationConfig, SslMode, TlsConfig};
+use bytes::BytesMut;
+use postgres_protocol::message::frontend;
+use tokio::io::{AsyncWriteExt, ReadHalf, WriteHalf};
 use walpost_core::position::Timeline;
 use walpost_core::start::{Switch, parse_history};
 
-use crate::connection::{ConnectionSettings, Endpoint, Host, TEXT_FORMS, TlsMode};
+use crate::connection::{ConnectionSettings, Endpoint, TEXT_FORMS};
 use crate::error::{Error, Phase};
+use message::{Message, Row, tag};
+use reader::Reader;
+use socket::{Connected, Socket};
 
 /// The settings that would end a stream which is only slow.
 const NO_TIMEOUTS: &str = "-c statement_timeout=0 -c lock_timeout=0";
 
-/// The configuration of a session to this server; slot, publications and positions are still to be set.
-pub(crate) fn config(
-    settings: &ConnectionSettings,
-    endpoint: &Endpoint,
-    wal_sender_timeout: Duration,
-) -> Result<ReplicationConfig, Error> {
-    let host = match &endpoint.host {
-        Host::Name(name) => name.as_str(),
-        Host::SocketFolder(folder) => folder.to_str().ok_or_else(|| Error::Protocol {
-            phase: Phase::Connecting,
-            reason: "the path of the socket folder is not UTF-8".to_owned(),
-        })?,
-    };
-    let password = prepared(settings.password().unwrap_or_default());
-    let options = format!("{TEXT_FORMS} {NO_TIMEOUTS} -c wal_sender_timeout={}", wal_sender_timeout.as_millis());
-    Ok(ReplicationConfig::new(host, settings.user(), password.as_ref(), settings.database(), "", Vec::<String>::new())
-        .with_port(endpoint.port)
-        .with_tls(tls(settings, endpoint))
-        .with_options(settings.options_with(&options))
-        .with_application_name(settings.application_name()))
+/// A session that is logged in. Dropping it cuts the connection.
+pub(crate) struct Session {
+    pub(crate) incoming: Incoming,
+    pub(crate) outgoing: Outgoing,
+    /// Whether it goes by TCP to this machine.
+    pub(crate) is_loopback: bool,
 }
 
-/// The password as SCRAM hashes it (RFC 4013). The library leaves that out; like libpq, what cannot be prepared passes raw.
-fn prepared(password: &str) -> Cow<'_, str> {
-    stringprep::saslprep(password).unwrap_or(Cow::Borrowed(password))
-}
+/// What the server says.
+pub(crate) type Incoming = Reader<ReadHalf<Box<dyn Socket>>>;
 
-fn tls(settings: &ConnectionSettings, endpoint: &Endpoint) -> TlsConfig {
-    let Host::Name(host) = &endpoint.host else { return TlsConfig::disabled() };
-    let ours = settings.tls();
-    let mode = match ours.effective_mode() {
-        TlsMode::Disable => SslMode::Disable,
-        TlsMode::Prefer => SslMode::Prefer,
-        TlsMode::Require => SslMode::Require,
-        TlsMode::VerifyCa => SslMode::VerifyCa,
-        TlsMode::VerifyFull => SslMode::VerifyFull,
-    };
-    let (certificate, key) = ours.client.clone().unzip();
-    TlsConfig {
-        mode,
-        ca_pem_path: ours.root_certificate.clone(),
-        // The library refuses verify-full for an address unless the name to verify is given: the address itself.
-        sni_hostname: endpoint
-            .certificate_name
-            .clone()
-            .or_else(|| host.parse::<IpAddr>().is_ok().then(|| host.clone())),
-        client_cert_pem_path: certificate,
-        client_key_pem_path: key,
+/// What it is told.
+pub(crate) struct Outgoing(WriteHalf<Box<dyn Socket>>);
+
+impl Session {
+    /// Opens a session for commands, within the connect timeout; `options` are added to ours.
+    pub(crate) async fn connect(
+        settings: &ConnectionSettings,
+        endpoint: &Endpoint,
+        options: &str,
+    ) -> Result<Self, Error> {
+        let opened =
+            within(settings.connect_timeout(), Phase::Connecting, Self::open(settings, endpoint, options)).await;
+        opened.map_err(|error| error.of_servers(settings, std::slice::from_ref(endpoint)))
+    }
+
+    /// The same for whoever keeps a deadline of their own.
+    pub(crate) async fn open(settings: &ConnectionSettings, endpoint: &Endpoint, options: &str) -> Result<Self, Error> {
+        let Connected { socket, certificate_hash, is_loopback } = socket::connect(settings, endpoint).await?;
+        let (incoming, outgoing) = tokio::io::split(socket);
+        let mut session = Self { incoming: Reader::new(incoming), outgoing: Outgoing(outgoing), is_loopback };
+        let options = server_options(settings, options);
+        let parameters = [
+            ("user", settings.user()),
+            ("database", settings.database()),
+            ("replication", "database"),
+            ("client_encoding", "UTF8"),
+            ("application_name", settings.application_name()),
+            ("options", &options),
+        ];
+        session.outgoing.send(Phase::Connecting, |into| frontend::startup_message(parameters, into)).await?;
+        authentication::log_in(&mut session, settings, certificate_hash).await?;
+        session.answer(Phase::Connecting).await?;
+        Ok(session)
+    }
+
+    /// Runs a command and answers its row; none has more than one. After an error the session is of no more use.
+    pub(crate) async fn command(&mut self, command: &str, limit: Duration) -> Result<Row, Error> {
+        within(limit, Phase::Starting, async {
+            self.outgoing.send(Phase::Starting, |into| frontend::query(command, into)).await?;
+            self.answer(Phase::Starting).await
+        })
+        .await
+    }
+
+    /// Runs a command that makes the server stream, up to its consent.
+    pub(crate) async fn start_streaming(&mut self, command: &str) -> Result<(), Error> {
+        self.outgoing.send(Phase::Starting, |into| frontend::query(command, into)).await?;
+        match self.incoming.next(Phase::Starting).await? {
+            Message { tag: tag::COPY_BOTH_RESPONSE, .. } => Ok(()),
+            other => Err(other.out_of_place(Phase::Starting)),
+        }
+    }
+
+    /// Reads until the server is ready for the next command.
+    async fn answer(&mut self, phase: Phase) -> Result<Row, Error> {
+        let mut row = Row::new();
+        loop {
+            let message = self.incoming.next(phase).await?;
+            match message.tag {
+                tag::READY_FOR_QUERY => return Ok(row),
+                tag::DATA_ROW => row = message.row().ok_or_else(|| message.malformed(phase))?,
+                tag::BACKEND_KEY_DATA | tag::ROW_DESCRIPTION | tag::COMMAND_COMPLETE => {}
+                _ => return Err(message.out_of_place(phase)),
+            }
+        }
     }
 }
 
-/// A session that does not stream, for commands; `options` are added to ours.
-pub(crate) async fn open_gated(
-    settings: &ConnectionSettings,
-    endpoint: &Endpoint,
-    options: &str,
-) -> Result<ReplicationClient, Error> {
-    let after = settings.connect_timeout();
-    let mut config = config(settings, endpoint, after)?;
-    config.slot = "none".to_owned();
-    config.options = config.options.map(|ours| format!("{ours} {options}"));
-    let open = async {
-        let mut client = ReplicationClient::connect_gated(config).await?;
-        client.identify_system().await?;
-        Ok(client)
-    };
-    let answer: Result<Result<_, PgWireError>, _> = tokio::time::timeout(after, open).await;
-    let answer = match answer {
-        Ok(answer) => answer.map_err(|error| Error::from_replication(error, Phase::Connecting)),
-        Err(_) => Err(Error::Deadline { phase: Phase::Connecting, after }),
-    };
-    answer.map_err(|error| error.of_servers(settings, std::slice::from_ref(endpoint)))
+impl Outgoing {
+    /// Sends a message of a stream's end, which has no content.
+    pub(crate) async fn say(&mut self, message: fn(&mut BytesMut)) -> Result<(), Error> {
+        self.send(Phase::Streaming, |into| {
+            message(into);
+            Ok(())
+        })
+        .await
+    }
+
+    /// Sends what `encode` writes. Not cancel-safe.
+    pub(crate) async fn send(
+        &mut self,
+        phase: Phase,
+        encode: impl FnOnce(&mut BytesMut) -> io::Result<()>,
+    ) -> Result<(), Error> {
+        let mut bytes = BytesMut::new();
+        encode(&mut bytes).map_err(|error| Error::Protocol { phase, reason: error.to_string() })?;
+        self.0.write_all(&bytes).await.map_err(|error| Error::from_socket(error, phase))?;
+        self.0.flush().await.map_err(|error| Error::from_socket(error, phase))
+    }
+}
+
+/// The operator's options for the server, those of every replication session, and `more`. The last win.
+pub(crate) fn server_options(settings: &ConnectionSettings, more: &str) -> String {
+    settings.options_with(&format!("{TEXT_FORMS} {NO_TIMEOUTS} {more}"))
+}
+
+/// What `work` comes to, unless it takes too long.
+pub(crate) async fn within<T>(
+    after: Duration,
+    phase: Phase,
+    work: impl Future<Output = Result<T, Error>>,
+) -> Result<T, Error> {
+    tokio::time::timeout(after, work).await.unwrap_or(Err(Error::Deadline { phase, after }))
 }
 
 /// Asks the server which timelines its current one descends from.
@@ -102,37 +157,27 @@ pub async fn timeline_history(
     endpoint: &Endpoint,
     timeline: Timeline,
 ) -> Result<Option<Vec<Switch>>, Error> {
-    let after = settings.connect_timeout();
-    let ask = async {
-        let mut client = open_gated(settings, endpoint, "").await?;
-        if timeline == Timeline(1) {
-            return Ok(Some(Vec::new()));
-        }
-        match client.timeline_history(timeline.0).await {
-            Ok(history) => Ok(std::str::from_utf8(&history.content).ok().and_then(parse_history)),
-            // The file may have been removed from pg_wal: the history is unknown, and the comparison refuses.
-            Err(error) if error.is_server() => Ok(None),
-            Err(error) => Err(Error::from_replication(error, Phase::Connecting)),
-        }
-    };
-    let late = Err(Error::Deadline { phase: Phase::Connecting, after });
-    tokio::time::timeout(after, ask).await.unwrap_or(late)
+    let mut session = Session::connect(settings, endpoint, "").await?;
+    if timeline == Timeline(1) {
+        // A pooler may let anybody in, and knows no such command.
+        return session.command("IDENTIFY_SYSTEM", settings.connect_timeout()).await.map(|_| Some(Vec::new()));
+    }
+    match session.command(&format!("TIMELINE_HISTORY {}", timeline.0), settings.connect_timeout()).await {
+        Ok(row) => Ok(row.get(1).and_then(|content| parse_history(content))),
+        // undefined_file: it was removed from pg_wal. The history is unknown, and the comparison refuses.
+        Err(error) if error.sqlstate() == Some("58P01") => Ok(None),
+        Err(error) => Err(error),
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::connection::TlsSettings;
-
-    fn settings() -> ConnectionSettings {
-        ConnectionSettings::new(Endpoint::new("10.0.0.1", 6543), "u", "d").with_password("p")
-    }
 
     #[test]
     fn our_session_settings_come_last_so_that_they_win() {
-        let settings = settings().with_options("-c DateStyle=German");
-        let config = config(&settings, &settings.endpoints()[0], Duration::from_secs(30)).unwrap();
-        let options = config.options.unwrap();
+        let settings = ConnectionSettings::new(Endpoint::new("h", 1), "u", "d").with_options("-c DateStyle=German");
+        let options = server_options(&settings, "-c wal_sender_timeout=30000");
         assert!(options.starts_with("-c DateStyle=German -c DateStyle=ISO "), "{options}");
         assert!(options.ends_with(" -c wal_sender_timeout=30000"), "{options}");
         for value in
@@ -140,25 +185,5 @@ mod tests {
         {
             assert!(options.contains(value), "{options}");
         }
-    }
-
-    #[test]
-    fn a_password_is_prepared_as_the_server_prepared_it() {
-        for (typed, hashed) in
-            [("p", "p"), ("\u{aa}\u{a0}\u{ad}\u{2168}", "a IX"), ("\u{7}raw\u{aa}", "\u{7}raw\u{aa}")]
-        {
-            assert_eq!(prepared(typed), hashed);
-        }
-    }
-
-    #[test]
-    fn an_address_is_verified_as_itself_and_a_socket_has_no_tls() {
-        let verified = TlsSettings { mode: TlsMode::VerifyFull, ..TlsSettings::default() };
-        let settings = settings().with_tls(verified);
-        let tls_of = |endpoint| config(&settings, &endpoint, Duration::from_secs(1)).unwrap().tls;
-        assert_eq!(tls_of(Endpoint::new("10.0.0.1", 1)).sni_hostname.as_deref(), Some("10.0.0.1"));
-        assert_eq!(tls_of(Endpoint::new("db.example", 1)).sni_hostname, None);
-        assert_eq!(tls_of(Endpoint::new("db.example", 1)).mode, SslMode::VerifyFull);
-        assert_eq!(tls_of(Endpoint::new("/run/pg", 1)).mode, SslMode::Disable);
     }
 }

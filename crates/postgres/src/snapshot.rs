@@ -29,7 +29,6 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use pgwire_replication::ReplicationClient;
 use walpost_core::lsn::Lsn;
 use walpost_core::outbox::TableName;
 use walpost_core::pgoutput::{Column, Message, Relation};
@@ -38,7 +37,7 @@ use walpost_core::port::Source;
 use walpost_core::time::Timestamp;
 
 use crate::connection::{ConnectionSettings, Endpoint};
-use crate::error::{Error, Phase};
+use crate::error::Error;
 use crate::identifier::{SlotName, quote_identifier, quote_table};
 use crate::replication;
 
@@ -52,7 +51,7 @@ const MAY_IDLE: &str = "-c idle_in_transaction_session_timeout=0 -c idle_session
 
 /// A slot that was just made, and the session that keeps its snapshot: dropped, the snapshot can no longer be entered.
 pub struct NewSlot {
-    client: ReplicationClient,
+    _session: replication::Session,
     /// The name of the snapshot.
     pub snapshot: String,
     /// Where its log begins: everything that commits from here on is not in the snapshot.
@@ -72,28 +71,14 @@ impl NewSlot {
     ) -> Result<Self, Error> {
         // The parentheses came with 15.
         let options = if failover { "(SNAPSHOT 'export', FAILOVER true)" } else { "EXPORT_SNAPSHOT" };
-        let command = format!("CREATE_REPLICATION_SLOT {slot} LOGICAL pgoutput {options}");
-        let mut client = replication::open_gated(connection, endpoint, MAY_IDLE).await?;
-        let answer = tokio::time::timeout(SLOT_TIMEOUT, client.simple_query(&command)).await;
-        let Ok(answer) = answer else {
-            client.abort();
-            return Err(Error::Deadline { phase: Phase::Starting, after: SLOT_TIMEOUT });
-        };
-        let rows = answer.map_err(|error| Error::from_replication(error, Phase::Starting))?;
-        let text = |place: usize| {
-            let cell = rows.first().and_then(|row| row.get(place)).and_then(Option::as_ref);
-            cell.map(|bytes| String::from_utf8_lossy(bytes).into_owned()).unwrap_or_default()
-        };
+        let command = format!("CREATE_REPLICATION_SLOT \"{slot}\" LOGICAL pgoutput {options}");
+        let mut session = replication::Session::connect(connection, endpoint, MAY_IDLE).await?;
+        let row = session.command(&command, SLOT_TIMEOUT).await?;
+        let text = |place: usize| row.get(place).cloned().unwrap_or_default();
         let (consistent, snapshot) = (text(1), text(2));
         let consistent =
             consistent.parse().map_err(|_| Error::Unexpected { what: "a new slot's position", value: consistent })?;
-        Ok(Self { client, snapshot, consistent })
-    }
-}
-
-impl Drop for NewSlot {
-    fn drop(&mut self) {
-        self.client.abort();
+        Ok(Self { _session: session, snapshot, consistent })
     }
 }
 

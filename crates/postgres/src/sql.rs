@@ -22,7 +22,7 @@ use tokio_postgres::types::{FromSql, ToSql};
 use tokio_postgres::{Client, Config, CopyOutStream, Row};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-use crate::connection::{ConnectionSettings, Endpoint, Host, TEXT_FORMS, TlsMode};
+use crate::connection::{ChannelBinding, ConnectionSettings, Endpoint, Host, TEXT_FORMS, TlsMode};
 use crate::error::{Error, Phase};
 use crate::tls;
 
@@ -268,6 +268,11 @@ fn config(settings: &ConnectionSettings, endpoint: &Endpoint, statement_timeout:
         TlsMode::Disable => tokio_postgres::config::SslMode::Disable,
         TlsMode::Prefer => tokio_postgres::config::SslMode::Prefer,
         TlsMode::Require | TlsMode::VerifyCa | TlsMode::VerifyFull => tokio_postgres::config::SslMode::Require,
+    });
+    config.channel_binding(match settings.tls().channel_binding {
+        ChannelBinding::Disable => tokio_postgres::config::ChannelBinding::Disable,
+        ChannelBinding::Prefer => tokio_postgres::config::ChannelBinding::Prefer,
+        ChannelBinding::Require => tokio_postgres::config::ChannelBinding::Require,
     });
     // A function or operator of somebody's search_path must not stand in for the catalogue's.
     let timeout = statement_timeout.as_millis();

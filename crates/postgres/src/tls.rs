@@ -1,7 +1,7 @@
-//! TLS of the ordinary session, by the rules that the replication session's library follows for its own.
+//! TLS of every session, by libpq's rules.
 //!
-//! That library insists on the host's name in `verify-ca` too. The ordinary session goes first and remembers a name that the
-//! certificate does bear; the replication session then asks for that one, which proves no less than the mode promises.
+//! `pgwire-replication` has its own, and insists on the host's name in `verify-ca` too. The ordinary session goes first and remembers a name that the
+//! certificate does bear; the library then asks for that one, which proves no less than the mode promises.
 
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
@@ -12,12 +12,32 @@ use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use sha2::{Digest, Sha256, Sha384, Sha512};
+use x509_cert::der::Decode;
+use x509_cert::der::oid::db::rfc5912;
 
 use crate::connection::{TlsMode, TlsSettings};
 use crate::error::Error;
 
 /// A name in the server's certificate, once one was seen that is not the host's.
 pub(crate) type SeenName = Arc<OnceLock<String>>;
+
+/// What a login is bound to: `tls-server-end-point` (RFC 5929, section 4.1).
+pub(crate) struct CertificateHash(pub(crate) Vec<u8>);
+
+impl CertificateHash {
+    /// By the hash function of its signature, and at least SHA-256. Of one that names none, such as Ed25519, there is no such thing.
+    pub(crate) fn of(certificate: &CertificateDer<'_>) -> Option<Self> {
+        Some(Self(match x509_cert::Certificate::from_der(certificate).ok()?.signature_algorithm.oid {
+            rfc5912::SHA_1_WITH_RSA_ENCRYPTION | rfc5912::SHA_256_WITH_RSA_ENCRYPTION | rfc5912::ECDSA_WITH_SHA_256 => {
+                Sha256::digest(certificate).to_vec()
+            }
+            rfc5912::SHA_384_WITH_RSA_ENCRYPTION | rfc5912::ECDSA_WITH_SHA_384 => Sha384::digest(certificate).to_vec(),
+            rfc5912::SHA_512_WITH_RSA_ENCRYPTION => Sha512::digest(certificate).to_vec(),
+            _ => return None,
+        }))
+    }
+}
 
 /// What rustls needs to know for these settings. With `verify-ca` it notes in `seen` what the certificate is called instead.
 pub(crate) fn client_config(settings: &TlsSettings, seen: &SeenName) -> Result<ClientConfig, Error> {

@@ -27,4 +27,6 @@ pub mod proxy;
 pub mod relay;
 pub mod servers;
 #[cfg(feature = "clients")]
+pub mod walsender;
+#[cfg(feature = "clients")]
 pub mod workload;

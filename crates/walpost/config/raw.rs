@@ -110,6 +110,14 @@ choice! {
     }
 }
 
+choice! {
+    /// Who reads the replication stream.
+    pub(super) enum Engine ("`\"native\"` or `\"library\"`") {
+        Native = "native",
+        Library = "library",
+    }
+}
+
 section! {
     /// The database whose outbox is published, and the replication slot that keeps its WAL for us.
     "[source]" Source {
@@ -145,6 +153,10 @@ section! {
         /// PostgreSQL's `wal_sender_timeout` for our connection: after this long without a word from the relay the server gives it up, and after
         /// this long without a word from the server the relay does. From 1000 on.
         wal_sender_timeout_ms: Millis = Millis(30_000), "60000" | "30000";
+        /// Who reads the replication stream: walpost's own loop, or that of the library `pgwire-replication`, which stays for one release as
+        /// something to fall back on. It is slower, knows neither MD5 passwords nor `channel_binding`, and needs each row to arrive within `wal_sender_timeout_ms`.
+        /// Sessions that do not stream are the same with both.
+        engine: Engine = Engine::Native, "\"native\"" | "\"library\"";
     }
 }
 
@@ -223,7 +235,8 @@ section! {
         /// `kafka`: the broker of `[sink.kafka]`. `stdout`: one JSON object a line on standard output, delivered once it is flushed. `null`: nowhere,
         /// for measuring. Required.
         r#type: Option<SinkKind> = None, "\"null\"" | "\"stdout\"";
-        /// Properties of librdkafka by their own names, passed through. `bootstrap.servers` is required.
+        /// Properties of librdkafka by their own names, passed through. `bootstrap.servers` is required. Leave `linger.ms` out, and it adapts:
+        /// a record that comes alone waits for nothing, and a busy stream is batched for 5 to 20 ms.
         kafka: Properties<true> = Properties::default(),
             "{ \"bootstrap.servers\" = \"127.0.0.1:9092\" }" | "{ \"bootstrap.servers\" = \"127.0.0.1:9093\" }";
     }

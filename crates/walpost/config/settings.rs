@@ -12,8 +12,10 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use walpost_core::lsn::Lsn;
 use walpost_core::outbox::{Outbox, Outboxes};
 use walpost_core::poison::{Keep, Policy};
+use walpost_postgres::stream::{Engine, StreamSettings};
 use walpost_postgres::{ConnectionSettings, SlotName};
 
 pub(super) use conversion::{from_file, password_of};
@@ -114,6 +116,7 @@ pub struct Source {
     may_create: bool,
     is_for_standbys: bool,
     wal_sender_timeout: Duration,
+    engine: Engine,
 }
 
 impl Source {
@@ -151,6 +154,14 @@ impl Source {
     #[must_use]
     pub fn wal_sender_timeout(&self) -> Duration {
         self.wal_sender_timeout
+    }
+
+    /// A stream of this slot from `start`, which tells the server at once that all before `acknowledged` is settled.
+    #[must_use]
+    pub fn stream(&self, start: Lsn, acknowledged: Lsn) -> StreamSettings {
+        StreamSettings::new(self.slot.clone(), self.publications.clone(), start, acknowledged)
+            .with_wal_sender_timeout(self.wal_sender_timeout)
+            .with_engine(self.engine)
     }
 }
 

@@ -31,8 +31,9 @@ impl<S: Source> Driver<'_, S> {
         match report {
             Report::Frames(received) => {
                 self.frames.extend(self.batch.drain(..));
-                if let Err(error) = received {
-                    self.lose_source(Some(error));
+                match received {
+                    Ok(()) => self.session.heard(self.clock.now()),
+                    Err(error) => self.lose_source(Some(error)),
                 }
             }
             Report::Checkpoint(outcome) => self.on_checkpoint(outcome),

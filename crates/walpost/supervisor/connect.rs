@@ -17,7 +17,7 @@ use walpost_core::start::{self, ServerState, SlotState, StartState};
 use walpost_postgres::inspect;
 use walpost_postgres::preflight;
 use walpost_postgres::sql;
-use walpost_postgres::stream::{Stream, StreamSettings};
+use walpost_postgres::stream::Stream;
 
 use super::decide::Trouble;
 use super::memory::Memory;
@@ -207,10 +207,7 @@ impl Supervisor {
     async fn take_slot(&mut self, look: &Look) -> Result<Stream, Trouble> {
         let Look { sql, position, acknowledged, .. } = look;
         let source = self.settings.source();
-        let (slot, publications) = (source.slot().clone(), source.publications().to_vec());
-        let start = look.retraces_from().unwrap_or(*position);
-        let settings = StreamSettings::new(slot, publications, start, *acknowledged)
-            .with_wal_sender_timeout(source.wal_sender_timeout());
+        let settings = source.stream(look.retraces_from().unwrap_or(*position), *acknowledged);
         let stream =
             Stream::connect(source.connection(), sql.endpoint(), &settings).await.map_err(Trouble::Postgres)?;
         let reading = inspect::slot_state(sql, source.slot()).await.map_err(Trouble::Postgres)?;

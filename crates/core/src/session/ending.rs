@@ -93,6 +93,12 @@ impl Session {
         }
     }
 
+    /// Something came from the server, if only a part of a frame: it is not silent.
+    pub fn heard(&mut self, now: Moment) {
+        self.heard_at = now;
+        self.is_asked_for_life = false;
+    }
+
     /// When silence is worth a look again.
     pub(super) fn silence_step(&self) -> Duration {
         if self.is_asked_for_life { self.settings.silence_timeout } else { self.settings.silence_timeout / 2 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use percent_encoding::percent_decode_str;
 use walpost_core::nearest::nearest;
 
-use super::{ConnectionSettings, Endpoint, Keepalive, SettingsError, TlsMode, TlsSettings, passfile};
+use super::{ChannelBinding, ConnectionSettings, Endpoint, Keepalive, SettingsError, TlsMode, TlsSettings, passfile};
 
 /// libpq's parameters that are honoured, each with its variable.
 const KNOWN: &[(&str, Option<&str>)] = &[
@@ -26,6 +26,7 @@ const KNOWN: &[(&str, Option<&str>)] = &[
     ("sslrootcert", Some("PGSSLROOTCERT")),
     ("sslcert", Some("PGSSLCERT")),
     ("sslkey", Some("PGSSLKEY")),
+    ("channel_binding", Some("PGCHANNELBINDING")),
     ("keepalives", None),
     ("keepalives_idle", None),
     ("keepalives_interval", None),
@@ -41,7 +42,6 @@ const UNSUPPORTED: &[(&str, &str)] = &[
     ("sslcrl", "revocation lists are not read"),
     ("sslcrldir", "revocation lists are not read"),
     ("sslnegotiation", "TLS is asked for by the SSLRequest message only"),
-    ("channel_binding", "the replication session cannot bind the channel; use sslmode=verify-full"),
     ("gssencmode", "there is no GSSAPI; leave it out"),
     ("krbsrvname", "there is no GSSAPI; leave it out"),
     ("require_auth", "leave it out and use sslmode=verify-full"),
@@ -226,14 +226,22 @@ fn tls(values: &Values) -> Result<TlsSettings, SettingsError> {
         (None, None) => None,
         _ => return Err(SettingsError::HalfClientCertificate),
     };
+    let channel_binding = match values.get("channel_binding").map(|given| (given.value.as_str(), given)) {
+        None | Some(("prefer", _)) => ChannelBinding::Prefer,
+        Some(("disable", _)) => ChannelBinding::Disable,
+        Some(("require", _)) => ChannelBinding::Require,
+        Some((_, given)) => return Err(given.refused("disable, prefer or require")),
+    };
     match path("sslrootcert") {
         // libpq means the system's list by it, and wants the host's name verified too.
         Some(word) if word.as_os_str() == "system" && mode != TlsMode::VerifyFull => Err(SettingsError::Unsupported {
             name: "sslrootcert=system",
             reason: "it asks for sslmode=verify-full; Mozilla's list of authorities is then used",
         }),
-        Some(word) if word.as_os_str() == "system" => Ok(TlsSettings { mode, root_certificate: None, client }),
-        root_certificate => Ok(TlsSettings { mode, root_certificate, client }),
+        Some(word) if word.as_os_str() == "system" => {
+            Ok(TlsSettings { mode, root_certificate: None, client, channel_binding })
+        }
+        root_certificate => Ok(TlsSettings { mode, root_certificate, client, channel_binding }),
     }
 }
 
@@ -395,7 +403,8 @@ mod tests {
             ("postgres://u@h/d?colour=red", "unknown parameter \"colour\""),
             ("postgres://u@h/d?sslmode=maybe", "\"maybe\" is no value for sslmode"),
             ("postgres://u@h/d?sslmode=allow", "sslmode=allow is not supported"),
-            ("postgres://u@h/d?channel_binding=require", "channel_binding is not supported"),
+            ("postgres://u@h/d?channel_binding=yes", "\"yes\" is no value for channel_binding"),
+            ("postgres://u@h/d?gssencmode=require", "gssencmode is not supported"),
             ("postgres://u@h/d?sslcert=/c", "sslcert and sslkey"),
             ("postgres://u@h/d?sslrootcert=system", "sslrootcert=system"),
             ("postgres://u@h/d?connect_timeout=-1", "connect_timeout"),

@@ -43,7 +43,10 @@ impl Error {
                 "correct sslmode, sslrootcert, sslcert and sslkey of source.url, or the server's certificate",
             ),
             Self::Authentication { .. } => Class::NeedsOperator(
-                "give the role a SCRAM password: SET password_encryption = 'scram-sha-256', then ALTER ROLE … PASSWORD …",
+                "give the role a SCRAM password: SET password_encryption = 'scram-sha-256', then ALTER ROLE … PASSWORD …; and scram-sha-256 in pg_hba.conf",
+            ),
+            Self::NoChannelBinding => Class::NeedsOperator(
+                "that takes TLS with a certificate that is signed by SHA-256 or SHA-384 (not RSA-PSS, not Ed25519), scram-sha-256 in pg_hba.conf, and source.engine = \"native\"; where all of it holds, somebody may stand in between",
             ),
             Self::NoPassword => Class::NeedsOperator(
                 "put the password into source.password_file, source.url, PGPASSWORD, or the password file that PGPASSFILE names",

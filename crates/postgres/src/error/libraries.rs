@@ -1,7 +1,7 @@
-//! What the two libraries that speak to PostgreSQL say, as errors of ours.
+//! What a socket and the two libraries that speak to PostgreSQL say, as errors of ours.
 //!
-//! Neither keeps TLS, the network and a missing password apart, so their texts are read for the words that tell. The
-//! replication session's keeps no more of a server's error than its text; no detail and no hint of it is made up.
+//! Neither library keeps TLS, the network and a missing password apart, so their texts are read for the words that tell.
+//! `pgwire-replication` keeps no more of a server's error than its text; no detail and no hint of it is made up.
 
 use pgwire_replication::PgWireError;
 use walpost_core::failure::chain;
@@ -9,7 +9,18 @@ use walpost_core::failure::chain;
 use super::{Error, Phase, ServerError};
 
 impl Error {
-    /// From the replication session's library, which keeps no more of the server's error than its text.
+    /// From a socket, with or without TLS. What TLS finds wrong after the login is a line that is damaged, and no verdict on a certificate.
+    pub(crate) fn from_socket(error: std::io::Error, phase: Phase) -> Self {
+        let passing = rustls::Error::AlertReceived(rustls::AlertDescription::InternalError);
+        match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
+            Some(verdict) if phase == Phase::Connecting && *verdict != passing => {
+                Self::Tls { reason: verdict.to_string() }
+            }
+            _ => Self::Connection { phase, source: Box::new(error) },
+        }
+    }
+
+    /// From `pgwire-replication`.
     pub(crate) fn from_replication(error: PgWireError, phase: Phase) -> Self {
         match error {
             PgWireError::Io(source) if is_alert(&source.to_string()) => Self::Tls { reason: source.to_string() },
@@ -47,6 +58,8 @@ impl Error {
             Self::Tls { reason: text }
         } else if phase == Phase::Connecting && text.contains("password missing") {
             Self::NoPassword
+        } else if phase == Phase::Connecting && text.contains("channel binding") {
+            Self::NoChannelBinding
         } else if phase == Phase::Connecting && text.contains("authentication") {
             Self::Authentication { reason: text }
         } else {

@@ -31,7 +31,7 @@ const LARGEST_PAYLOAD: u32 = 300_000;
 const MISFITS: u32 = 1_500;
 /// Letters that may lie there for a reason of their own: more than an operator lets lie there, and than come while there is no operator.
 const FLOOD_LIMIT: u32 = 400;
-/// Frames of the log that the relay's library and one lot of its own hold ahead of the session.
+/// Frames of the log that the relay holds ahead of the session, with the engine that holds most.
 const READ_AHEAD: u64 = 64 + 4;
 /// The most memory that a process of the relay may hold: what a debug build, its libraries and their allocators take while nothing is in
 /// flight, with room; what may be in flight by default (`limits.in_flight_bytes`), once as rows, once as records and once as what librdkafka sends; and what

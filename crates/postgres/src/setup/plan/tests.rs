@@ -250,7 +250,7 @@ fn a_failover_slot_is_made_or_an_existing_one_becomes_one_where_the_server_knows
     let anew = planned(Facts { version: 170_000, ..nothing_but_tables() });
     assert!(statements(&anew).last().unwrap().ends_with("('walpost', 'pgoutput', false, false, true)"));
     let changed = planned(Facts { version: 180_001, ..everything() });
-    assert_eq!(statements(&changed), ["ALTER_REPLICATION_SLOT walpost (FAILOVER true)"]);
+    assert_eq!(statements(&changed), ["ALTER_REPLICATION_SLOT \"walpost\" (FAILOVER true)"]);
     assert!(changed.to_string().lines().all(|line| line.is_empty() || line.starts_with("--")), "it is no SQL");
     assert!(planned(Facts { version: 180_001, is_carried: true, ..everything() }).is_empty());
     let read = SlotState { active_pid: Some(7), ..slot() };

@@ -11,7 +11,7 @@ use walpost_core::port::Source;
 use walpost_core::position::SettledRows;
 use walpost_core::start::ServerState;
 use walpost_postgres::sql;
-use walpost_postgres::stream::{Stream, StreamSettings};
+use walpost_postgres::stream::Stream;
 
 use super::super::super::postgres_refused;
 use super::STATEMENT_TIMEOUT;
@@ -51,9 +51,7 @@ pub(super) async fn look(
     let connection = source.connection();
     let session =
         sql::Session::connect(connection, STATEMENT_TIMEOUT).await.map_err(|error| postgres_refused(&error))?;
-    let stream_settings =
-        StreamSettings::new(source.slot().clone(), source.publications().to_vec(), confirmed, confirmed);
-    let mut stream = Stream::connect(connection, session.endpoint(), &stream_settings)
+    let mut stream = Stream::connect(connection, session.endpoint(), &source.stream(confirmed, confirmed))
         .await
         .map_err(|error| postgres_refused(&error))?;
     let outboxes = settings.outboxes().iter().map(|outbox| outbox.table.clone()).collect();

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use walpost_postgres::stream::Engine;
 use walpost_postgres::{ConnectionSettings, SlotName};
 
 use super::super::Source;
@@ -42,6 +43,10 @@ impl Conversion<'_> {
             may_create: source.create.value,
             is_for_standbys: source.failover.value,
             wal_sender_timeout: wal_sender_timeout?,
+            engine: match source.engine.value {
+                raw::Engine::Native => Engine::Native,
+                raw::Engine::Library => Engine::Library,
+            },
         })
     }
 

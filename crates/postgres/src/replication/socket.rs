@@ -1,0 +1,119 @@
+//! The way to a server: a socket file or TCP, and TLS over that as `sslmode` says.
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use postgres_protocol::message::frontend;
+use rustls::pki_types::ServerName;
+use socket2::{SockRef, TcpKeepalive};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::{TcpStream, UnixStream};
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+
+use super::low_water::LowWater;
+use crate::connection::{ConnectionSettings, Endpoint, Host, Keepalive, TlsMode, TlsSettings};
+use crate::error::{Error, Phase};
+use crate::tls::{self, CertificateHash};
+
+/// Any of them.
+pub(crate) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
+
+/// A socket, and what is known of it.
+pub(super) struct Connected {
+    pub(super) socket: Box<dyn Socket>,
+    /// What a login can be bound to.
+    pub(super) certificate_hash: Option<CertificateHash>,
+    pub(super) is_loopback: bool,
+}
+
+pub(super) async fn connect(settings: &ConnectionSettings, endpoint: &Endpoint) -> Result<Connected, Error> {
+    let host = match &endpoint.host {
+        Host::Name(host) => host,
+        // There is no TLS over a socket file; libpq does not try either.
+        Host::SocketFolder(folder) => {
+            let file = folder.join(format!(".s.PGSQL.{}", endpoint.port));
+            let socket = Box::new(UnixStream::connect(file).await.map_err(failed)?);
+            return Ok(Connected { socket, certificate_hash: None, is_loopback: false });
+        }
+    };
+    let mut tcp = TcpStream::connect((host.as_str(), endpoint.port)).await.map_err(failed)?;
+    set_options(&tcp, settings.keepalive()).map_err(failed)?;
+    let is_loopback = tcp.peer_addr().map_err(failed)?.ip().is_loopback();
+    let mode = settings.tls().effective_mode();
+    if mode != TlsMode::Disable && offers_tls(&mut tcp).await? {
+        let socket = Box::new(encrypt(tcp, host, settings.tls()).await?);
+        let certificate_hash =
+            socket.get_ref().1.peer_certificates().and_then(|chain| CertificateHash::of(chain.first()?));
+        return Ok(Connected { socket, certificate_hash, is_loopback });
+    }
+    match mode {
+        TlsMode::Disable | TlsMode::Prefer => {
+            Ok(Connected { socket: Box::new(LowWater::new(tcp)), certificate_hash: None, is_loopback })
+        }
+        _ => Err(Error::Tls { reason: "the server does not offer it".to_owned() }),
+    }
+}
+
+fn set_options(tcp: &TcpStream, keepalive: &Keepalive) -> io::Result<()> {
+    let socket = SockRef::from(tcp);
+    socket.set_tcp_nodelay(true)?;
+    #[cfg(target_os = "linux")]
+    if keepalive.user_timeout.is_some() {
+        socket.set_tcp_user_timeout(keepalive.user_timeout)?;
+    }
+    if keepalive.enabled {
+        let probes = TcpKeepalive::new().with_time(keepalive.idle);
+        let probes = keepalive.interval.into_iter().fold(probes, TcpKeepalive::with_interval);
+        socket.set_tcp_keepalive(&keepalive.retries.into_iter().fold(probes, TcpKeepalive::with_retries))?;
+    }
+    Ok(())
+}
+
+/// Reads one byte and no more, so that nothing which came in the clear is later taken for encrypted (CVE-2021-23222).
+async fn offers_tls(tcp: &mut TcpStream) -> Result<bool, Error> {
+    let mut request = BytesMut::new();
+    frontend::ssl_request(&mut request);
+    tcp.write_all(&request).await.map_err(failed)?;
+    match tcp.read_u8().await.map_err(failed)? {
+        b'S' => Ok(true),
+        b'N' => Ok(false),
+        // Also a postmaster that cannot fork. Its text is not shown, for anybody may have written it (CVE-2024-10977).
+        _ => Err(failed(io::Error::other("it answers the request for TLS with neither yes nor no"))),
+    }
+}
+
+async fn encrypt(tcp: TcpStream, host: &str, settings: &TlsSettings) -> Result<TlsStream<LowWater>, Error> {
+    let name =
+        ServerName::try_from(host.to_owned()).map_err(|error| Error::Tls { reason: format!("{host}: {error}") })?;
+    let connector = TlsConnector::from(Arc::new(tls::client_config(settings, &tls::SeenName::default())?));
+    connector.connect(name, LowWater::new(tcp)).await.map_err(failed)
+}
+
+fn failed(error: io::Error) -> Error {
+    Error::from_socket(error, Phase::Connecting)
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn keepalive_and_user_timeout_are_those_of_the_url() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let tcp = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let url = "postgres://u@h/d?keepalives_idle=7&keepalives_interval=2&keepalives_count=4&tcp_user_timeout=9000";
+        set_options(&tcp, ConnectionSettings::from_url(url, |_| None).unwrap().keepalive()).unwrap();
+        let socket = SockRef::from(&tcp);
+        assert!(socket.keepalive().unwrap() && socket.tcp_nodelay().unwrap());
+        assert_eq!(socket.tcp_keepalive_time().unwrap(), Duration::from_secs(7));
+        assert_eq!(socket.tcp_keepalive_interval().unwrap(), Duration::from_secs(2));
+        assert_eq!(socket.tcp_keepalive_retries().unwrap(), 4);
+        assert_eq!(socket.tcp_user_timeout().unwrap(), Some(Duration::from_secs(9)));
+    }
+}

@@ -1,0 +1,260 @@
+//! Our read loop against a walsender that is scripted: every place at which bytes can stop, and what no server should say.
+//!
+//! Both ends are on one thread, and a part of a frame ends a wait for frames, so a cut lies where the test puts it.
+
+use std::time::Duration;
+
+use tokio::time::timeout;
+use walpost_core::frame::{Frame, StatusUpdate};
+use walpost_core::lsn::Lsn;
+use walpost_core::port::Source;
+use walpost_postgres::stream::{Stream, StreamSettings};
+use walpost_postgres::{Class, ConnectionSettings, Error, SlotName};
+use walpost_testkit::walsender::{
+    Postmaster, Status, Walsender, authentication, keepalive, message, welcome, xlog_data,
+};
+
+use crate::rig::LIMIT;
+
+/// A deadline that is meant to pass.
+const SOON: Duration = Duration::from_millis(100);
+const ACKNOWLEDGED: u64 = 7;
+
+pub(super) fn run(test: impl Future<Output = ()>) {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(async { timeout(LIMIT, test).await.unwrap() });
+}
+
+/// No ping comes within a test.
+fn settings() -> StreamSettings {
+    let publications = vec!["plain".to_owned(), r#"My,"'\"#.to_owned()];
+    StreamSettings::new(SlotName::new("1st").unwrap(), publications, Lsn::new(0x1_0000_00AB), Lsn::new(ACKNOWLEDGED))
+        .with_wal_sender_timeout(10 * LIMIT)
+}
+
+/// What comes of connecting, with these parameters in the URL, to a server that follows the script.
+async fn connect(
+    parameters: &str,
+    limit: Duration,
+    settings: &StreamSettings,
+    script: impl AsyncFnOnce(&mut Walsender),
+) -> (Result<Stream, Error>, Walsender) {
+    let postmaster = Postmaster::listen().await.unwrap();
+    let url = format!("{}?{parameters}", postmaster.url().unwrap());
+    let connection = ConnectionSettings::from_url(&url, |_| None).unwrap().with_connect_timeout(limit);
+    let serve = async {
+        let mut server = postmaster.accept().await.unwrap();
+        script(&mut server).await;
+        server
+    };
+    tokio::join!(Stream::connect(&connection, &connection.endpoints()[0], settings), serve)
+}
+
+/// The same of a server that answers the startup message with these bytes.
+async fn answered(parameters: &str, settings: &StreamSettings, answer: &[u8]) -> (Result<Stream, Error>, Walsender) {
+    connect(parameters, LIMIT, settings, async |server| {
+        server.greet().await.unwrap();
+        server.send(answer).await.unwrap();
+    })
+    .await
+}
+
+/// A stream whose command and first status are read.
+async fn streaming(settings: &StreamSettings) -> (Stream, Walsender) {
+    let (stream, mut server) = answered("", settings, &welcome()).await;
+    assert_eq!(server.receive().await.unwrap().0, b'Q');
+    assert_eq!(server.status().await.unwrap().unwrap().flushed, ACKNOWLEDGED, "not the start, which may be ahead");
+    (stream.unwrap(), server)
+}
+
+/// The frames as they were on the wire.
+fn as_sent(frames: &[Frame]) -> Vec<u8> {
+    let sent = |frame: &Frame| match frame {
+        Frame::XLogData(frame) => xlog_data(frame.wal_start.get(), &frame.data),
+        Frame::Keepalive(frame) => keepalive(frame.wal_end.get()),
+    };
+    frames.iter().flat_map(sent).collect()
+}
+
+async fn read_to_end(stream: &mut Stream) -> (Vec<u8>, Error) {
+    let mut frames = Vec::new();
+    loop {
+        if let Err(error) = stream.next_frames(&mut frames).await {
+            return (as_sent(&frames), error);
+        }
+    }
+}
+
+fn confirm(stream: &mut Stream, position: u64, reply_requested: bool) {
+    stream.confirm(StatusUpdate { confirmed: Lsn::new(position), reply_requested }).unwrap();
+}
+
+#[test]
+fn slot_and_publications_are_quoted_and_frames_that_come_with_the_consent_are_not_lost() {
+    run(async {
+        let (stream, mut server) = answered("", &settings(), &[welcome(), keepalive(9)].concat()).await;
+        let command = r#"START_REPLICATION SLOT "1st" LOGICAL 1/AB (proto_version '1', publication_names '"plain","My,""''\"', messages 'true')"#;
+        assert_eq!(String::from_utf8(server.receive().await.unwrap().1).unwrap(), format!("{command}\0"));
+        let mut frames = Vec::new();
+        stream.unwrap().next_frames(&mut frames).await.unwrap();
+        assert_eq!(as_sent(&frames), keepalive(9));
+    });
+}
+
+#[test]
+fn frames_come_whole_and_in_order_between_whichever_two_bytes_they_are_cut() {
+    run(async {
+        let (mut stream, mut server) = streaming(&settings()).await;
+        let (first, second, third) = (xlog_data(1, b"d\0\0\0\x04"), keepalive(2), xlog_data(3, b""));
+        let asides = [message(b'N', b"Mx\0\0"), message(b'S', b"a\0b\0")].concat();
+        let (sent, expected) = ([&first[..], &asides, &second, &third].concat(), [first, second, third].concat());
+        for (one, other) in (1..sent.len()).flat_map(|other| (1..other).map(move |one| (one, other))) {
+            let mut frames = Vec::new();
+            for part in [&sent[..one], &sent[one..other], &sent[other..]] {
+                tokio::select! {
+                    biased;
+                    came = stream.next_frames(&mut frames) => panic!("nothing was sent, and {came:?} came"),
+                    // The wait for frames is dropped, as the driver does whenever something else happens.
+                    sent = server.send(part) => sent.unwrap(),
+                }
+                stream.next_frames(&mut frames).await.unwrap();
+            }
+            assert_eq!(as_sent(&frames), expected, "cut at {one} and {other}");
+        }
+    });
+}
+
+#[test]
+fn a_connection_that_ends_at_any_byte_gives_its_whole_frames_and_is_tried_again() {
+    run(async {
+        let (welcome, frame) = (welcome(), xlog_data(1, b"row"));
+        let sent = [welcome.clone(), frame.repeat(2)].concat();
+        for end in 0..=sent.len() {
+            let (stream, _server) = connect("", LIMIT, &settings(), async |server| {
+                server.greet().await.unwrap();
+                server.send(&sent[..end]).await.unwrap();
+                server.hang_up().await.unwrap();
+            })
+            .await;
+            assert_eq!(stream.is_ok(), end >= welcome.len(), "{end}");
+            let (frames, error) = match stream {
+                Ok(mut stream) => read_to_end(&mut stream).await,
+                Err(error) => (Vec::new(), error),
+            };
+            assert_eq!(frames, frame.repeat(end.saturating_sub(welcome.len()) / frame.len()), "{end}");
+            assert_eq!(error.class(), Class::Transient, "{end}: {error}");
+        }
+    });
+}
+
+#[test]
+fn what_ends_a_stream_is_told_behind_the_frames_before_it_and_nothing_after_it_is_taken() {
+    run(async {
+        let refusal = message(b'E', b"SFATAL\0C57P01\0Mgone\0Dwhy\0Hwait\0\0");
+        for (end, class, words) in [
+            (refusal, Class::ShuttingDown, "gone (why) [SQLSTATE 57P01]; hint: wait"),
+            (message(b'C', b"COPY 0\0"), Class::Transient, "has ended"),
+            (message(b'c', b""), Class::Transient, "has ended"),
+            (message(b'Z', b"I"), Class::Unforeseen, "'Z' has no place here"),
+            (message(b'd', b""), Class::Unforeseen, "empty CopyData"),
+            (message(b'd', b"w\0"), Class::Unforeseen, "has 2 bytes"),
+            (b"d\0\0\0\0".to_vec(), Class::Unforeseen, "is 0 bytes long"),
+            (b"d\x7F\xFF\xFF\xFF".to_vec(), Class::Unforeseen, "is 2147483647 bytes long"),
+        ] {
+            let (mut stream, mut server) = streaming(&settings()).await;
+            server.send(&[keepalive(1), end, keepalive(2)].concat()).await.unwrap();
+            let (frames, error) = read_to_end(&mut stream).await;
+            assert_eq!((frames, error.class()), (keepalive(1), class), "{error}");
+            assert!(error.to_string().contains(words), "{error}");
+        }
+    });
+}
+
+#[test]
+fn the_server_is_told_while_a_frame_is_half_here_and_never_of_less_than_before() {
+    run(async {
+        let (mut stream, mut server) = streaming(&settings()).await;
+        server.send(&xlog_data(1, &[0; 100])[..50]).await.unwrap();
+        stream.next_frames(&mut Vec::new()).await.unwrap();
+        confirm(&mut stream, 20, true);
+        confirm(&mut stream, 30, false);
+        assert_eq!(server.status().await.unwrap(), Some(Status { flushed: 30, reply_requested: true }));
+        confirm(&mut stream, 10, false);
+        assert_eq!(server.status().await.unwrap(), Some(Status { flushed: 30, reply_requested: false }));
+    });
+}
+
+#[test]
+fn a_stream_that_nobody_reads_pings_until_it_is_dropped() {
+    run(async {
+        let (stream, mut server) = streaming(&settings().with_wal_sender_timeout(SOON)).await;
+        for _ in 0..3 {
+            assert_eq!(server.status().await.unwrap(), Some(Status { flushed: ACKNOWLEDGED, reply_requested: true }));
+        }
+        drop(stream);
+        while server.status().await.is_ok() {}
+    });
+}
+
+#[test]
+fn an_end_is_in_order_only_once_the_server_has_answered_behind_the_last_status() {
+    run(async {
+        for is_answered in [true, false] {
+            let (mut stream, mut server) = streaming(&settings()).await;
+            confirm(&mut stream, 20, false);
+            let serve = async {
+                assert_eq!(server.status().await.unwrap().unwrap().flushed, 20);
+                assert_eq!(server.status().await.unwrap(), None);
+                server.send(&xlog_data(30, b"row")).await.unwrap();
+                if is_answered {
+                    server.send(&[message(b'c', b""), message(b'Z', b"I")].concat()).await.unwrap();
+                    assert_eq!(server.receive().await.unwrap().0, b'X');
+                }
+                server.hang_up().await.unwrap();
+            };
+            assert_eq!(tokio::join!(stream.finish_within(LIMIT), serve).0.is_ok(), is_answered);
+        }
+    });
+}
+
+#[test]
+fn a_server_that_freezes_at_any_step_of_the_start_meets_the_deadline() {
+    run(async {
+        let welcome = welcome();
+        let scram = authentication(10, b"SCRAM-SHA-256\0\0");
+        let in_the_clear =
+            [&[][..], &scram, &welcome[..9], &welcome[..welcome.len() - 1]].map(|said| [b"N", said].concat());
+        for said in [Vec::new(), b"S".to_vec()].iter().chain(&in_the_clear) {
+            let (stream, _server) =
+                connect("", SOON, &settings(), async |server| server.send(said).await.unwrap()).await;
+            assert!(matches!(stream, Err(Error::Deadline { .. })), "{said:?}: {stream:?}");
+        }
+    });
+}
+
+#[test]
+fn a_server_that_will_not_bind_the_channel_learns_nothing_of_the_password() {
+    run(async {
+        let scram = authentication(10, b"SCRAM-SHA-256-PLUS\0SCRAM-SHA-256\0\0");
+        for request in [welcome(), authentication(3, b""), authentication(5, b"salt"), scram] {
+            let (stream, mut server) = answered("channel_binding=require", &settings(), &request).await;
+            assert!(matches!(stream, Err(Error::NoChannelBinding)), "{stream:?}");
+            assert!(server.receive().await.is_err());
+        }
+    });
+}
+
+#[test]
+fn a_server_that_skips_its_proof_or_its_encryption_is_not_believed() {
+    run(async {
+        let unproved = [authentication(10, b"SCRAM-SHA-256\0\0"), welcome()].concat();
+        let (stream, _server) = answered("", &settings(), &unproved).await;
+        assert!(matches!(stream, Err(Error::Protocol { .. })), "{stream:?}");
+        for answer in [b"N", b"S"] {
+            let said = [answer, &welcome()[..]].concat();
+            let script = async |server: &mut Walsender| server.send(&said).await.unwrap();
+            let (stream, _server) = connect("sslmode=require", LIMIT, &settings(), script).await;
+            assert!(matches!(stream, Err(Error::Tls { .. })), "{stream:?}");
+        }
+    });
+}
