@@ -136,6 +136,24 @@ fn one_transaction_of_five_million_rows_passes_within_the_same_memory() {
     read_in_order(&rig, ROWS, 20 * LIMIT, relay);
 }
 
+/// glibc reserves 64 MiB of addresses for each arena but the first, and forbids what it does not use of them.
+#[test]
+#[cfg(target_env = "gnu")]
+fn the_threads_of_a_relay_keep_no_arenas_of_their_own_unless_the_operator_says_so() {
+    let mut rig = Rig::ready("arenas", &["public.outbox"]);
+    let has_arenas = |rig: &Rig| {
+        let relay = rig.start_streaming();
+        let maps = std::fs::read_to_string(format!("/proc/{}/maps", relay.pid())).unwrap();
+        relay.stop(LIMIT).unwrap().assert_success();
+        let address = |hex| u64::from_str_radix(hex, 16).unwrap();
+        let mut forbidden = maps.lines().filter_map(|line| line.split_once(" ---p ")?.0.split_once('-'));
+        forbidden.any(|(from, to)| address(to) - address(from) > 32 << 20)
+    };
+    assert!(!has_arenas(&rig));
+    rig.walpost.set_variable("MALLOC_ARENA_MAX", "8");
+    assert!(has_arenas(&rig));
+}
+
 /// Waits until the relay has taken all that it may and reads no more, so that the walsender cannot write.
 fn wait_until_blocked(rig: &Rig) {
     let walsender = rig.walsender().unwrap();

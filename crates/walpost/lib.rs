@@ -4,6 +4,7 @@
 //! What must be true is decided in `walpost-core`, what is said to PostgreSQL and Kafka in the crates of their names. Here these are
 //! put together and run.
 
+pub mod allocator;
 pub mod cli;
 pub mod commands;
 pub mod config;
