@@ -23,9 +23,9 @@ const LONGEST_WAIT: Duration = Duration::from_millis(250);
 /// See the module's documentation. It counts the session's records alone: no other report makes the session offer again.
 #[derive(Debug)]
 pub(crate) struct Linger {
-    /// How many records may be in flight.
+    /// How many records the client's queue takes: by default, as many as may be in flight.
     window: usize,
-    /// How many are, and the highest ticket among them.
+    /// How many are in flight, and the highest ticket that was ever taken.
     out: usize,
     highest: Ticket,
     /// Whether a record was turned away since the last wave left.

@@ -120,21 +120,24 @@ impl Stream {
         });
     }
 
-    /// The server answers CopyDone with CopyDone, and reads in order: with that answer it has taken the last status. Where the answer does not come
-    /// within `patience`, the slot tells.
+    /// Where nothing was confirmed that the server did not know, nothing can go wrong.
     pub(super) async fn finish(&mut self, patience: Duration) -> Result<(), Error> {
+        let confirmed = self.news.borrow().confirmed;
+        match timeout(patience, self.say_goodbye()).await {
+            _ if confirmed == self.first_confirmed => Ok(()),
+            Ok(said) => said,
+            // In the midst of a transaction a walsender reads only once it cannot write (`WalSndWriteData`): no more is read, and the slot tells.
+            Err(_) => self.target.wait_until_confirmed(confirmed).await,
+        }
+    }
+
+    /// The server reads in order: once it has answered CopyDone it has taken the last status, and once it is ready again the slot is free.
+    async fn say_goodbye(&mut self) -> Result<(), Error> {
         self.news.send_modify(|news| news.is_last = true);
         let mut outgoing = (&mut self.teller).await.map_err(|_| Error::Ended)??;
-        let confirmed = self.news.borrow().confirmed;
-        match timeout(patience, self.skip_to(tag::COPY_DONE)).await {
-            Ok(Ok(())) => {}
-            _ if confirmed == self.first_confirmed => return Ok(()),
-            Ok(Err(error)) => return Err(error),
-            // In the midst of a transaction a walsender reads only once it cannot write (`WalSndWriteData`), so no more is read here.
-            Err(_) => return self.target.wait_until_confirmed(confirmed).await,
-        }
-        // The rest is courtesy: the slot is free when we are gone, and the server's log has no complaint.
-        if matches!(timeout(patience, self.skip_to(tag::READY_FOR_QUERY)).await, Ok(Ok(()))) {
+        self.skip_to(tag::COPY_DONE).await?;
+        // The rest is courtesy.
+        if self.skip_to(tag::READY_FOR_QUERY).await.is_ok() {
             let _ = outgoing.say(frontend::terminate).await;
         }
         Ok(())

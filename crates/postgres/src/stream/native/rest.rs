@@ -3,7 +3,7 @@
 //! On one machine each `send()` of the walsender carries its message through both TCP stacks, on the walsender's own processor, which is the limit of
 //! a drain. While nobody reads, the kernel soon holds its acknowledgements back; a `send()` then only appends, and all goes in a few large segments later.
 //!
-//! So a reader that has to wait for the walsender rests. Only while rows are old anyway, so that no fresh one is delayed; and only on loopback: over a
+//! So a reader that has to wait for the walsender rests. Only while rows are old anyway; and only on loopback: over a
 //! network a wait may be a round trip, and a rest would leave the line empty.
 
 use std::time::Duration;
