@@ -68,10 +68,7 @@ impl Arena {
     /// Prepares a database, with the reference outbox, for a relay that is never started.
     pub(super) fn walpost_init(&self, database: &str, slot: &str) -> Result<()> {
         let configuration = self.configure(database, slot, "type = \"null\"")?;
-        let mut init = walpost("init", &configuration)?;
-        let output = init.arg("--with-outbox").output().context("cannot run walpost init")?;
-        ensure!(output.status.success(), "walpost init failed: {}", String::from_utf8_lossy(&output.stderr).trim());
-        Ok(())
+        prepare("init --with-outbox", &configuration)
     }
 
     /// Writes a configuration that says nothing but what has to be said. What a broker keeps for a relay it keeps by its name, so that each load has
@@ -156,9 +153,11 @@ impl Turn<'_> {
             Contestant::ExactlyOnce => format!("{}\n\n[checkpoint]\nstore = \"kafka\"", self.kafka_sink()?),
         };
         let configuration = self.arena.configure(&self.backlog.database, &self.slot, &sink)?;
-        let mut init = walpost("init", &configuration)?;
-        let output = init.output().context("cannot run walpost init")?;
-        ensure!(output.status.success(), "walpost init failed: {}", String::from_utf8_lossy(&output.stderr).trim());
+        if self.contestant == Contestant::ExactlyOnce {
+            // It takes no slot that it did not make, unless it is told to.
+            prepare("checkpoint adopt-slot", &configuration)?;
+        }
+        prepare("init", &configuration)?;
         let mut run = walpost("run", &configuration)?;
         run.args(["--until", &self.backlog.end]);
         Ok(run)
@@ -259,8 +258,15 @@ fn walpost(command: &str, configuration: &Path) -> Result<Command> {
     // cargo puts a folder for each profile into one.
     let target = ours.parent().and_then(Path::parent).context("xtask lies in no folder of cargo's")?;
     let mut walpost = dependent(target.join("release/walpost"));
-    walpost.arg(command).arg("-c").arg(configuration);
+    walpost.args(command.split(' ')).arg("-c").arg(configuration);
     Ok(walpost)
+}
+
+/// Runs a command that has to succeed.
+fn prepare(command: &str, configuration: &Path) -> Result<()> {
+    let output = walpost(command, configuration)?.output().with_context(|| format!("cannot run walpost {command}"))?;
+    ensure!(output.status.success(), "walpost {command} failed: {}", String::from_utf8_lossy(&output.stderr).trim());
+    Ok(())
 }
 
 /// The one line of a log that says this.
