@@ -114,7 +114,20 @@ impl Silence {
     }
 }
 
+/// A relay that is just making a new producer, after a bad row, has asked nothing whose answer could be lost: it is aimed at again.
 fn mute(run: &Run, step: &Step) -> Result<Silence, Error> {
+    const ATTEMPTS: usize = 3;
+    for _ in 1..ATTEMPTS {
+        let silence = mute_once(run, step)?;
+        if silence.is_missed(run) {
+            return Ok(silence);
+        }
+        lose(run)?;
+    }
+    mute_once(run, step)
+}
+
+fn mute_once(run: &Run, step: &Step) -> Result<Silence, Error> {
     let broker = &run.stage.broker;
     run.aim()?;
     let (records, heard, kept_back) = (run.reader.taken(), broker.bytes(Direction::ToClient), broker.kept_back());
