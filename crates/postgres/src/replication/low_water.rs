@@ -55,6 +55,7 @@ struct Rate {
 
 impl LowWater {
     pub(super) fn new(tcp: TcpStream) -> Self {
+        // One timer for all gulps; it is set, and waited for, only while the mark is raised.
         Self { tcp, state: State::Lowered, timer: Box::pin(sleep(PATIENCE)), fresh: 0, rate: Rate::new(Instant::now()) }
     }
 
