@@ -276,7 +276,8 @@ fn config(settings: &ConnectionSettings, endpoint: &Endpoint, statement_timeout:
     });
     // A function or operator of somebody's search_path must not stand in for the catalogue's.
     let timeout = statement_timeout.as_millis();
-    let ours = format!("{TEXT_FORMS} -c statement_timeout={timeout} -c search_path=pg_catalog");
+    // The planner takes some questions about the catalogue for large ones, and would compile for a tenth of a second what runs in a millisecond.
+    let ours = format!("{TEXT_FORMS} -c statement_timeout={timeout} -c search_path=pg_catalog -c jit=off");
     config.options(settings.options_with(&ours)).application_name(settings.application_name());
     let keepalive = settings.keepalive();
     config.keepalives(keepalive.enabled).keepalives_idle(keepalive.idle).connect_timeout(settings.connect_timeout());
