@@ -33,7 +33,7 @@ const NO_TIMEOUTS: &str = "-c statement_timeout=0 -c lock_timeout=0";
 pub(crate) struct Session {
     pub(crate) incoming: Incoming,
     pub(crate) outgoing: Outgoing,
-    /// Whether it goes by TCP to this machine.
+    /// Whether it goes by Linux's TCP to this machine.
     pub(crate) is_loopback: bool,
 }
 

@@ -85,11 +85,6 @@ impl<R: AsyncRead + Unpin> Reader<R> {
         Ok(None)
     }
 
-    /// Whether the last read took all that there was.
-    pub(crate) fn has_read_all(&self) -> bool {
-        !self.was_full
-    }
-
     /// Unless messages are at hand, waits for bytes, which need not make a whole one. Cancel-safe.
     pub(crate) async fn fill(&mut self, phase: Phase) -> Result<(), Error> {
         if self.block.is_empty() {

@@ -17,6 +17,10 @@ use crate::connection::{ConnectionSettings, Endpoint, Host, Keepalive, TlsMode, 
 use crate::error::{Error, Phase};
 use crate::tls::{self, CertificateHash};
 
+/// Linux doubles it, to what a socket has at first, and then lets it grow no more. Without a line to fill nothing is gained by a larger one, and
+/// a stream that rests wants its window closed.
+const LOOPBACK_BUFFER: usize = 64 << 10;
+
 /// Any of them.
 pub(crate) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
 
@@ -42,7 +46,10 @@ pub(super) async fn connect(settings: &ConnectionSettings, endpoint: &Endpoint) 
     };
     let mut tcp = TcpStream::connect((host.as_str(), endpoint.port)).await.map_err(failed)?;
     set_options(&tcp, settings.keepalive()).map_err(failed)?;
-    let is_loopback = tcp.peer_addr().map_err(failed)?.ip().is_loopback();
+    let is_loopback = cfg!(target_os = "linux") && tcp.peer_addr().map_err(failed)?.ip().is_loopback();
+    if is_loopback {
+        SockRef::from(&tcp).set_recv_buffer_size(LOOPBACK_BUFFER).map_err(failed)?;
+    }
     let mode = settings.tls().effective_mode();
     if mode != TlsMode::Disable && offers_tls(&mut tcp).await? {
         let socket = Box::new(encrypt(tcp, host, settings.tls()).await?);

@@ -87,13 +87,11 @@ impl Stream {
             sleep_until(until).await;
             self.rests_until = None;
         }
-        let (since, before) = (Instant::now(), into.len());
+        let before = into.len();
         self.incoming.fill(PHASE).await?;
-        let now = Instant::now();
         self.ended = self.take_frames(into).err();
-        let waited = if self.incoming.has_read_all() { now - since } else { Duration::ZERO };
-        let rest = self.rest.as_mut().and_then(|rest| rest.after(into.get(before..)?, waited));
-        self.rests_until = rest.map(|rest| now + rest);
+        let rest = self.rest.as_mut().and_then(|rest| rest.after(into.get(before..)?, wall_clock()));
+        self.rests_until = rest.map(|rest| Instant::now() + rest);
         Ok(())
     }
 
@@ -190,9 +188,13 @@ async fn tell(
 }
 
 fn encode(status: StatusUpdate, into: &mut BytesMut) -> std::io::Result<()> {
-    let micros = SystemTime::UNIX_EPOCH.elapsed().ok().and_then(|since| i64::try_from(since.as_micros()).ok());
     let mut body = BytesMut::new();
-    status.encode(micros.and_then(Timestamp::from_unix_micros).unwrap_or_default(), &mut body);
+    status.encode(wall_clock(), &mut body);
     frontend::CopyData::new(body)?.write(into);
     Ok(())
+}
+
+fn wall_clock() -> Timestamp {
+    let micros = SystemTime::UNIX_EPOCH.elapsed().ok().and_then(|since| i64::try_from(since.as_micros()).ok());
+    micros.and_then(Timestamp::from_unix_micros).unwrap_or_default()
 }

@@ -1,24 +1,29 @@
 //! When a backlog is drained faster by not reading it.
 //!
 //! On one machine each `send()` of the walsender carries its message through both TCP stacks, on the walsender's own processor, which is the limit of
-//! a drain. While nobody reads, the kernel soon holds its acknowledgements back; a `send()` then only appends, and all goes in a few large segments later.
+//! a drain. While the reader's window is closed a `send()` only appends, and all goes in a few large segments later, on the reader's processor.
 //!
-//! So a reader that has to wait for the walsender rests. Only while rows are old anyway; and only on loopback: over a
-//! network a wait may be a round trip, and a rest would leave the line empty.
+//! So the reader keeps its distance: each frame says when it was sent, and who reads what was sent just now rests. Who is behind never does, whatever
+//! held it up. Only while rows are old anyway; and only on loopback, where there is one clock and no line that a rest would leave empty.
 
 use std::time::Duration;
 
 use walpost_core::frame::{Frame, XLogData};
 use walpost_core::pgoutput::Message;
+use walpost_core::time::Timestamp;
 
-/// How long a rest is.
-const REST: Duration = Duration::from_millis(20);
+/// A rest lasts as long as the server takes for so many bytes. Linux gives its socket two to four times as much room, so that it need not wait.
+const GATHERED: u32 = 1 << 20;
 
-/// Who waited so long for a read has emptied the server's buffer; and the server is so slow that a rest does not fill it.
-const WAITED: Duration = Duration::from_micros(500);
+/// But no longer than this; and one that the runtime's timers could not keep is not taken.
+const LONGEST: Duration = Duration::from_millis(20);
+const SHORTEST: Duration = Duration::from_millis(3);
+
+/// What a frame takes on the wire beside its data.
+const ENVELOPE: usize = 30;
 
 /// A transaction that is sent so long after its commit is part of a backlog.
-const OLD_MICROS: i64 = 1_000_000;
+const OLD: Duration = Duration::from_secs(1);
 
 /// See the module's documentation.
 #[derive(Debug, Default)]
@@ -28,16 +33,23 @@ pub(super) struct Rest {
 }
 
 impl Rest {
-    /// How long to rest after these frames, which were waited for so long.
-    pub(super) fn after(&mut self, frames: &[Frame], waited: Duration) -> Option<Duration> {
-        let mut data = frames.iter().rev().filter_map(|frame| match frame {
-            Frame::XLogData(data) => Some(data),
-            Frame::Keepalive(_) => None,
-        });
-        self.is_behind = data.find_map(begins_old).unwrap_or(self.is_behind);
+    /// How long to rest after the frames of one read.
+    pub(super) fn after(&mut self, frames: &[Frame], now: Timestamp) -> Option<Duration> {
+        let mut all = frames.iter().filter_map(data);
+        self.is_behind = all.clone().rev().find_map(begins_old).unwrap_or(self.is_behind);
         // A keepalive is what a server says that has no more.
-        let goes_on = matches!(frames.last(), Some(Frame::XLogData(_)));
-        (self.is_behind && goes_on && waited >= WAITED).then_some(REST)
+        let last = frames.last().and_then(data).filter(|_| self.is_behind)?;
+        let taken = between(all.next()?.server_time, last.server_time)?;
+        let bytes = u32::try_from(all.map(|frame| ENVELOPE + frame.data.len()).sum::<usize>()).ok()?;
+        let rest = taken.saturating_mul(GATHERED).checked_div(bytes)?.min(LONGEST);
+        (rest >= SHORTEST && between(last.server_time, now)? < rest / 3).then_some(rest)
+    }
+}
+
+fn data(frame: &Frame) -> Option<&XLogData> {
+    match frame {
+        Frame::XLogData(data) => Some(data),
+        Frame::Keepalive(_) => None,
     }
 }
 
@@ -46,33 +58,44 @@ fn begins_old(frame: &XLogData) -> Option<bool> {
     let Ok(Message::Begin(begin)) = frame.data.starts_with(b"B").then(|| Message::parse(&frame.data))? else {
         return None;
     };
-    Some(frame.server_time.postgres_micros().saturating_sub(begin.commit_time.postgres_micros()) >= OLD_MICROS)
+    Some(between(begin.commit_time, frame.server_time).is_some_and(|age| age >= OLD))
+}
+
+/// `None` where the later one is the earlier.
+fn between(earlier: Timestamp, later: Timestamp) -> Option<Duration> {
+    u64::try_from(later.postgres_micros().checked_sub(earlier.postgres_micros())?).ok().map(Duration::from_micros)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn frame(sent_micros: i64, data: &[u8]) -> Frame {
-        Frame::parse([&b"w"[..], &[0; 16], &sent_micros.to_be_bytes(), data].concat().into()).unwrap()
+    fn frame(sent_ms: i64, data: &[u8]) -> Frame {
+        Frame::parse([&b"w"[..], &[0; 16], &(sent_ms * 1000).to_be_bytes(), data].concat().into()).unwrap()
     }
 
     #[test]
-    fn only_who_waits_in_the_midst_of_a_backlog_rests() {
-        let begin = |age_micros| frame(age_micros, &[&b"B"[..], &[0; 20]].concat());
-        let (old, fresh, row) = (|| begin(OLD_MICROS), || begin(OLD_MICROS - 1), || frame(0, b"I"));
+    fn only_who_is_at_the_heels_of_the_server_in_a_backlog_rests() {
+        let begin = |age_ms: i64| frame(0, &[&b"B"[..], &[0; 8], &(-age_ms * 1000).to_be_bytes(), &[0; 4]].concat());
+        let (old, fresh) = (|| begin(1000), || begin(999));
+        let row = |sent_ms, kib: usize| frame(sent_ms, &vec![b'I'; kib * 1024 - ENVELOPE]);
         let keepalive = Frame::parse([&b"k"[..], &[0; 17]].concat().into()).unwrap();
         let mut rest = Rest::default();
-        for (what, frames, waited, expected) in [
-            ("fresh rows", vec![fresh(), row()], WAITED, None),
-            ("old rows", vec![old(), row()], WAITED, Some(REST)),
-            ("more of that transaction", vec![row()], WAITED, Some(REST)),
-            ("the server is ahead", vec![row()], WAITED / 2, None),
-            ("a part of a long row", vec![], WAITED, None),
-            ("the end of the log", vec![row(), keepalive], WAITED, None),
-            ("caught up", vec![old(), fresh(), row()], WAITED, None),
+        for (what, frames, now_ms, expected_ms) in [
+            ("fresh rows", vec![fresh(), row(1, 1)], 1, None),
+            ("old rows", vec![old(), row(1, 1)], 1, Some(20)),
+            ("more of that transaction", vec![row(0, 1), row(1, 1)], 7, Some(20)),
+            ("the server is ahead", vec![row(0, 1), row(1, 1)], 8, None),
+            ("a tunnel to a clock that is ahead", vec![row(0, 1), row(1, 1)], 0, None),
+            ("a quick server", vec![row(0, 1), row(1, 128)], 1, Some(8)),
+            ("a quicker one", vec![row(0, 1), row(1, 512)], 1, None),
+            ("one long row", vec![row(1, 512)], 1, None),
+            ("a part of one", vec![], 1, None),
+            ("the end of the log", vec![row(0, 1), row(1, 1), keepalive], 1, None),
+            ("caught up", vec![old(), fresh(), row(1, 1)], 1, None),
         ] {
-            assert_eq!(rest.after(&frames, waited), expected, "{what}");
+            let now = data(&frame(now_ms, b"I")).unwrap().server_time;
+            assert_eq!(rest.after(&frames, now), expected_ms.map(Duration::from_millis), "{what}");
         }
     }
 }
