@@ -2,7 +2,7 @@
 //! their kept inputs in `fuzz/corpus`.
 //!
 //! They are built with the coverage that LLVM puts in for libFuzzer and that stable Rust can ask for, so that no tool and no other
-//! toolchain need be installed. AddressSanitizer, for which cargo-fuzz takes a nightly one, would find little: our code has no
+//! toolchain need be installed. AddressSanitizer, for which cargo-fuzz takes a nightly one, would find little: the code that they run has no
 //! `unsafe`. What is found stays in `target/fuzz`: inputs that reach new code in `corpus`, those that fail in `artifacts`. One that
 //! fails becomes a unit test.
 
@@ -12,7 +12,7 @@ use std::process::Command;
 use anyhow::{Context as _, Result, bail, ensure};
 
 use crate::interrupt;
-use crate::steps::{cargo, workspace};
+use crate::steps::{cargo, host, workspace};
 
 /// What rustc has to be told: count the edges of every block of code, and show libFuzzer what is compared with what.
 const COVERAGE: &str = "--cfg fuzzing -Ccodegen-units=1 -Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 \
@@ -99,15 +99,6 @@ fn build() -> Result<PathBuf> {
     let status = interrupt::run(cargo.arg(&folder).env("RUSTFLAGS", COVERAGE).env_remove("CARGO_ENCODED_RUSTFLAGS"))?;
     ensure!(status.success(), "the targets cannot be built: {status}");
     Ok(folder.join(host).join("release"))
-}
-
-/// This machine, as rustc names it.
-fn host() -> Result<String> {
-    let rustc = std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into());
-    let output = Command::new(&rustc).arg("-vV").output().context("cannot run rustc")?;
-    let text = String::from_utf8_lossy(&output.stdout);
-    let host = text.lines().find_map(|line| line.strip_prefix("host: "));
-    host.map(str::to_owned).context("`rustc -vV` does not name its host")
 }
 
 #[cfg(test)]

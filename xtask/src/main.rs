@@ -29,6 +29,7 @@ mod handover;
 mod interrupt;
 mod mutants;
 mod panics;
+mod sanitize;
 mod services;
 mod slowest;
 mod steps;
@@ -80,6 +81,7 @@ Commands:
   mutants                  Break core on purpose, one line at a time, and see that its simulation notices.
   fuzz [--seconds N] [TARGET…]
                            Feed made-up input to what reads bytes that others wrote, each target for a minute.
+  sanitize [FILTER…]       Run the tests of the Kafka edge, librdkafka with it, under AddressSanitizer. Takes a nightly Rust.
   dependencies             Check who depends on whom, and all licences and sources.
   help                     This text.
 
@@ -127,6 +129,7 @@ fn dispatch(arguments: &[String]) -> Result<()> {
         ["handover", options @ ..] => handover::run(options),
         ["mutants"] => mutants::run(),
         ["fuzz", options @ ..] => fuzz::run(options),
+        ["sanitize", filters @ ..] => sanitize::run(filters),
         ["dependencies"] => dependencies::run(),
         [] | ["help", ..] | [.., "help" | "--help" | "-h"] => {
             say!("{}", HELP.trim_end());

@@ -8,12 +8,10 @@
 use std::ffi::CString;
 use std::time::Duration;
 
-use rdkafka::producer::ThreadedProducer;
 use tokio::time::Instant;
 use tracing::debug;
 
-use crate::context::Context;
-use crate::raw;
+use crate::client::Client;
 
 /// How long nothing may be heard at first, and at most. The wait grows, for the client keeps every list that it is given.
 const FIRST_WAIT: Duration = Duration::from_secs(5);
@@ -44,7 +42,7 @@ impl Bootstrap {
     }
 
     /// A client that has a connection makes no use of it.
-    pub(crate) fn repeat_if_due(&mut self, client: &ThreadedProducer<Context>) {
+    pub(crate) fn repeat_if_due(&mut self, client: &Client) {
         let now = Instant::now();
         if now < self.due_at {
             return;
@@ -52,6 +50,6 @@ impl Bootstrap {
         self.wait = (2 * self.wait).min(LONGEST_WAIT);
         self.due_at = now + self.wait;
         debug!("nothing is heard of Kafka; the client is told of bootstrap.servers again");
-        raw::add_brokers(client, &self.servers);
+        client.raw().add_brokers(&self.servers);
     }
 }

@@ -7,12 +7,13 @@ use std::time::{Duration, Instant};
 
 use rdkafka::admin::{AdminClient, AdminOptions, ConfigResource, OwnedResourceSpecifier, ResourceSpecifier};
 use rdkafka::client::DefaultClientContext;
-use rdkafka::config::{FromClientConfig, FromClientConfigAndContext};
+use rdkafka::config::FromClientConfig;
 use rdkafka::metadata::MetadataTopic;
-use rdkafka::producer::{Producer as _, ThreadedProducer};
+use rdkafka::producer::Producer as _;
 use rdkafka::types::{RDKafkaErrorCode as Code, RDKafkaRespErr};
 use walpost_core::finding::{Finding, Severity};
 
+use crate::client::Client;
 use crate::context::Context;
 use crate::producer::{is_legal_topic, refusal_of_settings};
 use crate::settings::Settings;
@@ -55,7 +56,7 @@ pub async fn check(settings: &Settings, topics: &[String]) -> Vec<Finding> {
 
 /// Reachability and topics. Answers also the topics that are there.
 fn look(settings: &Settings, topics: &[String], deadline: Instant) -> (Vec<Finding>, Vec<String>) {
-    let client = match ThreadedProducer::from_config_and_context(&settings.client_config(), Context::default()) {
+    let client = match Client::new(settings, Context::default()) {
         Ok(client) => client,
         Err(error) => {
             let remedy = "correct the settings of the sink";
@@ -64,7 +65,7 @@ fn look(settings: &Settings, topics: &[String], deadline: Instant) -> (Vec<Findi
         }
     };
     let Some(cluster) = cluster_of(&client, deadline) else {
-        return (vec![unreachable(settings, client.client().context())], Vec::new());
+        return (vec![unreachable(settings, client.context())], Vec::new());
     };
     let mut findings = vec![Finding::new(
         Severity::Note,
@@ -86,8 +87,8 @@ fn look(settings: &Settings, topics: &[String], deadline: Instant) -> (Vec<Findi
 }
 
 /// The cluster's id, or nothing as soon as it is plain that no broker will tell it.
-fn cluster_of(client: &ThreadedProducer<Context>, deadline: Instant) -> Option<String> {
-    let context = client.client().context();
+fn cluster_of(client: &Client, deadline: Instant) -> Option<String> {
+    let context = client.context();
     let down_until = Instant::now() + LIMIT_WHEN_DOWN;
     while Instant::now() < deadline {
         if let Some(cluster) = client.client().fetch_cluster_id(Duration::from_millis(250)) {
@@ -115,7 +116,7 @@ fn unreachable(settings: &Settings, context: &Context) -> Finding {
 }
 
 /// What is to be said about a topic that is there, or why it is closed to us.
-fn look_at_topic(client: &ThreadedProducer<Context>, topic: &str, deadline: Instant) -> Result<Vec<Finding>, Finding> {
+fn look_at_topic(client: &Client, topic: &str, deadline: Instant) -> Result<Vec<Finding>, Finding> {
     let subject = subject_of(topic);
     if !is_legal_topic(topic) {
         return Err(Finding::new(

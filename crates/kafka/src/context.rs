@@ -17,6 +17,7 @@ use walpost_core::failure::{Class, Failure};
 
 use crate::classify::{self, Undelivered};
 use crate::inbox::{Inbox, Loss, Report, Tag};
+use crate::raw::Token;
 
 /// The callbacks' side of one client.
 #[derive(Debug, Default)]
@@ -184,10 +185,10 @@ enum News {
 }
 
 impl ProducerContext for Context {
-    type DeliveryOpaque = usize;
+    type DeliveryOpaque = Token;
 
-    fn delivery(&self, result: &DeliveryResult<'_>, opaque: usize) {
-        let Tag { ticket, asks_for_partition, is_dated_by_row } = Tag::from_opaque(opaque);
+    fn delivery(&self, result: &DeliveryResult<'_>, token: Token) {
+        let Tag { ticket, asks_for_partition, is_dated_by_row } = Tag::from_opaque(token.number);
         let (Ok(message) | Err((_, message))) = result;
         let partition = message.partition();
         let outcome = match result {

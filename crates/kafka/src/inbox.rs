@@ -9,6 +9,7 @@ use tokio::sync::Notify;
 use walpost_core::port::Ticket;
 
 use crate::classify::Undelivered;
+use crate::raw::Token;
 
 /// What the client carries for a record and gives back with its report.
 ///
@@ -23,12 +24,12 @@ pub(crate) struct Tag {
 
 impl Tag {
     /// The last ticket that fits.
-    pub(crate) const LAST: Ticket = Ticket((usize::MAX / 4) as u64);
+    pub(crate) const LAST: Ticket = Ticket((Token::MAX / 4) as u64);
 
-    /// As a number that fits into a pointer; `None` once tickets have outgrown it.
+    /// As a number that fits into a [`Token`]; `None` once tickets have outgrown it.
     pub(crate) fn to_opaque(self) -> Option<usize> {
-        let ticket = usize::try_from(self.ticket.0).ok()?;
-        Some(ticket.checked_mul(4)? | usize::from(self.is_dated_by_row) << 1 | usize::from(self.asks_for_partition))
+        let ticket = usize::try_from(self.ticket.0).ok().filter(|_| self.ticket <= Self::LAST)?;
+        Some(ticket << 2 | usize::from(self.is_dated_by_row) << 1 | usize::from(self.asks_for_partition))
     }
 
     pub(crate) fn from_opaque(opaque: usize) -> Self {

@@ -6,9 +6,11 @@
 //! in the classes of [`walpost_core::failure::Class`], and nobody outside this crate sees an error of Kafka.
 
 mod bootstrap;
+mod by_topic;
 mod check;
 mod checkpoints;
 mod classify;
+mod client;
 mod compacted;
 mod context;
 mod inbox;

@@ -22,15 +22,16 @@ mod counts;
 mod topic;
 
 use std::collections::HashMap;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rdkafka::producer::ThreadedProducer;
 use tokio::time::Instant;
 use walpost_core::port::Ticket;
 use walpost_core::record::Record;
 
-use crate::context::Context;
+use crate::by_topic::ByTopic;
+use crate::client::Client;
 use crate::inbox::Report;
 use crate::partitioner::Partitioner;
 use crate::settings::Settings;
@@ -40,9 +41,6 @@ use topic::Topic;
 
 /// After how long every partition counts as new. Brokers forget a producer that was silent for `producer.id.expiration.ms`, a day by default.
 const FORGET: Duration = Duration::from_hours(6);
-
-/// How many topics are found by the address of their name alone. The router gives the same name for the same value.
-const RECENT: usize = 64;
 
 /// What becomes of a record that is offered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -74,9 +72,7 @@ pub(crate) struct Opening {
     /// `None` where nothing is awaited.
     partitioner: Option<Partitioner>,
     recount: Option<Duration>,
-    topics: Vec<Topic>,
-    numbers: HashMap<Arc<str>, usize>,
-    recent: Vec<Option<(Arc<str>, usize)>>,
+    topics: ByTopic<Topic>,
     /// First records that are on their way.
     firsts: HashMap<Ticket, First>,
     counts: Counts,
@@ -97,9 +93,7 @@ impl Opening {
         Self {
             partitioner,
             recount,
-            topics: Vec::new(),
-            numbers: HashMap::new(),
-            recent: vec![None; RECENT],
+            topics: ByTopic::default(),
             firsts: HashMap::new(),
             counts: Counts::default(),
             round: 0,
@@ -177,7 +171,7 @@ impl Opening {
     }
 
     /// Asks what is not known.
-    pub(crate) fn ask(&mut self, client: &ThreadedProducer<Context>) {
+    pub(crate) fn ask(&mut self, client: &Client) {
         self.counts.ask(client);
     }
 
@@ -190,22 +184,8 @@ impl Opening {
     }
 
     fn number_of(&mut self, topic: &Arc<str>) -> usize {
-        // Allocations stand at multiples of 16 mostly.
-        let place = Arc::as_ptr(topic).cast::<u8>().addr() / 16 % RECENT;
-        if let Some(Some((known, number))) = self.recent.get(place)
-            && Arc::ptr_eq(known, topic)
-        {
-            return *number;
-        }
-        let number = self.numbers.get(topic).copied().unwrap_or_else(|| {
-            let number = self.topics.len();
-            self.topics.push(Topic::new(number, Arc::clone(topic), self.round));
-            self.numbers.insert(Arc::clone(topic), number);
-            number
-        });
-        if let Some(recent) = self.recent.get_mut(place) {
-            *recent = Some((Arc::clone(topic), number));
-        }
+        let make = |number| Ok::<_, Infallible>(Topic::new(number, Arc::clone(topic), self.round));
+        let Ok(number) = self.topics.number_of(topic, make);
         number
     }
 }

@@ -1,7 +1,7 @@
 //! The sink: records go into librdkafka's queue, and one report comes back for each.
 //!
-//! `ThreadedProducer` rather than `FutureProducer`, whose sends overtake each other when the queue is full. A record's
-//! ticket travels as its opaque pointer, so nothing is allocated for it.
+//! Not rdkafka's `FutureProducer`, whose sends overtake each other when the queue is full. A record's ticket travels as its opaque
+//! pointer, so nothing is allocated for it.
 //!
 //! Order before speed: the client is gapless, so a record that the broker refuses takes with it all that stand after it,
 //! and after the first failed report nothing more is accepted until [`reset`](walpost_core::port::Sink::reset). What
@@ -9,10 +9,8 @@
 
 use std::time::Duration;
 
-use rdkafka::config::FromClientConfigAndContext;
 use rdkafka::error::KafkaError;
-use rdkafka::message::{Header, OwnedHeaders};
-use rdkafka::producer::{BaseRecord, Producer as _, PurgeConfig, ThreadedProducer};
+use rdkafka::producer::{Producer as _, PurgeConfig};
 use rdkafka::types::RDKafkaErrorCode as Code;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tracing::{debug, warn};
@@ -20,7 +18,9 @@ use walpost_core::failure::{Class, Failure};
 use walpost_core::port::{Delivery, Refusal, Sink, Ticket};
 use walpost_core::record::Record;
 
+use crate::by_topic::ByTopic;
 use crate::classify::{self, Undelivered};
+use crate::client::Client;
 use crate::context::Context;
 use crate::inbox::{Report, Tag};
 use crate::linger::Linger;
@@ -52,7 +52,9 @@ const LAST_BREATH: Duration = Duration::from_secs(5);
 /// Close it with [`close`](Self::close): dropping it gives up what is on its way and blocks for up to a second.
 pub struct Producer {
     settings: Settings,
-    pub(crate) client: ThreadedProducer<Context>,
+    pub(crate) client: Client,
+    /// Of this client, which they keep alive.
+    topics: Box<ByTopic<raw::Topic>>,
     /// Records that the client accepted and whose reports were not taken out of the inbox yet.
     pub(crate) outstanding: usize,
     /// Reports that were taken out of the inbox and not handed over yet.
@@ -94,6 +96,7 @@ impl Producer {
             pulse: Box::new(Pulse::new(settings.servers())),
             settings,
             client,
+            topics: Box::default(),
             outstanding: 0,
             reports: Vec::new(),
             ripe_at: None,
@@ -111,7 +114,7 @@ impl Producer {
         self.opening.renew();
         let flushing = self.client.clone();
         let deadline = Instant::now() + timeout;
-        let flush = tokio::task::spawn_blocking(move || raw::flush(&flushing, timeout));
+        let flush = tokio::task::spawn_blocking(move || flushing.raw().flush(timeout));
         if !matches!(timeout_at(deadline + LAST_BREATH, flush).await, Ok(Ok(true))) {
             warn!("not everything could be delivered before the end; what is missing is sent after the next start");
         }
@@ -122,6 +125,7 @@ impl Producer {
         self.collect_until(deadline + LAST_BREATH).await;
         let mut deliveries = Vec::new();
         self.hand_over(&mut deliveries);
+        drop(self.topics);
         let client = self.client;
         let ended = tokio::task::spawn_blocking(move || drop(client));
         if timeout_at(deadline + 2 * LAST_BREATH, ended).await.is_err() {
@@ -133,7 +137,7 @@ impl Producer {
     /// Takes all reports that have come out of the inbox.
     fn collect(&mut self) {
         let known = self.reports.len();
-        let count = self.client.client().context().inbox().take(&mut self.reports);
+        let count = self.client.context().inbox().take(&mut self.reports);
         let fresh = self.reports.get(known..).unwrap_or_default();
         fresh.iter().for_each(|report| self.linger.reported(report.ticket));
         self.opening.reported(fresh);
@@ -146,7 +150,7 @@ impl Producer {
         self.flush_wave();
         self.collect();
         while self.outstanding > 0 {
-            let inbox = self.client.client().context().inbox();
+            let inbox = self.client.context().inbox();
             tokio::select! {
                 biased;
                 () = inbox.arrived() => self.collect(),
@@ -180,7 +184,7 @@ impl Producer {
                     Code::PurgeQueue | Code::PurgeInflight | Code::Fatal => {
                         cause.get_or_insert_with(|| Cause::of(client)).failure(client, loss.code, &record)
                     }
-                    code => client.client().context().failure(code, &record),
+                    code => client.context().failure(code, &record),
                 }
             });
             Delivery { ticket: report.ticket, outcome }
@@ -202,21 +206,20 @@ impl Producer {
 
     /// Calls everything back when no broker will have us, for nothing would ever be reported then.
     fn recall(&mut self) {
-        if !self.is_recalled && self.outstanding > 0 && self.client.client().context().verdict().is_some() {
+        if !self.is_recalled && self.outstanding > 0 && self.client.context().verdict().is_some() {
             self.is_recalled = true;
             let client = self.client.clone();
             tokio::task::spawn_blocking(move || client.purge(PurgeConfig::default().queue().inflight()));
         }
     }
 
-    /// Hands a record to the client. A timestamp of 0 becomes 1 ms, because librdkafka takes 0 for "now", and a repeat has to carry
-    /// the same timestamp; a negative one is the row's fault, as it is for Kafka's Java client.
+    /// Hands a record to the client.
     pub(crate) fn enqueue(&mut self, ticket: Ticket, record: &Record) -> Result<(), Refusal> {
-        let about = undelivered(record);
-        if self.client.client().context().is_shut() {
-            return Err(self.shut_reason(&about).into());
+        if self.client.context().is_shut() {
+            return Err(self.shut_reason(&undelivered(record)).into());
         }
-        let mut message = message(ticket, record)?;
+        let topic = self.topics.number_of(&record.topic, |_| topic_of(&self.client, record))?;
+        let opaque = opaque_of(ticket, record)?;
         if self.outstanding == 0 {
             self.opening.tend(Instant::now());
         }
@@ -225,18 +228,19 @@ impl Producer {
             Admission::First(first) => (first.partition(), Some(first)),
             Admission::Wait => return Err(Refusal::Full),
         };
-        message.partition = partition.and_then(|partition| i32::try_from(partition).ok()).or(record.partition);
-        let Err((error, _)) = self.client.send(message) else {
+        let chosen = partition.and_then(|partition| i32::try_from(partition).ok()).or(record.partition);
+        let topic = self.topics.get_mut(topic).ok_or(Code::UnknownTopic);
+        let Err(code) = topic.and_then(|topic| topic.produce(record, chosen, opaque)) else {
             self.taken(ticket, record, first);
             return Ok(());
         };
         let is_ours = partition.is_some() && record.partition.is_none();
-        if is_ours && error.rdkafka_error_code() == Some(Code::UnknownPartition) {
+        if is_ours && code == Code::UnknownPartition {
             // The topic has fewer than it had. Told of none, the client chooses.
             self.opening.forget(&record.topic);
             return self.enqueue(ticket, record);
         }
-        Err(self.refusal(&error, record))
+        Err(self.refusal(code, record))
     }
 
     /// Whoever waits for reports offers nothing more for now: what has gathered leaves.
@@ -246,7 +250,7 @@ impl Producer {
             && self.linger.leaves(Instant::now())
         {
             let client = self.client.clone();
-            tokio::task::spawn_blocking(move || raw::flush(&client, FLUSH));
+            tokio::task::spawn_blocking(move || client.raw().flush(FLUSH));
         }
     }
 
@@ -266,10 +270,9 @@ impl Producer {
     }
 
     /// The client has not accepted a record.
-    fn refusal(&mut self, error: &KafkaError, record: &Record) -> Refusal {
+    fn refusal(&mut self, code: Code, record: &Record) -> Refusal {
         let about = undelivered(record);
-        // The only error without a code is a NUL in the name of the topic.
-        match error.rdkafka_error_code().unwrap_or(Code::InvalidTopic) {
+        match code {
             Code::QueueFull => Refusal::Full,
             Code::Fatal => Cause::of(&self.client).failure(&self.client, Code::Fatal, &about).into(),
             code => {
@@ -277,14 +280,14 @@ impl Producer {
                     // When it is back, it is another.
                     self.opening.forget(&record.topic);
                 }
-                self.client.client().context().failure(code, &about).into()
+                self.client.context().failure(code, &about).into()
             }
         }
     }
 
     /// Why nothing is accepted now.
     fn shut_reason(&self, record: &Undelivered<'_>) -> Failure {
-        self.client.client().context().verdict().unwrap_or_else(|| {
+        self.client.context().verdict().unwrap_or_else(|| {
             Failure::new(
                 Class::Withdrawn,
                 format!("topic \"{}\": nothing is accepted after a record that failed; it is owed again", record.topic),
@@ -318,7 +321,7 @@ impl Sink for Producer {
                 self.is_told = true;
                 return;
             }
-            let inbox = self.client.client().context().inbox();
+            let inbox = self.client.context().inbox();
             tokio::select! {
                 () = inbox.arrived() => self.ripe_at = Some(Instant::now() + GATHER).max(self.linger.pauses_until()),
                 never = self.pulse.beat(&self.client, self.outstanding > 0) => match never {},
@@ -327,7 +330,7 @@ impl Sink for Producer {
     }
 
     fn verdict(&self) -> Option<Failure> {
-        self.client.client().context().verdict()
+        self.client.context().verdict()
     }
 
     fn away(&self) -> Option<&str> {
@@ -352,12 +355,13 @@ impl Sink for Producer {
             }
         }
         let settings = self.settings.clone();
-        let context = self.client.client().context().successor();
+        let context = self.client.context().successor();
         let fresh = timeout_at(deadline, tokio::task::spawn_blocking(move || connect(&settings, context))).await;
         let Ok(Ok(fresh)) = fresh else {
             return Err(Failure::new(Class::Sink, "the Kafka client cannot be made anew in time; it is tried again"));
         };
         let old = std::mem::replace(&mut self.client, fresh?);
+        *self.topics = ByTopic::default();
         self.is_recalled = false;
         self.is_told = false;
         self.pulse.renew();
@@ -379,8 +383,8 @@ enum Cause {
 }
 
 impl Cause {
-    fn of(client: &ThreadedProducer<Context>) -> Self {
-        if let Some(verdict) = client.client().context().verdict() {
+    fn of(client: &Client) -> Self {
+        if let Some(verdict) = client.context().verdict() {
             return Self::Verdict(verdict);
         }
         match client.client().fatal_error() {
@@ -389,18 +393,17 @@ impl Cause {
         }
     }
 
-    fn failure(&self, client: &ThreadedProducer<Context>, code: Code, record: &Undelivered<'_>) -> Failure {
+    fn failure(&self, client: &Client, code: Code, record: &Undelivered<'_>) -> Failure {
         match self {
             Self::Other => classify::failure(code, record),
             Self::Verdict(failure) => failure.clone(),
-            Self::Fatal(fatal) => client.client().context().failure(*fatal, record),
+            Self::Fatal(fatal) => client.context().failure(*fatal, record),
         }
     }
 }
 
-fn connect(settings: &Settings, context: Context) -> Result<ThreadedProducer<Context>, Failure> {
-    ThreadedProducer::from_config_and_context(&settings.client_config(), context)
-        .map_err(|error| Failure::new(Class::Configuration, refusal_of_settings(&error)))
+fn connect(settings: &Settings, context: Context) -> Result<Client, Failure> {
+    Client::new(settings, context).map_err(|error| Failure::new(Class::Configuration, refusal_of_settings(&error)))
 }
 
 /// The sentence for settings that librdkafka refuses as a whole. The error's own text may hold a property's value.
@@ -423,42 +426,21 @@ fn undelivered(record: &Record) -> Undelivered<'_> {
     }
 }
 
-/// The record as rdkafka wants it. It borrows key and value; librdkafka copies them once.
-fn message(ticket: Ticket, record: &Record) -> Result<BaseRecord<'_, [u8], [u8], usize>, Failure> {
-    let about = undelivered(record);
-    if !is_legal_topic(&record.topic) {
-        return Err(classify::failure(Code::InvalidTopic, &about));
-    }
-    if record.timestamp_ms < 0 {
-        return Err(classify::before_1970(&about));
-    }
-    // On a 32-bit machine tickets could outgrow a pointer; it would take a billion records in one process.
-    let is_dated_by_row = record.is_dated_by_row;
-    let opaque = Tag { ticket, asks_for_partition: record.partition.is_some(), is_dated_by_row }
-        .to_opaque()
-        .ok_or_else(|| Failure::new(Class::Configuration, "the numbers of tickets are used up; start walpost again"))?;
-    Ok(BaseRecord {
-        topic: &record.topic,
-        partition: record.partition,
-        payload: record.value.as_deref(),
-        key: record.key.as_deref(),
-        timestamp: Some(record.timestamp_ms.max(1)),
-        headers: headers(record),
-        delivery_opaque: opaque,
-    })
+fn topic_of(client: &Client, record: &Record) -> Result<raw::Topic, Failure> {
+    let name = &record.topic;
+    let topic = if is_legal_topic(name) { raw::Topic::new(client.raw(), name) } else { Err(Code::InvalidTopic) };
+    topic.map_err(|code| classify::failure(code, &undelivered(record)))
 }
 
-fn headers(record: &Record) -> Option<OwnedHeaders> {
-    if record.headers.is_empty() {
-        return None;
+/// What the client carries for a record. A negative timestamp is the row's fault, as it is for Kafka's Java client.
+fn opaque_of(ticket: Ticket, record: &Record) -> Result<usize, Failure> {
+    if record.timestamp_ms < 0 {
+        return Err(classify::before_1970(&undelivered(record)));
     }
-    let none = OwnedHeaders::new_with_capacity(record.headers.len());
-    Some(
-        record
-            .headers
-            .iter()
-            .fold(none, |headers, header| headers.insert(Header { key: &header.name, value: header.value.as_deref() })),
-    )
+    // On a 32-bit machine tickets could outgrow a pointer; it would take half a billion records in one process.
+    Tag { ticket, asks_for_partition: record.partition.is_some(), is_dated_by_row: record.is_dated_by_row }
+        .to_opaque()
+        .ok_or_else(|| Failure::new(Class::Configuration, "the numbers of tickets are used up; start walpost again"))
 }
 
 /// Kafka's own rule (`org.apache.kafka.common.internals.Topic.validate`). A name that breaks it would poison the metadata
@@ -470,7 +452,41 @@ pub(crate) fn is_legal_topic(name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use rdkafka::mocking::MockCluster;
+    use walpost_core::lsn::Lsn;
+    use walpost_core::position::{Identity, Timeline};
+    use walpost_core::record::Headers;
+
     use super::*;
+    use crate::Limits;
+
+    #[tokio::test]
+    async fn a_wave_does_not_linger() {
+        let cluster = MockCluster::new(1).unwrap();
+        cluster.create_topic("orders", 1, 1).unwrap();
+        let given = [("bootstrap.servers", &*cluster.bootstrap_servers()), ("linger.ms", "600000")];
+        let settings = Settings::from_properties(given, Limits { records: 10, bytes: 16 << 20 }).unwrap();
+        let mut producer = Producer::new(settings.in_waves()).unwrap();
+        let record = Record {
+            identity: Identity { timeline: Timeline(1), commit_lsn: Lsn::new(1), ordinal: 0 },
+            topic: "orders".into(),
+            key: None,
+            value: None,
+            headers: Headers::new(),
+            timestamp_ms: 1,
+            is_dated_by_row: false,
+            partition: None,
+        };
+        producer.publish(Ticket(0), &record).unwrap();
+        assert!(producer.is_unflushed);
+        let (deadline, mut reported) = (Instant::now() + Duration::from_secs(60), Vec::new());
+        while timeout_at(Instant::now() + 5 * FLUSH, producer.next_deliveries(&mut reported)).await.is_err() {
+            assert!(Instant::now() < deadline, "the record lingers");
+            // The flush was over before the client was ready.
+            producer.is_unflushed = true;
+        }
+        assert_eq!(reported[0].outcome, Ok(()));
+    }
 
     #[test]
     fn a_topic_name_follows_kafkas_rule() {

@@ -14,12 +14,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rdkafka::error::KafkaError;
-use rdkafka::producer::{Producer as _, ThreadedProducer};
+use rdkafka::producer::Producer as _;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 
 use crate::bootstrap::Bootstrap;
-use crate::context::Context;
+use crate::client::Client;
 
 /// How long nothing may be heard before brokers are asked.
 const QUIET: Duration = Duration::from_secs(2);
@@ -84,7 +84,7 @@ impl Pulse {
     }
 
     /// Asks whenever it is time, unless another answer is awaited, and keeps the client from being [without brokers](crate::bootstrap). Cancel-safe.
-    pub(crate) async fn beat(&mut self, client: &ThreadedProducer<Context>, awaits_answer: bool) -> Infallible {
+    pub(crate) async fn beat(&mut self, client: &Client, awaits_answer: bool) -> Infallible {
         loop {
             match &mut self.question {
                 _ if awaits_answer => {
@@ -110,15 +110,15 @@ impl Pulse {
         }
     }
 
-    fn on_answer(&mut self, topic: Option<Arc<str>>, client: &ThreadedProducer<Context>) {
+    fn on_answer(&mut self, topic: Option<Arc<str>>, client: &Client) {
         self.topic = topic;
         self.heard();
-        client.client().context().on_answer();
+        client.context().on_answer();
     }
 
-    fn on_silence(&mut self, error: &KafkaError, client: &ThreadedProducer<Context>) {
+    fn on_silence(&mut self, error: &KafkaError, client: &Client) {
         self.ask_at = Instant::now() + ASK_AGAIN;
-        let context = client.client().context();
+        let context = client.context();
         let silence = || format!("no broker has answered within {} s ({error})", ANSWER_TIME.as_secs());
         let reason = context.last_error().unwrap_or_else(silence);
         context.on_silence(&reason);
@@ -128,7 +128,7 @@ impl Pulse {
 }
 
 /// A topic that was deleted is asked about no more.
-fn ask(client: &ThreadedProducer<Context>, topic: Option<&str>) -> Answer {
+fn ask(client: &Client, topic: Option<&str>) -> Answer {
     let metadata = client.client().fetch_metadata(topic, ANSWER_TIME)?;
     let there = metadata.topics().iter().filter(|topic| topic.error().is_none());
     Ok(there.min_by_key(|topic| topic.partitions().len()).map(|topic| Arc::from(topic.name())))

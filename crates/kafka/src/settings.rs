@@ -135,6 +135,12 @@ impl Settings {
         self.properties.contains_key("transactional.id")
     }
 
+    /// Has records leave in waves, whatever `linger.ms` is.
+    #[cfg(test)]
+    pub(crate) fn in_waves(self) -> Self {
+        Self { is_linger_fixed: false, ..self }
+    }
+
     /// Whether the operator has said how long records wait for company.
     pub(crate) fn is_linger_fixed(&self) -> bool {
         self.is_linger_fixed

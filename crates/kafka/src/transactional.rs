@@ -173,7 +173,7 @@ impl Transactional {
         self.take_reports_of_letters()?;
         let is_acknowledged = self.take_report_of_checkpoint()?;
         if let Some(loss) = self.producer.reports.iter().find_map(|report| report.outcome.as_ref().err()) {
-            let context = self.producer.client.client().context();
+            let context = self.producer.client.context();
             return Err(self.fence_or(context.failure(loss.code, &loss.record())));
         }
         if !is_acknowledged || self.producer.outstanding > 0 {
@@ -239,7 +239,7 @@ impl Transactional {
     /// Whether the broker has every letter whose report came. They are no row's, so nobody else gets their reports.
     fn take_reports_of_letters(&mut self) -> Result<(), Failure> {
         let Some(letters) = &mut self.letters else { return Ok(()) };
-        let context = self.producer.client.client().context();
+        let context = self.producer.client.context();
         for report in self.producer.reports.extract_if(.., |report| report.ticket == LETTER) {
             if let Err(loss) = report.outcome {
                 letters.failed(context.failure(loss.code, &loss.record()));
@@ -255,7 +255,7 @@ impl Transactional {
     fn letters_failure(&self) -> Option<Failure> {
         let letters = self.letters.as_ref()?;
         let failure = letters.failure()?.clone();
-        let abortion = self.producer.client.client().context().abortion();
+        let abortion = self.producer.client.context().abortion();
         let abortion = abortion.filter(|_| failure.class == Class::Withdrawn);
         Some(abortion.map_or_else(|| failure.clone(), |why| letters.withdrawn(&why)))
     }
@@ -315,7 +315,7 @@ impl Transactional {
         match self.producer.reports.remove(place).outcome {
             Ok(()) => Ok(true),
             Err(loss) => {
-                let context = self.producer.client.client().context();
+                let context = self.producer.client.context();
                 let failure = context.failure(loss.code, &loss.record());
                 Err(self.fence_or(self.checkpoint_failure(failure)))
             }
@@ -324,7 +324,7 @@ impl Transactional {
 
     /// Of a record that was only withdrawn the client has said why.
     fn checkpoint_failure(&self, failure: Failure) -> Failure {
-        let context = self.producer.client.client().context();
+        let context = self.producer.client.context();
         match context.abortion().filter(|_| failure.class == Class::Withdrawn) {
             Some(why) => call::withdrawn_checkpoint(&self.topic, &why),
             None => call::checkpoint_failure(failure, &self.topic, context.has_delivered()),
@@ -352,7 +352,7 @@ impl Transactional {
         let outcome = self.producer.wait_for(call::make(self.producer.client.clone(), call, limit)).await;
         outcome.map_err(|failed| {
             self.is_fenced |= failed.is_fence();
-            let was_allowed = self.producer.client.client().context().has_delivered();
+            let was_allowed = self.producer.client.context().has_delivered();
             failed.into_failure(call, &self.id, self.timeout, was_allowed)
         })
     }

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, TryRecvError, channel};
 use std::time::Duration;
 
-use rdkafka::producer::{Producer as _, ThreadedProducer};
+use rdkafka::producer::Producer as _;
 
-use crate::context::Context;
+use crate::client::Client;
 
 /// How long brokers may take to answer. Who is not answered asks again with another record.
 const ANSWER_TIME: Duration = Duration::from_secs(2);
@@ -29,7 +29,7 @@ impl Counts {
     }
 
     /// Has the questions asked that were put down, once those before them are answered.
-    pub(super) fn ask(&mut self, client: &ThreadedProducer<Context>) {
+    pub(super) fn ask(&mut self, client: &Client) {
         if self.questions.is_empty() || self.answers.is_some() {
             return;
         }
@@ -64,7 +64,7 @@ impl Counts {
     }
 }
 
-fn count_of(client: &ThreadedProducer<Context>, topic: &str) -> Option<usize> {
+fn count_of(client: &Client, topic: &str) -> Option<usize> {
     let metadata = client.client().fetch_metadata(Some(topic), ANSWER_TIME).ok()?;
     let found = metadata.topics().iter().find(|found| found.name() == topic && found.error().is_none())?;
     Some(found.partitions().len()).filter(|count| *count > 0)

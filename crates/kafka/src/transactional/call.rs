@@ -5,14 +5,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use rdkafka::error::KafkaError;
-use rdkafka::producer::{Producer as _, ThreadedProducer};
+use rdkafka::producer::Producer as _;
 use rdkafka::types::RDKafkaErrorCode as Code;
 use walpost_core::failure::{Class, Failure};
 
 use crate::classify;
+use crate::client::Client;
 use crate::compacted;
-use crate::context::Context;
-use crate::raw;
 
 /// How long one call may wait; librdkafka resumes it with the next. In between it is seen whether anybody still waits for it.
 const SLICE: Duration = Duration::from_secs(1);
@@ -22,6 +21,10 @@ const PAUSE: Duration = Duration::from_millis(50);
 
 /// How long the client may take to forget records whose reports it has given. A flush within a commit would look at them only every 100 ms.
 const FORGETTING: Duration = Duration::from_millis(20);
+
+/// How often a connection is waited for before opening, and how long each time.
+const TURNS: usize = 12;
+const TURN: Duration = Duration::from_millis(20);
 
 /// What is called.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,7 +49,7 @@ pub(super) enum Failed {
 }
 
 /// Makes a call, again and again where that may help, until the limit, or until nobody waits for it any more.
-pub(super) async fn make(client: ThreadedProducer<Context>, call: Call, limit: Duration) -> Result<(), Failed> {
+pub(super) async fn make(client: Client, call: Call, limit: Duration) -> Result<(), Failed> {
     let is_given_up = Arc::new(AtomicBool::new(false));
     let _guard = GiveUp(Arc::clone(&is_given_up));
     let deadline = Instant::now() + limit;
@@ -66,14 +69,14 @@ impl Drop for GiveUp {
     }
 }
 
-fn repeat(client: &ThreadedProducer<Context>, call: Call, may_go_on: impl Fn() -> bool) -> Result<(), Failed> {
+fn repeat(client: &Client, call: Call, may_go_on: impl Fn() -> bool) -> Result<(), Failed> {
     loop {
         let since = Instant::now();
         let error = match once(client, call) {
             Ok(()) => return Ok(()),
             Err(error) => error,
         };
-        if let Some(verdict) = client.client().context().verdict() {
+        if let Some(verdict) = client.context().verdict() {
             return Err(Failed::Verdict(verdict));
         }
         if !is_retriable(&error) || !may_go_on() {
@@ -84,16 +87,27 @@ fn repeat(client: &ThreadedProducer<Context>, call: Call, may_go_on: impl Fn() -
     }
 }
 
-fn once(client: &ThreadedProducer<Context>, call: Call) -> Result<(), KafkaError> {
+fn once(client: &Client, call: Call) -> Result<(), KafkaError> {
     match call {
-        Call::Open => client.init_transactions(SLICE)?,
+        Call::Open => {
+            await_a_broker(client);
+            client.init_transactions(SLICE)?;
+        }
         Call::Commit => {
-            raw::flush(client, FORGETTING);
+            client.raw().flush(FORGETTING);
             client.commit_transaction(SLICE)?;
         }
         Call::Abort => return client.abort_transaction(SLICE),
     }
     client.begin_transaction()
+}
+
+/// A client that has no connection when it is to find its coordinator tries again only after half a second (`rd_kafka_txn_coord_query`).
+///
+/// With the first answer it gives up the connection of the bootstrap, so it takes a second one to know that there is another. That is asked for in short
+/// turns, for the client connects only when it is asked, and only every 50 ms.
+fn await_a_broker(client: &Client) {
+    (0..TURNS).filter(|_| client.raw().ask_for_brokers(TURN)).nth(1);
 }
 
 fn is_retriable(error: &KafkaError) -> bool {

@@ -8,6 +8,7 @@
 mod bootstrap;
 mod cluster;
 mod delivery;
+mod lending;
 mod letters;
 mod linger;
 mod opening;
