@@ -204,7 +204,7 @@ section! {
         /// time, and at once when nothing more is waiting. `interval_ms` and `events` mean nothing then.
         group_interval_ms: Millis = Millis(100), "20" | "100";
         /// The same after so many events. A larger source transaction is a group of its own.
-        group_events: u64 = 10_000, "500" | "10000";
+        group_events: u64 = 50_000, "500" | "50000";
         /// The same after events that weigh so much together.
         group_bytes: Size = Size::mib(16), "\"4MiB\"" | "\"16MiB\"";
         /// A checkpoint is written at least this often while records are delivered.
@@ -310,7 +310,9 @@ section! {
     /// How much may be on its way to the sink; the relay's memory follows from it.
     "[limits]" Limits {
         /// Records that were handed to the sink and are not acknowledged.
-        in_flight_records: u64 = 10_000, "500" | "10000";
+        /// Each takes some 2 kB beside its data. No more go in one round trip to the brokers, and they make a request for each
+        /// partition among them: raise it where brokers are far away, or a backlog spreads over hundreds of partitions.
+        in_flight_records: u64 = 5_000, "500" | "5000";
         /// What they weigh together. One record that is larger still is sent alone.
         in_flight_bytes: Size = Size::mib(16), "\"64MiB\"" | "\"16MiB\"";
     }

@@ -47,7 +47,7 @@ pub struct Settings {
 impl Default for Settings {
     fn default() -> Self {
         Self {
-            max_records: 10_000,
+            max_records: 5_000,
             max_bytes: 16 << 20,
             feedback: feedback::Settings::default(),
             retry_initial: Duration::from_millis(100),
