@@ -1,18 +1,25 @@
-//! What one row costs between the bytes of a frame and a record: decoded and routed, by the way its value is written. No server, no
+//! What one row costs to be decoded, to be routed by the way its value is written, and to be kept in the books. No server, no
 //! broker, no clock: `cargo bench -p walpost-core`.
 
 use std::hint::black_box;
 
 use bytes::{Bytes, BytesMut};
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
+use walpost_core::catalog::{Catalog, Lookup};
 use walpost_core::connect::Options as ConnectorOptions;
 use walpost_core::description::Description;
 use walpost_core::event::Event;
+use walpost_core::ledger::{Item, Ledger, Origin};
 use walpost_core::lsn::Lsn;
+use walpost_core::outbox::{Outbox, TableName};
 use walpost_core::pgoutput::{Cell, Column, Insert, Message, Relation, Tuple};
+use walpost_core::poison::LoggedRow;
+use walpost_core::port::Ticket;
 use walpost_core::position::{Identity, Timeline};
-use walpost_core::router::{Connector, Options, Router};
+use walpost_core::router::{Connector, Options, Routed, Router};
 use walpost_core::time::Timestamp;
+
+const IDENTITY: Identity = Identity { timeline: Timeline(1), commit_lsn: Lsn::new(7), ordinal: 0 };
 
 const UUID: u32 = 2950;
 const VARCHAR: u32 = 1043;
@@ -71,30 +78,71 @@ fn router(connector: &[(&str, &str)], router: &[(&str, &str)]) -> Router {
     Router::of_connector(router, connector).expect("the options are valid")
 }
 
-fn decode_and_route(criterion: &mut Criterion) {
+fn parse(frame: &Bytes) -> Insert<'_> {
+    let Ok(Message::Insert(insert)) = Message::parse(frame) else { unreachable!("an insert was encoded") };
+    insert
+}
+
+fn decode(criterion: &mut Criterion) {
     let frame = insert();
-    let mut group = criterion.benchmark_group("decode and route");
-    group.throughput(Throughput::Elements(1));
+    criterion.bench_function("decode", |bencher| bencher.iter(|| Message::parse(black_box(&frame))));
+}
+
+fn route(criterion: &mut Criterion) {
+    let frame = insert();
+    let cells = &parse(&frame).new.cells;
+    let event = Event { identity: IDENTITY, commit_time: Timestamp::default(), cells, frame: &frame };
+    let mut group = criterion.benchmark_group("route");
     for (name, connector, options) in WAYS {
         let router = router(connector, options);
         let mut binding = router.bind(&relation(), &Description::default());
         group.bench_function(name, |bencher| {
-            bencher.iter(|| {
-                let Ok(Message::Insert(insert)) = Message::parse(black_box(&frame)) else {
-                    unreachable!("an insert was encoded")
-                };
-                let event = Event {
-                    identity: Identity { timeline: Timeline(1), commit_lsn: Lsn::new(7), ordinal: 0 },
-                    commit_time: Timestamp::default(),
-                    cells: &insert.new.cells,
-                    frame: &frame,
-                };
-                router.route(&mut binding, &event).expect("the row is good")
-            });
+            bencher.iter(|| router.route(&mut binding, black_box(&event)).expect("the row is good"));
         });
     }
     group.finish();
 }
 
-criterion_group!(benches, decode_and_route);
+/// The row as a session takes it into the books.
+fn taken() -> impl Fn() -> Item {
+    let table = TableName { schema: "shop".to_owned(), table: "outbox".to_owned() };
+    let mut catalog = Catalog::new([Outbox { table, router: router(&[], &[]) }].into());
+    catalog.learn(&relation());
+    catalog.take_question();
+    catalog.described(1, &Description::default());
+    let Some(Lookup::Outbox { outbox, binding, head }) = catalog.outbox_of(1) else { unreachable!("it was described") };
+    let row = LoggedRow { head: head.clone(), commit_time: Timestamp::default(), insert: insert() };
+    let frame = row.insert.clone();
+    let cells = &parse(&frame).new.cells;
+    let event = Event { identity: IDENTITY, commit_time: row.commit_time, cells, frame: &frame };
+    let Routed::Record(record) = outbox.router.route(binding, &event).expect("the row is good");
+    move || Item { identity: IDENTITY, made: Ok(record.clone()), origin: Origin::Log(row.clone()) }
+}
+
+/// A wave of transactions of one row is issued and handed over, and settles partition by partition.
+fn ledger(criterion: &mut Criterion) {
+    const WAVE: u64 = 3_000;
+    let item = taken();
+    let mut group = criterion.benchmark_group("ledger");
+    group.throughput(Throughput::Elements(WAVE));
+    for partitions in [1, 3, 500] {
+        let mut ledger = Ledger::new(Ticket(0), Lsn::new(0), None);
+        let mut wave = || {
+            let first = ledger.next_ticket().0;
+            for _ in 0..WAVE {
+                let ticket = ledger.issue(item());
+                ledger.close_transaction(Lsn::new(ticket.0 + 1), Timestamp::default());
+                ledger.hand_over(ticket);
+            }
+            for number in (first..).take(partitions).flat_map(|from| (from..first + WAVE).step_by(partitions)) {
+                ledger.settle(Ticket(number));
+            }
+            assert!(ledger.is_at_rest());
+        };
+        group.bench_function(format!("{partitions} partitions"), |bencher| bencher.iter(&mut wave));
+    }
+    group.finish();
+}
+
+criterion_group!(benches, decode, route, ledger);
 criterion_main!(benches);

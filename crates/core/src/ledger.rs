@@ -196,6 +196,10 @@ impl Ledger {
         let is_letter = !item.is_of_the_log();
         let events = self.events - u64::from(!is_letter);
         let (number, identity, place) = (self.next, item.identity, Place::Waiting);
+        // All of a ring is touched in time, so room that is never needed is memory too.
+        if self.entries.len() == self.entries.capacity() {
+            self.entries.reserve_exact(self.entries.len() / 4 + 1);
+        }
         self.entries.push_back(Entry { number, identity, weight, events, place, item: Some(item) });
         self.next += 1;
         if is_letter {
@@ -463,10 +467,11 @@ impl Ledger {
 
     fn close(&mut self, ticket: Ticket) {
         let Some(entry) = self.entry_mut(ticket) else { return };
-        let Some(item) = entry.item.take() else { return };
-        entry.place = if item.is_of_the_log() { Place::Waiting } else { Place::Gone };
+        let Some(is_of_the_log) = entry.item.as_ref().map(Item::is_of_the_log) else { return };
+        entry.item = None;
+        entry.place = if is_of_the_log { Place::Waiting } else { Place::Gone };
         let weight = entry.weight;
-        if item.is_of_the_log() {
+        if is_of_the_log {
             self.owed.records -= 1;
             self.owed.bytes -= weight;
         } else {
@@ -480,8 +485,9 @@ impl Ledger {
 
     /// Lets go of the settled prefix and moves the watermark over the transactions that end within it.
     fn advance(&mut self) {
-        while let Some(Entry { item: None, .. }) = self.entries.front() {
-            self.entries.pop_front();
+        let settled = self.entries.iter().take_while(|entry| entry.item.is_none()).count();
+        if settled > 0 {
+            self.entries.drain(..settled);
         }
         self.head = self.entries.front().map_or(self.next, |entry| entry.number);
         self.cursor = self.cursor.max(self.head);
@@ -518,10 +524,10 @@ impl Ledger {
             return None;
         }
         let place = usize::try_from(number.checked_sub(self.head)?).ok()?;
-        match self.entries.get(place) {
-            Some(entry) if entry.number == number => Some(place),
-            _ => self.entries.binary_search_by_key(&number, |entry| entry.number).ok(),
+        if self.next - self.head == self.entries.len() as u64 {
+            return Some(place);
         }
+        self.entries.binary_search_by_key(&number, |entry| entry.number).ok()
     }
 }
 

@@ -1,4 +1,5 @@
-//! What a row costs in allocations: none where its parts are published as they came, once the first row of its route was seen.
+//! What a row costs a session in allocations: none where its parts are published as they came, once the first row of its route was seen.
+//! So no pattern is matched for it either, for the name that comes of one is allocated.
 //!
 //! The frame is a slice of a buffer that others share, as the edge cuts it.
 
@@ -6,17 +7,20 @@
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell as Counter;
-use std::hint::black_box;
+use std::ops::Range;
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use walpost_core::connect::Options as ConnectorOptions;
 use walpost_core::description::Description;
-use walpost_core::event::Event;
+use walpost_core::frame::Frame;
 use walpost_core::lsn::Lsn;
-use walpost_core::pgoutput::{Cell, Column, Insert, Message, Relation, Tuple};
-use walpost_core::position::{Identity, Timeline};
-use walpost_core::router::{Binding, Connector, Options, Routed, Router};
-use walpost_core::time::Timestamp;
+use walpost_core::outbox::{Outbox, TableName};
+use walpost_core::pgoutput::{Begin, Cell, Column, Commit, Insert, Message, Relation, Tuple};
+use walpost_core::port::Delivery;
+use walpost_core::position::Timeline;
+use walpost_core::router::{Connector, Options, Router};
+use walpost_core::session::{Action, Session, Settings, Start};
+use walpost_core::time::{Moment, Timestamp};
 
 thread_local! {
     static ALLOCATIONS: Counter<usize> = const { Counter::new(0) };
@@ -57,41 +61,70 @@ const ROW: [(&str, u32, &str); 6] = [
 
 const JSON: [(&str, &str); 2] = [("value.converter", "JsonConverter"), ("value.converter.schemas.enable", "false")];
 
-/// The message that inserts the row.
-fn frame() -> Bytes {
-    let cells = ROW.into_iter().map(|(_, _, text)| Cell::Text(text.as_bytes())).collect();
-    let mut buffer = BytesMut::from(&b"what came before"[..]);
-    let before = buffer.len();
-    Message::Insert(Insert { relation: 1, new: Tuple { cells } }).encode(&mut buffer);
-    let _ = buffer.split_to(before);
-    buffer.freeze()
+fn frame(message: &Message<'_>) -> Frame {
+    let mut buffer = BytesMut::from(&b"w"[..]);
+    buffer.extend([0; 24]);
+    message.encode(&mut buffer);
+    Frame::parse(buffer.split().freeze()).unwrap()
 }
 
-fn bound(connector: &[(&str, &str)], options: &[(&str, &str)]) -> (Router, Binding) {
+fn relation() -> Frame {
+    let columns =
+        ROW.into_iter().map(|(name, type_id, _)| Column { flags: 0, name, type_id, type_modifier: -1 }).collect();
+    frame(&Message::Relation(Relation { id: 1, namespace: "shop", name: "outbox", replica_identity: b'd', columns }))
+}
+
+/// Each inserts the row.
+fn transactions(numbers: Range<u64>) -> Vec<Frame> {
+    let messages = numbers.flat_map(|number| {
+        let (commit_lsn, end_lsn, commit_time) = (Lsn::new(number * 8), Lsn::new(number * 8 + 4), Timestamp::default());
+        let cells = ROW.into_iter().map(|(_, _, text)| Cell::Text(text.as_bytes())).collect();
+        [
+            Message::Begin(Begin { final_lsn: commit_lsn, commit_time, xid: 1 }),
+            Message::Insert(Insert { relation: 1, new: Tuple { cells } }),
+            Message::Commit(Commit { flags: 0, commit_lsn, end_lsn, commit_time }),
+        ]
+    });
+    messages.map(|message| frame(&message)).collect()
+}
+
+fn router(connector: &[(&str, &str)], options: &[(&str, &str)]) -> Router {
     let connector = ConnectorOptions::from_pairs(connector.iter().copied()).unwrap().options;
     let options = Options::from_pairs(options.iter().copied()).unwrap().options;
-    let router = Router::of_connector(options, Connector::new(connector, "run").unwrap()).unwrap();
-    let column = |(name, type_id, _)| Column { flags: 0, name, type_id, type_modifier: -1 };
-    let columns = ROW.into_iter().map(column).collect();
-    let relation = Relation { id: 1, namespace: "shop", name: "outbox", replica_identity: b'd', columns };
-    let binding = router.bind(&relation, &Description::default());
-    (router, binding)
+    Router::of_connector(options, Connector::new(connector, "run").unwrap()).unwrap()
 }
 
-fn decode_and_route(router: &Router, binding: &mut Binding, frame: &Bytes) -> Routed {
-    let Ok(Message::Insert(insert)) = Message::parse(frame) else { unreachable!("an insert was encoded") };
-    let identity = Identity { timeline: Timeline(1), commit_lsn: Lsn::new(7), ordinal: 0 };
-    let event = Event { identity, commit_time: Timestamp::default(), cells: &insert.new.cells, frame };
-    router.route(binding, &event).unwrap()
+/// Gives a session frames, and does all that it says at once. Answers how many records it published.
+fn feed(session: &mut Session, frames: &[Frame]) -> usize {
+    let (now, mut published) = (Moment::default(), 0);
+    for frame in frames {
+        session.receive(frame, now);
+        while let Some(action) = session.poll(now) {
+            match action {
+                Action::Describe(relation, _) => session.described(relation, &Description::default()),
+                Action::Publish(ticket, _) => {
+                    published += 1;
+                    session.settle(Delivery { ticket, outcome: Ok(()) }, now);
+                }
+                Action::Checkpoint(_) => session.checkpointed(),
+                other => assert!(matches!(other, Action::Confirm(_)), "{other:?}"),
+            }
+        }
+    }
+    published
 }
 
-/// How often a row allocates, once another has been seen.
+/// How often rows allocate between their frames and the checkpoint behind them, once others have been seen.
 fn allocations(connector: &[(&str, &str)], options: &[(&str, &str)]) -> usize {
-    let frame = frame();
-    let (router, mut binding) = bound(connector, options);
-    drop(decode_and_route(&router, &mut binding, &frame));
-    let before = ALLOCATIONS.get();
-    drop(black_box(decode_and_route(&router, &mut binding, black_box(&frame))));
+    let table = TableName { schema: "shop".to_owned(), table: "outbox".to_owned() };
+    let outboxes = [Outbox { table, router: router(connector, options) }].into();
+    let mut settings = Settings::default();
+    settings.feedback.checkpoint_events = 10;
+    let mut session = Session::new(settings, outboxes, Start::at(Lsn::new(1), Timeline(1), 0), Moment::default());
+    feed(&mut session, &[relation()]);
+    feed(&mut session, &transactions(1..3));
+    let (frames, before) = (transactions(3..103), ALLOCATIONS.get());
+    assert_eq!(feed(&mut session, &frames), 100);
     ALLOCATIONS.get() - before
 }
 
