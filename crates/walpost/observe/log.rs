@@ -53,7 +53,9 @@ where
 {
     let filter = env_filter(log.filter()).ok()?;
     let layer = layer::<Registry, W>(log.format(), writer, has_colours);
-    Some(tracing_subscriber::registry().with(layer.with_filter(filter.and(filter_fn(is_fit_to_print)))))
+    // Without a hint of each filter there is none of both, and rdkafka's two lines for each record come all the way here to be dropped.
+    let fit = filter_fn(is_fit_to_print).with_max_level_hint(LevelFilter::TRACE);
+    Some(tracing_subscriber::registry().with(layer.with_filter(filter.and(fit))))
 }
 
 fn layer<S, W>(format: LogFormat, writer: W, has_colours: bool) -> Box<dyn Layer<S> + Send + Sync>
@@ -124,6 +126,11 @@ mod tests {
         let text = written("", || tracing::info!(slot = "orders", "the stream has started"));
         assert!(text.contains("the stream has started") && text.contains("slot=\"orders\""), "{text}");
         assert!(!text.contains('\u{1b}') && text.lines().count() == 1, "{text}");
+    }
+
+    #[test]
+    fn lines_below_the_level_are_dropped_where_they_arise() {
+        assert_eq!(subscriber(&log(""), std::io::sink, false).unwrap().max_level_hint(), Some(LevelFilter::INFO));
     }
 
     #[test]
