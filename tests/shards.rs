@@ -60,3 +60,17 @@ fn two_shards_publish_every_row_once_and_each_key_in_order_though_one_starts_lat
         relay.stop(LIMIT).unwrap().assert_success();
     }
 }
+
+#[test]
+fn keys_of_other_types_have_hashes_that_a_row_filter_takes() {
+    let rig = Rig::with_tables("shard_keys", &["public.outbox"]);
+    let has_filters = rig.value("SELECT current_setting('server_version_num')::int >= 150000") == "t";
+    for (kind, hash) in [("uuid", "coalesce(uuid_hash(key), 0)"), ("bigint", "coalesce(hashint8(key), 0)")] {
+        assert!(include_str!("../docs/scaling.md").contains(hash));
+        let made = rig.database.psql(&format!(
+            "CREATE TABLE by_{kind} (key {kind});
+             CREATE PUBLICATION by_{kind} FOR TABLE by_{kind} WHERE (({hash} & 2147483647) % 2 = 0) WITH (publish = 'insert')"
+        ));
+        assert_eq!(made.is_ok(), has_filters, "{made:?}");
+    }
+}
