@@ -6,6 +6,7 @@
     reason = "a test fails by panicking, also in the functions that its tests share"
 )]
 
+mod bench;
 mod bounds;
 mod chaos;
 mod checkpoint_file;

@@ -54,17 +54,19 @@ Commands:
   services up [--kafka]    Start a PostgreSQL, and a Kafka if wanted, to play with; print how they are reached.
   services status          Say which of them run.
   services down            Stop them and remove their data.
-  bench drain [OPTION…]    Measure how fast a backlog is drained, beside pg_recvlogical on the same backlog. Options:
-                             --events N            how many; by default 500,000 single ones, then 1,000,000 in fifties
-                             --transactions-of K   events in a transaction
-                             --runs R              how often; by default three times
-                             --pg-recvlogical, --null, --kafka, --exactly-once   who takes part; by default all four
-                             --json FILE           write all figures there
-  bench latency [OPTION…]  Measure how long an event takes from before its INSERT to a consumer, at least once and exactly once,
-                           beside a producer that publishes by itself. Options:
-                             --rate N              single-event transactions a second, may be given several times; by default 500 and 5,000
-                             --seconds S           for how long each, after three that do not count; by default 20
-                             --runs R, --json FILE as above
+  bench [OPTION…]          Measure drain rate, cost, memory, restart and latency beside pg_recvlogical and a bare producer, and write
+                           every figure, a page and its charts. Takes up to half an hour. Options:
+                             --peers               a real Debezium too, as it comes and tuned
+                             --only A,B            these workloads: singles, fifties, 2kb, 20kb, other-wal, one-transaction, 20-topics,
+                                                   500-topics, shards, kill, latency-500, latency-5000, other-wal-live, instructions
+                             --contestants A,B     of these: pg-recvlogical, producer, null, kafka, exactly-once, two-shards, debezium,
+                                                   debezium-tuned
+                             --runs N              so many rounds of each workload; --peer-runs N: of which Debezium takes so many, or one
+                             --scale F             all sizes and times multiplied by this
+                             --walpost PATH        measure this program, and build none
+                             --out DIR             where to write; by default target/bench
+                             --publish             write into docs too
+                             --render FILE         measure nothing: make page and charts of the figures in this file
   chaos [--minutes N] [--seed S] [--faults A,B] [--store postgres|file | --exactly-once] [--pause-ms N] [--release] [--list]
                            Let writers write, do one fault after another to relay, servers and network for three minutes, and
                            hold every row against every record that came. Fails if anything is lost, out of order, altered, not
@@ -111,8 +113,7 @@ fn dispatch(arguments: &[String]) -> Result<()> {
         return Ok(());
     }
     match words.as_slice() {
-        ["bench", "drain", options @ ..] => bench::run(options),
-        ["bench", "latency", options @ ..] => bench::run_latency(options),
+        ["bench", options @ ..] => bench::run(options),
         ["chaos", options @ ..] => chaos::run(options),
         ["conformance", "record", cases, out] => conformance::record(cases, out),
         ["demo"] => demo::run(demo::Broker::None),
@@ -173,8 +174,8 @@ mod tests {
     fn the_help_of_a_command_is_its_entry_and_of_a_family_all_its_entries() {
         for (words, said, unsaid) in [
             (&["chaos", "--help"][..], "--exactly-once has the relay", "handover"),
-            (&["bench", "-h"], "bench latency", "services"),
-            (&["bench", "drain", "--help"], "--transactions-of", "bench latency"),
+            (&["bench", "-h"], "--peers", "services"),
+            (&["services", "up", "--help"], "to play with", "services down"),
             (&["services"], "services down", "bench"),
             (&["test", "crash", "--help"], "--all-versions", "soak"),
             (&["fuzz", "--seconds", "1", "--help"], "each target for a minute", "dependencies"),
@@ -192,7 +193,7 @@ mod tests {
         for command in commands {
             assert!(dispatch(&[command.to_owned(), "--help".to_owned()]).is_ok(), "{command}");
         }
-        let error = dispatch(&["bench".to_owned()]).unwrap_err().to_string();
-        assert!(error.contains("bench drain") && error.contains("bench latency"), "{error}");
+        let error = dispatch(&["services".to_owned()]).unwrap_err().to_string();
+        assert!(error.contains("services up") && error.contains("services down"), "{error}");
     }
 }

@@ -23,9 +23,6 @@ pub enum Error {
     /// The writers could not write.
     #[error(transparent)]
     Workload(#[from] workload::Error),
-    /// A row could not be written.
-    #[error("an INSERT failed: {0}")]
-    Writer(#[from] tokio_postgres::Error),
     /// The committed rows could not be read.
     #[error("{0}: {source}", source = std::error::Error::source(.0).map_or_else(String::new, ToString::to_string))]
     Truth(#[from] checker::ReadError),
@@ -70,7 +67,11 @@ impl fmt::Debug for Error {
 }
 
 /// Runs a command of walpost, its words parted by blanks, that no play goes on without.
-pub(crate) fn succeed(walpost: &Walpost, command: &'static str) -> Result<(), Error> {
+///
+/// # Errors
+///
+/// [`Error::Refused`] when it does not end well.
+pub fn succeed(walpost: &Walpost, command: &'static str) -> Result<(), Error> {
     let arguments: Vec<&str> = command.split(' ').collect();
     let ended = walpost.call(&arguments)?;
     match ended.code() {

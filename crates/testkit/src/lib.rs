@@ -18,8 +18,6 @@ pub mod failure;
 #[cfg(feature = "clients")]
 pub mod handover;
 #[cfg(feature = "clients")]
-pub mod latency;
-#[cfg(feature = "clients")]
 pub mod neighbour;
 #[cfg(feature = "clients")]
 pub mod proxy;

@@ -8,7 +8,7 @@
 //! Writers survive a server that goes away: they connect again until it is back. Whether the transaction that was being
 //! committed happened is then in doubt; the writer looks for one of its rows and counts all of them if it is there. The truth for whoever judges is what the tables hold afterwards.
 
-pub(crate) mod connection;
+pub mod connection;
 mod misfit;
 pub(crate) mod random;
 mod tables;

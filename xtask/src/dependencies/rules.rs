@@ -6,8 +6,9 @@ use super::licence::is_met;
 const CORE: &str = "walpost-core";
 const EDGES: [&str; 2] = ["walpost-postgres", "walpost-kafka"];
 const TESTKIT: &str = "walpost-testkit";
+const BENCH: &str = "walpost-bench";
 /// What is built for ourselves and never shipped.
-const TOOLS: [&str; 2] = [TESTKIT, "xtask"];
+const TOOLS: [&str; 3] = [TESTKIT, BENCH, "xtask"];
 
 /// What core may name: decoding and routing need no more.
 const OF_CORE: &[&str] =
@@ -31,9 +32,9 @@ const NEVER_BELOW_CORE: &[&str] = &[
 /// Who alone may name a package, tests and build scripts included.
 const RESERVED: &[(&str, &[&str])] = &[
     // Errors without a type are for programs; a library says what can go wrong.
-    ("anyhow", &["walpost", "xtask"]),
+    ("anyhow", &["walpost", BENCH, "xtask"]),
     // The driver does not know Kafka.
-    ("rdkafka", &["walpost-kafka", TESTKIT]),
+    ("rdkafka", &["walpost-kafka", TESTKIT, BENCH]),
     ("rdkafka-sys", &["walpost-kafka", TESTKIT]),
     ("pgwire-replication", &["walpost-postgres"]),
 ];

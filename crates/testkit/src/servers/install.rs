@@ -29,6 +29,8 @@ pub enum Need {
     Kafka,
     /// Debezium's PostgreSQL connector in Kafka Connect.
     Debezium,
+    /// Counting the instructions of a program.
+    Valgrind,
 }
 
 /// Brings in whatever of this is not there yet, saying on the standard error what it fetches.
@@ -73,17 +75,18 @@ pub fn services_folder() -> PathBuf {
 /// [`Error::Io`] when the jars have not been fetched: see [`install`].
 pub fn kafka_tool(class: &str) -> Result<Command> {
     let mut command = Command::new("java");
-    command.args(java_arguments(class)?);
+    command.args(java_arguments(SMALL_JVM, class)?);
     Ok(command)
 }
 
-/// What `java` needs to run a class of Kafka, without the class's own arguments.
-pub(super) fn java_arguments(class: &str) -> Result<Vec<String>> {
+/// A Java machine that starts soon and takes little, and never gets as fast as it could.
+pub(super) const SMALL_JVM: &[&str] =
+    &["-Xms64m", "-Xmx768m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto"];
+
+/// What `java` needs to run a class of Kafka in such a machine, without the class's own arguments.
+pub(super) fn java_arguments(jvm: &[&str], class: &str) -> Result<Vec<String>> {
     let archive = kafka_archive();
-    let mut arguments: Vec<String> =
-        ["-Xms64m", "-Xmx768m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto"]
-            .map(str::to_owned)
-            .into();
+    let mut arguments: Vec<String> = jvm.iter().map(|&option| option.to_owned()).collect();
     if archive.is_file() {
         // One of another Java is left aside without a word.
         arguments.extend([format!("-XX:SharedArchiveFile={}", archive.display()), "-Xlog:disable".to_owned()]);
@@ -172,6 +175,7 @@ fn missing_packages(needs: &[Need]) -> Vec<&'static str> {
                 want(is_program("openssl"), "openssl");
                 want(is_program("setpriv"), "util-linux");
             }
+            Need::Valgrind => want(is_program("valgrind"), "valgrind"),
             Need::Debezium => {
                 want(is_program("java"), "openjdk-17-jre-headless");
                 want(DEBEZIUM.are_there() || is_program("mvn"), "maven");

@@ -28,11 +28,14 @@ logger.debezium.level = warn
 pub struct DebeziumBuilder {
     bootstrap: String,
     properties: Vec<(String, String)>,
+    jvm: Option<&'static [&'static str]>,
+    /// The text of its file.
+    connector: Option<String>,
 }
 
 impl DebeziumBuilder {
     pub(super) fn new(bootstrap: &str) -> Self {
-        Self { bootstrap: bootstrap.to_owned(), properties: Vec::new() }
+        Self { bootstrap: bootstrap.to_owned(), properties: Vec::new(), jvm: None, connector: None }
     }
 
     /// A line of `worker.properties`, such as `("offset.flush.interval.ms", "500")`; a later one wins.
@@ -42,7 +45,21 @@ impl DebeziumBuilder {
         self
     }
 
-    /// Fetches Debezium if need be, starts Connect without a connector and waits until it answers.
+    /// Options of the Java machine, in place of those that keep it small and have it start soon.
+    #[must_use]
+    pub fn jvm(mut self, options: &'static [&'static str]) -> Self {
+        self.jvm = Some(options);
+        self
+    }
+
+    /// A connector that begins with each start of Connect. Its `name` is one of the options.
+    #[must_use]
+    pub fn connector(mut self, options: &[(&str, &str)]) -> Self {
+        self.connector = Some(options.iter().map(|(name, value)| format!("{name}={value}\n")).collect());
+        self
+    }
+
+    /// Fetches Debezium if need be, starts Connect and waits until it answers.
     ///
     /// # Errors
     ///
@@ -52,10 +69,14 @@ impl DebeziumBuilder {
         install(&[Need::Debezium])?;
         let place = Place::choose(None, "debezium")?;
         let layout = Layout::below(place.path());
+        let layout = Layout { jvm: self.jvm.unwrap_or(layout.jvm), ..layout };
+        if let Some(connector) = &self.connector {
+            write_file(&layout.connector, connector)?;
+        }
         make_folder(&layout.plugins)?;
         write_file(&layout.logging, &[LOGGING_TO_CONSOLE, LOGGING].concat())?;
         let (daemon, port) = self.first_start(&layout, place.lifetime())?;
-        Ok(Debezium { port, layout, daemon, _place: place })
+        Ok(Debezium { port, layout, daemon, place })
     }
 
     fn first_start(&self, layout: &Layout, lifetime: Lifetime) -> Result<(Daemon, u16)> {

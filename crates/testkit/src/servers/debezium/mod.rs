@@ -17,7 +17,7 @@ pub use connectors::{Connectors, Task};
 
 use super::daemon::Daemon;
 use super::jars::Jars;
-use super::process::{Lifetime, Process, Signal, command};
+use super::process::{Identity, Lifetime, Process, Signal, command};
 use super::scratch::Place;
 use super::{Result, daemon};
 
@@ -52,7 +52,7 @@ pub struct Debezium {
     layout: Layout,
     daemon: Daemon,
     // Last: removed only when the process is gone.
-    _place: Place,
+    place: Place,
 }
 
 /// Where the parts of a Connect lie.
@@ -64,6 +64,10 @@ struct Layout {
     offsets: PathBuf,
     /// Empty: everything is on the class path.
     plugins: PathBuf,
+    /// There only where a connector begins with it.
+    connector: PathBuf,
+    /// Heap, collector and compilers.
+    jvm: &'static [&'static str],
 }
 
 impl Layout {
@@ -74,6 +78,8 @@ impl Layout {
             log: folder.join("log"),
             offsets: folder.join("offsets"),
             plugins: folder.join("plugins"),
+            connector: folder.join("connector.properties"),
+            jvm: &["-Xms128m", "-Xmx1g", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"],
         }
     }
 
@@ -101,6 +107,12 @@ impl Debezium {
         &self.layout.offsets
     }
 
+    /// The process while it runs.
+    #[must_use]
+    pub fn identity(&self) -> Option<Identity> {
+        self.daemon.identity()
+    }
+
     /// All that it has logged.
     #[must_use]
     pub fn log(&self) -> String {
@@ -115,6 +127,20 @@ impl Debezium {
     /// [`Error::TimedOut`](super::Error::TimedOut) when it still runs after `limit`.
     pub fn stop(&mut self, limit: Duration) -> Result<Duration> {
         self.daemon.stop(Signal::Terminate, limit)
+    }
+
+    /// Starts it again with the same offsets, after it was stopped or killed; waits until it answers.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Ended`](super::Error::Ended) or [`Error::TimedOut`](super::Error::TimedOut) when it does not come up.
+    pub fn start_again(&mut self) -> Result<()> {
+        if self.daemon.is_running() {
+            return Ok(());
+        }
+        let logged = self.log().len();
+        let process = self.daemon.begin(spawn(&self.layout, self.place.lifetime())?);
+        wait_until_ready(&self.layout, logged, process)
     }
 
     /// Kills it, as a loss of power would, and waits until it is gone.
@@ -136,11 +162,12 @@ impl Drop for Debezium {
 
 fn spawn(layout: &Layout, lifetime: Lifetime) -> Result<Process> {
     let mut command = command("java", lifetime, None);
-    command.args(["-Xms128m", "-Xmx1g", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]);
+    command.args(layout.jvm);
     command.arg(format!("-Dlog4j2.configurationFile={}", layout.logging.display()));
     // Dates in texts are those of the machine otherwise.
     command.args(["-Duser.timezone=UTC", "-Dfile.encoding=UTF-8", "-cp"]).arg(DEBEZIUM.class_path()?);
     command.arg("org.apache.kafka.connect.cli.ConnectStandalone").arg(&layout.properties);
+    command.args(layout.connector.is_file().then_some(&layout.connector));
     daemon::log_into(&mut command, &layout.log, SERVER)?;
     Process::spawn(command, SERVER)
 }

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use super::{Kafka, KafkaEndpoint, Layout, SERVER, spawn, wait_until_ready};
 use crate::servers::daemon::{self, Daemon};
-use crate::servers::install::java_arguments;
+use crate::servers::install::{SMALL_JVM, java_arguments};
 use crate::servers::jars::LOGGING_TO_CONSOLE;
 use crate::servers::process::{Lifetime, run};
 use crate::servers::scratch::{Place, write_file};
@@ -50,6 +50,7 @@ logger.server.level = warn
 #[derive(Clone, Default)]
 pub struct KafkaBuilder {
     properties: Vec<(String, String)>,
+    jvm: Option<&'static [&'static str]>,
     scram: Option<Credentials>,
     proxy: Option<u16>,
     kept: Option<PathBuf>,
@@ -69,6 +70,7 @@ impl fmt::Debug for KafkaBuilder {
         let user = self.scram.as_ref().map(|scram| &scram.user);
         f.debug_struct("KafkaBuilder")
             .field("properties", &self.properties)
+            .field("jvm", &self.jvm)
             .field("scram", &user)
             .field("proxy", &self.proxy)
             .field("kept", &self.kept)
@@ -90,6 +92,13 @@ impl KafkaBuilder {
     #[must_use]
     pub fn property(mut self, name: &str, value: &str) -> Self {
         self.properties.push((name.to_owned(), value.to_owned()));
+        self
+    }
+
+    /// Options of the Java machine, in place of those that keep it small and have it start soon.
+    #[must_use]
+    pub fn jvm(mut self, options: &'static [&'static str]) -> Self {
+        self.jvm = Some(options);
         self
     }
 
@@ -154,6 +163,7 @@ impl KafkaBuilder {
     }
 
     fn start_at(self, place: Place, layout: Layout, options: &[String]) -> Result<Kafka> {
+        let layout = Layout { jvm: self.jvm.unwrap_or(layout.jvm), ..layout };
         write_file(&layout.logging, &[LOGGING_TO_CONSOLE, LOGGING].concat())?;
         let certificates = self.make_certificates(place.path())?;
         let (daemon, ports) = self.first_start(&layout, certificates.as_ref(), place.lifetime(), options)?;
@@ -231,7 +241,7 @@ impl KafkaBuilder {
 
     fn format(&self, layout: &Layout) -> Result<()> {
         let mut format = Command::new("env");
-        format.args(&layout.java).args(java_arguments("kafka.tools.StorageTool")?);
+        format.args(&layout.java).args(java_arguments(SMALL_JVM, "kafka.tools.StorageTool")?);
         format.args(["format", "--cluster-id", CLUSTER_ID, "--config"]).arg(&layout.properties);
         if self.controller.is_none() {
             format.arg("--standalone");

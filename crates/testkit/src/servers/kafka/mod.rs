@@ -21,7 +21,7 @@ pub use builder::KafkaBuilder;
 pub use users::{KafkaUser, Right};
 
 use super::daemon::Daemon;
-use super::install::java_arguments;
+use super::install::{SMALL_JVM, java_arguments};
 use super::jars::Jars;
 use super::process::{Identity, Lifetime, Process, Signal, command};
 use super::scratch::Place;
@@ -89,6 +89,8 @@ struct Layout {
     data: PathBuf,
     /// What `java` is started with, and its own name.
     java: Vec<String>,
+    /// Heap, collector and compilers.
+    jvm: &'static [&'static str],
 }
 
 impl Layout {
@@ -99,6 +101,7 @@ impl Layout {
             log: folder.join("log"),
             data: folder.join("data"),
             java: vec!["java".to_owned()],
+            jvm: SMALL_JVM,
         }
     }
 
@@ -248,7 +251,7 @@ fn spawn(layout: &Layout, lifetime: Lifetime, options: &[String]) -> Result<Proc
     command.args(&layout.java).arg(format!("-Dlog4j2.configurationFile={}", layout.logging.display()));
     // Native libraries are unpacked there, and go with the rest.
     command.arg(format!("-Djava.io.tmpdir={}", layout.log.parent().unwrap_or(&layout.log).display()));
-    command.args(options).args(java_arguments("kafka.Kafka")?).arg(&layout.properties);
+    command.args(options).args(java_arguments(layout.jvm, "kafka.Kafka")?).arg(&layout.properties);
     daemon::log_into(&mut command, &layout.log, SERVER)?;
     Process::spawn(command, SERVER)
 }

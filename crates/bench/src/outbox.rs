@@ -1,0 +1,152 @@
+//! A database with the reference outbox, the rows that wait in it, and the slot that keeps their log.
+
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::thread;
+
+use anyhow::Result;
+use walpost_testkit::failure::succeed;
+use walpost_testkit::relay::{Config, Walpost};
+use walpost_testkit::servers::Database;
+
+use crate::joined;
+use crate::stand::Stand;
+use crate::workload::Shape;
+
+pub(crate) const TABLE: &str = "public.outbox";
+/// The publication of all its rows.
+pub(crate) const PUBLICATION: &str = "outbox";
+/// Those of half of the keys each.
+pub(crate) const SHARDS: [&str; 2] = ["outbox_0", "outbox_1"];
+/// What is written of a row.
+pub(crate) const COLUMNS: &str = "aggregatetype, aggregateid, type, payload";
+
+/// How many events one statement loads, more or less.
+const SLICE: u32 = 5_000;
+
+/// An outbox that is ready for relays. Dropped, it is gone with its slots.
+#[derive(Debug)]
+pub(crate) struct Outbox {
+    pub(crate) database: Database,
+}
+
+/// A loaded one. Its events are numbered from 0.
+#[derive(Debug)]
+pub(crate) struct Backlog {
+    pub(crate) outbox: Outbox,
+    pub(crate) shape: Shape,
+    /// Everything that was loaded was committed before this position of the log.
+    pub(crate) end: String,
+}
+
+impl Outbox {
+    pub(crate) fn create(stand: &Stand) -> Result<Self> {
+        Self::create_with(stand, "")
+    }
+
+    /// With the publications of `docs/scaling.md`.
+    pub(crate) fn create_with_shards(stand: &Stand) -> Result<Self> {
+        let publication = |(shard, name)| {
+            format!(
+                "CREATE PUBLICATION {name} FOR TABLE {TABLE}
+                     WHERE ((hashtext(coalesce(aggregateid, '')) & 2147483647) % 2 = {shard})
+                     WITH (publish = 'insert', publish_via_partition_root = true);"
+            )
+        };
+        Self::create_with(stand, &SHARDS.iter().enumerate().map(publication).collect::<String>())
+    }
+
+    /// The slot that all others are copies of is made last: none can be read by a publication that is younger than itself.
+    fn create_with(stand: &Stand, statements: &str) -> Result<Self> {
+        let database = stand.postgres.endpoint().fresh_database("bench")?;
+        let config = Config::new(&database.url(), PUBLICATION).outbox(TABLE, &[]).stdout();
+        succeed(&Walpost::new(&stand.walpost, &config)?, "init --with-outbox")?;
+        database.psql(&format!(
+            "SELECT pg_drop_replication_slot('{PUBLICATION}');
+             CREATE TABLE other (LIKE {TABLE} INCLUDING ALL);
+             {statements}
+             SELECT pg_create_logical_replication_slot(current_database(), 'pgoutput');"
+        ))?;
+        Ok(Self { database })
+    }
+
+    /// Makes a slot that begins before the first row.
+    pub(crate) fn create_slot(&self, name: &str) -> Result<()> {
+        self.database.psql(&format!("SELECT pg_copy_logical_replication_slot(current_database(), '{name}')"))?;
+        Ok(())
+    }
+
+    /// Loads slice after slice, on as many connections as there are processors, up to four.
+    pub(crate) fn load(self, shape: Shape) -> Result<Backlog> {
+        self.database.psql(&procedure(shape))?;
+        let (slice, next) = (SLICE.next_multiple_of(shape.per_transaction), AtomicU32::new(0));
+        let load = || -> Result<()> {
+            while let first = next.fetch_add(slice, Ordering::Relaxed)
+                && first < shape.events
+            {
+                let last = shape.events.min(first + slice) - 1;
+                self.database.psql(&format!("SET synchronous_commit = off; CALL load({first}, {last})"))?;
+            }
+            Ok(())
+        };
+        let loaders = thread::available_parallelism().map_or(1, |processors| processors.get().min(4));
+        thread::scope(|scope| {
+            let loaders: Vec<_> = (0..loaders).map(|_| scope.spawn(load)).collect();
+            loaders.into_iter().try_for_each(joined)
+        })?;
+        // Log and rows are on their way to the disk until then.
+        let end = self.database.value("CHECKPOINT; SELECT pg_current_wal_lsn()")?;
+        Ok(Backlog { outbox: self, shape, end })
+    }
+}
+
+fn procedure(Shape { per_transaction, payload_bytes, topics, other_rows, .. }: Shape) -> String {
+    let row = row(payload_bytes, topics);
+    let events = format!("generate_series(start, least(start + {per_transaction} - 1, last)) AS n");
+    format!(
+        "CREATE PROCEDURE load(first int, last int) LANGUAGE plpgsql AS $$
+         BEGIN
+             SET plan_cache_mode = force_generic_plan;
+             SET jit = off;
+             FOR start IN first..last BY {per_transaction} LOOP
+                 IF {other_rows} > 0 THEN
+                     INSERT INTO other ({COLUMNS}) SELECT {row} FROM {events}, generate_series(1, {other_rows});
+                 END IF;
+                 INSERT INTO {TABLE} ({COLUMNS}) SELECT {row} FROM {events};
+                 COMMIT;
+             END LOOP;
+         END $$"
+    )
+}
+
+/// The [`COLUMNS`] of the event `n`, in SQL. Ten thousand aggregates take turns. A large payload consists of hashes, in
+/// which neither PostgreSQL's compression nor lz4 finds anything.
+pub(crate) fn row(payload_bytes: u32, topics: u32) -> String {
+    let note = match payload_bytes {
+        Shape::PAYLOAD_BYTES => "repeat('pearl ', 22)".to_owned(),
+        bytes => format!(
+            "(SELECT string_agg(encode(sha512(int4send(n) || int4send(part)), 'hex'), '') FROM generate_series(1, {bytes} / 128) AS part)"
+        ),
+    };
+    format!(
+        "'order' || n % {topics}, 'order-' || n % 10000, 'OrderPlaced',
+         jsonb_build_object('n', n, 'customer', 'customer-' || n % 977, 'total', 4711, 'note', {note})"
+    )
+}
+
+/// The number of an event, by its payload: `jsonb` puts the shortest key first.
+pub(crate) fn number_of(payload: &[u8]) -> Option<usize> {
+    let digits = payload.strip_prefix(br#"{"n": "#)?.split(|byte| *byte == b',').next()?;
+    str::from_utf8(digits).ok()?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_event_is_known_by_the_number_in_its_payload() {
+        assert_eq!(number_of(br#"{"n": 17, "note": "pearl"}"#), Some(17));
+        assert_eq!(number_of(br#"{"n": "x", "note": "pearl"}"#), None);
+        assert_eq!(number_of(b"17"), None);
+    }
+}

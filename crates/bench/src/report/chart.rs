@@ -1,0 +1,133 @@
+//! Bars in SVG: as long as the median, from zero, with a whisker from the lowest round to the highest.
+//!
+//! A chart brings its own ground, light or dark as the reader likes it, so that it can be read on any page.
+
+use std::fmt;
+
+use super::spread::Spread;
+use super::{Contest, Figure, Report};
+use crate::contestant::Contestant;
+use crate::workload::Workload;
+
+const DRAINS: &[Workload] = &[Workload::Singles, Workload::Fifties];
+
+pub(super) const ALL: &[Chart] = &[
+    Chart {
+        file: "drain.svg",
+        title: "Drain rate: more is better",
+        workloads: DRAINS,
+        figures: &[Figure::EventsPerSecond],
+    },
+    Chart {
+        file: "cpu.svg",
+        title: "Processor time an event: less is better",
+        workloads: DRAINS,
+        figures: &[Figure::CpuUs],
+    },
+    Chart { file: "memory.svg", title: "Memory: less is better", workloads: DRAINS, figures: &[Figure::PeakMb] },
+    Chart {
+        file: "latency.svg",
+        title: "From before the INSERT to a consumer: less is better",
+        workloads: &[Workload::Latency, Workload::BusyLatency],
+        figures: &[Figure::P50Ms, Figure::P99Ms],
+    },
+];
+
+const STYLE: &str = "\
+text { font: 13px sans-serif; fill: #1f2328 } .title { font-size: 16px } .title, .heading { font-weight: bold }
+path { stroke: #1f2328 } .ground { fill: #fff } .walpost { fill: #4493f8 } .peer { fill: #db8b2a } .yardstick { fill: #8c959f }
+@media (prefers-color-scheme: dark) { text { fill: #e6edf3 } path { stroke: #e6edf3 } .ground { fill: #0d1117 } }";
+
+// In pixels.
+const WIDTH: usize = 780;
+const MARGIN: usize = 16;
+const LINE: usize = 22;
+const ZERO: f64 = 180.0;
+const LONGEST_BAR: f64 = 390.0;
+
+/// What a chart is to show: a panel for each figure of each workload.
+pub(super) struct Chart {
+    pub(super) file: &'static str,
+    pub(super) title: &'static str,
+    workloads: &'static [Workload],
+    figures: &'static [Figure],
+}
+
+/// A chart with its figures; displayed, it is SVG.
+pub(super) struct Drawing {
+    title: &'static str,
+    panels: Vec<Panel>,
+}
+
+/// Bars of one scale.
+struct Panel {
+    heading: String,
+    decimals: usize,
+    bars: Vec<(Contestant, Spread)>,
+}
+
+impl Chart {
+    /// None where none of its workloads was measured.
+    pub(super) fn draw(&self, report: &Report) -> Option<Drawing> {
+        let contests = self.workloads.iter().filter_map(|workload| report.contest(*workload));
+        let panels: Vec<Panel> =
+            contests.flat_map(|contest| self.figures.iter().map(|figure| Panel::of(contest, *figure))).collect();
+        (!panels.is_empty()).then_some(Drawing { title: self.title, panels })
+    }
+}
+
+impl fmt::Display for Drawing {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { title, panels } = self;
+        let mut y = 2 * MARGIN;
+        let height = y + panels.iter().map(Panel::height).sum::<usize>() + MARGIN;
+        let size = format!(r#"width="{WIDTH}" height="{height}""#);
+        writeln!(f, r#"<svg xmlns="http://www.w3.org/2000/svg" {size} viewBox="0 0 {WIDTH} {height}" role="img">"#)?;
+        writeln!(f, "<title>{title}</title>\n<style>\n{STYLE}\n</style>")?;
+        writeln!(f, r#"<rect class="ground" {size} rx="6"/>"#)?;
+        writeln!(f, r#"<text class="title" x="{MARGIN}" y="{y}">{title}</text>"#)?;
+        for panel in panels {
+            panel.write(f, y)?;
+            y += panel.height();
+        }
+        writeln!(f, "</svg>")
+    }
+}
+
+impl Panel {
+    fn of(contest: &Contest, figure: Figure) -> Self {
+        let bar = |contestant| Some((contestant, contest.spread(contestant, figure)?));
+        let bars = contest.contestants().into_iter().filter_map(bar).collect();
+        Self { heading: format!("{}: {}", contest.task, figure.heading()), decimals: figure.decimals(), bars }
+    }
+
+    fn height(&self) -> usize {
+        MARGIN + LINE * (1 + self.bars.len())
+    }
+
+    fn write(&self, f: &mut fmt::Formatter<'_>, top: usize) -> fmt::Result {
+        let y = top + MARGIN + LINE;
+        writeln!(f, r#"<text class="heading" x="{MARGIN}" y="{y}">{}</text>"#, self.heading)?;
+        let most = self.bars.iter().map(|(_, spread)| spread.highest).fold(f64::MIN_POSITIVE, f64::max);
+        for (line, (contestant, spread)) in (1..).zip(&self.bars) {
+            let [median, lowest, highest] =
+                [spread.median, spread.lowest, spread.highest].map(|value| value / most * LONGEST_BAR);
+            write!(f, r#"<g transform="translate({ZERO} {})">"#, y + line * LINE)?;
+            write!(f, r#"<text x="-8" text-anchor="end">{contestant}</text>"#)?;
+            write!(f, r#"<rect class="{}" y="-12" width="{median:.1}" height="16"/>"#, class(*contestant))?;
+            if lowest < highest {
+                write!(f, r#"<path d="M{lowest:.1} -8v8m0 -4H{highest:.1}m0 -4v8"/>"#)?;
+            }
+            writeln!(f, r#"<text x="{highest:.1}" dx="8">{}</text></g>"#, spread.show(self.decimals))?;
+        }
+        Ok(())
+    }
+}
+
+fn class(contestant: Contestant) -> &'static str {
+    match contestant {
+        ours if ours.is_walpost() => "walpost",
+        theirs if theirs.is_peer() => "peer",
+        _ => "yardstick",
+    }
+}

@@ -1,0 +1,105 @@
+//! What can be known of a turn.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::number;
+
+/// A column of the page, which tells what each means, and a key of the JSON. Processor time is that of one event.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Figure {
+    EventsPerSecond,
+    CpuUs,
+    PostgresCpuUs,
+    BrokerCpuUs,
+    P50Ms,
+    P99Ms,
+    P999Ms,
+    InsertP50Ms,
+    InsertP99Ms,
+    WrittenPerSecond,
+    CpuPercent,
+    SlotBehindSeconds,
+    PeakMb,
+    FirstEventMs,
+    WholeSeconds,
+    BusyElsewhere,
+    FirstNewEventMs,
+    Repeats,
+    EventsBeforeKill,
+    InstructionsSingles,
+    InstructionsFifties,
+}
+
+/// What is known of one turn.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Figures(BTreeMap<Figure, f64>);
+
+impl Figure {
+    pub(super) fn heading(self) -> &'static str {
+        self.column().0
+    }
+
+    pub(super) fn decimals(self) -> usize {
+        self.column().1
+    }
+
+    fn column(self) -> (&'static str, usize) {
+        match self {
+            Self::EventsPerSecond => ("events/s", 0),
+            Self::CpuUs => ("CPU µs", 1),
+            Self::PostgresCpuUs => ("walsender µs", 1),
+            Self::BrokerCpuUs => ("broker µs", 1),
+            Self::P50Ms => ("p50 ms", 1),
+            Self::P99Ms => ("p99 ms", 1),
+            Self::P999Ms => ("p99.9 ms", 1),
+            Self::InsertP50Ms => ("INSERT p50 ms", 1),
+            Self::InsertP99Ms => ("INSERT p99 ms", 1),
+            Self::WrittenPerSecond => ("written/s", 0),
+            Self::CpuPercent => ("CPU %", 1),
+            Self::SlotBehindSeconds => ("slot behind s", 1),
+            Self::PeakMb => ("peak MB", 1),
+            Self::FirstEventMs => ("first event ms", 0),
+            Self::WholeSeconds => ("whole s", 1),
+            Self::BusyElsewhere => ("others", 1),
+            Self::FirstNewEventMs => ("first new event ms", 0),
+            Self::Repeats => ("repeats", 0),
+            Self::EventsBeforeKill => ("out before the kill", 0),
+            Self::InstructionsSingles => ("singles", 0),
+            Self::InstructionsFifties => ("fifties", 0),
+        }
+    }
+}
+
+impl Figures {
+    /// With this one too, where it is known. It keeps three decimals, which come back from JSON as they went in.
+    pub(crate) fn with(mut self, figure: Figure, value: impl Into<Option<f64>>) -> Self {
+        let known = value.into().filter(|value| value.is_finite());
+        self.0.extend(known.map(|value| (figure, (value * 1e3).round() / 1e3)));
+        self
+    }
+
+    pub(crate) fn get(&self, figure: Figure) -> Option<f64> {
+        self.0.get(&figure).copied()
+    }
+
+    pub(super) fn known(&self) -> impl Iterator<Item = Figure> {
+        self.0.keys().copied()
+    }
+}
+
+impl fmt::Display for Figures {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let each =
+            self.0.iter().map(|(figure, value)| format!("{} {}", figure.heading(), number(*value, figure.decimals())));
+        f.write_str(&each.collect::<Vec<_>>().join("; "))
+    }
+}
+
+pub(crate) fn milliseconds(time: Duration) -> f64 {
+    time.as_secs_f64() * 1e3
+}

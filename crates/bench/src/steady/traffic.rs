@@ -1,0 +1,106 @@
+//! Writers that keep to a schedule.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result};
+use rdkafka::producer::{BaseRecord, DefaultProducerContext, ThreadedProducer};
+use walpost_testkit::workload::connection::{block_on, connect};
+
+use crate::contestant::Contestant;
+use crate::entry::Entry;
+use crate::joined;
+use crate::outbox::{COLUMNS, TABLE, row};
+use crate::workload::{Pace, Shape};
+
+/// What one connection is asked for at most: a commit waits for the disk.
+const RATE_OF_WRITER: u32 = 250;
+/// Time for all to connect.
+const LEAD: Duration = Duration::from_millis(300);
+
+/// The events of one turn.
+pub(super) struct Traffic {
+    url: String,
+    pace: Pace,
+    start: Instant,
+    topic: String,
+    /// Where the writers publish by themselves. They share one that waits for nothing, as those of one program would.
+    producer: Option<ThreadedProducer<DefaultProducerContext>>,
+}
+
+/// When one event was written.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Written {
+    pub(super) number: u32,
+    /// Before the INSERT.
+    pub(super) began: Instant,
+    /// After it: the transaction has committed.
+    pub(super) committed: Instant,
+}
+
+impl Traffic {
+    /// The schedule begins in a moment.
+    pub(super) fn new(entry: &Entry<'_>, pace: Pace) -> Result<Self> {
+        let topics = entry.topics()?;
+        let producer = || {
+            topics
+                .client()
+                .set("linger.ms", "0")
+                .set("enable.idempotence", "true")
+                .set("socket.nagle.disable", "true")
+                .create()
+        };
+        let producer =
+            (entry.contestant == Contestant::Producer).then(producer).transpose().context("cannot make a producer")?;
+        Ok(Self {
+            url: entry.outbox.database.url(),
+            pace,
+            start: Instant::now() + LEAD,
+            topic: topics.name("order0"),
+            producer,
+        })
+    }
+
+    pub(super) fn due(&self, number: u32) -> Instant {
+        self.start + Duration::from_secs(number.into()) / self.pace.per_second
+    }
+
+    /// Writes all of them.
+    pub(super) fn write(&self) -> Result<Vec<Written>> {
+        let count = self.pace.per_second.div_ceil(RATE_OF_WRITER);
+        thread::scope(|scope| {
+            let shares = (0..count).map(|first| (first..self.pace.events).step_by(count as usize));
+            let writers: Vec<_> = shares.map(|share| scope.spawn(|| block_on(self.write_share(share)))).collect();
+            Ok(writers.into_iter().map(joined).collect::<Result<Vec<_>>>()?.concat())
+        })
+    }
+
+    async fn write_share(&self, numbers: impl Iterator<Item = u32>) -> Result<Vec<Written>> {
+        let client = connect(&self.url).await?;
+        let insert = client.prepare(&self.statement()).await?;
+        let mut written = Vec::new();
+        for number in numbers {
+            // The schedule is what makes the rate.
+            tokio::time::sleep_until(self.due(number).into()).await;
+            let began = Instant::now();
+            let row = client.query_one(&insert, &[&number.cast_signed()]).await.context("an INSERT failed")?;
+            written.push(Written { number, began, committed: Instant::now() });
+            if let Some(producer) = &self.producer {
+                let record = BaseRecord::<str, str>::to(&self.topic).key(row.try_get(0)?).payload(row.try_get(1)?);
+                producer.send(record).map_err(|(error, _)| error).context("cannot publish")?;
+            }
+        }
+        Ok(written)
+    }
+
+    fn statement(&self) -> String {
+        let event = format!("SELECT {} FROM (SELECT $1::int AS n) AS event", row(Shape::PAYLOAD_BYTES, 1));
+        let insert = format!("INSERT INTO {TABLE} ({COLUMNS}) {event} RETURNING aggregateid, payload::text");
+        match self.pace.other_rows {
+            0 => insert,
+            rows => {
+                format!("WITH rest AS (INSERT INTO other ({COLUMNS}) {event}, generate_series(1, {rows})) {insert}")
+            }
+        }
+    }
+}

@@ -1,0 +1,264 @@
+//! What is measured: each workload with its size, its contestants and its rounds.
+
+use std::fmt;
+use std::ops::RangeInclusive;
+
+use clap::ValueEnum;
+use serde::{Deserialize, Serialize};
+
+use crate::contestant::Contestant;
+use crate::options::word;
+use crate::report::number;
+
+/// A workload by its name; [`Workload::plan`] says what it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
+#[serde(into = "String", try_from = "String")]
+pub(crate) enum Workload {
+    Singles,
+    Fifties,
+    #[value(name = "2kb")]
+    Large,
+    #[value(name = "20kb")]
+    VeryLarge,
+    OtherWal,
+    OneTransaction,
+    #[value(name = "20-topics")]
+    SomeTopics,
+    #[value(name = "500-topics")]
+    ManyTopics,
+    Shards,
+    Kill,
+    #[value(name = "latency-500")]
+    Latency,
+    #[value(name = "latency-5000")]
+    BusyLatency,
+    OtherWalLive,
+    Instructions,
+}
+
+/// A workload as it is to be held.
+#[derive(Clone, Debug)]
+pub(crate) struct Plan {
+    pub(crate) workload: Workload,
+    pub(crate) task: Task,
+    pub(crate) contestants: Vec<Contestant>,
+    /// So many in any case, and so many if there is time.
+    pub(crate) rounds: RangeInclusive<usize>,
+}
+
+/// What a contestant has to do in a turn.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Task {
+    /// Drain a backlog.
+    Drain(Shape),
+    /// Drain one that shards can share.
+    Shards(Shape),
+    /// Drain one, and be killed on the way.
+    Kill(Shape),
+    /// Keep up with writers.
+    Steady(Pace),
+    /// Drain under callgrind two backlogs that differ by so many events.
+    Instructions(u32),
+}
+
+/// What a backlog is like.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Shape {
+    pub(crate) events: u32,
+    pub(crate) per_transaction: u32,
+    pub(crate) payload_bytes: u32,
+    pub(crate) topics: u32,
+    /// Rows of the same kind that go into another table with each event.
+    pub(crate) other_rows: u32,
+}
+
+/// How writers write: one event a transaction.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Pace {
+    pub(crate) per_second: u32,
+    /// Those that count; more come before them.
+    pub(crate) events: u32,
+    /// As [`Shape::other_rows`].
+    pub(crate) other_rows: u32,
+}
+
+impl Workload {
+    pub(crate) fn plan(self, scale: f64) -> Plan {
+        Plan { workload: self, task: self.task(scale), contestants: self.contestants(), rounds: self.rounds() }
+    }
+
+    fn task(self, scale: f64) -> Task {
+        let drain = |shape: Shape| Task::Drain(shape.scaled(scale));
+        let steady = |pace: Pace| Task::Steady(pace.scaled(scale));
+        match self {
+            Self::Singles => drain(Shape::singles(500_000)),
+            Self::Fifties => drain(Shape::fifties(1_000_000)),
+            Self::Large => drain(Shape { payload_bytes: 2_000, ..Shape::singles(60_000) }),
+            Self::VeryLarge => drain(Shape { payload_bytes: 20_000, ..Shape::singles(10_000) }),
+            Self::OtherWal => drain(Shape { other_rows: 99, ..Shape::singles(10_000) }),
+            Self::OneTransaction => drain(Shape { per_transaction: 1_000_000, ..Shape::singles(1_000_000) }),
+            Self::SomeTopics => drain(Shape { topics: 20, ..Shape::fifties(200_000) }),
+            Self::ManyTopics => drain(Shape { topics: 500, ..Shape::fifties(200_000) }),
+            Self::Shards => Task::Shards(Shape::singles(150_000).scaled(scale)),
+            Self::Kill => Task::Kill(Shape::singles(200_000).scaled(scale)),
+            Self::Latency => steady(Pace::new(500, 8)),
+            Self::BusyLatency => steady(Pace::new(5_000, 6)),
+            Self::OtherWalLive => steady(Pace { other_rows: 99, ..Pace::new(100, 15) }),
+            Self::Instructions => Task::Instructions(scaled(20_000, scale)),
+        }
+    }
+
+    fn contestants(self) -> Vec<Contestant> {
+        use Contestant::{Debezium, DebeziumTuned, ExactlyOnce, Kafka, Null, PgRecvlogical, Producer, TwoShards};
+        match self {
+            Self::Singles | Self::Fifties => vec![Null, Kafka, ExactlyOnce, PgRecvlogical, DebeziumTuned, Debezium],
+            Self::Large
+            | Self::VeryLarge
+            | Self::OtherWal
+            | Self::OneTransaction
+            | Self::SomeTopics
+            | Self::ManyTopics => {
+                vec![PgRecvlogical, Kafka, ExactlyOnce]
+            }
+            Self::Shards => vec![Kafka, TwoShards],
+            Self::Kill => vec![Kafka, ExactlyOnce, Debezium],
+            Self::Latency => vec![Producer, Kafka, ExactlyOnce, DebeziumTuned, Debezium],
+            Self::BusyLatency => vec![Producer, Kafka, ExactlyOnce, DebeziumTuned],
+            Self::OtherWalLive => vec![Kafka],
+            Self::Instructions => vec![Null, Kafka],
+        }
+    }
+
+    fn rounds(self) -> RangeInclusive<usize> {
+        match self {
+            Self::Singles | Self::Fifties => 3..=5,
+            Self::Shards | Self::Latency => 3..=3,
+            Self::OneTransaction | Self::OtherWalLive | Self::Instructions => 1..=1,
+            _ => 2..=2,
+        }
+    }
+}
+
+impl fmt::Display for Workload {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&word(self))
+    }
+}
+
+impl From<Workload> for String {
+    fn from(workload: Workload) -> Self {
+        workload.to_string()
+    }
+}
+
+impl TryFrom<String> for Workload {
+    type Error = String;
+
+    fn try_from(name: String) -> Result<Self, String> {
+        Self::from_str(&name, false)
+    }
+}
+
+impl Plan {
+    /// Who is next in this round: in each another one begins.
+    pub(crate) fn line_up(&self, round: usize) -> impl Iterator<Item = Contestant> {
+        self.contestants.iter().copied().cycle().skip(round - 1).take(self.contestants.len())
+    }
+}
+
+impl fmt::Display for Task {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Drain(shape) => shape.fmt(f),
+            Self::Shards(shape) => write!(f, "Two shards against one relay: {shape}"),
+            Self::Kill(shape) => write!(f, "kill -9 amid {shape}"),
+            Self::Steady(pace) => pace.fmt(f),
+            Self::Instructions(events) => write!(f, "Instructions an event, over {} events", number(*events, 0)),
+        }
+    }
+}
+
+impl Shape {
+    /// The size of a payload where nothing else is said.
+    pub(crate) const PAYLOAD_BYTES: u32 = 200;
+
+    pub(crate) fn singles(events: u32) -> Self {
+        Self { events, per_transaction: 1, payload_bytes: Self::PAYLOAD_BYTES, topics: 1, other_rows: 0 }
+    }
+
+    pub(crate) fn fifties(events: u32) -> Self {
+        Self { per_transaction: 50, ..Self::singles(events) }
+    }
+
+    /// A very small one has fewer topics too, so that each still gets a few events.
+    pub(crate) fn scaled(self, scale: f64) -> Self {
+        let events = scaled(self.events, scale);
+        let per_transaction = if self.per_transaction == self.events { events } else { self.per_transaction };
+        Self { events, per_transaction, topics: self.topics.min(events.div_ceil(20)), ..self }
+    }
+}
+
+impl fmt::Display for Shape {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} events", number(self.events, 0))?;
+        if self.payload_bytes != Self::PAYLOAD_BYTES {
+            write!(f, " of {} kB", self.payload_bytes / 1_000)?;
+        }
+        match self.per_transaction {
+            1 => write!(f, " in transactions of their own")?,
+            all if all >= self.events => write!(f, " in one transaction")?,
+            some => write!(f, " in transactions of {some}")?,
+        }
+        if self.topics > 1 {
+            write!(f, ", to {} topics", self.topics)?;
+        }
+        write_other_rows(f, self.other_rows)
+    }
+}
+
+impl Pace {
+    pub(crate) fn new(per_second: u32, seconds: u32) -> Self {
+        Self { per_second, events: per_second * seconds, other_rows: 0 }
+    }
+
+    /// As fast, for another time.
+    pub(crate) fn scaled(self, scale: f64) -> Self {
+        Self { events: scaled(self.events, scale), ..self }
+    }
+}
+
+impl fmt::Display for Pace {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} events at a steady {} a second", number(self.events, 0), number(self.per_second, 0))?;
+        write_other_rows(f, self.other_rows)
+    }
+}
+
+fn write_other_rows(f: &mut fmt::Formatter<'_>, rows: u32) -> fmt::Result {
+    if rows == 0 { Ok(()) } else { write!(f, ", each with {rows} other rows") }
+}
+
+/// Never so few that there is no first and last, or that a shard goes without.
+#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "rounded, and a scale is positive")]
+fn scaled(events: u32, scale: f64) -> u32 {
+    ((f64::from(events) * scale).round() as u32).max(20)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_of_one_round_is_the_last_of_the_next() {
+        let plan = Workload::Kill.plan(1.0);
+        assert_eq!(plan.line_up(2).last(), plan.line_up(1).next());
+        assert_eq!(plan.line_up(4).collect::<Vec<_>>(), plan.contestants);
+    }
+
+    #[test]
+    fn one_transaction_stays_one_at_any_scale() {
+        assert_eq!(Workload::OneTransaction.task(2.0).to_string(), "2,000,000 events in one transaction");
+        assert_eq!(Workload::Fifties.task(0.001).to_string(), "1,000 events in transactions of 50");
+    }
+}
