@@ -2,10 +2,9 @@
 //!
 //! Nobody reads the topics meanwhile. The broker stamps each record with the time of its arrival, and these are read afterwards.
 
-use std::thread;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 
 use crate::LIMIT;
 use crate::contestant::Contestant;
@@ -18,11 +17,17 @@ use crate::stand::Stand;
 
 /// The resolution of the broker's stamps.
 const STAMP: Duration = Duration::from_millis(1);
-/// Between two questions how far a contestant has come.
-const QUESTION_INTERVAL: Duration = Duration::from_millis(100);
 /// After so many hundredths of the backlog comes the kill, round after round: what is repeated depends on where between two
 /// checkpoints it falls. All are below half, so that even who repeats everything has sent something new before the topics are read.
 const KILLS: [u32; 5] = [45, 33, 39, 27, 48];
+
+/// When events came out, from the start of the process.
+struct Course {
+    first: Duration,
+    /// Only a broker tells.
+    middle: Option<Duration>,
+    last: Duration,
+}
 
 /// Lets a contestant drain the backlog from its beginning, and checks that it did.
 pub(crate) fn whole(stand: &Stand, backlog: &Backlog, contestant: Contestant) -> Result<Figures> {
@@ -31,16 +36,18 @@ pub(crate) fn whole(stand: &Stand, backlog: &Backlog, contestant: Contestant) ->
     let mut meter = Meter::start(stand)?;
     let running = entry.drain(&backlog.end)?;
     if contestant.is_peer() {
-        wait_for_records(&entry, &running, events)?;
+        entry.wait_for_records(&running, events)?;
     } else {
         // A thousand events a second is slower than anything worth waiting for.
         meter.watch(&running, LIMIT + Duration::from_millis(events.into()))?;
     }
     let (reading, log) = meter.stop(running)?;
-    let (first, last) = first_and_last(&entry, backlog, &reading, &log).context("it did not do its work")?;
+    let Course { first, middle, last } = course(&entry, backlog, &reading, &log).context("it did not do its work")?;
+    let rate = |events: u32, from| f64::from(events) / last.saturating_sub(from).max(STAMP).as_secs_f64();
     let cost = |cpu: Duration| cpu.as_secs_f64() * 1e6 / f64::from(events);
     Ok(Figures::default()
-        .with(Figure::EventsPerSecond, f64::from(events) / last.saturating_sub(first).max(STAMP).as_secs_f64())
+        .with(Figure::EventsPerSecond, rate(events, first))
+        .with(Figure::SecondHalfPerSecond, middle.map(|middle| rate(events / 2, middle)))
         .with(Figure::CpuUs, cost(reading.cpu))
         .with(Figure::PostgresCpuUs, cost(reading.postgres_cpu))
         .with(Figure::BrokerCpuUs, contestant.needs_broker().then(|| cost(reading.broker_cpu)))
@@ -50,21 +57,24 @@ pub(crate) fn whole(stand: &Stand, backlog: &Backlog, contestant: Contestant) ->
         .with(Figure::BusyElsewhere, reading.busy_elsewhere))
 }
 
-/// When the first event came out and when the last, from the start of the process; refuses unless all did.
-fn first_and_last(entry: &Entry<'_>, backlog: &Backlog, reading: &Reading, log: &Log) -> Result<(Duration, Duration)> {
+/// Refuses unless all events came out.
+fn course(entry: &Entry<'_>, backlog: &Backlog, reading: &Reading, log: &Log) -> Result<Course> {
     match entry.contestant {
         Contestant::PgRecvlogical => {
             entry.must_have_confirmed(&backlog.end)?;
-            Ok((reading.first_output, reading.wall))
+            Ok(Course { first: reading.first_output, middle: None, last: reading.wall })
         }
         Contestant::Null => {
             log.must_count(backlog.shape.events)?;
-            Ok((log.first_event()?, reading.wall))
+            Ok(Course { first: log.first_event()?, middle: None, last: reading.wall })
         }
         _ => {
             let census = entry.topics()?.census(backlog.shape.events)?.without_repeats()?;
-            let appends = || census.appends().map(|time| time.duration_since(reading.started).unwrap_or_default());
-            appends().min().zip(appends().max()).context("there are no events")
+            let mut times: Vec<_> =
+                census.appends().map(|time| time.duration_since(reading.started).unwrap_or_default()).collect();
+            times.sort_unstable();
+            let (&first, &last) = times.first().zip(times.last()).context("there are no events")?;
+            Ok(Course { first, middle: times.get(times.len() / 2).copied(), last })
         }
     }
 }
@@ -74,11 +84,11 @@ pub(crate) fn killed(stand: &Stand, backlog: &Backlog, contestant: Contestant, r
     let events = backlog.shape.events;
     let entry = Entry::prepare(stand, &backlog.outbox, contestant, backlog.shape.topics)?;
     let running = entry.follow()?;
-    wait_for_records(&entry, &running, events * KILLS[(round - 1) % KILLS.len()] / 100)?;
+    entry.wait_for_records(&running, events * KILLS[(round - 1) % KILLS.len()] / 100)?;
     let (restarted, running) = restart(&entry, running, &backlog.end)?;
     // Debezium does not end by itself: it runs on until the reader has every event.
     let census = if contestant.is_peer() {
-        wait_for_records(&entry, &running, events)?;
+        entry.wait_for_records(&running, events)?;
         entry.topics()?.census(events)?
     } else {
         running.finish()?;
@@ -104,20 +114,4 @@ fn restart(entry: &Entry<'_>, running: Running, end: &str) -> Result<(SystemTime
     }
     drop(running);
     Ok((rest()?, entry.drain(end)?))
-}
-
-/// Waits until the topics hold so many records, for as long as more come.
-fn wait_for_records(entry: &Entry<'_>, running: &Running, records: u32) -> Result<()> {
-    let (mut seen, mut moved_at) = (0, Instant::now());
-    while let appended = entry.topics()?.appended()?
-        && appended < records.into()
-    {
-        if appended > seen {
-            (seen, moved_at) = (appended, Instant::now());
-        }
-        ensure!(moved_at.elapsed() < LIMIT, "it stands still at {seen} of {records} records:\n{}", running.said());
-        // No broker tells by itself how full a topic is, and each question takes from the contestant.
-        thread::sleep(QUESTION_INTERVAL);
-    }
-    Ok(())
 }

@@ -2,6 +2,8 @@
 
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::thread;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use walpost_testkit::failure::succeed;
@@ -15,6 +17,9 @@ use crate::peer::{self, Tuning};
 use crate::running::Running;
 use crate::stand::Stand;
 use crate::topics::Topics;
+
+/// Between two questions how far a contestant has come.
+const QUESTION_INTERVAL: Duration = Duration::from_millis(100);
 
 /// See the module's documentation. Dropped, it takes its slots and topics away.
 pub(crate) struct Entry<'a> {
@@ -91,6 +96,22 @@ impl<'a> Entry<'a> {
 
     pub(crate) fn wait_until_streaming(&self) -> Result<()> {
         wait_until("a reader of the slot", LIMIT, || self.holds_of_slots("active").unwrap_or(false))?;
+        Ok(())
+    }
+
+    /// Waits until the topics hold so many records, for as long as more come.
+    pub(crate) fn wait_for_records(&self, running: &Running, records: u32) -> Result<()> {
+        let (mut seen, mut moved_at) = (0, Instant::now());
+        while let appended = self.topics()?.appended()?
+            && appended < records.into()
+        {
+            if appended > seen {
+                (seen, moved_at) = (appended, Instant::now());
+            }
+            ensure!(moved_at.elapsed() < LIMIT, "it stands still at {seen} of {records} records:\n{}", running.said());
+            // No broker tells by itself how full a topic is, and each question takes from the contestant.
+            thread::sleep(QUESTION_INTERVAL);
+        }
         Ok(())
     }
 

@@ -132,6 +132,24 @@ impl Spent {
     }
 }
 
+/// How busy a process is from some moment on.
+pub(crate) struct Load {
+    pid: u32,
+    since: Instant,
+    before: Duration,
+}
+
+impl Load {
+    pub(crate) fn of(pid: u32) -> Result<Self> {
+        Ok(Self { pid, since: Instant::now(), before: cpu_of(pid)? })
+    }
+
+    /// Of one processor.
+    pub(crate) fn percent(self) -> Result<f64> {
+        Ok(100.0 * cpu_of(self.pid)?.saturating_sub(self.before).div_duration_f64(self.since.elapsed()))
+    }
+}
+
 /// User and system time of a process so far.
 pub(crate) fn cpu_of(pid: u32) -> Result<Duration> {
     Ok(Stat::of(pid)?.cpu)

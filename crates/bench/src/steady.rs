@@ -11,18 +11,23 @@ mod slot;
 mod traffic;
 
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Context as _, Result};
 
 use crate::contestant::Contestant;
 use crate::entry::Entry;
+use crate::joined;
+use crate::meter::{Load, peak_mb_of};
 use crate::outbox::Outbox;
 use crate::report::{Figure, Figures};
+use crate::running::Running;
 use crate::stand::Stand;
 use crate::workload::Pace;
-use crate::{joined, meter};
 use traffic::Traffic;
+
+/// A new Java machine is first given events at this rate, for as long as a turn takes, to have its code compiled.
+const PEER_EXERCISE_PER_SECOND: u32 = 5_000;
 
 /// Has writers write and a contestant keep up, and checks that each event came once.
 pub(crate) fn turn(stand: &Stand, pace: Pace, contestant: Contestant) -> Result<Figures> {
@@ -30,25 +35,35 @@ pub(crate) fn turn(stand: &Stand, pace: Pace, contestant: Contestant) -> Result<
     let entry = Entry::prepare(stand, &outbox, contestant, 1)?;
     let running = entry.follow()?;
     entry.wait_until_streaming().with_context(|| running.said())?;
-    // These do not count. A Java machine takes far longer to get up to speed.
-    let warm_up = if contestant.is_peer() { pace.events * 3 } else { pace.events / 4 };
-    let (topics, events, pids) = (entry.topics()?, warm_up + pace.events, running.pids());
-    let traffic = Traffic::new(&entry, Pace { events, ..pace })?;
+    // The events of exercise and warm-up do not count.
+    let (first, warm_up) =
+        if contestant.is_peer() { (exercise(&entry, &running, pace)?, pace.events * 2) } else { (0, pace.events / 4) };
+    let (topics, counted_from, pids) = (entry.topics()?, first + warm_up, running.pids());
+    let traffic = Traffic::new(&entry, first, Pace { events: warm_up + pace.events, ..pace })?;
     thread::scope(|scope| {
-        let reader = scope.spawn(|| topics.census(events));
+        let reader = scope.spawn(|| topics.census(counted_from + pace.events));
         let writers = scope.spawn(|| traffic.write());
         // The warm-up is a matter of the schedule.
-        thread::sleep(traffic.due(warm_up).saturating_duration_since(Instant::now()));
-        let cpu = || pids.iter().copied().map(meter::cpu_of).sum::<Result<Duration>>();
-        let (since, cpu_before) = (Instant::now(), cpu()?);
+        thread::sleep(traffic.due(counted_from).saturating_duration_since(Instant::now()));
+        let relay = pids.first().copied().map(Load::of).transpose()?;
+        let broker = Load::of(stand.broker()?.pid())?;
         let behind = (pace.other_rows > 0).then(|| slot::most_behind(&entry, || writers.is_finished())).transpose()?;
         let mut written = joined(writers)?;
-        let busy = (cpu()? - cpu_before).div_duration_f64(since.elapsed());
+        let (relay, broker) = (relay.map(Load::percent).transpose()?, broker.percent()?);
         let census = joined(reader).with_context(|| running.said())?.without_repeats()?;
-        written.retain(|written| written.number >= warm_up);
+        written.retain(|written| written.number >= counted_from);
         Ok(figures::of(&written, &census.arrivals)
-            .with(Figure::CpuPercent, (!pids.is_empty()).then_some(busy * 100.0))
-            .with(Figure::PeakMb, pids.first().copied().and_then(meter::peak_mb_of))
+            .with(Figure::CpuPercent, relay)
+            .with(Figure::BrokerCpuPercent, broker)
+            .with(Figure::PeakMb, pids.first().copied().and_then(peak_mb_of))
             .with(Figure::SlotBehindSeconds, behind.map(|behind| behind.as_secs_f64())))
     })
+}
+
+/// Answers how many events that took, once it has caught up with them.
+fn exercise(entry: &Entry<'_>, running: &Running, pace: Pace) -> Result<u32> {
+    let pace = Pace::new(PEER_EXERCISE_PER_SECOND, pace.events.div_ceil(pace.per_second));
+    Traffic::new(entry, 0, pace)?.write()?;
+    entry.wait_for_records(running, pace.events)?;
+    Ok(pace.events)
 }

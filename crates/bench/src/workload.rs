@@ -113,14 +113,8 @@ impl Workload {
         use Contestant::{Debezium, DebeziumTuned, ExactlyOnce, Kafka, Null, PgRecvlogical, Producer, TwoShards};
         match self {
             Self::Singles | Self::Fifties => vec![Null, Kafka, ExactlyOnce, PgRecvlogical, DebeziumTuned, Debezium],
-            Self::Large
-            | Self::VeryLarge
-            | Self::OtherWal
-            | Self::OneTransaction
-            | Self::SomeTopics
-            | Self::ManyTopics => {
-                vec![PgRecvlogical, Kafka, ExactlyOnce]
-            }
+            Self::Large | Self::OtherWal | Self::SomeTopics => vec![PgRecvlogical, Kafka],
+            Self::VeryLarge | Self::OneTransaction | Self::ManyTopics => vec![PgRecvlogical, Kafka, ExactlyOnce],
             Self::Shards => vec![Kafka, TwoShards],
             Self::Kill => vec![Kafka, ExactlyOnce, Debezium],
             Self::Latency => vec![Producer, Kafka, ExactlyOnce, DebeziumTuned, Debezium],

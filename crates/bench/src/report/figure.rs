@@ -13,6 +13,7 @@ use super::number;
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Figure {
     EventsPerSecond,
+    SecondHalfPerSecond,
     CpuUs,
     PostgresCpuUs,
     BrokerCpuUs,
@@ -23,6 +24,7 @@ pub(crate) enum Figure {
     InsertP99Ms,
     WrittenPerSecond,
     CpuPercent,
+    BrokerCpuPercent,
     SlotBehindSeconds,
     PeakMb,
     FirstEventMs,
@@ -51,6 +53,7 @@ impl Figure {
     fn column(self) -> (&'static str, usize) {
         match self {
             Self::EventsPerSecond => ("events/s", 0),
+            Self::SecondHalfPerSecond => ("second half/s", 0),
             Self::CpuUs => ("CPU µs", 1),
             Self::PostgresCpuUs => ("walsender µs", 1),
             Self::BrokerCpuUs => ("broker µs", 1),
@@ -61,6 +64,7 @@ impl Figure {
             Self::InsertP99Ms => ("INSERT p99 ms", 1),
             Self::WrittenPerSecond => ("written/s", 0),
             Self::CpuPercent => ("CPU %", 1),
+            Self::BrokerCpuPercent => ("broker %", 0),
             Self::SlotBehindSeconds => ("slot behind s", 1),
             Self::PeakMb => ("peak MB", 1),
             Self::FirstEventMs => ("first event ms", 0),

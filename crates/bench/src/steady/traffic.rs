@@ -18,9 +18,11 @@ const RATE_OF_WRITER: u32 = 250;
 /// Time for all to connect.
 const LEAD: Duration = Duration::from_millis(300);
 
-/// The events of one turn.
+/// Events to be written.
 pub(super) struct Traffic {
     url: String,
+    /// The number of the first event.
+    first: u32,
     pace: Pace,
     start: Instant,
     topic: String,
@@ -40,7 +42,7 @@ pub(super) struct Written {
 
 impl Traffic {
     /// The schedule begins in a moment.
-    pub(super) fn new(entry: &Entry<'_>, pace: Pace) -> Result<Self> {
+    pub(super) fn new(entry: &Entry<'_>, first: u32, pace: Pace) -> Result<Self> {
         let topics = entry.topics()?;
         let producer = || {
             topics
@@ -54,6 +56,7 @@ impl Traffic {
             (entry.contestant == Contestant::Producer).then(producer).transpose().context("cannot make a producer")?;
         Ok(Self {
             url: entry.outbox.database.url(),
+            first,
             pace,
             start: Instant::now() + LEAD,
             topic: topics.name("order0"),
@@ -62,14 +65,15 @@ impl Traffic {
     }
 
     pub(super) fn due(&self, number: u32) -> Instant {
-        self.start + Duration::from_secs(number.into()) / self.pace.per_second
+        self.start + Duration::from_secs((number - self.first).into()) / self.pace.per_second
     }
 
     /// Writes all of them.
     pub(super) fn write(&self) -> Result<Vec<Written>> {
         let count = self.pace.per_second.div_ceil(RATE_OF_WRITER);
         thread::scope(|scope| {
-            let shares = (0..count).map(|first| (first..self.pace.events).step_by(count as usize));
+            let shares =
+                (0..count).map(|writer| (self.first + writer..self.first + self.pace.events).step_by(count as usize));
             let writers: Vec<_> = shares.map(|share| scope.spawn(|| block_on(self.write_share(share)))).collect();
             Ok(writers.into_iter().map(joined).collect::<Result<Vec<_>>>()?.concat())
         })
