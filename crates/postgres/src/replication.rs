@@ -22,6 +22,7 @@ use walpost_core::start::{Switch, parse_history};
 
 use crate::connection::{ConnectionSettings, Endpoint, TEXT_FORMS};
 use crate::error::{Error, Phase};
+pub(crate) use low_water::Chatter;
 use message::{Message, Row, tag};
 use reader::Reader;
 use socket::{Connected, Socket};
@@ -35,6 +36,7 @@ pub(crate) struct Session {
     pub(crate) outgoing: Outgoing,
     /// Whether it goes by Linux's TCP to this machine.
     pub(crate) is_loopback: bool,
+    pub(crate) chatter: Chatter,
 }
 
 /// What the server says.
@@ -57,9 +59,11 @@ impl Session {
 
     /// The same for whoever keeps a deadline of their own.
     pub(crate) async fn open(settings: &ConnectionSettings, endpoint: &Endpoint, options: &str) -> Result<Self, Error> {
-        let Connected { socket, certificate_hash, is_loopback } = socket::connect(settings, endpoint).await?;
+        let chatter = Chatter::default();
+        let Connected { socket, certificate_hash, is_loopback } =
+            socket::connect(settings, endpoint, chatter.clone()).await?;
         let (incoming, outgoing) = tokio::io::split(socket);
-        let mut session = Self { incoming: Reader::new(incoming), outgoing: Outgoing(outgoing), is_loopback };
+        let mut session = Self { incoming: Reader::new(incoming), outgoing: Outgoing(outgoing), is_loopback, chatter };
         let options = server_options(settings, options);
         let parameters = [
             ("user", settings.user()),

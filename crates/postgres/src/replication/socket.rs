@@ -12,7 +12,7 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use super::low_water::LowWater;
+use super::low_water::{Chatter, LowWater};
 use crate::connection::{ConnectionSettings, Endpoint, Host, Keepalive, TlsMode, TlsSettings};
 use crate::error::{Error, Phase};
 use crate::tls::{self, CertificateHash};
@@ -34,7 +34,11 @@ pub(super) struct Connected {
     pub(super) is_loopback: bool,
 }
 
-pub(super) async fn connect(settings: &ConnectionSettings, endpoint: &Endpoint) -> Result<Connected, Error> {
+pub(super) async fn connect(
+    settings: &ConnectionSettings,
+    endpoint: &Endpoint,
+    chatter: Chatter,
+) -> Result<Connected, Error> {
     let host = match &endpoint.host {
         Host::Name(host) => host,
         // There is no TLS over a socket file; libpq does not try either.
@@ -52,14 +56,14 @@ pub(super) async fn connect(settings: &ConnectionSettings, endpoint: &Endpoint) 
     }
     let mode = settings.tls().effective_mode();
     if mode != TlsMode::Disable && offers_tls(&mut tcp).await? {
-        let socket = Box::new(encrypt(tcp, host, settings.tls()).await?);
+        let socket = Box::new(encrypt(LowWater::new(tcp, chatter), host, settings.tls()).await?);
         let certificate_hash =
             socket.get_ref().1.peer_certificates().and_then(|chain| CertificateHash::of(chain.first()?));
         return Ok(Connected { socket, certificate_hash, is_loopback });
     }
     match mode {
         TlsMode::Disable | TlsMode::Prefer => {
-            Ok(Connected { socket: Box::new(LowWater::new(tcp)), certificate_hash: None, is_loopback })
+            Ok(Connected { socket: Box::new(LowWater::new(tcp, chatter)), certificate_hash: None, is_loopback })
         }
         _ => Err(Error::Tls { reason: "the server does not offer it".to_owned() }),
     }
@@ -93,11 +97,11 @@ async fn offers_tls(tcp: &mut TcpStream) -> Result<bool, Error> {
     }
 }
 
-async fn encrypt(tcp: TcpStream, host: &str, settings: &TlsSettings) -> Result<TlsStream<LowWater>, Error> {
+async fn encrypt(tcp: LowWater, host: &str, settings: &TlsSettings) -> Result<TlsStream<LowWater>, Error> {
     let name =
         ServerName::try_from(host.to_owned()).map_err(|error| Error::Tls { reason: format!("{host}: {error}") })?;
     let connector = TlsConnector::from(Arc::new(tls::client_config(settings, &tls::SeenName::default())?));
-    connector.connect(name, LowWater::new(tcp)).await.map_err(failed)
+    connector.connect(name, tcp).await.map_err(failed)
 }
 
 fn failed(error: io::Error) -> Error {

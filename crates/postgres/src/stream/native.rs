@@ -20,7 +20,7 @@ use super::target::Target;
 use crate::connection::{ConnectionSettings, Endpoint};
 use crate::error::{Error, Phase};
 use crate::replication::message::tag;
-use crate::replication::{Incoming, Outgoing, Session, within};
+use crate::replication::{Chatter, Incoming, Outgoing, Session, within};
 use rest::Rest;
 
 const PHASE: Phase = Phase::Streaming;
@@ -34,6 +34,7 @@ pub(super) struct Stream {
     news: watch::Sender<News>,
     teller: JoinHandle<Result<Outgoing, Error>>,
     target: Target,
+    chatter: Chatter,
     /// Where resting helps.
     rest: Option<Rest>,
     rests_until: Option<Instant>,
@@ -63,7 +64,7 @@ impl Stream {
             session.start_streaming(&command(settings)).await?;
             Ok(session)
         };
-        let Session { incoming, outgoing, is_loopback } =
+        let Session { incoming, outgoing, is_loopback, chatter } =
             within(connection.connect_timeout(), Phase::Starting, start).await?;
         let (news, to_tell) = watch::channel(News { confirmed: settings.acknowledged, requests: 0, is_last: false });
         let teller = tokio::spawn(tell(outgoing, to_tell, settings.wal_sender_timeout / PINGS_PER_TIMEOUT));
@@ -72,6 +73,7 @@ impl Stream {
             news,
             teller,
             target: Target::new(connection, endpoint, settings),
+            chatter,
             rest: is_loopback.then(Rest::default),
             rests_until: None,
             first_confirmed: settings.acknowledged,
@@ -90,7 +92,9 @@ impl Stream {
         let before = into.len();
         self.incoming.fill(PHASE).await?;
         self.ended = self.take_frames(into).err();
-        let rest = self.rest.as_mut().and_then(|rest| rest.after(into.get(before..)?, wall_clock()));
+        let frames = into.get(before..).unwrap_or_default();
+        self.chatter.note(!frames.is_empty() && frames.iter().all(|frame| matches!(frame, Frame::Keepalive(_))));
+        let rest = self.rest.as_mut().and_then(|rest| rest.after(frames, wall_clock()));
         self.rests_until = rest.map(|rest| Instant::now() + rest);
         Ok(())
     }
