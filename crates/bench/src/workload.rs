@@ -79,7 +79,7 @@ pub(crate) struct Pace {
     pub(crate) per_second: u32,
     /// Those that count; more come before them.
     pub(crate) events: u32,
-    /// As [`Shape::other_rows`].
+    /// Rows of another table between two events, each in a transaction of its own.
     pub(crate) other_rows: u32,
 }
 
@@ -104,7 +104,7 @@ impl Workload {
             Self::Kill => Task::Kill(Shape::singles(200_000).scaled(scale)),
             Self::Latency => steady(Pace::new(500, 8)),
             Self::BusyLatency => steady(Pace::new(5_000, 6)),
-            Self::OtherWalLive => steady(Pace { other_rows: 99, ..Pace::new(100, 15) }),
+            Self::OtherWalLive => steady(Pace { other_rows: 99, ..Pace::new(10, 20) }),
             Self::Instructions => Task::Instructions(scaled(20_000, scale)),
         }
     }
@@ -207,7 +207,7 @@ impl fmt::Display for Shape {
         if self.topics > 1 {
             write!(f, ", to {} topics", self.topics)?;
         }
-        write_other_rows(f, self.other_rows)
+        write_others(f, self.other_rows, "rows")
     }
 }
 
@@ -225,12 +225,12 @@ impl Pace {
 impl fmt::Display for Pace {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} events at a steady {} a second", number(self.events, 0), number(self.per_second, 0))?;
-        write_other_rows(f, self.other_rows)
+        write_others(f, self.other_rows, "transactions")
     }
 }
 
-fn write_other_rows(f: &mut fmt::Formatter<'_>, rows: u32) -> fmt::Result {
-    if rows == 0 { Ok(()) } else { write!(f, ", each with {rows} other rows") }
+fn write_others(f: &mut fmt::Formatter<'_>, count: u32, what: &str) -> fmt::Result {
+    if count == 0 { Ok(()) } else { write!(f, ", each with {count} other {what}") }
 }
 
 /// Never so few that there is no first and last, or that a shard goes without.

@@ -65,27 +65,41 @@ impl Traffic {
     }
 
     pub(super) fn due(&self, number: u32) -> Instant {
-        self.start + Duration::from_secs((number - self.first).into()) / self.pace.per_second
+        self.due_of_transaction((number - self.first) * self.stride())
+    }
+
+    /// Of so many transactions the first has an event, and each of the rest a row of another table.
+    fn stride(&self) -> u32 {
+        1 + self.pace.other_rows
+    }
+
+    fn due_of_transaction(&self, transaction: u32) -> Instant {
+        self.start + Duration::from_secs(transaction.into()) / (self.pace.per_second * self.stride())
     }
 
     /// Writes all of them.
     pub(super) fn write(&self) -> Result<Vec<Written>> {
-        let count = self.pace.per_second.div_ceil(RATE_OF_WRITER);
+        let count = (self.pace.per_second * self.stride()).div_ceil(RATE_OF_WRITER);
         thread::scope(|scope| {
-            let shares =
-                (0..count).map(|writer| (self.first + writer..self.first + self.pace.events).step_by(count as usize));
+            let shares = (0..count).map(|writer| (writer..self.pace.events * self.stride()).step_by(count as usize));
             let writers: Vec<_> = shares.map(|share| scope.spawn(|| block_on(self.write_share(share)))).collect();
             Ok(writers.into_iter().map(joined).collect::<Result<Vec<_>>>()?.concat())
         })
     }
 
-    async fn write_share(&self, numbers: impl Iterator<Item = u32>) -> Result<Vec<Written>> {
+    async fn write_share(&self, transactions: impl Iterator<Item = u32>) -> Result<Vec<Written>> {
         let client = connect(&self.url).await?;
-        let insert = client.prepare(&self.statement()).await?;
+        let insert = client.prepare(&insert_into(TABLE)).await?;
+        let other = client.prepare(&insert_into("other")).await?;
         let mut written = Vec::new();
-        for number in numbers {
+        for transaction in transactions {
             // The schedule is what makes the rate.
-            tokio::time::sleep_until(self.due(number).into()).await;
+            tokio::time::sleep_until(self.due_of_transaction(transaction).into()).await;
+            let number = self.first + transaction / self.stride();
+            if transaction % self.stride() > 0 {
+                client.execute(&other, &[&number.cast_signed()]).await.context("an INSERT failed")?;
+                continue;
+            }
             let began = Instant::now();
             let row = client.query_one(&insert, &[&number.cast_signed()]).await.context("an INSERT failed")?;
             written.push(Written { number, began, committed: Instant::now() });
@@ -96,15 +110,9 @@ impl Traffic {
         }
         Ok(written)
     }
+}
 
-    fn statement(&self) -> String {
-        let event = format!("SELECT {} FROM (SELECT $1::int AS n) AS event", row(Shape::PAYLOAD_BYTES, 1));
-        let insert = format!("INSERT INTO {TABLE} ({COLUMNS}) {event} RETURNING aggregateid, payload::text");
-        match self.pace.other_rows {
-            0 => insert,
-            rows => {
-                format!("WITH rest AS (INSERT INTO other ({COLUMNS}) {event}, generate_series(1, {rows})) {insert}")
-            }
-        }
-    }
+fn insert_into(table: &str) -> String {
+    let event = format!("SELECT {} FROM (SELECT $1::int AS n) AS event", row(Shape::PAYLOAD_BYTES, 1));
+    format!("INSERT INTO {table} ({COLUMNS}) {event} RETURNING aggregateid, payload::text")
 }
