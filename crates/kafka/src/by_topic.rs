@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 /// How many topics are found by the address of their name alone. The router gives the same name for the same value.
-const RECENT: usize = 64;
+pub(crate) const RECENT: usize = 64;
 
 /// Values by the name of their topic, numbered in the order in which they came.
 #[derive(Debug)]

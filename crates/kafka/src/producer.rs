@@ -323,7 +323,10 @@ impl Sink for Producer {
             }
             let inbox = self.client.context().inbox();
             tokio::select! {
-                () = inbox.arrived() => self.ripe_at = Some(Instant::now() + GATHER).max(self.linger.pauses_until()),
+                () = inbox.arrived() => match self.linger.pauses_until() {
+                    None if self.outstanding == 1 => self.collect(),
+                    pause => self.ripe_at = pause.max(Some(Instant::now() + GATHER)),
+                },
                 never = self.pulse.beat(&self.client, self.outstanding > 0) => match never {},
             }
         }

@@ -30,9 +30,10 @@ impl<'a> Message<'a> {
         let Some(kind) = Kind::of_tag(tag) else { return Ok(Self::Unknown(tag)) };
         let mut cursor = Cursor::behind_tag(kind, rest);
         let message = match kind {
+            // These three come all the time, and are made where they are to stay.
             Kind::Insert => return insert(cursor),
-            Kind::Begin => Self::Begin(begin(&mut cursor)?),
-            Kind::Commit => Self::Commit(commit(&mut cursor)?),
+            Kind::Begin => return begin(&mut cursor).and_then(|begin| cursor.finish().map(|()| Self::Begin(begin))),
+            Kind::Commit => return commit(&mut cursor).and_then(|end| cursor.finish().map(|()| Self::Commit(end))),
             Kind::Origin => Self::Origin(origin(&mut cursor)?),
             Kind::Relation => Self::Relation(relation(&mut cursor)?),
             Kind::Type => Self::Type(type_name(&mut cursor)?),

@@ -5,6 +5,7 @@ use walpost_core::position::{Identity, Timeline};
 use walpost_core::record::Headers;
 
 use super::*;
+use crate::by_topic::RECENT;
 use crate::inbox::Loss;
 
 /// A key, and its partition among five and among eight.
@@ -91,7 +92,7 @@ impl Scene {
     #[track_caller]
     fn answer(&mut self, count: Option<usize>) {
         assert_eq!(self.opening.counts.take_questions(), [0]);
-        self.opening.topics[0].answered(count, self.opening.round);
+        self.opening.topics.get_mut(0).unwrap().answered(count, self.opening.round);
     }
 
     #[track_caller]
