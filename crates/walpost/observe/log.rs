@@ -6,7 +6,7 @@
 use std::io::IsTerminal;
 
 use tracing::{Metadata, Subscriber, level_filters::LevelFilter};
-use tracing_subscriber::filter::{FilterExt, filter_fn};
+use tracing_subscriber::filter::filter_fn;
 use tracing_subscriber::fmt::{self, MakeWriter};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::registry::LookupSpan;
@@ -53,9 +53,8 @@ where
 {
     let filter = env_filter(log.filter()).ok()?;
     let layer = layer::<Registry, W>(log.format(), writer, has_colours);
-    // Without a hint of each filter there is none of both, and rdkafka's two lines for each record come all the way here to be dropped.
-    let fit = filter_fn(is_fit_to_print).with_max_level_hint(LevelFilter::TRACE);
-    Some(tracing_subscriber::registry().with(layer.with_filter(filter.and(fit))))
+    // Filters of the whole, not of the layer. That kind keeps its no to a library that only asks whether a line is wanted, and drops the next of ours.
+    Some(tracing_subscriber::registry().with(layer).with(filter).with(filter_fn(is_fit_to_print)))
 }
 
 fn layer<S, W>(format: LogFormat, writer: W, has_colours: bool) -> Box<dyn Layer<S> + Send + Sync>
@@ -128,6 +127,18 @@ mod tests {
         assert!(!text.contains('\u{1b}') && text.lines().count() == 1, "{text}");
     }
 
+    #[test]
+    fn a_library_that_asks_whether_a_line_is_wanted_costs_none_of_ours() {
+        let theirs = || tracing::warn_span!(target: "rdkafka", "line").metadata();
+        let theirs = tracing::subscriber::with_default(tracing_subscriber::registry(), theirs).unwrap();
+        let text = written("level = \"error\"", || {
+            assert!(!tracing::dispatcher::get_default(|log| log.enabled(theirs)));
+            tracing::error!("ours");
+        });
+        assert!(text.contains("ours"), "{text}");
+    }
+
+    /// rdkafka has two for each record.
     #[test]
     fn lines_below_the_level_are_dropped_where_they_arise() {
         assert_eq!(subscriber(&log(""), std::io::sink, false).unwrap().max_level_hint(), Some(LevelFilter::INFO));
