@@ -218,8 +218,8 @@ impl Producer {
         if self.client.context().is_shut() {
             return Err(self.shut_reason(&undelivered(record)).into());
         }
-        let topic = self.topics.number_of(&record.topic, |_| topic_of(&self.client, record))?;
         let opaque = opaque_of(ticket, record)?;
+        let topic = self.topics.number_of(&record.topic, |_| topic_of(&self.client, record))?;
         if self.outstanding == 0 {
             self.opening.tend(Instant::now());
         }

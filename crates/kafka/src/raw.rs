@@ -75,17 +75,6 @@ impl Handle {
         unsafe { c::rd_kafka_brokers_add(self.native(), servers.as_ptr()) };
     }
 
-    /// Asks which brokers there are, and of no topic that the client does not know; answers whether it was told in time.
-    pub(crate) fn ask_for_brokers(&self, limit: Duration) -> bool {
-        let mut answer = ptr::null();
-        // SAFETY: there is an answer, which is ours, if and only if there is no error.
-        unsafe {
-            let asked =
-                outcome(c::rd_kafka_metadata(self.native(), 0, ptr::null_mut(), &raw mut answer, millis(limit)));
-            asked.map(|()| c::rd_kafka_metadata_destroy(answer)).is_ok()
-        }
-    }
-
     /// Has all that is queued sent without lingering, and blocks until it is reported or the time is over; answers whether it is.
     ///
     /// rdkafka's own flush looks only every 100 ms, and lets records linger in between.

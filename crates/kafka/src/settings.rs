@@ -197,7 +197,7 @@ impl Settings {
         self.properties.iter().map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
-    fn get(&self, name: &str) -> &str {
+    pub(crate) fn get(&self, name: &str) -> &str {
         self.properties.get(name).map_or("", String::as_str)
     }
 }

@@ -66,6 +66,8 @@ pub struct Transactional {
     /// Where the checkpoint is kept, and under which key.
     topic: Arc<str>,
     relay: Bytes,
+    /// A question about that topic would not make it, without compaction.
+    may_ask: bool,
     /// Where rows are set aside, if any are.
     letters: Option<GroupLetters>,
     state: State,
@@ -94,6 +96,7 @@ impl Transactional {
         let settings = settings.in_transactions(&id).map_err(refused)?;
         Ok(Self {
             timeout: settings.transaction_timeout(),
+            may_ask: settings.get("allow.auto.create.topics") == "false",
             producer: Producer::new(settings)?,
             id,
             topic: Arc::from(topic),
@@ -130,6 +133,9 @@ impl Transactional {
         // Whose records these were is over, and they would spoil the first commit.
         self.producer.reports.clear();
         self.clear_letters();
+        if self.may_ask {
+            call::await_a_broker(self.producer.client.clone(), Arc::clone(&self.topic)).await;
+        }
         self.call(Call::Open, OPEN_LIMIT).await?;
         self.is_fenced = false;
         self.state = State::Begun { is_used: false };

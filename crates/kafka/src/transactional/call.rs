@@ -89,10 +89,7 @@ fn repeat(client: &Client, call: Call, may_go_on: impl Fn() -> bool) -> Result<(
 
 fn once(client: &Client, call: Call) -> Result<(), KafkaError> {
     match call {
-        Call::Open => {
-            await_a_broker(client);
-            client.init_transactions(SLICE)?;
-        }
+        Call::Open => client.init_transactions(SLICE)?,
         Call::Commit => {
             client.raw().flush(FORGETTING);
             client.commit_transaction(SLICE)?;
@@ -106,8 +103,10 @@ fn once(client: &Client, call: Call) -> Result<(), KafkaError> {
 ///
 /// With the first answer it gives up the connection of the bootstrap, so it takes a second one to know that there is another. That is asked for in short
 /// turns, for the client connects only when it is asked, and only every 50 ms.
-fn await_a_broker(client: &Client) {
-    (0..TURNS).filter(|_| client.raw().ask_for_brokers(TURN)).nth(1);
+pub(super) async fn await_a_broker(client: Client, topic: Arc<str>) {
+    let answers = (0..TURNS).filter(move |_| client.client().fetch_metadata(Some(&topic), TURN).is_ok());
+    // What keeps brokers from answering, the opening tells.
+    let _ = tokio::task::spawn_blocking(|| answers.take(2).count()).await;
 }
 
 fn is_retriable(error: &KafkaError) -> bool {

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rdkafka::message::Message as _;
+use rdkafka::types::{RDKafkaApiKey, RDKafkaRespErr};
 use walpost_core::port::{Refusal, Sink as _, Ticket};
 use walpost_core::record::{Header, Record};
 
 use crate::cluster::{PATIENCE, cluster, record};
-use crate::delivery::{consume, delivered, producer};
+use crate::delivery::{classes, consume, delivered, producer};
 
 /// Whoever has its value is counted by the `Arc`.
 fn record_of(value: &Arc<[u8]>) -> Record {
@@ -67,5 +68,30 @@ async fn a_value_is_kept_through_an_outage_and_let_go_with_its_client() {
             }
         };
         tokio::time::timeout(PATIENCE, let_go).await.unwrap();
+    }
+}
+
+/// It takes AddressSanitizer to see a value read after its report.
+#[tokio::test]
+async fn values_in_a_request_that_is_repeated_refused_or_given_up_are_each_reported_once() {
+    let for_now = RDKafkaRespErr::RD_KAFKA_RESP_ERR_NOT_ENOUGH_REPLICAS;
+    let for_good = RDKafkaRespErr::RD_KAFKA_RESP_ERR_INVALID_RECORD;
+    for error in [Some(for_now), Some(for_good), None] {
+        let cluster = cluster(&["orders"]);
+        let mut producer = producer(&cluster, &[("compression.type", "none")]);
+        let long = || record_of(&Arc::from(vec![7; 200_000]));
+        producer.offer(0, &long()).await;
+        producer.deliveries(1).await;
+        match error {
+            Some(error) => cluster.request_errors(RDKafkaApiKey::Produce, &[error]),
+            None => cluster.broker_round_trip_time(1, PATIENCE).unwrap(),
+        }
+        let taken = (1..20).take_while(|ticket| producer.sink.publish(Ticket(*ticket), &long()).is_ok()).count();
+        if error.is_none() {
+            tokio::time::timeout(Duration::from_millis(100), producer.wait()).await.unwrap_err();
+            producer.reset().await;
+        }
+        let classes = classes(&producer.deliveries(taken).await);
+        assert_eq!(classes[&1].is_none(), error == Some(for_now), "{error:?}");
     }
 }
