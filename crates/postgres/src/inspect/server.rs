@@ -43,6 +43,8 @@ pub struct Server {
     pub wal_sender_timeout_ms: i64,
     /// `synchronous_commit`, as a session gets it by default.
     pub synchronous_commit: String,
+    /// `synchronous_standby_names`.
+    pub synchronous_standbys: String,
     /// `fsync`.
     pub fsync: bool,
     /// Whether the session's start-up options reached the server and it is still the same server process that answers. A
@@ -81,6 +83,7 @@ SELECT current_setting('server_version_num')::int AS version,
        (SELECT setting::int8 FROM pg_settings WHERE name = 'max_slot_wal_keep_size') AS max_slot_wal_keep_mb,
        (SELECT setting::int8 FROM pg_settings WHERE name = 'wal_sender_timeout') AS wal_sender_timeout_ms,
        current_setting('synchronous_commit') AS synchronous_commit,
+       current_setting('synchronous_standby_names') AS synchronous_standbys,
        current_setting('fsync')::bool AS fsync,
        current_setting('search_path') = 'pg_catalog' AS has_our_options,
        pg_backend_pid() AS pid";
@@ -127,6 +130,7 @@ pub(crate) async fn read_server(session: &Session) -> Result<(Server, i32), Erro
         max_slot_wal_keep_mb: field(&row, "max_slot_wal_keep_mb")?,
         wal_sender_timeout_ms: field(&row, "wal_sender_timeout_ms")?,
         synchronous_commit: field(&row, "synchronous_commit")?,
+        synchronous_standbys: field(&row, "synchronous_standbys")?,
         fsync: field(&row, "fsync")?,
         is_direct: field(&row, "has_our_options")?,
     };
