@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::Value;
 use walpost_bench::Options;
-use walpost_testkit::servers::{Scratch, shared_postgres};
+use walpost_testkit::servers::Scratch;
 
 use crate::rig::WALPOST;
 
@@ -39,8 +39,8 @@ fn a_small_run_of_the_benchmark_has_every_figure_of_every_workload_and_a_verdict
 
     let read = |file: &str| fs::read_to_string(out.path().join(file)).unwrap();
     let (page, report) = (read("benchmarks.md"), read("benchmarks/figures.json").parse::<Value>().unwrap());
-    let version: u32 = shared_postgres().value("postgres", "SHOW server_version_num").unwrap().parse().unwrap();
-    for (name, contestants, figures) in WORKLOADS.iter().filter(|(name, ..)| *name != "shards" || version >= 150_000) {
+    let is_14 = page.contains("| PostgreSQL | 14.");
+    for (name, contestants, figures) in WORKLOADS.iter().filter(|(name, ..)| *name != "shards" || !is_14) {
         let contest = report["contests"].as_array().unwrap().iter().find(|contest| contest["workload"] == *name);
         let turns = contest.unwrap_or_else(|| panic!("{name} is missing"))["turns"].as_array().unwrap();
         assert_eq!(turns.len(), *contestants, "{name}");

@@ -56,15 +56,16 @@ Commands:
   services status          Say which of them run.
   services down            Stop them and remove their data.
   bench [OPTION…]          Measure drain rate, cost, memory, restart and latency beside pg_recvlogical and a bare producer, and write
-                           every figure, a page and its charts. Takes up to half an hour. Options:
+                           every figure, a page and its charts. Installs what it needs, as `test` does; takes about half an hour. Options:
                              --peers               a real Debezium too, as it comes and tuned
                              --only A,B            these workloads: singles, fifties, 2kb, 20kb, other-wal, one-transaction, 20-topics,
                                                    500-topics, shards, kill, latency-500, latency-5000, other-wal-live, instructions
                              --contestants A,B     of these: pg-recvlogical, producer, null, kafka, exactly-once, two-shards, debezium,
                                                    debezium-tuned
-                             --runs N              so many rounds of each workload; --peer-runs N: of which Debezium takes so many, or one
+                             --runs N              so many rounds of each workload
+                             --peer-runs N         so many of them for Debezium; by default one
                              --scale F             all sizes and times multiplied by this
-                             --walpost PATH        measure this program, and build none
+                             --walpost PATH        measure this program instead of building walpost
                              --out DIR             where to write; by default target/bench
                              --publish             write into docs too
                              --render FILE         measure nothing: make page and charts of the figures in this file

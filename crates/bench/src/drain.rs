@@ -74,6 +74,8 @@ fn course(entry: &Entry<'_>, backlog: &Backlog, reading: &Reading, log: &Log) ->
                 census.appends().map(|time| time.duration_since(reading.started).unwrap_or_default()).collect();
             times.sort_unstable();
             let (&first, &last) = times.first().zip(times.last()).context("there are no events")?;
+            // As for those without a broker; and under exactly once the last commit belongs to the work.
+            let last = if entry.contestant.is_peer() { last } else { reading.wall };
             Ok(Course { first, middle: times.get(times.len() / 2).copied(), last })
         }
     }

@@ -70,6 +70,9 @@ fn measure(options: &Options) -> Result<Report> {
             println!("==> Shards are left out: they need PostgreSQL 15");
             continue;
         }
+        if plan.workload == Workload::Latency {
+            warm_up_for_small_requests(&stand, options.scale).context("cannot warm the broker up")?;
+        }
         match hold(&stand, &plan, options.peer_runs) {
             Ok(contest) => report.add(contest, &stand),
             Err(error) => {
@@ -79,7 +82,11 @@ fn measure(options: &Options) -> Result<Report> {
         }
         report.write(&options.out())?;
     }
-    ensure!(failures.is_empty(), "some workloads failed, as told above: try them by --only {}", failures.join(","));
+    ensure!(
+        failures.is_empty(),
+        "some workloads failed, as told above: try them by --only {} --out DIR",
+        failures.join(",")
+    );
     Ok(report)
 }
 
@@ -91,6 +98,11 @@ fn warm_up(stand: &Stand, scale: f64) -> Result<()> {
     for contestant in [Contestant::ExactlyOnce, Contestant::Kafka] {
         drain::whole(stand, &backlog, contestant)?;
     }
+    warm_up_for_small_requests(stand, scale)
+}
+
+/// Also after minutes of drains, or whoever goes first pays for what the broker compiles anew.
+fn warm_up_for_small_requests(stand: &Stand, scale: f64) -> Result<()> {
     steady::turn(stand, Pace::new(2_000, 15).scaled(scale), Contestant::Producer).map(drop)
 }
 

@@ -128,7 +128,7 @@ impl Workload {
         match self {
             Self::Singles | Self::Fifties => 3..=5,
             Self::Shards | Self::Latency => 3..=3,
-            Self::OneTransaction | Self::OtherWalLive | Self::Instructions => 1..=1,
+            Self::Instructions => 1..=1,
             _ => 2..=2,
         }
     }

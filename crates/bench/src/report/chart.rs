@@ -5,9 +5,9 @@
 use std::fmt;
 
 use super::spread::Spread;
-use super::{Contest, Figure, Report};
+use super::{Contest, Figure, Report, number};
 use crate::contestant::Contestant;
-use crate::workload::Workload;
+use crate::workload::{Pace, Task, Workload};
 
 const DRAINS: &[Workload] = &[Workload::Singles, Workload::Fifties];
 
@@ -57,6 +57,8 @@ pub(super) struct Chart {
 pub(super) struct Drawing {
     title: &'static str,
     panels: Vec<Panel>,
+    /// What has to be known not to misread it.
+    notes: Vec<String>,
 }
 
 /// Bars of one scale.
@@ -70,17 +72,37 @@ impl Chart {
     /// None where none of its workloads was measured.
     pub(super) fn draw(&self, report: &Report) -> Option<Drawing> {
         let contests = self.workloads.iter().filter_map(|workload| report.contest(*workload));
-        let panels: Vec<Panel> =
-            contests.flat_map(|contest| self.figures.iter().map(|figure| Panel::of(contest, *figure))).collect();
-        (!panels.is_empty()).then_some(Drawing { title: self.title, panels })
+        let panels: Vec<Panel> = contests
+            .clone()
+            .flat_map(|contest| self.figures.iter().map(|figure| Panel::of(contest, *figure)))
+            .collect();
+        let mut notes: Vec<String> = contests.filter_map(note).collect();
+        notes.dedup();
+        (!panels.is_empty()).then_some(Drawing { title: self.title, panels, notes })
     }
+}
+
+fn note(contest: &Contest) -> Option<String> {
+    let Task::Steady(Pace { per_second, .. }) = contest.task else {
+        let cold =
+            "Debezium starts anew for each turn, and compiles while it drains: one that has run for long does better.";
+        return contest.turns.iter().any(|turn| turn.contestant.is_peer()).then(|| cold.to_owned());
+    };
+    let reached = Spread::of(contest.turns.iter().filter_map(|turn| turn.figures.get(Figure::WrittenPerSecond)))?;
+    (reached.lowest < 0.95 * f64::from(per_second)).then(|| {
+        format!(
+            "At {} a second the machine was overloaded: writers reached {}.",
+            number(per_second, 0),
+            reached.show(0)
+        )
+    })
 }
 
 impl fmt::Display for Drawing {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { title, panels } = self;
+        let Self { title, panels, notes } = self;
         let mut y = 2 * MARGIN;
-        let height = y + panels.iter().map(Panel::height).sum::<usize>() + MARGIN;
+        let height = y + panels.iter().map(Panel::height).sum::<usize>() + notes.len() * (MARGIN + LINE) + MARGIN;
         let size = format!(r#"width="{WIDTH}" height="{height}""#);
         writeln!(f, r#"<svg xmlns="http://www.w3.org/2000/svg" {size} viewBox="0 0 {WIDTH} {height}" role="img">"#)?;
         writeln!(f, "<title>{title}</title>\n<style>\n{STYLE}\n</style>")?;
@@ -89,6 +111,10 @@ impl fmt::Display for Drawing {
         for panel in panels {
             panel.write(f, y)?;
             y += panel.height();
+        }
+        for note in notes {
+            y += MARGIN + LINE;
+            writeln!(f, r#"<text x="{MARGIN}" y="{y}">{note}</text>"#)?;
         }
         writeln!(f, "</svg>")
     }
