@@ -90,6 +90,12 @@ impl Timestamp {
         self.unix_micros() / 1000
     }
 
+    /// How much later it is than the other; `None` where it is earlier.
+    #[must_use]
+    pub fn since(self, earlier: Self) -> Option<Duration> {
+        u64::try_from(self.0.checked_sub(earlier.0)?).ok().map(Duration::from_micros)
+    }
+
     /// As RFC 3339 writes it, in UTC and with every digit: `2026-11-30T07:53:26.000001Z`. Beyond its years of four digits as ISO 8601
     /// does, with a sign.
     #[must_use]

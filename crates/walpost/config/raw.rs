@@ -201,7 +201,8 @@ section! {
         /// The topic of the store `kafka`, which `walpost init` makes with one partition, and with as many replicas as the brokers give by default.
         topic: Text = Text::from("walpost.checkpoint"), "\"orders.checkpoint\"" | "\"walpost.checkpoint\"";
         /// With the store `kafka`: a group of events is committed with its checkpoint at the first end of a source transaction after this
-        /// time, and at once when nothing more is waiting. `interval_ms` and `events` mean nothing then.
+        /// time, and at once when nothing more is waiting. In a backlog it may take longer: a tenth of the time that its events have waited
+        /// already, up to a second. `interval_ms` and `events` mean nothing then.
         group_interval_ms: Millis = Millis(100), "20" | "100";
         /// The same after so many events. A larger source transaction is a group of its own.
         group_events: u64 = 50_000, "500" | "50000";
@@ -236,7 +237,7 @@ section! {
         /// for measuring. Required.
         r#type: Option<SinkKind> = None, "\"null\"" | "\"stdout\"";
         /// Properties of librdkafka by their own names, passed through. `bootstrap.servers` is required. Leave `linger.ms` out, and it adapts:
-        /// a record that comes alone waits for nothing, and a busy stream is batched for 5 to 20 ms.
+        /// a record that comes alone is sent at once, and a busy stream is batched for 5 to 20 ms.
         kafka: Properties<true> = Properties::default(),
             "{ \"bootstrap.servers\" = \"127.0.0.1:9092\" }" | "{ \"bootstrap.servers\" = \"127.0.0.1:9093\" }";
     }

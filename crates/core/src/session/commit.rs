@@ -56,7 +56,7 @@ impl Session {
     /// Whether records may be added to the group, where there are groups.
     fn may_hand_over(&self, now: Moment) -> bool {
         let Some(group) = &self.group else { return true };
-        let is_closed = group.is_full(now) && self.outbound.ledger.is_between_transactions();
+        let is_closed = group.is_full(now, self.inbound.delay()) && self.outbound.ledger.is_between_transactions();
         self.takes_more() && !is_closed && !group.is_broken() && !self.feedback.is_saving()
     }
 

@@ -13,7 +13,8 @@ use crate::time::Moment;
 /// How large a group may grow. Each of them is looked at where a transaction ends, so a large one is a group of its own.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Grouping {
-    /// No more records are added once the first was handed over so long ago.
+    /// No more records are added once the first was handed over so long ago; in a backlog, after a tenth of the time that its events have waited
+    /// already, up to a second.
     pub interval: Duration,
     /// Nor once there are so many.
     pub max_records: u64,
@@ -44,6 +45,10 @@ pub(super) struct Group {
 
 /// How long a group may be held up in the midst of a transaction: every reader of committed records waits behind what is open.
 const HOLD_GRACE: Duration = Duration::from_secs(5);
+
+/// How long a group of a backlog may grow. A commit takes four round trips during which nothing is handed over, and whoever waits for events that are
+/// late anyway gains more by their pace than by an early commit.
+const LONGEST_IN_BACKLOG: Duration = Duration::from_secs(1);
 
 impl Group {
     pub(super) fn new(settings: Grouping) -> Self {
@@ -102,11 +107,13 @@ impl Group {
         self.since.is_none()
     }
 
-    /// Whether nothing more is to be added where a transaction ends.
-    pub(super) fn is_full(&self, now: Moment) -> bool {
-        let Grouping { interval, max_records, max_bytes, .. } = self.settings;
-        let is_old = self.since.is_some_and(|since| now.since(since) >= interval);
-        is_old || self.records >= max_records || self.bytes >= max_bytes
+    /// Whether nothing more is to be added where a transaction ends, while the server sends transactions so long after their commits.
+    pub(super) fn is_full(&self, now: Moment, delay: Duration) -> bool {
+        let Grouping { interval, max_records, max_bytes, timeout } = self.settings;
+        let is_old = |age| age >= interval && age >= (delay / 10).min(LONGEST_IN_BACKLOG).min(timeout / 4);
+        self.since.is_some_and(|since| is_old(now.since(since)))
+            || self.records >= max_records
+            || self.bytes >= max_bytes
     }
 
     /// How old it is and may become, said once: when it has used up half of that.

@@ -178,6 +178,8 @@ pub(super) struct Inbound {
     /// See [`Start::settled_rows`].
     settled_rows: Option<SettledRows>,
     open: Option<Transaction>,
+    /// How long after its commit the server sent the transaction that began last.
+    delay: Duration,
     /// The end of the last complete transaction, or where the session started.
     complete: Lsn,
     received: Lsn,
@@ -212,6 +214,7 @@ impl Inbound {
             settled_ahead: Arc::clone(&start.settled_ahead),
             settled_rows: start.settled_rows,
             open: None,
+            delay: Duration::ZERO,
             complete: start.position,
             received: start.position,
             counters: Counters::default(),
@@ -226,7 +229,7 @@ impl Inbound {
         // By reference: a message is several hundred bytes, and moving it costs more than reading it.
         match &Message::parse(&frame.data) {
             Ok(Message::Insert(insert)) => return self.on_insert(insert, frame),
-            Ok(Message::Begin(begin)) => self.on_begin(*begin)?,
+            Ok(Message::Begin(begin)) => self.on_begin(*begin, frame.server_time)?,
             Ok(Message::Commit(commit)) => self.on_commit(*commit, ledger)?,
             Ok(Message::Relation(relation)) => self.notices.extend(self.catalog.learn(relation).map(Notice::Renamed)),
             Ok(Message::Update(update)) => self.on_update(update.relation)?,
@@ -312,6 +315,10 @@ impl Inbound {
         self.received
     }
 
+    pub(super) fn delay(&self) -> Duration {
+        self.delay
+    }
+
     pub(super) fn counters(&self) -> Counters {
         self.counters
     }
@@ -363,11 +370,12 @@ impl Inbound {
         }
     }
 
-    fn on_begin(&mut self, begin: Begin) -> Result<(), SessionError> {
+    fn on_begin(&mut self, begin: Begin, sent_at: Timestamp) -> Result<(), SessionError> {
         if let Some(open) = &self.open {
             return Err(ProtocolFault::NestedBegin { open: open.commit_lsn, next: begin.final_lsn }.into());
         }
         self.reach(begin.final_lsn)?;
+        self.delay = sent_at.since(begin.commit_time).unwrap_or_default();
         // The server's own rule: a transaction is settled if and only if its commit record starts before the position
         // (`SnapBuildXactNeedsSkip` in snapbuild.c).
         let is_skipped = begin.final_lsn < self.start;

@@ -569,3 +569,33 @@ fn a_group_that_has_used_up_half_of_its_time_is_told_once_and_before_the_broker_
         desk.commit_succeeds();
     }
 }
+
+#[test]
+fn a_group_of_a_backlog_grows_for_a_tenth_of_its_delay_but_never_into_its_timeout() {
+    let ms = Duration::from_millis;
+    for (interval, timeout, delay_ms, lasts) in [
+        (100, 60_000, -5_000, 100),
+        (100, 60_000, 900, 100),
+        (100, 60_000, 3_000, 300),
+        (100, 60_000, 3_600_000, 1_000),
+        (100, 2_000, 3_600_000, 500),
+        (5_000, 60_000, 3_600_000, 5_000),
+    ] {
+        let grouping =
+            settings().grouping.map(|grouping| Grouping { interval: ms(interval), timeout: ms(timeout), ..grouping });
+        let mut desk = Desk::with(Settings { grouping, ..settings() });
+        // Frames are sent at the time 0.
+        let commit_time = Timestamp::from_postgres_micros(-delay_ms * 1_000);
+        let mut is_added_after = |wait, commit_lsn| {
+            desk.wait(ms(wait)).receive(&Message::Begin(Begin {
+                final_lsn: Lsn::new(commit_lsn),
+                commit_time,
+                xid: 1,
+            }));
+            let asked = desk.rows(1).commit(commit_lsn, commit_lsn + 0x30).asked();
+            asked.iter().any(|asked| matches!(asked, Asked::Publish(_)))
+        };
+        let added = [is_added_after(0, 0x2000), is_added_after(lasts - 1, 0x3000), is_added_after(1, 0x4000)];
+        assert_eq!(added, [true, true, false], "{interval} ms, {delay_ms} ms late");
+    }
+}

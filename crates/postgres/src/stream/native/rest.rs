@@ -39,10 +39,10 @@ impl Rest {
         self.is_behind = all.clone().rev().find_map(begins_old).unwrap_or(self.is_behind);
         // A keepalive is what a server says that has no more.
         let last = frames.last().and_then(data).filter(|_| self.is_behind)?;
-        let taken = between(all.next()?.server_time, last.server_time)?;
+        let taken = last.server_time.since(all.next()?.server_time)?;
         let bytes = u32::try_from(all.map(|frame| ENVELOPE + frame.data.len()).sum::<usize>()).ok()?;
         let rest = taken.saturating_mul(GATHERED).checked_div(bytes)?.min(LONGEST);
-        (rest >= SHORTEST && between(last.server_time, now)? < rest / 3).then_some(rest)
+        (rest >= SHORTEST && now.since(last.server_time)? < rest / 3).then_some(rest)
     }
 }
 
@@ -58,12 +58,7 @@ fn begins_old(frame: &XLogData) -> Option<bool> {
     let Ok(Message::Begin(begin)) = frame.data.starts_with(b"B").then(|| Message::parse(&frame.data))? else {
         return None;
     };
-    Some(between(begin.commit_time, frame.server_time).is_some_and(|age| age >= OLD))
-}
-
-/// `None` where the later one is the earlier.
-fn between(earlier: Timestamp, later: Timestamp) -> Option<Duration> {
-    u64::try_from(later.postgres_micros().checked_sub(earlier.postgres_micros())?).ok().map(Duration::from_micros)
+    Some(frame.server_time.since(begin.commit_time).is_some_and(|age| age >= OLD))
 }
 
 #[cfg(test)]
