@@ -46,14 +46,8 @@ fn a_topic_that_gets_more_partitions_is_published_to_by_them_without_a_restart_a
     rig.assert_delivered(Repeats::Forbidden);
     let more = 2 * PARTITIONS;
     shared_kafka().widen_topic(&format!("{}.order", rig.topic("0")), more).unwrap();
-    let mut lots = 0;
-    eventually("a record in a new partition", || {
-        lots += 1;
-        insert(&format!("meanwhile-{lots}"));
-        let mut consumer = rig.consumer();
-        let records = consumer.read_ids(&rig.committed(), LIMIT).unwrap();
-        records.iter().any(|record| record.partition >= PARTITIONS)
-    });
+    // Nothing is written meanwhile, as the guarantees advise.
+    relay.wait_for_log("another number of partitions", LIMIT).unwrap();
     insert("after");
     rig.verdict(&rig.truth_of_lines()).assert_clean(Repeats::Forbidden);
     let mut consumer = rig.consumer();
@@ -61,9 +55,8 @@ fn a_topic_that_gets_more_partitions_is_published_to_by_them_without_a_restart_a
     let keys = records.iter().filter_map(|record| Some((record.key.as_deref()?, record.partition)));
     for (key, partition) in keys {
         let text = String::from_utf8_lossy(key);
-        let expected: &[i32] = if text.starts_with("before") { &[PARTITIONS] } else { &[PARTITIONS, more] };
-        let expected = if text.starts_with("after") { &[more] } else { expected };
-        assert!(expected.iter().any(|count| partition_of(key, *count) == partition), "{text} is in {partition}");
+        let count = if text.starts_with("before") { PARTITIONS } else { more };
+        assert_eq!(partition, partition_of(key, count), "{text}");
     }
     relay.stop(LIMIT).unwrap().assert_success();
 }

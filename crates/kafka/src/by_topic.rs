@@ -25,6 +25,10 @@ impl<T> ByTopic<T> {
         self.values.get_mut(number)
     }
 
+    pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut T> {
+        self.values.iter_mut()
+    }
+
     /// The number of a topic. For a new one the value is made, which is told its number.
     pub(crate) fn number_of<E>(
         &mut self,

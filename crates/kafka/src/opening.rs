@@ -10,7 +10,8 @@
 //! It costs one round trip for each partition, and a few comparisons for each record once they are open.
 //!
 //! Where a record goes is decided here, so that a topic that grows has no partition that librdkafka knows before we do. How many there are is asked
-//! for with the first record, and again as often as librdkafka asks. Until it is known, one record of the topic is on its way at a time: to brokers
+//! for with the first record, and again as often as librdkafka asks, also while nothing is published: that is when partitions are added to topics whose order
+//! matters. Until it is known, one record of the topic is on its way at a time: to brokers
 //! that are away or a topic that does not exist too, of which librdkafka then says what it always says.
 //!
 //! Not for transactions. There a refusal for good takes all with it, and against the other kind brokers guard by themselves, since 3.6 (KIP-890).
@@ -26,7 +27,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 use walpost_core::port::Ticket;
 use walpost_core::record::Record;
 
@@ -76,8 +77,6 @@ pub(crate) struct Opening {
     /// First records that are on their way.
     firsts: HashMap<Ticket, First>,
     counts: Counts,
-    /// Counts up whenever the numbers of partitions are to be asked for again, of each topic with its next record.
-    round: u32,
     recount_at: Option<Instant>,
     forget_at: Instant,
 }
@@ -96,7 +95,6 @@ impl Opening {
             topics: ByTopic::default(),
             firsts: HashMap::new(),
             counts: Counts::default(),
-            round: 0,
             recount_at: recount.map(|recount| now + recount),
             forget_at: now + FORGET,
         }
@@ -107,7 +105,7 @@ impl Opening {
         *self = Self::of(self.partitioner, self.recount);
     }
 
-    /// Takes note of the time: whenever reports are taken, and before a record is offered that has none on its way in front of it.
+    /// Takes note of the time: whenever reports are taken, before a record is offered that has none on its way in front of it, and when a recount is due.
     pub(crate) fn tend(&mut self, now: Instant) {
         if now >= self.forget_at && self.firsts.is_empty() {
             self.renew();
@@ -115,8 +113,18 @@ impl Opening {
         if let Some((at, recount)) = self.recount_at.zip(self.recount)
             && now >= at
         {
-            self.round = self.round.wrapping_add(1);
             self.recount_at = Some(now + recount);
+            self.take_answers();
+            let known = self.topics.values_mut().filter(|topic| topic.count().is_some());
+            known.filter_map(Topic::question).for_each(|question| self.counts.note(question));
+        }
+    }
+
+    /// Waits until the numbers of partitions are to be asked for again. Cancel-safe.
+    pub(crate) async fn recount_is_due(&self) {
+        match self.recount_at {
+            Some(at) => sleep_until(at).await,
+            None => std::future::pending().await,
         }
     }
 
@@ -126,9 +134,6 @@ impl Opening {
         self.take_answers();
         let number = self.number_of(&record.topic);
         let Some(topic) = self.topics.get_mut(number) else { return Admission::Go(None) };
-        if topic.joins(self.round) {
-            self.counts.note(number, topic.name());
-        }
         let partition = match (record.partition, &record.key, topic.count()) {
             // Below zero there is none, as beyond the last one.
             (Some(asked), ..) => Some(usize::try_from(asked).unwrap_or(usize::MAX)),
@@ -142,8 +147,10 @@ impl Opening {
     pub(crate) fn sent(&mut self, ticket: Ticket, first: First) {
         let Some(topic) = self.topics.get_mut(first.topic) else { return };
         topic.sent(first.partition);
-        if first.partition.is_none() && topic.asks() {
-            self.counts.note(first.topic, topic.name());
+        if first.partition.is_none()
+            && let Some(question) = topic.question()
+        {
+            self.counts.note(question);
         }
         self.firsts.insert(ticket, first);
     }
@@ -178,13 +185,13 @@ impl Opening {
     fn take_answers(&mut self) {
         while let Some((number, count)) = self.counts.next() {
             if let Some(topic) = self.topics.get_mut(number) {
-                topic.answered(count, self.round);
+                topic.answered(count);
             }
         }
     }
 
     fn number_of(&mut self, topic: &Arc<str>) -> usize {
-        let make = |number| Ok::<_, Infallible>(Topic::new(number, Arc::clone(topic), self.round));
+        let make = |number| Ok::<_, Infallible>(Topic::new(number, Arc::clone(topic)));
         let Ok(number) = self.topics.number_of(topic, make);
         number
     }

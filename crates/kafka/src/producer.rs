@@ -7,6 +7,9 @@
 //! and after the first failed report nothing more is accepted until [`reset`](walpost_core::port::Sink::reset). What
 //! librdkafka can survive by itself (brokers going away, leaders moving) it retries for ever and in order.
 
+mod cause;
+mod record;
+
 use std::time::Duration;
 
 use rdkafka::error::KafkaError;
@@ -19,15 +22,19 @@ use walpost_core::port::{Delivery, Refusal, Sink, Ticket};
 use walpost_core::record::Record;
 
 use crate::by_topic::ByTopic;
-use crate::classify::{self, Undelivered};
+use crate::classify::Undelivered;
 use crate::client::Client;
 use crate::context::Context;
-use crate::inbox::{Report, Tag};
+use crate::inbox::Report;
 use crate::linger::Linger;
 use crate::opening::{Admission, First, Opening};
 use crate::pulse::Pulse;
 use crate::raw;
 use crate::settings::Settings;
+
+use cause::Cause;
+pub(crate) use record::is_legal_topic;
+use record::{opaque_of, topic_of, undelivered};
 
 /// How long a reset waits for answers to what is on the wire already. Each that comes is a record that is not repeated.
 const GRACE: Duration = Duration::from_secs(2);
@@ -141,8 +148,13 @@ impl Producer {
         let fresh = self.reports.get(known..).unwrap_or_default();
         fresh.iter().for_each(|report| self.linger.reported(report.ticket));
         self.opening.reported(fresh);
-        self.opening.tend(Instant::now());
+        self.tend_opening();
         self.outstanding = self.outstanding.saturating_sub(count);
+    }
+
+    fn tend_opening(&mut self) {
+        self.opening.tend(Instant::now());
+        self.opening.ask(&self.client);
     }
 
     /// Takes reports until none is outstanding or the deadline passes.
@@ -327,6 +339,7 @@ impl Sink for Producer {
                     None if self.outstanding == 1 => self.collect(),
                     pause => self.ripe_at = pause.max(Some(Instant::now() + GATHER)),
                 },
+                () = self.opening.recount_is_due() => self.tend_opening(),
                 never = self.pulse.beat(&self.client, self.outstanding > 0) => match never {},
             }
         }
@@ -375,36 +388,6 @@ impl Sink for Producer {
     }
 }
 
-/// Why librdkafka gave records back that nobody asked for.
-enum Cause {
-    /// Another record failed, or the relay called them back.
-    Other,
-    /// No broker will have us.
-    Verdict(Failure),
-    /// The client is in a state that it cannot leave.
-    Fatal(Code),
-}
-
-impl Cause {
-    fn of(client: &Client) -> Self {
-        if let Some(verdict) = client.context().verdict() {
-            return Self::Verdict(verdict);
-        }
-        match client.client().fatal_error() {
-            Some((code, _)) if code != Code::GaplessGuarantee => Self::Fatal(code),
-            _ => Self::Other,
-        }
-    }
-
-    fn failure(&self, client: &Client, code: Code, record: &Undelivered<'_>) -> Failure {
-        match self {
-            Self::Other => classify::failure(code, record),
-            Self::Verdict(failure) => failure.clone(),
-            Self::Fatal(fatal) => client.context().failure(*fatal, record),
-        }
-    }
-}
-
 fn connect(settings: &Settings, context: Context) -> Result<Client, Failure> {
     Client::new(settings, context).map_err(|error| Failure::new(Class::Configuration, refusal_of_settings(&error)))
 }
@@ -416,41 +399,6 @@ pub(crate) fn refusal_of_settings(error: &KafkaError) -> String {
         KafkaError::ClientCreation(reason) => format!("librdkafka refuses the settings of the sink: {reason}"),
         error => format!("the Kafka client cannot be made: {error}"),
     }
-}
-
-fn undelivered(record: &Record) -> Undelivered<'_> {
-    let length = |bytes: &Option<bytes::Bytes>| bytes.as_ref().map_or(0, bytes::Bytes::len);
-    Undelivered {
-        topic: &record.topic,
-        size: length(&record.key) + length(&record.value),
-        partition: record.partition,
-        timestamp_ms: Some(record.timestamp_ms),
-        is_dated_by_row: record.is_dated_by_row,
-    }
-}
-
-fn topic_of(client: &Client, record: &Record) -> Result<raw::Topic, Failure> {
-    let name = &record.topic;
-    let topic = if is_legal_topic(name) { raw::Topic::new(client.raw(), name) } else { Err(Code::InvalidTopic) };
-    topic.map_err(|code| classify::failure(code, &undelivered(record)))
-}
-
-/// What the client carries for a record. A negative timestamp is the row's fault, as it is for Kafka's Java client.
-fn opaque_of(ticket: Ticket, record: &Record) -> Result<usize, Failure> {
-    if record.timestamp_ms < 0 {
-        return Err(classify::before_1970(&undelivered(record)));
-    }
-    // On a 32-bit machine tickets could outgrow a pointer; it would take half a billion records in one process.
-    Tag { ticket, asks_for_partition: record.partition.is_some(), is_dated_by_row: record.is_dated_by_row }
-        .to_opaque()
-        .ok_or_else(|| Failure::new(Class::Configuration, "the numbers of tickets are used up; start walpost again"))
-}
-
-/// Kafka's own rule (`org.apache.kafka.common.internals.Topic.validate`). A name that breaks it would poison the metadata
-/// request that it shares with others.
-pub(crate) fn is_legal_topic(name: &str) -> bool {
-    let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
-    (1..=249).contains(&name.len()) && name != "." && name != ".." && name.bytes().all(is_legal)
 }
 
 #[cfg(test)]
@@ -489,17 +437,5 @@ mod tests {
             producer.is_unflushed = true;
         }
         assert_eq!(reported[0].outcome, Ok(()));
-    }
-
-    #[test]
-    fn a_topic_name_follows_kafkas_rule() {
-        let longest = "a".repeat(249);
-        for name in ["orders", "a", "A.b_c-9", "...", longest.as_str()] {
-            assert!(is_legal_topic(name), "{name}");
-        }
-        let too_long = "a".repeat(250);
-        for name in ["", ".", "..", "a b", "a/b", "ä", "a\0", too_long.as_str()] {
-            assert!(!is_legal_topic(name), "{name:?}");
-        }
     }
 }

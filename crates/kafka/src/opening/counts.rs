@@ -5,6 +5,7 @@ use std::sync::mpsc::{Receiver, TryRecvError, channel};
 use std::time::Duration;
 
 use rdkafka::producer::Producer as _;
+use tracing::info;
 
 use crate::client::Client;
 
@@ -14,18 +15,26 @@ const ANSWER_TIME: Duration = Duration::from_secs(2);
 /// A topic by its number, and how many partitions it has, if brokers say so.
 pub(super) type Answer = (usize, Option<usize>);
 
+/// How many partitions a topic has, of which so many are known.
+#[derive(Debug)]
+pub(super) struct Question {
+    pub(super) number: usize,
+    pub(super) topic: Arc<str>,
+    pub(super) known: Option<usize>,
+}
+
 /// See the module's documentation.
 #[derive(Debug, Default)]
 pub(super) struct Counts {
-    questions: Vec<(usize, Arc<str>)>,
+    questions: Vec<Question>,
     /// Where the answers come, while somebody asks.
     answers: Option<Receiver<Answer>>,
 }
 
 impl Counts {
     /// Puts a question down.
-    pub(super) fn note(&mut self, number: usize, topic: &Arc<str>) {
-        self.questions.push((number, Arc::clone(topic)));
+    pub(super) fn note(&mut self, question: Question) {
+        self.questions.push(question);
     }
 
     /// Has the questions asked that were put down, once those before them are answered.
@@ -37,10 +46,14 @@ impl Counts {
         self.answers = Some(receiver);
         let (client, questions) = (client.clone(), std::mem::take(&mut self.questions));
         tokio::task::spawn_blocking(move || {
-            for (number, topic) in questions {
-                let is_heard = sender.send((number, count_of(&client, &topic))).is_ok();
-                if !is_heard {
+            for Question { number, topic, known } in questions {
+                let count = count_of(&client, &topic);
+                if sender.send((number, count)).is_err() {
                     return;
+                }
+                // Only now, for it holds of the next record.
+                if let Some((before, partitions)) = known.zip(count).filter(|(known, count)| known != count) {
+                    info!(%topic, before, partitions, "keys are spread over another number of partitions from now on");
                 }
             }
         });
@@ -60,7 +73,7 @@ impl Counts {
 
     #[cfg(test)]
     pub(super) fn take_questions(&mut self) -> Vec<usize> {
-        self.questions.drain(..).map(|(number, _)| number).collect()
+        self.questions.drain(..).map(|question| question.number).collect()
     }
 }
 

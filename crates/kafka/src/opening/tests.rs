@@ -92,7 +92,7 @@ impl Scene {
     #[track_caller]
     fn answer(&mut self, count: Option<usize>) {
         assert_eq!(self.opening.counts.take_questions(), [0]);
-        self.opening.topics.get_mut(0).unwrap().answered(count, self.opening.round);
+        self.opening.topics.get_mut(0).unwrap().answered(count);
     }
 
     #[track_caller]
@@ -158,8 +158,8 @@ fn the_number_of_partitions_is_asked_for_with_a_first_record_until_it_is_known_a
     scene.assert_nothing_is_asked();
     for round in 1..3 {
         scene.opening.tend(Instant::now() + MINUTES * 2 * round);
-        assert_eq!([scene.fate(0), scene.fate(0)], ["go", "go"]);
         scene.answer(None);
+        assert_eq!(scene.fate(0), "go");
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::counts::Question;
 use super::{Admission, First};
 
 /// See the module's documentation.
@@ -17,8 +18,8 @@ pub(super) struct Topic {
     /// First records on their way, and whether one of them may have gone to any partition.
     firsts: usize,
     is_one_anywhere: bool,
-    /// The last round of questions in which it took part; `None` while its number of partitions is asked for.
-    round: Option<u32>,
+    /// Whether its number of partitions is being asked for.
+    is_asked_about: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,7 +30,7 @@ enum Partition {
 }
 
 impl Topic {
-    pub(super) fn new(number: usize, name: Arc<str>, round: u32) -> Self {
+    pub(super) fn new(number: usize, name: Arc<str>) -> Self {
         Self {
             number,
             name,
@@ -38,12 +39,8 @@ impl Topic {
             is_all_open: false,
             firsts: 0,
             is_one_anywhere: false,
-            round: Some(round),
+            is_asked_about: false,
         }
-    }
-
-    pub(super) fn name(&self) -> &Arc<str> {
-        &self.name
     }
 
     /// How many partitions it has, once that is known.
@@ -51,20 +48,15 @@ impl Topic {
         (self.count > 0).then_some(self.count)
     }
 
-    /// Whether it is time to ask for the number of its partitions again. Says so once.
-    pub(super) fn joins(&mut self, round: u32) -> bool {
-        let is_time = self.count > 0 && self.round.is_some_and(|last| last != round);
-        is_time && self.asks()
-    }
-
-    /// Whether the number of its partitions has to be asked for, which is said once for each answer.
-    pub(super) fn asks(&mut self) -> bool {
-        self.round.take().is_some()
+    /// The question for the number of its partitions, unless one is out.
+    pub(super) fn question(&mut self) -> Option<Question> {
+        let was_asked = std::mem::replace(&mut self.is_asked_about, true);
+        (!was_asked).then(|| Question { number: self.number, topic: Arc::clone(&self.name), known: self.count() })
     }
 
     /// The answer to that.
-    pub(super) fn answered(&mut self, count: Option<usize>, round: u32) {
-        self.round = Some(round);
+    pub(super) fn answered(&mut self, count: Option<usize>) {
+        self.is_asked_about = false;
         match count {
             Some(count) if count >= self.partitions.len() => {
                 self.count = count;
