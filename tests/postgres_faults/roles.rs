@@ -1,9 +1,10 @@
 //! The role loses what it needs, or the line of `pg_hba.conf` that lets it in, while the stream goes on. The server asks only when somebody connects,
 //! so it ends a relay with the next connection.
 
+use walpost_postgres::{ConnectionSettings, sql};
 use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::toml_string;
-use walpost_testkit::servers::{PostgresEndpoint, shared_kafka};
+use walpost_testkit::servers::{PostgresEndpoint, shared_kafka, shared_postgres};
 
 use super::watched::{Watched, findings};
 use crate::observe::readiness;
@@ -114,4 +115,16 @@ fn lose(loss: &Loss) {
     rig.assert_delivered(Repeats::Forbidden);
     eventually("status to find nothing", || rig.call(&["status"]).code() == Some(0));
     relay.stop(LIMIT).unwrap().assert_success();
+}
+
+#[tokio::test]
+async fn no_session_of_ours_takes_the_timeouts_that_a_database_has_for_idle_ones() {
+    let database = shared_postgres().fresh_database("idle").unwrap();
+    let connection = ConnectionSettings::from_url(&database.url(), |_| None).unwrap();
+    for timeout in ["idle_session_timeout", "idle_in_transaction_session_timeout"] {
+        database.psql(&format!("ALTER DATABASE {} SET {timeout} = '1h'", database.name())).unwrap();
+        assert_eq!(database.value(&format!("SHOW {timeout}")).unwrap(), "1h");
+        let session = sql::Session::connect(&connection, LIMIT).await.unwrap();
+        session.execute_batch(&format!("DO $$ BEGIN ASSERT current_setting('{timeout}') = '0'; END $$")).await.unwrap();
+    }
 }

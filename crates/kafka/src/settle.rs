@@ -35,7 +35,9 @@ pub(crate) async fn settle(
         topic::partitions_of(&reader, &name, |id| id == partition)?;
         let written = topic::end_of(&reader, &name, partition)?;
         beside_the_loop(move || drop(reader));
-        Ok((written, Reader::new(topic::connect(&given, None, &name)?)))
+        let reader = topic::connect(&given, None, &name)?;
+        topic::partitions_of(&reader, &name, |id| id == partition)?;
+        Ok((written, Reader::new(reader)))
     })
     .await?;
     let decided = async || {
@@ -52,6 +54,7 @@ pub(crate) async fn settle(
 pub fn settle_topic(settings: &Settings, servers: Option<&str>, topic: &str, limit: Duration) -> Result<(), ReadError> {
     let of_all = topic::connect_to_undecided(settings, servers, topic)?;
     let of_decided = topic::connect(settings, servers, topic)?;
+    topic::partitions_of(&of_decided, topic, |_| true)?;
     let since = std::time::Instant::now();
     for partition in topic::partitions_of(&of_all, topic, |_| true)? {
         let written = topic::end_of(&of_all, topic, partition)?;

@@ -18,7 +18,7 @@ use tracing::debug;
 use crate::context::is_rejection;
 use crate::letters::beside_the_loop;
 use crate::properties;
-use crate::settings::Settings;
+use crate::settings::{RECONNECT_BACKOFF, Settings};
 
 /// How long a broker may take to answer, how long nothing may come, and how long the whole of a small topic may take.
 const ANSWER: Duration = Duration::from_secs(30);
@@ -280,6 +280,8 @@ fn happened(reason: &str) -> &str {
 
 /// Where a partition ends by now, for this reader (librdkafka asks with the client's own `isolation.level`): for one of committed records nothing in
 /// front of it is undecided, and what is committed already may lie behind it, for which see [`settle`](crate::settle).
+///
+/// Ask for [`partitions_of`] first: a client without a connection looks for the leader at growing intervals, for most of a second.
 pub(crate) fn end_of(consumer: &Client, topic: &str, partition: i32) -> Result<i64, ReadError> {
     consumer.fetch_watermarks(topic, partition, ANSWER).map(|(_, end)| end).map_err(|error| failed(topic, &error))
 }
@@ -426,6 +428,7 @@ fn config(settings: &Settings, servers: Option<&str>) -> ClientConfig {
         .set("enable.auto.commit", "false")
         .set("enable.auto.offset.store", "false")
         .set("enable.partition.eof", "true")
+        .set(RECONNECT_BACKOFF.0, RECONNECT_BACKOFF.1)
         // A broker that has nothing more would otherwise let half a second pass before it says so, and before the client can ask for something else.
         .set("fetch.wait.max.ms", "10")
         // By default librdkafka reads 64 MiB ahead, and then rests for a second. A fetch is counted as it is compressed, and held as it is not; a

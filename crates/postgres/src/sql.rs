@@ -114,9 +114,10 @@ impl Session {
     /// What a server, database or role may have for a default and a session of ours cannot do with: an `idle_session_timeout` (PostgreSQL 14)
     /// would end one that has nothing to do, and with `default_transaction_read_only` nothing of ours could be made or written.
     async fn undo_defaults(&self) -> Result<(), Error> {
-        let undo = "SELECT pg_catalog.set_config(name, '0', false) FROM pg_catalog.pg_settings \
-                    WHERE name IN ('idle_session_timeout', 'idle_in_transaction_session_timeout'); \
-                    SET default_transaction_read_only = off";
+        // An older server is to be told that it is one. Not by `pg_settings`, which takes milliseconds to read.
+        let undo = "SELECT pg_catalog.set_config('idle_session_timeout', '0', false) \
+                    WHERE pg_catalog.current_setting('idle_session_timeout', true) IS NOT NULL; \
+                    SET idle_in_transaction_session_timeout = 0; SET default_transaction_read_only = off";
         self.execute_batch(undo).await
     }
 

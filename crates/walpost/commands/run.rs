@@ -26,6 +26,9 @@ use crate::supervisor::Supervisor;
 /// How long a sink may take to go.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How long after the start of the stream database and brokers are checked. Their answers change nothing, and would stand in the way of the first events.
+const CHECK_AFTER: Duration = Duration::from_millis(200);
+
 /// Publishes until told to stop.
 ///
 /// # Errors
@@ -57,7 +60,10 @@ async fn relay(settings: Settings, until: Option<Lsn>) -> Outcome {
     let beside = settings.clone();
     let on_first_stream = move || {
         let beside = beside.clone();
-        tokio::task::spawn_local(async move { check::beside_the_stream(&beside).await });
+        tokio::task::spawn_local(async move {
+            tokio::time::sleep(CHECK_AFTER).await;
+            check::beside_the_stream(&beside).await;
+        });
     };
     let supervisor = Supervisor::new(settings, until, sink, stop, clock, seed(), Recorder::new(board));
     let (sink, outcome) = supervisor.run(on_first_stream).await;

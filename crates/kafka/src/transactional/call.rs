@@ -19,7 +19,7 @@ const SLICE: Duration = Duration::from_secs(1);
 /// Between two calls of which the first was refused at once.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// How long the client may take to forget records whose reports it has given. A flush within a commit would look at them only every 100 ms.
+/// How long the client may take to forget records whose reports it has given. It is waited for here, for rdkafka's commit would look only every 100 ms.
 const FORGETTING: Duration = Duration::from_millis(20);
 
 /// How often a connection is waited for before opening, and how long each time.
@@ -102,7 +102,7 @@ fn once(client: &Client, call: Call) -> Result<(), KafkaError> {
 /// A client that has no connection when it is to find its coordinator tries again only after half a second (`rd_kafka_txn_coord_query`).
 ///
 /// With the first answer it gives up the connection of the bootstrap, so it takes a second one to know that there is another. That is asked for in short
-/// turns, for the client connects only when it is asked, and only every 50 ms.
+/// turns, for the client connects only when it is asked, and only every half of `reconnect.backoff.ms`.
 pub(super) async fn await_a_broker(client: Client, topic: Arc<str>) {
     let answers = (0..TURNS).filter(move |_| client.client().fetch_metadata(Some(&topic), TURN).is_ok());
     // What keeps brokers from answering, the opening tells.
