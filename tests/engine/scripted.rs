@@ -2,7 +2,7 @@
 //!
 //! Both ends are on one thread, and a part of a frame ends a wait for frames, so a cut lies where the test puts it.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use tokio::time::timeout;
 use walpost_core::frame::{Frame, StatusUpdate};
@@ -121,6 +121,51 @@ fn frames_come_whole_and_in_order_between_whichever_two_bytes_they_are_cut() {
             }
             assert_eq!(as_sent(&frames), expected, "cut at {one} and {other}");
         }
+    });
+}
+
+#[test]
+fn a_flood_comes_in_batches_and_its_tail_with_them() {
+    run(async {
+        let (mut stream, mut server) = streaming(&settings()).await;
+        let sent: Vec<u8> = (0..50_000).flat_map(|position| xlog_data(position, &[7; 300])).collect();
+        let (mut frames, mut batches) = (Vec::new(), 0);
+        let read = async {
+            while frames.len() < 50_000 {
+                stream.next_frames(&mut frames).await.unwrap();
+                batches += 1;
+            }
+        };
+        tokio::join!(server.send(&sent), read).0.unwrap();
+        assert!(as_sent(&frames) == sent && batches < 5_000, "{batches} batches");
+    });
+}
+
+/// Whether any of these bytes, sent again and again, is left in the socket for a while. What is read at once never is: the runtime looks at
+/// sockets before timers.
+async fn is_left_to_gather(tries: usize, bytes: impl Fn() -> Vec<u8>) -> bool {
+    let (mut stream, mut server) = streaming(&settings()).await;
+    for _ in 0..tries {
+        server.send(&bytes()).await.unwrap();
+        if timeout(Duration::from_millis(3), stream.next_frames(&mut Vec::new())).await.is_err() {
+            return true;
+        }
+    }
+    false
+}
+
+#[test]
+fn a_backlog_and_the_keepalives_of_other_tables_are_left_to_gather() {
+    let old_transaction = || {
+        let since_2000 = SystemTime::UNIX_EPOCH.elapsed().unwrap() - Duration::from_secs(946_684_800);
+        let now = u64::try_from(since_2000.as_micros()).unwrap();
+        let sent_at =
+            |micros: u64, data: &[u8]| message(b'd', &[&b"w"[..], &[0; 16], &micros.to_be_bytes(), data].concat());
+        [sent_at(now - 1_000, &[&b"B"[..], &[0; 20]].concat()), sent_at(now, b"I")].concat()
+    };
+    run(async {
+        assert!(is_left_to_gather(1_000, old_transaction).await);
+        assert!(is_left_to_gather(1_000, || keepalive(1)).await);
     });
 }
 

@@ -160,6 +160,8 @@ impl Drop for Counted {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
 
     fn copy_data(body: &[u8]) -> Vec<u8> {
@@ -211,5 +213,45 @@ mod tests {
         drop(kept);
         assert_eq!(reader.shared.load(Ordering::Relaxed), 0);
         assert!(are_neighbours(&next(&mut reader).await, &next(&mut reader).await), "they share a block again");
+    }
+
+    /// Mostly messages, of any content and with a length that may be a little off; now and then anything.
+    fn any_piece() -> impl Strategy<Value = Vec<u8>> {
+        let body = || prop::collection::vec(prop_oneof![any::<u8>(), 0..3_u8], 0..40);
+        let message = (prop::sample::select(&b"dDENSRZ"[..]), body(), prop_oneof![9 => Just(4), 1 => 0..8_usize])
+            .prop_map(|(tag, body, more)| {
+                [&[tag][..], &u32::try_from(body.len() + more).unwrap().to_be_bytes(), &body].concat()
+            });
+        prop_oneof![9 => message, 1 => body()]
+    }
+
+    /// Every message, read in each way that there is, and how it ended.
+    async fn all_of(socket: impl AsyncRead + Unpin, phase: Phase) -> Vec<String> {
+        let (mut reader, mut all) = (Reader::new(socket), Vec::new());
+        loop {
+            match reader.next(phase).await {
+                Ok(message) => all.push(format!("{} {:?} {}", message.tag, message.row(), message.fields())),
+                Err(error) => return [all, vec![error.to_string()]].concat(),
+            }
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn any_bytes_come_to_the_same_in_reads_of_any_size_and_never_to_a_panic(
+            pieces in prop::collection::vec(any_piece(), 0..12),
+            read in 1..50_usize,
+            phase in prop::sample::select(&[Phase::Connecting, Phase::Streaming][..]),
+        ) {
+            let sent = pieces.concat();
+            let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+            let (at_once, bit_by_bit) = runtime.block_on(async {
+                let (ours, mut theirs) = tokio::io::duplex(read);
+                let bytes = sent.clone();
+                tokio::spawn(async move { tokio::io::AsyncWriteExt::write_all(&mut theirs, &bytes).await });
+                (all_of(&sent[..], phase).await, all_of(ours, phase).await)
+            });
+            prop_assert_eq!(at_once, bit_by_bit);
+        }
     }
 }
