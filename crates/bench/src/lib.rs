@@ -39,8 +39,11 @@ use workload::{Pace, Plan, Shape, Task, Workload};
 /// Longer than anything may take, or stand still, that is in order.
 const LIMIT: Duration = Duration::from_secs(120);
 
-/// Rounds beyond the least of a workload begin only within this time, so that a slow machine comes to an end too.
-const TIME_FOR_MORE_ROUNDS: Duration = Duration::from_secs(240);
+/// Rounds beyond the least of a workload begin only within this time, so that a slow machine comes to an end too. Debezium's turns do not count.
+const TIME_FOR_MORE_ROUNDS: Duration = Duration::from_secs(180);
+
+/// After so many drains the broker's time an event has stopped falling.
+const WARMING_DRAINS: usize = 10;
 
 /// Measures what the options ask for, or reads what was measured before, and writes figures, page and charts.
 ///
@@ -60,6 +63,7 @@ pub fn run(options: &Options) -> Result<()> {
 fn measure(options: &Options) -> Result<Report> {
     let walpost = options.walpost()?;
     install(&options.needs())?;
+    let since = Instant::now();
     println!("==> Starting a throw-away PostgreSQL and Kafka");
     let stand = Stand::start(walpost, options.scale)?;
     let mut report = Report::new(options, &stand)?;
@@ -74,7 +78,7 @@ fn measure(options: &Options) -> Result<Report> {
             warm_up_for_small_requests(&stand, options.scale).context("cannot warm the broker up")?;
         }
         match hold(&stand, &plan, options.peer_runs) {
-            Ok(contest) => report.add(contest, &stand),
+            Ok(contest) => report.add(contest, &stand, since.elapsed()),
             Err(error) => {
                 println!("    FAILED: {error:#}");
                 failures.push(plan.workload.to_string());
@@ -94,11 +98,14 @@ fn measure(options: &Options) -> Result<Report> {
 /// its first producer ids and to load the coordinator of transactions.
 fn warm_up(stand: &Stand, scale: f64) -> Result<()> {
     println!("==> Warming the broker up");
-    let backlog = Outbox::create(stand)?.load(Shape::fifties(200_000).scaled(scale))?;
-    for contestant in [Contestant::ExactlyOnce, Contestant::Kafka] {
+    warm_up_for_small_requests(stand, scale)?;
+    // What it has compiled for one kind of turn it throws away at the first of another, and at the first topics that are deleted.
+    let backlog = Outbox::create(stand)?.load(Shape::singles(150_000).scaled(scale))?;
+    let turns = if scale < 0.1 { 2 } else { WARMING_DRAINS };
+    for contestant in [Contestant::ExactlyOnce, Contestant::Kafka].into_iter().cycle().take(turns) {
         drain::whole(stand, &backlog, contestant)?;
     }
-    warm_up_for_small_requests(stand, scale)
+    Ok(())
 }
 
 /// Also after minutes of drains, or whoever goes first pays for what the broker compiles anew.
@@ -132,12 +139,17 @@ fn take_turns(
     peer_rounds: usize,
     take: impl Fn(Contestant, usize) -> Result<Figures>,
 ) -> Result<Vec<Turn>> {
-    let since = Instant::now();
-    let is_held = |round: &usize| round <= plan.rounds.start() || since.elapsed() < TIME_FOR_MORE_ROUNDS;
-    let mut turns = Vec::new();
-    for round in (1..=*plan.rounds.end()).take_while(is_held) {
+    let (mut turns, mut spent) = (Vec::new(), Duration::ZERO);
+    for round in 1..=*plan.rounds.end() {
+        if round > *plan.rounds.start() && spent >= TIME_FOR_MORE_ROUNDS {
+            break;
+        }
         for contestant in plan.line_up(round).filter(|contestant| !contestant.is_peer() || round <= peer_rounds) {
+            let since = Instant::now();
             let figures = take(contestant, round).with_context(|| format!("{contestant}, round {round}"))?;
+            if !contestant.is_peer() {
+                spent += since.elapsed();
+            }
             println!("    round {round}  {contestant:<22} {figures}");
             turns.push(Turn { contestant, round, figures });
         }

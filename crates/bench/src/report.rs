@@ -11,6 +11,7 @@ mod targets;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use serde::{Deserialize, Serialize};
@@ -33,6 +34,8 @@ const FIGURES: &str = "figures.json";
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Report {
     command: String,
+    /// How long it took, without building and fetching.
+    minutes: u64,
     /// Machine, versions and settings.
     facts: Vec<(String, String)>,
     /// The same of Debezium, where it took part.
@@ -64,7 +67,8 @@ impl Report {
         Ok(Self { command: options.command_line(), facts, budget_bytes, ..Self::default() })
     }
 
-    pub(crate) fn add(&mut self, contest: Contest, stand: &Stand) {
+    pub(crate) fn add(&mut self, contest: Contest, stand: &Stand, so_far: Duration) {
+        self.minutes = so_far.as_secs().div_ceil(60);
         self.contests.push(contest);
         self.peer = stand.peer.get().cloned();
     }
@@ -111,9 +115,9 @@ impl Contest {
         Spread::of(self.rounds(contestant, figure).map(|(_, value)| value))
     }
 
-    /// How the rate of one stands to that of another.
-    fn ratio(&self, one: Contestant, other: Contestant) -> Option<Spread> {
-        Spread::of(self.pairs(one, other, Figure::EventsPerSecond).map(|(one, other)| one / other))
+    /// How a figure of one stands to that of another.
+    fn ratio(&self, one: Contestant, other: Contestant, figure: Figure) -> Option<Spread> {
+        Spread::of(self.pairs(one, other, figure).map(|(one, other)| one / other))
     }
 
     /// The figures of two contestants, round by round.
@@ -148,8 +152,8 @@ mod tests {
     fn a_ratio_is_to_the_same_round_and_not_to_the_best_one() {
         let turns = [(PgRecvlogical, 1, 4.0), (Null, 1, 2.0), (Null, 2, 2.0), (PgRecvlogical, 2, 1.0), (Null, 3, 9.0)];
         let contest = contest(Workload::Singles, Figure::EventsPerSecond, &turns);
-        assert_eq!(contest.ratio(Null, PgRecvlogical).unwrap().show(2), "1.25 (0.50–2.00)");
-        assert_eq!(contest.ratio(Null, Kafka), None);
+        assert_eq!(contest.ratio(Null, PgRecvlogical, Figure::EventsPerSecond).unwrap().show(2), "1.25 (0.50–2.00)");
+        assert_eq!(contest.ratio(Null, Kafka, Figure::EventsPerSecond), None);
     }
 
     #[test]

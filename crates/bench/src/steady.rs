@@ -26,7 +26,7 @@ use crate::stand::Stand;
 use crate::workload::Pace;
 use traffic::Traffic;
 
-/// A new Java machine is first given events at this rate, for as long as a turn takes, to have its code compiled.
+/// A new Java machine is first given events at this rate, for as long as a turn takes, and then at the turn's own for twice as long, to have its code compiled.
 const PEER_EXERCISE_PER_SECOND: u32 = 5_000;
 
 /// Has writers write and a contestant keep up, and checks that each event came once.
@@ -36,8 +36,8 @@ pub(crate) fn turn(stand: &Stand, pace: Pace, contestant: Contestant) -> Result<
     let running = entry.follow()?;
     entry.wait_until_streaming().with_context(|| running.said())?;
     // The events of exercise and warm-up do not count.
-    let (first, warm_up) =
-        if contestant.is_peer() { (exercise(&entry, &running, pace)?, pace.events * 2) } else { (0, pace.events / 4) };
+    let first = if contestant.is_peer() { exercise(&entry, &running, pace)? } else { 0 };
+    let warm_up = pace.events / 4;
     let (topics, counted_from, pids) = (entry.topics()?, first + warm_up, running.pids());
     let traffic = Traffic::new(&entry, first, Pace { events: warm_up + pace.events, ..pace })?;
     thread::scope(|scope| {
@@ -62,8 +62,12 @@ pub(crate) fn turn(stand: &Stand, pace: Pace, contestant: Contestant) -> Result<
 
 /// Answers how many events that took, once it has caught up with them.
 fn exercise(entry: &Entry<'_>, running: &Running, pace: Pace) -> Result<u32> {
-    let pace = Pace::new(PEER_EXERCISE_PER_SECOND, pace.events.div_ceil(pace.per_second));
-    Traffic::new(entry, 0, pace)?.write()?;
-    entry.wait_for_records(running, pace.events)?;
-    Ok(pace.events)
+    let burst = Pace::new(PEER_EXERCISE_PER_SECOND, pace.events.div_ceil(pace.per_second));
+    let mut written = 0;
+    for pace in [burst, Pace { events: 2 * pace.events, ..pace }] {
+        Traffic::new(entry, written, pace)?.write()?;
+        written += pace.events;
+        entry.wait_for_records(running, written)?;
+    }
+    Ok(written)
 }

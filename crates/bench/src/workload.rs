@@ -117,8 +117,7 @@ impl Workload {
             Self::VeryLarge | Self::OneTransaction | Self::ManyTopics => vec![PgRecvlogical, Kafka, ExactlyOnce],
             Self::Shards => vec![Kafka, TwoShards],
             Self::Kill => vec![Kafka, ExactlyOnce, Debezium],
-            Self::Latency => vec![Producer, Kafka, ExactlyOnce, DebeziumTuned, Debezium],
-            Self::BusyLatency => vec![Producer, Kafka, ExactlyOnce, DebeziumTuned],
+            Self::Latency | Self::BusyLatency => vec![Producer, Kafka, ExactlyOnce, DebeziumTuned, Debezium],
             Self::OtherWalLive => vec![Kafka],
             Self::Instructions => vec![Null, Kafka],
         }

@@ -24,7 +24,9 @@ pub(super) fn fill(page: &str, report: &Report) -> Result<String> {
 /// As Markdown.
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "## Figures\n\nBy `{}`. Every single turn is in [{FIGURES}]({FOLDER}/{FIGURES}).\n", self.command)?;
+        let Self { command, minutes, .. } = self;
+        writeln!(f, "## Figures\n")?;
+        writeln!(f, "By `{command}`, in {minutes} min. Every single turn is in [{FIGURES}]({FOLDER}/{FIGURES}).\n")?;
         let facts = self.facts.iter().cloned().chain(self.peer.clone().map(|peer| ("Debezium".to_owned(), peer)));
         table(f, &["", ""], facts.map(|(name, fact)| vec![name, fact]))?;
         for chart in chart::ALL.iter().filter(|chart| chart.draw(self).is_some()) {
@@ -52,7 +54,8 @@ impl fmt::Display for Contest {
         let row = |contestant: Contestant| {
             let rounds = self.turns.iter().filter(|turn| turn.contestant == contestant).count();
             let mut cells = vec![contestant.to_string(), rounds.to_string()];
-            cells.extend(yardstick.map(|yardstick| cell(self.ratio(contestant, yardstick), 2)));
+            cells
+                .extend(yardstick.map(|yardstick| cell(self.ratio(contestant, yardstick, Figure::EventsPerSecond), 2)));
             cells.extend(figures.iter().map(|figure| cell(self.spread(contestant, *figure), figure.decimals())));
             cells
         };

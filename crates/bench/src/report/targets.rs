@@ -7,7 +7,7 @@ use crate::contestant::Contestant::{self, ExactlyOnce, Kafka, Null, PgRecvlogica
 use crate::workload::Task;
 use crate::workload::Workload::{self, Fifties, Latency, OtherWalLive, Singles};
 use Bound::{AtLeast, AtMost};
-use Measure::{OverFloor, Own, Ratio};
+use Measure::{OverFloor, Own, Ratio, Relative};
 
 /// The most memory on ordinary events.
 const MEMORY_MB: f64 = 30.0;
@@ -16,13 +16,16 @@ const TARGETS: &[Target] = &[
     Target(Singles, Ratio(Kafka, PgRecvlogical), AtLeast(1.45)),
     Target(Singles, Ratio(Kafka, Null), AtLeast(0.9)),
     Target(Singles, Ratio(ExactlyOnce, Kafka), AtLeast(0.85)),
+    // Microseconds are those of one machine: the one on which pg_recvlogical takes 6.2 of them here, and 2.6 in fifties.
     Target(Singles, Own(Figure::CpuUs), AtMost(3.5)),
+    Target(Singles, Relative(Figure::CpuUs), AtMost(0.56)),
     Target(Singles, Own(Figure::PeakMb), AtMost(MEMORY_MB)),
     Target(Singles, Own(Figure::FirstEventMs), AtMost(150.0)),
     Target(Fifties, Ratio(Kafka, PgRecvlogical), AtLeast(1.5)),
     Target(Fifties, Ratio(Kafka, Null), AtLeast(0.9)),
     Target(Fifties, Ratio(ExactlyOnce, Kafka), AtLeast(0.85)),
     Target(Fifties, Own(Figure::CpuUs), AtMost(2.2)),
+    Target(Fifties, Relative(Figure::CpuUs), AtMost(0.84)),
     Target(Fifties, Own(Figure::PeakMb), AtMost(MEMORY_MB)),
     Target(Fifties, Own(Figure::FirstEventMs), AtMost(150.0)),
     Target(Latency, Own(Figure::P50Ms), AtMost(4.0)),
@@ -42,6 +45,8 @@ enum Measure {
     Own(Figure),
     /// The same, less that of the producer alone in the same round.
     OverFloor(Figure),
+    /// The same, to that of pg_recvlogical in the same round.
+    Relative(Figure),
     /// The rate of one to that of the other in the same round.
     Ratio(Contestant, Contestant),
 }
@@ -73,6 +78,7 @@ impl Target {
         let (name, decimals) = match measure {
             Own(figure) => (figure.heading().to_owned(), figure.decimals()),
             OverFloor(figure) => (format!("{} over the {Producer}", figure.heading()), 2),
+            Relative(figure) => (format!("{}: {Kafka} ÷ {PgRecvlogical}", figure.heading()), 2),
             Ratio(one, other) => (format!("events/s: {one} ÷ {other}"), 2),
         };
         let (bound, is_met) = match bound {
@@ -89,7 +95,8 @@ impl Measure {
         match self {
             Own(figure) => contest.spread(Kafka, figure),
             OverFloor(figure) => Spread::of(contest.pairs(Kafka, Producer, figure).map(|(ours, floor)| ours - floor)),
-            Ratio(one, other) => contest.ratio(one, other),
+            Relative(figure) => contest.ratio(Kafka, PgRecvlogical, figure),
+            Ratio(one, other) => contest.ratio(one, other, Figure::EventsPerSecond),
         }
     }
 }

@@ -26,7 +26,8 @@ pub(super) struct Traffic {
     pace: Pace,
     start: Instant,
     topic: String,
-    /// Where the writers publish by themselves. They share one that waits for nothing, as those of one program would.
+    /// Where the writers publish by themselves. They share one that waits for nothing, as those of one program would. It is not idempotent: that one
+    /// spins behind five records in flight, and would be no floor.
     producer: Option<ThreadedProducer<DefaultProducerContext>>,
 }
 
@@ -44,14 +45,7 @@ impl Traffic {
     /// The schedule begins in a moment.
     pub(super) fn new(entry: &Entry<'_>, first: u32, pace: Pace) -> Result<Self> {
         let topics = entry.topics()?;
-        let producer = || {
-            topics
-                .client()
-                .set("linger.ms", "0")
-                .set("enable.idempotence", "true")
-                .set("socket.nagle.disable", "true")
-                .create()
-        };
+        let producer = || topics.client().set("linger.ms", "0").set("socket.nagle.disable", "true").create();
         let producer =
             (entry.contestant == Contestant::Producer).then(producer).transpose().context("cannot make a producer")?;
         Ok(Self {
