@@ -134,7 +134,7 @@ fn an_instance_that_wakes_after_its_deadline_takes_back_what_it_had_queued() {
     wait_until_unready(&first, "standing_by", &format!("process {}", rig.walsender().unwrap()));
     first.wait_for_log_since(lines, "standing by", LIMIT).unwrap();
     network.pass();
-    let is_saved = format!("SELECT commit_time > '{since}' FROM walpost.checkpoint");
+    let is_saved = format!("SELECT (commit_time > '{since}') IS TRUE FROM walpost.checkpoint");
     eventually("the second's checkpoint", || rig.value(&is_saved) == "t");
     second.kill9().unwrap();
     wait_until_ready(&first);

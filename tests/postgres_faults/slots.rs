@@ -23,7 +23,7 @@ pub(super) fn dated(label: &str) -> Rig {
 /// Does something while the relay is frozen and its walsender gone, and lets the relay go on. What it has published is checkpointed before, so that no
 /// fill repeats it.
 pub(super) fn behind_its_back(rig: &Rig, relay: &Relay, deed: impl FnOnce()) {
-    let is_checkpointed = "SELECT commit_time >= (SELECT max(made) FROM outbox) FROM walpost.checkpoint";
+    let is_checkpointed = "SELECT (commit_time >= (SELECT max(made) FROM outbox)) IS TRUE FROM walpost.checkpoint";
     eventually("a checkpoint behind the rows", || rig.value(is_checkpointed) == "t");
     relay.sigstop().unwrap();
     let walsender = rig.walsender().unwrap();
