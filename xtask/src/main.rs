@@ -56,7 +56,7 @@ Commands:
   services status          Say which of them run.
   services down            Stop them and remove their data.
   bench [OPTION…]          Measure drain rate, cost, memory, restart and latency beside pg_recvlogical and a bare producer, and write
-                           every figure, a page and its charts. Installs what it needs, as `test` does; takes about half an hour. Options:
+                           every figure, a page and its charts. Installs what it needs, as `test` does; takes up to 40 minutes. Options:
                              --peers               a real Debezium too, as it comes and tuned
                              --only A,B            these workloads: singles, fifties, 2kb, 20kb, other-wal, one-transaction, 20-topics,
                                                    500-topics, shards, kill, latency-500, latency-5000, other-wal-live, instructions
