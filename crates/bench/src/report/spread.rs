@@ -24,9 +24,12 @@ impl Spread {
     }
 }
 
-/// With commas between the thousands.
+/// With commas between the thousands, and no sign before a zero.
 pub(crate) fn number(value: impl Into<f64>, decimals: usize) -> String {
     let mut text = format!("{:.decimals$}", value.into());
+    if text.bytes().all(|byte| b"-0.".contains(&byte)) {
+        text.retain(|sign| sign != '-');
+    }
     let digits = usize::from(text.starts_with('-'))..text.find('.').unwrap_or(text.len());
     for place in digits.skip(1).rev().skip(2).step_by(3) {
         text.insert(place, ',');
@@ -46,8 +49,8 @@ mod tests {
     }
 
     #[test]
-    fn thousands_are_set_apart() {
-        let written = [0.0, -100.0, 999.99, 1_234_567.0].map(|value| number(value, 1));
+    fn thousands_are_set_apart_and_zero_has_no_sign() {
+        let written = [-0.01, -100.0, 999.99, 1_234_567.0].map(|value| number(value, 1));
         assert_eq!(written, ["0.0", "-100.0", "1,000.0", "1,234,567.0"]);
     }
 }

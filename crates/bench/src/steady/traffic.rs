@@ -45,9 +45,13 @@ impl Traffic {
     /// The schedule begins in a moment.
     pub(super) fn new(entry: &Entry<'_>, first: u32, pace: Pace) -> Result<Self> {
         let topics = entry.topics()?;
-        let producer = || topics.client().set("linger.ms", "0").set("socket.nagle.disable", "true").create();
-        let producer =
-            (entry.contestant == Contestant::Producer).then(producer).transpose().context("cannot make a producer")?;
+        let mut client = topics.client();
+        // Five as in Kafka's Java client. Without a limit each record is a request, and thousands a second swamp the broker.
+        client.set("linger.ms", "0").set("max.in.flight", "5").set("socket.nagle.disable", "true");
+        let producer = (entry.contestant == Contestant::Producer)
+            .then(|| client.create())
+            .transpose()
+            .context("cannot make a producer")?;
         Ok(Self {
             url: entry.outbox.database.url(),
             first,
