@@ -209,8 +209,18 @@ pub(crate) fn instead_of_java(name: &str) -> Option<&'static str> {
 
 /// Whether this property says how brokers are reached, which means the same to every kind of client.
 pub(crate) fn is_about_connecting(name: &str) -> bool {
-    const PREFIXES: &[&str] =
-        &["bootstrap.", "security.", "sasl.", "ssl.", "enable.ssl.", "enable.sasl.", "socket.", "broker.", "client."];
+    const PREFIXES: &[&str] = &[
+        "bootstrap.",
+        "security.",
+        "sasl.",
+        "ssl.",
+        "enable.ssl.",
+        "enable.sasl.",
+        "socket.",
+        "reconnect.",
+        "broker.",
+        "client.",
+    ];
     PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }
 

@@ -54,7 +54,6 @@ const DEFAULTS: &[(&str, &str)] = &[
     // Kafka's Java client: max.request.size.
     ("message.max.bytes", "1048576"),
     ("socket.keepalive.enable", "true"),
-    RECONNECT_BACKOFF,
     // librdkafka's 10 s would be added to every outage.
     ("reconnect.backoff.max.ms", "2000"),
     // Kafka's Java client does the same. A broker hangs up after ten idle minutes, and that would look like an outage.
@@ -63,10 +62,6 @@ const DEFAULTS: &[(&str, &str)] = &[
     // moments between a topic's creation and its arrival in the metadata of every broker have to be bridged.
     ("topic.metadata.propagation.max.ms", "5000"),
 ];
-
-/// Half of it lies between a client's connection to the bootstrap and the next (`rd_kafka_connect_any`): by librdkafka's default 50 ms, for each of
-/// the clients that a start makes one after the other.
-pub(crate) const RECONNECT_BACKOFF: (&str, &str) = ("reconnect.backoff.ms", "20");
 
 const TIMEOUT: &str = "transaction.timeout.ms";
 

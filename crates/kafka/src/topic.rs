@@ -18,7 +18,7 @@ use tracing::debug;
 use crate::context::is_rejection;
 use crate::letters::beside_the_loop;
 use crate::properties;
-use crate::settings::{RECONNECT_BACKOFF, Settings};
+use crate::settings::Settings;
 
 /// How long a broker may take to answer, how long nothing may come, and how long the whole of a small topic may take.
 const ANSWER: Duration = Duration::from_secs(30);
@@ -418,6 +418,8 @@ impl ConsumerContext for Quiet {}
 /// How brokers are reached, as the producer reaches them, and nothing else of the producer.
 fn config(settings: &Settings, servers: Option<&str>) -> ClientConfig {
     let mut config = ClientConfig::new();
+    // Half of it lies between the connection to the bootstrap and the next (`rd_kafka_connect_any`), and a start makes one reader after the other.
+    config.set("reconnect.backoff.ms", "20");
     config.extend(settings.connecting().map(|(name, value)| (name.to_owned(), value.to_owned())));
     if let Some(servers) = servers {
         config.set("bootstrap.servers", servers);
@@ -428,7 +430,6 @@ fn config(settings: &Settings, servers: Option<&str>) -> ClientConfig {
         .set("enable.auto.commit", "false")
         .set("enable.auto.offset.store", "false")
         .set("enable.partition.eof", "true")
-        .set(RECONNECT_BACKOFF.0, RECONNECT_BACKOFF.1)
         // A broker that has nothing more would otherwise let half a second pass before it says so, and before the client can ask for something else.
         .set("fetch.wait.max.ms", "10")
         // By default librdkafka reads 64 MiB ahead, and then rests for a second. A fetch is counted as it is compressed, and held as it is not; a

@@ -201,8 +201,8 @@ section! {
         /// The topic of the store `kafka`, which `walpost init` makes with one partition, and with as many replicas as the brokers give by default.
         topic: Text = Text::from("walpost.checkpoint"), "\"orders.checkpoint\"" | "\"walpost.checkpoint\"";
         /// With the store `kafka`: a group of events is committed with its checkpoint at the first end of a source transaction after this
-        /// time, and at once when nothing more is waiting. In a backlog it may take longer: a tenth of the time that its events have waited
-        /// already, up to a second. `interval_ms` and `events` mean nothing then.
+        /// time, and at once when nothing more is waiting. In a backlog it may take longer, whatever is set here: a tenth of the time that its events have
+        /// waited already, up to a second or a quarter of `transaction.timeout.ms`. `interval_ms` and `events` mean nothing then.
         group_interval_ms: Millis = Millis(100), "20" | "100";
         /// The same after so many events. A larger source transaction is a group of its own.
         group_events: u64 = 50_000, "500" | "50000";

@@ -9,7 +9,7 @@ use tracing::info;
 
 use crate::client::Client;
 
-/// How long brokers may take to answer. Who is not answered asks again with another record.
+/// How long brokers may take to answer. Who is not answered asks again with another record, or where a number is known, at the next recount.
 const ANSWER_TIME: Duration = Duration::from_secs(2);
 
 /// A topic by its number, and how many partitions it has, if brokers say so.
