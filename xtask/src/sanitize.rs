@@ -23,8 +23,8 @@ pub(crate) fn run(filters: &[&str]) -> Result<()> {
     // Unoptimised it is built in a fraction of the time.
     cargo.args(["--config", "profile.dev.package.'*'.opt-level=0", "--"]).args(filters);
     cargo.env("RUSTFLAGS", "-Zsanitizer=address").env_remove("CARGO_ENCODED_RUSTFLAGS");
-    // A leak is known by its last four callers, which librdkafka keeps no frame pointers to. Tests run in the folder of their crate.
-    cargo.env("ASAN_OPTIONS", "fast_unwind_on_malloc=0:malloc_context_size=4");
+    // A leak is known by its last callers, which librdkafka keeps no frame pointers to. Tests run in the folder of their crate.
+    cargo.env("ASAN_OPTIONS", "fast_unwind_on_malloc=0:malloc_context_size=6");
     cargo.env("LSAN_OPTIONS", "suppressions=tests/leaks.supp");
     let status = interrupt::run(cargo.env("CFLAGS", "-fsanitize=address").env("LDFLAGS", "-fsanitize=address"))?;
     ensure!(status.success(), "the tests under AddressSanitizer: {status}");
