@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use walpost_testkit::chaos::{Fault, Options, Outcome, PAUSE, Step, Store, run};
 use walpost_testkit::checker::Repeats;
+use walpost_testkit::proxy::Cut;
+use walpost_testkit::servers::shared_postgres;
 
-use crate::rig::WALPOST;
+use crate::rig::{Rig, WALPOST, breakable_kafka, eventually};
 
 /// One fault for each process, each proxy, and what only a checker finds: repeats.
 const FAULTS: [Fault; 8] = [
@@ -56,4 +58,29 @@ fn a_short_run_of_faults_by_transactions_of_kafka_loses_nothing_and_repeats_noth
     // A debug build does not keep up with more, and would be waited for in front of each fault.
     let outcome = assert_good(&FAULTS_ONCE, Store::Kafka, Repeats::Forbidden, 8 * PAUSE);
     assert_eq!(outcome.repeats, 0, "{outcome}");
+}
+
+/// The chaos checker allows duplicates by the proxy's count, so that count must be right against a real broker.
+#[test]
+#[ignore = "slow: starts a broker of its own"]
+fn the_proxy_counts_the_records_that_a_refusal_leaves_unacknowledged() {
+    let kafka = breakable_kafka();
+    let network = kafka.network();
+    network.listen_to_kafka();
+    let mut rig = Rig::ready_on(shared_postgres(), kafka.endpoint(), "abandoned", &["public.outbox"]);
+    rig.reach_kafka_by_network(&kafka);
+    let _relay = rig.start_streaming();
+    rig.insert("key", 0, 1);
+    rig.assert_delivered(Repeats::Forbidden);
+    let (earlier, withheld) = (network.abandoned().len(), network.kept_back());
+    network.mute();
+    rig.insert("key", 1, 1);
+    eventually("a withheld acknowledgement", || network.kept_back().since(&withheld).count() > 0);
+    // The broker has written the record, and will refuse the retry.
+    rig.limit_records(64);
+    network.cut(Cut::Reset);
+    network.pass();
+    eventually("the refusal", || network.abandoned().len() > earlier);
+    let records: Vec<usize> = network.abandoned()[earlier..].iter().map(|abandoned| abandoned.records).collect();
+    assert_eq!(records, [1]);
 }

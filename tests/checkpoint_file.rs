@@ -34,10 +34,10 @@ fn a_start_on_a_checkpoint_file_that_cannot_be_used_ends_with_a_code_of_its_own_
     let good = fs::read(&path).unwrap();
     let newer = String::from_utf8(good.clone()).unwrap().replace("\"format_version\": 1", "\"format_version\": 2");
     let cases: [(&[u8], &[&str]); 4] = [
-        (&good[..good.len() / 2], &["is damaged", "walpost checkpoint adopt-slot"]),
-        (b"", &["is damaged: it is empty", "walpost checkpoint adopt-slot"]),
-        (b"{\"checksum\": \"\", \"checkpoint\": {}}", &["is damaged", "walpost checkpoint adopt-slot"]),
-        (newer.as_bytes(), &["has format 2", "run the walpost that wrote it"]),
+        (&good[..good.len() / 2], &["[checkpoint_damaged]", "walpost checkpoint adopt-slot"]),
+        (b"", &["[checkpoint_damaged] … empty", "walpost checkpoint adopt-slot"]),
+        (b"{\"checksum\": \"\", \"checkpoint\": {}}", &["[checkpoint_damaged]", "walpost checkpoint adopt-slot"]),
+        (newer.as_bytes(), &["[checkpoint_format_newer] … 2"]),
     ];
     for (content, words) in cases {
         fs::write(&path, content).unwrap();
@@ -47,11 +47,12 @@ fn a_start_on_a_checkpoint_file_that_cannot_be_used_ends_with_a_code_of_its_own_
     }
     fs::remove_file(&path).unwrap();
     fs::create_dir(&path).unwrap();
-    rig.call(&["run"]).assert_said(REFUSED, &["Is a directory", "correct checkpoint.path"]);
+    rig.call(&["run"]).assert_said(REFUSED, &["Is a directory", "[checkpoint_file_failed] … checkpoint.path"]);
     fs::remove_dir(&path).unwrap();
     fs::rename(path.parent().unwrap(), rig.walpost.folder().join("elsewhere")).unwrap();
     for command in [&["run"][..], &["init"], &["checkpoint", "forget"], &["checkpoint", "adopt-slot"]] {
-        rig.call(command).assert_said(REFUSED, &["No such file or directory", "make its folder"]);
+        rig.call(command)
+            .assert_said(REFUSED, &["No such file or directory", "[checkpoint_file_failed] … checkpoint.path"]);
     }
     fs::create_dir(path.parent().unwrap()).unwrap();
     fs::write(&path, b"damaged").unwrap();
@@ -72,10 +73,10 @@ fn a_relay_whose_checkpoints_folder_goes_away_publishes_on_and_connects_again_un
     fs::rename(path.parent().unwrap(), &away).unwrap();
     rig.insert("key", 0, 10);
     rig.assert_delivered(Repeats::Forbidden);
-    relay.wait_for_log("cannot be read", LIMIT).unwrap();
+    relay.wait_for_log("[checkpoint_file_failed]", LIMIT).unwrap();
     let holder = rig.walsender().unwrap();
     rig.sql(&format!("SELECT pg_terminate_backend({holder})"));
-    relay.wait_for_log("trying again", LIMIT).unwrap();
+    relay.wait_for_log("[reconnecting]", LIMIT).unwrap();
     rig.insert("key", 10, 10);
     fs::rename(&away, path.parent().unwrap()).unwrap();
     eventually("the relay to stream again", || rig.walsender().is_some_and(|pid| pid != holder));

@@ -6,9 +6,11 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use walpost_testkit::checker::Repeats;
+use walpost_testkit::relay::Says;
 
 use crate::config::Folder;
 use crate::rig::{LIMIT, Rig};
+use crate::wording;
 
 /// What the binary said, and its exit code.
 struct Said {
@@ -56,13 +58,13 @@ fn help_names_every_command_with_examples_and_exit_codes() {
         "config",
         "Examples:",
         "walpost init -c",
-        "Exit codes:",
+        wording::HELP_EXIT_CODES,
         "The configuration is wrong",
     ] {
-        assert!(output.contains(part), "{part}: {output}");
+        assert!(output.says(part), "{part}: {output}");
     }
     let run = walpost(&["run", "--help"], &[]);
-    assert!(run.output.contains("WALPOST_CONFIG") && run.output.contains("Exit codes:"), "{}", run.output);
+    assert!(run.output.contains("WALPOST_CONFIG") && run.output.says(wording::HELP_EXIT_CODES), "{}", run.output);
 }
 
 #[test]
@@ -72,16 +74,16 @@ fn completions_and_manual_pages_come_from_the_program_itself() {
     {
         let Said { code, output, errors } = walpost(&["completions", shell], &[]);
         assert_eq!((code, errors.as_str()), (0, ""), "{shell}");
-        assert!(output.contains(word), "{shell}: {output}");
+        assert!(output.says(word), "{shell}: {output}");
     }
     let folder = Folder::new();
     let man = folder.path().join("man");
     std::fs::create_dir(&man).unwrap();
     assert_eq!(walpost(&["man", &man.display().to_string()], &[]).code, 0);
     let page = std::fs::read_to_string(man.join("walpost-run.1")).unwrap();
-    assert!(page.contains("Publishes the outbox until SIGTERM"), "{page}");
+    assert!(page.contains("SIGTERM"), "{page}");
     let Said { code, errors, .. } = walpost(&["man", "/no/such/folder"], &[]);
-    assert!(code == 2 && errors.contains("name a folder that exists"), "{code}: {errors}");
+    assert!(code == 2 && errors.says("[output_failed]"), "{code}: {errors}");
 }
 
 #[test]
@@ -99,20 +101,20 @@ fn what_cannot_be_understood_ends_with_2_and_says_so_on_standard_error() {
         (&["init", "-c"], "--config"),
         (&["checkpoint"], "adopt-slot"),
         (&["checkpoint", "copy"], "--to"),
-        (&["checkpoint", "copy", "--to", "slot"], "write postgres, kafka, or file: and a path"),
+        (&["checkpoint", "copy", "--to", "slot"], "postgres … kafka … file:"),
         (&["dlq"], "replay"),
         (&["dlq", "show"], "<ID>"),
-        (&["dlq", "show", "abc"], "write the number that `walpost dlq list` shows"),
-        (&["config", "check", "walpost.toml"], "name the file with -c: -c walpost.toml"),
+        (&["dlq", "show", "abc"], "walpost dlq list"),
+        (&["config", "check", "walpost.toml"], "-c walpost.toml"),
         (&["import", "debezium", "a.json", "-c", "walpost.toml"], "--checkpoint"),
         (&["dlq", "list", "--state", "gone"], "[possible values: waiting, replay, drop, sent, dropped]"),
         (&["dlq", "list", "--since", "yesterday"], "90s, 30m, 2h, 7d"),
-        (&["dlq", "list", "--outbox", "a.b.c"], "more than two parts"),
+        (&["dlq", "list", "--outbox", "a.b.c"], "a.b.c … schema.table"),
     ];
     for (arguments, expected) in cases {
         let Said { code, output, errors } = walpost(arguments, &[]);
         assert_eq!((code, output.as_str()), (2, ""), "{arguments:?}: {errors}");
-        assert!(errors.contains(expected), "{arguments:?}: {errors}");
+        assert!(errors.says(expected), "{arguments:?}: {errors}");
     }
 }
 
@@ -132,14 +134,14 @@ fn every_fault_of_a_configuration_is_a_line_and_the_code_is_3() {
         assert_eq!((code, output.as_str()), (3, ""), "{arguments:?}");
         let lines: Vec<_> = errors.lines().collect();
         assert_eq!(lines.len(), 5, "{errors}");
-        assert!(lines[0].starts_with(&format!("{path}:1:1: source.url: the database is missing")), "{errors}");
+        assert!(lines[0].starts_with(&format!("{path}:1:1: source.url: [config_missing_key]")), "{errors}");
+        assert!(lines[1].says(&format!("{path}:2:1: source.slto: [config_unknown_key] … `slot`")), "{errors}");
         assert!(
-            lines[1].starts_with(&format!("{path}:2:1: source.slto: there is no such key; did you mean `slot`?")),
+            lines[2].starts_with(&format!("{path}:3:1: source.slot: [config_invalid_value] \"My-Slot\"")),
             "{errors}"
         );
-        assert!(lines[2].starts_with(&format!("{path}:3:1: source.slot: \"My-Slot\"")), "{errors}");
-        assert!(lines[3].starts_with(&format!("{path}: outbox: there is none")), "{errors}");
-        assert!(lines[4].starts_with(&format!("{path}: sink.type: it is missing")), "{errors}");
+        assert!(lines[3].starts_with(&format!("{path}: outbox: [config_missing_key]")), "{errors}");
+        assert!(lines[4].starts_with(&format!("{path}: sink.type: [config_missing_key]")), "{errors}");
     }
 }
 
@@ -183,7 +185,7 @@ fn warnings_do_not_keep_a_configuration_from_being_good() {
     assert!(output.contains("good") && !output.contains("hunter2") && !errors.contains("hunter2"), "{output}{errors}");
     let lines: Vec<_> = errors.lines().collect();
     assert_eq!(lines.len(), 2, "{errors}");
-    assert!(lines[0].contains("chmod 600") && lines[1].contains("public.outbox is meant"), "{errors}");
+    assert!(lines[0].contains("chmod 600") && lines[1].says("[config_schema_assumed] … public.outbox"), "{errors}");
     std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600)).unwrap();
     assert_eq!(walpost(&["config", "check", "-c", &path], &[]).errors.lines().count(), 1);
 }
@@ -192,8 +194,7 @@ fn warnings_do_not_keep_a_configuration_from_being_good() {
 fn a_server_that_cannot_be_reached_is_named_alike_by_every_command_and_the_code_is_12() {
     let folder = Folder::new();
     let path = folder.write("walpost.toml", LEAST);
-    let sentence = "PostgreSQL at 127.0.0.1:1 (database \"app\", user \"walpost\") cannot be reached: Connection refused; start \
-                    PostgreSQL, or correct host and port in source.url";
+    let sentence = r#"[postgres_unreachable] … 127.0.0.1:1 … "app" … "walpost" … Connection refused … source.url"#;
     for arguments in [
         &["init"][..],
         &["repair"],
@@ -204,13 +205,13 @@ fn a_server_that_cannot_be_reached_is_named_alike_by_every_command_and_the_code_
     ] {
         let Said { code, errors, .. } = walpost(&[arguments, &["-c", &path]].concat(), &[]);
         assert_eq!(code, 12, "{arguments:?}: {errors}");
-        assert_eq!(errors.matches(sentence).count(), 1, "{arguments:?}: {errors}");
-        assert_eq!(errors.matches("start PostgreSQL").count(), 1, "{arguments:?}: {errors}");
+        assert_eq!(errors.count_lines(sentence), 1, "{arguments:?}: {errors}");
+        assert_eq!(errors.matches("source.url").count(), 1, "{arguments:?}: {errors}");
     }
     for (command, code) in [("status", 10), ("check", 5)] {
         let said = walpost(&[command, "-c", &path], &[]);
         assert_eq!(said.code, code, "{command}: {}", said.output);
-        assert_eq!(said.output.matches(sentence).count(), 1, "{command}: {}", said.output);
+        assert_eq!(said.output.count_lines(sentence), 1, "{command}: {}", said.output);
     }
 }
 
@@ -221,10 +222,7 @@ fn brokers_that_cannot_be_reached_are_named_and_the_code_is_12() {
     let path = folder.write("walpost.toml", &LEAST.replace("[sink]\ntype = \"stdout\"\n", kafka));
     let Said { code, errors, .. } = walpost(&["dlq", "list", "-c", &path], &[]);
     assert_eq!(code, 12, "{errors}");
-    assert!(
-        errors.contains("Kafka at 127.0.0.1:1 cannot be reached: ") && errors.contains("; start Kafka, or"),
-        "{errors}"
-    );
+    assert!(errors.says("[kafka_unreachable] … 127.0.0.1:1") && errors.contains("bootstrap.servers"), "{errors}");
 }
 
 /// What a command ends with and says on standard error, where its standard output is this.
@@ -242,7 +240,7 @@ fn assert_output_is_missed(commands: &[&[&str]]) {
         let full = File::options().write(true).open("/dev/full").unwrap();
         let (code, errors) = written_into(full, arguments);
         assert_eq!(code, Some(8), "{arguments:?}: {errors}");
-        assert!(errors.contains("error: standard output cannot be written: No space left"), "{arguments:?}: {errors}");
+        assert!(errors.says("error: … [output_failed] … No space left"), "{arguments:?}: {errors}");
         let (reader, writer) = std::io::pipe().unwrap();
         drop(reader);
         let (code, errors) = written_into(writer, arguments);
@@ -302,5 +300,5 @@ fn output_that_cannot_be_written_is_told_by_every_command_that_asks_the_database
     // A command that has not gone well keeps its code.
     let full = File::options().write(true).open("/dev/full").unwrap();
     let (code, errors) = written_into(full, &["status", "--json", "-c", &path]);
-    assert!(code == Some(10) && errors.contains("standard output cannot be written"), "{code:?}: {errors}");
+    assert!(code == Some(10) && errors.says("[output_failed]"), "{code:?}: {errors}");
 }

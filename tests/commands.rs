@@ -14,6 +14,7 @@ use walpost_testkit::servers::{
 
 use crate::dead_letters::{insert_large, wait_for_open};
 use crate::rig::{LIMIT, Rig, WALPOST, eventually};
+use crate::wording;
 
 /// Everything that `init` could have made, in one text.
 fn traces(rig: &Rig) -> String {
@@ -50,12 +51,12 @@ fn a_dry_run_shows_the_sql_and_changes_nothing() {
     let ended = rig.call(&["init", "--with-outbox", "--dry-run"]);
     let statements = ["CREATE TABLE", "CREATE PUBLICATION", "walpost.checkpoint", "pg_create_logical_replication_slot"];
     ended.assert_said(0, &statements);
-    ended.assert_said(0, &["-- nothing was run"]);
+    ended.assert_said(0, &[wording::INIT_DRY_RUN]);
     assert_eq!(traces(&rig), before);
     // What is shown is what is run: by hand it does the same.
     rig.sql(&ended.output);
     let ended = rig.call(&["init"]);
-    ended.assert_said(0, &["-- everything is there already", "first checkpoint at"]);
+    ended.assert_said(0, &[wording::INIT_NOTHING_TO_DO, wording::INIT_FIRST_CHECKPOINT]);
 }
 
 #[test]
@@ -64,11 +65,11 @@ fn init_shows_what_it_runs_and_does_nothing_the_second_time() {
     let first = rig.call(&["init"]);
     let name = rig.database.name();
     let publication = format!("CREATE PUBLICATION \"{name}\" FOR TABLE \"public\".\"outbox\"");
-    first.assert_said(0, &[&publication, "publish = 'insert'", "first checkpoint at", "walpost run"]);
+    first.assert_said(0, &[&publication, "publish = 'insert'", wording::INIT_FIRST_CHECKPOINT, "walpost run"]);
     let (made, checkpoint) = (traces(&rig), rig.value("SELECT position FROM walpost.checkpoint"));
     rig.insert("key", 0, 10);
     let second = rig.call(&["init"]);
-    second.assert_said(0, &["-- everything is there already", "the checkpoint stays as it is"]);
+    second.assert_said(0, &[wording::INIT_NOTHING_TO_DO, wording::INIT_CHECKPOINT_KEPT]);
     assert!(!second.output.contains("CREATE"), "{}", second.output);
     assert_eq!((traces(&rig), rig.value("SELECT position FROM walpost.checkpoint")), (made, checkpoint));
     publish_and_stop(&rig, 10);
@@ -83,7 +84,7 @@ fn init_adds_an_outbox_to_a_publication_that_a_relay_reads_and_counts_nothing_tw
     // Also while the relay still runs, which is when an outbox is usually added.
     let ended = rig.call(&["init"]);
     let alter = format!("ALTER PUBLICATION \"{}\" ADD TABLE \"public\".\"added\"", rig.database.name());
-    ended.assert_said(0, &[&alter, "the checkpoint stays as it is"]);
+    ended.assert_said(0, &[&alter, wording::INIT_CHECKPOINT_KEPT]);
     assert_eq!(published(&rig), ["added", "outbox"]);
     relay.stop(LIMIT).unwrap().assert_success();
     let relay = rig.start_streaming();
@@ -107,7 +108,7 @@ fn a_publication_for_all_tables_is_refused_and_nothing_is_made() {
 fn rows_from_before_the_slot_are_counted_named_and_not_published() {
     let rig = Rig::with_tables("before", &["public.outbox"]);
     rig.insert("old", 0, 3);
-    rig.call(&["init"]).assert_said(0, &["3 rows that stand in public.outbox from before the slot are not published"]);
+    rig.call(&["init"]).assert_said(0, &["[rows_before_slot] … 3 … public.outbox"]);
     rig.sql("DELETE FROM outbox");
     publish_and_stop(&rig, 0);
 }
@@ -120,10 +121,10 @@ fn the_reference_table_is_made_under_a_quoted_name_of_mixed_case_and_published()
     let topic = rig.add_table(table, "events", &[]);
     for arguments in [&["init"] as &[_], &["init", "--dry-run"]] {
         let refused = rig.call(arguments);
-        refused.assert_said(4, &["error: the outbox table", "does not exist", "walpost init --with-outbox"]);
+        refused.assert_said(4, &["error: … [outbox_table_missing]", "walpost init --with-outbox"]);
         assert_eq!(refused.output, "", "SQL that does not run is not shown");
     }
-    rig.call(&["init", "--with-outbox"]).assert_said(0, &[table, "first checkpoint"]);
+    rig.call(&["init", "--with-outbox"]).assert_said(0, &[table, wording::INIT_FIRST_CHECKPOINT]);
     let relay = rig.start_streaming();
     rig.sql(&format!(
         "INSERT INTO {table} (aggregatetype, aggregateid, type, payload) VALUES ('order', '7', 'Placed', '{{\"a\": 1}}')"
@@ -149,13 +150,13 @@ fn a_role_whose_transactions_are_read_only_by_default_prepares_the_database_and_
         config.set("source", "url", &toml_string(&url)).set("sink.kafka", "compression.type", r#""none""#)
     });
     rig.limit_records(5_000);
-    rig.call(&["init"]).assert_said(0, &["first checkpoint at", "walpost run"]);
+    rig.call(&["init"]).assert_said(0, &[wording::INIT_FIRST_CHECKPOINT, "walpost run"]);
     let relay = rig.start_streaming();
     insert_large(&rig, "large", 0, 9_000);
     rig.insert("key", 0, 10);
     wait_for_open(&rig, 1);
     rig.limit_records(1_000_000);
-    rig.call(&["dlq", "replay", "--all", "--yes"]).assert_said(0, &["1 letter is marked"]);
+    rig.call(&["dlq", "replay", "--all", "--yes"]).assert_said(0, &[&wording::marked(1)]);
     rig.assert_delivered(Repeats::Forbidden);
     relay.stop(LIMIT).unwrap().assert_success();
     rig.call(&["repair", "--adopt-slot", "--yes"]).assert_success();
@@ -170,17 +171,13 @@ fn init_on_a_server_without_room_for_a_slot_names_the_setting_and_the_slots_and_
          SELECT pg_create_logical_replication_slot('forgotten', 'pgoutput')",
     );
     let before = traces(&rig);
-    let words = [
-        "all 2 replication slots are taken",
-        "forgotten (nobody reads it), standby (nobody reads it)",
-        "max_replication_slots",
-    ];
+    let words = ["[slots_exhausted] … 2", "forgotten … standby", "max_replication_slots"];
     rig.call(&["init"]).assert_said(4, &words);
     rig.call(&["check"]).assert_said(5, &words);
     assert_eq!(traces(&rig), before);
     rig.sql("SELECT pg_drop_replication_slot('forgotten')");
     rig.init();
-    rig.call(&["init"]).assert_said(0, &["everything is there already"]);
+    rig.call(&["init"]).assert_said(0, &[wording::INIT_NOTHING_TO_DO]);
 }
 
 #[test]
@@ -190,16 +187,16 @@ fn before_a_first_start_status_says_how_to_prepare_the_database_and_speaks_of_no
     let asked = |words: &[&str]| {
         let ended = rig.call(&["status"]);
         ended.assert_said(10, words);
-        assert!(!ended.output.contains("repair") && !ended.output.contains("passed over"), "{}", ended.output);
+        assert!(!ended.output.contains("repair") && !ended.output.contains("--fill"), "{}", ended.output);
     };
-    asked(&["outbox public.outbox: the table does not exist", "walpost init --with-outbox"]);
+    asked(&["[outbox_table_missing] … public.outbox", "walpost init --with-outbox"]);
     rig.call(&["init", "--dry-run", "--with-outbox"]).assert_success();
     rig.sql(
         "CREATE TABLE outbox (id uuid PRIMARY KEY, aggregatetype text, aggregateid text, type text, payload jsonb)",
     );
-    asked(&["the publication", "does not exist; run: walpost init"]);
+    asked(&["[publication_missing] … walpost init"]);
     rig.sql(&format!("CREATE PUBLICATION {}", rig.database.name()));
-    asked(&["outbox public.outbox: no publication", "walpost init, which adds it"]);
+    asked(&["[outbox_not_published] … public.outbox", "walpost init"]);
 }
 
 #[test]
@@ -231,10 +228,10 @@ fn a_role_that_may_only_log_in_replicate_and_write_our_own_tables_can_run() {
     );
     rig.sql(&format!("GRANT USAGE ON SCHEMA walpost TO {role}"));
     rig.sql(&format!("GRANT SELECT, INSERT, UPDATE, DELETE ON walpost.checkpoint, walpost.dead_letter TO {role}"));
-    rig.call(&["check"]).assert_said(0, &["nothing keeps relay"]);
+    rig.call(&["check"]).assert_said(0, &[wording::CHECK_PASSED]);
     publish_and_stop(&rig, 0);
     rig.call(&["checkpoint", "show"]).assert_success();
-    rig.call(&["init"]).assert_said(0, &["-- everything is there already"]);
+    rig.call(&["init"]).assert_said(0, &[wording::INIT_NOTHING_TO_DO]);
 }
 
 #[test]
@@ -244,7 +241,13 @@ fn a_role_that_lacks_the_rights_for_init_is_told_all_of_them_and_nothing_is_made
     rig.sql(&format!("ALTER ROLE {role} NOREPLICATION"));
     let before = traces(&rig);
     let replicate = format!("ALTER ROLE \"{role}\" REPLICATION");
-    let words = ["error: the role", "GRANT CREATE", "does not own public.outbox", "init --dry-run", &replicate];
+    let words = [
+        "error: … [role_lacks_create]",
+        "GRANT CREATE",
+        "[role_not_table_owner] … public.outbox",
+        "init --dry-run",
+        &replicate,
+    ];
     let refused = rig.call(&["init"]);
     refused.assert_said(4, &words);
     assert_eq!(refused.output, "", "SQL that does not run is not shown");
@@ -263,9 +266,9 @@ fn a_role_that_lacks_the_rights_for_init_is_told_all_of_them_and_nothing_is_made
 fn check_names_columns_whose_types_cannot_play_their_roles() {
     let rig = Rig::ready("types", &["public.outbox"]);
     rig.sql("CREATE DOMAIN label AS text; ALTER TABLE outbox ALTER type TYPE label, ALTER aggregateid TYPE label");
-    rig.call(&["check"]).assert_said(0, &["nothing keeps relay"]);
+    rig.call(&["check"]).assert_said(0, &[wording::CHECK_PASSED]);
     rig.sql("ALTER TABLE outbox ALTER aggregatetype TYPE numeric USING 1");
-    rig.call(&["check"]).assert_said(5, &["aggregatetype", "1700", "change the column's type"]);
+    rig.call(&["check"]).assert_said(5, &["aggregatetype", "1700", "[column_type_unusable]"]);
 }
 
 #[test]
@@ -277,10 +280,10 @@ fn a_table_that_no_row_could_be_published_of_is_refused_at_the_start_and_not_whi
     rig.call(&["init"]).assert_said(4, &[r#"column "kind""#, r#"column "n""#]);
     rig.sql(&format!("ALTER PUBLICATION {} ADD TABLE second", rig.database.name()));
     let words = [
-        r#"column "kind", which option "table.fields.additional.placement" asks for"#,
-        r#"column "n" of public.second cannot be"#,
+        "[column_missing] … \"kind\" … table.fields.additional.placement",
+        r#"[column_type_unusable] … "n" … public.second"#,
         "public.second",
-        "2 faults",
+        "[outbox_unroutable] … 2",
     ];
     rig.call(&["run"]).assert_said(4, &words);
     rig.sql("ALTER TABLE second ADD kind text, ALTER n TYPE int USING 1");
@@ -299,7 +302,7 @@ fn check_names_the_slot_and_the_publication_that_are_near_those_that_do_not_exis
     rig.configure(|config| {
         config.set("source", "slot", &toml_string(&typed)).set("source", "publication", &toml_string(&typed))
     });
-    let meant = |key: &str| format!("did you mean \"{name}\"? Then correct source.{key}; otherwise run: walpost init");
+    let meant = |key: &str| format!("\"{name}\" … source.{key} … walpost init");
     rig.call(&["check"]).assert_said(5, &[&meant("slot"), &meant("publication")]);
 }
 
@@ -360,10 +363,9 @@ fn a_checkpoint_moves_to_a_file_and_back_and_each_relay_resumes_where_the_last_s
     publish_and_stop(&rig, 0);
     let position = shown(&rig);
     let year = rig.value("SELECT to_char(now() AT TIME ZONE 'UTC', 'YYYY')");
-    rig.call(&["checkpoint", "show"])
-        .assert_said(0, &[&format!("last settled commit at {year}-"), "Z (", "ms since 1970)"]);
+    rig.call(&["checkpoint", "show"]).assert_said(0, &[&format!(" {year}-"), "Z (", "1970)"]);
     let file = format!("file:{}", rig.walpost.folder().join("checkpoint").display());
-    rig.call(&["checkpoint", "copy", "--to", &file]).assert_said(0, &[&position, "was copied"]);
+    rig.call(&["checkpoint", "copy", "--to", &file]).assert_said(0, &[&position, wording::CHECKPOINT_COPIED]);
     keep_in(&mut rig, "file");
     assert_eq!(shown(&rig), position);
     rig.insert("key", 10, 10);
@@ -386,7 +388,7 @@ fn a_relay_with_nothing_but_the_slot_resumes_where_the_last_stopped() {
     publish_and_stop(&rig, 20);
     rig.call(&["checkpoint", "show"]).assert_said(0, &[&rig.slot("confirmed_flush_lsn")]);
     for action in ["forget", "adopt-slot"] {
-        rig.call(&["checkpoint", action]).assert_said(3, &["keeps nothing besides", "postgres or file"]);
+        rig.call(&["checkpoint", action]).assert_said(3, &["[checkpoint_store_is_slot]", "postgres … file"]);
     }
 }
 
@@ -404,9 +406,9 @@ fn a_relay_that_runs_is_fenced_when_its_checkpoint_is_replaced_and_goes_on_from_
         rig.value(&format!("SELECT {is_at_rest} FROM walpost.checkpoint")) == "t"
     });
     rig.call(&["checkpoint", "adopt-slot"])
-        .assert_said(0, &["now stands at the slot's", "reads the slot and starts anew"]);
+        .assert_said(0, &[wording::CHECKPOINT_ADOPTED, wording::CHECKPOINT_RELAY_RESTARTS]);
     rig.insert("key", 10, 10);
-    relay.wait_for_log("no longer ours to write", LIMIT).unwrap();
+    relay.wait_for_log("[checkpoint_fenced]", LIMIT).unwrap();
     rig.assert_delivered(Repeats::Allowed);
     relay.stop(LIMIT).unwrap().assert_success();
 }
@@ -414,17 +416,17 @@ fn a_relay_that_runs_is_fenced_when_its_checkpoint_is_replaced_and_goes_on_from_
 #[test]
 fn show_tells_what_is_there_what_is_missing_and_what_helps() {
     let rig = Rig::with_tables("shown", &["public.outbox"]);
-    rig.call(&["checkpoint", "show"]).assert_said(0, &["checkpoint: none", "does not exist", "walpost init"]);
+    rig.call(&["checkpoint", "show"]).assert_said(0, &["checkpoint: none", "[slot_missing]", "walpost init"]);
     rig.init();
     let name = rig.database.name();
     rig.call(&["checkpoint", "show"]).assert_said(0, &["checkpoint: ", name, &rig.slot("confirmed_flush_lsn")]);
-    rig.call(&["checkpoint", "forget"]).assert_said(0, &["is forgotten"]);
-    rig.call(&["checkpoint", "forget"]).assert_said(0, &["was not there"]);
-    rig.call(&["checkpoint", "show"]).assert_said(0, &["checkpoint: none", "no checkpoint"]);
-    rig.call(&["checkpoint", "copy", "--to", "postgres"]).assert_said(11, &["no checkpoint to copy"]);
+    rig.call(&["checkpoint", "forget"]).assert_said(0, &[wording::CHECKPOINT_FORGOTTEN]);
+    rig.call(&["checkpoint", "forget"]).assert_said(0, &[wording::CHECKPOINT_WAS_ABSENT]);
+    rig.call(&["checkpoint", "show"]).assert_said(0, &["checkpoint: none", "[starting_without_checkpoint]"]);
+    rig.call(&["checkpoint", "copy", "--to", "postgres"]).assert_said(11, &["[checkpoint_empty]"]);
     rig.sql(&format!("SELECT pg_drop_replication_slot('{name}')"));
-    rig.call(&["checkpoint", "adopt-slot"]).assert_said(4, &[name, "does not exist", "walpost init"]);
-    rig.call(&["checkpoint", "show"]).assert_said(0, &[&format!("{name} does not exist"), "walpost init"]);
+    rig.call(&["checkpoint", "adopt-slot"]).assert_said(4, &[name, "[slot_missing]", "walpost init"]);
+    rig.call(&["checkpoint", "show"]).assert_said(0, &[&format!("[slot_missing] … {name}"), "walpost init"]);
 }
 
 #[test]
@@ -440,7 +442,7 @@ fn a_relay_that_may_create_needs_no_init_and_makes_no_outbox() {
     relay.stop(LIMIT).unwrap().assert_success();
     publish_and_stop(&rig, 10);
     rig.add_table("public.absent", "absent", &[]);
-    rig.call(&["run"]).assert_said(4, &["public.absent", "does not exist"]);
+    rig.call(&["run"]).assert_said(4, &["public.absent", "[outbox_table_missing]"]);
 }
 
 #[test]
@@ -450,7 +452,7 @@ fn a_relay_that_may_create_waits_for_a_server_that_is_away() {
     rig.configure(|config| config.set("source", "create", "true"));
     postgres.stop(Stop::Fast, LIMIT).unwrap();
     let relay = rig.start();
-    relay.wait_for_log("trying again", LIMIT).unwrap();
+    relay.wait_for_log("[reconnecting]", LIMIT).unwrap();
     postgres.start_again().unwrap();
     eventually("the relay to stream", || rig.walsender().is_some());
     rig.insert("key", 0, 10);
@@ -556,7 +558,7 @@ fn a_relay_whose_reader_goes_away_ends_with_8_and_the_next_publishes_what_nobody
     rig.insert("key", 1, 1);
     let (code, log) = relay.ending();
     assert_eq!(code, Some(8), "{log}");
-    assert!(log.contains("standard output"), "{log}");
+    assert!(log.contains("[output_"), "{log}");
     let relay = rig.start_streaming();
     let records = relay.wait_for_output(1, LIMIT).unwrap();
     assert!(records.iter().any(|record| record.value_text().contains("\"seq\": 1")), "{records:?}");

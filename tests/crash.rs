@@ -128,12 +128,12 @@ fn stuck_relay(label: &str, stop_timeout_ms: &str) -> (Rig, Relay) {
 fn a_second_sigterm_ends_the_relay_at_once() {
     let (_rig, relay) = stuck_relay("twice", "600000");
     relay.sigterm().unwrap();
-    relay.wait_for_log("once more ends at once", LIMIT).unwrap();
+    relay.wait_for_log("[stopping]", LIMIT).unwrap();
     assert!(relay.is_running());
     relay.sigterm().unwrap();
     // Ten times as fast as it would end by itself.
     let ended = relay.wait(LIMIT).unwrap();
-    ended.assert_said(9, &["ending at once"]);
+    ended.assert_said(9, &["[stop_forced]"]);
 }
 
 #[test]
@@ -151,9 +151,9 @@ fn a_second_sigterm_ends_a_relay_whose_kafka_clients_are_at_work_by_tls_with_its
         let relay = rig.start_streaming();
         wait_until_unready(&relay, "holding", "kafka-topics.sh");
         relay.sigterm().unwrap();
-        relay.wait_for_log("once more ends at once", LIMIT).unwrap();
+        relay.wait_for_log("[stopping]", LIMIT).unwrap();
         relay.sigterm().unwrap();
-        relay.wait(LIMIT).unwrap().assert_said(9, &["ending at once"]);
+        relay.wait(LIMIT).unwrap().assert_said(9, &["[stop_forced]"]);
     }
 }
 

@@ -47,7 +47,7 @@ fn a_topic_that_gets_more_partitions_is_published_to_by_them_without_a_restart_a
     let more = 2 * PARTITIONS;
     shared_kafka().widen_topic(&format!("{}.order", rig.topic("0")), more).unwrap();
     // Nothing is written meanwhile, as the guarantees advise.
-    relay.wait_for_log("another number of partitions", LIMIT).unwrap();
+    relay.wait_for_log("[topic_partitions_changed]", LIMIT).unwrap();
     insert("after");
     rig.verdict(&rig.truth_of_lines()).assert_clean(Repeats::Forbidden);
     let mut consumer = rig.consumer();
@@ -336,7 +336,7 @@ fn updates_deletes_and_truncates_of_the_outbox_are_noted_and_publish_nothing() {
     truth.extend(&rig.database.url(), &rig.outboxes[0].truth()).unwrap();
     assert_eq!(truth.len(), 20);
     rig.verdict(&rig.with_partitions(truth)).assert_clean(Repeats::Forbidden);
-    relay.wait_for_log("were updated", LIMIT).unwrap();
+    relay.wait_for_log("[outbox_updated]", LIMIT).unwrap();
     assert!(relay.is_running());
 }
 

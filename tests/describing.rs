@@ -8,14 +8,15 @@ use walpost_postgres::ConnectionSettings;
 use walpost_postgres::describe::describe;
 use walpost_postgres::sql::Session;
 use walpost_testkit::checker::{Repeats, Truth};
+use walpost_testkit::relay::Says;
 use walpost_testkit::servers::shared_postgres;
 
 use crate::rig::{LIMIT, Rig, eventually, let_pass};
 
 /// What a relay says each time that it was told about a table.
-const DESCRIBED: &str = "the outbox is described";
+const DESCRIBED: &str = "[outbox_described]";
 /// What it says while it is not.
-const UNDESCRIBED: &str = "PostgreSQL could not be asked about the outbox";
+const UNDESCRIBED: &str = "[outbox_describe_failed]";
 
 /// A role of the relay's own that is no superuser, so that PostgreSQL can refuse it.
 fn as_a_common_role(rig: &mut Rig) -> String {
@@ -88,11 +89,11 @@ fn while_nobody_answers_the_stream_waits_and_lives_and_goes_on_afterwards() {
     let running = rig.workload().writers(2).pause(Duration::from_millis(20)).start();
     let refused = relay.wait_for_log(UNDESCRIBED, LIMIT).unwrap();
     for part in ["public.outbox", "too many connections", "[SQLSTATE 53300]"] {
-        assert!(refused.contains(part), "{refused}");
+        assert!(refused.says(part), "{refused}");
     }
     let_pass(Duration::from_secs(7));
     assert_eq!(rig.walsender(), walsender, "more than twice wal_sender_timeout: {}", relay.log());
-    assert!(!relay.log().contains(DESCRIBED));
+    assert!(!relay.log().says(DESCRIBED));
     rig.sql(&format!("ALTER ROLE {role} CONNECTION LIMIT -1"));
     relay.wait_for_log(DESCRIBED, LIMIT).unwrap();
     let _ = running.stop();
@@ -272,7 +273,7 @@ fn tables_that_inherit_from_an_outbox_are_named_wherever_an_operator_looks_for_t
     );
     let warning = "later.deep, public.urgent inherit from it";
     let told = format!("outbox public.outbox: {warning}");
-    rig.call(&["check"]).assert_said(0, &[&format!("warning: {told}"), "an outbox of its own", "PARTITION BY"]);
+    rig.call(&["check"]).assert_said(0, &[&format!("warning: {told}"), "[outbox_inheritance_child]", "PARTITION BY"]);
     rig.call(&["init"]).assert_said(0, &[&format!("-- note: {told}")]);
     let relay = rig.start_streaming();
     relay.wait_for_log(warning, LIMIT).unwrap();
@@ -301,6 +302,6 @@ fn tables_that_inherit_from_an_outbox_are_named_wherever_an_operator_looks_for_t
     for command in ["init", "check"] {
         let ended = rig.call(&[command]);
         ended.assert_success();
-        assert!(!ended.output.contains("inherit"), "{}", ended.output);
+        assert!(!ended.output.says("[outbox_inheritance_child]"), "{}", ended.output);
     }
 }

@@ -17,11 +17,12 @@ use walpost_core::record::{Headers, Record};
 use walpost_kafka::{CheckpointError, CheckpointTopic, Limits, Settings, Transactional};
 use walpost_testkit::checker::{Repeats, check};
 use walpost_testkit::consumer::{Consumer, Received};
-use walpost_testkit::relay::Relay;
+use walpost_testkit::relay::{Relay, Says};
 use walpost_testkit::servers::{KafkaEndpoint, kafka_tool, shared_kafka, shared_postgres};
 
 use crate::observe::{assert_told, value, wait_until_ready, wait_until_unready};
 use crate::rig::{LIMIT, PARTITIONS, Rig, breakable_kafka, eventually};
+use crate::wording;
 
 /// Names of one test.
 struct Stage {
@@ -142,7 +143,7 @@ fn a_topic_of_checkpoints_is_made_once_compacted_and_found_in_order() {
     assert!(runtime.block_on(store.create()).unwrap());
     assert!(!runtime.block_on(store.create()).unwrap());
     let findings = runtime.block_on(store.check());
-    assert!(findings.iter().all(|finding| finding.sentence.contains("min.insync.replicas is 1")), "{findings:?}");
+    assert!(findings.iter().all(|finding| finding.sentence.says("[topic_min_insync_one]")), "{findings:?}");
     let plain = CheckpointTopic::new(Stage::settings(&[]), "relay", &stage.topic);
     let findings = runtime.block_on(plain.check());
     assert!(findings[0].remedy.contains("--add-config cleanup.policy=compact"), "{findings:?}");
@@ -167,19 +168,19 @@ fn what_is_said_of_a_topic_of_checkpoints_that_is_missing_or_not_compacted_helps
     let store = stage.store();
     let check = || stage.runtime.block_on(store.check());
     let missing = check();
-    assert!(missing[0].sentence.contains("does not exist"), "{missing:?}");
+    assert!(missing[0].sentence.says("[topic_missing]"), "{missing:?}");
     run_as_typed(missing[0].remedy.strip_prefix("run: walpost init, or: ").unwrap());
     // This broker is the only one: to ask for two replicas in step would have the topic take nothing any more.
     let assert_made = || {
         let found = check();
         let [finding] = found.as_slice() else { panic!("{found:?}") };
-        assert!(finding.sentence.contains("min.insync.replicas is 1"), "{finding}");
+        assert!(finding.sentence.says("[topic_min_insync_one]"), "{finding}");
         assert!(finding.remedy.contains("kafka-reassign-partitions.sh"), "{finding}");
     };
     assert_made();
     shared_kafka().configure_topic(&stage.checkpoints, &[("cleanup.policy", "delete")]).unwrap();
     let deleted = check();
-    assert!(deleted[0].sentence.contains("not compacted alone"), "{deleted:?}");
+    assert!(deleted[0].sentence.says("[topic_not_compacted]"), "{deleted:?}");
     run_as_typed(&deleted[0].remedy);
     assert_made();
 }
@@ -207,7 +208,7 @@ fn what_a_zombie_left_uncommitted_is_never_seen_and_it_can_commit_no_more() {
 
     let failure = runtime.block_on(first.commit(&stage.checkpoint(20))).unwrap_err();
     assert!(first.is_fenced(), "{failure}");
-    assert!(failure.reason.contains("another instance with this relay name has taken over"), "{failure}");
+    assert!(failure.reason.says("[transaction_fenced]"), "{failure}");
     stage.publish(&mut second, 5..8);
     runtime.block_on(second.commit(&stage.checkpoint(20))).unwrap();
     assert_eq!(stage.committed(), numbers(0..8));
@@ -357,14 +358,14 @@ fn a_relay_that_slept_while_another_took_over_stands_by_and_takes_over_again() {
     wait_for_new(&mut consumer);
     first.sigstop().unwrap();
     let second = rig.start();
-    second.wait_for_log("streaming", LIMIT).unwrap();
+    second.wait_for_log("[streaming]", LIMIT).unwrap();
     wait_for_new(&mut consumer);
     let lines = first.log_lines();
     first.sigcont().unwrap();
-    first.wait_for_log_since(lines, "standing by", LIMIT).unwrap();
+    first.wait_for_log_since(lines, "[standing_by]", LIMIT).unwrap();
     wait_for_new(&mut consumer);
     second.kill9().unwrap();
-    first.wait_for_log_since(lines, "streaming", LIMIT).unwrap();
+    first.wait_for_log_since(lines, "[streaming]", LIMIT).unwrap();
     assert!(running.stop().rolled_back_rows > 0);
     consumer.read_ids(&rig.committed(), LIMIT).unwrap();
     first.stop(LIMIT).unwrap().assert_success();
@@ -377,7 +378,7 @@ fn an_idle_relay_lets_the_slot_move_and_commands_look_after_the_checkpoint() {
     rig.configure(|config| {
         config.set("checkpoint", "idle_interval_ms", "200").set("checkpoint", "idle_bytes", "\"1KiB\"")
     });
-    rig.call(&["init"]).assert_said(0, &["the checkpoint stays as it is"]);
+    rig.call(&["init"]).assert_said(0, &[wording::INIT_CHECKPOINT_KEPT]);
     rig.call(&["check"]).assert_success();
     let relay = rig.start_streaming();
     let before = rig.slot("confirmed_flush_lsn");
@@ -387,12 +388,12 @@ fn an_idle_relay_lets_the_slot_move_and_commands_look_after_the_checkpoint() {
     rig.consumer().read_ids(&rig.committed(), LIMIT).unwrap();
     relay.stop(LIMIT).unwrap().assert_success();
     // Two of init, which writes one before the slot is made, and that of the relay.
-    rig.call(&["checkpoint", "show"]).assert_said(0, &["of topic checkpoint-", "epoch 3"]);
-    rig.call(&["checkpoint", "adopt-slot"]).assert_said(0, &["now stands at the slot's"]);
+    rig.call(&["checkpoint", "show"]).assert_said(0, &["topic checkpoint-", "epoch 3"]);
+    rig.call(&["checkpoint", "adopt-slot"]).assert_said(0, &[wording::CHECKPOINT_ADOPTED]);
     let file = format!("file:{}", rig.walpost.folder().join("checkpoint").display());
-    rig.call(&["checkpoint", "copy", "--to", &file]).assert_said(0, &["was copied"]);
-    rig.call(&["checkpoint", "forget"]).assert_said(0, &["is forgotten"]);
-    rig.call(&["checkpoint", "forget"]).assert_said(0, &["was not there"]);
+    rig.call(&["checkpoint", "copy", "--to", &file]).assert_said(0, &[wording::CHECKPOINT_COPIED]);
+    rig.call(&["checkpoint", "forget"]).assert_said(0, &[wording::CHECKPOINT_FORGOTTEN]);
+    rig.call(&["checkpoint", "forget"]).assert_said(0, &[wording::CHECKPOINT_WAS_ABSENT]);
     assert_exactly_once(&rig, shared_kafka());
 }
 
@@ -464,7 +465,7 @@ fn letters_that_cannot_be_read_are_told_with_what_to_do_while_events_go_on() {
     eventually("a letter", || letters(&rig, "waiting") == 1);
     wait_until_ready(&relay);
     shared_kafka().delete_topic(&format!("letters-{}", rig.database.name())).unwrap();
-    wait_until_unready(&relay, "streaming", "marked dead letters cannot be read, for");
+    wait_until_unready(&relay, "streaming", "[dlq_requests_unreadable]");
     assert_told(&rig, &relay, "streaming", "run: walpost init");
     let before = value(&relay, "walpost_delivered_records_total", &[]);
     rig.insert("b", 0, 5);
@@ -494,9 +495,9 @@ fn a_topic_of_letters_that_takes_none_holds_the_group_and_does_not_end_the_relay
          jsonb_build_object('seq', 0, 'filling', repeat('0123456789', 900)), 0",
     );
     rig.insert("b", 1, 3);
-    let said = relay.wait_for_log("a dead letter cannot be written", LIMIT).unwrap();
+    let said = relay.wait_for_log("[dlq_write_failed]", LIMIT).unwrap();
     assert!(said.contains(&topic), "{said}");
-    assert_told(&rig, &relay, "reconnecting", "a dead letter cannot be written");
+    assert_told(&rig, &relay, "reconnecting", "[dlq_write_failed]");
     assert!(relay.is_running(), "{}", relay.log());
     shared_kafka().configure_topic(&topic, &[("max.message.bytes", "1048588")]).unwrap();
     assert_mended_and_sent(&rig, relay);
@@ -510,9 +511,9 @@ fn a_relay_that_may_create_takes_no_slot_for_a_new_one_because_the_topic_of_chec
     rig.start().wait(LIMIT).unwrap().assert_said(6, &[&topic, "run: walpost init"]);
     rig.configure(|config| config.set("source", "create", "true"));
     let ended = rig.start().wait(LIMIT).unwrap();
-    ended.assert_said(36, &["no checkpoint", "walpost checkpoint adopt-slot"]);
+    ended.assert_said(36, &["[checkpoint_missing]", "walpost checkpoint adopt-slot"]);
     // Which makes the topic.
-    rig.call(&["checkpoint", "adopt-slot"]).assert_said(0, &["now stands at the slot's"]);
+    rig.call(&["checkpoint", "adopt-slot"]).assert_said(0, &[wording::CHECKPOINT_ADOPTED]);
     let relay = rig.start_streaming();
     rig.insert("a", 1, 10);
     rig.consumer().read_ids(&rig.committed(), LIMIT).unwrap();
@@ -524,16 +525,16 @@ fn a_relay_that_may_create_takes_no_slot_for_a_new_one_because_the_topic_of_chec
 #[track_caller]
 fn assert_refused_until_adopted(rig: &Rig, from: i64) {
     rig.insert("a", from, 10);
-    let refusal = ["no checkpoint", "would come twice", "run: walpost checkpoint adopt-slot"];
+    let refusal = ["[checkpoint_missing]", "run: walpost checkpoint adopt-slot"];
     rig.start().wait(LIMIT).unwrap().assert_said(36, &refusal);
     // Nor does what is run to make what is missing write another one.
     rig.call(&["init"]).assert_said(36, &refusal);
-    rig.call(&["check"]).assert_said(5, &["no checkpoint", "adopt-slot"]);
-    rig.call(&["status"]).assert_said(10, &["no checkpoint", "adopt-slot"]);
+    rig.call(&["check"]).assert_said(5, &["[checkpoint_missing]", "adopt-slot"]);
+    rig.call(&["status"]).assert_said(10, &["[checkpoint_missing]", "adopt-slot"]);
     let way = "repair --adopt-slot --yes";
     rig.call(&["repair"])
-        .assert_said(36, &["checkpoint-missing", way, "loses nothing that this server has", "repeats what"]);
-    rig.call(&["repair", "--adopt-slot", "--yes"]).assert_said(0, &["now stands at the slot's"]);
+        .assert_said(36, &["checkpoint-missing", way, wording::REPAIR_LOSSLESS, wording::REPAIR_DUPLICATES]);
+    rig.call(&["repair", "--adopt-slot", "--yes"]).assert_said(0, &[wording::CHECKPOINT_ADOPTED]);
     let relay = rig.start_streaming();
     rig.consumer().read_ids(&rig.committed(), LIMIT).unwrap();
     relay.stop(LIMIT).unwrap().assert_success();
@@ -548,7 +549,7 @@ fn a_checkpoint_that_is_gone_from_its_topic_or_with_it_is_never_taken_for_a_firs
     rig.consumer().read_ids(&rig.committed(), LIMIT).unwrap();
     relay.stop(LIMIT).unwrap().assert_success();
     // A tombstone.
-    rig.call(&["checkpoint", "forget"]).assert_said(0, &["is forgotten"]);
+    rig.call(&["checkpoint", "forget"]).assert_said(0, &[wording::CHECKPOINT_FORGOTTEN]);
     assert_refused_until_adopted(&rig, 10);
     shared_kafka().delete_topic(&topic).unwrap();
     rig.start().wait(LIMIT).unwrap().assert_said(6, &[&topic, "run: walpost init"]);

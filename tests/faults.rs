@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use walpost_testkit::checker::{Repeats, Truth};
 use walpost_testkit::proxy::{Cut, Direction, Proxy};
+use walpost_testkit::relay::Says;
 use walpost_testkit::servers::{Postgres, Stop, shared_kafka, shared_postgres};
 
 use crate::rig::{LIMIT, Rig, breakable_kafka, eventually, let_pass};
@@ -256,7 +257,7 @@ fn a_relay_that_is_stopped_while_its_database_is_away_still_writes_its_last_chec
     rig.assert_delivered(Repeats::Forbidden);
     proxy.refuse();
     proxy.cut(Cut::Reset);
-    relay.wait_for_log("trying again", LIMIT).unwrap();
+    relay.wait_for_log("[reconnecting]", LIMIT).unwrap();
     relay.stop(LIMIT).unwrap().assert_success();
     proxy.pass();
     let relay = rig.start_streaming();
@@ -305,8 +306,8 @@ fn a_missing_topic_holds_the_stream_is_named_and_lets_go_when_it_is_made() {
 #[test]
 fn where_bad_rows_stop_the_relay_it_stops_behind_all_rows_before_one() {
     let bad_rows = [
-        ("large", "'known', repeat('x', 2000000)", "too large"),
-        ("named", "'no topic', 'text'", "no topic"),
+        ("large", "'known', repeat('x', 2000000)", "[record_exceeds_producer_limit]"),
+        ("named", "'no topic', 'text'", "[topic_name_invalid]"),
         ("unnamed", "NULL, 'text'", "aggregatetype"),
     ];
     for (label, bad_row, reason) in bad_rows {
@@ -327,7 +328,7 @@ fn where_bad_rows_stop_the_relay_it_stops_behind_all_rows_before_one() {
         ended.assert_said(7, &[]);
         let last = ended.log.lines().rfind(|line| line.contains("ERROR")).unwrap_or_default().to_lowercase();
         assert!(
-            last.contains(reason) && last.contains("insert 51"),
+            last.says(reason) && last.contains("insert 51"),
             "neither the reason nor the 51st row is named: {last}"
         );
         let mut consumer = rig.consumer();
@@ -348,8 +349,8 @@ fn what_is_in_flight_with_a_record_that_is_refused_fills_no_log() {
     rig.insert("a", 0, 1);
     rig.consumer().read_ids(&rig.committed(), LIMIT).unwrap();
     rig.insert("a", 1, 1000);
-    relay.wait_for_log("more records were not delivered", LIMIT).unwrap();
-    let before_the_rest = relay.log().split("more records").next().unwrap_or_default().to_owned();
-    assert_eq!(before_the_rest.matches("a record was not delivered").count(), 10, "{before_the_rest}");
+    relay.wait_for_log("[records_retried]", LIMIT).unwrap();
+    let before_the_rest = relay.log().split("code=\"records_retried\"").next().unwrap_or_default().to_owned();
+    assert_eq!(before_the_rest.count_lines("[record_retried]"), 10, "{before_the_rest}");
     relay.kill9().unwrap();
 }

@@ -11,10 +11,12 @@ use walpost_core::position::{Identity, Timeline};
 use walpost_core::record::{Headers, Record};
 use walpost_kafka::{Limits, Settings};
 use walpost_testkit::neighbour::OpenTransaction;
+use walpost_testkit::relay::Says;
 use walpost_testkit::servers::shared_kafka;
 
 use crate::config::Folder;
 use crate::rig::{LIMIT, Rig, WALPOST, eventually};
+use crate::wording;
 
 fn import(arguments: &[&str]) -> Output {
     let mut command = Command::new(&*WALPOST);
@@ -61,7 +63,7 @@ fn what_is_imported_is_a_good_configuration_and_no_file_is_overwritten() {
     assert_eq!(std::fs::read(format!("{into}/orders.toml")).unwrap(), printed.stdout);
     let again = import(&[&connector, "-o", into]);
     assert_eq!(again.status.code(), Some(3));
-    assert!(text(&again.stderr).contains("orders.toml cannot be written"), "{}", text(&again.stderr));
+    assert!(text(&again.stderr).says("[output_failed] … orders.toml"), "{}", text(&again.stderr));
 }
 
 #[test]
@@ -122,16 +124,16 @@ fn what_cannot_be_imported_is_told() {
     let yaml = folder.write("connector.yaml", "apiVersion: kafka.strimzi.io/v1\nkind: KafkaConnector\n");
     let large = folder.write("large.properties", &"#".repeat(16 << 20));
     for (arguments, words) in [
-        (vec![large.as_str()], ["large.properties", "bytes or more"]),
-        (vec!["/dev/zero"], ["/dev/zero", "bytes or more"]),
-        (vec![mysql.as_str()], ["MySqlConnector", "nothing to import"]),
+        (vec![large.as_str()], ["large.properties", "[file_too_large]"]),
+        (vec!["/dev/zero"], ["/dev/zero", "[file_too_large]"]),
+        (vec![mysql.as_str()], ["MySqlConnector", "[import_no_connector]"]),
         (vec![yaml.as_str()], ["YAML", "spec.class"]),
-        (vec!["/none.json"], ["/none.json", "cannot be read"]),
+        (vec!["/none.json"], ["/none.json", "[import_file_invalid]"]),
     ] {
         let refused = import(&arguments);
         assert_eq!(refused.status.code(), Some(3), "{arguments:?}");
         for word in words {
-            assert!(text(&refused.stderr).contains(word), "{word}: {}", text(&refused.stderr));
+            assert!(text(&refused.stderr).says(word), "{word}: {}", text(&refused.stderr));
         }
     }
     assert_eq!(import(&["x.json", "--checkpoint", "--offsets", "y"]).status.code(), Some(2));
@@ -237,7 +239,7 @@ fn after_an_offset_at_the_end_of_a_transaction_nothing_is_published_again_and_no
     handover.rig.insert("key", 3, 2);
     let logged = handover.logged();
     let taken = handover.take_over(logged[2].lsn);
-    assert!(taken.status.success() && text(&taken.stderr).contains("nothing is lost"), "{}", text(&taken.stderr));
+    assert!(taken.status.success() && text(&taken.stderr).says("[import_position_exact]"), "{}", text(&taken.stderr));
     let owed: Vec<_> = logged[3..].iter().map(|row| row.id.clone()).collect();
     assert_eq!(handover.published(), owed);
 }
@@ -266,11 +268,7 @@ fn after_an_offset_within_a_transaction_its_rest_is_published_and_nothing_else_a
     let logged = handover.logged();
     let taken = handover.take_over(logged[1].lsn);
     assert!(taken.status.success(), "{}", text(&taken.stderr));
-    assert!(
-        text(&taken.stderr).contains("first 2 rows are published and the last 3 are not"),
-        "{}",
-        text(&taken.stderr)
-    );
+    assert!(text(&taken.stderr).says("2 … 3"), "{}", text(&taken.stderr));
     let owed: Vec<_> = logged[2..].iter().map(|row| row.id.clone()).collect();
     assert_eq!(handover.published(), owed);
     let mark =
@@ -289,7 +287,7 @@ fn rows_of_a_copy_that_share_an_lsn_are_published_again_rather_than_lost() {
     let logged = handover.logged();
     assert_eq!(logged[0].lsn, logged[5].lsn, "they share it");
     let taken = handover.take_over(logged[0].lsn);
-    assert!(taken.status.success() && text(&taken.stderr).contains("share the LSN"), "{}", text(&taken.stderr));
+    assert!(taken.status.success() && text(&taken.stderr).says(wording::IMPORT_SHARED_LSN), "{}", text(&taken.stderr));
     assert_eq!(handover.published().len(), 6);
 }
 
@@ -302,7 +300,7 @@ fn a_slot_that_is_read_or_confirmed_beyond_the_offset_is_not_taken_over() {
     let relay = rig.start_streaming();
     for taken in [import(&[&handover.connector, "--checkpoint"]), handover.take_over(logged[0].lsn)] {
         assert_eq!(taken.status.code(), Some(22), "{}", text(&taken.stderr));
-        assert!(text(&taken.stderr).contains("still runs"), "{}", text(&taken.stderr));
+        assert!(text(&taken.stderr).says("[slot_busy]"), "{}", text(&taken.stderr));
     }
     relay.stop(LIMIT).unwrap().assert_success();
     let before = rig.slot("confirmed_flush_lsn");
@@ -343,7 +341,7 @@ fn an_offset_beyond_the_servers_log_is_not_taken_over() {
         std::fs::write(path, serialised(br#"["orders",{"server":"app"}]"#, value.as_bytes())).unwrap();
         let taken = import(&[&handover.connector, "--offsets", path]);
         assert_eq!(taken.status.code(), Some(30), "{}", text(&taken.stderr));
-        assert!(text(&taken.stderr).contains("another server"), "{}", text(&taken.stderr));
+        assert!(text(&taken.stderr).says("[import_offset_beyond_wal]"), "{}", text(&taken.stderr));
     }
     assert_eq!(handover.rig.value("SELECT position FROM walpost.checkpoint"), before);
 }
@@ -363,7 +361,7 @@ fn a_checkpoint_table_of_an_earlier_walpost_is_read_and_then_completed_by_init()
     rig.insert("key", 0, 2);
     let until = rig.value("SELECT pg_current_wal_flush_lsn()");
     rig.call(&["run", "--until", &until]).assert_success();
-    assert!(rig.call(&["init", "--dry-run"]).output.contains("everything is there already"));
+    assert!(rig.call(&["init", "--dry-run"]).output.says(wording::INIT_NOTHING_TO_DO));
 }
 
 #[test]
@@ -396,7 +394,7 @@ fn a_takeover_within_a_transaction_outlives_a_kill_another_takeover_and_a_copy()
     rig.call(&["checkpoint", "copy", "--to", &file]).assert_success();
     let shown = rig.call(&["checkpoint", "show"]);
     shown.assert_said(0, &[]);
-    assert!(shown.output.contains("are settled"), "{}", shown.output);
+    assert!(shown.output.says(wording::CHECKPOINT_PARTIAL), "{}", shown.output);
     let path = format!("{:?}", file.trim_start_matches("file:"));
     handover.rig.configure(|config| config.set("checkpoint", "store", r#""file""#).set("checkpoint", "path", &path));
     handover.rig.call(&["checkpoint", "copy", "--to", "postgres"]).assert_success();
@@ -438,7 +436,7 @@ fn an_offset_is_not_taken_over_while_an_open_transaction_may_hide_a_newer_one() 
     let refused = import(&[&handover.connector, "--offsets", &from]);
     let said = text(&refused.stderr);
     assert_eq!(refused.status.code(), Some(12), "{said}");
-    assert!(said.contains("there may be a newer offset") && said.contains("cannot be read from offset 0 on"), "{said}");
+    assert!(said.says("[import_offset_hidden]") && said.says("[topic_blocked_by_transaction] … 0"), "{said}");
     worker.commit().unwrap();
     let taken = import(&[&handover.connector, "--offsets", &from]);
     assert!(taken.status.success(), "{}", text(&taken.stderr));

@@ -3,6 +3,8 @@
 use std::io::Write;
 use std::process::{Command, Stdio};
 
+use walpost_testkit::relay::Says;
+
 use crate::config::Folder;
 use crate::rig::WALPOST;
 
@@ -78,6 +80,6 @@ fn the_router_reads_variables_and_refuses_topics_that_cannot_be_legal() {
     ] {
         let router = format!("route.topic.replacement = '{replacement}'\nroute.topic.regex = '{regex}'");
         let (code, output) = check(&format!("{CONFIG}[outbox.router]\n{router}"), &[("PREFIX", "shop")]);
-        assert!(code == expected && output.contains(word), "{replacement}: {code}: {output}");
+        assert!(code == expected && output.says(word), "{replacement}: {code}: {output}");
     }
 }

@@ -52,7 +52,7 @@ fn an_outage_with_a_pending_row_names_kafka_and_its_address() {
     kafka.sigstop().unwrap();
     rig.insert("key", 1, 1);
 
-    let address = format!("Kafka at {}", kafka.bootstrap());
+    let address = format!("[kafka_unreachable] … {}", kafka.bootstrap());
     wait_until_unready(&relay, "streaming", &address);
     assert_told(&rig, &relay, "streaming", &address);
     eventually("the outage to be counted", || value(&relay, "walpost_sink_away_seconds", &[]) >= 1.0);
@@ -80,13 +80,13 @@ fn a_changed_tls_file_is_loaded_without_a_restart() {
 
     // A half-written file leaves the working client in place.
     fs::write(&trusted, "-----BEGIN CERT").unwrap();
-    relay.wait_for_log("kafka_tls_files_unusable", LIMIT).unwrap();
+    relay.wait_for_log("[kafka_tls_files_unusable]", LIMIT).unwrap();
     rig.insert("key", 0, 10);
     rig.assert_delivered(Repeats::Forbidden);
 
     // An idle relay loads a valid file at once. This one does not match the broker's certificate.
     fs::copy(&wrong.authority, &trusted).unwrap();
-    relay.wait_for_log("kafka_tls_files_reloaded", LIMIT).unwrap();
+    relay.wait_for_log("[kafka_tls_files_reloaded]", LIMIT).unwrap();
     rig.insert("key", 10, 10);
     wait_until_unready(&relay, "streaming", kafka.sasl_bootstrap().unwrap());
 

@@ -2,6 +2,7 @@
 //! letters is in `tests/dead_letters/topic.rs`.
 
 use walpost_testkit::neighbour::OpenTransaction;
+use walpost_testkit::relay::Says;
 use walpost_testkit::servers::shared_kafka;
 
 use crate::exactly_once::{assert_exactly_once, rig};
@@ -29,16 +30,16 @@ fn what_the_open_transaction_of_a_neighbour_hides_is_not_mistaken_for_an_older_c
             .map(|arguments| rig.walpost.begin(arguments).unwrap());
     let relay = rig.start();
     rig.insert("b", 5, 1);
-    let open = "a transaction of another producer has been open in front of it for";
+    let open = "[topic_blocked_by_transaction]";
     for command in [shown, listed] {
         let ended = command.wait(LIMIT).unwrap();
         let said = format!("{}{}", ended.output, ended.log);
-        assert!(said.contains("there may be a newer checkpoint") && said.contains(open), "{said}");
+        assert!(said.says("[checkpoint_maybe_stale]") && said.says(open), "{said}");
     }
     // Who goes on from the slot because of it would repeat or lose.
     mended.wait(LIMIT).unwrap().assert_said(12, &[open]);
     let line = relay.wait_for_log(open, LIMIT).unwrap();
-    assert!(line.contains("trying again"), "{line}");
+    assert!(line.says("[reconnecting]"), "{line}");
     neighbour.commit().unwrap();
     consumer.read_ids(&rig.committed(), LIMIT).unwrap();
     relay.stop(LIMIT).unwrap().assert_success();

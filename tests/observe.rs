@@ -5,10 +5,11 @@ use walpost::observe::manual;
 use walpost::observe::metrics::METRICS;
 use walpost_testkit::exposition::Page;
 use walpost_testkit::proxy::{Cut, Proxy};
-use walpost_testkit::relay::Relay;
+use walpost_testkit::relay::{Relay, Says};
 use walpost_testkit::servers::{shared_postgres, wait_until};
 
 use crate::rig::{LIMIT, Rig, breakable_kafka, eventually, while_locked};
+use crate::wording;
 
 /// The page of figures, which has to be one that a collector takes.
 #[track_caller]
@@ -50,9 +51,7 @@ pub(crate) fn readiness(relay: &Relay) -> (bool, String, String) {
 #[track_caller]
 pub(crate) fn assert_told(rig: &Rig, relay: &Relay, state: &str, reason: &str) {
     wait_until_unready(relay, state, reason);
-    wait_for_status(rig, relay, reason, |said| {
-        said["healthy"] == false && said["findings"].to_string().contains(reason)
-    });
+    wait_for_status(rig, relay, reason, |said| said["healthy"] == false && said["findings"].to_string().says(reason));
 }
 
 /// Asks until `walpost status` says so: a relay that tries again is another thing from one moment to the next.
@@ -86,7 +85,7 @@ pub(crate) fn wait_until_unready(relay: &Relay, state: &str, words: &str) {
     eventually(&format!("{state}: {words}"), || {
         assert_eq!(relay.get("/livez", LIMIT).unwrap().status, 200);
         let (is_ready, found, reasons) = readiness(relay);
-        !is_ready && found == state && reasons.contains(words)
+        !is_ready && found == state && reasons.says(words)
     });
 }
 
@@ -122,7 +121,7 @@ fn a_relay_that_streams_is_ready_and_its_figures_are_those_of_the_server() {
     });
     assert_eq!(page.value("walpost_slot_wal_status", &[("status", "reserved")]), Some(1.0));
     assert!(page.value("process_resident_memory_bytes", &[]).unwrap() > 1e6);
-    rig.call(&["status"]).assert_said(0, &["all is well", "process"]);
+    rig.call(&["status"]).assert_said(0, &[wording::STATUS_HEALTHY, "process"]);
     relay.stop(LIMIT).unwrap().assert_success();
 }
 
@@ -137,7 +136,7 @@ fn a_broker_that_freezes_makes_the_relay_unready_within_seconds_and_one_that_ans
     wait_until_ready(&relay);
     kafka.sigstop().unwrap();
     rig.insert("key", 10, 20);
-    wait_until_unready(&relay, "streaming", "not acknowledged anything");
+    wait_until_unready(&relay, "streaming", "[sink_stalled]");
     assert_eq!(metrics(&relay).value("walpost_owed_records", &[]), Some(20.0));
     // Each counts from a moment of its own.
     for figure in ["walpost_unacknowledged_seconds", "walpost_behind_seconds"] {
@@ -189,7 +188,7 @@ fn a_connection_that_is_cut_is_counted_and_while_there_is_none_the_relay_says_so
     wait_until_ready(&relay);
     proxy.refuse();
     proxy.cut(Cut::Reset);
-    wait_until_unready(&relay, "reconnecting", "the stream has been down for");
+    wait_until_unready(&relay, "reconnecting", "[reconnecting]");
     eventually("the figures of the slot to be missed", || {
         value(&relay, "walpost_slot_query_failures_total", &[]) >= 1.0
     });
@@ -209,7 +208,7 @@ fn a_checkpoint_that_cannot_be_written_makes_the_relay_unready() {
     wait_until_ready(&relay);
     while_locked(&rig.database, "LOCK TABLE walpost.checkpoint", || {
         rig.insert("key", 0, 10);
-        wait_until_unready(&relay, "streaming", "the checkpoint store");
+        wait_until_unready(&relay, "streaming", "[checkpoint_overdue]");
         assert!(value(&relay, "walpost_checkpoint_due_seconds", &[]) >= 2.0);
     });
     wait_until_ready(&relay);
@@ -237,12 +236,15 @@ fn a_second_relay_at_the_same_address_is_told_which_key_to_change() {
     let address = relay.http_address(LIMIT).unwrap();
     wait_until_ready(&relay);
     rig.configure(|config| config.set("http", "listen", &format!("\"{address}\"")));
-    rig.start().wait(LIMIT).unwrap().assert_said(3, &["http.listen", &address.to_string(), "is in use", "\"off\""]);
+    rig.start()
+        .wait(LIMIT)
+        .unwrap()
+        .assert_said(3, &["http.listen", &address.to_string(), "[http_address_in_use]", "\"off\""]);
     rig.call(&["status"]).assert_said(0, &["ready, streaming"]);
     rig.configure(|config| config.set("http", "listen", "\"off\""));
     let second = rig.start();
-    second.wait_for_log("standing by", LIMIT).unwrap();
-    assert!(!second.log().contains("serving /metrics"), "{}", second.log());
+    second.wait_for_log("[standing_by]", LIMIT).unwrap();
+    assert!(!second.log().says("[http_listening]"), "{}", second.log());
     assert!(relay.is_running());
 }
 
@@ -250,10 +252,10 @@ fn a_second_relay_at_the_same_address_is_told_which_key_to_change() {
 fn status_says_from_outside_what_is_not_well_and_ends_with_10() {
     let rig = Rig::ready("status", &["public.outbox"]);
     let name = rig.database.name();
-    let words = ["no relay reads the slot", "walpost run", "read by nobody", "letters:    none"];
+    let words = ["[slot_inactive]", "walpost run", "read by nobody", "letters:    none"];
     rig.call(&["status"]).assert_said(10, &words);
     rig.sql("DROP TABLE walpost.dead_letter");
-    rig.call(&["status"]).assert_said(10, &["letters:    the table walpost.dead_letter does not exist"]);
+    rig.call(&["status"]).assert_said(10, &["[dlq_table_missing]"]);
     rig.init();
     let relay = rig.start_streaming();
     rig.insert("key", 0, 10);
@@ -265,11 +267,11 @@ fn status_says_from_outside_what_is_not_well_and_ends_with_10() {
     assert_eq!(told["dead_letters"], lie(0), "{told}");
     relay.stop(LIMIT).unwrap().assert_success();
     rig.sql(&format!("ALTER PUBLICATION {name} DROP TABLE outbox"));
-    rig.call(&["status"]).assert_said(10, &["passed over", "walpost init"]);
+    rig.call(&["status"]).assert_said(10, &["[outbox_not_published]", "walpost init"]);
     rig.sql(&format!("SELECT pg_drop_replication_slot('{name}')"));
     let ended = rig.call(&["status", "--json"]);
     ended.assert_said(10, &["\"exists\":false", "\"healthy\":false"]);
-    rig.call(&["status"]).assert_said(10, &["slot:       ", "does not exist", "not well:"]);
+    rig.call(&["status"]).assert_said(10, &["slot:       ", "[slot_missing]", wording::STATUS_UNHEALTHY]);
 }
 
 #[test]
@@ -279,7 +281,7 @@ fn status_says_when_the_database_cannot_be_asked() {
     rig.reach_by_port(proxy.port());
     rig.configure(|config| config.set("source", "connect_timeout_ms", "2000"));
     proxy.refuse();
-    rig.call(&["status"]).assert_said(10, &["the database cannot be asked"]);
+    rig.call(&["status"]).assert_said(10, &["[database_unavailable]"]);
     rig.call(&["status", "--json"]).assert_said(10, &["\"healthy\":false", "\"slot\":null"]);
 }
 

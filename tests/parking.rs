@@ -10,10 +10,11 @@ mod renamed;
 mod returned;
 
 use walpost_testkit::checker::Repeats;
-use walpost_testkit::relay::{Ended, Relay};
+use walpost_testkit::relay::{Ended, Relay, Says};
 
 use crate::observe::{value, wait_for_value, wait_until_ready};
 use crate::rig::{LIMIT, Rig, eventually};
+use crate::wording;
 
 /// What the topics of most tests take at first, and what they take once they are mended.
 const SMALL: u32 = 5_000;
@@ -115,9 +116,9 @@ fn a_row_too_large_is_set_aside_its_key_waits_and_all_of_it_is_sent_in_order_onc
     wait_for_value(&relay, "walpost_parked_keys", &[], 1.0);
     let last = rig.value("SELECT max(commit_lsn) FROM walpost.dead_letter");
     eventually("the slot to pass the letters", || rig.slot(&format!("confirmed_flush_lsn > '{last}'")) == "t");
-    rig.call(&["dlq", "list"]).assert_said(0, &["4 letters", "waits for a letter of its key"]);
+    rig.call(&["dlq", "list"]).assert_said(0, &[&wording::letters(4), wording::DLQ_PARKED]);
     let root = rig.value("SELECT min(id) FROM walpost.dead_letter");
-    rig.call(&["dlq", "show", &root]).assert_said(0, &["too large", "max.message.bytes", "waiting"]);
+    rig.call(&["dlq", "show", &root]).assert_said(0, &["[record_too_large]", "max.message.bytes", "waiting"]);
 
     // The next relay knows the key from the first frame on.
     stop(relay);
@@ -129,7 +130,7 @@ fn a_row_too_large_is_set_aside_its_key_waits_and_all_of_it_is_sent_in_order_onc
     assert_eq!(delivered(&rig, "a"), [0]);
 
     rig.limit_records(LARGE);
-    rig.call(&["dlq", "replay", "--key", "a", "--yes"]).assert_said(0, &["6 letters are marked"]);
+    rig.call(&["dlq", "replay", "--key", "a", "--yes"]).assert_said(0, &[&wording::marked(6)]);
     wait_until_all_are_sent(&rig);
     eventually("the key to be let go", || value(&relay, "walpost_parked_keys", &[]) == 0.0);
     rig.insert("a", 7, 3);
@@ -199,7 +200,7 @@ fn a_letter_that_is_dropped_is_never_sent_and_those_behind_it_go_by_themselves()
     wait_for_open(&rig, 4);
     assert_eq!(delivered(&rig, "a"), Vec::<i64>::new());
     let root = rig.value("SELECT min(id) FROM walpost.dead_letter");
-    let words = ["1 letter is marked", "behind them 3 letters go by themselves", "dlq drop --state waiting,replay"];
+    let words = [&wording::marked(1), "[dlq_parked_follow] … 3", "dlq drop --state waiting,replay"];
     rig.call(&["dlq", "drop", "--id", &root, "--yes"]).assert_said(0, &words);
     wait_for_delivered(&rig, "a", &[1, 2, 3]);
     wait_for_open(&rig, 0);
@@ -231,7 +232,7 @@ fn a_letter_that_fails_again_is_returned_with_its_reason_and_those_behind_it_wai
     rig.call(&["dlq", "drop", "--id", &root, "--yes"]).assert_success();
     wait_for_delivered(&rig, "a", &[1]);
     eventually("the third to come back", || count(&rig, "state = 'waiting' AND cause = 'row' AND attempts = 2") == 1);
-    assert!(relay.log().contains("failed again"), "{}", relay.log());
+    assert!(relay.log().says("[dlq_replay_failed]"), "{}", relay.log());
     rig.limit_records(LARGE);
     rig.call(&["dlq", "replay", "--key", "a", "--yes"]).assert_success();
     wait_until_all_are_sent(&rig);

@@ -153,10 +153,10 @@ impl Stage {
     }
 }
 
-const DOWN: Sight = Sight { state: "reconnecting", reason: "the stream has been down for" };
+const DOWN: Sight = Sight { state: "reconnecting", reason: "[reconnecting]" };
 const REFUSED: Sight = Sight { state: "reconnecting", reason: "Connection refused" };
-const HANGS: Sight = Sight { state: "reconnecting", reason: "did not answer within" };
-const SILENT: &str = "the server said nothing for the whole of wal_sender_timeout";
+const HANGS: Sight = Sight { state: "reconnecting", reason: "[postgres_timeout]" };
+const SILENT: &str = "[postgres_silent]";
 
 /// Those that end a server's process and not the server are struck while the door is closed, so that the relay cannot be back before anybody
 /// has looked.
@@ -168,7 +168,7 @@ const FAULTS: &[Fault] = &[
             stage.terminate("walsender");
         },
         sight: DOWN,
-        log: "trying again",
+        log: "[reconnecting]",
         cause: "source_lost",
         heal: Stage::open,
     },
@@ -179,7 +179,7 @@ const FAULTS: &[Fault] = &[
             stage.terminate("client backend");
         },
         sight: Sight { state: "reconnecting", reason: "too many connections" },
-        log: "our session beside the stream is over",
+        log: "[postgres_session_lost]",
         cause: "postgres",
         heal: Stage::open,
     },
@@ -209,7 +209,7 @@ const FAULTS: &[Fault] = &[
             stage.signal_walsender(Signal::Kill);
         },
         sight: DOWN,
-        log: "trying again",
+        log: "[reconnecting]",
         cause: "source_lost",
         heal: |stage| {
             eventually("the server to have recovered", || stage.postgres.psql("postgres", "SELECT 1").is_ok());
@@ -219,7 +219,7 @@ const FAULTS: &[Fault] = &[
     Fault {
         name: "the walsender hangs, and keeps the slot",
         strike: |stage| stage.signal_walsender(Signal::Stop),
-        sight: Sight { state: "reconnecting", reason: "which is our own last connection" },
+        sight: Sight { state: "reconnecting", reason: "[slot_held_by_own_connection]" },
         log: SILENT,
         cause: "lingering",
         heal: |stage| stage.signal_walsender(Signal::Continue),
@@ -232,7 +232,7 @@ const FAULTS: &[Fault] = &[
             stage.postgres.identity().unwrap().signal(Signal::Stop).unwrap();
         },
         sight: HANGS,
-        log: "did not answer within",
+        log: "[postgres_timeout]",
         cause: "postgres",
         heal: |stage| {
             stage.postgres.identity().unwrap().signal(Signal::Continue).unwrap();
@@ -251,7 +251,7 @@ const FAULTS: &[Fault] = &[
         name: "the postmaster is killed",
         strike: |stage| stage.postgres.kill9_postmaster().unwrap(),
         sight: REFUSED,
-        log: "trying again",
+        log: "[reconnecting]",
         cause: "postgres",
         heal: Stage::start_postgres,
     },
@@ -259,7 +259,7 @@ const FAULTS: &[Fault] = &[
         name: "the server is stopped fast",
         strike: |stage| stage.stop_postgres(Stop::Fast),
         sight: REFUSED,
-        log: "our session beside the stream is over",
+        log: "[postgres_session_lost]",
         cause: "postgres",
         heal: Stage::start_postgres,
     },
@@ -267,7 +267,7 @@ const FAULTS: &[Fault] = &[
         name: "the server is stopped at once",
         strike: |stage| stage.stop_postgres(Stop::Immediate),
         sight: REFUSED,
-        log: "trying again",
+        log: "[reconnecting]",
         cause: "postgres",
         heal: Stage::start_postgres,
     },
@@ -275,7 +275,7 @@ const FAULTS: &[Fault] = &[
         name: "all of the server is killed",
         strike: |stage| stage.postgres.kill9().unwrap(),
         sight: REFUSED,
-        log: "trying again",
+        log: "[reconnecting]",
         cause: "postgres",
         heal: Stage::start_postgres,
     },
@@ -294,8 +294,8 @@ const FAULTS: &[Fault] = &[
             std::fs::write(stage.postgres.data().join("standby.signal"), "").unwrap();
             stage.postgres.start_again().unwrap();
         },
-        sight: Sight { state: "reconnecting", reason: "the server is a standby" },
-        log: "the server is a standby",
+        sight: Sight { state: "reconnecting", reason: "[server_is_standby]" },
+        log: "[server_is_standby]",
         cause: "no_primary",
         heal: |stage| stage.sql("SELECT pg_promote()"),
     },
@@ -312,7 +312,7 @@ const NETWORK_FAULTS: &[Fault] = &[
             stage.network.cut(Cut::Reset);
         },
         sight: DOWN,
-        log: "trying again",
+        log: "[reconnecting]",
         cause: "source_lost",
         heal: Stage::mend_network,
     },

@@ -10,10 +10,11 @@ mod whole;
 use std::path::PathBuf;
 
 use walpost_testkit::checker::Repeats;
-use walpost_testkit::relay::Relay;
+use walpost_testkit::relay::{Relay, Says};
 use walpost_testkit::servers::{Postgres, PostgresBuilder, Signal, Stop, shared_kafka};
 
 use crate::rig::{LIMIT, Rig, eventually};
+use crate::wording;
 
 /// A server that keeps the times of commits.
 fn tracking() -> PostgresBuilder {
@@ -61,14 +62,14 @@ fn assert_repeats_only(rig: &Rig, key: &str) {
 fn where_nothing_is_wrong_repair_says_so_and_ends_with_0() {
     let rig = Rig::ready("well", &["public.outbox"]);
     let ended = rig.call(&["repair"]);
-    ended.assert_said(0, &["state:      resume (exit code 0)"]);
-    assert!(!ended.output.contains("ways out"), "{}", ended.output);
+    ended.assert_said(0, &["state: … resume … 0"]);
+    assert!(!ended.output.says(wording::REPAIR_OPTIONS), "{}", ended.output);
     let shown = rig.call(&["repair", "--json"]);
     let shown: serde_json::Value = serde_json::from_str(&shown.output).unwrap();
     assert_eq!((shown["state"].as_str(), shown["exit"].as_u64()), (Some("resume"), Some(0)));
     assert!(shown["ways"].as_array().unwrap().is_empty());
     // What would be filled has to be said, for nothing is missing.
-    rig.call(&["repair", "--fill"]).assert_said(4, &["nothing is missing", "--since TIME"]);
+    rig.call(&["repair", "--fill"]).assert_said(4, &["[fill_no_gap]", "--since TIME"]);
 }
 
 #[test]
@@ -82,12 +83,12 @@ fn a_dropped_slot_is_filled_from_the_table_and_only_rows_of_the_margin_are_repea
     let shown = rig.call(&["repair"]);
     shown.assert_said(
         21,
-        &["slot-missing", "bytes of log", "30 rows of public.outbox", "repair --fill", "LOSES", "there is no slot"],
+        &["slot-missing", "gap:", "30 … public.outbox", "repair --fill", wording::REPAIR_LOSES, "[slot_missing]"],
     );
     let preview = rig.call(&["repair", "--fill"]);
-    preview.assert_said(0, &["30 rows", "first id", "nothing was done"]);
+    preview.assert_said(0, &["30 rows", "first id", wording::REPAIR_PREVIEW]);
     assert_eq!(rig.value("SELECT count(*) FROM pg_replication_slots"), "0", "a preview changes nothing");
-    rig.call(&["repair", "--fill", "--yes"]).assert_said(0, &["30 rows published", "walpost run"]);
+    rig.call(&["repair", "--fill", "--yes"]).assert_said(0, &[&wording::published(30), "walpost run"]);
     assert_whole(&rig);
     assert_repeats_only(&rig, "key");
     rig.call(&["repair"]).assert_said(0, &["resume"]);
@@ -99,11 +100,11 @@ fn a_way_that_is_not_possible_says_why_and_changes_nothing() {
     publish_and_stop(&rig, rig.start_streaming(), 0);
     drop_slot(&rig);
     // The shared server does not keep the times of commits.
-    let words = ["track_commit_timestamp is off", "--by COLUMN"];
+    let words = ["[fill_time_column_needed]", "--by COLUMN"];
     rig.call(&["repair"]).assert_said(21, &words);
     rig.call(&["repair", "--fill", "--yes"]).assert_said(4, &words);
-    rig.call(&["repair", "--fill", "--by", "nothing"]).assert_said(4, &["no column \"nothing\""]);
-    rig.call(&["repair", "--adopt-slot", "--yes"]).assert_said(4, &["there is no slot"]);
+    rig.call(&["repair", "--fill", "--by", "nothing"]).assert_said(4, &["[fill_time_column_invalid] … \"nothing\""]);
+    rig.call(&["repair", "--adopt-slot", "--yes"]).assert_said(4, &["[slot_missing]"]);
     rig.call(&["repair", "--recreate", "--yes"]).assert_said(2, &["--accept-gap"]);
     assert_eq!(rig.walsender(), None);
     assert!(rig.sql("SELECT 1 FROM pg_replication_slots WHERE database = current_database()").is_empty());
@@ -121,9 +122,12 @@ fn by_a_column_the_gap_is_filled_where_the_server_does_not_keep_the_times_of_com
     }
     // A repeat would bear the column's time, where the stream gave it the commit's.
     let preview = rig.call(&["repair", "--fill", "--by", "made", "--margin", "0s"]);
-    preview.assert_said(0, &["5 rows", "by their column \"made\"", "its time is the records'", "nothing was done"]);
+    preview.assert_said(
+        0,
+        &["5 rows", "[fill_ordered_by_column] … \"made\"", wording::FILL_COLUMN_IS_TIMESTAMP, wording::REPAIR_PREVIEW],
+    );
     let filled = rig.call(&["repair", "--fill", "--by", "made", "--margin", "0s", "--yes"]);
-    filled.assert_said(0, &["5 rows published"]);
+    filled.assert_said(0, &[&wording::published(5)]);
     let relay = rig.start_streaming();
     rig.insert("after", 0, 10);
     rig.assert_delivered(Repeats::Forbidden);
@@ -140,8 +144,9 @@ fn where_rows_are_deleted_the_gap_is_filled_only_by_somebody_who_knows_better() 
     eventually("the deletion to be counted", || {
         rig.value("SELECT n_tup_del FROM pg_stat_user_tables WHERE relname = 'outbox'") == "1"
     });
-    rig.call(&["repair", "--fill", "--yes"]).assert_said(4, &["rows of public.outbox are deleted", "--rows-are-kept"]);
-    rig.call(&["repair", "--fill", "--rows-are-kept", "--yes"]).assert_said(0, &["20 rows published"]);
+    rig.call(&["repair", "--fill", "--yes"])
+        .assert_said(4, &["[fill_rows_deleted] … public.outbox", "--rows-are-kept"]);
+    rig.call(&["repair", "--fill", "--rows-are-kept", "--yes"]).assert_said(0, &[&wording::published(20)]);
     assert_whole(&rig);
 }
 
@@ -160,9 +165,9 @@ fn a_slot_that_was_lost_for_its_log_is_filled() {
         rig.sql("CHECKPOINT");
         rig.slot("wal_status") == "lost"
     });
-    rig.call(&["repair"]).assert_said(23, &["slot-lost", "repair --fill", "invalidated the slot"]);
+    rig.call(&["repair"]).assert_said(23, &["slot-lost", "repair --fill", "[slot_lost]"]);
     rig.call(&["init"]).assert_said(4, &["walpost repair"]);
-    rig.call(&["repair", "--fill", "--yes"]).assert_said(0, &["20 rows published"]);
+    rig.call(&["repair", "--fill", "--yes"]).assert_said(0, &[&wording::published(20)]);
     assert_whole(&rig);
 }
 
@@ -173,11 +178,10 @@ fn a_slot_that_was_moved_by_hand_is_filled_or_adopted() {
     let name = rig.database.name();
     rig.insert("lost", 0, 10);
     rig.sql(&format!("SELECT pg_replication_slot_advance('{name}', pg_current_wal_flush_lsn())"));
-    rig.call(&["repair"])
-        .assert_said(24, &["slot-ahead", "repair --adopt-slot --yes", "LOSES what was committed between"]);
-    rig.call(&["repair", "--adopt-slot"]).assert_said(0, &["LOSES", "nothing was done"]);
+    rig.call(&["repair"]).assert_said(24, &["slot-ahead", "repair --adopt-slot --yes", wording::REPAIR_LOSES_RANGE]);
+    rig.call(&["repair", "--adopt-slot"]).assert_said(0, &[wording::REPAIR_LOSES, wording::REPAIR_PREVIEW]);
     rig.call(&["repair"]).assert_said(24, &["slot-ahead"]);
-    rig.call(&["repair", "--fill", "--yes"]).assert_said(0, &["20 rows published"]);
+    rig.call(&["repair", "--fill", "--yes"]).assert_said(0, &[&wording::published(20)]);
     assert_whole(&rig);
 }
 
@@ -187,8 +191,10 @@ fn a_slot_made_anew_with_the_gap_accepted_begins_behind_it() {
     publish_and_stop(&rig, rig.start_streaming(), 0);
     drop_slot(&rig);
     rig.insert("lost", 0, 10);
-    rig.call(&["repair", "--recreate", "--accept-gap"]).assert_said(0, &["LOSES", "nothing was done"]);
-    rig.call(&["repair", "--recreate", "--accept-gap", "--yes"]).assert_said(0, &["now stand at", "walpost run"]);
+    rig.call(&["repair", "--recreate", "--accept-gap"])
+        .assert_said(0, &[wording::REPAIR_LOSES, wording::REPAIR_PREVIEW]);
+    rig.call(&["repair", "--recreate", "--accept-gap", "--yes"])
+        .assert_said(0, &[wording::REPAIR_RECREATED, "walpost run"]);
     rig.assert_goes_on_after_the_gap();
 }
 
@@ -203,7 +209,7 @@ fn a_slot_that_a_relay_reads_is_left_alone_and_the_process_is_named() {
         &["repair", "--adopt-slot", "--yes"],
         &["repair", "--recreate", "--accept-gap", "--yes"],
     ] {
-        rig.call(way).assert_said(22, &[&holder, "stop it first"]);
+        rig.call(way).assert_said(22, &[&holder, "[slot_busy]"]);
     }
     rig.insert("key", 0, 10);
     rig.assert_delivered(Repeats::Forbidden);
@@ -221,16 +227,16 @@ fn a_fill_that_is_killed_is_refused_by_the_relay_and_filled_again_since_the_same
     let filling = rig.walpost.begin(&["repair", "--fill", "--yes"]).unwrap();
     filling.wait_for_log("nowhere", LIMIT).unwrap();
     let second = rig.call(&["repair", "--fill", "--since", "2026-01-01T00:00:00Z", "--yes"]);
-    second.assert_said(22, &["is being repaired by another session (process"]);
+    second.assert_said(22, &["[repair_in_progress]"]);
     filling.kill9().unwrap();
     eventually("the server to notice", || {
         rig.value("SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'") == "0"
     });
-    rig.start().wait(LIMIT).unwrap().assert_said(24, &["made it anew", "walpost repair"]);
+    rig.start().wait(LIMIT).unwrap().assert_said(24, &["[slot_ahead]", "walpost repair"]);
     rig.sql("DELETE FROM outbox WHERE aggregatetype = 'nowhere'");
-    rig.call(&["repair"]).assert_said(24, &["slot-ahead", "2010 rows of public.outbox"]);
+    rig.call(&["repair"]).assert_said(24, &["slot-ahead", "2010 rows … public.outbox"]);
     let filled = rig.call(&["repair", "--fill", "--rows-are-kept", "--yes"]);
-    filled.assert_said(0, &["2010 rows published"]);
+    filled.assert_said(0, &[&wording::published(2010)]);
     assert_whole(&rig);
 }
 
@@ -245,7 +251,10 @@ fn a_fill_that_is_told_to_stop_says_how_far_it_came_and_leaves_the_checkpoint_wh
     let before = rig.value("SELECT position FROM walpost.checkpoint");
     let filling = rig.walpost.begin(&["repair", "--fill", "--yes"]).unwrap();
     filling.wait_for_log("nowhere", LIMIT).unwrap();
-    filling.stop(LIMIT).unwrap().assert_said(9, &["stopped after", "the checkpoint has not moved", "run this again"]);
+    filling
+        .stop(LIMIT)
+        .unwrap()
+        .assert_said(9, &["[fill_interrupted]", wording::FILL_CHECKPOINT_KEPT, wording::FILL_RETRY]);
     assert_eq!(rig.value("SELECT position FROM walpost.checkpoint"), before);
     rig.call(&["repair"]).assert_said(24, &["slot-ahead", "21 rows"]);
 }
@@ -265,7 +274,7 @@ fn a_gap_of_many_rows_is_filled_within_bounded_memory() {
         peak = filling.peak_memory().map_or(peak, |memory| memory.max(peak));
         !filling.is_running()
     });
-    filling.wait(LIMIT).unwrap().assert_said(0, &["200010 rows published"]);
+    filling.wait(LIMIT).unwrap().assert_said(0, &[&wording::published(200010)]);
     assert!((1 << 20..100 << 20).contains(&peak), "{peak} bytes");
 }
 
@@ -294,9 +303,9 @@ fn a_bad_row_ends_the_fill_unless_it_is_passed_over() {
     rig.insert("lost", 0, 5);
     rig.sql("INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, seq) VALUES (gen_random_uuid(), 'no topic', 'key', 'Made', '{}', 3)");
     rig.insert("lost", 5, 5);
-    rig.call(&["repair", "--fill", "--yes"]).assert_said(7, &["no topic", "--skip-bad"]);
+    rig.call(&["repair", "--fill", "--yes"]).assert_said(7, &["[topic_name_invalid]", "--skip-bad"]);
     let filled = rig.call(&["repair", "--fill", "--skip-bad", "--yes"]);
-    filled.assert_said(0, &["20 rows published, 1 passed over", "no topic"]);
+    filled.assert_said(0, &["20 … published … 1", "[topic_name_invalid]"]);
     rig.sql("DELETE FROM outbox WHERE aggregatetype = 'no topic'");
     assert_whole(&rig);
 }
@@ -324,8 +333,8 @@ fn on_a_server_restored_from_an_older_copy_the_slot_is_adopted_and_nothing_of_it
     rig.sql("CREATE TABLE other AS SELECT md5(random()::text) FROM generate_series(1, 100000)");
     publish_and_stop(&rig, rig.start_streaming(), 10);
     rig.reach_by_port(backup.endpoint().port());
-    rig.call(&["repair"]).assert_said(30, &["future", "loses nothing that this server has", "--since TIME"]);
-    rig.call(&["repair", "--adopt-slot", "--yes"]).assert_said(0, &["now stands at the slot's"]);
+    rig.call(&["repair"]).assert_said(30, &["future", wording::REPAIR_LOSSLESS, "--since TIME"]);
+    rig.call(&["repair", "--adopt-slot", "--yes"]).assert_said(0, &[wording::CHECKPOINT_ADOPTED]);
     let relay = rig.start();
     let name = rig.database.name();
     backup.psql(name, "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, seq) SELECT gen_random_uuid(), 'order', 'restored', 'Changed', '{}', seq FROM generate_series(0, 9) AS seq").unwrap();
@@ -360,8 +369,8 @@ fn on_a_server_restored_from_an_older_copy_without_the_slot_the_gap_is_filled_si
     insert(0);
     backup.psql(&name, &format!("SELECT pg_drop_replication_slot('{name}')")).unwrap();
     rig.reach_by_port(backup.endpoint().port());
-    rig.call(&["repair", "--fill"]).assert_said(4, &["another history", "--since TIME"]);
-    rig.call(&["repair", "--fill", "--since", &restored, "--yes"]).assert_said(0, &["10 rows published"]);
+    rig.call(&["repair", "--fill"]).assert_said(4, &["[fill_since_needed]", "--since TIME"]);
+    rig.call(&["repair", "--fill", "--since", &restored, "--yes"]).assert_said(0, &[&wording::published(10)]);
     let relay = rig.start();
     insert(10);
     let mut consumer = rig.consumer();
@@ -382,7 +391,7 @@ fn a_checkpoint_file_that_a_relay_holds_keeps_repair_away() {
     eventually("the slot to be free", || rig.walsender().is_none());
     drop_slot(&rig);
     let refused = rig.call(&["repair", "--fill", "--since", "2026-01-01T00:00:00Z", "--yes"]);
-    refused.assert_said(11, &["is in use by another process"]);
+    refused.assert_said(11, &["[checkpoint_file_locked]"]);
     assert!(rig.sql(&format!("SELECT 1 FROM pg_replication_slots WHERE slot_name = '{name}'")).is_empty());
     relay.kill9().unwrap();
 }

@@ -146,7 +146,7 @@ fn every_sslmode_lets_in_and_refuses_whom_libpq_does() {
                 if is_expected {
                     ended.assert_success();
                 } else {
-                    ended.assert_said(4, &["TLS", "certificate", "correct sslmode, sslrootcert"]);
+                    ended.assert_said(4, &["TLS", "certificate", "[postgres_tls_failed] … sslmode … sslrootcert"]);
                 }
             }
         }
@@ -161,7 +161,7 @@ fn a_server_without_tls_is_refused_where_tls_is_asked_for() {
         let url = format!("{url}?sslmode={mode}");
         assert_eq!(libpq_gets_in(&url), code == 0, "{url}");
         reach(&mut rig, &url);
-        run_to_here(&rig).assert_said(code, if code == 0 { &[] } else { &["TLS", "correct sslmode"] });
+        run_to_here(&rig).assert_said(code, if code == 0 { &[] } else { &["TLS", "[postgres_tls_failed] … sslmode"] });
     }
 }
 
@@ -250,7 +250,7 @@ fn every_kind_of_password_and_channel_binding_lets_in_and_refuses_whom_libpq_doe
         if is_expected {
             assert_let_in(&rig);
         } else {
-            assert_refused(&rig, &["channel_binding=require", "scram-sha-256 in pg_hba.conf"]);
+            assert_refused(&rig, &["channel_binding=require", "scram-sha-256 … pg_hba.conf"]);
         }
     }
 }
@@ -260,7 +260,7 @@ fn a_wrong_password_ends_with_4_and_a_remedy_and_is_not_told() {
     let (mut rig, role) = guarded("wrong");
     let url = rig.database.endpoint().url_for(&role, Some("pearls before swine"), rig.database.name());
     reach(&mut rig, &url);
-    assert_refused(&rig, &["password authentication failed", "correct the user and password of source.url"]);
+    assert_refused(&rig, &["password authentication failed", "[postgres_refused] … source.url"]);
 }
 
 #[test]
@@ -297,9 +297,9 @@ fn a_client_certificate_is_shown_where_the_server_asks_for_one() {
     for (url, words) in [
         (bare, &["certificate"] as &[_]),
         (with(&renamed.certificate, &renamed.key), &["certified", "source.url"]),
-        (with(&forged.certificate, &forged.key), &["correct sslmode, sslrootcert, sslcert and sslkey"]),
-        (with(&good.certificate, &renamed.key), &["sslcert and sslkey do not fit"]),
-        (with(&good.key, &good.certificate), &["holds no certificate", "client-certified.key"]),
+        (with(&forged.certificate, &forged.key), &["sslmode … sslrootcert … sslcert … sslkey"]),
+        (with(&good.certificate, &renamed.key), &["[tls_key_mismatch]"]),
+        (with(&good.key, &good.certificate), &["[tls_certificate_unreadable]", "client-certified.key"]),
     ] {
         assert!(!libpq_gets_in(&url), "{url}");
         reach(&mut rig, &url);
@@ -338,7 +338,7 @@ fn neither_secrets_nor_payloads_are_logged_at_any_level() {
         relay.wait_for_output(1, LIMIT).unwrap();
         // Trouble is when most is said.
         rig.sql(&format!("SELECT pg_terminate_backend({})", rig.walsender().unwrap()));
-        relay.wait_for_log("trying again", LIMIT).unwrap();
+        relay.wait_for_log("[reconnecting]", LIMIT).unwrap();
         let ended = relay.stop(LIMIT).unwrap();
         ended.assert_success();
         assert!(ended.output.contains("opal") && ended.output.contains("ruby"), "{}", ended.output);
@@ -399,7 +399,7 @@ fn events_arrive_by_sasl_over_tls_with_either_kind_of_scram() {
         let relay = rig.start_streaming();
         rig.insert("key", 0, 100);
         rig.assert_delivered(Repeats::Forbidden);
-        rig.call(&["check"]).assert_said(0, &["answers, of the cluster"]);
+        rig.call(&["check"]).assert_said(0, &["[kafka_reachable]"]);
         let ended = relay.stop(LIMIT).unwrap();
         ended.assert_success();
         assert_discreet(&ended);
@@ -423,7 +423,7 @@ fn assert_kept_out(rig: &Rig, words: &[&str]) {
 #[test]
 fn a_wrong_password_for_kafka_ends_with_6_and_a_sentence_and_is_not_told() {
     let rig = by_sasl("kafka_password", "SCRAM-SHA-512", "pearls before swine");
-    assert_kept_out(&rig, &["no broker lets walpost in", "correct security.protocol, sasl.* or ssl.* of the sink"]);
+    assert_kept_out(&rig, &["[kafka_login_failed]", "security.protocol … sasl.* … ssl.*"]);
 }
 
 #[test]
@@ -432,7 +432,7 @@ fn a_broker_with_a_certificate_of_another_authority_ends_with_6() {
     let scratch = Scratch::new("authority").unwrap();
     let wrong = Certificates::make(scratch.path()).unwrap().authority.display().to_string();
     rig.configure(|config| config.set("sink.kafka", "ssl.ca.location", &toml_string(&wrong)));
-    assert_kept_out(&rig, &["no broker lets walpost in", "certificate", "ssl.* of the sink"]);
+    assert_kept_out(&rig, &["[kafka_login_failed]", "certificate", "ssl.*"]);
 }
 
 #[test]
@@ -440,7 +440,7 @@ fn a_broker_that_wants_tls_and_gets_none_is_named_and_waited_for() {
     let mut rig = by_sasl("kafka_plain", "SCRAM-SHA-256", "pearl-of-kafka");
     rig.configure(|config| config.set("sink.kafka", "security.protocol", r#""SASL_PLAINTEXT""#));
     let relay = rig.start();
-    relay.wait_for_log("Kafka is away", LIMIT).unwrap();
+    relay.wait_for_log("[kafka_unreachable]", LIMIT).unwrap();
     assert!(relay.is_running());
     let ended = relay.stop(LIMIT).unwrap();
     ended.assert_success();

@@ -8,6 +8,7 @@ use walpost_testkit::servers::{Postgres, Stop, shared_kafka};
 
 use crate::observe::wait_until_ready;
 use crate::rig::{LIMIT, Rig, eventually};
+use crate::wording;
 
 #[test]
 fn confirmed_and_restart_position_both_pass_64_mb_of_other_tables_log_and_a_kill_leaves_no_refusal() {
@@ -74,11 +75,11 @@ fn assert_refused(rig: &Rig, code: i32, words: &[&str]) {
 fn without_slot_and_checkpoint_a_start_is_refused_until_init_has_run_and_init_may_run_twice() {
     let rig = Rig::with_tables("fresh", &["public.outbox"]);
     // Without even a table for the checkpoint.
-    assert_refused(&rig, 20, &["neither a slot", "walpost init"]);
+    assert_refused(&rig, 20, &["[not_initialized]", "walpost init"]);
     rig.init();
     rig.sql(&format!("SELECT pg_drop_replication_slot('{}')", rig.database.name()));
     rig.call(&["checkpoint", "forget"]).assert_success();
-    assert_refused(&rig, 20, &["neither a slot", "walpost init"]);
+    assert_refused(&rig, 20, &["[not_initialized]", "walpost init"]);
     rig.init();
     rig.init();
     let _relay = rig.start_streaming();
@@ -92,7 +93,7 @@ fn a_missing_slot_is_refused_until_the_gap_is_accepted() {
     let name = rig.database.name();
     rig.sql(&format!("SELECT pg_drop_replication_slot('{name}')"));
     rig.insert("lost", 0, 10);
-    assert_refused(&rig, 21, &[name, "does not exist", "walpost checkpoint forget", "walpost init"]);
+    assert_refused(&rig, 21, &[name, "[slot_missing]", "walpost checkpoint forget", "walpost init"]);
     rig.call(&["checkpoint", "forget"]).assert_success();
     rig.init();
     rig.assert_goes_on_after_the_gap();
@@ -117,7 +118,7 @@ fn a_slot_that_was_dropped_and_made_anew_is_refused() {
     rig.sql(&format!("SELECT pg_drop_replication_slot('{name}')"));
     rig.insert("lost", 0, 10);
     rig.sql(&format!("SELECT pg_create_logical_replication_slot('{name}', 'pgoutput')"));
-    assert_refused(&rig, 24, &[name, "made it anew", "walpost checkpoint adopt-slot"]);
+    assert_refused(&rig, 24, &[name, "[slot_ahead]", "walpost checkpoint adopt-slot"]);
 }
 
 /// A server that keeps next to no log for a slot.
@@ -175,11 +176,12 @@ fn the_two_commands_in_the_sentence_of_a_bad_row_go_on_behind_its_transaction() 
     rig.insert("key", 4, 1);
     rig.insert("key", 5, 2);
     let ended = relay.wait(LIMIT).unwrap();
-    ended.assert_said(7, &["no topic", "insert 1 of its transaction"]);
-    let advice = ended.log.lines().find_map(|line| line.split_once("run: SELECT ")).expect("a way to go on").1;
-    let (statement, command) = advice.split_once(", then walpost ").expect("two commands");
+    ended.assert_said(7, &["[topic_name_invalid]", "[row_unpublishable] … insert 1"]);
+    let advice = ended.log.split_once("SELECT ").expect("a way to go on").1;
+    let (statement, rest) = advice.split_once(')').expect("a statement");
+    let command = rest.split_once("walpost ").expect("a command").1;
     let command: Vec<&str> = command.split_whitespace().take(2).collect();
-    rig.sql(&format!("SELECT {statement}"));
+    rig.sql(&format!("SELECT {statement})"));
     rig.call(&command).assert_success();
     let relay = rig.start();
     rig.sql("DELETE FROM outbox WHERE aggregatetype = 'no topic'");
@@ -206,7 +208,7 @@ fn a_standby_is_refused_and_once_it_is_promoted_the_relay_goes_on_there() {
     let on_standby = |query: &str| standby.endpoint().value(name, query).unwrap();
     assert_eq!(on_standby("SELECT pg_promote()"), "t");
     let relay = rig.start();
-    relay.wait_for_log("promoted from timeline 1 to 2", LIMIT).unwrap();
+    relay.wait_for_log("[server_promoted] … 1 … 2", LIMIT).unwrap();
     let mut truth = Truth::new();
     truth.extend(&standby.url(name), &rig.outboxes[0].truth()).unwrap();
     assert_eq!(truth.len(), 20);
@@ -218,7 +220,7 @@ fn a_standby_is_refused_and_once_it_is_promoted_the_relay_goes_on_there() {
         assert_refused(&rig, code, &["timeline", "walpost repair"]);
         rig.call(&["status", "--json"]).assert_said(10, &["timeline"]);
     }
-    rig.call(&["repair", "--adopt-slot", "--yes"]).assert_said(0, &["now stands at the slot's"]);
+    rig.call(&["repair", "--adopt-slot", "--yes"]).assert_said(0, &[wording::CHECKPOINT_ADOPTED]);
     let relay = rig.start();
     wait_until_ready(&relay);
     relay.stop(LIMIT).unwrap().assert_success();
@@ -231,7 +233,7 @@ fn a_slot_without_a_checkpoint_starts_with_a_warning_and_loses_nothing() {
     rig.call(&["checkpoint", "forget"]).assert_success();
     let relay = rig.start_streaming();
     let confirmed = rig.slot("confirmed_flush_lsn");
-    let line = relay.wait_for_log("no checkpoint", LIMIT).unwrap();
+    let line = relay.wait_for_log("[starting_without_checkpoint]", LIMIT).unwrap();
     assert!(line.contains("WARN"), "{line}");
     assert!(!confirmed.is_empty());
     rig.assert_delivered(Repeats::Forbidden);
@@ -267,7 +269,7 @@ fn a_server_restored_from_older_data_is_refused() {
     rig.sql("CREATE TABLE other AS SELECT md5(random()::text) FROM generate_series(1, 100000)");
     publish_and_stop(&rig, rig.start_streaming(), 10);
     rig.reach_by_port(backup.endpoint().port());
-    assert_refused(&rig, 30, &["restored from older data", "walpost checkpoint forget"]);
+    assert_refused(&rig, 30, &["[position_beyond_wal]", "walpost checkpoint forget"]);
     rig.reach_by_port(postgres.endpoint().port());
     publish_and_stop(&rig, rig.start_streaming(), 20);
 }

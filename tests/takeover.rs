@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use walpost_testkit::checker::Repeats;
 use walpost_testkit::consumer::Consumer;
 use walpost_testkit::neighbour::OpenTransaction;
-use walpost_testkit::relay::{Relay, toml_string};
+use walpost_testkit::relay::{Relay, Says, toml_string};
 use walpost_testkit::servers::{shared_kafka, shared_postgres};
 
 use crate::exactly_once;
@@ -27,8 +27,8 @@ fn pair(rig: &Rig) -> (Relay, Relay) {
     wait_until_ready(&first);
     let holder = rig.walsender().unwrap();
     let second = rig.start();
-    let line = second.wait_for_log("standing by", LIMIT).unwrap();
-    assert!(line.contains(&format!("is read by process {holder} of the server")), "{line}");
+    let line = second.wait_for_log("[standing_by]", LIMIT).unwrap();
+    assert!(line.says(&format!("[slot_busy] … {holder}")), "{line}");
     wait_until_unready(&second, "standing_by", &format!("process {holder}"));
     wait_for_value(&second, "walpost_state", &[("state", "standing_by")], 1.0);
     wait_for_value(&second, "walpost_ready", &[], 0.0);
@@ -127,12 +127,12 @@ fn an_instance_that_wakes_after_its_deadline_takes_back_what_it_had_queued() {
     // The second goes to the broker past the network that keeps what the first had sent.
     rig.configure(|config| config.kafka(&direct));
     let second = rig.start();
-    second.wait_for_log("streaming", LIMIT).unwrap();
+    second.wait_for_log("[streaming]", LIMIT).unwrap();
     rig.assert_delivered(Repeats::Forbidden);
     let lines = first.log_lines();
     first.sigcont().unwrap();
     wait_until_unready(&first, "standing_by", &format!("process {}", rig.walsender().unwrap()));
-    first.wait_for_log_since(lines, "standing by", LIMIT).unwrap();
+    first.wait_for_log_since(lines, "[standing_by]", LIMIT).unwrap();
     network.pass();
     let is_saved = format!("SELECT (commit_time > '{since}') IS TRUE FROM walpost.checkpoint");
     eventually("the second's checkpoint", || rig.value(&is_saved) == "t");
@@ -181,13 +181,13 @@ fn what_an_instance_had_open_in_a_transaction_when_another_took_over_is_never_se
     // The second goes to the broker past the network.
     rig.configure(|config| config.kafka(endpoint.bootstrap()));
     let second = rig.start();
-    second.wait_for_log("streaming", LIMIT).unwrap();
+    second.wait_for_log("[streaming]", LIMIT).unwrap();
     consumer.read_ids(&rig.committed(), LIMIT).unwrap();
     wait_until_ready(&second);
     let lines = first.log_lines();
     network.pass();
     first.sigcont().unwrap();
-    first.wait_for_log_since(lines, "has taken over (transactional id", LIMIT).unwrap();
+    first.wait_for_log_since(lines, "[transaction_fenced]", LIMIT).unwrap();
     let holder = rig.walsender().unwrap();
     wait_until_unready(&first, "standing_by", &format!("process {holder}"));
     rig.insert("after", 0, 10);

@@ -15,6 +15,7 @@ use std::time::{Duration, SystemTime};
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Args, CommandFactory as _, Parser, Subcommand};
+use walpost_core::code;
 use walpost_core::lsn::Lsn;
 use walpost_core::time::Timestamp;
 use walpost_core::value::{PointInTime, parse_timestamptz};
@@ -416,7 +417,7 @@ fn perform(command: Command) -> Exit {
 /// Runs a command to its end; what it has to say last is a line on standard error.
 fn finish(command: impl Future<Output = Outcome>) -> Exit {
     output::settled(block_on(command).unwrap_or_else(|ended| {
-        ended.sentences().iter().for_each(|sentence| complain(&format!("error: {sentence}")));
+        ended.coded_messages().iter().for_each(|message| complain(&format!("error: {message}")));
         ended.exit
     }))
 }
@@ -442,10 +443,15 @@ where
     let Some(Loaded { settings, warnings }) = load(&config.path) else { return Exit::Configuration };
     log::start(settings.log());
     for warning in warnings {
-        tracing::warn!(config = %config.path.display(), "{warning}");
+        let (code, reason) = code::split(&warning.reason);
+        let uncoded = config::Finding { reason: reason.to_owned(), ..warning.clone() };
+        tracing::warn!(code, config = %config.path.display(), "{uncoded}");
     }
     block_on(command(settings)).unwrap_or_else(|ended| {
-        ended.sentences().iter().for_each(|sentence| tracing::error!(exit = ended.exit.code(), "{sentence}"));
+        for message in ended.coded_messages() {
+            let (code, message) = code::split(&message);
+            tracing::error!(code, exit = ended.exit.code(), "{message}");
+        }
         ended.exit
     })
 }

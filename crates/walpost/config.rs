@@ -109,7 +109,7 @@ fn syntax(text: &str, mistakes: &[toml::de::Error]) -> Vec<Finding> {
             }
             _ => "",
         };
-        findings.fault(key, place, format!("this is not TOML: {}{remedy}", mistake.message()));
+        findings.fault(key, place, format!("[config_syntax] this is not TOML: {}{remedy}", mistake.message()));
     }
     findings.into_sorted().0
 }
@@ -133,8 +133,10 @@ fn of_a_connector(text: &str) -> Option<Finding> {
     });
     let is_json = text.trim_start().starts_with('{');
     let reason = match (is_of_a_connector || (is_json && text.contains("connector.class")), is_json) {
-        (true, _) => "this looks like a Debezium connector; run: walpost import debezium FILE > walpost.toml",
-        (false, true) => "this is JSON, and a configuration is TOML; docs/configuration.md shows one",
+        (true, _) => {
+            "[config_is_connector] this looks like a Debezium connector; run: walpost import debezium FILE > walpost.toml"
+        }
+        (false, true) => "[config_is_json] this is JSON, and a configuration is TOML; docs/configuration.md shows one",
         (false, false) => return None,
     };
     Some(Finding { key: String::new(), place: None, reason: reason.to_owned() })
@@ -142,7 +144,7 @@ fn of_a_connector(text: &str) -> Option<Finding> {
 
 /// Warns of passwords that stand in a file that everybody can read.
 fn warn_of_secrets(file: &File, findings: &mut Findings) {
-    const ADVICE: &str = "every user of this machine can read the password that stands here; run chmod 600 on this file, or write ${VARIABLE} or ${file:/path}";
+    const ADVICE: &str = "[config_secret_exposed] every user of this machine can read the password that stands here; run chmod 600 on this file, or write ${VARIABLE} or ${file:/path}";
     let url = &file.source.url;
     let is_literal = |typed: &str| !typed.is_empty() && !typed.contains("${");
     let typed = url.value.as_ref().map(|url| without_names(&url.typed));

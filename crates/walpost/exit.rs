@@ -4,6 +4,7 @@
 use std::fmt::Write;
 use std::io::Write as _;
 
+use walpost_core::code;
 use walpost_core::start::StartState;
 use walpost_postgres::error::Class;
 
@@ -119,6 +120,21 @@ impl Exit {
         }
     }
 
+    /// The error code for a message that has none of its own.
+    fn default_error_code(self) -> &'static str {
+        match self {
+            Self::Usage => "usage",
+            Self::Configuration => "config_invalid_value",
+            Self::SourceRefused => "postgres_refused",
+            Self::SinkRefused => "sink_refused",
+            Self::BadRow => "row_unpublishable",
+            Self::OutputClosed => "output_failed",
+            Self::CheckpointRefused => "checkpoint_refused",
+            Self::Unreachable => "server_unreachable",
+            _ => "unexpected",
+        }
+    }
+
     /// The table of the help.
     #[must_use]
     pub fn table() -> String {
@@ -173,6 +189,11 @@ impl Ended {
             Some(Several(sentences)) => sentences.clone(),
             None => vec![format!("{:#}", self.cause)],
         }
+    }
+
+    /// The same messages, each starting with a [code].
+    pub(crate) fn coded_messages(&self) -> Vec<String> {
+        self.sentences().iter().map(|message| code::or_default(self.exit.default_error_code(), message)).collect()
     }
 }
 

@@ -32,7 +32,7 @@ async fn of_a_store(sql: &sql::Session, settings: &Settings) -> Result<Option<Fi
     let (dead_letter, name) = (settings.dead_letter(), settings.name());
     let left = |open: u64, place: &str| {
         let sentence = format!(
-            "{} in {place} would be overtaken by the rows behind: as it is configured now, this relay keeps none there",
+            "[dlq_orphaned_store] {} in {place} would be overtaken by the rows behind: as it is configured now, this relay keeps none there",
             counted(open)
         );
         let remedy = "configure it as it was (dead_letter.on_bad_row, dead_letter.store, checkpoint.store), at least until they are sent or dropped";
@@ -78,7 +78,7 @@ fn finding(settings: &Settings, former: &str, open: u64) -> Finding {
     let (name, slot) = (settings.name(), settings.source().slot());
     let letters = counted(open);
     let sentence = format!(
-        "the slot \"{slot}\" was read by a relay of the name \"{former}\", and {letters} of that name would be overtaken by the rows behind: this relay knows nothing of them"
+        "[dlq_orphaned_name] the slot \"{slot}\" was read by a relay of the name \"{former}\", and {letters} of that name would be overtaken by the rows behind: this relay knows nothing of them"
     );
     let quoted = |text: &str| format!("'{}'", text.replace('\'', "''"));
     let back = format!("write name = \"{former}\", at least until they are sent or dropped");

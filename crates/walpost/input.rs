@@ -34,7 +34,9 @@ fn read_from(source: impl Read, limit: u64) -> io::Result<Vec<u8>> {
     let length = source.take(limit).read_to_end(&mut bytes)?;
     if u64::try_from(length).is_ok_and(|length| length >= limit) {
         let mebibytes = limit >> 20;
-        return Err(invalid(format!("the file has {limit} bytes or more, and must be smaller than {mebibytes} MiB")));
+        return Err(invalid(format!(
+            "[file_too_large] the file has {limit} bytes or more, and must be smaller than {mebibytes} MiB"
+        )));
     }
     Ok(bytes)
 }
@@ -43,8 +45,12 @@ fn read_from(source: impl Read, limit: u64) -> io::Result<Vec<u8>> {
 fn without_utf16(bytes: Vec<u8>) -> io::Result<Vec<u8>> {
     let (body, unit): (_, fn([u8; 2]) -> u16) = match bytes.as_slice() {
         [0xEF, 0xBB, 0xBF, rest @ ..] => return Ok(rest.to_vec()),
-        [0xFF, 0xFE, 0, 0, ..] | [0, 0, 0xFE, 0xFF, ..] => return Err(invalid("the file is UTF-32; save it as UTF-8")),
-        [0x1F, 0x8B, ..] | [b'P', b'K', 3, 4, ..] => return Err(invalid("the file is compressed; unpack it first")),
+        [0xFF, 0xFE, 0, 0, ..] | [0, 0, 0xFE, 0xFF, ..] => {
+            return Err(invalid("[file_encoding] the file is UTF-32; save it as UTF-8"));
+        }
+        [0x1F, 0x8B, ..] | [b'P', b'K', 3, 4, ..] => {
+            return Err(invalid("[file_compressed] the file is compressed; unpack it first"));
+        }
         [0xFF, 0xFE, rest @ ..] => (rest, u16::from_le_bytes),
         [0xFE, 0xFF, rest @ ..] => (rest, u16::from_be_bytes),
         // Without a byte order mark, the zero bytes of two ASCII characters show the byte order.
@@ -56,7 +62,7 @@ fn without_utf16(bytes: Vec<u8>) -> io::Result<Vec<u8>> {
     let text: Result<String, _> = char::decode_utf16(pairs.iter().copied().map(unit)).collect();
     match text {
         Ok(text) if odd.is_empty() => Ok(text.into_bytes()),
-        _ => Err(invalid("the file starts as UTF-16 but is not valid UTF-16; save it as UTF-8")),
+        _ => Err(invalid("[file_encoding] the file starts as UTF-16 but is not valid UTF-16; save it as UTF-8")),
     }
 }
 
@@ -65,7 +71,7 @@ pub(crate) fn utf8(bytes: Vec<u8>) -> io::Result<String> {
     String::from_utf8(bytes).map_err(|error| {
         let valid = error.as_bytes().iter().take(error.utf8_error().valid_up_to());
         let line = valid.filter(|byte| **byte == b'\n').count() + 1;
-        invalid(format!("line {line} is not valid UTF-8; save the file as UTF-8"))
+        invalid(format!("[file_encoding] line {line} is not valid UTF-8; save the file as UTF-8"))
     })
 }
 

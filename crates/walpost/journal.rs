@@ -3,6 +3,7 @@
 use std::sync::Once;
 use std::time::Duration;
 
+use walpost_core::code;
 use walpost_core::description::Description;
 use walpost_core::failure::Failure;
 use walpost_core::finding::{Finding, Severity};
@@ -27,18 +28,26 @@ pub fn with_remedy(sentence: &str, remedy: Option<&str>) -> String {
     }
 }
 
+/// Logs a warning whose message starts with its code.
+pub(crate) fn warning(message: &str) {
+    let (code, message) = code::split(message);
+    tracing::warn!(code, "{message}");
+}
+
 /// How server, slot and checkpoint stand to each other, where the relay may start.
 pub fn start(state: &StartState) {
     let sentence = state.sentence();
+    let (code, message) = code::split(&sentence);
     match state {
-        StartState::Resume { .. } => tracing::debug!("{sentence}"),
-        _ => tracing::warn!("{}", with_remedy(&sentence, state.remedy().as_deref())),
+        StartState::Resume { .. } => tracing::debug!("{message}"),
+        _ => tracing::warn!(code, "{}", with_remedy(message, state.remedy().as_deref())),
     }
 }
 
 /// The server refused while it sent what lies between slot and checkpoint, as it does of a publication that was made in between.
 pub fn not_retraced(slot: &str, position: Lsn) {
     tracing::warn!(
+        code = "checkpoint_not_reached",
         "the stream ended before it had reached the checkpoint; unless the server was restored from an older copy, all before that is published, and this passes over it: SELECT pg_replication_slot_advance('{slot}', '{position}')"
     );
 }
@@ -46,11 +55,11 @@ pub fn not_retraced(slot: &str, position: Lsn) {
 /// How an outbox is published has changed since it was last looked at.
 pub fn publication_changed(table: &TableName, change: Change) {
     match change {
-        Change::Broken => tracing::error!(
+        Change::Broken => tracing::error!(code = "publication_interrupted",
             %table,
             "an outbox was taken out of its publication and put back, or its publication was altered and put back or set to what it was, or table or publication were made anew: unless that was done in one transaction, rows committed in between may have been passed over; to publish them from the table, stop the relay and run: walpost repair --fill --since TIME, a time before it"
         ),
-        Change::Altered => tracing::warn!(
+        Change::Altered => tracing::warn!(code = "publication_altered",
             %table,
             "the publication of an outbox was altered, and publishes the outbox: only if that took more than one step, and it did not publish it in between, may rows have been passed over; to publish them from the table, stop the relay and run: walpost repair --fill --since TIME, a time before it"
         ),
@@ -64,12 +73,12 @@ pub fn late_members(late: &[LateMember], outboxes: &[Outbox]) {
             continue;
         }
         if *is_added {
-            tracing::warn!(
+            tracing::warn!(code = "outbox_added_after_slot",
                 %table,
                 "an outbox was added to its publication after the slot's log begins: what was committed into it before is not in the stream; if it had been published before, rows that were committed while it was not are passed over, and to publish them from the table, stop the relay and run: walpost repair --fill --since TIME, a time before that"
             );
         } else {
-            tracing::warn!(
+            tracing::warn!(code = "publication_altered_after_slot",
                 %table,
                 "the publication of an outbox was altered after the slot's log begins: if it did not publish the inserts of the outbox for a while, rows that were committed then are passed over, and to publish them from the table, stop the relay and run: walpost repair --fill --since TIME, a time before that"
             );
@@ -80,7 +89,9 @@ pub fn late_members(late: &[LateMember], outboxes: &[Outbox]) {
 /// Row filters on the outboxes, which keep rows from this relay.
 pub fn row_filters(filters: &[Finding]) {
     for filter in filters {
-        tracing::info!("{}", filter.without_severity());
+        let message = filter.without_severity();
+        let (code, message) = code::split(&message);
+        tracing::info!(code, "{message}");
     }
 }
 
@@ -89,14 +100,14 @@ pub fn delivered(now: Moment) {
     static SAID: Once = Once::new();
     SAID.call_once(|| {
         let since_start_ms = u64::try_from(now.elapsed().as_millis()).unwrap_or(u64::MAX);
-        tracing::info!(since_start_ms, "the first record is delivered");
+        tracing::info!(code = "first_record_delivered", since_start_ms, "the first record is delivered");
     });
 }
 
 /// A session that is over, and what it did.
 pub fn ended(session: &Session, end: &End) {
     let counters = session.counters();
-    tracing::info!(
+    tracing::info!(code = "stream_summary",
         position = %end.position,
         confirmed = %session.confirmed(),
         transactions = counters.transactions,
@@ -115,28 +126,33 @@ pub fn ended(session: &Session, end: &End) {
 pub fn finding(finding: &Finding) {
     let Finding { subject, sentence, remedy, .. } = finding;
     let remedy = (!remedy.is_empty()).then_some(remedy.as_str());
+    let (code, message) = code::split(sentence);
     match finding.severity {
-        Severity::Error => tracing::error!(subject, remedy, "{sentence}"),
-        Severity::Warning => tracing::warn!(subject, remedy, "{sentence}"),
-        Severity::Note => tracing::info!(subject, remedy, "{sentence}"),
+        Severity::Error => tracing::error!(code, subject, remedy, "{message}"),
+        Severity::Warning => tracing::warn!(code, subject, remedy, "{message}"),
+        Severity::Note => tracing::info!(code, subject, remedy, "{message}"),
     }
 }
 
 /// A record that was reported undelivered, for a reason of its own.
 pub fn undelivered(failure: &Failure) {
-    tracing::warn!(class = ?failure.class, reason = failure.reason, "a record was not delivered; order is kept and it is tried again");
+    tracing::warn!(code = "record_retried", class = ?failure.class, reason = failure.reason, "a record was not delivered; order is kept and it is tried again");
 }
 
 /// So many more of them as were not told one by one.
 pub fn more_undelivered(records: u64) {
-    tracing::warn!(records, "more records were not delivered; they are tried again in their order");
+    tracing::warn!(
+        code = "records_retried",
+        records,
+        "more records were not delivered; they are tried again in their order"
+    );
 }
 
 /// A record that the sink did not accept.
 pub fn refused(record: &Record, refusal: &Refusal) {
     match refusal {
         Refusal::Full => {}
-        Refusal::Failed(failure) => tracing::warn!(
+        Refusal::Failed(failure) => tracing::warn!(code = "record_refused",
             class = ?failure.class,
             topic = &*record.topic,
             commit_lsn = %record.identity.commit_lsn,
@@ -149,7 +165,11 @@ pub fn refused(record: &Record, refusal: &Refusal) {
 
 /// A sink that could not be made anew.
 pub fn reset_failed(failure: &Failure) {
-    tracing::warn!(reason = failure.reason, "the sink could not be reset; it is tried again");
+    tracing::warn!(
+        code = "sink_reset_failed",
+        reason = failure.reason,
+        "the sink could not be reset; it is tried again"
+    );
 }
 
 /// How many letters of a connection get a line of their own, and every how manieth of the others.
@@ -164,7 +184,7 @@ pub fn set_aside(letter: &DeadLetter, count: u64) {
         Cause::Row(reason) | Cause::Route(reason) => reason.as_str(),
         Cause::Parked => "a letter of its key lies there",
     };
-    tracing::warn!(
+    tracing::warn!(code = "row_dead_lettered",
         table = %letter.table,
         commit_lsn = %letter.identity.commit_lsn,
         ordinal = letter.identity.ordinal,
@@ -178,15 +198,20 @@ pub fn set_aside(letter: &DeadLetter, count: u64) {
 /// How a letter ended that an operator marked.
 pub fn concluded(letter: LetterId, conclusion: &Conclusion) {
     match conclusion {
-        Conclusion::Sent => tracing::info!(letter = letter.0, "a dead letter was sent"),
-        Conclusion::Dropped => tracing::info!(letter = letter.0, "a dead letter was dropped"),
-        Conclusion::Returned(reason) => tracing::warn!(letter = letter.0, reason, "a dead letter failed again"),
+        Conclusion::Sent => tracing::info!(code = "dlq_entry_sent", letter = letter.0, "a dead letter was sent"),
+        Conclusion::Dropped => {
+            tracing::info!(code = "dlq_entry_dropped", letter = letter.0, "a dead letter was dropped");
+        }
+        Conclusion::Returned(reason) => {
+            tracing::warn!(code = "dlq_replay_failed", letter = letter.0, reason, "a dead letter failed again");
+        }
     }
 }
 
 /// What an operator marked is not known, and everything else goes on.
 pub fn marks_unread(reason: &str) {
     tracing::warn!(
+        code = "dlq_requests_unreadable",
         reason,
         "it cannot be read which dead letters were marked to be sent again or dropped; it is looked again"
     );
@@ -194,12 +219,15 @@ pub fn marks_unread(reason: &str) {
 
 /// It is known again.
 pub fn marks_read_again() {
-    tracing::info!("it can be read again which dead letters were marked");
+    tracing::info!(code = "dlq_requests_readable", "it can be read again which dead letters were marked");
 }
 
 /// The task of the letters has died.
 pub fn letters_gone() {
-    tracing::error!("whoever keeps the dead letters is gone; the stream is given up and made anew");
+    tracing::error!(
+        code = "dlq_writer_exited",
+        "whoever keeps the dead letters is gone; the stream is given up and made anew"
+    );
 }
 
 /// The store of the letters failed.
@@ -209,32 +237,33 @@ pub fn letters_failed(reason: &str) {
 
 /// What the catalogue told of an outbox; no columns where it is no more.
 pub fn described(table: &TableName, description: &Description) {
-    tracing::debug!(%table, columns = description.columns.len(), types = description.types.len(), "the outbox is described");
+    tracing::debug!(code = "outbox_described", %table, columns = description.columns.len(), types = description.types.len(), "the outbox is described");
 }
 
 /// An outbox that the catalogue did not describe.
 pub fn undescribed(table: &TableName, reason: &str, tries: u32, wait: Duration) {
     let wait_ms = wait.as_millis();
-    tracing::warn!(%table, reason, tries, wait_ms, "PostgreSQL could not be asked about the outbox; the stream waits for the answer, and the question is put again");
+    tracing::warn!(code = "outbox_describe_failed", %table, reason, tries, wait_ms, "PostgreSQL could not be asked about the outbox; the stream waits for the answer, and the question is put again");
 }
 
 /// Something that the session noticed in the stream.
 pub fn notice(notice: &Notice) {
     match notice {
         Notice::Updated(table, InvalidOperation::Error) => {
-            tracing::error!(%table, "rows of the outbox were updated; updates are not published");
+            tracing::error!(code = "outbox_updated", %table, "rows of the outbox were updated; updates are not published");
         }
         Notice::Updated(table, InvalidOperation::Warn | InvalidOperation::Fatal) => {
-            tracing::warn!(%table, "rows of the outbox were updated; updates are not published");
+            tracing::warn!(code = "outbox_updated", %table, "rows of the outbox were updated; updates are not published");
         }
         Notice::Removed(table) => {
-            tracing::info!(%table, "rows of the outbox were deleted or truncated and the publication says so; a publication of inserts alone saves that traffic");
+            tracing::info!(code = "outbox_deletes_published", %table, "rows of the outbox were deleted or truncated and the publication says so; a publication of inserts alone saves that traffic");
         }
         Notice::Renamed(table) => {
-            tracing::warn!(%table, "the outbox was renamed, and rows are still inserted into the table that it was; they are not published: add it as an outbox if they should be");
+            tracing::warn!(code = "outbox_renamed", %table, "the outbox was renamed, and rows are still inserted into the table that it was; they are not published: add it as an outbox if they should be");
         }
         Notice::GroupOld(age, timeout) => {
             tracing::warn!(
+                code = "transaction_old",
                 age_ms = age.as_millis(),
                 timeout_ms = timeout.as_millis(),
                 "a group of events is not committed yet, and the broker gives it up once it is older than transaction.timeout.ms; if that happens, raise it"
@@ -242,6 +271,7 @@ pub fn notice(notice: &Notice) {
         }
         Notice::UnknownMessage(tag) => {
             tracing::warn!(
+                code = "unknown_message_skipped",
                 tag,
                 "the server sent a kind of message that protocol version 1 does not know; it is skipped"
             );

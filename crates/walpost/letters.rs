@@ -245,7 +245,7 @@ impl AnyLetters {
             Some(Err(cause)) => cause,
         };
         Ok(Some(Err(format!(
-            "--changed cannot read the current row: {cause}; to send the stored copy, run: walpost dlq replay --id {}",
+            "[dlq_source_row_unreadable] --changed cannot read the current row: {cause}; to send the stored copy, run: walpost dlq replay --id {}",
             id.0
         ))))
     }
@@ -293,7 +293,7 @@ fn judge(marked: &Marked, fetched: Fetched) -> Fetched {
 /// What to say of a letter whose row was changed since.
 pub fn changed(id: i64, letter: &DeadLetter) -> String {
     format!(
-        "its row in {} is not what it was when it was set aside; to send it as it is now, run: walpost dlq replay --id {id} --changed",
+        "[dlq_source_row_changed] its row in {} is not what it was when it was set aside; to send it as it is now, run: walpost dlq replay --id {id} --changed",
         letter.table
     )
 }

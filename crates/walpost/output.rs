@@ -39,7 +39,7 @@ pub fn settled(exit: Exit) -> Exit {
     keep(io::stdout().lock().flush());
     let Some(error) = REFUSED.lock().unwrap_or_else(PoisonError::into_inner).take() else { return exit };
     // There is nobody to tell when that fails too.
-    let _ = writeln!(io::stderr().lock(), "error: standard output cannot be written: {error}");
+    let _ = writeln!(io::stderr().lock(), "error: [output_failed] standard output cannot be written: {error}");
     match exit {
         Exit::Success => Exit::OutputClosed,
         failed => failed,

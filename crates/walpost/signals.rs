@@ -29,17 +29,20 @@ impl Stop {
                     _ = interrupt.recv() => "SIGINT",
                     () = hung_up(&mut hangup) => {
                         if !tell.send_replace(true) {
-                            tracing::info!("SIGHUP: finishing what is in flight; SIGTERM or SIGINT ends at once");
+                            tracing::info!(code = "stopping", "SIGHUP: finishing what is in flight; SIGTERM or SIGINT ends at once");
                         }
                         continue;
                     }
                 };
                 if tell.send_replace(true) {
-                    tracing::warn!("{name} again: ending at once; what was not checkpointed will be published again");
+                    tracing::warn!(
+                        code = "stop_forced",
+                        "{name} again: ending at once; what was not checkpointed will be published again"
+                    );
                     // Clients of Kafka are in the midst of their work.
                     Exit::ForcedStop.end();
                 }
-                tracing::info!("{name}: finishing what is in flight; once more ends at once");
+                tracing::info!(code = "stopping", "{name}: finishing what is in flight; once more ends at once");
             }
         });
         Ok(Self(told))

@@ -179,12 +179,17 @@ impl TransactionalSink for AnySink {
 }
 
 fn no_letters() -> Failure {
-    Failure::new(Class::Configuration, "the sink keeps no dead letters; choose another dead_letter.store")
+    Failure::new(
+        Class::Configuration,
+        "[dlq_not_supported] the sink keeps no dead letters; choose another dead_letter.store",
+    )
 }
 
 fn no_transactions(checkpoint: &Checkpoint) -> Failure {
-    let reason =
-        format!("the sink of relay {:?} keeps no checkpoint; choose another checkpoint.store", checkpoint.relay);
+    let reason = format!(
+        "[config_conflict] the sink of relay {:?} keeps no checkpoint; choose another checkpoint.store",
+        checkpoint.relay
+    );
     Failure::new(Class::Configuration, reason)
 }
 

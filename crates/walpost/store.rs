@@ -160,9 +160,10 @@ impl AnyStore {
         let doubt = match self.settle(LOOK_LIMIT).await {
             Ok(()) => None,
             #[cfg(feature = "kafka")]
-            Err(error @ Error::Kafka(CheckpointError::Read(ReadError::Hidden { .. }))) => {
-                Some(format!("there may be a newer checkpoint than the one that can be seen: {}", error.sentence()))
-            }
+            Err(error @ Error::Kafka(CheckpointError::Read(ReadError::Hidden { .. }))) => Some(format!(
+                "[checkpoint_maybe_stale] there may be a newer checkpoint than the one that can be seen: {}",
+                error.sentence()
+            )),
             Err(error) => return Err(error),
         };
         Ok((self.load().await?, doubt))

@@ -139,7 +139,13 @@ impl Supervisor {
                     self.recorder.reconnecting(cause, &reason);
                     let wait = self.backoff.next_wait();
                     let wait_ms = wait.as_millis();
-                    tracing::warn!(reason, tries = self.backoff.tries(), wait_ms, "trying again");
+                    tracing::warn!(
+                        code = "reconnecting",
+                        reason,
+                        tries = self.backoff.tries(),
+                        wait_ms,
+                        "trying again"
+                    );
                     self.wait(wait).await;
                 }
                 Decision::StandBy(reason) => {
@@ -147,20 +153,29 @@ impl Supervisor {
                         self.recorder.reconnecting(cause, &reason);
                     }
                     self.recorder.standing_by(&reason);
-                    self.ask_again_soon(reason, "standing by").await;
+                    if self.is_new_reason(&reason) {
+                        tracing::warn!(code = "standing_by", reason, "standing by");
+                    }
+                    self.wait_for_slot().await;
                     self.read_along().await;
                 }
                 Decision::Pause(reason) => {
                     self.recorder.reconnecting(cause, &reason);
-                    if self.stands_by_for.as_ref() != Some(&reason) {
+                    if self.is_new_reason(&reason) {
                         tracing::warn!(code = "synchronous_standby", reason, "paused");
-                        self.stands_by_for = Some(reason);
                     }
                     self.wait(STAND_BY_INTERVAL).await;
                 }
                 Decision::Linger(reason) => {
                     self.recorder.reconnecting(cause, &reason);
-                    self.ask_again_soon(reason, "waiting for the end of our own last connection").await;
+                    if self.is_new_reason(&reason) {
+                        tracing::warn!(
+                            code = "slot_held_by_own_connection",
+                            reason,
+                            "waiting for the previous connection to end"
+                        );
+                    }
+                    self.wait_for_slot().await;
                 }
             }
         }
@@ -174,13 +189,13 @@ impl Supervisor {
         }
     }
 
-    /// Waits a moment; what for is said once. All that is missing is the slot, so that what comes after it is not made to wait for
-    /// how long this took.
-    async fn ask_again_soon(&mut self, reason: String, doing: &'static str) {
-        if self.stands_by_for.as_ref() != Some(&reason) {
-            tracing::warn!(reason, "{doing}");
-            self.stands_by_for = Some(reason);
-        }
+    /// Records the reason for a wait, and returns whether it has changed, so that each reason is logged once.
+    fn is_new_reason(&mut self, reason: &str) -> bool {
+        self.stands_by_for.replace(reason.to_owned()).is_none_or(|previous| previous != reason)
+    }
+
+    /// Waits briefly for the slot. Resets the backoff, so that a long wait for the slot does not delay later retries.
+    async fn wait_for_slot(&mut self) {
         self.backoff.reset();
         let wait = self.patience.next_wait();
         self.wait(wait).await;

@@ -1,4 +1,4 @@
-//! Every command, flag, exit code, configuration key, metric, HTTP route and JSON field of a release still exists.
+//! Every command, flag, exit code, error code, configuration key, metric, HTTP route and JSON field of a release still exists.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -108,6 +108,7 @@ fn add_json_fields(names: &mut Names) {
 #[test]
 fn every_released_name_still_exists() {
     let mut names: Names = Exit::ALL.iter().map(|exit| format!("exit {} {exit:?}", exit.code())).collect();
+    names.extend(crate::codes::documented().iter().map(|code| format!("code {code}")));
     add_command(&mut names, &[]);
     add_configuration_keys(&mut names);
     add_metrics(&mut names);

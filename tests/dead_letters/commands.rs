@@ -1,7 +1,8 @@
 //! The operator's side.
 
+use crate::wording;
 use serde_json::Value;
-use walpost_testkit::relay::toml_string;
+use walpost_testkit::relay::{Says, toml_string};
 
 use super::*;
 
@@ -25,30 +26,24 @@ fn without_its_table_every_command_says_how_it_is_made() {
     for arguments in
         [&["list"][..], &["show", "1"], &["replay", "--all"], &["drop", "--all", "--yes"], &["unmark", "--id", "1"]]
     {
-        desk.dlq(arguments).assert_said(4, &["walpost.dead_letter does not exist", "run: walpost init"]);
+        desk.dlq(arguments).assert_said(4, &["[dlq_table_missing]", "run: walpost init"]);
     }
 }
 
 #[test]
 fn a_list_in_a_pipe_has_one_line_and_the_whole_reason_for_each_dead_letter() {
     let mut desk = Desk::new("listed");
-    desk.dlq(&["list"]).assert_said(0, &["no letter fits"]);
+    desk.dlq(&["list"]).assert_said(0, &[wording::DLQ_NO_MATCH]);
     two_queues(&mut desk);
     desk.set_aside(&[letter(7, &"東京 größe\u{1b}[2J'\"".repeat(9), bad(&"a long reason, ".repeat(30)))]);
     let listed = desk.dlq(&["list"]);
     listed.assert_said(
         0,
-        &[
-            "ID  STATE    CAUSE",
-            "waits for a letter of its key",
-            "the topic is missing",
-            "東京 größe\\u{1b}",
-            "7 letters",
-        ],
+        &["ID  STATE    CAUSE", wording::DLQ_PARKED, "the topic is missing", "東京 größe\\u{1b}", &wording::letters(7)],
     );
     assert_eq!(listed.output.lines().count(), 9, "{}", listed.output);
     assert!(listed.output.contains(&"a long reason, ".repeat(30)), "{}", listed.output);
-    desk.dlq(&["list", "--limit", "2"]).assert_said(0, &["the first 2 of 7 letters", "raise --limit"]);
+    desk.dlq(&["list", "--limit", "2"]).assert_said(0, &["2 … 7 … --limit"]);
 }
 
 #[test]
@@ -59,11 +54,11 @@ fn a_long_list_comes_in_pages_and_is_whole() {
     assert_eq!(fitting(&desk, &["--limit", "100000"]), (1..=2500).collect::<Vec<_>>());
     assert_eq!(fitting(&desk, &["--limit", "2000"]), (1..=2000).collect::<Vec<_>>());
     assert_eq!(fitting(&desk, &[]).len(), 100);
-    desk.dlq(&["list", "--help"]).assert_said(0, &["The first so many of them [default: 100]"]);
+    desk.dlq(&["list", "--help"]).assert_said(0, &["[default: 100]"]);
     let all = desk.dlq(&["list", "--limit", "2500"]);
-    all.assert_said(0, &["\n2500 letters"]);
+    all.assert_said(0, &[&format!("\n{}", wording::letters(2500))]);
     assert_eq!(all.output.lines().filter(|line| line.starts_with("ID ")).count(), 1);
-    desk.dlq(&["list", "--limit", "2499"]).assert_said(0, &["the first 2499 of 2500 letters"]);
+    desk.dlq(&["list", "--limit", "2499"]).assert_said(0, &["2499 … 2500 … --limit"]);
 }
 
 #[test]
@@ -163,11 +158,11 @@ fn a_letter_is_shown_with_its_record_and_its_row() {
         "letter:     1",
         "state:      waiting",
         r"row: the record\nis too large",
-        "tried once",
+        wording::DLQ_TRIED_ONCE,
         "public.outbox",
         "event-0",
         "größe",
-        "insert 0 of the transaction that commits at 16/B3748000 on timeline 1",
+        "0 … 16/B3748000 … 1",
         "topic:      orders",
         "header:     id = event-0",
         "header:     null = NULL",
@@ -179,8 +174,8 @@ fn a_letter_is_shown_with_its_record_and_its_row() {
     let second = desk.dlq(&["show", "2"]);
     second.assert_said(0, &["key:        none", "aggregateid: NULL", "payload: p"]);
     assert!(!second.output.contains("record:"), "{}", second.output);
-    desk.dlq(&["show", "2", "--payload"]).assert_said(2, &["has no record"]);
-    desk.dlq(&["show", "3"]).assert_said(2, &["there is no letter 3", "walpost dlq list"]);
+    desk.dlq(&["show", "2", "--payload"]).assert_said(2, &["[dlq_entry_without_record]"]);
+    desk.dlq(&["show", "3"]).assert_said(2, &["[dlq_entry_not_found] … 3", "walpost dlq list"]);
 }
 
 #[test]
@@ -194,14 +189,14 @@ fn what_can_fit_no_letter_or_fits_all_by_mistake_is_refused_and_a_key_is_whateve
     }
     let before = desk.states();
     for command in ["list", "replay", "drop"] {
-        desk.dlq(&[command, "--since", "1h", "--until", "2h"]).assert_said(2, &["--until is not later than --since"]);
+        desk.dlq(&[command, "--since", "1h", "--until", "2h"]).assert_said(2, &["[dlq_time_range_empty]"]);
         let times = ["--since", "2026-01-02T00:00:00Z", "--until", "2026-01-01T00:00:00Z"];
-        desk.dlq(&[&[command], &times[..]].concat()).assert_said(2, &["--until is not later than --since"]);
-        desk.dlq(&[command, "--reason", ""]).assert_said(2, &["write a part of the reason", "--all"]);
-        desk.dlq(&[command, "--since", "99999999d"]).assert_said(2, &["write a time such as"]);
+        desk.dlq(&[&[command], &times[..]].concat()).assert_said(2, &["[dlq_time_range_empty]"]);
+        desk.dlq(&[command, "--reason", ""]).assert_said(2, &["--reason", "--all"]);
+        desk.dlq(&[command, "--since", "99999999d"]).assert_said(2, &["--since"]);
     }
     assert_eq!(desk.states(), before);
-    desk.dlq(&["unmark", "--id", "1", "--state", "waiting", "--yes"]).assert_said(0, &["nothing was changed"]);
+    desk.dlq(&["unmark", "--id", "1", "--state", "waiting", "--yes"]).assert_said(0, &[wording::DLQ_UNCHANGED]);
     desk.set_aside(&[letter(20, "new\nline", Cause::Parked)]);
     let dropped = desk.dlq(&["drop", "--id", "4"]);
     dropped.assert_said(0, &[r"walpost dlq drop --state waiting,replay --outbox public.outbox --key $'new\nline'"]);
@@ -213,13 +208,12 @@ fn nothing_is_marked_without_yes_nor_without_saying_which() {
     two_queues(&mut desk);
     let before = desk.states();
     for command in ["replay", "drop", "unmark"] {
-        desk.dlq(&[command]).assert_said(2, &["say which letters", "--all"]);
-        desk.dlq(&[command, "--yes", "--limit", "1"]).assert_said(2, &["say which letters", "--all"]);
-        desk.dlq(&[command, "--state", "sent"]).assert_said(2, &["has ended"]);
+        desk.dlq(&[command]).assert_said(2, &["[dlq_selection_missing]", "--all"]);
+        desk.dlq(&[command, "--yes", "--limit", "1"]).assert_said(2, &["[dlq_selection_missing]", "--all"]);
+        desk.dlq(&[command, "--state", "sent"]).assert_said(2, &["[dlq_entry_ended]"]);
     }
-    desk.dlq(&["replay", "--all"])
-        .assert_said(0, &["this would mark 6 letters to be sent again, of 3 keys", "add --yes"]);
-    desk.dlq(&["replay", "--key", "nobody", "--yes"]).assert_said(0, &["no letter fits that could be marked"]);
+    desk.dlq(&["replay", "--all"]).assert_said(0, &[&wording::would_replay(6), "3 keys", "add --yes"]);
+    desk.dlq(&["replay", "--key", "nobody", "--yes"]).assert_said(0, &[wording::DLQ_NO_MATCH_TO_MARK]);
     assert_eq!(desk.states(), before);
 }
 
@@ -230,19 +224,12 @@ fn a_replay_takes_along_what_waits_behind_and_tells_what_stands_in_front() {
     let preview = desk.dlq(&["replay", "--id", "2"]);
     preview.assert_said(
         0,
-        &[
-            "mark 2 letters",
-            "of 1 key:",
-            "in front of them stand letters that are not marked",
-            "--outbox public.outbox --key a",
-        ],
+        &[&wording::would_replay(2), "1 key:", "[dlq_unmarked_in_front]", "--outbox public.outbox --key a"],
     );
-    desk.dlq(&["replay", "--reason", "large", "--yes"]).assert_said(
-        0,
-        &["3 letters are marked", "a relay that runs sends them within seconds", "or failed again: walpost dlq list"],
-    );
+    desk.dlq(&["replay", "--reason", "large", "--yes"])
+        .assert_said(0, &[&wording::marked(3), wording::DLQ_REPLAY_REQUESTED, "walpost dlq list"]);
     assert_eq!(desk.states(), "1 replay, 2 replay, 3 replay, 4 waiting, 5 waiting, 6 waiting");
-    desk.dlq(&["replay", "--id", "4", "--yes"]).assert_said(0, &["2 letters are marked"]);
+    desk.dlq(&["replay", "--id", "4", "--yes"]).assert_said(0, &[&wording::marked(2)]);
     assert_eq!(desk.next(), [1, 2, 3, 4, 5]);
     let by = desk
         .value("SELECT DISTINCT marked_by FROM walpost.dead_letter WHERE state = 'replay' AND marked_at > first_at");
@@ -254,38 +241,41 @@ fn a_drop_says_what_goes_by_itself_behind_it_and_how_that_is_given_up_too() {
     let mut desk = Desk::new("drop");
     two_queues(&mut desk);
     let all_of_a = "walpost dlq drop --state waiting,replay --outbox public.outbox --key a";
-    let words = ["this would mark 1 letter to be given up", "behind them 2 letters go by themselves then", all_of_a];
+    let words = [&wording::would_drop(1), "[dlq_parked_follow] … 2", all_of_a];
     desk.dlq(&["drop", "--id", "1"]).assert_said(0, &words);
-    desk.dlq(&["drop", "--id", "4"]).assert_said(0, &["behind them 1 letter goes by itself then"]);
-    desk.dlq(&["drop", "--id", "1,4"]).assert_said(0, &["behind them 3 letters go by themselves then", all_of_a]);
+    desk.dlq(&["drop", "--id", "4"]).assert_said(0, &["[dlq_parked_follow] … 1"]);
+    desk.dlq(&["drop", "--id", "1,4"]).assert_said(0, &["[dlq_parked_follow] … 3", all_of_a]);
     let whole = desk.dlq(&["drop", "--key", "a"]);
-    whole.assert_said(0, &["this would mark 3 letters"]);
-    assert!(!whole.output.contains("behind them"), "{}", whole.output);
+    whole.assert_said(0, &[&wording::would_drop(3)]);
+    assert!(!whole.output.contains("[dlq_parked_"), "{}", whole.output);
     // One with a reason of its own, between others of its key.
     desk.set_aside(&[letter(7, "a", bad("odd")), letter(8, "a", Cause::Parked)]);
     let words = [
-        "behind them 2 letters go by themselves then",
-        "behind them 2 letters are left to wait",
+        "[dlq_parked_follow] … 2",
+        "[dlq_parked_remain] … 2",
         "walpost dlq list --state waiting --outbox public.outbox --key a",
     ];
     desk.dlq(&["drop", "--id", "1"]).assert_said(0, &words);
     let both = desk.dlq(&["drop", "--id", "1,7"]);
-    both.assert_said(0, &["behind them 1 letter goes by itself then"]);
-    assert!(!both.output.contains("in front of them") && !both.output.contains("left to wait"), "{}", both.output);
-    desk.dlq(&["drop", "--id", "7"]).assert_said(0, &["in front of them stand letters", "1 letter is left to wait"]);
+    both.assert_said(0, &["[dlq_parked_follow] … 1"]);
+    assert!(
+        !both.output.says("[dlq_unmarked_in_front]") && !both.output.says("[dlq_parked_remain]"),
+        "{}",
+        both.output
+    );
+    desk.dlq(&["drop", "--id", "7"]).assert_said(0, &["[dlq_unmarked_in_front]", "[dlq_parked_remain] … 1"]);
 
-    desk.dlq(&["drop", "--id", "1", "--yes"])
-        .assert_said(0, &["1 letter is marked", "2 letters go by themselves then"]);
+    desk.dlq(&["drop", "--id", "1", "--yes"]).assert_said(0, &[&wording::marked(1), "[dlq_parked_follow] … 2"]);
     assert_eq!(desk.states(), "1 drop, 2 waiting, 3 waiting, 4 waiting, 5 waiting, 6 waiting, 7 waiting, 8 waiting");
     // What is marked to be given up is not sent by a wider replay.
-    desk.dlq(&["replay", "--outbox", "public.outbox", "--key", "a", "--yes"]).assert_said(0, &["4 letters are marked"]);
+    desk.dlq(&["replay", "--outbox", "public.outbox", "--key", "a", "--yes"]).assert_said(0, &[&wording::marked(4)]);
     assert_eq!(desk.states(), "1 drop, 2 replay, 3 replay, 4 waiting, 5 waiting, 6 waiting, 7 replay, 8 replay");
     desk.dlq(&["unmark", "--key", "a", "--state", "replay", "--yes"])
-        .assert_said(0, &["4 letters are not marked any more", "wait until they are marked again"]);
-    desk.dlq(&["drop", "--id", "1", "--state", "drop"]).assert_said(0, &["behind them 4 letters are left to wait"]);
-    desk.dlq(&["replay", "--id", "1", "--state", "drop", "--yes"]).assert_said(0, &["5 letters are marked"]);
+        .assert_said(0, &[&wording::unmarked(4), wording::DLQ_UNMARKED]);
+    desk.dlq(&["drop", "--id", "1", "--state", "drop"]).assert_said(0, &["[dlq_parked_remain] … 4"]);
+    desk.dlq(&["replay", "--id", "1", "--state", "drop", "--yes"]).assert_said(0, &[&wording::marked(5)]);
     desk.conclude(1, Conclusion::Sent);
-    desk.dlq(&["unmark", "--all", "--yes"]).assert_said(0, &["4 letters are not marked any more"]);
+    desk.dlq(&["unmark", "--all", "--yes"]).assert_said(0, &[&wording::unmarked(4)]);
     assert_eq!(fitting(&desk, &["--state", "sent"]), [1]);
 }
 
@@ -294,16 +284,14 @@ fn what_an_operator_unmarks_lies_there_until_it_is_marked_again_and_what_the_rel
     let mut desk = Desk::new("unmarked");
     two_queues(&mut desk);
     // Not marked, and told to wait all the same.
-    desk.dlq(&["unmark", "--key", "b", "--state", "waiting", "--yes"])
-        .assert_said(0, &["1 letter is not marked any more"]);
-    desk.dlq(&["unmark", "--key", "b", "--state", "waiting", "--yes"]).assert_said(0, &["nothing was changed"]);
-    desk.dlq(&["drop", "--id", "1,4", "--yes"])
-        .assert_said(0, &["2 letters go by themselves", "1 letter is left to wait"]);
+    desk.dlq(&["unmark", "--key", "b", "--state", "waiting", "--yes"]).assert_said(0, &[&wording::unmarked(1)]);
+    desk.dlq(&["unmark", "--key", "b", "--state", "waiting", "--yes"]).assert_said(0, &[wording::DLQ_UNCHANGED]);
+    desk.dlq(&["drop", "--id", "1,4", "--yes"]).assert_said(0, &["[dlq_parked_follow] … 2", "[dlq_parked_remain] … 1"]);
     desk.conclude(1, Conclusion::Dropped);
     desk.conclude(4, Conclusion::Dropped);
     assert_eq!(desk.states(), "1 dropped, 2 replay, 3 replay, 4 dropped, 5 waiting, 6 waiting");
-    desk.dlq(&["show", "2"]).assert_said(0, &["marked:     by walpost (it follows what stood in front of it)"]);
-    desk.dlq(&["unmark", "--id", "2", "--yes"]).assert_said(0, &["1 letter is not marked any more"]);
+    desk.dlq(&["show", "2"]).assert_said(0, &["marked: … walpost"]);
+    desk.dlq(&["unmark", "--id", "2", "--yes"]).assert_said(0, &[&wording::unmarked(1)]);
     assert_eq!(desk.next(), [0; 0], "and the one behind it waits for it");
     let mut again = store_of(&desk.database, desk.database.name());
     desk.wait(again.inventory()).unwrap();
@@ -323,7 +311,7 @@ fn where_letters_are_overtaken_a_replay_takes_none_along() {
     );
     desk.walpost.configure(&config).unwrap();
     two_queues(&mut desk);
-    desk.dlq(&["replay", "--id", "2", "--yes"]).assert_said(0, &["1 letter is marked"]);
+    desk.dlq(&["replay", "--id", "2", "--yes"]).assert_said(0, &[&wording::marked(1)]);
     assert_eq!(desk.states(), "1 waiting, 2 replay, 3 waiting, 4 waiting, 5 waiting, 6 waiting");
 }
 
@@ -335,15 +323,16 @@ fn init_makes_the_table_where_rows_may_be_set_aside_and_completes_what_is_missin
     dry.assert_success();
     assert!(!dry.output.contains("dead_letter"), "{}", dry.output);
     rig.init();
-    rig.call(&["check"]).assert_said(0, &["nothing keeps relay"]);
+    rig.call(&["check"]).assert_said(0, &[wording::CHECK_PASSED]);
     rig.configure(|config| config.unset("dead_letter", "on_bad_row"));
-    rig.call(&["check"]).assert_said(5, &["walpost.dead_letter", "does not exist", "run: walpost init", "on_bad_row"]);
+    rig.call(&["check"])
+        .assert_said(5, &["walpost.dead_letter", "[dlq_table_missing]", "run: walpost init", "on_bad_row"]);
     rig.call(&["init"])
-        .assert_said(0, &["CREATE TABLE IF NOT EXISTS walpost.dead_letter", "the checkpoint stays as it is"]);
-    rig.call(&["check"]).assert_said(0, &["nothing keeps relay"]);
+        .assert_said(0, &["CREATE TABLE IF NOT EXISTS walpost.dead_letter", wording::INIT_CHECKPOINT_KEPT]);
+    rig.call(&["check"]).assert_said(0, &[wording::CHECK_PASSED]);
     rig.sql("DROP INDEX walpost.dead_letter_open");
     rig.call(&["init"]).assert_said(0, &["CREATE INDEX IF NOT EXISTS dead_letter_open"]);
-    rig.call(&["init"]).assert_said(0, &["-- everything is there already"]);
+    rig.call(&["init"]).assert_said(0, &[wording::INIT_NOTHING_TO_DO]);
 }
 
 #[test]
@@ -352,9 +341,9 @@ fn a_number_that_no_letter_has_is_named_and_nothing_is_marked() {
     two_queues(&mut desk);
     let before = desk.states();
     for (arguments, words) in [
-        (&["replay", "--id", "1", "--id", "99", "--yes"][..], "there is no letter 99, and nothing was marked"),
+        (&["replay", "--id", "1", "--id", "99", "--yes"][..], "[dlq_entry_not_found] … 99"),
         (&["drop", "--id", "98,1,99"], "there are no letters 98, 99"),
-        (&["unmark", "--id", "99", "--yes"], "there is no letter 99"),
+        (&["unmark", "--id", "99", "--yes"], "[dlq_entry_not_found] … 99"),
     ] {
         desk.dlq(arguments).assert_said(2, &[words, "walpost dlq list"]);
         assert_eq!(desk.states(), before);

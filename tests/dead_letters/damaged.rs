@@ -1,6 +1,8 @@
 //! Letters in the table of which somebody changed a column by hand: what the relay's side of the store and the commands make of it.
 
+use crate::wording;
 use walpost_core::poison::{Inventory, Request};
+use walpost_testkit::relay::Says;
 
 use super::*;
 
@@ -79,7 +81,7 @@ impl Desk {
     /// Gives the first letter up, and has the relay do it.
     #[track_caller]
     fn give_up(&mut self, change: &str) {
-        self.dlq(&["drop", "--id", "1", "--state", "replay", "--yes"]).assert_said(0, &["1 letter is marked"]);
+        self.dlq(&["drop", "--id", "1", "--state", "replay", "--yes"]).assert_said(0, &[&wording::marked(1)]);
         let marked = self.marked(false);
         assert_eq!((marked[0].id.0, marked[0].request), (1, Request::Drop), "{change}");
         self.conclude(1, Conclusion::Dropped);
@@ -99,7 +101,7 @@ fn a_column_of_a_letter_that_somebody_changed_is_named_where_it_shows_and_the_le
             Queueless(_) => assert!(desk.start().is_err(), "{change}"),
             _ => assert_eq!(desk.start(), Ok(vec![2]), "{change}: the letter behind it tells the key"),
         }
-        desk.dlq(&["list"]).assert_said(0, &["2 letters"]);
+        desk.dlq(&["list"]).assert_said(0, &[&wording::letters(2)]);
         let damage = match shows {
             Nothing => None,
             Unsent(column) | Keyless(column) | Queueless(column) => Some(*column),
@@ -107,16 +109,14 @@ fn a_column_of_a_letter_that_somebody_changed_is_named_where_it_shows_and_the_le
         let shown = desk.dlq(&["show", "1"]);
         match damage {
             None => shown.assert_said(0, &["letter:"]),
-            Some(column) => shown.assert_said(
-                11,
-                &[&format!("the column {column} of the dead letter 1"), "walpost dlq drop --id 1 --yes"],
-            ),
+            Some(column) => shown
+                .assert_said(11, &[&format!("[dlq_entry_damaged] … {column} … 1"), "walpost dlq drop --id 1 --yes"]),
         }
         let marked = desk.marked(false);
         let reason = marked[0].fetched.clone().map(|fetched| fetched.unwrap_err());
-        let named = damage.map(|column| format!("the column {column} of its letter holds what no relay wrote"));
+        let named = damage.map(|column| format!("[dlq_entry_damaged] … {column}"));
         assert_eq!(reason.is_some(), named.is_some(), "{change}: {reason:?}");
-        assert!(reason.unwrap_or_default().starts_with(&named.unwrap_or_default()), "{change}");
+        assert!(reason.unwrap_or_default().says(&named.unwrap_or_default()), "{change}");
         desk.give_up(change);
         assert_eq!(desk.start(), Ok(vec![1]), "{change}");
         assert_eq!(desk.states(), "1 dropped, 2 replay", "{change}: it follows by itself");
@@ -132,11 +132,9 @@ fn where_nobody_knows_the_key_of_a_letter_a_relay_does_not_start_before_it_is_pu
             assert_eq!(desk.start(), Ok(vec![1]), "{change}");
             continue;
         };
-        let said = format!(
-            "nobody knows which key waits behind the dead letter 1: its column {column} holds what no relay wrote"
-        );
+        let said = format!("[dlq_key_damaged] … 1 … {column}");
         assert_eq!(desk.start(), Err(said), "{change}");
-        desk.dlq(&["drop", "--id", "1", "--state", "replay", "--yes"]).assert_said(0, &["1 letter is marked"]);
+        desk.dlq(&["drop", "--id", "1", "--state", "replay", "--yes"]).assert_said(0, &[&wording::marked(1)]);
         // What is never sent keeps no order.
         assert_eq!(desk.start(), Ok(vec![]), "{change}");
         assert_eq!(desk.next(), [1], "{change}");

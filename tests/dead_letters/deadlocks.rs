@@ -4,6 +4,7 @@ use std::thread;
 
 use super::*;
 use crate::rig::eventually;
+use crate::wording;
 
 /// Changes letter 4, and once another session waits for that, letter 1, which that one has. The other is told of the deadlock: it looks for one sooner.
 const OTHER_HAND: &str = "
@@ -40,7 +41,7 @@ fn letters_are_marked_in_spite_of_a_deadlock() {
     let mut desk = Desk::new("mark_deadlock");
     two_queues(&mut desk);
     let marked = against_another(&desk.database, || desk.dlq(&["replay", "--all", "--yes"]));
-    marked.assert_said(0, &["6 letters are marked"]);
+    marked.assert_said(0, &[&wording::marked(6)]);
     eventually("the deadlock to be counted", || deadlocks(&desk) == 1);
     assert_eq!(desk.states(), "1 replay, 2 replay, 3 replay, 4 replay, 5 replay, 6 replay");
 }

@@ -9,6 +9,7 @@ use walpost_core::port::{Checkpoints, Refusal, Sink, Ticket, TransactionalSink};
 use walpost_core::position::{Checkpoint, Epoch, SystemIdentifier};
 use walpost_kafka::{CheckpointTopic, LetterTopic, Letters, Limits, Settings, Transactional};
 use walpost_testkit::consumer::Consumer;
+use walpost_testkit::relay::Says;
 use walpost_testkit::servers::{shared_kafka, wait_until};
 
 use super::*;
@@ -229,8 +230,8 @@ fn a_letter_that_the_topic_does_not_take_makes_the_commit_fail_and_says_so() {
     shared_kafka().configure_topic(&stage.topic("letters"), &[("max.message.bytes", "100")]).unwrap();
     sink.set_aside(&letter(0, "a", bad("too large"))).unwrap();
     let failure = stage.wait(sink.commit(&stage.checkpoint(2))).unwrap_err();
-    for word in ["a dead letter cannot be written", "max.message.bytes", "walpost check"] {
-        assert!(failure.reason.contains(word), "{word} in {failure}");
+    for word in ["[dlq_write_failed]", "max.message.bytes", "walpost check"] {
+        assert!(failure.reason.says(word), "{word} in {failure}");
     }
     stage.wait(sink.reset()).unwrap();
     shared_kafka().configure_topic(&stage.topic("letters"), &[("cleanup.policy", "compact")]).unwrap();

@@ -3,11 +3,13 @@
 use serde_json::Value;
 use walpost_testkit::checker::Repeats;
 use walpost_testkit::consumer::Consumer;
+use walpost_testkit::relay::Says;
 use walpost_testkit::servers::shared_kafka;
 
 use super::topic::{insert_large, narrow, open, stop, wait_for_open};
 use crate::observe::wait_until_ready;
 use crate::rig::{LIMIT, Rig, eventually};
+use crate::wording;
 
 /// What makes the payloads large.
 const FILLING: &str = "0123456789";
@@ -34,7 +36,7 @@ fn referring(label: &str, kept: Kept) -> Rig {
         }
     });
     rig.init();
-    rig.call(&["check"]).assert_said(0, &["nothing keeps relay"]);
+    rig.call(&["check"]).assert_said(0, &[wording::CHECK_PASSED]);
     rig
 }
 
@@ -57,7 +59,7 @@ fn letter_of(rig: &Rig, seq: i64) -> String {
 /// Whether a letter waits for this reason.
 fn waits_for(rig: &Rig, letter: &str, reason: &str) -> bool {
     let letters = open(rig, &["--id", letter, "--state", "waiting"]);
-    letters.iter().any(|letter| letter["reason"].as_str().is_some_and(|told| told.contains(reason)))
+    letters.iter().any(|letter| letter["reason"].as_str().is_some_and(|told| told.says(reason)))
 }
 
 fn references(label: &str, kept: Kept) {
@@ -90,7 +92,7 @@ fn references(label: &str, kept: Kept) {
     assert!(!shown.output.contains(FILLING), "{}", shown.output);
     let json: Value = serde_json::from_str(&rig.call(&["dlq", "show", &first, "--json"]).output).unwrap();
     assert_eq!((&json["keeps"], json["row"].as_array().unwrap().len()), (&"reference".into(), 1), "{json}");
-    rig.call(&["dlq", "show", &first, "--payload"]).assert_said(2, &["keeps a reference", "--payload --fetch"]);
+    rig.call(&["dlq", "show", &first, "--payload"]).assert_said(2, &["[dlq_entry_is_reference]", "--payload --fetch"]);
     let payload = rig.call(&["dlq", "show", &first, "--payload", "--fetch"]).output;
     assert_eq!(payload, rig.value("SELECT payload FROM outbox WHERE seq = 1"));
     rig.call(&["dlq", "show", &first, "--fetch"]).assert_said(0, &["aggregateid: a", FILLING]);
@@ -100,22 +102,25 @@ fn references(label: &str, kept: Kept) {
     rig.sql("UPDATE outbox SET id = gen_random_uuid() WHERE seq = 2");
     rig.sql("UPDATE outbox SET payload = jsonb_build_object('seq', 10, 'changed', true) WHERE seq = 10");
     rig.limit_records(1_000_000);
-    rig.call(&["dlq", "replay", "--all", "--yes"]).assert_said(0, &["4 letters are marked"]);
+    rig.call(&["dlq", "replay", "--all", "--yes"]).assert_said(0, &[&wording::marked(4)]);
     eventually("the letter of the row that is gone to come back", || {
-        waits_for(&rig, &second, "which is not in public.outbox any more")
+        waits_for(&rig, &second, "[dlq_source_row_missing] … public.outbox")
     });
-    eventually("that of the row that was changed to come back", || waits_for(&rig, &changed, "is not what it was"));
-    rig.call(&["dlq", "show", &second, "--fetch"]).assert_said(2, &["cannot be sent", "not in public.outbox any more"]);
+    eventually("that of the row that was changed to come back", || {
+        waits_for(&rig, &changed, "[dlq_source_row_changed]")
+    });
+    rig.call(&["dlq", "show", &second, "--fetch"])
+        .assert_said(2, &["[dlq_entry_unsendable]", "[dlq_source_row_missing] … public.outbox"]);
     rig.call(&["dlq", "show", &changed, "--fetch"]).assert_said(0, &["--changed", "changed\": true"]);
     wait_until_ready(&relay);
-    assert!(relay.log().contains("failed again"), "{}", relay.log());
+    assert!(relay.log().says("[dlq_replay_failed]"), "{}", relay.log());
     wait_for_open(&rig, 3);
     assert_eq!((delivered(&rig, "a"), delivered(&rig, "c")), (vec![0, 1], vec![]));
 
     // The next relay does what the first would have done.
     stop(relay);
     let relay = rig.start_streaming();
-    rig.call(&["dlq", "replay", "--id", &changed, "--changed", "--yes"]).assert_said(0, &["1 letter is marked"]);
+    rig.call(&["dlq", "replay", "--id", &changed, "--changed", "--yes"]).assert_said(0, &[&wording::marked(1)]);
     eventually("the changed row", || delivered(&rig, "c") == [10]);
     rig.sql(&format!("UPDATE outbox SET id = '{id}' WHERE seq = 2"));
     rig.call(&["dlq", "replay", "--key", "a", "--yes"]).assert_success();
@@ -146,7 +151,7 @@ fn letters_in_the_transactions_of_their_events_can_keep_references_to_their_rows
 fn an_outbox_whose_rows_nobody_could_find_again_is_refused_where_letters_keep_references() {
     let mut rig = referring("refusedkey", Kept::InTheTable);
     rig.sql("ALTER TABLE outbox REPLICA IDENTITY FULL");
-    let words = ["keep no reference", "REPLICA IDENTITY DEFAULT", "keep = \"row\""];
+    let words = ["[outbox_key_missing]", "REPLICA IDENTITY DEFAULT", "keep = \"row\""];
     rig.call(&["check"]).assert_said(5, &words);
     rig.start().wait(LIMIT).unwrap().assert_said(4, &words);
     rig.configure(|config| config.unset("dead_letter", "keep"));

@@ -2,7 +2,7 @@
 //! acknowledged record by record. What it says, what `walpost dlq` says, and that nothing is lost.
 
 use walpost_testkit::checker::Repeats;
-use walpost_testkit::relay::{Relay, toml_string};
+use walpost_testkit::relay::{Relay, Says, toml_string};
 use walpost_testkit::servers::{KafkaUser, Operation, Resource};
 
 use super::topic::{insert_large, narrow, open, stop, wait_for_open};
@@ -76,8 +76,8 @@ fn the_right_to_write_letters_that_is_taken_away_holds_a_bad_row_until_it_is_giv
     let reason = "the dead letters cannot be written";
     wait_until_unready(&relay, "holding", reason);
     let said = status(&rig, &relay);
-    assert!(said.contains(reason) && said.contains(&rights.letters), "{said}");
-    relay.wait_for_log(r#"code="dlq_store_failed""#, LIMIT).unwrap();
+    assert!(said.says(reason) && said.contains(&rights.letters), "{said}");
+    relay.wait_for_log("[dlq_store_failed]", LIMIT).unwrap();
     // To look, reading is enough; to mark is to write.
     assert_eq!(open(&rig, &[]).len(), 1);
     rig.call(&["dlq", "replay", "--all", "--yes"]).assert_said(6, &["kafka-acls.sh", &rights.letters]);
@@ -100,25 +100,25 @@ fn the_right_to_read_letters_that_is_taken_away_stops_what_was_marked_and_no_eve
     rights.take(&[Operation::Read]);
     rig.insert("c", 2, 5);
     eventually("events of other keys", || value(&relay, "walpost_delivered_records_total", &[]) >= 5.0);
-    rig.call(&["dlq", "list"]).assert_said(6, &["the dead letters cannot be read", &rights.letters, "kafka-acls.sh"]);
-    rig.call(&["dlq", "replay", "--all", "--yes"]).assert_said(6, &["the dead letters cannot be read"]);
+    rig.call(&["dlq", "list"]).assert_said(6, &["[dlq_unreadable]", &rights.letters, "kafka-acls.sh"]);
+    rig.call(&["dlq", "replay", "--all", "--yes"]).assert_said(6, &["[dlq_unreadable]"]);
     // What lies there has to be known before more is put there than one, which nobody can read then; and that one too, if it was looked for meanwhile.
     insert_large(&rig, "b", 7, 9_000);
     eventually("the relay to be unready", || {
         let (is_ready, _, reasons) = readiness(&relay);
-        !is_ready && reasons.contains("dead letters cannot be read")
+        !is_ready && reasons.says("[dlq_unreadable]")
     });
     insert_large(&rig, "d", 8, 9_000);
-    wait_until_unready(&relay, "holding", "the dead letters cannot be written: the dead letters cannot be read");
+    wait_until_unready(&relay, "holding", "[dlq_store_failed] … [dlq_unreadable]");
     let said = status(&rig, &relay);
-    assert!(said.contains("cannot be read") && said.contains(&rights.letters), "{said}");
+    assert!(said.says("[dlq_unreadable]") && said.contains(&rights.letters), "{said}");
     rights.give(&[Operation::Read]);
     wait_for_open(&rig, 4);
     wait_until_ready(&relay);
     // One that starts without it says what it lacks, and ends.
     stop(relay);
     rights.take(&[Operation::Read]);
-    rig.start().wait(LIMIT).unwrap().assert_said(6, &["the dead letters cannot be read", "kafka-acls.sh"]);
+    rig.start().wait(LIMIT).unwrap().assert_said(6, &["[dlq_unreadable]", "kafka-acls.sh"]);
     rights.give(&[Operation::Read]);
     let relay = rig.start_streaming();
     finish(&rig, relay);
@@ -135,10 +135,10 @@ fn a_topic_of_letters_that_nobody_lets_the_relay_see_is_told_and_waited_for() {
     rights.take(&[Operation::Read, Operation::Write, Operation::Describe]);
     insert_large(&rig, "b", 1, 9_000);
     rig.insert("c", 2, 5);
-    wait_until_unready(&relay, "holding", "the dead letters cannot be");
+    wait_until_unready(&relay, "holding", "[dlq_store_failed]");
     let said = status(&rig, &relay);
     assert!(said.contains(&rights.letters), "{said}");
-    rig.call(&["dlq", "list"]).assert_said(6, &["the dead letters cannot be read", &rights.letters, "kafka-acls.sh"]);
+    rig.call(&["dlq", "list"]).assert_said(6, &["[dlq_unreadable]", &rights.letters, "kafka-acls.sh"]);
     rights.give(&[Operation::Read, Operation::Write, Operation::Describe]);
     wait_for_open(&rig, 2);
     wait_until_ready(&relay);
@@ -166,10 +166,10 @@ fn with_exactly_once_the_whole_group_waits_for_a_right_to_write_letters_and_the_
     rights.take(&[Operation::Write]);
     insert_large(&rig, "b", 1, 9_000);
     rig.insert("c", 3, 5);
-    assert_told(&rig, &relay, "reconnecting", "a dead letter cannot be written");
-    let said = relay.wait_for_log("a dead letter cannot be written", LIMIT).unwrap();
+    assert_told(&rig, &relay, "reconnecting", "[dlq_write_failed]");
+    let said = relay.wait_for_log("[dlq_write_failed]", LIMIT).unwrap();
     for word in [&rights.letters as &str, "Topic authorization failed", "walpost check"] {
-        assert!(said.contains(word), "{word} in {said}");
+        assert!(said.says(word), "{word} in {said}");
     }
     assert!(relay.is_running(), "{}", relay.log());
     rights.give(&[Operation::Write]);
@@ -197,7 +197,7 @@ fn finish(rig: &Rig, relay: Relay) {
 fn a_wrong_password_ends_a_start_whose_letters_lie_in_a_topic_and_is_told_by_the_commands_that_look_there() {
     let (mut rig, rights) = restricted("lockedletters");
     log_in(&mut rig, rights.user.name(), "SCRAM-SHA-512", "no-pearl");
-    let words = &["lets walpost in", "Authentication failed", "correct security.protocol, sasl.* or ssl.*"];
+    let words = &["[kafka_login_failed]", "Authentication failed", "security.protocol … sasl.* … ssl.*"];
     rig.start().wait(LIMIT).unwrap().assert_said(6, words);
     for command in [&["dlq", "list"][..], &["dlq", "replay", "--all"]] {
         rig.call(command).assert_said(6, words);

@@ -1,5 +1,6 @@
 //! The relay's side.
 
+use crate::wording;
 use std::time::{Duration, Instant};
 
 use walpost_core::poison::{Inventory, Parked, Request};
@@ -7,6 +8,7 @@ use walpost_core::position::Place;
 use walpost_core::record::Headers;
 use walpost_postgres::dead_letter::Error;
 use walpost_postgres::error::Class;
+use walpost_testkit::relay::Says;
 use walpost_testkit::servers::{Database, PostgresEndpoint};
 
 use super::*;
@@ -117,7 +119,7 @@ fn a_database_in_any_encoding_keeps_every_letter() {
             assert_eq!(round_trip(&mut desk, &letter), letter, "{encoding}");
         }
         let listed = desk.dlq(&["list", "--state", "sent", "--key", "größe 東京 ✓"]);
-        listed.assert_said(0, &["größe 東京 ✓", "1 letter"]);
+        listed.assert_said(0, &["größe 東京 ✓", &wording::letters(1)]);
     }
 }
 
@@ -326,7 +328,7 @@ fn a_row_of_many_megabytes_is_stored_once_and_comes_back() {
     assert!(since.elapsed() < 2 * crate::rig::LIMIT, "{:?}", since.elapsed());
     let stored = desk.value("SELECT pg_total_relation_size('walpost.dead_letter')").parse::<usize>().unwrap();
     assert!(stored < SIZE + SIZE / 2, "{stored} bytes");
-    desk.dlq(&["show", "1"]).assert_said(0, &["209715200 bytes, of which 2048 are shown"]);
+    desk.dlq(&["show", "1"]).assert_said(0, &["209715200 … 2048"]);
 }
 
 /// `id state` with who marked it, of all letters that have not ended.
@@ -334,7 +336,7 @@ fn open(desk: &Desk) -> String {
     desk.value(
         "SELECT coalesce(string_agg(concat_ws(' ', id, state, marked_by), ', ' ORDER BY id), '') FROM walpost.dead_letter WHERE state IN ('waiting', 'replay', 'drop')",
     )
-    .replace(" walpost (it follows what stood in front of it)", "*")
+    .replace(wording::DLQ_FOLLOWER, "*")
 }
 
 #[test]
@@ -480,24 +482,21 @@ fn a_letter_that_somebody_damaged_says_so_and_holds_nothing_but_its_key_and_can_
         };
         desk.database.psql("UPDATE walpost.dead_letter SET state = 'replay'").unwrap();
         desk.database.psql(&format!("UPDATE walpost.dead_letter SET {change} WHERE id = 1")).unwrap();
-        let told = |marked: &[Marked]| -> Vec<(i64, Option<String>)> {
-            let reason = |marked: &Marked| marked.fetched.clone().map(|fetched| fetched.unwrap_err());
-            marked.iter().map(|marked| (marked.id.0, reason(marked))).collect()
+        let damage = format!("[dlq_entry_damaged] … {column} … walpost dlq drop --id 1");
+        let told = |marked: &[Marked]| -> Vec<(i64, Option<bool>)> {
+            let is_damaged = |marked: &Marked| marked.fetched.clone().map(|fetched| fetched.unwrap_err().says(&damage));
+            marked.iter().map(|marked| (marked.id.0, is_damaged(marked))).collect()
         };
-        let damage = format!(
-            "the column {column} of its letter holds what no relay wrote: put it right in walpost.dead_letter and have it sent again, \
-             or give it up with: walpost dlq drop --id 1"
-        );
         let rest = |ids: &[i64]| ids.iter().map(|id| (*id, None)).collect::<Vec<_>>();
         let marked = desk.wait(store_of(&desk.database, desk.database.name()).marked(100, false)).unwrap();
-        assert_eq!(told(&marked), [vec![(1, Some(damage.clone()))], rest(&[4, 5, 6])].concat(), "{column}");
+        assert_eq!(told(&marked), [vec![(1, Some(true))], rest(&[4, 5, 6])].concat(), "{column}");
         let marked = desk.wait(store_of(&desk.database, desk.database.name()).marked(100, true)).unwrap();
-        assert_eq!(told(&marked), [vec![(1, Some(damage))], rest(&[2, 3, 4, 5, 6])].concat(), "{column}");
+        assert_eq!(told(&marked), [vec![(1, Some(true))], rest(&[2, 3, 4, 5, 6])].concat(), "{column}");
         mark("drop");
         let marked = desk.marked(false);
         assert_eq!((marked.len(), marked[0].request), (6, Request::Drop), "{column}");
         desk.conclude(1, Conclusion::Dropped);
         assert_eq!(desk.next(), [2, 3, 4, 5, 6], "{column}");
-        desk.dlq(&["list", "--state", "dropped"]).assert_said(0, &["1 letter"]);
+        desk.dlq(&["list", "--state", "dropped"]).assert_said(0, &[&wording::letters(1)]);
     }
 }

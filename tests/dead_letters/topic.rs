@@ -9,12 +9,13 @@ use walpost_kafka::{LetterError, LetterMemory, LetterTopic, Limits, ReadError, S
 use walpost_testkit::checker::Repeats;
 use walpost_testkit::consumer::Consumer;
 use walpost_testkit::neighbour::OpenTransaction;
-use walpost_testkit::relay::{Relay, toml_string};
+use walpost_testkit::relay::{Relay, Says, toml_string};
 use walpost_testkit::servers::{KafkaEndpoint, shared_kafka};
 
 use super::*;
 use crate::observe::{value, wait_for_value, wait_until_ready, wait_until_unready};
 use crate::rig::{LIMIT, Rig, breakable_kafka, eventually, let_pass};
+use crate::wording;
 
 fn settings(kafka: &KafkaEndpoint) -> Settings {
     let given = [("bootstrap.servers", kafka.bootstrap())];
@@ -64,16 +65,16 @@ fn a_topic_of_letters_is_made_once_compacted_and_found_in_order() {
     let remedy = missing.remedy().unwrap();
     assert!(remedy.contains("walpost init") && remedy.contains("cleanup.policy=compact"), "{remedy}");
     let findings = shelf.wait(store.check());
-    assert!(findings[0].sentence.contains("dead letters are kept there"), "{findings:?}");
+    assert!(findings[0].sentence.says("[topic_missing]"), "{findings:?}");
     assert!(shelf.wait(store.create()).unwrap());
     assert!(!shelf.wait(store.create()).unwrap());
     let findings = shelf.wait(store.check());
-    assert!(findings.iter().all(|finding| finding.sentence.contains("min.insync.replicas is 1")), "{findings:?}");
+    assert!(findings.iter().all(|finding| finding.sentence.says("[topic_min_insync_one]")), "{findings:?}");
     assert_eq!(shelf.wait(store.inventory()).unwrap(), Inventory::default());
     shared_kafka().configure_topic(&shelf.topic, &[("max.message.bytes", "1000")]).unwrap();
     let findings = shelf.wait(store.check());
     for word in ["cleanup.policy=compact", "max.message.bytes=1048588"] {
-        assert!(findings.iter().any(|finding| finding.remedy.contains(word)), "{word} in {findings:?}");
+        assert!(findings.iter().any(|finding| finding.remedy.says(word)), "{word} in {findings:?}");
     }
 }
 
@@ -307,7 +308,7 @@ fn timeless(output: &str) -> String {
             }
             Value::Object(fields).to_string()
         }
-        _ if line.starts_with("set aside:") || line.starts_with("marked:") || line.starts_with("ended:") => {
+        _ if wording::DLQ_TIME_LABELS.iter().any(|label| line.starts_with(label)) => {
             line.split(':').next().unwrap_or_default().to_owned()
         }
         // The age is among the columns of the list.
@@ -324,7 +325,7 @@ fn is_age(word: &str) -> bool {
 fn an_operator_is_told_the_same_by_the_topic_as_by_the_table() {
     let mut both = Both::new("both");
     let listed = both.say(&["list"]);
-    assert!(listed.contains("6 letters"), "{listed}");
+    assert!(listed.contains(&wording::letters(6)), "{listed}");
     for arguments in [
         &["list", "--json"][..],
         &["list", "--limit", "2"],
@@ -468,15 +469,15 @@ pub(crate) fn stop(relay: Relay) {
 #[test]
 fn a_row_too_large_is_set_aside_in_the_topic_and_sent_in_order_once_its_topic_is_mended() {
     let mut rig = narrow(shared_kafka(), "topicmended");
-    rig.call(&["check"]).assert_said(5, &["dead letters are kept there", "walpost init"]);
+    rig.call(&["check"]).assert_said(5, &["[topic_missing]", "walpost init"]);
     rig.init();
-    rig.call(&["check"]).assert_said(0, &["nothing keeps relay"]);
+    rig.call(&["check"]).assert_said(0, &[wording::CHECK_PASSED]);
     assert_eq!(rig.value("SELECT to_regclass('walpost.dead_letter') IS NULL"), "t", "the table is not needed");
     let topic = format!("letters-{}", rig.database.name());
     rig.configure(|config| config.set("dead_letter", "topic", &toml_string(&format!("{topic}-none"))));
     let ended = rig.start().wait(LIMIT).unwrap();
-    ended.assert_said(6, &["the dead letters cannot be read", "does not exist", "run: walpost init"]);
-    rig.call(&["dlq", "list"]).assert_said(6, &["the dead letters cannot be read", "run: walpost init"]);
+    ended.assert_said(6, &["[dlq_unreadable]", "[topic_missing]", "run: walpost init"]);
+    rig.call(&["dlq", "list"]).assert_said(6, &["[dlq_unreadable]", "run: walpost init"]);
     rig.configure(|config| config.set("dead_letter", "topic", &toml_string(&topic)));
     let relay = rig.start_streaming();
     rig.insert("a", 0, 1);
@@ -500,10 +501,10 @@ fn a_row_too_large_is_set_aside_in_the_topic_and_sent_in_order_once_its_topic_is
     let relay = rig.start_streaming();
     rig.insert("a", 5, 2);
     wait_for_open(&rig, 7);
-    rig.call(&["dlq", "drop", "--key", "c", "--yes"]).assert_said(0, &["1 letter is marked"]);
+    rig.call(&["dlq", "drop", "--key", "c", "--yes"]).assert_said(0, &[&wording::marked(1)]);
     wait_for_open(&rig, 6);
     rig.limit_records(1_000_000);
-    rig.call(&["dlq", "replay", "--key", "a", "--yes"]).assert_said(0, &["6 letters are marked"]);
+    rig.call(&["dlq", "replay", "--key", "a", "--yes"]).assert_said(0, &[&wording::marked(6)]);
     wait_for_open(&rig, 0);
     eventually("the keys to be let go", || value(&relay, "walpost_parked_keys", &[]) == 0.0);
     rig.insert("a", 7, 3);
@@ -530,7 +531,7 @@ fn a_row_of_three_megabytes_is_set_aside_where_records_of_one_are_taken_and_is_s
     rig.limit_records(10_000_000);
     rig.configure(|config| config.set("sink.kafka", "message.max.bytes", "10000000"));
     let relay = rig.start_streaming();
-    rig.call(&["dlq", "replay", "--all", "--yes"]).assert_said(0, &["2 letters are marked"]);
+    rig.call(&["dlq", "replay", "--all", "--yes"]).assert_said(0, &[&wording::marked(2)]);
     wait_for_open(&rig, 0);
     rig.assert_delivered(Repeats::Allowed);
     stop(relay);
@@ -587,7 +588,7 @@ fn while_the_topic_takes_nothing_the_row_stays_owed_and_the_relay_says_so() {
     insert_large(&rig, "a", 1, 9_000);
     rig.insert("a", 2, 1);
     rig.insert("b", 0, 10);
-    wait_until_unready(&relay, "holding", "the dead letters cannot be written: topic");
+    wait_until_unready(&relay, "holding", "[dlq_store_failed] … topic");
     assert!(open(&rig, &[]).is_empty());
     let truth = rig.truth();
     kafka.endpoint().configure_topic(&letters, &[("cleanup.policy", "compact")]).unwrap();
@@ -618,8 +619,7 @@ fn letters_that_the_open_transaction_of_a_neighbour_hides_are_not_overtaken_by_a
     let relay = rig.start();
     rig.insert("a", 2, 1);
     rig.insert("b", 3, 1);
-    let words =
-        ["no letter fits", "letters behind offset 0 are not shown", "a transaction of another producer has been open"];
+    let words = [wording::DLQ_NO_MATCH, "[dlq_list_incomplete] … 0", "[topic_blocked_by_transaction]"];
     listing.wait(LIMIT).unwrap().assert_said(0, &words);
     assert!(relay.is_running(), "{}", relay.log());
     assert_eq!(rig.consumer().read_to_end(LIMIT).unwrap().len(), 0, "nobody knows what may be sent");
@@ -651,19 +651,19 @@ fn a_letter_that_a_newer_walpost_wrote_keeps_the_relay_from_starting_until_it_is
     rewrite(&topic, &written, &[None, Some(newer)]);
 
     let drop = "walpost dlq drop --id 2 --yes";
-    let named = format!("{}, cannot be read", written.key_text());
-    let words = ["offset 2 of topic", &named, "it has format 9", "a newer one", drop];
+    let named = format!("[dlq_entry_unreadable] … {}", written.key_text());
+    let words = ["[dlq_entry_unreadable] … 2", &named, "[dlq_format_newer] … 9", drop];
     rig.start().wait(LIMIT).unwrap().assert_said(11, &words);
-    rig.call(&["dlq", "list"]).assert_said(0, &["2  unreadable", "it has format 9", drop]);
+    rig.call(&["dlq", "list"]).assert_said(0, &["2  unreadable", "[dlq_format_newer] … 9", drop]);
     let listed = open(&rig, &[]);
     assert_eq!((listed.len(), &listed[0]["id"], &listed[0]["state"]), (1, &2.into(), &"unreadable".into()));
     assert!(open(&rig, &["--key", "a"]).is_empty());
-    rig.call(&["dlq", "show", "2"]).assert_said(2, &["it has format 9"]);
-    rig.call(&["status"]).assert_said(10, &["the dead letters cannot be read", "it has format 9", drop]);
-    rig.call(&["dlq", "drop", "--id", "2"]).assert_said(0, &["nothing was deleted"]);
-    rig.call(&["dlq", "drop", "--id", "7", "--yes"]).assert_said(2, &["there is no letter 7"]);
+    rig.call(&["dlq", "show", "2"]).assert_said(2, &["[dlq_format_newer] … 9"]);
+    rig.call(&["status"]).assert_said(10, &["[dlq_unreadable]", "[dlq_format_newer] … 9", drop]);
+    rig.call(&["dlq", "drop", "--id", "2"]).assert_said(0, &[wording::DLQ_DELETE_PREVIEW]);
+    rig.call(&["dlq", "drop", "--id", "7", "--yes"]).assert_said(2, &["[dlq_entry_not_found] … 7"]);
     rig.start().wait(LIMIT).unwrap().assert_said(11, &words);
-    rig.call(&["dlq", "drop", "--id", "2", "--yes"]).assert_said(0, &["1 letter that cannot be read is deleted"]);
+    rig.call(&["dlq", "drop", "--id", "2", "--yes"]).assert_said(0, &[wording::DLQ_UNREADABLE_DELETED]);
     assert!(open(&rig, &[]).is_empty());
     let relay = rig.start_streaming();
     rig.insert("a", 1, 1);

@@ -10,6 +10,7 @@ use walpost_core::lsn::Lsn;
 use walpost_core::port::Source;
 use walpost_postgres::stream::{Stream, StreamSettings};
 use walpost_postgres::{Class, ConnectionSettings, Error, SlotName};
+use walpost_testkit::relay::Says;
 use walpost_testkit::walsender::{
     Postmaster, Status, Walsender, authentication, keepalive, message, welcome, xlog_data,
 };
@@ -198,19 +199,19 @@ fn what_ends_a_stream_is_told_behind_the_frames_before_it_and_nothing_after_it_i
         let refusal = message(b'E', b"SFATAL\0C57P01\0Mgone\0Dwhy\0Hwait\0\0");
         for (end, class, words) in [
             (refusal, Class::ShuttingDown, "gone (why) [SQLSTATE 57P01]; hint: wait"),
-            (message(b'C', b"COPY 0\0"), Class::Transient, "has ended"),
-            (message(b'c', b""), Class::Transient, "has ended"),
-            (message(b'Z', b"I"), Class::Unforeseen, "'Z' has no place here"),
+            (message(b'C', b"COPY 0\0"), Class::Transient, "[postgres_stream_ended]"),
+            (message(b'c', b""), Class::Transient, "[postgres_stream_ended]"),
+            (message(b'Z', b"I"), Class::Unforeseen, "[postgres_protocol_error] … 'Z'"),
             (message(b'd', b""), Class::Unforeseen, "empty CopyData"),
             (message(b'd', b"w\0"), Class::Unforeseen, "has 2 bytes"),
-            (b"d\0\0\0\0".to_vec(), Class::Unforeseen, "is 0 bytes long"),
-            (b"d\x7F\xFF\xFF\xFF".to_vec(), Class::Unforeseen, "is 2147483647 bytes long"),
+            (b"d\0\0\0\0".to_vec(), Class::Unforeseen, "[postgres_protocol_error] … 0"),
+            (b"d\x7F\xFF\xFF\xFF".to_vec(), Class::Unforeseen, "[postgres_protocol_error] … 2147483647"),
         ] {
             let (mut stream, mut server) = streaming(&settings()).await;
             server.send(&[keepalive(1), end, keepalive(2)].concat()).await.unwrap();
             let (frames, error) = read_to_end(&mut stream).await;
             assert_eq!((frames, error.class()), (keepalive(1), class), "{error}");
-            assert!(error.to_string().contains(words), "{error}");
+            assert!(error.to_string().says(words), "{error}");
         }
     });
 }

@@ -6,6 +6,7 @@ use walpost_testkit::proxy::Direction;
 use super::*;
 use crate::dead_letters::{insert_large, stop, wait_for_open};
 use crate::observe::wait_for_value;
+use crate::wording;
 
 /// Bytes of each record that others leave in a topic.
 const OTHERS_BYTES: u64 = 1_000;
@@ -102,7 +103,7 @@ fn checkpoint_letters_and_their_order_outlast_the_brokers_cleaner_and_a_kill() {
     rig.keep_all_in_kafka();
     // So a letter has several parts.
     rig.configure(|config| config.set("sink.kafka", "message.max.bytes", r#""20000""#));
-    rig.call(&["init"]).assert_said(0, &["-- made the topic of dead letters"]);
+    rig.call(&["init"]).assert_said(0, &[wording::INIT_DLQ_TOPIC_CREATED]);
     let relay = rig.start_streaming();
     insert_large(&rig, "kept", 0, 50_000);
     insert_large(&rig, "dropped", 0, 50_000);

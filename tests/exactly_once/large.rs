@@ -41,7 +41,7 @@ fn a_large_transaction_passes_whose_rows_have_timed_out_with_a_broker_that_was_a
     kafka.sigstop().unwrap();
     insert(&rig, 25_000, 0);
     // It is said before it happens.
-    let group = "a group of events is not committed yet";
+    let group = "[transaction_old]";
     let warning = relay.wait_for_log(group, LIMIT).unwrap();
     assert!(warning.contains("WARN") && warning.contains(&format!("timeout_ms={TIMEOUT}")), "{warning}");
     relay.wait_for_log("Local: Message timed out", LIMIT).unwrap();

@@ -1,6 +1,7 @@
 //! The broker is gone, frozen, restarted, or was never there.
 
 use walpost_testkit::checker::Repeats;
+use walpost_testkit::relay::Says;
 use walpost_testkit::servers::{shared_kafka, shared_postgres};
 
 use super::{Sign, assert_over, assert_seen, start_ready};
@@ -10,7 +11,7 @@ use crate::rig::{LIMIT, Rig, breakable_kafka, eventually};
 /// What is seen of a broker that is away while nothing is on its way to it.
 const AWAY: Sign<'_> = Sign {
     state: "streaming",
-    reason: "the sink has been away for",
+    reason: "[sink_unreachable]",
     figure: ("walpost_sink_away_seconds", &[]),
     at_least: 1.0,
 };
@@ -18,7 +19,7 @@ const AWAY: Sign<'_> = Sign {
 /// And while something is.
 pub(super) const UNACKNOWLEDGED: Sign<'_> = Sign {
     state: "streaming",
-    reason: "the sink has not acknowledged anything for",
+    reason: "[sink_stalled]",
     figure: ("walpost_unacknowledged_seconds", &[]),
     at_least: 1.0,
 };
@@ -32,22 +33,22 @@ fn a_broker_that_is_frozen_or_killed_is_noticed_while_nothing_is_owed_and_found_
     let relay = start_ready(&mut rig);
     kafka.sigstop().unwrap();
     assert_seen(&rig, &relay, &AWAY);
-    relay.wait_for_log("Kafka is away, records wait", LIMIT).unwrap();
+    relay.wait_for_log("[kafka_unreachable]", LIMIT).unwrap();
     kafka.sigcont().unwrap();
     assert_over(&rig, &relay);
-    relay.wait_for_log("Kafka answers again", LIMIT).unwrap();
+    relay.wait_for_log("[kafka_recovered]", LIMIT).unwrap();
     assert_eq!(value(&relay, "walpost_delivered_records_total", &[]), 0.0);
     rig.insert("between", 0, 10);
     eventually("ten records", || value(&relay, "walpost_delivered_records_total", &[]) >= 10.0);
     let lines = relay.log_lines();
     kafka.kill9().unwrap();
     assert_seen(&rig, &relay, &AWAY);
-    relay.wait_for_log_since(lines, "Kafka is away, records wait", LIMIT).unwrap();
+    relay.wait_for_log_since(lines, "[kafka_unreachable]", LIMIT).unwrap();
     rig.insert("killed", 0, 10);
     assert_seen(&rig, &relay, &UNACKNOWLEDGED);
     kafka.start_again().unwrap();
     assert_over(&rig, &relay);
-    relay.wait_for_log_since(lines, "Kafka answers again", LIMIT).unwrap();
+    relay.wait_for_log_since(lines, "[kafka_recovered]", LIMIT).unwrap();
     rig.assert_delivered(Repeats::Forbidden);
     wait_for_value(&relay, "walpost_delivered_records_total", &[], 20.0);
     relay.stop(LIMIT).unwrap().assert_success();
@@ -63,12 +64,12 @@ fn a_broker_that_is_restarted_on_its_log_gets_everything_once() {
     running.wait_for_more_rows(100, LIMIT).unwrap();
     kafka.stop(LIMIT).unwrap();
     assert_seen(&rig, &relay, &UNACKNOWLEDGED);
-    relay.wait_for_log("Kafka is away, records wait", LIMIT).unwrap();
+    relay.wait_for_log("[kafka_unreachable]", LIMIT).unwrap();
     kafka.start_again().unwrap();
     running.wait_for_more_rows(100, LIMIT).unwrap();
     let _ = running.stop();
     assert_over(&rig, &relay);
-    relay.wait_for_log("Kafka answers again", LIMIT).unwrap();
+    relay.wait_for_log("[kafka_recovered]", LIMIT).unwrap();
     rig.assert_delivered(Repeats::Forbidden);
     relay.stop(LIMIT).unwrap().assert_success();
 }
@@ -79,11 +80,11 @@ fn the_name_of_a_broker_that_does_not_resolve_is_told_while_nothing_is_owed() {
     // A name that nobody can have (RFC 2606).
     rig.configure(|config| config.kafka("kafka.invalid:9092"));
     let relay = rig.start();
-    relay.wait_for_log("streaming", LIMIT).unwrap();
-    relay.wait_for_log("Kafka is away, records wait: kafka.invalid:9092/bootstrap: Failed to resolve", LIMIT).unwrap();
+    relay.wait_for_log("[streaming]", LIMIT).unwrap();
+    relay.wait_for_log("[kafka_unreachable] … kafka.invalid:9092/bootstrap: Failed to resolve", LIMIT).unwrap();
     eventually("the relay to be unready", || {
         let (is_ready, _, reasons) = readiness(&relay);
-        !is_ready && reasons.contains("the sink has been away for") && reasons.contains("Failed to resolve")
+        !is_ready && reasons.says("[sink_unreachable]") && reasons.contains("Failed to resolve")
     });
     rig.insert("key", 0, 10);
     assert_seen(&rig, &relay, &AWAY);

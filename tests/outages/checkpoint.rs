@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use walpost_testkit::checker::Repeats;
-use walpost_testkit::relay::{Relay, toml_string};
+use walpost_testkit::relay::{Relay, Says, toml_string};
 
 use super::{Sign, assert_over, assert_seen, start_ready};
 use crate::observe::value;
@@ -15,7 +15,7 @@ use crate::rig::{LIMIT, Rig, WALPOST, eventually};
 /// What is seen of a store that takes nothing.
 const UNSAVED: Sign<'_> = Sign {
     state: "streaming",
-    reason: "the checkpoint store has not taken a checkpoint",
+    reason: "[checkpoint_overdue]",
     figure: ("walpost_checkpoint_due_seconds", &[]),
     at_least: 1.0,
 };
@@ -42,9 +42,8 @@ fn assert_outlives(rig: &mut Rig, relay: &Relay, words: &str, heal: impl FnOnce(
     let lines = relay.log_lines();
     rig.insert(words, 0, 10);
     let end = rig.value("SELECT pg_current_wal_flush_lsn()");
-    let line =
-        relay.wait_for_log_since(lines, "the checkpoint could not be written; it is tried again", LIMIT).unwrap();
-    assert!(line.contains(words), "{line}");
+    let line = relay.wait_for_log_since(lines, "[checkpoint_write_failed]", LIMIT).unwrap();
+    assert!(line.says(words), "{line}");
     assert_seen(rig, relay, &UNSAVED);
     assert!(value(relay, failed.0, failed.1) >= 1.0);
     rig.insert(words, 10, 10);
@@ -143,7 +142,7 @@ fn a_checkpoint_file_that_is_corrupted_truncated_or_of_another_relay_is_refused_
     let good = fs::read(&path).unwrap();
     fs::copy(&elsewhere, &path).unwrap();
     let theirs = other.database.name().to_owned();
-    assert_refused_and_mended(&mut rig, "foreign", 34, &["the checkpoint belongs to", &theirs], |_| {
+    assert_refused_and_mended(&mut rig, "foreign", 34, &["[checkpoint_of_other_relay]", &theirs], |_| {
         fs::write(&path, good).unwrap();
     });
 }

@@ -2,7 +2,7 @@
 //! when the topic is mended.
 
 use walpost_testkit::checker::Repeats;
-use walpost_testkit::relay::toml_string;
+use walpost_testkit::relay::{Says, toml_string};
 use walpost_testkit::servers::{KafkaEndpoint, KafkaUser, Operation, Resource, shared_kafka};
 
 use super::{Figure, Sign, assert_over, assert_seen, start_ready};
@@ -10,6 +10,7 @@ use crate::exactly_once::{self, assert_exactly_once};
 use crate::observe::wait_until_unready;
 use crate::rig::{LIMIT, Rig, eventually};
 use crate::security::{guarded_kafka, log_in};
+use crate::wording;
 
 const PASSWORD: &str = "checkpoint-pearl";
 
@@ -68,7 +69,7 @@ fn rights_to_the_topic_of_checkpoints_that_are_taken_away_hold_everything_until_
 
     rights.take(&[Operation::Write]);
     rig.insert("meanwhile", 0, 10);
-    let reason = "the checkpoint cannot be written";
+    let reason = "[checkpoint_write_failed]";
     let figure: Figure<'_> = ("walpost_reconnects_total", &[("cause", "transaction")]);
     assert_seen(&rig, &relay, &Sign { state: "reconnecting", reason, figure, at_least: 2.0 });
     let line = relay.wait_for_log(reason, LIMIT).unwrap();
@@ -78,7 +79,7 @@ fn rights_to_the_topic_of_checkpoints_that_are_taken_away_hold_everything_until_
     // Without the right to read nobody can tell either how far it got.
     rights.take(&[Operation::Read]);
     let figure: Figure<'_> = ("walpost_reconnects_total", &[("cause", "checkpoint")]);
-    let reason = format!("topic {topic} may not be read by this user");
+    let reason = format!("[topic_not_authorized] … {topic}");
     assert_seen(&rig, &relay, &Sign { state: "reconnecting", reason: &reason, figure, at_least: 2.0 });
     rights.give(&[Operation::Read, Operation::Write]);
     assert_over(&rig, &relay);
@@ -99,15 +100,15 @@ fn a_topic_of_checkpoints_that_is_deleted_is_waited_for_and_one_without_the_chec
     eventually("the slot to move", || rig.slot(&format!("confirmed_flush_lsn >= '{end}'")) == "t");
     shared_kafka().delete_topic(&topic).unwrap();
     rig.insert("after", 0, 10);
-    wait_until_unready(&relay, "reconnecting", &format!("topic {topic} does not exist"));
+    wait_until_unready(&relay, "reconnecting", &format!("[topic_missing] … {topic}"));
     relay.wait_for_log("run: walpost init", LIMIT).unwrap();
     let told = rig.call(&["status"]).output;
-    assert!(told.contains(&format!("the checkpoint cannot be read: topic {topic}")), "{told}");
-    assert!(!told.contains("cannot be read: the checkpoint"), "{told}");
+    assert!(told.says(&format!("[checkpoint_unreadable] … {topic}")), "{told}");
+    assert!(!told.says(": [checkpoint_unreadable] "), "{told}");
     assert!(relay.is_running(), "{}", relay.log());
     shared_kafka().create_topic(&topic, 1).unwrap();
-    relay.wait(LIMIT).unwrap().assert_said(36, &["no checkpoint", "walpost checkpoint adopt-slot"]);
-    rig.call(&["checkpoint", "adopt-slot"]).assert_said(0, &["now stands at the slot's"]);
+    relay.wait(LIMIT).unwrap().assert_said(36, &["[checkpoint_missing]", "walpost checkpoint adopt-slot"]);
+    rig.call(&["checkpoint", "adopt-slot"]).assert_said(0, &[wording::CHECKPOINT_ADOPTED]);
     let relay = start_ready(&mut rig);
     // What was published before is confirmed, so that here nothing comes again.
     rig.assert_delivered(Repeats::Forbidden);
@@ -121,7 +122,7 @@ fn a_wrong_password_ends_a_start_whose_checkpoint_lies_in_a_topic_and_is_told_by
     let (mut rig, topic) = transactional(guarded_kafka().endpoint(), "lockedout");
     let name = Rights::of(&mut rig, topic).user.name().to_owned();
     log_in(&mut rig, &name, "SCRAM-SHA-512", "no-pearl");
-    let words = &["lets walpost in", "Authentication failed", "correct security.protocol, sasl.* or ssl.*"];
+    let words = &["[kafka_login_failed]", "Authentication failed", "security.protocol … sasl.* … ssl.*"];
     rig.start().wait(LIMIT).unwrap().assert_said(6, words);
     rig.call(&["checkpoint", "show"]).assert_said(6, words);
     rig.call(&["check"]).assert_said(5, words);

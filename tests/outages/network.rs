@@ -14,7 +14,7 @@ use crate::rig::{BreakableKafka, LIMIT, Rig, breakable_kafka, eventually};
 /// What is seen when records are on their way and nothing comes back.
 const UNACKNOWLEDGED: Sign<'_> = Sign {
     state: "streaming",
-    reason: "the sink has not acknowledged anything for",
+    reason: "[sink_stalled]",
     figure: ("walpost_unacknowledged_seconds", &[]),
     at_least: 1.0,
 };
@@ -53,12 +53,12 @@ fn a_network_that_fails_in_any_way_is_noticed_and_nothing_is_lost_or_repeated() 
         rig.insert(key, 0, 20);
         assert_seen(&rig, &relay, &UNACKNOWLEDGED);
         // A request that is not answered ends its connection.
-        relay.wait_for_log_since(lines, "Kafka is away, records wait", LIMIT).unwrap();
+        relay.wait_for_log_since(lines, "[kafka_unreachable]", LIMIT).unwrap();
         // What hangs there, acknowledgements too, is never heard of again.
         network.cut(Cut::Reset);
         network.pass();
         assert_over(&rig, &relay);
-        relay.wait_for_log_since(lines, "Kafka answers again", LIMIT).unwrap();
+        relay.wait_for_log_since(lines, "[kafka_recovered]", LIMIT).unwrap();
     }
     // The broker knows what it has: what is sent again within the same process is no repeat.
     rig.assert_delivered(Repeats::Forbidden);

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use walpost_testkit::checker::Repeats;
+use walpost_testkit::relay::Says;
 
 use super::{assert_over, start_ready};
 use crate::observe::{status, value};
@@ -19,7 +20,7 @@ fn a_relay_that_is_killed_is_missed_by_status_and_the_next_one_goes_on() {
     running.wait_for_more_rows(100, LIMIT).unwrap();
     relay.kill9().unwrap();
     eventually("the slot to be free", || rig.walsender().is_none());
-    rig.call(&["status", "--json"]).assert_said(10, &["no relay reads the slot", r#""active_pid":null"#]);
+    rig.call(&["status", "--json"]).assert_said(10, &["[slot_inactive]", r#""active_pid":null"#]);
     running.wait_for_more_rows(100, LIMIT).unwrap();
     let _ = running.stop();
     let relay = start_ready(&mut rig);
@@ -37,13 +38,13 @@ fn a_relay_that_is_frozen_is_named_by_status_and_goes_on_with_a_new_stream_when_
     running.wait_for_more_rows(100, LIMIT).unwrap();
     relay.sigstop().unwrap();
     let said = status(&rig, &relay);
-    assert!(said["findings"].to_string().contains("does not answer within"), "{said}");
+    assert!(said["findings"].to_string().says("[relay_unresponsive]"), "{said}");
     // Until the server gives it up, or the relay itself would.
     eventually("the server to let go of it", || rig.walsender().is_none());
     let_pass(Duration::from_millis(500));
     let lines = relay.log_lines();
     relay.sigcont().unwrap();
-    relay.wait_for_log_since(lines, "streaming", LIMIT).unwrap();
+    relay.wait_for_log_since(lines, "[streaming]", LIMIT).unwrap();
     running.wait_for_more_rows(100, LIMIT).unwrap();
     let _ = running.stop();
     assert_over(&rig, &relay);

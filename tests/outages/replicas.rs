@@ -1,6 +1,7 @@
 //! Too few replicas are in step with the leader for the topic's `min.insync.replicas`.
 
 use walpost_testkit::checker::Repeats;
+use walpost_testkit::relay::Says;
 use walpost_testkit::servers::{Kafka, shared_postgres};
 
 use super::{assert_over, assert_seen, broker::UNACKNOWLEDGED, start_ready};
@@ -34,12 +35,12 @@ fn what_too_few_replicas_would_keep_is_held_and_not_set_aside_until_they_are_eno
     rig.insert("refused", 0, 10);
     assert_seen(&rig, &relay, &UNACKNOWLEDGED);
     let line = relay.wait_for_log_since(lines, UNACKNOWLEDGED.reason, LIMIT).unwrap();
-    assert!(line.contains("what is owed does not move"), "{line}");
+    assert!(line.says("[delivery_stalled]"), "{line}");
     wait_for_value(&relay, "walpost_owed_records", &[], 10.0);
     assert_eq!(rig.value("SELECT count(*) FROM walpost.dead_letter"), "0");
     want_in_step("1");
     assert_over(&rig, &relay);
-    relay.wait_for_log("what is owed moves again", LIMIT).unwrap();
+    relay.wait_for_log("[delivery_resumed]", LIMIT).unwrap();
     rig.assert_delivered(Repeats::Forbidden);
     assert_eq!(value(&relay, "walpost_dead_letters_total", &[("cause", "own")]), 0.0);
     relay.stop(LIMIT).unwrap().assert_success();

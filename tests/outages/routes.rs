@@ -9,6 +9,7 @@ use crate::exactly_once;
 use crate::observe::{status, value, wait_until_unready};
 use crate::rig::{LIMIT, PARTITIONS, Rig, eventually};
 use crate::security::{guarded_kafka, log_in};
+use crate::wording;
 
 const PASSWORD: &str = "first-pearl";
 const NEXT_PASSWORD: &str = "second-pearl";
@@ -75,9 +76,9 @@ fn assert_held_for_their_time(rig: &mut Rig, relay: &Relay, state: &str) {
     // A relay that has just ended its stream says so for a moment.
     eventually("status to say so", || status(rig, relay)["findings"].to_string().contains(&limit));
     relay
-        .wait_for_log("the time of its commit, is older than the topic's message.timestamp.before.max.ms", LIMIT)
+        .wait_for_log("[record_timestamp_refused] … message.timestamp.before.max.ms=9223372036854775807", LIMIT)
         .unwrap();
-    rig.call(&["dlq", "list"]).assert_said(0, &["no letter fits"]);
+    rig.call(&["dlq", "list"]).assert_said(0, &[wording::DLQ_NO_MATCH]);
 }
 
 /// What the topics take by default.
@@ -174,17 +175,17 @@ fn a_password_that_is_changed_under_a_running_relay_is_told_and_waited_for_until
     rig.assert_delivered(Repeats::Forbidden);
     // The broker asks for it again every few seconds.
     user.set_password(NEXT_PASSWORD).unwrap();
-    relay.wait_for_log("a broker does not let walpost in", LIMIT).unwrap();
-    let (state, away) = ("streaming", "the sink has been away for");
+    relay.wait_for_log("[kafka_login_failed]", LIMIT).unwrap();
+    let (state, away) = ("streaming", "[sink_unreachable]");
     let figure: Figure<'_> = ("walpost_sink_away_seconds", &[]);
     assert_seen(&rig, &relay, &Sign { state, reason: away, figure, at_least: 1.0 });
     rig.insert("after", 0, 10);
-    let unacknowledged = "the sink has not acknowledged anything for";
+    let unacknowledged = "[sink_stalled]";
     let figure: Figure<'_> = ("walpost_unacknowledged_seconds", &[]);
     assert_seen(&rig, &relay, &Sign { state, reason: unacknowledged, figure, at_least: 1.0 });
     user.set_password(PASSWORD).unwrap();
     assert_over(&rig, &relay);
-    relay.wait_for_log("Kafka answers again", LIMIT).unwrap();
+    relay.wait_for_log("[kafka_recovered]", LIMIT).unwrap();
     rig.assert_delivered(Repeats::Forbidden);
     relay.stop(LIMIT).unwrap().assert_success();
 }

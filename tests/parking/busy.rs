@@ -9,6 +9,7 @@ use walpost_testkit::servers::{shared_kafka, shared_postgres};
 use super::{LARGE, SMALL, insert_large, narrow, stop};
 use crate::observe::value;
 use crate::rig::{Rig, eventually, processors};
+use crate::wording;
 
 /// Rows of one key, a transaction each, until somebody lays the pen down. Between two is less time than it takes to store a letter, find it and
 /// send it, so that there is always a next one.
@@ -54,7 +55,7 @@ fn leaves_parking(rig: &Rig) {
         assert!(!writer.is_finished(), "nobody wrote any more");
         rig.sql("CREATE TABLE pen_down ()");
     });
-    rig.call(&["dlq", "list"]).assert_said(0, &["no letter fits"]);
+    rig.call(&["dlq", "list"]).assert_said(0, &[wording::DLQ_NO_MATCH]);
     rig.assert_delivered(Repeats::Forbidden);
     stop(relay);
 }

@@ -18,12 +18,10 @@ fn beyond_the_flood_limit_the_relay_holds_and_says_so_until_a_letter_is_dropped(
         insert_large(&rig, &format!("bad-{number}"), number);
     }
     // Behind the hold: what was with the broker before would pass.
-    wait_until_unready(&relay, "holding", "dead_letter.flood_limit is 3");
+    wait_until_unready(&relay, "holding", "[dlq_flood_limit] … dead_letter.flood_limit … 3");
     rig.insert("good", 4, 1);
-    status_of(&mut rig, &relay).assert_said(
-        10,
-        &["dead_letter.flood_limit is 3", "walpost dlq list", "letters:    3, of these 3 for a reason of their own"],
-    );
+    status_of(&mut rig, &relay)
+        .assert_said(10, &["[dlq_flood_limit] … dead_letter.flood_limit … 3", "walpost dlq list", "letters: … 3 … 3"]);
     assert!(value(&relay, "walpost_held_seconds", &[("class", "row")]) >= 0.0);
     assert_eq!((count(&rig, "true"), delivered(&rig, "good")), (3, vec![]));
     rig.call(&["dlq", "drop", "--key", "bad-0", "--yes"]).assert_success();
@@ -38,7 +36,7 @@ fn beyond_the_flood_limit_the_relay_holds_and_says_so_until_a_letter_is_dropped(
     // Beyond it once more, and this time the topic is mended: the row that is held goes by itself, and the letters when they are asked to.
     insert_large(&rig, "bad-4", 26);
     rig.insert("good", 27, 1);
-    wait_until_unready(&relay, "holding", "dead_letter.flood_limit is 3");
+    wait_until_unready(&relay, "holding", "[dlq_flood_limit] … dead_letter.flood_limit … 3");
     rig.limit_records(LARGE);
     wait_for_delivered(&rig, "good", &[4, 25, 27]);
     rig.call(&["dlq", "replay", "--all", "--yes"]).assert_success();
@@ -58,9 +56,9 @@ fn beyond_the_bytes_that_may_be_parked_the_relay_holds_and_says_so_until_there_i
     insert_large(&rig, "a", 0);
     rig.insert("a", 1, 30);
     rig.insert("b", 0, 1);
-    wait_until_unready(&relay, "holding", "dead_letter.parked_bytes is 1024");
-    status_of(&mut rig, &relay).assert_said(10, &["dead_letter.parked_bytes is 1024"]);
-    relay.wait_for_log("dead_letter.parked_bytes is 1024", LIMIT).unwrap();
+    wait_until_unready(&relay, "holding", "[dlq_parked_limit] … dead_letter.parked_bytes … 1024");
+    status_of(&mut rig, &relay).assert_said(10, &["[dlq_parked_limit] … dead_letter.parked_bytes … 1024"]);
+    relay.wait_for_log("[dlq_parked_limit] … dead_letter.parked_bytes … 1024", LIMIT).unwrap();
     let parked = count(&rig, "cause = 'parked'");
     assert!((2..30).contains(&parked), "{parked}");
     assert_eq!(delivered(&rig, "b"), Vec::<i64>::new());

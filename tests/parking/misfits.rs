@@ -1,10 +1,12 @@
 //! Rows of which no record can be made, or whose route is closed.
 
+use walpost_testkit::relay::Says;
 use walpost_testkit::servers::shared_kafka;
 
 use super::{stop, wait_for_open};
 use crate::observe::{value, wait_for_value, wait_until_ready, wait_until_unready};
 use crate::rig::{LIMIT, Rig, eventually};
+use crate::wording;
 
 /// Four outboxes of one relay: no topic, no text for the key, no such partition, and one without a fault.
 fn faulty(label: &str) -> Rig {
@@ -60,18 +62,18 @@ fn a_row_of_which_no_record_can_be_made_is_set_aside_with_its_reason_and_only_it
          FROM walpost.dead_letter ORDER BY event_id::int",
     );
     let expected = [
-        ["1", "routed", "row", "no topic", "k", "-", "no topic can be called"],
+        ["1", "routed", "row", "no topic", "k", "-", "[topic_name_invalid]"],
         ["2", "routed", "parked", "no topic", "k", "-", "-"],
         ["4", "routed", "row", "-", "k", "-", "aggregatetype"],
-        ["11", "keyed", "row", "order", "NaN", "-", "not a number"],
+        ["11", "keyed", "row", "order", "NaN", "-", "[value_unreadable]"],
         ["12", "keyed", "parked", "order", "NaN", "-", "-"],
-        ["21", "placed", "row", "order", "k", &rig.topic("order"), "has no partition 99"],
+        ["21", "placed", "row", "order", "k", &rig.topic("order"), "[record_partition_missing] … 99"],
         ["22", "placed", "parked", "order", "k", &rig.topic("order"), "-"],
     ];
     assert_eq!(found.len(), expected.len(), "{found:?}");
     for (found, expected) in found.iter().zip(expected) {
         assert_eq!(found[..6], expected[..6], "{found:?}");
-        assert!(found[6].contains(expected[6]), "{found:?}");
+        assert!(found[6].says(expected[6]), "{found:?}");
     }
     wait_until_ready(&relay);
     wait_for_value(&relay, "walpost_parked_keys", &[], 4.0);
@@ -83,7 +85,7 @@ fn a_row_of_which_no_record_can_be_made_is_set_aside_with_its_reason_and_only_it
     rig.call(&["dlq", "drop", "--outbox", "public.placed", "--cause", "row", "--yes"]).assert_success();
     eventually("the row behind it", || delivered(&rig) == [13, 22, 23, 31, 32]);
     // Those behind are marked still.
-    rig.call(&["dlq", "drop", "--state", "waiting,replay", "--yes"]).assert_said(0, &["5 letters are marked"]);
+    rig.call(&["dlq", "drop", "--state", "waiting,replay", "--yes"]).assert_said(0, &[&wording::marked(5)]);
     wait_for_open(&rig, 0);
     eventually("no key to be parked", || value(&relay, "walpost_parked_keys", &[]) == 0.0);
     stop(relay);
@@ -116,8 +118,8 @@ fn a_row_whose_own_timestamp_is_refused_is_set_aside_and_one_that_brings_none_is
     wait_for_open(&rig, 1);
     let found = rig.sql("SELECT event_id, cause, reason FROM walpost.dead_letter");
     assert_eq!((&*found[0][0], &*found[0][1]), ("2", "row"), "{found:?}");
-    for words in ["2001-01-01T", "a column of the row", "message.timestamp.before.max.ms", "correct the row"] {
-        assert!(found[0][2].contains(words), "{words} in {found:?}");
+    for words in ["2001-01-01T", "[record_timestamp_refused]", "message.timestamp.before.max.ms"] {
+        assert!(found[0][2].says(words), "{words} in {found:?}");
     }
     wait_until_ready(&relay);
     let any = [("message.timestamp.before.max.ms", "9223372036854775807")];
@@ -163,7 +165,7 @@ fn a_closed_route_holds_unless_its_rows_are_to_be_set_aside() {
             assert!(delivered(&rig).iter().all(|id| *id == 3));
             assert_eq!(rig.value("SELECT count(*) FROM walpost.dead_letter"), "0");
             // It ends in time, and says what is so: nothing of the two was sent.
-            let words = ["rows neither delivered nor set aside", "the next start goes on from the checkpoint"];
+            let words = ["[stop_incomplete]"];
             relay.stop(LIMIT).unwrap().assert_said(9, &words);
             continue;
         }
@@ -195,7 +197,7 @@ fn letters_go_again_as_the_corrected_router_sends_them() {
     let topic = rig.topic("order");
     rig.configure(|config| config.outbox("public.plain", &[("route.topic.replacement", &topic)]));
     let relay = rig.start_streaming();
-    rig.call(&["dlq", "replay", "--all", "--yes"]).assert_said(0, &["2 letters are marked"]);
+    rig.call(&["dlq", "replay", "--all", "--yes"]).assert_said(0, &[&wording::marked(2)]);
     eventually("the letters to be sent", || delivered(&rig) == [1, 2, 3]);
     wait_for_open(&rig, 0);
     stop(relay);

@@ -8,6 +8,7 @@ use walpost_testkit::checker::Repeats;
 use super::{LARGE, SMALL, count, delivered, insert_large, narrow, stop, wait_for_delivered, wait_for_open};
 use crate::observe::{assert_told, value, wait_until_ready, wait_until_unready};
 use crate::rig::{LIMIT, Rig, eventually, let_pass, while_locked};
+use crate::wording;
 
 /// How often the relay is killed in each part.
 const KILLS: u64 = 8;
@@ -68,7 +69,7 @@ fn while_the_table_is_locked_other_keys_go_on_and_the_row_stays_owed_and_the_rel
         rig.insert("b", 0, 10);
         wait_for_delivered(&rig, "b", &(0..10).collect::<Vec<_>>());
         // Others flow all the while, and yet it does not pass for well.
-        assert_told(&rig, &relay, "streaming", "dead letters");
+        assert_told(&rig, &relay, "streaming", "[dlq_writer_stalled]");
         for seq in 10..20 {
             rig.insert("b", seq, 1);
             assert_eq!(rig.slot(&format!("confirmed_flush_lsn >= '{end}'")), "f", "the row is owed");
@@ -127,14 +128,14 @@ fn while_marks_cannot_be_read_all_else_goes_on_and_a_letter_that_is_damaged_hold
     insert_large(&rig, "b", 0);
     wait_for_open(&rig, 3);
     rig.sql("ALTER TABLE walpost.dead_letter RENAME TO hidden");
-    assert_told(&rig, &relay, "streaming", "marked dead letters cannot be read, for");
-    wait_until_unready(&relay, "streaming", "s now: the table walpost.dead_letter does not exist; run: walpost init");
+    assert_told(&rig, &relay, "streaming", "[dlq_requests_unreadable]");
+    wait_until_unready(&relay, "streaming", "[dlq_requests_unreadable] … [dlq_table_missing] … walpost init");
     assert!(value(&relay, "walpost_marks_unread_seconds", &[]) >= 1.0);
     rig.insert("c", 0, 5);
     wait_for_delivered(&rig, "c", &(0..5).collect::<Vec<_>>());
     // What has to be written is another matter.
     insert_large(&rig, "d", 0);
-    let reason = "the dead letters cannot be written: the table walpost.dead_letter does not exist; run: walpost init";
+    let reason = "[dlq_store_failed] … [dlq_table_missing] … walpost init";
     assert_told(&rig, &relay, "holding", reason);
     rig.sql("ALTER TABLE walpost.hidden RENAME TO dead_letter");
     wait_for_open(&rig, 4);
@@ -142,7 +143,7 @@ fn while_marks_cannot_be_read_all_else_goes_on_and_a_letter_that_is_damaged_hold
     assert_eq!(value(&relay, "walpost_marks_unread_seconds", &[]), 0.0);
     rig.sql("UPDATE walpost.dead_letter SET headers = '{}' WHERE key = 'a' AND cause = 'row'");
     rig.limit_records(LARGE);
-    rig.call(&["dlq", "replay", "--all", "--yes"]).assert_said(0, &["4 letters are marked"]);
+    rig.call(&["dlq", "replay", "--all", "--yes"]).assert_said(0, &[&wording::marked(4)]);
     wait_for_delivered(&rig, "b", &[0]);
     wait_for_delivered(&rig, "d", &[0]);
     eventually("the damaged one to come back", || {
@@ -151,7 +152,7 @@ fn while_marks_cannot_be_read_all_else_goes_on_and_a_letter_that_is_damaged_hold
     rig.insert("a", 2, 1);
     wait_for_open(&rig, 3);
     assert_eq!(delivered(&rig, "a"), Vec::<i64>::new());
-    rig.call(&["dlq", "drop", "--key", "a", "--cause", "row", "--yes"]).assert_said(0, &["1 letter is marked"]);
+    rig.call(&["dlq", "drop", "--key", "a", "--cause", "row", "--yes"]).assert_said(0, &[&wording::marked(1)]);
     rig.call(&["dlq", "replay", "--key", "a", "--yes"]).assert_success();
     wait_for_delivered(&rig, "a", &[1, 2]);
     wait_until_ready(&relay);
@@ -176,10 +177,9 @@ fn a_letter_whose_key_nobody_knows_any_more_keeps_a_relay_from_starting_until_it
     rig.sql(&format!(r"UPDATE walpost.dead_letter SET key = '\q' WHERE id = {first}"));
     let drop = ["dlq", "drop", "--yes", "--id"];
     let command = format!("walpost dlq drop --id {first} --yes");
-    let said =
-        [&format!("behind the dead letter {first}: its column key"), "put it right in walpost.dead_letter", &command];
+    let said = [&format!("[dlq_key_damaged] … {first} … key"), "walpost.dead_letter", &command];
     rig.start().wait(LIMIT).unwrap().assert_said(11, &said);
-    rig.call(&[&drop as &[_], &[first.as_str()]].concat()).assert_said(0, &["1 letter is marked"]);
+    rig.call(&[&drop as &[_], &[first.as_str()]].concat()).assert_said(0, &[&wording::marked(1)]);
     let relay = rig.start_streaming();
     wait_for_open(&rig, 1);
     rig.insert("a", 1, 2);
@@ -188,7 +188,7 @@ fn a_letter_whose_key_nobody_knows_any_more_keeps_a_relay_from_starting_until_it
     rig.sql(&format!(r"UPDATE walpost.dead_letter SET route = '\q' WHERE id = {second}"));
     rig.insert("b", 1, 1);
     wait_for_open(&rig, 2);
-    rig.call(&[&drop as &[_], &[second.as_str()]].concat()).assert_said(0, &["1 letter is marked"]);
+    rig.call(&[&drop as &[_], &[second.as_str()]].concat()).assert_said(0, &[&wording::marked(1)]);
     // The one behind it follows by itself.
     wait_for_open(&rig, 0);
     wait_for_delivered(&rig, "b", &[1]);

@@ -1,8 +1,11 @@
 //! A relay whose name, store or policy was changed knows nothing of the letters that it set aside before, and must not send what comes behind them.
 
+use walpost_testkit::relay::Says;
+
 use super::busy::narrow_of_topic;
 use super::{LARGE, insert_large, narrow, stop, wait_for_delivered};
 use crate::rig::{LIMIT, Rig, eventually};
+use crate::wording;
 
 /// The code of a checkpoint or of letters that do not fit.
 const REFUSED: i32 = 11;
@@ -20,15 +23,11 @@ fn rename_over_letters(rig: &mut Rig) {
     rig.insert("a", 1, 1);
     rig.insert("b", 0, 1);
     wait_for_delivered(rig, "b", &[0]);
-    eventually("the letters", || rig.call(&["dlq", "list"]).output.contains("2 letters"));
+    eventually("the letters", || rig.call(&["dlq", "list"]).output.contains(&wording::letters(2)));
     relay.stop(LIMIT).unwrap().assert_success();
     rig.insert("a", 2, 1);
     call_it(rig, "later");
-    let words = [
-        "by a relay of the name \"former\"",
-        "2 dead letters of that name would be overtaken",
-        "write name = \"former\"",
-    ];
+    let words = ["[dlq_orphaned_name] … \"former\"", "[dlq_orphaned_name] … 2", "name = \"former\""];
     rig.call(&["run"]).assert_said(REFUSED, &words);
     rig.call(&["check"]).assert_said(5, &words);
     assert_eq!(super::delivered(rig, "a"), Vec::<i64>::new());
@@ -40,12 +39,12 @@ fn a_relay_that_was_renamed_refuses_to_overtake_its_letters_in_the_table_until_i
     rename_over_letters(&mut rig);
     // As its sentence says it.
     let told = rig.call(&["run"]);
-    let statement = told.log.split("take them over by ").nth(1).unwrap().lines().next().unwrap();
+    let statement = told.log[told.log.find("UPDATE walpost.dead_letter").unwrap()..].lines().next().unwrap();
     let statement = statement.split_inclusive('\'').take(4).collect::<String>();
     assert_eq!(statement, "UPDATE walpost.dead_letter SET relay = 'later' WHERE relay = 'former'");
     rig.sql(&statement);
     let relay = rig.start_streaming();
-    eventually("the row behind them to wait too", || rig.call(&["dlq", "list"]).output.contains("3 letters"));
+    eventually("the row behind them to wait too", || rig.call(&["dlq", "list"]).output.contains(&wording::letters(3)));
     rig.limit_records(LARGE);
     super::wait_until_all_are_sent(&rig);
     wait_for_delivered(&rig, "a", &[0, 1, 2]);
@@ -61,7 +60,7 @@ fn a_relay_that_was_renamed_refuses_to_overtake_its_letters_in_a_topic_until_the
     rig.limit_records(LARGE);
     eventually("all letters to be sent", || {
         rig.call(&["dlq", "replay", "--all", "--yes"]).assert_success();
-        rig.call(&["dlq", "list", "--state", "waiting,replay"]).output.contains("no letter fits")
+        rig.call(&["dlq", "list", "--state", "waiting,replay"]).output.says(wording::DLQ_NO_MATCH)
     });
     wait_for_delivered(&rig, "a", &[0, 1, 2]);
     stop(relay);
@@ -85,6 +84,6 @@ fn a_relay_that_would_no_longer_look_where_its_letters_lie_refuses_to_overtake_t
         crate::dead_letters::wait_for_open(&rig, 1);
         stop(relay);
         change(&mut rig);
-        rig.call(&["run"]).assert_said(REFUSED, &[&format!("1 dead letter in {place}"), "would be overtaken"]);
+        rig.call(&["run"]).assert_said(REFUSED, &[&format!("1 … {place}"), "[dlq_orphaned_store]"]);
     }
 }

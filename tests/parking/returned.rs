@@ -5,6 +5,7 @@ use serde_json::Value;
 use super::busy::{exactly_once, narrow_of_topic};
 use super::{LARGE, insert_large, narrow, stop, wait_for_delivered};
 use crate::rig::{Rig, eventually};
+use crate::wording;
 
 /// The letters that are open, as an operator sees them.
 fn open(rig: &Rig) -> Vec<Value> {
@@ -41,7 +42,7 @@ fn waits_behind_what_came_back(rig: &Rig) {
     insert_large(rig, "a", 2);
     rig.insert("a", 3, 1);
     eventually("the letters", || open(rig).len() == 4);
-    rig.call(&["dlq", "replay", "--key", "a", "--yes"]).assert_said(0, &["4 letters are marked"]);
+    rig.call(&["dlq", "replay", "--key", "a", "--yes"]).assert_said(0, &[&wording::marked(4)]);
     let first = wait_for_return(rig, 4);
     insert_beside(rig, 4, 5);
     wait_for_delivered(rig, "b", &[4]);

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use walpost_testkit::checker::Repeats;
+use walpost_testkit::relay::Says;
 use walpost_testkit::servers::{Identity, Postgres, Signal, shared_kafka};
 
 use super::watched::Watched;
@@ -30,7 +31,7 @@ fn a_session_beside_the_stream_that_hangs_alone_is_given_up_together_with_the_st
     let (mut hung, walsender) = (None, watched.rig.walsender());
     assert!(walsender.is_some());
     // The check at the start has a session of its own, for a moment.
-    watched.relay.wait_for_log("answers, of the cluster", LIMIT).unwrap();
+    watched.relay.wait_for_log("[kafka_reachable]", LIMIT).unwrap();
     eventually("a look at the publications", || {
         hung = session_beside(&watched.rig);
         hung.is_some()
@@ -38,9 +39,9 @@ fn a_session_beside_the_stream_that_hangs_alone_is_given_up_together_with_the_st
     let hung = hung.unwrap();
     let (lines, counted) = (watched.relay.log_lines(), watched.reconnects("source_lost"));
     hung.signal(Signal::Stop).unwrap();
-    let line = watched.relay.wait_for_log_since(lines, "our session beside the stream is over", LIMIT).unwrap();
+    let line = watched.relay.wait_for_log_since(lines, "[postgres_session_lost]", LIMIT).unwrap();
     // In two seconds if it is asked whether it lives, and later if it hangs within a statement, which may take its time.
-    assert!(line.contains("PostgreSQL did not answer within"), "{line}");
+    assert!(line.says("[postgres_timeout]"), "{line}");
     eventually("another stream", || watched.rig.walsender().is_some_and(|pid| Some(pid) != walsender));
     // While that process hangs on.
     watched.wait_until_well();

@@ -2,11 +2,13 @@
 //! in the catalogue.
 
 use walpost_testkit::checker::Repeats;
+use walpost_testkit::relay::Says;
 
 use super::slots::{behind_its_back, dated, fill_and_go_on};
 use super::watched::{Watched, findings};
 use crate::observe::{value, wait_for_value, wait_until_ready};
 use crate::rig::{LIMIT, Rig, eventually};
+use crate::wording;
 
 /// Whether the server ends the stream at a publication that was not there when a row was committed. 18 passes over the row.
 fn minds_a_missing_publication(watched: &Watched) -> bool {
@@ -16,8 +18,8 @@ fn minds_a_missing_publication(watched: &Watched) -> bool {
 #[test]
 #[ignore = "slow: restarts the relay or a server many times"]
 fn an_outbox_that_is_taken_out_renamed_or_dropped_ends_the_relay_and_its_rows_are_filled_in_once_it_is_back() {
-    let put_back = "walpost init, which adds it";
-    let gone = "there is no table of this name any more";
+    let put_back = "walpost init";
+    let gone = "[outbox_table_missing]";
     let cases = [
         ("out", "ALTER PUBLICATION $ DROP TABLE outbox", "SELECT 1", put_back),
         (
@@ -46,10 +48,10 @@ fn an_outbox_that_is_taken_out_renamed_or_dropped_ends_the_relay_and_its_rows_ar
                 let Watched { rig, relay } = Watched::start(dated(label));
                 rig.insert("key", 0, 10);
                 rig.sql(&strike.replace('$', rig.database.name()));
-                let words = ["outbox public.outbox", "passed over", remedy];
+                let words = ["outbox public.outbox", "[outbox_", remedy];
                 relay.wait(LIMIT).unwrap().assert_said(4, &words);
                 let findings = findings(&rig);
-                assert!(words.iter().all(|word| findings.contains(word)), "{findings}");
+                assert!(words.iter().all(|word| findings.says(word)), "{findings}");
                 rig.sql(&heal.replace('$', rig.database.name()));
                 rig.insert("lost", 0, 10);
                 rig.init();
@@ -162,9 +164,9 @@ fn an_outbox_that_was_out_of_its_publication_for_a_moment_is_told_and_its_rows_a
                 rig.insert("lost", 0, 10);
                 rig.sql(&heal.replace('$', rig.database.name()));
                 relay.sigcont().unwrap();
-                let told = relay.wait_for_log("taken out of its publication and put back", LIMIT).unwrap();
+                let told = relay.wait_for_log("[publication_interrupted]", LIMIT).unwrap();
                 let words = ["ERROR", "table=public.outbox", "walpost repair --fill --since TIME"];
-                assert!(words.iter().all(|word| told.contains(word)), "{told}");
+                assert!(words.iter().all(|word| told.says(word)), "{told}");
                 wait_for_value(&relay, "walpost_publication_breaks_total", &[], 1.0);
                 wait_until_ready(&relay);
                 relay.stop(LIMIT).unwrap().assert_success();
@@ -188,23 +190,24 @@ fn what_is_done_to_a_publication_and_passes_over_nothing_is_no_alarm() {
     rig.sql(&format!("SELECT pg_terminate_backend({})", walsender.unwrap()));
     eventually("another walsender", || rig.walsender().is_some_and(|pid| Some(pid) != walsender));
     watched.wait_until_well();
-    assert!(!relay.log().contains("publication of an outbox was altered"), "{}", relay.log());
+    assert!(!relay.log().says("[publication_altered]"), "{}", relay.log());
     // What is seen to be other than it was is told.
     rig.sql(&format!("ALTER PUBLICATION {name} SET (publish = 'insert, update')"));
-    let told = relay.wait_for_log("the publication of an outbox was altered", LIMIT).unwrap();
+    let told = relay.wait_for_log("[publication_altered]", LIMIT).unwrap();
     assert!(told.contains("WARN") && told.contains("table=public.outbox"), "{told}");
     rig.insert("key", 0, 10);
     rig.assert_delivered(Repeats::Forbidden);
     assert_eq!(value(relay, "walpost_publication_breaks_total", &[]), 0.0, "{}", relay.log());
     if has_filters_and_schemas(rig) {
         rig.sql(&format!("ALTER PUBLICATION {name} SET TABLE outbox WHERE (seq >= 0)"));
-        let altered = || relay.log().matches("the publication of an outbox was altered").count();
+        let altered = || relay.log().count_lines("[publication_altered]");
         eventually("the filter to be told", || altered() == 2);
         rig.insert("key", 10, 10);
         rig.assert_delivered(Repeats::Forbidden);
         watched.wait_until_well();
-        rig.call(&["status"]).assert_said(0, &["note:", "row filter on it: (seq >= 0)", "all is well"]);
-        rig.call(&["check"]).assert_said(0, &["note: outbox public.outbox", "row filter on it: (seq >= 0)"]);
+        rig.call(&["status"])
+            .assert_said(0, &["note:", "[publication_row_filter] … (seq >= 0)", wording::STATUS_HEALTHY]);
+        rig.call(&["check"]).assert_said(0, &["note: … public.outbox", "[publication_row_filter] … (seq >= 0)"]);
         assert_eq!(value(relay, "walpost_publication_breaks_total", &[]), 0.0, "{}", relay.log());
     }
     watched.relay.stop(LIMIT).unwrap().assert_success();
@@ -218,13 +221,13 @@ fn an_outbox_that_was_out_of_its_publication_while_no_relay_ran_is_told_at_the_s
             "unseen",
             "ALTER PUBLICATION $ DROP TABLE outbox",
             "ALTER PUBLICATION $ ADD TABLE outbox",
-            "an outbox was added to its publication after the slot's log begins",
+            "[outbox_added_after_slot]",
         ),
         (
             "unheard",
             "ALTER PUBLICATION $ SET (publish = 'update')",
             "ALTER PUBLICATION $ SET (publish = 'insert')",
-            "the publication of an outbox was altered after the slot's log begins",
+            "[publication_altered_after_slot]",
         ),
     ];
     std::thread::scope(|scope| {
@@ -263,7 +266,7 @@ fn is_told_at_the_start(label: &str, strike: &str, heal: &str, sentence: &str) {
     });
     relay.stop(LIMIT).unwrap().assert_success();
     let relay = rig.start_streaming();
-    assert!(!relay.log().contains("after the slot's log begins"), "{}", relay.log());
+    assert!(!relay.log().contains("_after_slot\""), "{}", relay.log());
     rig.assert_delivered(Repeats::Forbidden);
 }
 
@@ -285,7 +288,7 @@ fn a_publication_that_is_dropped_ends_the_relay_and_is_made_again_together_with_
     rig.call(&["check"]).assert_said(5, &words);
     rig.call(&["repair"]).assert_said(4, &words);
     let findings = findings(&rig);
-    assert!(words.iter().all(|word| findings.contains(word)), "{findings}");
+    assert!(words.iter().all(|word| findings.says(word)), "{findings}");
     rig.sql(&create);
     fill_and_go_on(&rig);
 }
@@ -303,7 +306,7 @@ fn a_publication_that_is_dropped_and_made_anew_is_told_and_its_rows_are_filled_i
         rig.insert("lost", 0, 10);
         rig.sql(&format!("CREATE PUBLICATION {name} FOR TABLE outbox WITH (publish = 'insert')"));
     });
-    relay.wait_for_log("table or publication were made anew", LIMIT).unwrap();
+    relay.wait_for_log("[publication_interrupted]", LIMIT).unwrap();
     if minds {
         relay.wait(LIMIT).unwrap().assert_said(4, &["42704", "walpost repair --fill --since TIME"]);
     } else {

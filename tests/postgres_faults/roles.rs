@@ -3,7 +3,7 @@
 
 use walpost_postgres::{ConnectionSettings, sql};
 use walpost_testkit::checker::Repeats;
-use walpost_testkit::relay::toml_string;
+use walpost_testkit::relay::{Says, toml_string};
 use walpost_testkit::servers::{PostgresEndpoint, shared_kafka, shared_postgres};
 
 use super::watched::{Watched, findings};
@@ -48,7 +48,7 @@ const LOSSES: &[Loss] = &[
         is_retried: true,
         take: |rig, role| alter(rig, role, "NOLOGIN"),
         give: |rig, role| alter(rig, role, "LOGIN"),
-        words: &["is not permitted to log in", "correct the user and password of source.url"],
+        words: &["is not permitted to log in", "[postgres_refused] … source.url"],
         finding: "is not permitted to log in",
     },
     Loss {
@@ -56,7 +56,7 @@ const LOSSES: &[Loss] = &[
         is_retried: true,
         take: |rig, role| alter(rig, role, "PASSWORD 'pearls before swine'"),
         give: |rig, role| alter(rig, role, &format!("PASSWORD '{}'", PASSWORD.replace('\'', "''"))),
-        words: &["password authentication failed", "correct the user and password of source.url"],
+        words: &["password authentication failed", "[postgres_refused] … source.url"],
         finding: "password authentication failed",
     },
     Loss {
@@ -64,7 +64,7 @@ const LOSSES: &[Loss] = &[
         is_retried: true,
         take: |rig, role| change_admission(rig, role, true),
         give: |rig, role| change_admission(rig, role, false),
-        words: &["pg_hba.conf rejects connection", "the line of pg_hba.conf that should admit this user"],
+        words: &["pg_hba.conf rejects connection", "[postgres_refused] … source.url … pg_hba.conf"],
         finding: "pg_hba.conf rejects connection",
     },
 ];
@@ -109,12 +109,12 @@ fn lose(loss: &Loss) {
     rig.assert_delivered(Repeats::Forbidden);
     // The relay itself learns of it with its next connection; whoever asks, at once.
     let foreseen = findings(&rig);
-    assert!(foreseen.contains(loss.finding), "{foreseen}");
+    assert!(foreseen.says(loss.finding), "{foreseen}");
     wait_until_ready(&relay);
     let walsender = rig.walsender().unwrap();
     rig.sql(&format!("SELECT pg_terminate_backend({walsender})"));
     let retrying = if loss.is_retried {
-        relay.wait_for_log("code=\"login_failed\"", LIMIT).unwrap();
+        relay.wait_for_log("[login_failed]", LIMIT).unwrap();
         for word in loss.words {
             relay.wait_for_log(word, LIMIT).unwrap();
         }
@@ -124,7 +124,7 @@ fn lose(loss: &Loss) {
         None
     };
     let findings = findings(&rig);
-    assert!(findings.contains(loss.finding), "{findings}");
+    assert!(findings.says(loss.finding), "{findings}");
     rig.insert("key", 20, 10);
     (loss.give)(&rig, &role);
     let relay = retrying.unwrap_or_else(|| rig.start());

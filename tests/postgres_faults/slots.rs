@@ -5,12 +5,13 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use walpost_testkit::checker::Repeats;
-use walpost_testkit::relay::{Ended, Relay};
+use walpost_testkit::relay::{Ended, Relay, Says};
 use walpost_testkit::servers::{Postgres, Stop, shared_kafka, shared_postgres};
 
 use super::watched::{Sight, Watched, findings};
 use crate::observe::{value, wait_until_ready, wait_until_unready};
 use crate::rig::{LIMIT, Rig, eventually};
+use crate::wording;
 
 /// A relay on an outbox that tells when its rows were made.
 pub(super) fn dated(label: &str) -> Rig {
@@ -59,13 +60,13 @@ fn a_slot_that_is_dropped_made_anew_or_moved_under_a_relay_ends_it_and_the_gap_i
     let drop = "SELECT pg_drop_replication_slot('$')";
     let create = "SELECT pg_create_logical_replication_slot('$', 'pgoutput')";
     let cases = [
-        ("dropped", drop.to_owned(), 21, ["does not exist", "walpost repair"]),
-        ("made_anew", format!("{drop}; {create}"), 24, ["made it anew", "walpost repair"]),
+        ("dropped", drop.to_owned(), 21, ["[slot_missing]", "walpost repair"]),
+        ("made_anew", format!("{drop}; {create}"), 24, ["[slot_ahead]", "walpost repair"]),
         (
             "moved",
             "SELECT pg_replication_slot_advance('$', pg_current_wal_flush_lsn())".to_owned(),
             24,
-            ["somebody moved the slot", "walpost repair"],
+            ["[slot_ahead]", "walpost repair"],
         ),
     ];
     std::thread::scope(|scope| {
@@ -80,7 +81,7 @@ fn a_slot_that_is_dropped_made_anew_or_moved_under_a_relay_ends_it_and_the_gap_i
                 });
                 relay.wait(LIMIT).unwrap().assert_said(*code, words);
                 let findings = findings(&rig);
-                assert!(words.iter().all(|word| findings.contains(word)), "{findings}");
+                assert!(words.iter().all(|word| findings.says(word)), "{findings}");
                 fill_and_go_on(&rig);
             });
         }
@@ -107,10 +108,10 @@ fn a_slot_that_is_about_to_be_lost_is_seen_before_it_is_and_its_loss_ends_the_re
             && value(&relay, "walpost_slot_safe_bytes", &[]) <= 0.0
     });
     let findings = findings(&rig);
-    assert!(findings.contains("nowhere") && findings.contains("may remove WAL"), "{findings}");
+    assert!(findings.contains("nowhere") && findings.says("[slot_unreserved]"), "{findings}");
     rig.sql("CHECKPOINT");
     relay.wait(LIMIT).unwrap().assert_said(23, &[rig.database.name(), "max_slot_wal_keep_size", "walpost repair"]);
-    rig.call(&["status"]).assert_said(10, &["has invalidated the slot", "walpost repair"]);
+    rig.call(&["status"]).assert_said(10, &["[slot_lost]", "walpost repair"]);
 }
 
 #[test]
@@ -118,8 +119,8 @@ fn where_there_is_no_room_for_a_slot_commands_say_so_and_a_relay_that_may_create
     let postgres = Postgres::builder().setting("max_replication_slots", "1").start().unwrap();
     postgres.psql("postgres", "SELECT pg_create_physical_replication_slot('other')").unwrap();
     let mut rig = Rig::with_tables_on(postgres.endpoint(), shared_kafka(), "room", &["public.outbox"]);
-    rig.call(&["check"]).assert_said(5, &["all 1 replication slots are taken", "max_replication_slots"]);
-    rig.call(&["init"]).assert_said(4, &["all 1 replication slots are taken: other", "max_replication_slots"]);
+    rig.call(&["check"]).assert_said(5, &["[slots_exhausted] … 1", "max_replication_slots"]);
+    rig.call(&["init"]).assert_said(4, &["[slots_exhausted] … 1 … other", "max_replication_slots"]);
     rig.configure(|config| config.set("source", "create", "true"));
     let relay = rig.start();
     wait_until_unready(&relay, "reconnecting", "all replication slots are in use");
@@ -182,10 +183,10 @@ fn a_server_that_is_set_back_to_older_data_is_refused_by_a_file_and_gone_on_from
     relays[0].assert_unready(&Sight { state: "reconnecting", reason: "Connection refused" });
     set_back(&mut postgres, &older);
     let [by_row, Watched { rig, relay }] = relays;
-    relay.wait(LIMIT).unwrap().assert_said(30, &["restored from older data", "walpost repair"]);
+    relay.wait(LIMIT).unwrap().assert_said(30, &["[position_beyond_wal]", "walpost repair"]);
     let findings = findings(&rig);
-    assert!(findings.contains("restored from older data"), "{findings}");
-    rig.call(&["repair", "--adopt-slot", "--yes"]).assert_said(0, &["now stands at the slot's"]);
+    assert!(findings.says("[position_beyond_wal]"), "{findings}");
+    rig.call(&["repair", "--adopt-slot", "--yes"]).assert_said(0, &[wording::CHECKPOINT_ADOPTED]);
     for Watched { rig, relay } in [by_row, Watched::start(rig)] {
         rig.insert("restored", 0, 10);
         let ids = rig.committed();
@@ -224,10 +225,10 @@ fn a_server_that_was_set_back_and_has_written_past_the_checkpoint_is_refused_eac
         rig.insert("restored", 10, 10);
         // As a supervisor does that starts it again whatever it ended with.
         for _ in 0..2 {
-            rig.call(&["run"]).assert_said(30, &["restored from older data", "walpost repair --adopt-slot --yes"]);
+            rig.call(&["run"]).assert_said(30, &["[wal_diverged]", "walpost repair --adopt-slot --yes"]);
         }
         eventually("the slot to be free", || rig.walsender().is_none());
-        rig.call(&["repair", "--adopt-slot", "--yes"]).assert_said(0, &["loses nothing that this server has"]);
+        rig.call(&["repair", "--adopt-slot", "--yes"]).assert_said(0, &[wording::REPAIR_LOSSLESS]);
         let relay = rig.start();
         rig.consumer().read_ids(&rig.committed(), LIMIT).unwrap();
         relay.stop(LIMIT).unwrap().assert_success();

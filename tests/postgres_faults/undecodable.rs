@@ -9,6 +9,7 @@ use super::publications::has_filters_and_schemas;
 use super::slots::{fill, fill_and_go_on};
 use crate::observe::wait_until_ready;
 use crate::rig::{LIMIT, Rig};
+use crate::wording;
 
 /// A relay on an outbox in a database of this encoding.
 fn encoded(label: &str, encoding: &str) -> Rig {
@@ -46,7 +47,8 @@ fn assert_ends(rig: &Rig, strike: impl FnOnce(), words: &[&str]) -> Ended {
     strike();
     let behind = rig.value("SELECT pg_current_wal_insert_lsn()");
     rig.insert("key", 11, 10);
-    let words = [&["cannot decode or convert", "nothing is lost", "walpost repair --fill"], words].concat();
+    let words =
+        [&["[transaction_undecodable]", "walpost repair --fill", "walpost checkpoint adopt-slot"], words].concat();
     relay.wait(LIMIT).unwrap().assert_said(4, &words);
     let again = rig.start().wait(LIMIT).unwrap();
     again.assert_said(4, &words);
@@ -56,10 +58,11 @@ fn assert_ends(rig: &Rig, strike: impl FnOnce(), words: &[&str]) -> Ended {
     again
 }
 
-/// What stands between these two.
+/// The SQL statement in `text` that begins with `start` and ends with a closing parenthesis.
 #[track_caller]
-fn between<'a>(text: &'a str, start: &str, end: &str) -> &'a str {
-    text.split_once(start).and_then(|(_, rest)| rest.split_once(end)).unwrap_or_else(|| panic!("{text}")).0
+fn statement<'a>(text: &'a str, start: &str) -> &'a str {
+    let rest = &text[text.find(start).unwrap_or_else(|| panic!("{text}"))..];
+    &rest[..=rest.find(')').unwrap()]
 }
 
 /// Moves the slot on as the sentence says, and lets the relay go on behind the row, which goes.
@@ -81,32 +84,33 @@ fn a_row_filter_that_fails_ends_the_relay_and_the_commands_of_its_sentence_find_
     }
     let name = rig.database.name();
     rig.sql(&format!("ALTER PUBLICATION {name} SET TABLE outbox WHERE (1 / seq IS NOT NULL)"));
-    let words = ["division by zero [SQLSTATE 22012]", "a transaction that committed behind", "row filter"];
+    let words = ["division by zero [SQLSTATE 22012]", wording::UNDECODABLE_AFTER_LSN, "row filter"];
     let strike = || {
         insert_lost(&rig, "''");
         // The filter is that of the row's time.
         rig.sql(&format!("ALTER PUBLICATION {name} SET TABLE outbox"));
     };
     let ended = assert_ends(&rig, strike, &words);
-    let (copy, peek) = between(&ended.log, "run in one session: ", "; ").split_once(", then ").unwrap();
+    let [copy, peek] =
+        ["SELECT pg_copy_logical_replication_slot(", "SELECT lsn, data"].map(|sql| statement(&ended.log, sql));
     let seen = rig.sql(&format!("{copy}; {peek}"));
     // In front of the lines stands what the copying says.
     let mut lines = seen.iter().skip(1).skip_while(|line| !line[1].contains("lost"));
     let commit = lines.find(|line| line[1].starts_with("COMMIT")).unwrap_or_else(|| panic!("{seen:?}"));
-    let advance = between(&ended.log, "not yet published of it, run: ", ", then walpost checkpoint adopt-slot");
+    let advance = statement(&ended.log, "SELECT pg_replication_slot_advance(");
     pass_and_go_on(&rig, &advance.replace("LSN", &commit[0]));
 }
 
 #[test]
 fn text_that_is_no_utf_8_in_a_database_that_checks_none_is_warned_of_ends_the_relay_and_is_passed_by_two_commands() {
     let rig = encoded("unchecked", "SQL_ASCII");
-    rig.call(&["check"]).assert_said(0, &["encoding is SQL_ASCII", "write UTF-8"]);
+    rig.call(&["check"]).assert_said(0, &["[encoding_sql_ascii]", "UTF-8"]);
     let relay = rig.start();
-    relay.wait_for_log("encoding is SQL_ASCII", LIMIT).unwrap();
+    relay.wait_for_log("[encoding_sql_ascii]", LIMIT).unwrap();
     relay.stop(LIMIT).unwrap().assert_success();
-    let words = ["invalid byte sequence for encoding \"UTF8\": 0xff", "22021", "the transaction that committed at"];
+    let words = ["invalid byte sequence for encoding \"UTF8\": 0xff", "22021", wording::UNDECODABLE_AT_LSN];
     let ended = assert_ends(&rig, || insert_lost(&rig, "chr(255)"), &words);
-    let advance = between(&ended.log, "not yet published of it, run: ", ", then walpost checkpoint adopt-slot");
+    let advance = statement(&ended.log, "SELECT pg_replication_slot_advance(");
     rig.insert("é", 1, 1);
     pass_and_go_on(&rig, advance);
 }
@@ -114,8 +118,8 @@ fn text_that_is_no_utf_8_in_a_database_that_checks_none_is_warned_of_ends_the_re
 #[test]
 fn a_character_that_utf_8_lacks_ends_the_relay_and_once_its_row_is_mended_all_comes_from_the_table() {
     let rig = encoded("untranslatable", "WIN1252");
-    rig.call(&["check"]).assert_said(0, &["encoding is WIN1252"]);
-    let words = ["has no equivalent in encoding \"UTF8\"", "22P05", "the transaction that committed at"];
+    rig.call(&["check"]).assert_said(0, &["[encoding_converted] … WIN1252"]);
+    let words = ["has no equivalent in encoding \"UTF8\"", "22P05", wording::UNDECODABLE_AT_LSN];
     assert_ends(&rig, || insert_lost(&rig, "chr(129)"), &words);
     // The rows of the key are those that were published.
     rig.sql("UPDATE outbox SET aggregateid = 'later' WHERE seq > 10");
@@ -135,7 +139,7 @@ fn with_exactly_once_nothing_is_seen_of_a_transaction_of_which_the_server_sent_a
              'Changed' || CASE seq WHEN 100 THEN chr(255) ELSE '' END, '{}', seq FROM generate_series(1, 100) AS seq",
         );
     };
-    let ended = assert_ends(&rig, strike, &["22021", "the transaction that committed at"]);
-    let advance = between(&ended.log, "not yet published of it, run: ", ", then walpost checkpoint adopt-slot");
+    let ended = assert_ends(&rig, strike, &["22021", wording::UNDECODABLE_AT_LSN]);
+    let advance = statement(&ended.log, "SELECT pg_replication_slot_advance(");
     pass_and_go_on(&rig, advance);
 }

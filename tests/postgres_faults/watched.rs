@@ -1,7 +1,7 @@
 //! A relay whose operator looks on.
 
 use serde_json::Value;
-use walpost_testkit::relay::Relay;
+use walpost_testkit::relay::{Relay, Says};
 
 use crate::observe::{metrics, wait_for_value, wait_until_ready, wait_until_unready};
 use crate::rig::{LIMIT, Rig, eventually};
@@ -40,7 +40,7 @@ impl Watched {
         assert_eq!(page.value("walpost_state", &[("state", sight.state)]), Some(1.0), "{page:?}");
         assert!(page.value("walpost_behind_seconds", &[]) > Some(0.0), "{page:?}");
         let findings = findings(&self.rig);
-        assert!(findings.contains(sight.reason), "{:?} is not in {findings:?}", sight.reason);
+        assert!(findings.says(sight.reason), "{:?} is not in {findings:?}", sight.reason);
     }
 
     /// Waits until relay and `walpost status` say that all is well.

@@ -6,6 +6,7 @@ use walpost_testkit::servers::{Postgres, Stop, shared_kafka};
 
 use super::{assert_whole, drop_slot, rested_on, tracking};
 use crate::rig::{LIMIT, Rig};
+use crate::wording;
 
 /// What a test compares of a record: everything but where it stands in its topic.
 fn content(record: &Received) -> String {
@@ -110,7 +111,7 @@ fn a_row_that_is_filled_is_the_record_that_the_stream_made_of_it_whatever_its_ty
          ALTER DATABASE {0} SET bytea_output = 'escape'; ALTER DATABASE {0} SET extra_float_digits = 0",
         rig.database.name()
     ));
-    rig.call(&["repair", "--fill", "--yes"]).assert_said(0, &["2 rows published"]);
+    rig.call(&["repair", "--fill", "--yes"]).assert_said(0, &[&wording::published(2)]);
     let records = consumer.read_count(4, LIMIT).unwrap();
     for place in 0..2 {
         assert_eq!(content(&records[place]), content(&records[place + 2]));
@@ -150,9 +151,9 @@ fn several_outboxes_are_filled_in_one_order_and_partitions_under_their_root() {
         script += "INSERT INTO whole (payload, n) VALUES ('filtered', 13);";
     }
     rig.sql(&(script + "COMMIT; INSERT INTO parted (payload, n) VALUES ('20', 1)"));
-    rig.call(&["repair", "--fill"]).assert_said(4, &["none was settled yet", "--since TIME"]);
+    rig.call(&["repair", "--fill"]).assert_said(4, &["[fill_since_needed]", "--since TIME"]);
     let filled = rig.call(&["repair", "--fill", "--since", "2026-01-01T00:00:00+00:00", "--rows-are-kept", "--yes"]);
-    filled.assert_said(0, &["21 rows published"]);
+    filled.assert_said(0, &[&wording::published(21)]);
     let mut consumer = rig.consumer();
     let payloads: Vec<String> = consumer.read_count(21, LIMIT).unwrap().iter().map(Received::value_text).collect();
     assert_eq!(payloads, (0..21).map(|n| format!("{n:02}")).collect::<Vec<_>>());
@@ -175,12 +176,13 @@ fn rows_that_the_role_may_not_see_keep_the_gap_from_being_filled() {
     );
     let url = rig.database.endpoint().url_for("humble", None, rig.database.name());
     rig.configure(|config| config.set("source", "url", &toml_string(&url)));
-    rig.call(&["repair", "--fill", "--yes"]).assert_said(4, &["may not read public.outbox", "GRANT SELECT"]);
+    rig.call(&["repair", "--fill", "--yes"])
+        .assert_said(4, &["[outbox_select_denied] … public.outbox", "GRANT SELECT"]);
     rig.sql("GRANT SELECT ON outbox TO humble; ALTER TABLE outbox ENABLE ROW LEVEL SECURITY");
-    rig.call(&["repair", "--fill", "--yes"]).assert_said(4, &["row-level security hides rows"]);
+    rig.call(&["repair", "--fill", "--yes"]).assert_said(4, &["[fill_row_security]"]);
     rig.sql("ALTER TABLE outbox DISABLE ROW LEVEL SECURITY");
     rig.insert("lost", 0, 10);
-    rig.call(&["repair", "--fill", "--yes"]).assert_said(0, &["20 rows published"]);
+    rig.call(&["repair", "--fill", "--yes"]).assert_said(0, &[&wording::published(20)]);
     assert_whole(&rig);
 }
 
@@ -194,5 +196,5 @@ fn times_of_commits_that_were_not_kept_for_the_whole_gap_are_not_relied_on() {
     postgres.restart(Stop::Fast).unwrap();
     rig.insert("lost", 10, 10);
     rig.call(&["repair", "--fill", "--yes"])
-        .assert_said(4, &["does not know when 20 rows of public.outbox", "--by COLUMN"]);
+        .assert_said(4, &["[fill_commit_times_unknown] … 20 … public.outbox", "--by COLUMN"]);
 }

@@ -45,12 +45,12 @@ fn lettered_rows_are_passed_over(label: &str, store: &str, keep: &str) {
     // A row is known by its key, whatever it is by now.
     rig.sql("UPDATE outbox SET type = 'Other' WHERE aggregateid = 'dropped'");
     let shown = rig.call(&["repair", "--fill"]);
-    shown.assert_said(0, &["rows of 3 dead letters that are open or were dropped are passed over"]);
+    shown.assert_said(0, &["[fill_skips_dead_letters] … 3"]);
     for arguments in
         [&["repair", "--fill", "--yes"][..], &["repair", "--fill", "--since", "2020-01-01T00:00:00Z", "--yes"]]
     {
         let filled = rig.call(arguments);
-        filled.assert_said(0, &["6 rows published, 3 passed over as dead letters"]);
+        filled.assert_said(0, &["6 … published … 3"]);
         assert_eq!((published(&rig, "open"), published(&rig, "dropped")), (0, 0));
         assert_eq!(open(&rig, &[]).len(), 2);
     }

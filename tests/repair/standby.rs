@@ -7,6 +7,7 @@ use walpost_testkit::servers::{Postgres, Stop, postgres_of, shared_kafka};
 use super::{publish_and_stop, tracking};
 use crate::observe::{assert_told, value, wait_until_ready};
 use crate::rig::{LIMIT, Rig, eventually};
+use crate::wording;
 
 /// Rows that are committed and not published, and then the primary is gone for good. The relay waits for a primary, or is killed.
 #[track_caller]
@@ -21,7 +22,7 @@ fn lose_primary(rig: &Rig, relay: Relay, primary: &mut Postgres, standby: &Postg
     primary.kill9().unwrap();
     let relay = if waits {
         relay.sigcont().unwrap();
-        assert_told(rig, &relay, "reconnecting", "the server is a standby");
+        assert_told(rig, &relay, "reconnecting", "[server_is_standby]");
         Some(relay)
     } else {
         relay.kill9().unwrap();
@@ -77,7 +78,7 @@ fn with_a_standby(version: Option<u32>, label: &str) -> (Postgres, Postgres, Rig
 fn assert_a_failover_slot_carries_over(version: u32, waits: bool) {
     let (mut primary, standby, rig, relay) = with_a_standby(Some(version), "carried");
     let name = rig.database.name().to_owned();
-    rig.call(&["check"]).assert_said(0, &["synchronized_standby_slots", "does not wait for them"]);
+    rig.call(&["check"]).assert_said(0, &["synchronized_standby_slots", "[standbys_not_synchronized]"]);
     rig.sql("ALTER SYSTEM SET synchronized_standby_slots = 'standby'");
     rig.sql("SELECT pg_reload_conf()");
     eventually("check to be content", || !rig.call(&["check"]).output.contains("synchronized_standby_slots"));
@@ -96,7 +97,7 @@ fn assert_a_failover_slot_carries_over(version: u32, waits: bool) {
         rig.call(&["repair"]).assert_said(0, &["resume-promoted"]);
         rig.start()
     });
-    relay.wait_for_log("promoted from timeline 1 to 2", LIMIT).unwrap();
+    relay.wait_for_log("[server_promoted] … 1 … 2", LIMIT).unwrap();
     wait_until_ready(&relay);
     if waits {
         assert!(value(&relay, "walpost_reconnects_total", &[("cause", "no_primary")]) >= 1.0);
@@ -126,10 +127,10 @@ fn on_a_standby_that_was_promoted_without_the_slot_the_gap_is_filled() {
     });
     let relay = lose_primary(&rig, relay, &mut primary, &standby, true);
     relay.expect("it waits").wait(LIMIT).unwrap().assert_said(21, &["walpost repair"]);
-    rig.call(&["repair"]).assert_said(21, &["slot-missing", "20 rows of public.outbox"]);
+    rig.call(&["repair"]).assert_said(21, &["slot-missing", "20 rows … public.outbox"]);
     // A promoted server has no statistics of its former life, and all rows lie within the margin.
-    rig.call(&["repair", "--fill", "--yes"]).assert_said(4, &["no row from before the gap", "--rows-are-kept"]);
-    rig.call(&["repair", "--fill", "--rows-are-kept", "--yes"]).assert_said(0, &["20 rows published"]);
+    rig.call(&["repair", "--fill", "--yes"]).assert_said(4, &["[fill_rows_maybe_deleted]", "--rows-are-kept"]);
+    rig.call(&["repair", "--fill", "--rows-are-kept", "--yes"]).assert_said(0, &[&wording::published(20)]);
     assert_whole_on(&rig, rig.start(), &standby);
 }
 
@@ -159,7 +160,7 @@ fn a_row_that_is_set_aside_stays_in_the_slot_until_the_standbys_have_its_letter(
     let is_confirmed = || rig.slot(&format!("confirmed_flush_lsn > '{before_commit}'")) == "t";
     catch_up();
     let relay = rig.start_streaming();
-    assert_told(&rig, &relay, "holding", "a standby of synchronized_standby_slots does not have them yet");
+    assert_told(&rig, &relay, "holding", "[standby_lagging]");
     assert!(!is_confirmed());
     // Once: it lags behind whatever is written after.
     catch_up();
@@ -190,11 +191,11 @@ fn where_slots_cannot_be_carried_over_init_and_check_say_so() {
     rig.configure(|config| config.set("source", "failover", "true"));
     let version: i32 = rig.value("SHOW server_version_num").parse().unwrap();
     if version < 170_000 {
-        let words = ["carried over to standbys from 17 on", "source.failover = false", "walpost repair"];
+        let words = ["[failover_slots_unsupported]", "source.failover = false", "walpost repair"];
         rig.call(&["init"]).assert_said(4, &words);
         rig.call(&["check"]).assert_said(5, &words);
     } else {
-        rig.call(&["check"]).assert_said(5, &["not a failover slot", "walpost init"]);
+        rig.call(&["check"]).assert_said(5, &["[slot_failover_off]", "walpost init"]);
     }
 }
 
@@ -205,14 +206,14 @@ fn init_makes_a_slot_that_is_there_one_that_is_carried_over() {
     let mut rig = Rig::ready_on(postgres.endpoint(), shared_kafka(), "altered", &["public.outbox"]);
     assert_eq!(rig.slot("failover"), "f");
     rig.configure(|config| config.set("source", "failover", "true"));
-    rig.call(&["check"]).assert_said(5, &["not a failover slot", "walpost init"]);
+    rig.call(&["check"]).assert_said(5, &["[slot_failover_off]", "walpost init"]);
     let relay = rig.start_streaming();
-    rig.call(&["init"]).assert_said(4, &["stop the relay", &format!("process {}", rig.walsender().unwrap())]);
+    rig.call(&["init"]).assert_said(4, &["[slot_failover_off]", &format!("process {}", rig.walsender().unwrap())]);
     relay.stop(LIMIT).unwrap().assert_success();
     rig.call(&["init", "--dry-run"]).assert_said(0, &["replication=database", "ALTER_REPLICATION_SLOT"]);
     assert_eq!(rig.slot("failover"), "f");
     rig.init();
     assert_eq!(rig.slot("failover"), "t");
-    rig.call(&["init"]).assert_said(0, &["-- everything is there already"]);
+    rig.call(&["init"]).assert_said(0, &[wording::INIT_NOTHING_TO_DO]);
     publish_and_stop(&rig, rig.start_streaming(), 0);
 }

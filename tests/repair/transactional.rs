@@ -28,7 +28,7 @@ fn a_gap_is_filled_without_transactions_and_the_relay_goes_on_exactly_once() {
     rig.call(&["repair"]).assert_said(21, &["slot-missing", "repair --fill"]);
     rig.call(&["repair", "--fill", "--yes"]).assert_said(0, &["rows published", "walpost run"]);
     let filled = rig.value("SELECT confirmed_flush_lsn FROM pg_replication_slots WHERE database = current_database()");
-    rig.call(&["checkpoint", "show"]).assert_said(0, &[&format!("checkpoint: {filled}"), "of topic checkpoint-"]);
+    rig.call(&["checkpoint", "show"]).assert_said(0, &[&format!("checkpoint: {filled}"), "topic checkpoint-"]);
 
     // It is killed in the middle: what it had not committed is seen by nobody.
     let relay = rig.start_streaming();

@@ -7,6 +7,7 @@ use walpost_testkit::servers::{Postgres, shared_kafka};
 use super::{assert_whole, drop_slot, rested_on, tracking};
 use crate::dead_letters::{insert_large, open, stop, wait_for_open};
 use crate::rig::{LIMIT, PARTITIONS, Rig};
+use crate::wording;
 
 fn now(rig: &Rig) -> String {
     rig.value(r#"SELECT to_char(now() AT TIME ZONE 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS.US"Z"')"#)
@@ -24,13 +25,13 @@ fn a_fill_since_a_time_that_the_relay_has_not_reached_publishes_what_the_slot_ke
     let since = now(&rig);
     rig.insert("backlog", 10, 10);
     let filled = rig.call(&["repair", "--fill", "--since", &since, "--yes"]);
-    filled.assert_said(0, &["the rows begin before", "30 rows published"]);
+    filled.assert_said(0, &["[fill_older_rows]", &wording::published(30)]);
     assert_whole(&rig);
     drop_slot(&rig);
     rig.call(&["repair", "--margin", "2h"]).assert_said(21, &["walpost repair --fill --margin 7200s"]);
     rig.call(&["checkpoint", "forget"]).assert_success();
     let unknown = rig.call(&["repair", "--fill", "--since", &since]);
-    unknown.assert_said(0, &["LOSES what is not published yet of 20 rows from before that time"]);
+    unknown.assert_said(0, &["LOSES … 20"]);
 }
 
 #[test]
@@ -51,7 +52,7 @@ fn a_fill_whose_reading_is_broken_off_says_so_and_leaves_the_checkpoint_where_it
     let copying = "FROM pg_stat_activity WHERE state = 'active' AND query LIKE 'COPY%'";
     assert_eq!(rig.value(&format!("SELECT count(pg_terminate_backend(pid)) {copying}")), "1");
     shared_kafka().create_topic(&topic, PARTITIONS).unwrap();
-    filling.wait(LIMIT).unwrap().assert_said(12, &["the checkpoint has not moved", "run this again"]);
+    filling.wait(LIMIT).unwrap().assert_said(12, &[wording::FILL_CHECKPOINT_KEPT, wording::FILL_RETRY]);
     rig.call(&["repair"]).assert_said(24, &["slot-ahead", "3011 rows"]);
 }
 
@@ -65,7 +66,7 @@ fn a_fill_that_is_held_at_the_flood_limit_says_so_and_goes_on_once_a_letter_is_d
     insert_routed(&rig, "no topic", "second");
     rig.insert("lost", 0, 5);
     let filling = rig.walpost.begin(&["repair", "--fill", "--yes"]).unwrap();
-    filling.wait_for_log("dead_letter.flood_limit is 1", LIMIT).unwrap();
+    filling.wait_for_log("[dlq_flood_limit] … dead_letter.flood_limit … 1", LIMIT).unwrap();
     wait_for_open(&rig, 1);
     rig.call(&["dlq", "drop", "--key", "first", "--yes"]).assert_success();
     filling.wait(LIMIT).unwrap().assert_success();
@@ -86,7 +87,7 @@ fn a_fill_that_loses_its_server_while_it_is_held_ends_and_the_next_takes_no_row_
     let filling = rig.walpost.begin(&["repair", "--fill", "--yes"]).unwrap();
     wait_for_open(&rig, 2);
     rig.sql("SELECT pg_terminate_backend(pid) FROM pg_locks WHERE locktype = 'advisory'");
-    filling.wait(LIMIT).unwrap().assert_said(12, &["the checkpoint has not moved"]);
+    filling.wait(LIMIT).unwrap().assert_said(12, &[wording::FILL_CHECKPOINT_KEPT]);
     // The others of its transaction move up.
     rig.sql("DELETE FROM outbox WHERE aggregateid = '1'");
     rig.configure(|config| config.unset("dead_letter", "flood_limit"));
@@ -95,7 +96,7 @@ fn a_fill_that_loses_its_server_while_it_is_held_ends_and_the_next_takes_no_row_
     assert_eq!(rig.sql("SELECT key FROM walpost.dead_letter ORDER BY id").concat(), ["1", "2", "3", "4"]);
     drop_slot(&rig);
     rig.stop_at_bad_rows();
-    rig.call(&again).assert_said(11, &["4 dead letters in walpost.dead_letter would be overtaken"]);
+    rig.call(&again).assert_said(11, &["[dlq_orphaned_store] … 4 … walpost.dead_letter"]);
 }
 
 const BY_COLUMN: [&str; 6] = ["repair", "--fill", "--by", "made", "--rows-are-kept", "--yes"];
@@ -196,9 +197,9 @@ fn a_fill_that_was_broken_off_is_taken_up_as_far_back_as_its_margin_reached() {
     drop_slot(&rig);
     insert_large(&rig, "a", 1, 9_000);
     rig.stop_at_bad_rows();
-    rig.call(&[&BY_COLUMN[..], &["--margin", "2h"]].concat()).assert_said(7, &["run this again"]);
+    rig.call(&[&BY_COLUMN[..], &["--margin", "2h"]].concat()).assert_said(7, &[wording::FILL_RETRY]);
     rig.configure(|config| config.unset("sink.kafka", "message.max.bytes"));
-    rig.call(&BY_COLUMN).assert_said(0, &["2 rows published"]);
+    rig.call(&BY_COLUMN).assert_said(0, &[&wording::published(2)]);
     assert_eq!(arrived(&rig).last(), Some(&1));
 }
 
@@ -209,6 +210,6 @@ fn rows_that_cannot_be_counted_are_not_said_to_be_none() {
     stop(relay);
     drop_slot(&rig);
     rig.insert("a", 1, 5);
-    rig.call(&["repair"]).assert_said(21, &["not published yet (no one knows how many)"]);
-    rig.call(&["repair", "--by", "made"]).assert_said(21, &["not published yet (they are among 6 rows since"]);
+    rig.call(&["repair"]).assert_said(21, &[wording::REPAIR_UNKNOWN_COUNT]);
+    rig.call(&["repair", "--by", "made"]).assert_said(21, &["LOSES … 6"]);
 }

@@ -11,7 +11,7 @@ use crate::rig::{LIMIT, Rig};
 /// Cuts the stream while the credentials are wrong, calls `repair`, and expects the same process to publish again.
 pub(super) fn assert_recovers(rig: &Rig, relay: Relay, repair: impl FnOnce()) {
     rig.sql(&format!("SELECT pg_terminate_backend({})", rig.walsender().unwrap()));
-    relay.wait_for_log("code=\"login_failed\"", LIMIT).unwrap();
+    relay.wait_for_log("[login_failed]", LIMIT).unwrap();
     assert_eq!(relay.get("/readyz", LIMIT).unwrap().status, 503);
     assert_eq!(relay.get("/livez", LIMIT).unwrap().status, 200);
     rig.insert("key", 0, 1);

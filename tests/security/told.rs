@@ -64,7 +64,7 @@ fn live_through(rig: &Rig, relay: &Relay, is_in_topic: bool) {
     }
     eventually("the letters", || letters() == 2);
     rig.sql(&format!("SELECT pg_terminate_backend({})", rig.walsender().unwrap()));
-    relay.wait_for_log("trying again", LIMIT).unwrap();
+    relay.wait_for_log("[reconnecting]", LIMIT).unwrap();
     rig.call(&["dlq", "replay", "--all", "--yes"]).assert_success();
     // Tried again, and too large still.
     eventually("the letter to have come back", || {

@@ -27,7 +27,7 @@ impl Drop for ResetOnDrop<'_> {
 #[track_caller]
 fn wait_until_paused(rig: &Rig, relay: &Relay) {
     wait_until_unready(relay, "reconnecting", "synchronous_standby_names");
-    relay.wait_for_log("code=\"synchronous_standby\"", LIMIT).unwrap();
+    relay.wait_for_log("[synchronous_standby]", LIMIT).unwrap();
     eventually("the slot to be released", || rig.walsender().is_none());
 }
 

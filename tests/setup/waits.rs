@@ -63,11 +63,11 @@ fn a_relay_that_creates_waits_for_an_open_writer_of_a_partition() {
     rig.configure(|config| config.set("source", "create", "true"));
     let relay = between_two_inserts(&rig, "part", |pid| {
         let relay = rig.start();
-        let line = relay.wait_for_log("waiting_for_writers", LIMIT).unwrap();
+        let line = relay.wait_for_log("[waiting_for_writers]", LIMIT).unwrap();
         assert!(line.contains(&format!("pid {pid}")), "{line}");
         relay
     });
-    relay.wait_for_log("rows_before_publication", LIMIT).unwrap();
+    relay.wait_for_log("[rows_before_publication]", LIMIT).unwrap();
     rig.sql("INSERT INTO second VALUES (4, 'order', 'after', 'late')");
     assert_eq!(relay.wait_for_output(1, LIMIT).unwrap()[0].key_text(), "after");
 }
@@ -98,10 +98,10 @@ fn a_start_that_waits_for_a_lock_names_the_table_and_the_holder() {
     let relay = while_locked(&rig.database, "LOCK TABLE outbox", || {
         let holder = rig.value("SELECT pid FROM pg_locks WHERE relation = 'outbox'::regclass AND granted");
         let relay = rig.start();
-        let line = relay.wait_for_log("waiting_for_lock", LIMIT).unwrap();
+        let line = relay.wait_for_log("[waiting_for_lock]", LIMIT).unwrap();
         assert!(line.contains("public.outbox") && line.contains(&format!("pid {holder}")), "{line}");
         eventually("/readyz to name the table", || relay.get("/readyz", LIMIT).unwrap().body.contains("public.outbox"));
         relay
     });
-    relay.wait_for_log("streaming", LIMIT).unwrap();
+    relay.wait_for_log("[streaming]", LIMIT).unwrap();
 }

@@ -19,21 +19,21 @@ fn a_slot_of_another_kind_or_database_is_refused_with_what_to_do() {
     let rig = Rig::ready("kind", &["public.outbox"]);
     let name = rig.database.name();
     let drop = format!("SELECT pg_drop_replication_slot('{name}')");
-    let another = "name another slot in source.slot";
+    let another = "source.slot";
     rig.sql(&format!("{drop}; SELECT pg_create_logical_replication_slot('{name}', 'test_decoding')"));
-    assert_told(&rig, 28, &[name, "the plugin test_decoding instead of pgoutput", another, &drop, "walpost init"]);
+    assert_told(&rig, 28, &[name, "[slot_wrong_plugin] … test_decoding … pgoutput", another, &drop, "walpost init"]);
     rig.sql(&format!("{drop}; SELECT pg_create_physical_replication_slot('{name}')"));
-    assert_told(&rig, 26, &[name, "is a physical slot", another, &drop, "walpost init"]);
+    assert_told(&rig, 26, &[name, "[slot_physical]", another, &drop, "walpost init"]);
     rig.sql(&drop);
     let passing = format!("SELECT pg_create_logical_replication_slot('{name}', 'pgoutput', true)");
     while_locked(&rig.database, &passing, || {
-        assert_told(&rig, 27, &[name, "is a temporary slot", another, "end the session that made it", "walpost init"]);
+        assert_told(&rig, 27, &[name, "[slot_temporary]", another, "walpost init"]);
     });
     let create = format!("SELECT pg_create_logical_replication_slot('{name}', 'pgoutput')");
     let elsewhere = rig.database.endpoint().fresh_database("elsewhere").unwrap();
     elsewhere.psql(&create).unwrap();
-    let correct = ["correct the database of source.url", another];
-    assert_told(&rig, 29, &[&[name, "belongs to database", elsewhere.name()], &correct[..]].concat());
+    let correct = ["source.url", another];
+    assert_told(&rig, 29, &[&[name, "[slot_wrong_database]", elsewhere.name()], &correct[..]].concat());
 }
 
 #[test]
@@ -54,9 +54,9 @@ fn a_slot_that_another_session_is_just_creating_is_waited_for_and_said_to_be() {
             );
             eventually("the slot to be in creation", || rig.value(&unborn) == "1");
             let relay = rig.start();
-            let words = ["is being created by process", "waits for transactions to end"];
+            let words = ["[slot_being_created]"];
             relay.wait_for_log(words[0], LIMIT).unwrap();
-            wait_until_unready(&relay, "standing_by", words[1]);
+            wait_until_unready(&relay, "standing_by", words[0]);
             rig.call(&["status"]).assert_said(10, &words);
             rig.call(&["repair"]).assert_said(22, &words);
             rig.call(&["repair", "--recreate", "--accept-gap", "--yes"]).assert_said(22, &words);

@@ -163,10 +163,10 @@ impl Catalog {
         let as_it_was = |reason: String| letter.record.clone().ok_or_else(|| RowFault::new(reason));
         let (relation, insert) = (Message::parse(&letter.row.relation), Message::parse(&letter.row.insert));
         let (Ok(Message::Relation(relation)), Ok(Message::Insert(insert))) = (relation, &insert) else {
-            return as_it_was("the row that its letter keeps cannot be read".to_owned());
+            return as_it_was("[dlq_entry_damaged] the row that its letter keeps cannot be read".to_owned());
         };
         let Some(outbox) = self.outboxes.iter().find(|outbox| outbox.table == letter.table) else {
-            return as_it_was(format!("{} is no outbox any more", letter.table));
+            return as_it_was(format!("[outbox_not_configured] {} is no outbox any more", letter.table));
         };
         if let Some(record) = &letter.record
             && !is_described(&relation, description)

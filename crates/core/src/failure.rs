@@ -25,7 +25,8 @@ pub enum Class {
 pub struct Failure {
     /// What follows from it.
     pub class: Class,
-    /// What is wrong, where, and what to do, in one sentence that needs no context.
+    /// What is wrong, where, and what to do, in one sentence that needs no context. It starts with a
+    /// [code](crate::code).
     pub reason: String,
 }
 

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use crate::code;
+
 /// How bad a finding is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Severity {
@@ -20,7 +22,7 @@ pub struct Finding {
     pub severity: Severity,
     /// What it is about, as the configuration, the server or the broker names it.
     pub subject: String,
-    /// What is the case.
+    /// The description of the problem. It starts with a [code](crate::code).
     pub sentence: String,
     /// What to do about it; empty where nothing is to be done.
     pub remedy: String,
@@ -58,7 +60,8 @@ impl Finding {
     #[must_use]
     pub fn without_severity(&self) -> String {
         let Self { subject, sentence, remedy, .. } = self;
-        if remedy.is_empty() { format!("{subject}: {sentence}") } else { format!("{subject}: {sentence}; {remedy}") }
+        let message = code::in_context(subject, sentence);
+        if remedy.is_empty() { message } else { format!("{message}; {remedy}") }
     }
 }
 
@@ -81,7 +84,7 @@ mod tests {
     fn a_finding_is_one_line_and_ends_with_its_remedy_if_there_is_one() {
         assert_eq!(Finding::error("slot", "it is gone", "make it").to_string(), "error: slot: it is gone; make it");
         assert_eq!(Finding::error("slot", "it is gone", "make it").without_severity(), "slot: it is gone; make it");
-        assert_eq!(Finding::note("brokers", "three", "").to_string(), "note: brokers: three");
+        assert_eq!(Finding::note("brokers", "[a_code] three", "").to_string(), "note: [a_code] brokers: three");
         assert!(Severity::Error > Severity::Warning && Severity::Warning > Severity::Note);
     }
 }

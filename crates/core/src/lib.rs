@@ -11,6 +11,7 @@
 
 pub mod backoff;
 pub mod catalog;
+pub mod code;
 pub mod column;
 pub mod connect;
 pub mod convert;

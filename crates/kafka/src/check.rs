@@ -46,7 +46,12 @@ pub async fn check(settings: &Settings, topics: &[String]) -> Vec<Finding> {
     let names = topics.to_vec();
     let looked = tokio::task::spawn_blocking(move || look(&asked, &names, deadline)).await;
     let Ok((more, existing)) = looked else {
-        findings.push(Finding::new(Severity::Error, "brokers", "looking at them failed unexpectedly", "try again"));
+        findings.push(Finding::new(
+            Severity::Error,
+            "brokers",
+            "[unexpected] looking at them failed unexpectedly",
+            "try again",
+        ));
         return findings;
     };
     findings.extend(more);
@@ -72,7 +77,7 @@ fn look(settings: &Settings, topics: &[String], deadline: Instant) -> (Vec<Findi
     let mut findings = vec![Finding::new(
         Severity::Note,
         "brokers",
-        format!("{} answers, of the cluster {cluster}", settings.servers()),
+        format!("[kafka_reachable] {} answers, of the cluster {cluster}", settings.servers()),
         "nothing has to be done",
     )];
     let mut existing = Vec::new();
@@ -112,7 +117,7 @@ fn unreachable(settings: &Settings, context: &Context) -> Finding {
     Finding::new(
         Severity::Error,
         "brokers",
-        format!("none of {servers} answers{why}"),
+        format!("[kafka_unreachable] none of {servers} answers{why}"),
         "start Kafka, or correct bootstrap.servers and security.protocol",
     )
 }
@@ -129,13 +134,18 @@ fn look_at_topic(
         return Err(Finding::new(
             Severity::Error,
             &subject,
-            "no topic can have this name",
+            "[topic_name_invalid] no topic can have this name",
             "use 1 to 249 of the characters a-z, A-Z, 0-9, dot, underscore and hyphen",
         ));
     }
     let metadata = client.client().fetch_metadata(Some(topic), left(deadline)).map_err(|error| {
         let remedy = "look at the brokers' health and try again";
-        Finding::new(Severity::Error, &subject, format!("the brokers do not say whether it exists: {error}"), remedy)
+        Finding::new(
+            Severity::Error,
+            &subject,
+            format!("[topic_unreadable] the brokers do not say whether it exists: {error}"),
+            remedy,
+        )
     })?;
     match metadata.topics().iter().find(|found| found.name() == topic) {
         Some(found) => match found.error() {
@@ -152,14 +162,19 @@ fn closed(settings: &Settings, subject: &str, topic: &str, error: RDKafkaRespErr
         Code::TopicAuthorizationFailed => Finding::new(
             Severity::Error,
             subject,
-            "the user may not see it",
+            "[topic_not_authorized] the user may not see it",
             format!(
                 "kafka-acls.sh --bootstrap-server <broker> --add --allow-principal <principal> --producer --topic {topic}"
             ),
         ),
         code => {
             let remedy = "look at the brokers' health and try again";
-            Finding::new(Severity::Error, subject, format!("it cannot be written to: {code}"), remedy)
+            Finding::new(
+                Severity::Error,
+                subject,
+                format!("[topic_unwritable] it cannot be written to: {code}"),
+                remedy,
+            )
         }
     }
 }
@@ -168,10 +183,10 @@ fn missing(settings: &Settings, subject: &str, topic: &str) -> Finding {
     let (severity, message) = if settings.creates_topics() {
         (
             Severity::Warning,
-            "it does not exist; the first record creates it if the broker has auto.create.topics.enable",
+            "[topic_missing] it does not exist; the first record creates it if the broker has auto.create.topics.enable",
         )
     } else {
-        (Severity::Error, "it does not exist, and walpost creates none")
+        (Severity::Error, "[topic_missing] it does not exist, and walpost creates none")
     };
     Finding::new(
         severity,
@@ -189,7 +204,7 @@ fn replication_of(subject: &str, topic: &MetadataTopic) -> Option<Finding> {
         Finding::new(
             Severity::Warning,
             subject,
-            "it has a single replica, and what the broker loses with its disk is lost",
+            "[topic_single_replica] it has a single replica, and what the broker loses with its disk is lost",
             "raise its replication factor with kafka-reassign-partitions.sh",
         )
     })
@@ -227,7 +242,12 @@ fn weaknesses_of(settings: &Settings, config: &ConfigResource) -> Vec<Finding> {
 
 fn unread(subject: &str) -> Finding {
     let remedy = "allow the user DescribeConfigs on it with kafka-acls.sh to have them looked at";
-    Finding::new(Severity::Note, subject, "its settings cannot be read, so they were not looked at", remedy)
+    Finding::new(
+        Severity::Note,
+        subject,
+        "[topic_settings_unreadable] its settings cannot be read, so they were not looked at",
+        remedy,
+    )
 }
 
 fn value_of(config: &ConfigResource, name: &str) -> Option<String> {
@@ -243,12 +263,11 @@ fn weaknesses(settings: &Settings, topic: &str, value: &dyn Fn(&str) -> Option<S
     let number = |text: &str| text.parse::<u64>().ok();
     let mut findings = Vec::new();
     if value("min.insync.replicas").as_deref() == Some("1") {
-        let sentence = "min.insync.replicas is 1: a record counts as durable on one broker, and is lost with it";
+        let sentence = "[topic_min_insync_one] min.insync.replicas is 1: a record counts as durable on one broker, and is lost with it";
         findings.push(Finding::new(Severity::Warning, &subject, sentence, alter("min.insync.replicas=2")));
     }
     if value("unclean.leader.election.enable").as_deref() == Some("true") {
-        let sentence =
-            "unclean leader election is on: a broker that missed records may become the leader and drop them";
+        let sentence = "[topic_unclean_election] unclean leader election is on: a broker that missed records may become the leader and drop them";
         findings.push(Finding::new(
             Severity::Warning,
             &subject,
@@ -261,8 +280,9 @@ fn weaknesses(settings: &Settings, topic: &str, value: &dyn Fn(&str) -> Option<S
     if let (Some(largest), Some(ours)) = (largest, ours)
         && largest < ours
     {
-        let sentence =
-            format!("max.message.bytes is {largest}: larger records are refused, though the producer takes {ours}");
+        let sentence = format!(
+            "[topic_size_limit] max.message.bytes is {largest}: larger records are refused, though the producer takes {ours}"
+        );
         findings.push(Finding::new(Severity::Warning, &subject, sentence, alter(&format!("max.message.bytes={ours}"))));
     }
     // The client makes no batch larger than either.
@@ -271,7 +291,7 @@ fn weaknesses(settings: &Settings, topic: &str, value: &dyn Fn(&str) -> Option<S
         && largest < batch
     {
         let sentence = format!(
-            "max.message.bytes is {largest}, and the producer makes batches of up to {batch} bytes: one that is larger after its compression is refused as a \
+            "[topic_batch_limit] max.message.bytes is {largest}, and the producer makes batches of up to {batch} bytes: one that is larger after its compression is refused as a \
              whole and sent again in parts, which is slow"
         );
         let remedy = format!(
@@ -281,11 +301,12 @@ fn weaknesses(settings: &Settings, topic: &str, value: &dyn Fn(&str) -> Option<S
         findings.push(Finding::new(Severity::Warning, &subject, sentence, remedy));
     }
     if value("cleanup.policy").is_some_and(|policy| policy.contains("compact")) {
-        let sentence = "it is compacted: records without a key are refused, and older ones of a key disappear";
+        let sentence =
+            "[topic_compacted] it is compacted: records without a key are refused, and older ones of a key disappear";
         findings.push(Finding::new(Severity::Note, &subject, sentence, "give every event a key"));
     }
     if value("message.timestamp.type").as_deref() == Some("LogAppendTime") {
-        let sentence = "the broker replaces every record's timestamp by its own clock";
+        let sentence = "[topic_log_append_time] the broker replaces every record's timestamp by its own clock";
         findings.push(Finding::new(Severity::Note, &subject, sentence, alter("message.timestamp.type=CreateTime")));
     } else {
         findings.extend(clock_rules(&subject, value, &alter));
@@ -294,7 +315,7 @@ fn weaknesses(settings: &Settings, topic: &str, value: &dyn Fn(&str) -> Option<S
         && retention < SHORT_RETENTION_MS
     {
         let sentence = format!(
-            "retention.ms is {retention} and counts from a record's own timestamp: events that are older when they \
+            "[topic_short_retention] retention.ms is {retention} and counts from a record's own timestamp: events that are older when they \
              arrive, as after an outage, may be deleted before anybody reads them"
         );
         findings.push(Finding::new(Severity::Note, &subject, sentence, alter("retention.ms=604800000")));
@@ -323,7 +344,12 @@ fn clock_rules(subject: &str, value: &dyn Fn(&str) -> Option<String>, alter: &dy
         .filter_map(|(name, least, usual, what)| {
             let limit = value(name)?.parse::<u64>().ok().filter(|limit| *limit < least)?;
             let remedy = alter(&format!("{name}={usual}"));
-            Some(Finding::new(Severity::Warning, subject, format!("{name} is {limit}: {what}"), remedy))
+            Some(Finding::new(
+                Severity::Warning,
+                subject,
+                format!("[topic_timestamp_limit] {name} is {limit}: {what}"),
+                remedy,
+            ))
         })
         .collect()
 }
@@ -408,7 +434,7 @@ mod tests {
             let settings = Settings::from_properties(given, Limits { records: 1000, bytes: 1 << 20 }).unwrap();
             let findings =
                 weaknesses(&settings, "orders", &|asked| (asked == "max.message.bytes").then(|| largest.to_owned()));
-            let of_batch = findings.iter().find(|finding| finding.sentence.contains("sent again in parts"));
+            let of_batch = findings.iter().find(|finding| finding.sentence.contains("[topic_batch_limit]"));
             assert_eq!(of_batch.is_some(), is_found, "{batch} {message} {largest}: {findings:?}");
             assert!(of_batch.is_none_or(|finding| finding.remedy.contains("\"batch.size\"")), "{findings:?}");
         }

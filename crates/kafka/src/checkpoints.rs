@@ -52,19 +52,22 @@ const PURPOSE: Purpose = Purpose {
 #[non_exhaustive]
 pub enum CheckpointError {
     /// The topic cannot be read.
-    #[error("the checkpoint cannot be read")]
+    #[error("[checkpoint_unreadable] the checkpoint cannot be read")]
     Read(#[source] ReadError),
     /// The transaction that carries it failed.
-    #[error("the checkpoint could not be written: {0}")]
+    #[error("[checkpoint_write_failed] the checkpoint could not be written: {0}")]
     Write(Failure),
     /// A newer walpost wrote it.
-    #[error("the checkpoint has format {found}; this walpost understands up to {}", Checkpoint::FORMAT_VERSION)]
+    #[error(
+        "[checkpoint_format_newer] the checkpoint has format {found}; this walpost understands up to {}",
+        Checkpoint::FORMAT_VERSION
+    )]
     NewerFormat {
         /// Its format.
         found: u64,
     },
     /// Its record is none that walpost wrote.
-    #[error("the checkpoint of relay \"{relay}\" in topic \"{topic}\" is damaged: {reason}")]
+    #[error("[checkpoint_damaged] the checkpoint of relay \"{relay}\" in topic \"{topic}\" is damaged: {reason}")]
     Damaged {
         /// Whose.
         relay: String,
@@ -74,7 +77,7 @@ pub enum CheckpointError {
         reason: String,
     },
     /// An older position was offered than is stored.
-    #[error("the checkpoint stands at {stored} and never goes back to {offered}")]
+    #[error("[checkpoint_backwards] the checkpoint stands at {stored} and never goes back to {offered}")]
     Backwards {
         /// What is stored.
         stored: Lsn,
@@ -82,7 +85,7 @@ pub enum CheckpointError {
         offered: Lsn,
     },
     /// It was to be saved by somebody who has not claimed it.
-    #[error("the checkpoint has not been claimed by this process")]
+    #[error("[checkpoint_not_claimed] the checkpoint has not been claimed by this process")]
     NotClaimed,
 }
 

@@ -100,7 +100,7 @@ pub(crate) fn failure_of_known_user(code: Code, record: &Undelivered<'_>) -> Fai
     Failure::new(
         Class::Sink,
         format!(
-            "topic \"{topic}\": a record of {size} bytes was not delivered: {code}; the user was allowed before: allow it again with \
+            "[kafka_acl_revoked] topic \"{topic}\": a record of {size} bytes was not delivered: {code}; the user was allowed before: allow it again with \
              kafka-acls.sh --bootstrap-server <broker> --add --allow-principal <principal> --producer --topic {topic}"
         ),
     )
@@ -116,7 +116,7 @@ pub(crate) fn is_lost_right(code: Code) -> bool {
 pub(crate) fn too_large_for_producer(record: &Undelivered<'_>, limit: &str) -> Failure {
     let Undelivered { topic, size, .. } = *record;
     let reason = format!(
-        "topic \"{topic}\": a record of {size} bytes was not delivered: {}: it exceeds the producer's message.max.bytes = \
+        "[record_exceeds_producer_limit] topic \"{topic}\": a record of {size} bytes was not delivered: {}: it exceeds the producer's message.max.bytes = \
          {limit}; set \"message.max.bytes\" = {} under [sink.kafka] and restart, and raise the topic's max.message.bytes too",
         Code::MessageSizeTooLarge,
         sufficient_limit(size)
@@ -130,9 +130,27 @@ fn sufficient_limit(size: usize) -> usize {
     size.saturating_add(ROOM)
 }
 
+/// The [code](walpost_core::code) of an undelivered record.
+fn stable_code(class: Class, code: Code) -> &'static str {
+    match (class, code) {
+        (_, Code::MessageSizeTooLarge | Code::MessageBatchTooLarge | Code::InvalidMessageSize) => "record_too_large",
+        (_, Code::UnsupportedForMessageFormat | Code::UnsupportedCompressionType) => "compression_unsupported",
+        (_, Code::PolicyViolation) => "kafka_throttled",
+        (_, Code::InvalidTimestamp) => "record_timestamp_refused",
+        (Class::Row, Code::UnknownPartition) => "record_partition_missing",
+        (_, Code::TopicAuthorizationFailed) => "topic_not_authorized",
+        (Class::Route, _) => "topic_missing",
+        (Class::Row, _) => "record_invalid",
+        (Class::Withdrawn, _) => "record_withdrawn",
+        (Class::Configuration, _) => "sink_refused",
+        (Class::Sink, _) => "kafka_temporary_error",
+    }
+}
+
 fn reason(class: Class, code: Code, record: &Undelivered<'_>) -> String {
     let Undelivered { topic, size, partition, .. } = *record;
-    let what = format!("topic \"{topic}\": a record of {size} bytes was not delivered: {code}");
+    let stable = stable_code(class, code);
+    let what = format!("[{stable}] topic \"{topic}\": a record of {size} bytes was not delivered: {code}");
     match (class, code) {
         (_, Code::MessageSizeTooLarge | Code::MessageBatchTooLarge | Code::InvalidMessageSize) => format!(
             "{what}: it exceeds the topic's max.message.bytes; to see that limit, run: kafka-configs.sh --bootstrap-server <broker> \
@@ -169,7 +187,7 @@ fn reason(class: Class, code: Code, record: &Undelivered<'_>) -> String {
             )
         }
         (Class::Row, _) => format!("{what}; correct the row, or the rule that made the record of it"),
-        (Class::Withdrawn, _) => format!("{what}; it was taken back and is owed again"),
+        (Class::Withdrawn, _) => format!("{what}; it was withdrawn and will be sent again"),
         (Class::Configuration, _) => format!("{what}; correct the settings of the sink, or the rights of its user"),
         (Class::Sink, _) => format!("{what}; it is tried again"),
     }
@@ -191,7 +209,7 @@ pub(crate) fn before_1970(record: &Undelivered<'_>) -> Failure {
     Failure::new(
         Class::Row,
         format!(
-            "topic \"{topic}\": a record of {size} bytes was not delivered: {}; its timestamp {time}, {whose}, lies before 1970, which Kafka \
+            "[record_timestamp_negative] topic \"{topic}\": a record of {size} bytes was not delivered: {}; its timestamp {time}, {whose}, lies before 1970, which Kafka \
              cannot keep; {remedy}",
             Code::InvalidTimestamp
         ),
@@ -344,11 +362,11 @@ mod tests {
                 Code::TopicAuthorizationFailed,
                 &["TopicAuthorizationFailed", "kafka-acls.sh --bootstrap-server <broker> --add"],
             ),
-            (Code::InvalidRecord, &["InvalidRecord", "without a key"]),
-            (Code::InvalidTopic, &["InvalidTopic", "correct the row"]),
+            (Code::InvalidRecord, &["InvalidRecord", "cleanup.policy"]),
+            (Code::InvalidTopic, &["InvalidTopic", "[record_invalid]"]),
             (Code::ClusterAuthorizationFailed, &["ClusterAuthorizationFailed", "rights"]),
-            (Code::PurgeQueue, &["PurgeQueue", "owed again"]),
-            (Code::NetworkException, &["NetworkException", "tried again"]),
+            (Code::PurgeQueue, &["PurgeQueue", "[record_withdrawn]"]),
+            (Code::NetworkException, &["NetworkException", "[kafka_temporary_error]"]),
         ] {
             let reason = failure(code, &RECORD).reason;
             assert!(reason.starts_with("topic \"orders\": "), "{reason}");

@@ -99,13 +99,16 @@ fn refused(topic: &str, purpose: &Purpose, code: Code, why: &str) -> Refused {
     match code {
         Code::TopicAuthorizationFailed | Code::ClusterAuthorizationFailed => Refused::ForGood(Failure::new(
             Class::Configuration,
-            format!("the user may not create topic \"{topic}\"; have somebody run: {}", creation(topic, purpose)),
+            format!(
+                "[topic_create_denied] the user may not create topic \"{topic}\"; have somebody run: {}",
+                creation(topic, purpose)
+            ),
         )),
         Code::PolicyViolation | Code::InvalidReplicationFactor | Code::InvalidConfig | Code::InvalidTopic => {
             Refused::ForGood(Failure::new(
                 Class::Configuration,
                 format!(
-                    "the brokers refuse topic \"{topic}\": {why}; make it with settings that they take: {}",
+                    "[topic_create_failed] the brokers refuse topic \"{topic}\": {why}; make it with settings that they take: {}",
                     creation(topic, purpose)
                 ),
             ))
@@ -161,26 +164,26 @@ pub(crate) async fn check(settings: &Settings, topic: &str, purpose: &Purpose) -
     let subject = format!("topic \"{topic}\"");
     if !is_legal_topic(topic) {
         let remedy = "use 1 to 249 of the characters a-z, A-Z, 0-9, dot, underscore and hyphen";
-        return vec![Finding::error(subject, "no topic can have this name", remedy)];
+        return vec![Finding::error(subject, "[topic_name_invalid] no topic can have this name", remedy)];
     }
     let Purpose { things, .. } = purpose;
     let (asked, name) = (settings.clone(), topic.to_owned());
     let looked = tokio::task::spawn_blocking(move || look_at_partition(&asked, &name, PARTITION)).await;
     match looked {
         Ok(Err(ReadError::Missing { .. })) => {
-            let sentence = format!("it does not exist, and {things} are kept there");
+            let sentence = format!("[topic_missing] it does not exist, and {things} are kept there");
             vec![Finding::error(subject, sentence, making(topic, purpose))]
         }
         Ok(Err(ReadError::Forbidden { .. })) => {
-            let sentence = format!("the user may not read it, and {things} are kept there");
+            let sentence = format!("[topic_not_authorized] the user may not read it, and {things} are kept there");
             vec![Finding::error(subject, sentence, permission(topic))]
         }
         Ok(Err(ReadError::TooLarge { .. })) => {
             let remedy = format!("name a topic of its own in {}", purpose.key);
-            vec![Finding::error(subject, format!("it holds more than {things}"), remedy)]
+            vec![Finding::error(subject, format!("[topic_too_large] it holds more than {things}"), remedy)]
         }
         Ok(Err(ReadError::Unreachable { reason, .. })) => {
-            let sentence = format!("it cannot be looked at, for no broker answers: {reason}");
+            let sentence = format!("[kafka_unreachable] it cannot be looked at, for no broker answers: {reason}");
             vec![Finding::error(subject, sentence, "start Kafka, or correct bootstrap.servers and security.protocol")]
         }
         Ok(Err(error @ ReadError::Locked { .. })) => vec![Finding::error(subject, error.to_string(), LET_IN)],
@@ -188,7 +191,7 @@ pub(crate) async fn check(settings: &Settings, topic: &str, purpose: &Purpose) -
             vec![Finding::error(subject, error.to_string(), "look at the brokers' health and try again")]
         }
         Ok(Ok(replicas)) => weaknesses(settings, topic, purpose, replicas).await,
-        Err(_) => vec![Finding::error(subject, "looking at it failed unexpectedly", "try again")],
+        Err(_) => vec![Finding::error(subject, "[unexpected] looking at it failed unexpectedly", "try again")],
     }
 }
 
@@ -202,7 +205,7 @@ async fn weaknesses(settings: &Settings, topic: &str, purpose: &Purpose, replica
         return vec![Finding::new(
             Severity::Note,
             subject,
-            "its settings cannot be read, so they were not looked at",
+            "[topic_settings_unreadable] its settings cannot be read, so they were not looked at",
             remedy,
         )];
     };
@@ -233,23 +236,29 @@ fn weaknesses_of(
     };
     let mut findings = Vec::new();
     if value("cleanup.policy").is_some_and(|policy| policy != "compact") {
-        let sentence = format!("it is not compacted alone: {things} are deleted when they grow old, {where_deleted}");
+        let sentence = format!(
+            "[topic_not_compacted] it is not compacted alone: {things} are deleted when they grow old, {where_deleted}"
+        );
         findings.push(Finding::error(subject, sentence, alter("cleanup.policy=compact")));
     }
     if value("min.insync.replicas").as_deref() == Some("1") {
-        let sentence =
-            format!("min.insync.replicas is 1: {thing} counts as durable on one broker, and is lost with it");
+        let sentence = format!(
+            "[topic_min_insync_one] min.insync.replicas is 1: {thing} counts as durable on one broker, and is lost with it"
+        );
         let in_step = alter("min.insync.replicas=2");
         let remedy = if replicas < 2 { more_replicas(topic, &in_step) } else { in_step };
         findings.push(Finding::new(Severity::Warning, subject, sentence, remedy));
     } else if replicas < 2 {
-        let sentence = format!("it has one replica: {thing} counts as durable on one broker, and is lost with it");
+        let sentence = format!(
+            "[topic_single_replica] it has one replica: {thing} counts as durable on one broker, and is lost with it"
+        );
         let remedy = more_replicas(topic, &alter("min.insync.replicas=2"));
         findings.push(Finding::new(Severity::Warning, subject, sentence, remedy));
     }
     if value("unclean.leader.election.enable").as_deref() == Some("true") {
-        let sentence =
-            format!("unclean leader election is on: a broker that missed {things} may become the leader and drop them");
+        let sentence = format!(
+            "[topic_unclean_election] unclean leader election is on: a broker that missed {things} may become the leader and drop them"
+        );
         findings.push(Finding::new(
             Severity::Warning,
             subject,
@@ -261,7 +270,9 @@ fn weaknesses_of(
     if let (Some(largest), Some(ours)) = (largest, *largest_record)
         && largest < ours
     {
-        let sentence = format!("max.message.bytes is {largest}: {thing} is written in records of up to {ours} bytes");
+        let sentence = format!(
+            "[topic_size_limit] max.message.bytes is {largest}: {thing} is written in records of up to {ours} bytes"
+        );
         findings.push(Finding::error(subject, sentence, alter(&format!("max.message.bytes={ours}"))));
     }
     findings

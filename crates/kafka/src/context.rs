@@ -118,7 +118,7 @@ impl Context {
         self.is_well.store(link.has_delivered, Ordering::Relaxed);
         drop(link);
         if was_away {
-            info!("Kafka answers again");
+            info!(code = "kafka_recovered", "Kafka answers again");
         }
     }
 
@@ -129,7 +129,7 @@ impl Context {
         let is_known = std::mem::replace(&mut link.is_away, true) || link.rejection.is_some();
         drop(link);
         if !is_known {
-            warn!("Kafka is away, records wait: {reason}");
+            warn!(code = "kafka_unreachable", "Kafka is away, records wait: {reason}");
         }
     }
 }
@@ -140,7 +140,9 @@ impl Link {
         let rejection = self.rejection.as_ref().filter(|_| is_final)?;
         Some(Failure::new(
             Class::Configuration,
-            format!("no broker lets walpost in: {rejection}; correct security.protocol, sasl.* or ssl.* of the sink"),
+            format!(
+                "[kafka_login_failed] no broker lets walpost in: {rejection}; correct security.protocol, sasl.* or ssl.* of the sink"
+            ),
         ))
     }
 
@@ -247,10 +249,12 @@ impl ClientContext for Context {
                 debug!(target: "librdkafka", facility, "{text}");
             }
             RDKafkaLogLevel::Emerg | RDKafkaLogLevel::Alert | RDKafkaLogLevel::Critical | RDKafkaLogLevel::Error => {
-                error!(target: "librdkafka", facility, "{text}");
+                error!(target: "librdkafka", code = "librdkafka", facility, "{text}");
             }
-            RDKafkaLogLevel::Warning => warn!(target: "librdkafka", facility, "{text}"),
-            RDKafkaLogLevel::Notice | RDKafkaLogLevel::Info => info!(target: "librdkafka", facility, "{text}"),
+            RDKafkaLogLevel::Warning => warn!(target: "librdkafka", code = "librdkafka", facility, "{text}"),
+            RDKafkaLogLevel::Notice | RDKafkaLogLevel::Info => {
+                info!(target: "librdkafka", code = "librdkafka", facility, "{text}");
+            }
             RDKafkaLogLevel::Debug => debug!(target: "librdkafka", facility, "{text}"),
         }
     }
@@ -266,10 +270,13 @@ impl ClientContext for Context {
             News::Stale => {}
             News::Known => debug!(?code, "{reason}"),
             // The text of this code only counts brokers, and not reliably.
-            News::Away if code == Code::AllBrokersDown => warn!("Kafka is away, records wait"),
-            News::Away => warn!(?code, "Kafka is away, records wait: {reason}"),
-            News::Rejected => error!(?code, "a broker does not let walpost in: {reason}"),
-            News::Other => warn!(?code, "{reason}"),
+            News::Away if code == Code::AllBrokersDown => {
+                warn!(code = "kafka_unreachable", "Kafka is away, records wait");
+            }
+            // In these three events the field `code` is librdkafka's error code, so ours starts the message.
+            News::Away => warn!(?code, "[kafka_unreachable] Kafka is away, records wait: {reason}"),
+            News::Rejected => error!(?code, "[kafka_login_failed] a broker does not let walpost in: {reason}"),
+            News::Other => warn!(?code, "[kafka_client_error] {reason}"),
         }
         if is_condemned {
             self.is_shut.store(true, Ordering::Relaxed);

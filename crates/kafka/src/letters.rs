@@ -87,14 +87,14 @@ const PURPOSE: Purpose = Purpose {
 #[non_exhaustive]
 pub enum LetterError {
     /// The topic cannot be read.
-    #[error("the dead letters cannot be read")]
+    #[error("[dlq_unreadable] the dead letters cannot be read")]
     Read(#[source] ReadError),
     /// The topic does not take them.
     #[error("{0}")]
     Write(Failure),
     /// Letters of this relay cannot be read, so that nobody knows what waits behind them.
     #[error(
-        "the dead letter at offset {} of topic \"{topic}\", with key {}, cannot be read: {}{}",
+        "[dlq_entry_unreadable] the dead letter at offset {} of topic \"{topic}\", with key {}, cannot be read: {}{}",
         first.id,
         first.key,
         first.reason,
@@ -109,7 +109,7 @@ pub enum LetterError {
         more: usize,
     },
     /// A letter's document is none that walpost wrote. What it is, is not told: it may be a part of the payload.
-    #[error("the dead letter {id} in topic \"{topic}\" is damaged: {reason}")]
+    #[error("[dlq_entry_damaged] the dead letter {id} in topic \"{topic}\" is damaged: {reason}")]
     Damaged {
         /// Which.
         id: i64,
@@ -119,7 +119,7 @@ pub enum LetterError {
         reason: String,
     },
     /// A part of a letter is not where it was: the topic was compacted meanwhile. The next look finds it.
-    #[error("the dead letters in topic \"{topic}\" were moved meanwhile; they are read anew")]
+    #[error("[dlq_topic_changed] the dead letters in topic \"{topic}\" were moved meanwhile; they are read anew")]
     Moved {
         /// Where.
         topic: String,

@@ -127,11 +127,14 @@ impl Producer {
         let deadline = Instant::now() + timeout;
         let flush = tokio::task::spawn_blocking(move || flushing.raw().flush(timeout));
         if !matches!(timeout_at(deadline + LAST_BREATH, flush).await, Ok(Ok(true))) {
-            warn!("not everything could be delivered before the end; what is missing is sent after the next start");
+            warn!(
+                code = "stop_incomplete",
+                "not everything could be delivered before the end; what is missing is sent after the next start"
+            );
         }
         let purged = self.purge(PurgeConfig::default().queue().inflight(), deadline + LAST_BREATH).await;
         if let Err(failure) = purged {
-            warn!("{failure}");
+            warn!(code = "kafka_close_failed", "{failure}");
         }
         self.collect_until(deadline + LAST_BREATH).await;
         let mut deliveries = Vec::new();
@@ -140,7 +143,7 @@ impl Producer {
         let client = self.client;
         let ended = tokio::task::spawn_blocking(move || drop(client));
         if timeout_at(deadline + 2 * LAST_BREATH, ended).await.is_err() {
-            warn!("the Kafka client does not end; it is left behind");
+            warn!(code = "kafka_close_failed", "the Kafka client does not end; it is left behind");
         }
         deliveries
     }
@@ -215,7 +218,7 @@ impl Producer {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_)) | Err(_) => Err(Failure::new(
                 Class::Sink,
-                "the Kafka client does not give back the records that it holds; it is tried again",
+                "[kafka_reset_failed] the Kafka client does not give back the records that it holds; it is tried again",
             )),
         }
     }
@@ -351,7 +354,10 @@ impl Producer {
         self.client.context().verdict().unwrap_or_else(|| {
             Failure::new(
                 Class::Withdrawn,
-                format!("topic \"{}\": nothing is accepted after a record that failed; it is owed again", record.topic),
+                format!(
+                    "[record_withdrawn] topic \"{}\": nothing is accepted after a record that failed; it is owed again",
+                    record.topic
+                ),
             )
         })
     }
@@ -416,7 +422,10 @@ impl Sink for Producer {
             self.purge(PurgeConfig::default().queue().inflight(), deadline).await?;
             self.collect_until(deadline.min(Instant::now() + PURGE_AGAIN)).await;
             if self.outstanding > 0 && Instant::now() >= deadline {
-                let reason = format!("the Kafka client still holds {} records; it is tried again", self.outstanding);
+                let reason = format!(
+                    "[kafka_reset_failed] the Kafka client still holds {} records; it is tried again",
+                    self.outstanding
+                );
                 return Err(Failure::new(Class::Sink, reason));
             }
         }
@@ -424,7 +433,10 @@ impl Sink for Producer {
         let context = self.client.context().successor();
         let fresh = timeout_at(deadline, tokio::task::spawn_blocking(move || connect(&settings, context))).await;
         let Ok(Ok(fresh)) = fresh else {
-            return Err(Failure::new(Class::Sink, "the Kafka client cannot be made anew in time; it is tried again"));
+            return Err(Failure::new(
+                Class::Sink,
+                "[kafka_reset_failed] the Kafka client cannot be made anew in time; it is tried again",
+            ));
         };
         // These settings have worked before, so the likely cause is a TLS file that is being replaced.
         let fresh = fresh.map_err(|failure| Failure::new(Class::Sink, format!("{failure}; retrying")))?;
@@ -441,9 +453,13 @@ fn connect(settings: &Settings, context: Context) -> Result<Client, Failure> {
 /// The sentence for settings that librdkafka refuses as a whole. The error's own text may hold a property's value.
 pub(crate) fn refusal_of_settings(error: &KafkaError) -> String {
     match error {
-        KafkaError::ClientConfig(_, _, name, _) => format!("librdkafka refuses the value of {name}; correct it"),
-        KafkaError::ClientCreation(reason) => format!("librdkafka refuses the settings of the sink: {reason}"),
-        error => format!("the Kafka client cannot be made: {error}"),
+        KafkaError::ClientConfig(_, _, name, _) => {
+            format!("[kafka_settings_refused] librdkafka refuses the value of {name}; correct it")
+        }
+        KafkaError::ClientCreation(reason) => {
+            format!("[kafka_settings_refused] librdkafka refuses the settings of the sink: {reason}")
+        }
+        error => format!("[kafka_settings_refused] the Kafka client cannot be made: {error}"),
     }
 }
 

@@ -138,7 +138,7 @@ impl Pulse {
         self.broker = None;
         let silence = || format!("no broker has answered within {} s ({error})", ANSWER_TIME.as_secs());
         let cause = client.context().last_error().unwrap_or_else(silence);
-        self.away = Some(format!("Kafka at {} is unreachable: {cause}", self.servers));
+        self.away = Some(format!("[kafka_unreachable] Kafka at {} is unreachable: {cause}", self.servers));
         self.bootstrap.repeat_if_due(client);
         cause
     }

@@ -49,7 +49,7 @@ pub type LastValues = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 pub enum ReadError {
     /// No broker can be reached. The remedy is in the sentence, which is the same in every command and in the log.
     #[error(
-        "Kafka at {servers} cannot be reached: {reason}; start Kafka, or correct \"bootstrap.servers\" and \"security.protocol\" of [sink.kafka]"
+        "[kafka_unreachable] Kafka at {servers} cannot be reached: {reason}; start Kafka, or correct \"bootstrap.servers\" and \"security.protocol\" of [sink.kafka]"
     )]
     Unreachable {
         /// The brokers that were asked.
@@ -58,7 +58,7 @@ pub enum ReadError {
         reason: String,
     },
     /// A broker was reached, and none would have us for as long as was asked.
-    #[error("no broker at {servers} lets walpost in: {reason}")]
+    #[error("[kafka_login_failed] no broker at {servers} lets walpost in: {reason}")]
     Locked {
         /// The brokers that were asked.
         servers: String,
@@ -66,7 +66,7 @@ pub enum ReadError {
         reason: String,
     },
     /// The broker did not answer or refused.
-    #[error("topic {topic} cannot be read: {reason}")]
+    #[error("[topic_unreadable] topic {topic} cannot be read: {reason}")]
     Kafka {
         /// Which.
         topic: String,
@@ -74,32 +74,32 @@ pub enum ReadError {
         reason: String,
     },
     /// It is not there.
-    #[error("topic {topic} does not exist")]
+    #[error("[topic_missing] topic {topic} does not exist")]
     Missing {
         /// Which.
         topic: String,
     },
     /// The user may not read it.
-    #[error("topic {topic} may not be read by this user")]
+    #[error("[topic_not_authorized] topic {topic} may not be read by this user")]
     Forbidden {
         /// Which.
         topic: String,
     },
     /// It holds something else.
-    #[error("topic {topic} holds more than {MAX_BYTES} bytes, and no cluster has as many offsets")]
+    #[error("[topic_too_large] topic {topic} holds more than {MAX_BYTES} bytes, and no cluster has as many offsets")]
     TooLarge {
         /// Which.
         topic: String,
     },
     /// It took too long.
-    #[error("topic {topic} could not be read to its end within {} s", WHOLE.as_secs())]
+    #[error("[topic_read_timeout] topic {topic} could not be read to its end within {} s", WHOLE.as_secs())]
     Deadline {
         /// Which.
         topic: String,
     },
     /// A transaction of somebody else hides what was committed behind its first record.
     #[error(
-        "topic {topic} cannot be read from offset {offset} on: a transaction of another producer has been open in front of it for {} s; it ends by itself after its transaction.timeout.ms at the latest",
+        "[topic_blocked_by_transaction] topic {topic} cannot be read from offset {offset} on: a transaction of another producer has been open in front of it for {} s; it ends by itself after its transaction.timeout.ms at the latest",
         waited.as_secs()
     )]
     Hidden {

@@ -197,7 +197,9 @@ impl Transactional {
             true => "a transaction".to_owned(),
             false => format!("a transaction's checkpoint in topic \"{}\"", self.topic),
         };
-        let reason = format!("{what} was not acknowledged within transaction.timeout.ms = {timeout}; it is sent again");
+        let reason = format!(
+            "[transaction_timeout] {what} was not acknowledged within transaction.timeout.ms = {timeout}; it is sent again"
+        );
         Failure::new(Class::Sink, reason)
     }
 
@@ -376,7 +378,10 @@ impl Transactional {
         if self.is_fenced() {
             return call::fenced(&self.id, self.timeout);
         }
-        Failure::new(Class::Withdrawn, "nothing is accepted before a transaction can begin; it is owed again")
+        Failure::new(
+            Class::Withdrawn,
+            "[record_withdrawn] nothing is accepted before a transaction can begin; it is owed again",
+        )
     }
 }
 
@@ -440,7 +445,7 @@ impl TransactionalSink for Transactional {
 }
 
 fn no_letters() -> Failure {
-    Failure::new(Class::Configuration, "no topic for dead letters is configured")
+    Failure::new(Class::Configuration, "[dlq_not_supported] no topic for dead letters is configured")
 }
 
 /// The id of a relay's transactions: the same in each of its lives, and no other relay's on the same brokers.

@@ -26,7 +26,7 @@ use crate::error::Class;
 #[non_exhaustive]
 pub enum Error {
     /// The source database did not answer or refused.
-    #[error("the checkpoint in the source database cannot be reached")]
+    #[error("[checkpoint_unreachable] the checkpoint in the source database cannot be reached")]
     Postgres {
         /// Why.
         #[source]
@@ -34,7 +34,7 @@ pub enum Error {
     },
     /// Another writer has claimed the checkpoint.
     #[error(
-        "the checkpoint was claimed by another process (epoch {theirs}, ours is {ours}): this one may no longer write"
+        "[checkpoint_fenced] the checkpoint was claimed by another process (epoch {theirs}, ours is {ours}): this one may no longer write"
     )]
     Fenced {
         /// The epoch that this process claimed.
@@ -43,7 +43,7 @@ pub enum Error {
         theirs: u64,
     },
     /// An older position was offered than is stored.
-    #[error("the checkpoint stands at {stored} and never goes back to {offered}")]
+    #[error("[checkpoint_backwards] the checkpoint stands at {stored} and never goes back to {offered}")]
     Backwards {
         /// What is stored.
         stored: Lsn,
@@ -51,22 +51,27 @@ pub enum Error {
         offered: Lsn,
     },
     /// The checkpoint vanished while it was in use.
-    #[error("the checkpoint of relay \"{relay}\" is gone: somebody has removed it while the relay ran")]
+    #[error(
+        "[checkpoint_removed] the checkpoint of relay \"{relay}\" is gone: somebody has removed it while the relay ran"
+    )]
     Gone {
         /// Whose.
         relay: String,
     },
     /// It was to be saved by somebody who has not claimed it.
-    #[error("the checkpoint has not been claimed by this process")]
+    #[error("[checkpoint_not_claimed] the checkpoint has not been claimed by this process")]
     NotClaimed,
     /// A newer walpost wrote it.
-    #[error("the checkpoint has format {found}; this walpost understands up to {}", Checkpoint::FORMAT_VERSION)]
+    #[error(
+        "[checkpoint_format_newer] the checkpoint has format {found}; this walpost understands up to {}",
+        Checkpoint::FORMAT_VERSION
+    )]
     NewerFormat {
         /// Its format.
         found: u32,
     },
     /// A stored value is not what it should be.
-    #[error("the stored checkpoint has \"{value}\" for its {field}")]
+    #[error("[checkpoint_damaged] the stored checkpoint has \"{value}\" for its {field}")]
     Value {
         /// Which field.
         field: &'static str,
@@ -74,7 +79,7 @@ pub enum Error {
         value: String,
     },
     /// A file could not be read or written.
-    #[error("the checkpoint file {} cannot be {action}", .path.display())]
+    #[error("[checkpoint_file_failed] the checkpoint file {} cannot be {action}", .path.display())]
     File {
         /// Which.
         path: PathBuf,
@@ -85,7 +90,7 @@ pub enum Error {
         source: io::Error,
     },
     /// A file holds no whole checkpoint.
-    #[error("the checkpoint file {} is damaged: {reason}", .path.display())]
+    #[error("[checkpoint_damaged] the checkpoint file {} is damaged: {reason}", .path.display())]
     Damaged {
         /// Which.
         path: PathBuf,
@@ -93,16 +98,16 @@ pub enum Error {
         reason: String,
     },
     /// Another process holds the file.
-    #[error("the checkpoint file {} is in use by another process", .path.display())]
+    #[error("[checkpoint_file_locked] the checkpoint file {} is in use by another process", .path.display())]
     Locked {
         /// Which.
         path: PathBuf,
     },
     /// There is nothing to copy.
-    #[error("there is no checkpoint to copy")]
+    #[error("[checkpoint_empty] there is no checkpoint to copy")]
     Empty,
     /// The slot cannot be adopted.
-    #[error("the slot \"{slot}\" has no position that could be adopted: {reason}")]
+    #[error("[slot_not_adoptable] the slot \"{slot}\" has no position that could be adopted: {reason}")]
     NoPosition {
         /// Which.
         slot: String,
@@ -110,10 +115,10 @@ pub enum Error {
         reason: String,
     },
     /// The store has no place of its own.
-    #[error("the store \"slot\" keeps nothing besides the slot's own confirmed position")]
+    #[error("[checkpoint_store_is_slot] the store \"slot\" keeps nothing besides the slot's own confirmed position")]
     SlotKeepsNothing,
     /// The process is shutting down under the write.
-    #[error("the write of the checkpoint file was given up because the process is ending")]
+    #[error("[checkpoint_write_failed] the write of the checkpoint file was given up because the process is ending")]
     GivenUp,
 }
 

@@ -42,21 +42,23 @@ pub enum Error {
         source: SqlError,
     },
     /// The rows that letters keep references to could not be read.
-    #[error("the rows that dead letters keep references to cannot be read")]
+    #[error("[dlq_source_row_unreadable] the rows that dead letters keep references to cannot be read")]
     Rows {
         /// Why.
         #[source]
         source: SqlError,
     },
     /// Letters are written, and would be lost in a failover.
-    #[error("a standby of synchronized_standby_slots does not have them yet; bring it back, or take its name out")]
+    #[error(
+        "[standby_lagging] a standby of synchronized_standby_slots does not have them yet; bring it back, or take its name out"
+    )]
     StandbyLags,
     /// Nobody has made the table.
-    #[error("the table walpost.dead_letter does not exist")]
+    #[error("[dlq_table_missing] the table walpost.dead_letter does not exist")]
     NoTable,
     /// A row is larger than PostgreSQL can store.
     #[error(
-        "the insert {} of the transaction that commits at {} makes a dead letter of {bytes} bytes, more than PostgreSQL stores",
+        "[dlq_entry_too_large] the insert {} of the transaction that commits at {} makes a dead letter of {bytes} bytes, more than PostgreSQL stores",
         .identity.ordinal,
         .identity.commit_lsn
     )]
@@ -67,13 +69,15 @@ pub enum Error {
         bytes: usize,
     },
     /// A row has a number that no transaction can reach.
-    #[error("the insert {ordinal} of a transaction is beyond what can be stored")]
+    #[error("[dlq_entry_too_large] the insert {ordinal} of a transaction is beyond what can be stored")]
     Ordinal {
         /// The number.
         ordinal: u64,
     },
     /// A letter of which somebody changed what says whose order it keeps.
-    #[error("nobody knows which key waits behind the dead letter {id}: its column {field} holds what no relay wrote")]
+    #[error(
+        "[dlq_key_damaged] nobody knows which key waits behind the dead letter {id}: its column {field} holds what no relay wrote"
+    )]
     Keyless {
         /// Which letter.
         id: i64,
@@ -81,7 +85,7 @@ pub enum Error {
         field: &'static str,
     },
     /// A stored value is not what it should be. What it is, is not told: it may be a part of the payload.
-    #[error("the column {field} of the dead letter {id} holds what no relay wrote")]
+    #[error("[dlq_entry_damaged] the column {field} of the dead letter {id} holds what no relay wrote")]
     Value {
         /// Which letter.
         id: i64,
@@ -94,12 +98,12 @@ pub enum Error {
 fn summary(source: &SqlError) -> &'static str {
     match source.sqlstate() {
         Some(QUERY_CANCELED) => {
-            "a query on walpost.dead_letter timed out or was canceled (pg_locks shows whether a session locks the table)"
+            "[dlq_query_timeout] a query on walpost.dead_letter timed out or was canceled (pg_locks shows whether a session locks the table)"
         }
         Some(_) if matches!(source, SqlError::Server { phase: Phase::Query, .. }) => {
-            "a query on walpost.dead_letter failed"
+            "[dlq_query_failed] a query on walpost.dead_letter failed"
         }
-        _ => "the dead letters in the source database cannot be reached",
+        _ => "[dlq_unreachable] the dead letters in the source database cannot be reached",
     }
 }
 

@@ -43,7 +43,7 @@ pub struct ServerError {
 #[non_exhaustive]
 pub enum Error {
     /// No server can be reached. The remedy is in the sentence, which is the same in every command and in the log.
-    #[error("PostgreSQL at {servers} cannot be reached: {reason}; {remedy}")]
+    #[error("[postgres_unreachable] PostgreSQL at {servers} cannot be reached: {reason}; {remedy}")]
     Unreachable {
         /// Every server that was tried, with database and user.
         servers: String,
@@ -53,7 +53,7 @@ pub enum Error {
         remedy: &'static str,
     },
     /// The network or the server's process is away.
-    #[error("the connection to PostgreSQL failed {phase}")]
+    #[error("[postgres_connection_failed] the connection to PostgreSQL failed {phase}")]
     Connection {
         /// What was being done.
         phase: Phase,
@@ -62,7 +62,7 @@ pub enum Error {
         source: Box<dyn std::error::Error + Send + Sync>,
     },
     /// The server refused.
-    #[error("PostgreSQL refused {phase}: {error}")]
+    #[error("[postgres_refused] PostgreSQL refused {phase}: {error}")]
     Server {
         /// What was being done.
         phase: Phase,
@@ -70,37 +70,41 @@ pub enum Error {
         error: ServerError,
     },
     /// TLS cannot be had as it is asked for.
-    #[error("TLS with PostgreSQL failed: {reason}")]
+    #[error("[postgres_tls_failed] TLS with PostgreSQL failed: {reason}")]
     Tls {
         /// Why.
         reason: String,
     },
     /// The server wants a proof of identity that cannot be given.
-    #[error("PostgreSQL asks for an authentication that walpost cannot give: {reason}")]
+    #[error("[postgres_auth_unsupported] PostgreSQL asks for an authentication that walpost cannot give: {reason}")]
     Authentication {
         /// Which.
         reason: String,
     },
     /// The server asks for a password and none is configured.
-    #[error("PostgreSQL asks for a password and none is configured")]
+    #[error("[postgres_password_missing] PostgreSQL asks for a password and none is configured")]
     NoPassword,
     /// `source.password_command` did not produce a password.
-    #[error("cannot get the PostgreSQL password: source.password_command {reason}")]
+    #[error("[password_command_failed] cannot get the PostgreSQL password: source.password_command {reason}")]
     PasswordCommand {
         /// How the command failed.
         reason: String,
     },
     /// The server chose an authentication method that `require_auth` excludes.
-    #[error("PostgreSQL chose the authentication method \"{method}\", which require_auth does not allow")]
+    #[error(
+        "[postgres_auth_not_allowed] PostgreSQL chose the authentication method \"{method}\", which require_auth does not allow"
+    )]
     MethodNotAllowed {
         /// The method, by its name in `require_auth`.
         method: &'static str,
     },
     /// `channel_binding=require`, and the login would not be bound to the TLS channel.
-    #[error("channel_binding=require, and the login at PostgreSQL cannot be bound to the channel")]
+    #[error(
+        "[postgres_channel_binding] channel_binding=require, and the login at PostgreSQL cannot be bound to the channel"
+    )]
     NoChannelBinding,
     /// The server said what its protocol does not allow.
-    #[error("PostgreSQL's answer {phase} could not be read: {reason}")]
+    #[error("[postgres_protocol_error] PostgreSQL's answer {phase} could not be read: {reason}")]
     Protocol {
         /// What was being done.
         phase: Phase,
@@ -108,7 +112,7 @@ pub enum Error {
         reason: String,
     },
     /// It took too long.
-    #[error("PostgreSQL did not answer within {after:?} {phase}")]
+    #[error("[postgres_timeout] PostgreSQL did not answer within {after:?} {phase}")]
     Deadline {
         /// What was being done.
         phase: Phase,
@@ -116,10 +120,12 @@ pub enum Error {
         after: Duration,
     },
     /// The stream was closed in order by either side, or its cause of death was lost with a cancelled read.
-    #[error("the replication stream has ended")]
+    #[error("[postgres_stream_ended] the replication stream has ended")]
     Ended,
     /// The catalogue holds what cannot be.
-    #[error("PostgreSQL's catalogue says what walpost does not understand: {what} is \"{value}\"")]
+    #[error(
+        "[postgres_unexpected_value] PostgreSQL's catalogue says what walpost does not understand: {what} is \"{value}\""
+    )]
     Unexpected {
         /// Which value.
         what: &'static str,

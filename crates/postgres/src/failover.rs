@@ -90,8 +90,7 @@ pub fn findings(found: &Failover, is_wanted: bool) -> Vec<Finding> {
     let mut findings = Vec::new();
     if !is_wanted {
         if *version >= FIRST_VERSION && *standbys > 0 && *is_carried == Some(false) {
-            let sentence =
-                "the server has standbys, and the slot is not carried over to them: after a failover it is missing";
+            let sentence = "[slot_not_on_standbys] the server has standbys, and the slot is not carried over to them: after a failover it is missing";
             let remedy =
                 "set source.failover = true and run: walpost init; without it, after a failover run: walpost repair";
             findings.push(Finding::note("source.failover", sentence, remedy));
@@ -102,7 +101,7 @@ pub fn findings(found: &Failover, is_wanted: bool) -> Vec<Finding> {
         return vec![Finding::error("source.failover", too_old(*version), WITHOUT)];
     }
     if *is_carried == Some(false) {
-        let sentence = "the slot is not a failover slot";
+        let sentence = "[slot_failover_off] the slot is not a failover slot";
         findings.push(Finding::error(
             "source.failover",
             sentence,
@@ -110,7 +109,7 @@ pub fn findings(found: &Failover, is_wanted: bool) -> Vec<Finding> {
         ));
     }
     if *standbys > 0 && waits_for.trim().is_empty() {
-        let sentence = "the server has standbys and does not wait for them: what is published may be lost with the primary, and its place in the WAL taken by other rows";
+        let sentence = "[standbys_not_synchronized] the server has standbys and does not wait for them: what is published may be lost with the primary, and its place in the WAL taken by other rows";
         let remedy = "run ALTER SYSTEM SET synchronized_standby_slots = '…' with the physical slots of the standbys that may take over, and SELECT pg_reload_conf()";
         findings.push(Finding::warning("synchronized_standby_slots", sentence, remedy));
     }
@@ -124,7 +123,9 @@ pub(crate) const WITHOUT: &str =
 /// Why a slot is not carried over.
 pub(crate) fn too_old(version: i32) -> String {
     let (major, minor) = (version / 10_000, version % 10_000);
-    format!("the server is PostgreSQL {major}.{minor}, and slots are carried over to standbys from 17 on")
+    format!(
+        "[failover_slots_unsupported] the server is PostgreSQL {major}.{minor}, and slots are carried over to standbys from 17 on"
+    )
 }
 
 /// The command that makes a slot one that is carried over.
@@ -159,9 +160,9 @@ mod tests {
             (found(160_011, Some(false), 1, ""), true, vec![(Severity::Error, "16.11")]),
             (found(170_007, Some(true), 1, "s"), true, vec![]),
             (found(170_007, None, 0, ""), true, vec![]),
-            (found(170_007, Some(false), 0, ""), true, vec![(Severity::Error, "not a failover slot")]),
-            (found(180_001, Some(true), 1, ""), true, vec![(Severity::Warning, "does not wait")]),
-            (found(180_001, Some(false), 1, ""), false, vec![(Severity::Note, "not carried over")]),
+            (found(170_007, Some(false), 0, ""), true, vec![(Severity::Error, "[slot_failover_off]")]),
+            (found(180_001, Some(true), 1, ""), true, vec![(Severity::Warning, "[standbys_not_synchronized]")]),
+            (found(180_001, Some(false), 1, ""), false, vec![(Severity::Note, "[slot_not_on_standbys]")]),
             (found(160_011, Some(false), 1, ""), false, vec![]),
             (found(180_001, Some(false), 0, ""), false, vec![]),
         ];

@@ -26,7 +26,7 @@ pub async fn is_present(session: &Session) -> Result<bool, Error> {
 /// The session has ended.
 pub async fn finding(session: &Session, slot: &SlotName) -> Result<Option<Finding>, Error> {
     let message = format!(
-        "Patroni manages this server and drops the slot \"{slot}\" while it is inactive, for example during a restart, \
+        "[patroni_may_drop_slot] Patroni manages this server and drops the slot \"{slot}\" while it is inactive, for example during a restart, \
          unless its configuration lists the slot under ignore_slots or slots; walpost cannot read that configuration"
     );
     let remedy = format!(

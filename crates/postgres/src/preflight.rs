@@ -36,32 +36,31 @@ pub fn findings(inspection: &Inspection, subject: &Subject) -> Vec<Finding> {
 
 fn server(server: &Server, found: &mut Vec<Finding>) {
     if server.version < 140_000 {
-        let version = format!("the server is PostgreSQL {}", dotted(server.version));
+        let version = format!("[postgres_too_old] the server is PostgreSQL {}", dotted(server.version));
         found.push(Finding::error("server version", version, "walpost needs 14 or later: upgrade"));
     }
     if server.in_recovery {
-        let sentence = "the server is a standby (pg_is_in_recovery() is true)";
+        let sentence = "[server_is_standby] the server is a standby (pg_is_in_recovery() is true)";
         found.push(Finding::error("source.url", sentence, "connect to the primary"));
     }
     found.extend(no_logical_wal(server));
     if !server.is_direct {
-        let sentence = "a pooler stands in between: start-up options are lost or server processes change";
+        let sentence =
+            "[pooler_detected] a pooler stands in between: start-up options are lost or server processes change";
         found.push(Finding::error("source.url", sentence, "connect to PostgreSQL's own port"));
     }
     found.extend(encoding(&server.encoding));
     if server.max_slot_wal_keep_mb < 0 {
-        let sentence =
-            "max_slot_wal_keep_size is unlimited: while walpost is away, the WAL grows until the disk is full";
+        let sentence = "[wal_retention_unlimited] max_slot_wal_keep_size is unlimited: while walpost is away, the WAL grows until the disk is full";
         let remedy = "set a limit that leaves room for the longest outage, and an alarm on the slot's retained log; beyond it the slot is lost";
         found.push(Finding::warning("max_slot_wal_keep_size", sentence, remedy));
     }
     if !server.fsync {
-        let sentence = "fsync is off: a crash of the machine may take committed rows with it";
+        let sentence = "[fsync_off] fsync is off: a crash of the machine may take committed rows with it";
         found.push(Finding::warning("fsync", sentence, "run ALTER SYSTEM SET fsync = on"));
     }
     if server.synchronous_commit == "off" {
-        let sentence =
-            "synchronous_commit is off by default: a crash takes the last commits, which were then never published";
+        let sentence = "[synchronous_commit_off] synchronous_commit is off by default: a crash takes the last commits, which were then never published";
         found.push(Finding::note(
             "synchronous_commit",
             sentence,
@@ -70,7 +69,8 @@ fn server(server: &Server, found: &mut Vec<Finding>) {
     }
     found.extend(crate::synchronous::wildcard_finding(&server.synchronous_standbys));
     if server.wal_sender_timeout_ms == 0 {
-        let sentence = "wal_sender_timeout is 0: a dead relay keeps its slot busy until TCP notices";
+        let sentence =
+            "[wal_sender_timeout_off] wal_sender_timeout is 0: a dead relay keeps its slot busy until TCP notices";
         found.push(Finding::note(
             "wal_sender_timeout",
             sentence,
@@ -88,13 +88,13 @@ pub fn encoding(name: &str) -> Option<Finding> {
         "UTF8" | "LATIN1" => None,
         "SQL_ASCII" => Some(Finding::warning(
             SUBJECT,
-            "the database's encoding is SQL_ASCII: the server takes any bytes for text and converts none, and the stream ends for good at a row whose text is not UTF-8",
+            "[encoding_sql_ascii] the database's encoding is SQL_ASCII: the server takes any bytes for text and converts none, and the stream ends for good at a row whose text is not UTF-8",
             "have everybody who writes outboxes write UTF-8, or move to a database of the encoding UTF8",
         )),
         name => Some(Finding::note(
             SUBJECT,
             format!(
-                "the database's encoding is {name}: texts are converted to UTF8, and the stream ends for good at a row with bytes that have no equivalent there"
+                "[encoding_converted] the database's encoding is {name}: texts are converted to UTF8, and the stream ends for good at a row with bytes that have no equivalent there"
             ),
             "nothing has to be done where such bytes are not written; a database of the encoding UTF8 has none",
         )),
@@ -103,14 +103,14 @@ pub fn encoding(name: &str) -> Option<Finding> {
 
 /// Reports a `wal_level` that does not allow logical decoding.
 pub(crate) fn no_logical_wal(server: &Server) -> Option<Finding> {
-    let sentence = format!("wal_level is {}, so nothing can be decoded", server.wal_level);
+    let sentence = format!("[wal_level_not_logical] wal_level is {}, so nothing can be decoded", server.wal_level);
     let remedy = "run ALTER SYSTEM SET wal_level = logical and restart PostgreSQL";
     (server.wal_level != "logical").then(|| Finding::error("wal_level", sentence, remedy))
 }
 
 /// Reports a server that allows no replication connection.
 pub(crate) fn no_walsenders(server: &Server) -> Option<Finding> {
-    let sentence = "max_wal_senders is 0: nobody can follow the log, this relay neither";
+    let sentence = "[walsenders_disabled] max_wal_senders is 0: nobody can follow the log, this relay neither";
     let remedy = "run ALTER SYSTEM SET max_wal_senders = 10 and restart PostgreSQL";
     (server.max_senders == 0).then(|| Finding::error("max_wal_senders", sentence, remedy))
 }
@@ -125,7 +125,7 @@ fn capacity(inspection: &Inspection, found: &mut Vec<Finding>) {
     if let Some(finding) = no_walsenders(server) {
         found.push(finding);
     } else if !is_streaming && server.senders >= server.max_senders {
-        let sentence = format!("all {} walsenders are taken", server.max_senders);
+        let sentence = format!("[walsenders_exhausted] all {} walsenders are taken", server.max_senders);
         found.push(Finding::error("max_wal_senders", sentence, "raise it and restart PostgreSQL"));
     }
 }
@@ -139,7 +139,7 @@ pub fn no_replication(role: &Role) -> Option<Finding> {
             quote_identifier(&role.name)
         )
     };
-    let sentence = || format!("the role \"{}\" may not replicate", role.name);
+    let sentence = || format!("[role_lacks_replication] the role \"{}\" may not replicate", role.name);
     (!role.may_replicate).then(|| Finding::error("source.url", sentence(), remedy()))
 }
 
@@ -150,7 +150,11 @@ fn role(inspection: &Inspection, found: &mut Vec<Finding>) {
         let remedy = error
             .remedy()
             .unwrap_or("connect to PostgreSQL itself, and let the server and the network allow a second connection");
-        found.push(Finding::error("source.url", format!("no replication session can be had: {error}"), remedy));
+        found.push(Finding::error(
+            "source.url",
+            format!("[replication_refused] no replication session can be had: {error}"),
+            remedy,
+        ));
     }
 }
 
@@ -159,7 +163,7 @@ fn checkpoint_table(inspection: &Inspection, subject: &Subject, found: &mut Vec<
     let Some(table) = inspection.checkpoint_table.as_ref().filter(|_| subject.with_checkpoint_table) else { return };
     if !table.is_reachable || !table.is_writable {
         let role = &inspection.role.name;
-        let sentence = format!("the role \"{role}\" may not read and write the checkpoint");
+        let sentence = format!("[checkpoint_table_denied] the role \"{role}\" may not read and write the checkpoint");
         let role = quote_identifier(role);
         let remedy = format!(
             "run GRANT USAGE ON SCHEMA walpost TO {role} and GRANT SELECT, INSERT, UPDATE, DELETE ON walpost.checkpoint TO {role}"
@@ -174,14 +178,14 @@ fn dead_letter_table(inspection: &Inspection, subject: &Subject, found: &mut Vec
         return;
     }
     let Some(table) = &inspection.dead_letter_table else {
-        let sentence = "the table does not exist, so no row can be set aside";
+        let sentence = "[dlq_table_missing] the table does not exist, so no row can be set aside";
         let remedy = "run: walpost init; to have the relay stop at a bad row instead, write on_bad_row = \"stop\" under [dead_letter]";
         found.push(Finding::error(NAME, sentence, remedy));
         return;
     };
     if !table.is_reachable || !table.is_writable {
         let role = &inspection.role.name;
-        let sentence = format!("the role \"{role}\" may not read and write the dead letters");
+        let sentence = format!("[dlq_table_denied] the role \"{role}\" may not read and write the dead letters");
         let role = quote_identifier(role);
         let remedy = format!(
             "run GRANT USAGE ON SCHEMA walpost TO {role} and GRANT SELECT, INSERT, UPDATE, DELETE ON {NAME} TO {role}"
@@ -206,9 +210,9 @@ pub fn gap(publications: &[Publication], missing: &[TableName], subject: &Subjec
         Lacking::Outbox(table) => (table, put_back(table, publications)),
     };
     let sentence = match missing.contains(table) {
-        true => "there is no table of this name any more, so its rows would be passed over",
+        true => "[outbox_table_missing] there is no table of this name any more, so its rows would be passed over",
         false => {
-            "no publication of source.publication publishes its inserts under its name, so its rows would be passed over"
+            "[outbox_not_published] no publication of source.publication publishes its inserts under its name, so its rows would be passed over"
         }
     };
     let fill = "what was committed meanwhile is published from the table by: walpost repair --fill --since TIME";
@@ -221,12 +225,17 @@ pub fn unprepared(publications: &[Publication], missing: &[TableName], subject: 
     let lacking = lacking(publications, subject)?;
     if let Some(table) = missing.first() {
         let remedy = "correct outbox.table, or, to create the reference table, run: walpost init --with-outbox";
-        return Some(Finding::error(format!("outbox {table}"), "the table does not exist", remedy));
+        return Some(Finding::error(
+            format!("outbox {table}"),
+            "[outbox_table_missing] the table does not exist",
+            remedy,
+        ));
     }
     Some(match lacking {
         Lacking::Publication(name) => no_publication(name, &[], None),
         Lacking::Outbox(table) => {
-            let sentence = "no publication of source.publication publishes its inserts under its name";
+            let sentence =
+                "[outbox_not_published] no publication of source.publication publishes its inserts under its name";
             Finding::error(format!("outbox {table}"), sentence, put_back(table, publications))
         }
     })
@@ -263,7 +272,7 @@ fn put_back(outbox: &TableName, publications: &[Publication]) -> String {
 
 /// `known` are the publications that there are; `read_by` is given where a slot is there to be read through it.
 fn no_publication(name: &str, known: &[String], read_by: Option<&Subject>) -> Finding {
-    let sentence = format!("the publication \"{name}\" does not exist");
+    let sentence = format!("[publication_missing] the publication \"{name}\" does not exist");
     let tables = |subject: &'_ Subject| subject.outboxes.iter().map(|outbox| outbox.table.clone()).collect::<Vec<_>>();
     let remedy = read_by.map_or("run: walpost init".to_owned(), |subject| younger(name, &tables(subject)));
     let remedy = meant_or(name, known, "source.publication", &remedy);
@@ -295,7 +304,7 @@ fn publication(publication: &Publication, wanted: &Subject, found: &mut Vec<Find
     let subject = format!("publication \"{}\"", publication.name);
     let name = quote_identifier(&publication.name);
     if publication.all_tables {
-        let sentence = "it is FOR ALL TABLES: the server sends every table's rows, and updates of tables without a replica identity fail";
+        let sentence = "[publication_all_tables] it is FOR ALL TABLES: the server sends every table's rows, and updates of tables without a replica identity fail";
         let tables: Vec<_> = wanted.outboxes.iter().map(|outbox| &outbox.table).collect();
         let anew = made_anew(&publication.name, &tables);
         found.push(Finding::error(
@@ -306,7 +315,11 @@ fn publication(publication: &Publication, wanted: &Subject, found: &mut Vec<Find
     }
     if !publication.inserts {
         let remedy = format!("run {}", publication.inserting());
-        found.push(Finding::error(&subject, "it does not publish inserts, so no row would come", remedy));
+        found.push(Finding::error(
+            &subject,
+            "[publication_without_inserts] it does not publish inserts, so no row would come",
+            remedy,
+        ));
     }
     let more: Vec<&str> =
         [(publication.updates, "update"), (publication.deletes, "delete"), (publication.truncates, "truncate")]
@@ -314,8 +327,10 @@ fn publication(publication: &Publication, wanted: &Subject, found: &mut Vec<Find
             .filter_map(|(is_published, name)| is_published.then_some(name))
             .collect();
     if publication.inserts && !more.is_empty() {
-        let sentence =
-            format!("it publishes {} besides insert, which cost the server and are ignored", more.join(", "));
+        let sentence = format!(
+            "[publication_extra_operations] it publishes {} besides insert, which cost the server and are ignored",
+            more.join(", ")
+        );
         let remedy = format!("if nobody else reads it, run ALTER PUBLICATION {name} SET (publish = 'insert')");
         found.push(Finding::warning(&subject, sentence, remedy));
     }

@@ -12,6 +12,7 @@ mod review;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use walpost_core::code;
 use walpost_core::outbox::TableName;
 use walpost_core::start::SlotState;
 
@@ -143,11 +144,19 @@ pub struct Applied {
 impl std::fmt::Display for Unpublished {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.rows {
-            Some(1) => write!(f, "1 row that stands in {} from before the slot is not published", self.table),
-            Some(rows) => write!(f, "{rows} rows that stand in {} from before the slot are not published", self.table),
+            Some(1) => write!(
+                f,
+                "[rows_before_slot] 1 row that stands in {} from before the slot is not published",
+                self.table
+            ),
+            Some(rows) => write!(
+                f,
+                "[rows_before_slot] {rows} rows that stand in {} from before the slot are not published",
+                self.table
+            ),
             None => write!(
                 f,
-                "rows that stand in {} from before the slot are not published; they could not be counted without SELECT on it",
+                "[rows_before_slot] rows that stand in {} from before the slot are not published; they could not be counted without SELECT on it",
                 self.table
             ),
         }
@@ -197,7 +206,7 @@ pub async fn facts(session: &Session, settings: &SetupSettings) -> Result<Facts,
     let (server, _) = inspect::read_server(session).await?;
     Ok(Facts {
         version: server.version,
-        no_room: server.no_room_for_a_slot().map(|(sentence, remedy)| format!("{sentence}; {remedy}")),
+        no_room: server.no_room_for_a_slot().map(|(message, remedy)| format!("{}; {remedy}", code::split(&message).1)),
         role: inspect::role(session).await?,
         publications: inspect::publications(session, &settings.publications).await?,
         tables,

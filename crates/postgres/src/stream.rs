@@ -157,7 +157,7 @@ impl Source for Stream {
 
     async fn finish(self) {
         if let Err(error) = self.finish_within(FINISH_TIMEOUT).await {
-            tracing::warn!(%error, "the last confirmation may not have reached the server; it will send again what came after the one before");
+            tracing::warn!(code = "confirmation_unsent", %error, "the last confirmation may not have reached the server; it will send again what came after the one before");
         }
     }
 }

@@ -60,7 +60,7 @@ impl fmt::Display for Conflict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "synchronous_standby_names = {:?} makes walpost (application_name {:?}) a synchronous standby, so commits \
+            "[synchronous_standby] synchronous_standby_names = {:?} makes walpost (application_name {:?}) a synchronous standby, so commits \
              would wait for it; streaming is paused until that changes; {NAME_THE_STANDBYS}",
             self.setting, self.name
         )
@@ -176,7 +176,7 @@ pub async fn name_finding(session: &Session) -> Result<Option<Finding>, Error> {
 
 fn finding(entry: &str, remedy: &str) -> Finding {
     let message = format!(
-        "the entry {entry} matches walpost, so PostgreSQL can use it as a synchronous standby; walpost then stops \
+        "[synchronous_standby_match] the entry {entry} matches walpost, so PostgreSQL can use it as a synchronous standby; walpost then stops \
          streaming, but until it has disconnected, commits wait for it and can return without reaching a real standby"
     );
     Finding::warning("synchronous_standby_names", message, remedy)

@@ -19,7 +19,6 @@
 //! It does not say why something went wrong. It prints the seed, which replays the schedule and what the writers ask for; the moment at
 //! which each fault meets each process is the machine's.
 
-mod clock;
 mod disk;
 mod doubt;
 mod fault;
@@ -44,9 +43,9 @@ pub use outcome::{Act, Outcome};
 pub use schedule::{Schedule, Step};
 
 use crate::checker::{Audit, Repeats, Verdict, Window, excuse, for_each_row};
+use crate::clock::{let_pass, now_ms};
 use crate::servers::{Scratch, tail, wait_until};
 use crate::workload::{Misfit, Outbox, Running};
-use clock::{let_pass, now_ms};
 use letters::{Watch, all_letters};
 use operator::{Operator, Weather};
 use reader::Reader;
@@ -298,7 +297,7 @@ impl Run {
         died.truncate(deaths);
         violations.extend(supervisor.trouble());
         violations.extend(died.iter().filter_map(violation));
-        let mut windows = windows_of(&died, [sleeps, doubt::windows(&acts, &logs)].concat());
+        let mut windows = windows_of(&died, [sleeps, doubt::windows(&acts, &stage.broker.abandoned())].concat());
         let (census, letters) = (reader.finish(), all_letters(&stage.walpost)?);
         let (repeats, mut unexcused) = (census.repeats().len(), excuse(census.repeats(), &mut windows));
         let others = unexcused.len();

@@ -8,6 +8,7 @@ pub mod chaos;
 #[cfg(feature = "clients")]
 pub mod checker;
 #[cfg(feature = "clients")]
+mod clock;
 pub mod conformance;
 #[cfg(feature = "clients")]
 pub mod consumer;

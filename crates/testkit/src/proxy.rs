@@ -6,11 +6,12 @@
 
 mod connection;
 mod kafka;
+mod produce;
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 
 use tokio::net::TcpListener;
@@ -19,6 +20,7 @@ use tokio::task::JoinSet;
 
 use crate::workload::connection::block_on;
 pub use kafka::Exchanges;
+pub use produce::Abandoned;
 
 /// Which way bytes go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,16 +80,16 @@ struct Shared {
     listens: AtomicBool,
     asked: Mutex<Exchanges>,
     kept_back: Mutex<Exchanges>,
+    producers: Mutex<produce::Producers>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Shared {
-    fn trap(&self) -> std::sync::MutexGuard<'_, Option<Trap>> {
-        self.trap.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn note(exchanges: &Mutex<Exchanges>, names: &[&'static str]) {
-        let mut exchanges = exchanges.lock().unwrap_or_else(PoisonError::into_inner);
-        names.iter().for_each(|name| exchanges.add(name));
+    fn trap(&self) -> MutexGuard<'_, Option<Trap>> {
+        lock(&self.trap)
     }
 
     fn bytes(&self, direction: Direction) -> &AtomicU64 {
@@ -155,13 +157,19 @@ impl Proxy {
     /// The requests to publish that were passed on so far.
     #[must_use]
     pub fn asked(&self) -> Exchanges {
-        self.shared.asked.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.shared.asked).clone()
     }
 
     /// The answers to such requests that a [`Proxy::mute`] kept back so far.
     #[must_use]
     pub fn kept_back(&self) -> Exchanges {
-        self.shared.kept_back.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.shared.kept_back).clone()
+    }
+
+    /// The producers that ended with a refused batch while other batches were unacknowledged.
+    #[must_use]
+    pub fn abandoned(&self) -> Vec<Abandoned> {
+        lock(&self.shared.producers).abandoned()
     }
 
     /// Leads connections that come from now on to another server.

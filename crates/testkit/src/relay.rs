@@ -6,6 +6,7 @@
 mod config;
 mod http;
 mod lines;
+mod pattern;
 mod process;
 
 use std::fmt;
@@ -18,6 +19,7 @@ use std::time::Duration;
 
 pub use config::{Config, toml_string};
 pub use http::{Answer, ask};
+pub use pattern::Says;
 pub use process::{Ended, Relay};
 
 use crate::servers::{self, Scratch};

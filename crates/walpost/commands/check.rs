@@ -52,7 +52,9 @@ pub async fn check(settings: Settings) -> Outcome {
 pub(super) async fn beside_the_stream(settings: &Settings) {
     match source_findings(settings, false).await {
         Ok(findings) => findings.iter().for_each(journal::finding),
-        Err(error) => tracing::warn!(reason = chain(&error), "the database could not be checked"),
+        Err(error) => {
+            tracing::warn!(code = "check_failed", reason = chain(&error), "the database could not be checked");
+        }
     }
     sink_findings(settings).await.iter().for_each(journal::finding);
 }
@@ -125,7 +127,11 @@ async fn start_finding(
     if has_no_table && inspection.slot.is_some() && !settings.source().may_create() {
         let remedy = "run: walpost init, which begins where the slot stands; after another relay, import its position first: walpost \
                       import debezium with --offsets or --checkpoint";
-        return Ok(Some(Finding::error("walpost.checkpoint", "the table does not exist", remedy)));
+        return Ok(Some(Finding::error(
+            "walpost.checkpoint",
+            "[checkpoint_table_missing] the table does not exist",
+            remedy,
+        )));
     }
     let server = inspect::server_state(sql, settings.source().connection()).await?;
     let state = start::compare(&server, inspection.slot.as_ref(), stored.as_ref(), &relay::wanted(settings));

@@ -51,7 +51,7 @@ impl Target {
             Self::Kafka => match settings.sink() {
                 Sink::Kafka(kafka) => Ok(StoreKind::Kafka(kafka.clone())),
                 Sink::Stdout | Sink::Null => {
-                    let sentence = "the store kafka lies on the brokers of the sink, and the sink is another; write type = \"kafka\" under [sink]";
+                    let sentence = "[config_conflict] the store kafka lies on the brokers of the sink, and the sink is another; write type = \"kafka\" under [sink]";
                     Err(Ended::with_sentence(Exit::Configuration, sentence))
                 }
             },
@@ -87,7 +87,7 @@ async fn show(settings: &Settings) -> Outcome {
             let (confirmed, restart) = (written(slot.confirmed), written(slot.restart));
             say!("slot:       {}, confirmed {confirmed}, restart {restart}", slot.name);
         }
-        None => say!("slot:       {} does not exist", settings.source().slot()),
+        None => say!("slot:       [slot_missing] {} does not exist", settings.source().slot()),
     }
     say!("server:     system {}, timeline {}, flushed {}", server.system.0, server.timeline.0, server.flushed);
     let state = start::compare(&server, slot.as_ref(), stored.as_ref(), &relay::wanted(settings));
@@ -113,7 +113,8 @@ fn print_checkpoint(stored: &Stored) {
 async fn adopt_slot(settings: &Settings) -> Outcome {
     let (server, slot) = look(settings).await?;
     let Some(slot) = slot else {
-        let sentence = format!("the slot {} does not exist; run: walpost init", settings.source().slot());
+        let sentence =
+            format!("[slot_missing] the slot {} does not exist; run: walpost init", settings.source().slot());
         return Err(Ended::with_sentence(Exit::SourceRefused, sentence));
     };
     let mut store = relay::store(settings);

@@ -121,8 +121,10 @@ async fn refuse_missing(desk: &Desk, ids: &[i64]) -> Result<(), Ended> {
         [id] => format!("is no letter {id}"),
         ids => format!("are no letters {}", named(ids)),
     };
-    let sentence =
-        format!("there {missing}, and nothing was marked; to see which there are, run: {}", command("dlq list"));
+    let sentence = format!(
+        "[dlq_entry_not_found] there {missing}, and nothing was marked; to see which there are, run: {}",
+        command("dlq list")
+    );
     Err(Ended::with_sentence(Exit::Usage, sentence))
 }
 
@@ -189,7 +191,10 @@ async fn show(desk: &mut Desk, id: i64, form: LetterForm, rows: Option<RowReader
         return Err(Ended::with_sentence(Exit::Usage, cannot_be_read(letter)));
     }
     let Some((listed, mut letter)) = desk.show(id).await? else {
-        let sentence = format!("there is no letter {id}; to see which there are, run: {}", command("dlq list"));
+        let sentence = format!(
+            "[dlq_entry_not_found] there is no letter {id}; to see which there are, run: {}",
+            command("dlq list")
+        );
         return Err(Ended::with_sentence(Exit::Usage, sentence));
     };
     let is_unroutable = letter.record.is_none() && listed.state == "waiting" && listed.cause == "row";
@@ -209,14 +214,14 @@ async fn show(desk: &mut Desk, id: i64, form: LetterForm, rows: Option<RowReader
         LetterForm::Payload => {
             let Some(record) = &letter.record else {
                 let sentence = format!(
-                    "letter {id} has no record, so it has no payload; to see its row, run: {}",
+                    "[dlq_entry_without_record] letter {id} has no record, so it has no payload; to see its row, run: {}",
                     command(&format!("dlq show {id}"))
                 );
                 return Err(Ended::with_sentence(Exit::Usage, sentence));
             };
             if letter.row.reference.is_some() {
                 let sentence = format!(
-                    "letter {id} keeps a reference to its row and not its payload; to read it from {}, run: {}",
+                    "[dlq_entry_is_reference] letter {id} keeps a reference to its row and not its payload; to read it from {}, run: {}",
                     printable(&letter.table.to_string()),
                     command(&format!("dlq show {id} --payload --fetch"))
                 );
@@ -238,7 +243,10 @@ async fn fetched(rows: &mut RowReader, id: i64, letter: DeadLetter) -> Result<De
     let Some(reference) = letter.row.reference.clone() else { return Ok(letter) };
     let row = rows.fetch(&letter).await.map_err(|error| Ended::from(letters::Error::from(error)))?;
     let row = row.map_err(|reason| {
-        Ended::with_sentence(Exit::Usage, format!("letter {id} cannot be sent: {}", printable(&reason)))
+        Ended::with_sentence(
+            Exit::Usage,
+            format!("[dlq_entry_unsendable] letter {id} cannot be sent: {}", printable(&reason)),
+        )
     })?;
     if !reference.is_of(&row) {
         complain!("{}", printable(&letters::changed(id, &letter)));
@@ -249,9 +257,9 @@ async fn fetched(rows: &mut RowReader, id: i64, letter: DeadLetter) -> Result<De
 fn refuse_nonsense(marking: &Marking) -> Result<(), Ended> {
     let is_ended = |state: &State| !State::OPEN.contains(state);
     let sentence = if !marking.is_limited {
-        "say which letters: by --id, --key, --outbox, --topic, --reason, --cause, --state, --since or --until; or --all"
+        "[dlq_selection_missing] say which letters: by --id, --key, --outbox, --topic, --reason, --cause, --state, --since or --until; or --all"
     } else if marking.filter.states.iter().any(is_ended) {
-        "a letter that was sent or dropped has ended and cannot be marked; leave sent and dropped out of --state"
+        "[dlq_entry_ended] a letter that was sent or dropped has ended and cannot be marked; leave sent and dropped out of --state"
     } else {
         return Ok(());
     };
@@ -285,7 +293,8 @@ fn refuse_no_time(filter: &Filter) -> Result<(), Ended> {
         _ => false,
     };
     if is_empty {
-        let sentence = "--until is not later than --since, so no letter can fit; exchange the two";
+        let sentence =
+            "[dlq_time_range_empty] --until is not later than --since, so no letter can fit; exchange the two";
         return Err(Ended::with_sentence(Exit::Usage, sentence));
     }
     Ok(())
@@ -358,25 +367,22 @@ async fn hints(desk: &Desk, affected: &[Affected], mark: Mark, keeps_order: bool
     }
     if let Some(affected) = first(|affected| affected.in_front > 0) {
         hints.push(format!(
-            "in front of them stand letters that are not marked, and they wait for those: {}",
+            "[dlq_unmarked_in_front] these wait for earlier dead letters of the same key that are not marked; to see those, run: {}",
             command(&format!("dlq list --state waiting {}", queue::options(desk, affected).await?))
         ));
     }
     let count = |of: fn(&Affected) -> i64| affected.iter().map(of).sum::<i64>();
     if let Some(affected) = first(|affected| affected.following > 0).filter(|_| mark == Mark::Drop) {
         hints.push(format!(
-            "behind them {} then, to be sent in order; to give up all of a key, run: {}",
-            match count(|affected| affected.following) {
-                1 => "1 letter goes by itself".to_owned(),
-                count => format!("{count} letters go by themselves"),
-            },
+            "[dlq_parked_follow] {} parked behind these will then be sent in order; to drop everything of a key, run: {}",
+            counted(count(|affected| affected.following)),
             command(&format!("dlq drop --state waiting,replay {}", queue::options(desk, affected).await?))
         ));
     }
     if let Some(affected) = first(|affected| affected.staying > 0).filter(|_| mark == Mark::Drop) {
         hints.push(format!(
-            "behind them {} left to wait, for one with a reason of its own or whose mark was taken back: {}",
-            are(count(|affected| affected.staying)),
+            "[dlq_parked_remain] {} will still wait, behind a dead letter that failed or was unmarked; to list them, run: {}",
+            counted(count(|affected| affected.staying)),
             command(&format!("dlq list --state waiting {}", queue::options(desk, affected).await?))
         ));
     }

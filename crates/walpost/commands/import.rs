@@ -79,23 +79,27 @@ pub async fn import(import: Import) -> Outcome {
     for connector in &everything.connectors {
         match connector::import(connector, &everything, import.version) {
             Ok(done) => imported.push(done),
-            Err(reason) => complain!("{}: connector {:?} is not imported: {reason}", connector.file, connector.name),
+            Err(reason) => complain!(
+                "[import_connector_skipped] {}: connector {:?} is not imported: {reason}",
+                connector.file,
+                connector.name
+            ),
         }
     }
     if imported.is_empty() {
-        let sentence = "there is nothing to import; name the configuration of a connector for PostgreSQL that has an outbox event router";
+        let sentence = "[import_no_connector] there is nothing to import; name the configuration of a connector for PostgreSQL that has an outbox event router";
         return Err(Ended::with_sentence(Exit::Configuration, sentence));
     }
     if import.folder.is_none() && imported.len() > 1 {
         // A slot has one reader, so that two connectors never become one relay.
         let count = imported.len();
         let sentence = format!(
-            "{count} connectors become {count} files, and standard output is one; name a folder for them: -o DIR"
+            "[import_several_connectors] {count} connectors become {count} files, and standard output is one; name a folder for them: -o DIR"
         );
         return Err(Ended::with_sentence(Exit::Usage, sentence));
     }
     if import.into.is_some() && imported.len() > 1 {
-        let sentence = "one configuration is one relay, and these are several connectors; name the files of the one that became it";
+        let sentence = "[import_several_connectors] one configuration is one relay, and these are several connectors; name the files of the one that became it";
         return Err(Ended::with_sentence(Exit::Usage, sentence));
     }
     match &import.folder {
@@ -130,7 +134,11 @@ async fn take_over(imported: &Imported, into: Option<Settings>, position: &Posit
 fn made(imported: &Imported) -> Result<Settings, Ended> {
     let loaded = config::parse(&imported.without_undecided(), false, &Process).map_err(|faults| {
         let faults: Vec<String> = faults.iter().map(ToString::to_string).collect();
-        let sentence = format!("the position of {} cannot be taken over yet: {}", imported.name, faults.join("; "));
+        let sentence = format!(
+            "[import_position_refused] the position of {} cannot be taken over yet: {}",
+            imported.name,
+            faults.join("; ")
+        );
         Ended::with_sentence(Exit::Configuration, sentence)
     })?;
     Ok(loaded.settings)
@@ -140,7 +148,9 @@ fn read(files: &[PathBuf]) -> Result<Everything, Ended> {
     let mut everything = Everything::default();
     for path in files {
         let name = input::shown(path);
-        let refused = |reason: String| Ended::with_sentence(Exit::Configuration, format!("{name}: {reason}"));
+        let refused = |reason: String| {
+            Ended::with_sentence(Exit::Configuration, format!("[import_file_invalid] {name}: {reason}"))
+        };
         let bytes = input::read_argument(path, MAX_FILE_BYTES)
             .map_err(|error| refused(format!("it cannot be read: {error}")))?;
         given::decoded(bytes).and_then(|text| everything.read(&name, &text)).map_err(refused)?;
@@ -155,7 +165,10 @@ fn write(folder: &Path, imported: &Imported) -> Result<(), Ended> {
         .and_then(|()| File::create_new(&path))
         .and_then(|mut file| file.write_all(imported.toml.as_bytes()));
     written.map_err(|error| {
-        Ended::with_sentence(Exit::Configuration, format!("{} cannot be written: {error}", path.display()))
+        Ended::with_sentence(
+            Exit::Configuration,
+            format!("[output_failed] {} cannot be written: {error}", path.display()),
+        )
     })?;
     say!("{}", path.display());
     Ok(())

@@ -64,7 +64,7 @@ async fn prepare(settings: &Settings, options: Init) -> Outcome {
     for unpublished in &applied.unpublished {
         say!("-- note: {unpublished}");
     }
-    for (_, warning) in preparation.warnings(settings).await {
+    for warning in preparation.warnings(settings).await {
         say!("-- note: {warning}");
     }
     match position {
@@ -100,21 +100,21 @@ async fn create_prepared(settings: &Settings, mut preparation: Preparation) -> R
     preparation.refuse_obstacles()?;
     preparation.refuse_lacks()?;
     if let Some(made) = create_letters(settings).await? {
-        tracing::info!("{made}");
+        tracing::info!(code = "dlq_topic_created", "{made}");
     }
     if preparation.plan.is_empty() {
         // Another relay reads the slot, and the topic of checkpoints is all that is missing.
         return if preparation.lacks_place { preparation.make_place().await } else { Ok(()) };
     }
     for step in &preparation.plan.steps {
-        tracing::info!(sql = step.sql, reason = step.reason, "creating");
+        tracing::info!(code = "creating", sql = step.sql, reason = step.reason, "creating");
     }
     let (applied, _) = preparation.apply(settings).await?;
     for unpublished in &applied.unpublished {
-        tracing::warn!("{unpublished}");
+        journal::warning(&unpublished.to_string());
     }
-    for (code, warning) in preparation.warnings(settings).await {
-        tracing::warn!(code, "{warning}");
+    for warning in preparation.warnings(settings).await {
+        journal::warning(&warning);
     }
     Ok(())
 }
@@ -265,8 +265,7 @@ impl Preparation {
     }
 
     /// Names the rows that may be missed because the applied plan added tables to an existing slot's publication.
-    /// Each warning comes with its log code.
-    async fn warnings(&self, settings: &Settings) -> Vec<(&'static str, String)> {
+    async fn warnings(&self, settings: &Settings) -> Vec<String> {
         const FILL: &str = "stop the relay and run: walpost repair --fill --since TIME";
         let mut warnings = Vec::new();
         let added = setup::added_tables(&self.setup, &self.facts);
@@ -277,21 +276,21 @@ impl Preparation {
                 Err(_) => "they could not be counted".to_owned(),
             };
             let message = format!(
-                "rows committed to {table} before it was added to the publication are not published ({rows}); \
+                "[rows_before_publication] rows committed to {table} before it was added to the publication are not published ({rows}); \
                  to publish them, {FILL}"
             );
-            warnings.push(("rows_before_publication", message));
+            warnings.push(message);
         }
         let created = self.facts.tables.iter().filter(|table| table.found.is_none()).map(|table| &table.subject.table);
         let new: Vec<String> = added.iter().chain(created).map(TableName::to_string).collect();
         if let Some(pid) = self.facts.slot.as_ref().and_then(|slot| slot.active_pid).filter(|_| !new.is_empty()) {
             let message = format!(
-                "a relay is reading the slot \"{}\" (pid {pid}) and skips the rows of {} unless its configuration \
+                "[outbox_added_while_streaming] a relay is reading the slot \"{}\" (pid {pid}) and skips the rows of {} unless its configuration \
                  lists them; restart it before the application writes there; to publish skipped rows, {FILL}",
                 settings.source().slot(),
                 new.join(", ")
             );
-            warnings.push(("outbox_added_while_streaming", message));
+            warnings.push(message);
         }
         warnings
     }
@@ -307,7 +306,7 @@ impl Preparation {
             }
             let report = |message: &str| match self.asker {
                 Asker::Operator { .. } => complain!("{message}"),
-                Asker::Relay => tracing::warn!(code = "waiting_for_writers", "{message}"),
+                Asker::Relay => journal::warning(message),
             };
             writers::wait(&self.sql, &added, deadline, report).await?;
             // Another instance may have applied the same plan in the meantime.
@@ -372,7 +371,11 @@ impl Preparation {
 
     async fn make_place(&self) -> Result<(), Hindrance> {
         if let Some(place) = self.store.create().await? {
-            tracing::info!(place, "made the topic of checkpoints, with the brokers' default number of replicas");
+            tracing::info!(
+                code = "checkpoint_topic_created",
+                place,
+                "made the topic of checkpoints, with the brokers' default number of replicas"
+            );
         }
         Ok(())
     }

@@ -28,7 +28,10 @@ pub fn man(command: Command, folder: &Path) -> Outcome {
 }
 
 fn unwritten(folder: &Path, cause: io::Error) -> Ended {
-    let sentence = format!("the manual pages cannot be written into {}; name a folder that exists", folder.display());
+    let sentence = format!(
+        "[output_failed] the manual pages cannot be written into {}; name a folder that exists",
+        folder.display()
+    );
     Ended::because(Exit::Usage, anyhow::Error::new(cause).context(sentence))
 }
 

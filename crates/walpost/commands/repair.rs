@@ -177,8 +177,9 @@ impl Found {
             _ => self.slot.as_ref()?,
         };
         // The checkpoint is judged first, so the slot may still be in use.
-        slot.active_pid
-            .map(|pid| format!("the slot \"{}\" is read by process {pid} of the server; stop it first", slot.name))
+        slot.active_pid.map(|pid| {
+            format!("[slot_busy] the slot \"{}\" is read by process {pid} of the server; stop it first", slot.name)
+        })
     }
 
     /// The end of a command that may not touch the slot.
@@ -200,7 +201,7 @@ impl Found {
             let process = pid.map(|pid| format!(" (process {pid} of the server)")).unwrap_or_default();
             Ended::with_sentence(
                 Exit::SlotBusy,
-                format!("the slot \"{slot}\" is being repaired by another session{process}"),
+                format!("[repair_in_progress] the slot \"{slot}\" is being repaired by another session{process}"),
             )
         })
     }

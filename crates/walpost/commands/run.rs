@@ -43,6 +43,7 @@ async fn relay(settings: Settings, until: Option<Lsn>) -> Outcome {
     let tables: Vec<_> = settings.outboxes().iter().map(|outbox| outbox.table.to_string()).collect();
     let source = settings.source();
     tracing::info!(
+        code = "starting",
         version = env!("CARGO_PKG_VERSION"),
         relay = settings.name(),
         outboxes = tables.join(", "),
@@ -69,7 +70,10 @@ async fn relay(settings: Settings, until: Option<Lsn>) -> Outcome {
     let (sink, outcome) = supervisor.run(on_first_stream).await;
     sink.close(CLOSE_TIMEOUT).await;
     if outcome.is_ok() {
-        tracing::info!("stopped; everything that was taken from the WAL is delivered and checkpointed");
+        tracing::info!(
+            code = "stopped",
+            "stopped; everything that was taken from the WAL is delivered and checkpointed"
+        );
     }
     outcome
 }
@@ -96,7 +100,7 @@ fn observe(settings: &Settings, board: &Board) -> Result<(), Ended> {
     };
     let probe = Probe::new(source.connection().clone(), source.slot().clone());
     server::spawn(listener, board.clone(), about, probe).map_err(|error| Ended::because(Exit::Unexpected, error))?;
-    tracing::info!(%address, "serving /metrics, /livez and /readyz");
+    tracing::info!(code = "http_listening", %address, "serving /metrics, /livez and /readyz");
     Ok(())
 }
 
@@ -105,12 +109,12 @@ fn cannot_listen(listen: SocketAddr, error: &std::io::Error) -> String {
         std::io::ErrorKind::AddrInUse => {
             let other = SocketAddr::new(listen.ip(), listen.port().checked_add(1).unwrap_or(9464));
             format!(
-                "http.listen: {listen} is in use, perhaps by another relay; give this one an address of its own, such as [http] listen = \"{other}\", or listen = \"off\" (fuser -n tcp {} says who has it)",
+                "[http_address_in_use] http.listen: {listen} is in use, perhaps by another relay; give this one an address of its own, such as [http] listen = \"{other}\", or listen = \"off\" (fuser -n tcp {} says who has it)",
                 listen.port()
             )
         }
         _ => format!(
-            "http.listen: {listen} cannot be listened at: {error}; write an address of this machine and a port, such as \"127.0.0.1:9464\", or \"off\""
+            "[http_listen_failed] http.listen: {listen} cannot be listened at: {error}; write an address of this machine and a port, such as \"127.0.0.1:9464\", or \"off\""
         ),
     }
 }

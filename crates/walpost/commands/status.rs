@@ -104,7 +104,7 @@ async fn ask_database(settings: &Settings) -> Result<Database, Error> {
     let gap = bypass.or_else(|| look(&published, &missing, &subject)).map(|finding| finding.to_string());
     let misfits = match misfit::of_outboxes(&sql, settings, &published).await {
         Ok(misfits) => misfits.iter().map(Finding::to_string).collect(),
-        Err(error) => vec![format!("the outboxes cannot be looked at: {}", chain(&error))],
+        Err(error) => vec![format!("[check_failed] the outboxes cannot be looked at: {}", chain(&error))],
     };
     let filters = preflight::filters(&published, &subject).iter().map(Finding::without_severity).collect();
     let role = preflight::no_replication(&inspect::verified_role(&sql, source.connection()).await?)
@@ -129,7 +129,7 @@ fn findings(settings: &Settings, database: &Result<Database, String>, relay: &An
     let mut findings = Vec::new();
     match database {
         Ok(database) => of_database(settings, database, &mut findings),
-        Err(reason) => findings.push(format!("the database cannot be asked: {reason}")),
+        Err(reason) => findings.push(format!("[database_unavailable] the database cannot be asked: {reason}")),
     }
     findings.extend(relay.reasons());
     findings
@@ -151,14 +151,18 @@ fn of_database(settings: &Settings, database: &Database, findings: &mut Vec<Stri
     findings.extend(database.letters.finding(settings));
     let Some(slot) = &database.usage.slot else { return };
     if slot.active_pid.is_none() && refusal.is_none() {
-        findings.push(format!("no relay reads the slot {}; run: walpost run", settings.source().slot()));
+        findings
+            .push(format!("[slot_inactive] no relay reads the slot {}; run: walpost run", settings.source().slot()));
     }
     if slot.wal_status.as_deref() == Some("unreserved") {
-        findings.push("the server may remove WAL that the slot needs at its next checkpoint".to_owned());
+        findings
+            .push("[slot_unreserved] the server may remove WAL that the slot needs at its next checkpoint".to_owned());
     } else if let Some((safe, limit)) = slot.safe_bytes.zip(database.usage.limit)
         && u64::try_from(safe).unwrap_or_default() < limit / SAFE_SHARE
     {
         let left = report::bytes(u64::try_from(safe).unwrap_or_default());
-        findings.push(format!("{left} of WAL until max_slot_wal_keep_size is reached and the slot may be lost"));
+        findings.push(format!(
+            "[slot_near_limit] {left} of WAL until max_slot_wal_keep_size is reached and the slot may be lost"
+        ));
     }
 }

@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use walpost_core::code;
+
 /// How many errors are reported for one file. A file with more is almost certainly the wrong file.
 pub(super) const MAX_ERRORS: usize = 100;
 
@@ -35,7 +37,7 @@ pub struct Finding {
     pub key: String,
     /// Where it stands; `None` where it does not stand in the file.
     pub place: Option<Place>,
-    /// What is wrong and what to write instead. Never holds a secret.
+    /// What is wrong and what to write instead. Starts with a [code], and never holds a secret.
     pub reason: String,
 }
 
@@ -74,9 +76,12 @@ impl Findings {
 
     pub(super) fn fault(&mut self, key: impl Into<String>, place: Option<Place>, reason: impl Into<String>) {
         if self.faults.len() < MAX_ERRORS {
-            self.faults.push(Finding { key: key.into(), place, reason: reason.into() });
+            let reason = code::or_default("config_invalid_value", &reason.into());
+            self.faults.push(Finding { key: key.into(), place, reason });
         } else if !self.is_full() {
-            let reason = format!("stopped after {MAX_ERRORS} errors; check that this is a walpost configuration");
+            let reason = format!(
+                "[config_too_many_errors] stopped after {MAX_ERRORS} errors; check that this is a walpost configuration"
+            );
             self.faults.push(Finding { key: String::new(), place: None, reason });
         }
     }
@@ -87,7 +92,8 @@ impl Findings {
     }
 
     pub(super) fn warn(&mut self, key: impl Into<String>, place: Option<Place>, reason: impl Into<String>) {
-        self.warnings.push(Finding { key: key.into(), place, reason: reason.into() });
+        let reason = code::or_default("config_warning", &reason.into());
+        self.warnings.push(Finding { key: key.into(), place, reason });
     }
 
     pub(super) fn has_faults(&self) -> bool {
@@ -109,7 +115,7 @@ impl Findings {
 #[non_exhaustive]
 pub enum Error {
     /// The file cannot be read.
-    #[error("{}: the configuration cannot be read; name another with -c or WALPOST_CONFIG", .path.display())]
+    #[error("[config_unreadable] {}: the configuration cannot be read; name another with -c or WALPOST_CONFIG", .path.display())]
     Unreadable {
         /// The file.
         path: PathBuf,

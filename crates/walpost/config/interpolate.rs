@@ -15,19 +15,23 @@ use super::surroundings::Surroundings;
 #[non_exhaustive]
 pub(super) enum Problem {
     /// No such variable.
-    #[error("the environment variable {0} is not set; set it, or give a default: ${{env:{0}:-…}}")]
+    #[error(
+        "[config_variable_unset] the environment variable {0} is not set; set it, or give a default: ${{env:{0}:-…}}"
+    )]
     Unset(String),
     /// No closing brace.
-    #[error("a `${{` has no `}}` after it; write `$$` where a dollar sign is meant")]
+    #[error("[config_reference_invalid] a `${{` has no `}}` after it; write `$$` where a dollar sign is meant")]
     Unclosed,
     /// Neither a variable nor a file.
     #[error(
-        "`${{{0}}}` is neither a variable (letters, digits and _, as in ${{PGPASSWORD}}) nor a file (${{file:/path}}); \
+        "[config_reference_invalid] `${{{0}}}` is neither a variable (letters, digits and _, as in ${{PGPASSWORD}}) nor a file (${{file:/path}}); \
          write `$${{` where the text itself is meant"
     )]
     Unknown(String),
     /// The file cannot be read.
-    #[error("the file {path} that is named here cannot be read ({cause}); create it, or let this user read it")]
+    #[error(
+        "[config_file_unreadable] the file {path} that is named here cannot be read ({cause}); create it, or let this user read it"
+    )]
     Unreadable {
         /// As it was typed.
         path: String,

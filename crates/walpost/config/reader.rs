@@ -78,7 +78,7 @@ impl<'a> Reader<'a> {
         match value.get_ref() {
             DeValue::Table(table) => Some(table),
             other => {
-                let reason = format!("expected the section [{name}], found {}", kind_of(other));
+                let reason = format!("[config_wrong_type] expected the section [{name}], found {}", kind_of(other));
                 self.fault(name, value, reason);
                 None
             }
@@ -93,7 +93,7 @@ impl<'a> Reader<'a> {
     ) -> Vec<(&'t DeTable<'i>, Option<Place>)> {
         let Some((_, value)) = root.iter().find(|(key, _)| key.get_ref() == name) else { return Vec::new() };
         let DeValue::Array(elements) = value.get_ref() else {
-            let reason = format!("there can be several: write [[{name}]] with two brackets");
+            let reason = format!("[config_wrong_type] there can be several: write [[{name}]] with two brackets");
             self.fault(name, value, reason);
             return Vec::new();
         };
@@ -101,7 +101,11 @@ impl<'a> Reader<'a> {
         for element in elements.iter() {
             match element.get_ref() {
                 DeValue::Table(table) => sections.push((table, self.place(element))),
-                other => self.fault(name, element, format!("expected a [[{name}]], found {}", kind_of(other))),
+                other => self.fault(
+                    name,
+                    element,
+                    format!("[config_wrong_type] expected a [[{name}]], found {}", kind_of(other)),
+                ),
             }
         }
         sections
@@ -121,17 +125,17 @@ impl<'a> Reader<'a> {
     /// What to say about a key that does not exist: what was meant, or where it belongs, or what there is.
     fn unknown_key(&mut self, typed: &str, section: &str, names: &[&'static str]) -> String {
         if let Some(place) = place_of(typed, section) {
-            return format!("there is no such key here; {place}");
+            return format!("[config_unknown_key] there is no such key here; {place}");
         }
         if let Some(meant) = nearest(typed, names.iter().copied()) {
             self.findings.was_meant(join(section, meant));
-            return format!("there is no such key; did you mean `{meant}`?");
+            return format!("[config_unknown_key] there is no such key; did you mean `{meant}`?");
         }
         let elsewhere = self.known.iter().find(|(section, key)| !section.is_empty() && *key == typed);
         if let Some((section, key)) = elsewhere {
-            return format!("there is no such key here; `{key}` belongs under {section}");
+            return format!("[config_unknown_key] there is no such key here; `{key}` belongs under {section}");
         }
-        format!("there is no such key; here are: {}", names.join(", "))
+        format!("[config_unknown_key] there is no such key; here are: {}", names.join(", "))
     }
 
     /// A string of the file with its references replaced.
@@ -179,7 +183,8 @@ fn place_of(typed: &str, section: &str) -> Option<&'static str> {
 pub(super) fn secret_file(path: &Field<String>, around: &dyn Surroundings, findings: &mut Findings) -> Option<String> {
     let file = path.value.as_str();
     if around.is_readable_by_all(Path::new(file)) {
-        let reason = format!("every user of this machine can read {file}; run: chmod 600 {file}");
+        let reason =
+            format!("[config_secret_exposed] every user of this machine can read {file}; run: chmod 600 {file}");
         findings.warn(&path.key, path.place, reason);
     }
     match interpolate::read_value(file, around) {
@@ -191,7 +196,9 @@ pub(super) fn secret_file(path: &Field<String>, around: &dyn Surroundings, findi
         Err(cause) => {
             // A value without a directory may be the secret itself.
             let file = if file.contains('/') { crate::input::shown(Path::new(file)) } else { "the file".to_owned() };
-            let reason = format!("{file} cannot be read ({cause}); create it, or let this user read it");
+            let reason = format!(
+                "[config_file_unreadable] {file} cannot be read ({cause}); create it, or let this user read it"
+            );
             findings.fault(&path.key, path.place, reason);
             None
         }

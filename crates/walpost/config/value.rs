@@ -62,7 +62,11 @@ impl Value for Text {
                 Some(Self { value: reader.expand(typed, key, value)?, typed: typed.clone().into_owned() })
             }
             other => {
-                reader.fault(key, value, format!("expected text in quotes, found {}", kind_of(other)));
+                reader.fault(
+                    key,
+                    value,
+                    format!("[config_wrong_type] expected text in quotes, found {}", kind_of(other)),
+                );
                 None
             }
         }
@@ -90,7 +94,14 @@ impl Value for bool {
 
     fn read(value: &Spanned<DeValue<'_>>, key: &str, reader: &mut Reader<'_>) -> Option<Self> {
         let switch = |value: &DeValue<'_>| value.as_bool();
-        scalar(value, key, reader, switch, |text| text.to_ascii_lowercase().parse().ok(), "expected true or false")
+        scalar(
+            value,
+            key,
+            reader,
+            switch,
+            |text| text.to_ascii_lowercase().parse().ok(),
+            "[config_wrong_type] expected true or false",
+        )
     }
 
     fn show(&self) -> String {
@@ -102,7 +113,7 @@ impl Value for u64 {
     const KIND: &'static str = "number";
 
     fn read(value: &Spanned<DeValue<'_>>, key: &str, reader: &mut Reader<'_>) -> Option<Self> {
-        let expected = "expected a whole number that is not negative";
+        let expected = "[config_wrong_type] expected a whole number that is not negative";
         scalar(value, key, reader, whole_number, |text| text.parse().ok(), expected)
     }
 
@@ -149,7 +160,8 @@ impl Value for Millis {
     const KIND: &'static str = "milliseconds";
 
     fn read(value: &Spanned<DeValue<'_>>, key: &str, reader: &mut Reader<'_>) -> Option<Self> {
-        let expected = "expected a whole number of milliseconds, or text such as \"5s\" (ms, s, m, h, d)";
+        let expected =
+            "[config_wrong_type] expected a whole number of milliseconds, or text such as \"5s\" (ms, s, m, h, d)";
         let text = |text: &str| text.parse().ok().or_else(|| spelling::duration_millis(text));
         scalar(value, key, reader, whole_number, text, expected).map(Self)
     }
@@ -182,7 +194,8 @@ impl Value for Size {
     const KIND: &'static str = "size";
 
     fn read(value: &Spanned<DeValue<'_>>, key: &str, reader: &mut Reader<'_>) -> Option<Self> {
-        let expected = "expected a number of bytes, or text such as \"16MiB\" (B, kB, MB, GB, KiB, MiB, GiB)";
+        let expected =
+            "[config_wrong_type] expected a number of bytes, or text such as \"16MiB\" (B, kB, MB, GB, KiB, MiB, GiB)";
         scalar(value, key, reader, |value| whole_number(value).map(Self), Self::parse, expected)
     }
 
@@ -242,7 +255,11 @@ impl<const INTERPOLATED: bool> Value for Properties<INTERPOLATED> {
 
     fn read(value: &Spanned<DeValue<'_>>, key: &str, reader: &mut Reader<'_>) -> Option<Self> {
         let DeValue::Table(table) = value.get_ref() else {
-            reader.fault(key, value, format!("expected the section [{key}], found {}", kind_of(value.get_ref())));
+            reader.fault(
+                key,
+                value,
+                format!("[config_wrong_type] expected the section [{key}], found {}", kind_of(value.get_ref())),
+            );
             return None;
         };
         let mut properties = Self::default();
@@ -285,7 +302,11 @@ impl<const INTERPOLATED: bool> Properties<INTERPOLATED> {
             };
             let Some(value) = expanded else { continue };
             if self.0.iter().any(|earlier| earlier.name == name) {
-                reader.fault(&key, typed_name, "this key is given twice, with quotes and without; delete one");
+                reader.fault(
+                    &key,
+                    typed_name,
+                    "[config_duplicate] this key is given twice, with quotes and without; delete one",
+                );
                 continue;
             }
             let place = reader.place(typed_name);
@@ -301,7 +322,7 @@ fn flat(value: &Spanned<DeValue<'_>>, key: &str, reader: &mut Reader<'_>) -> Opt
         DeValue::Integer(integer) => match i64::from_str_radix(integer.as_str(), integer.radix()) {
             Ok(number) => Some(number.to_string()),
             Err(_) => {
-                reader.fault(key, value, "this number is too large");
+                reader.fault(key, value, "[config_out_of_range] this number is too large");
                 None
             }
         },
@@ -313,7 +334,11 @@ fn flat(value: &Spanned<DeValue<'_>>, key: &str, reader: &mut Reader<'_>) -> Opt
         }
         other @ (DeValue::Array(_) | DeValue::Datetime(_) | DeValue::Table(_)) => {
             let found = kind_of(other);
-            reader.fault(key, value, format!("expected text, a number, true, false or a flat list, found {found}"));
+            reader.fault(
+                key,
+                value,
+                format!("[config_wrong_type] expected text, a number, true, false or a flat list, found {found}"),
+            );
             None
         }
     }

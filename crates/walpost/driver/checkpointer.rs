@@ -102,7 +102,7 @@ impl Checkpointer {
 impl StoreFailure {
     /// The task that writes has died. The next connection brings another.
     fn no_writer() -> Self {
-        Self { reason: "the writer of checkpoints is gone".to_owned(), is_final: true }
+        Self { reason: "[unexpected] the writer of checkpoints is gone".to_owned(), is_final: true }
     }
 }
 

@@ -89,11 +89,19 @@ impl<S: Source> Driver<'_, S> {
         match outcome {
             Ok(()) => self.session.checkpointed(),
             Err(StoreFailure { reason, is_final: false }) => {
-                tracing::warn!(reason, "the checkpoint could not be written; it is tried again");
+                tracing::warn!(
+                    code = "checkpoint_write_failed",
+                    reason,
+                    "the checkpoint could not be written; it is tried again"
+                );
                 self.session.checkpoint_failed(self.clock.now());
             }
             Err(StoreFailure { reason, is_final: true }) => {
-                tracing::error!(reason, "the checkpoint is no longer ours to write; the stream is given up");
+                tracing::error!(
+                    code = "checkpoint_fenced",
+                    reason,
+                    "the checkpoint is no longer ours to write; the stream is given up"
+                );
                 self.session.checkpoint_failed(self.clock.now());
                 self.lose_source(None);
             }
@@ -102,7 +110,7 @@ impl<S: Source> Driver<'_, S> {
 
     /// Without a description nothing more is taken from the stream.
     pub(super) fn give_up_undescribed(&mut self, reason: NoAnswer) {
-        tracing::error!(%reason, "the stream is given up");
+        tracing::error!(code = "stream_abandoned", %reason, "the stream is given up");
         self.lose_source(None);
     }
 

@@ -85,7 +85,7 @@ pub fn judge(sight: &Sight, now: Moment, limits: Limits) -> Health {
         unready.extend(hold);
         if link.view.is_stopping && sight.phase == Phase::Streaming {
             state = Phase::Stopping.word();
-            unready.push("the relay finishes what is on its way, and ends".to_owned());
+            unready.push("[stopping] the relay finishes what is on its way, and ends".to_owned());
         }
         unready.extend(of_link(sight, link, now, limits));
     }
@@ -95,29 +95,29 @@ pub fn judge(sight: &Sight, now: Moment, limits: Limits) -> Health {
 fn dead(sight: &Sight, now: Moment, limit: Duration) -> Option<String> {
     let stuck = |since: Moment| Some(now.since(since)).filter(|age| *age >= limit);
     if let Some(age) = stuck(sight.beat_at) {
-        return Some(format!("the loop has not turned for {} s: the process is stuck", age.as_secs()));
+        return Some(format!("[process_stuck] the loop has not turned for {} s: the process is stuck", age.as_secs()));
     }
     let age = stuck(sight.turned_at).filter(|_| sight.link.is_some())?;
-    Some(format!("the stream's driver has not turned for {} s: the process is stuck", age.as_secs()))
+    Some(format!("[process_stuck] the stream's driver has not turned for {} s: the process is stuck", age.as_secs()))
 }
 
 fn of_phase(sight: &Sight, now: Moment) -> Option<String> {
     match &sight.phase {
         Phase::Streaming => None,
-        Phase::Starting => Some("the relay is starting; there was no stream yet".to_owned()),
-        Phase::StandingBy(reason) => Some(format!("standing by: {reason}")),
+        Phase::Starting => Some("[starting] the relay is starting; there was no stream yet".to_owned()),
+        Phase::StandingBy(reason) => Some(format!("[standing_by] standing by: {reason}")),
         Phase::Reconnecting(reason) => {
             let since = now.since(sight.down_since).as_secs();
-            Some(format!("the stream has been down for {since} s and is made anew: {reason}"))
+            Some(format!("[reconnecting] the stream has been down for {since} s and is made anew: {reason}"))
         }
-        Phase::Stopping => Some("the relay ends".to_owned()),
+        Phase::Stopping => Some("[stopping] the relay ends".to_owned()),
     }
 }
 
 fn held(link: &Link, now: Moment) -> Option<String> {
     let (failure, since) = (link.view.trouble.as_ref()?, now.since(link.held_since?).as_secs());
     let class = class_word(failure.class);
-    Some(format!("rows have been held for {since} s ({class}): {}", failure.reason))
+    Some(format!("[rows_held] rows have been held for {since} s ({class}): {}", failure.reason))
 }
 
 /// What is owed and does not move, while there is a stream; first why it is held, if it is.
@@ -133,34 +133,39 @@ fn of_link(sight: &Sight, link: &Link, now: Moment, limits: Limits) -> Vec<Strin
     let mut reasons = Vec::new();
     if let Some(age) = stalled(link.acknowledged_at).filter(|_| link.view.owed.records > 0) {
         let (age, records) = (age.as_secs(), link.view.owed.records);
-        reasons.push(format!("the sink has not acknowledged anything for {age} s, and {records} records are owed"));
+        reasons.push(format!(
+            "[sink_stalled] the sink has not acknowledged anything for {age} s, and {records} records are owed"
+        ));
     }
     // An outage is detected some seconds after the last acknowledgement, but it explains a stall from the start.
     let is_delivery_stalled = !reasons.is_empty();
     if let Some((reason, since)) = &sight.sink_away
         && (is_delivery_stalled || stalled(*since).is_some())
     {
-        reasons.push(format!("the sink has been away for {} s: {reason}", now.since(*since).as_secs()));
+        reasons
+            .push(format!("[sink_unreachable] the sink has been away for {} s: {reason}", now.since(*since).as_secs()));
     }
     if let Some(age) = link.checkpoint_due_since.and_then(stalled) {
         let age = age.as_secs();
-        reasons.push(format!("the checkpoint store has not taken a checkpoint that was due {age} s ago; see the log"));
+        reasons.push(format!(
+            "[checkpoint_overdue] the checkpoint store has not taken a checkpoint that was due {age} s ago; see the log"
+        ));
     }
     if let Some(age) = link.undescribed_since.and_then(stalled) {
         let age = age.as_secs();
-        reasons.push(format!("nothing is taken from the stream until PostgreSQL describes an outbox, for {age} s now"));
+        reasons.push(format!("[outbox_describe_failed] nothing is taken from the stream until PostgreSQL describes an outbox, for {age} s now"));
     }
     // Other keys may flow all the while.
     if let Some(age) = link.letters_due_since.and_then(stalled) {
         let age = age.as_secs();
         reasons.push(format!(
-            "whoever keeps the dead letters has not answered for {age} s; what is to be set aside is owed: see who locks walpost.dead_letter, or whether the brokers of dead_letter.topic answer"
+            "[dlq_writer_stalled] whoever keeps the dead letters has not answered for {age} s; what is to be set aside is owed: see who locks walpost.dead_letter, or whether the brokers of dead_letter.topic answer"
         ));
     }
     reasons.extend(sight.marks_unread.as_ref().and_then(|(reason, since)| {
         let reason = reason.as_deref().unwrap_or("whoever keeps them has not answered");
         let age = stalled(*since)?.as_secs();
-        Some(format!("marked dead letters cannot be read, for {age} s now: {reason}"))
+        Some(format!("[dlq_requests_unreadable] marked dead letters cannot be read, for {age} s now: {reason}"))
     }));
     reasons.extend(silence(link, now, limits).or_else(|| unsent(sight, link, now, limits)));
     reasons
@@ -171,8 +176,12 @@ fn silence(link: &Link, now: Moment, limits: Limits) -> Option<String> {
     let silence = now.since(link.view.heard_at);
     let is_silent = link.view.wants_frames && silence >= half + ANSWER_TIME.min(half / 2);
     let given_up = limits.silence_timeout.as_secs();
-    is_silent
-        .then(|| format!("the server has said nothing for {} s; it is given up after {given_up} s", silence.as_secs()))
+    is_silent.then(|| {
+        format!(
+            "[postgres_silent] the server has said nothing for {} s; it is given up after {given_up} s",
+            silence.as_secs()
+        )
+    })
 }
 
 fn unsent(sight: &Sight, link: &Link, now: Moment, limits: Limits) -> Option<String> {
@@ -182,7 +191,7 @@ fn unsent(sight: &Sight, link: &Link, now: Moment, limits: Limits) -> Option<Str
         return None;
     }
     Some(format!(
-        "the server has WAL behind {} since {} s, and nothing of it has come for {} s: a long transaction that is decoded, or one of synchronized_standby_slots that lags",
+        "[wal_not_sent] the server has WAL behind {} since {} s, and nothing of it has come for {} s: a long transaction that is decoded, or one of synchronized_standby_slots that lags",
         link.view.received,
         ahead.as_secs(),
         still.as_secs()

@@ -32,7 +32,9 @@ pub(crate) async fn reporting<T>(
 /// Logs a relay's wait and shows it in `/readyz` and `walpost status`.
 pub(crate) fn record(board: &Board, wait: &LockWait) {
     let table = wait.relation.as_ref().map(ToString::to_string);
-    tracing::warn!(code = "waiting_for_lock", table, blockers = ?wait.blockers, "{wait}");
+    let message = wait.to_string();
+    let (code, message) = walpost_core::code::split(&message);
+    tracing::warn!(code, table, blockers = ?wait.blockers, "{message}");
     let mut sight = board.sight();
     if sight.phase == Phase::Starting {
         sight.phase_since = board.clock().now();

@@ -66,7 +66,11 @@ fn told(board: &Board, usage: Usage) {
 fn untold(board: &Board, reason: String) {
     let mut sight = board.sight();
     if sight.server.failure.is_none() {
-        tracing::warn!(reason, "the figures of the slot cannot be had; they are asked for again");
+        tracing::warn!(
+            code = "slot_metrics_failed",
+            reason,
+            "the figures of the slot cannot be had; they are asked for again"
+        );
     }
     sight.server.failures += 1;
     sight.server.failure = Some(reason);

@@ -58,7 +58,7 @@ pub fn spawn(listener: TcpListener, board: Board, about: About, probe: Probe) ->
             Ok(listener) => {
                 tokio::join!(probe.ask(&board), accept(listener, Arc::new(Answers { board: board.clone(), about })));
             }
-            Err(error) => tracing::error!(%error, "nothing is served over HTTP"),
+            Err(error) => tracing::error!(code = "http_listen_failed", %error, "nothing is served over HTTP"),
         }
     };
     std::thread::Builder::new().name("observe".to_owned()).spawn(move || runtime.block_on(serve))?;

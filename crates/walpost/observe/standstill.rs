@@ -19,10 +19,10 @@ pub async fn tell(board: Board, limits: Limits) -> Infallible {
         tokio::time::sleep(INTERVAL).await;
         let reasons = health::stalls(&board.read(), board.clock().now(), limits);
         if reasons.len() > told {
-            tracing::warn!(reason = reasons.join("; "), "what is owed does not move");
+            tracing::warn!(code = "delivery_stalled", reason = reasons.join("; "), "what is owed does not move");
             told = reasons.len();
         } else if reasons.is_empty() && std::mem::take(&mut told) > 0 {
-            tracing::info!("what is owed moves again");
+            tracing::info!(code = "delivery_resumed", "what is owed moves again");
         }
     }
 }

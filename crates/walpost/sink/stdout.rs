@@ -320,16 +320,16 @@ fn is_passing(error: &io::Error, shared: &Shared) -> bool {
 }
 
 fn withdrawn() -> Failure {
-    Failure::new(Class::Withdrawn, "the line was taken back before it was written")
+    Failure::new(Class::Withdrawn, "[record_withdrawn] the line was taken back before it was written")
 }
 
 fn failure(error: &io::Error) -> Failure {
     let reason = match error.kind() {
         ErrorKind::BrokenPipe => {
-            "standard output was closed by whoever read it; start walpost again with a reader that stays, and it goes on from its checkpoint"
+            "[output_closed] standard output was closed by whoever read it; start walpost again with a reader that stays, and it goes on from its checkpoint"
                 .to_owned()
         }
-        _ => format!("standard output cannot be written ({error}); put that right and start walpost again, and it goes on from its checkpoint"),
+        _ => format!("[output_failed] standard output cannot be written ({error}); put that right and start walpost again, and it goes on from its checkpoint"),
     };
     Failure::new(Class::Configuration, reason)
 }

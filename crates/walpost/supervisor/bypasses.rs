@@ -23,22 +23,13 @@ impl BypassWatch {
             None => !bypass.is_inheritance(),
             Some(_) => !self.bypasses.contains(bypass),
         };
-        bypasses.iter().filter(is_new).for_each(log_bypass);
+        bypasses.iter().filter(is_new).for_each(|bypass| crate::journal::finding(&bypass.finding));
         for (before, now) in self.paths.iter().flatten().zip(&paths) {
             log_partition_changes(before, now);
         }
         let error = bypasses.iter().find(|bypass| bypass.is_error()).map(|bypass| bypass.finding.clone());
         *self = Self { paths: Some(paths), bypasses };
         error
-    }
-}
-
-fn log_bypass(bypass: &Bypass) {
-    let Finding { subject, sentence, remedy, .. } = &bypass.finding;
-    if bypass.is_error() {
-        tracing::error!(code = bypass.code, subject, remedy, "{sentence}");
-    } else {
-        tracing::warn!(code = bypass.code, subject, remedy, "{sentence}");
     }
 }
 

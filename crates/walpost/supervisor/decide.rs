@@ -3,6 +3,7 @@
 //!
 //! Each edge has classified its errors; here alone it is decided what follows, and nothing is done but to write the log.
 
+use walpost_core::code;
 use walpost_core::failure::{Class as DeliveryClass, Failure, chain};
 use walpost_core::finding::Finding;
 use walpost_core::lsn::Lsn;
@@ -192,14 +193,14 @@ pub(super) fn decide(trouble: Trouble, relay: Relay<'_>) -> Decision {
     let Relay { slot, sink_refusal, .. } = relay;
     match trouble {
         Trouble::StoppedBefore(rest) => stopped(rest),
-        Trouble::Moved => Decision::Again("the checkpoint has moved meanwhile".to_owned()),
+        Trouble::Moved => Decision::Again("[checkpoint_moved] the checkpoint has moved meanwhile".to_owned()),
         Trouble::Synchronous(conflict) => Decision::Pause(conflict.to_string()),
         Trouble::NoPrimary(state) => Decision::Again(state.sentence()),
         Trouble::Start(state @ StartState::SlotBusy { .. }) => Decision::StandBy(state.sentence()),
         // A walsender that hangs, or that has not noticed yet that we are gone.
         Trouble::Lingering(state) => Decision::Linger(format!(
-            "{}, which is our own last connection: the server has not noticed its end, or the process hangs; it is waited for; to end it: SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = '{slot}'",
-            state.sentence()
+            "[slot_held_by_own_connection] {}, which is our own last connection: the server has not noticed its end, or the process hangs; it is waited for; to end it: SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = '{slot}'",
+            code::split(&state.sentence()).1
         )),
         Trouble::Start(state) => {
             let sentence = journal::with_remedy(&state.sentence(), state.remedy().as_deref());
@@ -214,7 +215,7 @@ pub(super) fn decide(trouble: Trouble, relay: Relay<'_>) -> Decision {
         Trouble::CheckpointGone { place, confirmed } => Decision::end_with(
             Exit::CheckpointRefused,
             format!(
-                "the checkpoint that this relay wrote is gone from {place}, and an older one is there: the topic was made anew, and somebody wrote one since; nothing is lost, but a start goes on from there, or from the slot's confirmed position {confirmed} where that is later, and publishes again what was published after it; to accept that, start again"
+                "[checkpoint_removed] the checkpoint that this relay wrote is gone from {place}, and an older one is there: the topic was made anew, and somebody wrote one since; nothing is lost, but a start goes on from there, or from the slot's confirmed position {confirmed} where that is later, and publishes again what was published after it; to accept that, start again"
             ),
         ),
         Trouble::LettersAway(error) => Decision::Again(error.with_remedy()),
@@ -239,7 +240,7 @@ fn undecodable(error: &PostgresError, received: Lsn, commit: Option<Lsn>, relay:
         None => format!("a transaction that committed behind {received}"),
     };
     format!(
-        "{}: the server cannot decode or convert {which}, now or later, and sends nothing behind it; nothing is lost, for the slot keeps all of it; correct the publication's row filter where that fails, or in the table the row that does not convert to UTF8 or is too large, then publish from the tables: walpost repair --fill --since TIME, a time before it; {}",
+        "[transaction_undecodable] {}: the server cannot decode or convert {which}, now or later, and sends nothing behind it; nothing is lost, for the slot keeps all of it; correct the publication's row filter where that fails, or in the table the row that does not convert to UTF8 or is too large, then publish from the tables: walpost repair --fill --since TIME, a time before it; {}",
         chain(error),
         relay.passing(commit)
     )
@@ -251,9 +252,11 @@ fn session_ended(cause: Cause, rest: Rest, source_error: Option<PostgresError>, 
         Cause::Stopped => stopped(rest),
         Cause::SourceLost => match source_error {
             Some(error) => judge(error.class(), &chain(&error), Exit::SourceRefused),
-            None => Decision::Again("the connection was given up".to_owned()),
+            None => Decision::Again("[postgres_stream_ended] the connection was given up".to_owned()),
         },
-        Cause::Silent => Decision::Again("the server said nothing for the whole of wal_sender_timeout".to_owned()),
+        Cause::Silent => {
+            Decision::Again("[postgres_silent] the server said nothing for the whole of wal_sender_timeout".to_owned())
+        }
         Cause::Broken(error @ SessionError::Row { identity, .. }) => {
             let sentence = format!("{error}; {}", relay.skipping(identity));
             Decision::end_with(Exit::BadRow, sentence)
@@ -275,8 +278,8 @@ fn session_ended(cause: Cause, rest: Rest, source_error: Option<PostgresError>, 
 fn misfit(findings: &[Finding]) -> Decision {
     findings.iter().for_each(journal::finding);
     let sentence = match findings.len() {
-        1 => "a fault keeps every row of an outbox from being published".to_owned(),
-        count => format!("{count} faults keep every row of an outbox from being published"),
+        1 => "[outbox_unroutable] a fault keeps every row of an outbox from being published".to_owned(),
+        count => format!("[outbox_unroutable] {count} faults keep every row of an outbox from being published"),
     };
     Decision::end_with(Exit::SourceRefused, sentence)
 }
@@ -322,7 +325,7 @@ fn stopped(rest: Rest) -> Decision {
         return Decision::End(Ok(Exit::Success));
     }
     let sentence = format!(
-        "stopped with {rest}; the next start goes on from the checkpoint, and what was published after it comes again"
+        "[stop_incomplete] stopped with {rest}; the next start goes on from the checkpoint, and what was published after it comes again"
     );
     Decision::end_with(Exit::ForcedStop, sentence)
 }
@@ -333,7 +336,7 @@ fn judge(class: Class, reason: &str, refusal: Exit) -> Decision {
         Class::Transient | Class::ShuttingDown => Decision::Again(reason.to_owned()),
         Class::SlotBusy => Decision::StandBy(reason.to_owned()),
         Class::Unforeseen => {
-            tracing::error!(reason, "this was not foreseen");
+            tracing::error!(code = "unexpected", reason, "this was not foreseen");
             Decision::Again(reason.to_owned())
         }
         Class::NeedsOperator(remedy) => {

@@ -63,7 +63,7 @@ impl Supervisor {
 
     fn announce(&mut self, connection: &Connection, on_first_stream: &impl Fn()) {
         let Connection { store, beginning, server, .. } = connection;
-        tracing::info!(
+        tracing::info!(code = "streaming",
             position = %beginning.position,
             timeline = server.timeline.0,
             slot = %self.settings.source().slot(),
@@ -105,6 +105,7 @@ impl Supervisor {
         let session_ended = async {
             let reason = chain(&*watcher.ended().await);
             tracing::warn!(
+                code = "postgres_session_lost",
                 reason,
                 "our session beside the stream is over; the stream is closed, so that no shutdown waits for us"
             );

@@ -224,14 +224,14 @@ impl<'r, 'a> Finder<'r, 'a> {
     fn unfit(&self, name: &str, role: Role, reason: &str) -> RowFault {
         let Role { option, purpose } = role;
         RowFault::new(format!(
-            "column \"{name}\" of {} cannot be {purpose} (option \"{option}\"): {reason}",
+            "[column_type_unusable] column \"{name}\" of {} cannot be {purpose} (option \"{option}\"): {reason}",
             self.table
         ))
     }
 
     fn missing(&self, name: &str, role: Role) -> RowFault {
         let mut reason = format!(
-            "column \"{name}\", which option \"{}\" asks for as {}, is not in table {}",
+            "[column_missing] column \"{name}\", which option \"{}\" asks for as {}, is not in table {}",
             role.option, role.purpose, self.table
         );
         for (index, column) in self.relation.columns.iter().enumerate() {

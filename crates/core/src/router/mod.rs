@@ -165,7 +165,9 @@ impl Router {
     pub fn route(&self, binding: &mut Binding, event: &Event<'_>) -> Result<Routed, RowFault> {
         if event.cells.len() != binding.width {
             let (cells, width, table) = (event.cells.len(), binding.width, &binding.table);
-            return Err(RowFault::new(format!("the row has {cells} values and {table} has {width} columns")));
+            return Err(RowFault::new(format!(
+                "[row_width_mismatch] the row has {cells} values and {table} has {width} columns"
+            )));
         }
         let Binding { body, timestamp, context, placed, version, key, route, memory, .. } = binding;
         let body = body.as_mut().map_err(|fault| fault.clone())?;
@@ -181,8 +183,9 @@ impl Router {
         let Placements { headers, partition, fields } = placements;
         let key = present(key)?.bytes(event)?;
         let column = present(route)?;
-        let route = column.route(event)?.ok_or_else(|| column.fault("is NULL, so the row routes to no topic"))?;
-        let topic = self.routes.topic(route, memory).map_err(|reason| column.fault(reason))?;
+        let route =
+            column.route(event)?.ok_or_else(|| column.fault("[route_null] is NULL, so the row routes to no topic"))?;
+        let topic = self.routes.topic(route, memory).map_err(|reason| column.fault(&reason))?;
         let value = match body.is_plain() {
             true => body.plain(event)?,
             false => body.structured(event, Surroundings { fields, route, version })?,

@@ -1,8 +1,7 @@
 //! What a row holds in a column, as a role of certain types wants it.
 
-use std::fmt::Display;
-
 use super::binding::Column;
+use crate::code;
 use crate::event::Event;
 use crate::pgoutput::Cell;
 use crate::poison::RowFault;
@@ -19,9 +18,11 @@ impl Column {
         match event.cells.get(self.index) {
             Some(Cell::Text(text)) => Ok(Some(text)),
             Some(Cell::Null) => Ok(None),
-            Some(Cell::Unchanged) => Err(self.fault("arrived as an unchanged TOASTed value, which no insert can have")),
-            Some(Cell::Binary(_)) => Err(self.fault("arrived in binary form, which was not asked for")),
-            None => Err(self.fault("did not arrive")),
+            Some(Cell::Unchanged) => {
+                Err(self.fault("[value_missing] arrived as an unchanged TOASTed value, which no insert can have"))
+            }
+            Some(Cell::Binary(_)) => Err(self.fault("[value_missing] arrived in binary form, which was not asked for")),
+            None => Err(self.fault("[value_missing] did not arrive")),
         }
     }
 
@@ -43,15 +44,23 @@ impl Column {
         match point {
             None | Some(Some(NO_TIMESTAMP)) => Ok(None),
             Some(Some(millis)) if millis >= 0 => Ok(Some(millis)),
-            Some(Some(_)) => Err(self.fault("holds a time before 1970, which no record's timestamp can be")),
-            Some(None) => Err(self.fault("holds an infinite time, which no record's timestamp can be")),
+            Some(Some(_)) => {
+                Err(self
+                    .fault("[record_timestamp_negative] holds a time before 1970, which no record's timestamp can be"))
+            }
+            Some(None) => {
+                Err(self
+                    .fault("[record_timestamp_infinite] holds an infinite time, which no record's timestamp can be"))
+            }
         }
     }
 
     /// The number of the partition; `None` for NULL.
     pub(super) fn partition(&self, event: &Event<'_>) -> Result<Option<i32>, RowFault> {
         match self.integer(event)? {
-            Some(number) if number < 0 => Err(self.fault("holds a negative number, which no partition has")),
+            Some(number) if number < 0 => {
+                Err(self.fault("[record_partition_negative] holds a negative number, which no partition has"))
+            }
             number => Ok(number),
         }
     }
@@ -72,11 +81,14 @@ impl Column {
     }
 
     pub(super) fn unreadable(&self, error: &ValueError) -> RowFault {
-        self.fault(format_args!("cannot be read: {error}"))
+        self.fault(&format!("[value_unreadable] cannot be read: {error}"))
     }
 
-    pub(super) fn fault(&self, problem: impl Display) -> RowFault {
-        RowFault::new(format!("column \"{}\" of {} {problem}", self.name, self.table))
+    /// An error about this column. `problem` starts with its code, and continues a sentence that names the column.
+    pub(super) fn fault(&self, problem: &str) -> RowFault {
+        let (code, problem) = code::split(problem);
+        let code = code.unwrap_or("row_unpublishable");
+        RowFault::new(format!("[{code}] column \"{}\" of {} {problem}", self.name, self.table))
     }
 }
 

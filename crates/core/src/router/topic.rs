@@ -67,10 +67,13 @@ impl Routes {
     /// The topic of a value. The value has to match as a whole; then the *first* match anywhere in it is replaced, which need
     /// not be the whole. A value that does not match is the topic itself (Kafka's `RegexRouter`).
     fn name(&self, value: &str) -> Result<String, String> {
-        let unmatched = |limit: StepLimit| format!("cannot be matched by route.topic.regex: {limit}");
+        let unmatched =
+            |limit: StepLimit| format!("[route_regex_failed] cannot be matched by route.topic.regex: {limit}");
         let replacement = || {
             let replacement = self.replacement.as_ref();
-            replacement.map_err(|reason| format!("matches route.topic.regex, and route.topic.replacement {reason}"))
+            replacement.map_err(|reason| {
+                format!("[route_regex_failed] matches route.topic.regex, and route.topic.replacement {reason}")
+            })
         };
         if self.is_default {
             return match has_line_terminator(value) {
@@ -101,11 +104,15 @@ impl Routes {
         if let Some(topic) = memory.topics.get(value) {
             return Ok(Arc::clone(topic));
         }
-        let text = std::str::from_utf8(value).map_err(|_| "holds what is not UTF-8, so the row routes to no topic")?;
+        let text = std::str::from_utf8(value)
+            .map_err(|_| "[topic_name_invalid] holds what is not UTF-8, so the row routes to no topic")?;
         let topic = self.name(text)?;
         match illegality(&topic) {
             None => Ok(memory.learn(value, topic)),
-            Some(rule) => Err(format!("routes the row to \"{}\", which no topic can be called: {rule}", shown(&topic))),
+            Some(rule) => Err(format!(
+                "[topic_name_invalid] routes the row to \"{}\", which no topic can be called: {rule}",
+                shown(&topic)
+            )),
         }
     }
 }

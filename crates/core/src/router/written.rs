@@ -83,6 +83,6 @@ impl Column {
     }
 
     pub(super) fn unwritable(&self, error: &ConvertError) -> RowFault {
-        self.fault(format_args!("cannot be written: {error}"))
+        self.fault(&format!("[value_unconvertible] cannot be written: {error}"))
     }
 }

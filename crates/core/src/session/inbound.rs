@@ -31,19 +31,19 @@ const MOST_AHEAD: usize = 200_000;
 #[non_exhaustive]
 pub enum SessionError {
     /// A frame was given while none was wanted.
-    #[error("a frame was given to a session that had not asked for one")]
+    #[error("[unexpected] a frame was given to a session that had not asked for one")]
     NotReady,
     /// The bytes are no pgoutput message.
-    #[error("the server sent a message that cannot be read")]
+    #[error("[postgres_protocol_error] the server sent a message that cannot be read")]
     Unreadable(#[from] ParseError),
     /// The order of the messages is not that of the protocol.
-    #[error("the server broke the replication protocol: {0}")]
+    #[error("[postgres_protocol_error] the server broke the replication protocol: {0}")]
     Protocol(#[from] ProtocolFault),
     /// The server's log is not the one that was settled.
     #[error(transparent)]
     Diverged(#[from] Diverged),
     /// A row of an outbox cannot become a record, and the configuration says to stop in front of it.
-    #[error("a row of {table} cannot be published ({id}commit {commit}, insert {place} of its transaction): {fault}",
+    #[error("[row_unpublishable] a row of {table} cannot be published ({id}commit {commit}, insert {place} of its transaction): {fault}",
         id = .event_id.as_ref().map(|id| format!("id {id}, ")).unwrap_or_default(),
         commit = .identity.commit_lsn, place = .identity.ordinal + 1)]
     Row {
@@ -58,7 +58,7 @@ pub enum SessionError {
     },
     /// A row of an outbox was updated, and the configuration forbids it.
     #[error(
-        "a row of {0} was updated, and table.op.invalid.behavior is fatal: outbox rows must not be updated; let the publication publish inserts only, or set the option to warn"
+        "[outbox_updated] a row of {0} was updated, and table.op.invalid.behavior is fatal: outbox rows must not be updated; let the publication publish inserts only, or set the option to warn"
     )]
     Updated(TableName),
 }

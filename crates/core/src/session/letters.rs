@@ -326,7 +326,10 @@ impl Letters {
         self.has_inventory_failed = self.inventory == Wanted::Asked && failed == "read";
         self.wait_no_longer();
         self.ask_again_at(until);
-        self.trouble = Some(Failure::new(Class::Sink, format!("the dead letters cannot be {failed}: {reason}")));
+        self.trouble = Some(Failure::new(
+            Class::Sink,
+            format!("[dlq_store_failed] the dead letters cannot be {failed}: {reason}"),
+        ));
     }
 
     /// What was asked for and is not answered is asked for again at this moment.
@@ -607,7 +610,7 @@ fn flood(roots: u64, unseen: u64, limit: u64, reason: &str) -> Failure {
     Failure::new(
         Class::Row,
         format!(
-            "the stream is held in front of a row that cannot be published, because {roots} dead letters lie there for a reason of their \
+            "[dlq_flood_limit] the stream is held in front of a row that cannot be published, because {roots} dead letters lie there for a reason of their \
              own already and dead_letter.flood_limit is {limit}; look at them with `walpost dlq list` and replay or drop them, or raise \
              dead_letter.flood_limit{} (the row: {reason})",
             not_seen(unseen)
@@ -619,7 +622,7 @@ fn full(bytes: u64, unseen: u64, limit: u64) -> Failure {
     Failure::new(
         Class::Row,
         format!(
-            "the stream is held in front of a row whose key is parked, because dead letters of {bytes} bytes wait for another one already \
+            "[dlq_parked_limit] the stream is held in front of a row whose key is parked, because dead letters of {bytes} bytes wait for another one already \
              and dead_letter.parked_bytes is {limit}; look at them with `walpost dlq list` and replay or drop them, or raise \
              dead_letter.parked_bytes{}",
             not_seen(unseen)

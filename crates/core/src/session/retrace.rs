@@ -17,7 +17,7 @@ use super::Start;
 /// The log before the start position holds rows that were never published.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "everything up to {position} was settled with a commit of {}, and the server's log has outbox rows before it that were committed later, from {} on: it was restored from older data, and has written other rows in that place; or these rows are of a publication that was not read then",
+    "[wal_diverged] everything up to {position} was settled with a commit of {}, and the server's log has outbox rows before it that were committed later, from {} on: it was restored from older data, and has written other rows in that place; or these rows are of a publication that was not read then",
     .settled.to_rfc3339(), .first.to_rfc3339()
 )]
 pub struct Diverged {

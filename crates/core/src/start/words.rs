@@ -39,70 +39,80 @@ impl StartState {
 
     /// What is wrong, or noteworthy, with the values that show it.
     #[must_use]
+    #[expect(clippy::too_many_lines, reason = "one arm for each state")]
     pub fn sentence(&self) -> String {
         match self {
-            Self::Fresh { slot } => format!("there is neither a slot \"{slot}\" nor a checkpoint"),
+            Self::Fresh { slot } => format!("[not_initialized] there is neither a slot \"{slot}\" nor a checkpoint"),
             Self::Resume { start } => format!("resuming at {start}"),
             Self::ResumePromoted { start, from, to, switch } => format!(
-                "the server was promoted from timeline {} to {} at {switch}; resuming at {start}, before which everything is settled on both",
+                "[server_promoted] the server was promoted from timeline {} to {} at {switch}; resuming at {start}, before which everything is settled on both",
                 from.0, to.0
             ),
             Self::SlotOnly { start } => format!(
-                "there is a slot and no checkpoint; starting at the slot's confirmed position {start}, trusting that nothing before it is owed"
+                "[starting_without_checkpoint] there is a slot and no checkpoint; starting at the slot's confirmed position {start}, trusting that nothing before it is owed"
             ),
             Self::CheckpointMissing { slot, confirmed } => format!(
-                "there is a slot \"{slot}\" and no checkpoint: it was lost, it lies in another store, or nothing was ever published from this slot; what was published after the slot's confirmed position {confirmed} would come twice, for readers of committed records too"
+                "[checkpoint_missing] there is a slot \"{slot}\" and no checkpoint: it was lost, it lies in another store, or nothing was ever published from this slot; what was published after the slot's confirmed position {confirmed} would come twice, for readers of committed records too"
             ),
             Self::SlotMissing { slot, position } => format!(
-                "the checkpoint stands at {position} and the slot \"{slot}\" does not exist: the WAL since then is no longer kept, so rows may be missing"
+                "[slot_missing] the checkpoint stands at {position} and the slot \"{slot}\" does not exist: the WAL since then is no longer kept, so rows may be missing"
             ),
             Self::SlotBusy { slot, pid, in_creation: false } => {
-                format!("the slot \"{slot}\" is read by {}", session(*pid))
+                format!("[slot_busy] the slot \"{slot}\" is read by {}", session(*pid))
             }
             Self::SlotBusy { slot, pid, in_creation: true } => format!(
-                "the slot \"{slot}\" is being created by {}, which waits for transactions to end that are older",
+                "[slot_being_created] the slot \"{slot}\" is being created by {}, which waits for transactions to end that are older",
                 session(*pid)
             ),
             Self::SlotLost { slot, reason } => format!(
-                "the server has invalidated the slot \"{slot}\" ({reason}): the WAL that it needs is gone, so rows may be missing"
+                "[slot_lost] the server has invalidated the slot \"{slot}\" ({reason}): the WAL that it needs is gone, so rows may be missing"
             ),
             Self::SlotAhead { slot, confirmed, position } => format!(
-                "the slot \"{slot}\" is confirmed up to {confirmed} and the checkpoint stands at {position}: somebody moved the slot or made it anew, and the rows in between may be missing"
+                "[slot_ahead] the slot \"{slot}\" is confirmed up to {confirmed} and the checkpoint stands at {position}: somebody moved the slot or made it anew, and the rows in between may be missing"
             ),
             Self::SlotUnfinished { slot } => format!(
-                "the slot \"{slot}\" has no confirmed position: its creation was never finished, or it was restored without one"
+                "[slot_unfinished] the slot \"{slot}\" has no confirmed position: its creation was never finished, or it was restored without one"
             ),
-            Self::SlotPhysical { slot } => format!("\"{slot}\" is a physical slot, which cannot be decoded"),
-            Self::SlotTemporary { slot } => format!("\"{slot}\" is a temporary slot, which vanishes with its session"),
+            Self::SlotPhysical { slot } => {
+                format!("[slot_physical] \"{slot}\" is a physical slot, which cannot be decoded")
+            }
+            Self::SlotTemporary { slot } => {
+                format!("[slot_temporary] \"{slot}\" is a temporary slot, which vanishes with its session")
+            }
             Self::WrongPlugin { slot, plugin, wanted } => {
-                format!("the slot \"{slot}\" decodes with the plugin {plugin} instead of {wanted}")
+                format!("[slot_wrong_plugin] the slot \"{slot}\" decodes with the plugin {plugin} instead of {wanted}")
             }
             Self::WrongDatabase { slot, database, wanted } => {
-                format!("the slot \"{slot}\" is to decode database \"{wanted}\" and belongs to database \"{database}\"")
+                format!(
+                    "[slot_wrong_database] the slot \"{slot}\" is to decode database \"{wanted}\" and belongs to database \"{database}\""
+                )
             }
             Self::Future { position, flushed } => format!(
-                "everything up to {position} is settled and the server's log ends at {flushed}: it was restored from older data"
+                "[position_beyond_wal] everything up to {position} is settled and the server's log ends at {flushed}: it was restored from older data"
             ),
             Self::TimelineBehind { checkpoint, server } => format!(
-                "the checkpoint lies on timeline {} and the server writes timeline {}: it is a former primary or was restored from older data",
+                "[timeline_behind] the checkpoint lies on timeline {} and the server writes timeline {}: it is a former primary or was restored from older data",
                 checkpoint.0, server.0
             ),
             Self::Promoted { from, to, position, switch: Some(switch) } => format!(
-                "the server was promoted from timeline {} to {} at {switch} and the checkpoint stands at {position}: what was published between the two was lost by the server, and new rows stand in its place",
+                "[checkpoint_on_old_timeline] the server was promoted from timeline {} to {} at {switch} and the checkpoint stands at {position}: what was published between the two was lost by the server, and new rows stand in its place",
                 from.0, to.0
             ),
             Self::Promoted { from, to, position, switch: None } => format!(
-                "the checkpoint stands at {position} on timeline {} and the server's timeline {} does not say that it descends from it",
+                "[checkpoint_on_old_timeline] the checkpoint stands at {position} on timeline {} and the server's timeline {} does not say that it descends from it",
                 from.0, to.0
             ),
             Self::OtherSystem { checkpoint, server } => format!(
-                "the checkpoint belongs to the cluster with system identifier {} and the server is {}",
+                "[checkpoint_of_other_cluster] the checkpoint belongs to the cluster with system identifier {} and the server is {}",
                 checkpoint.0, server.0
             ),
             Self::OtherCheckpoint { part, found, wanted } => {
-                format!("the checkpoint belongs to {} \"{found}\" instead of \"{wanted}\"", part.name())
+                format!(
+                    "[checkpoint_of_other_relay] the checkpoint belongs to {} \"{found}\" instead of \"{wanted}\"",
+                    part.name()
+                )
             }
-            Self::InRecovery => "the server is a standby (pg_is_in_recovery() is true)".to_owned(),
+            Self::InRecovery => "[server_is_standby] the server is a standby (pg_is_in_recovery() is true)".to_owned(),
         }
     }
 

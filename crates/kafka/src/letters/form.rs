@@ -29,7 +29,7 @@ const BASE64: &str = "base64";
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Fault {
     /// A newer walpost wrote it.
-    #[error("it has format {0}, and this walpost understands up to {FORMAT_VERSION}")]
+    #[error("[dlq_format_newer] it has format {0}, and this walpost understands up to {FORMAT_VERSION}")]
     Newer(u64),
     /// It is no JSON object. What it is, is not told: it may be a part of a payload.
     #[error("it is no JSON object")]

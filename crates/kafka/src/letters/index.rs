@@ -209,9 +209,14 @@ impl Index {
     }
 
     fn name_damaged(&mut self, offset: i64, reason: &str) {
-        warn!(offset, reason, "a record of the topic of dead letters is damaged and passed over");
+        warn!(
+            code = "dlq_record_skipped",
+            offset, reason, "a record of the topic of dead letters is damaged and passed over"
+        );
         if self.damaged.len() < NAMED {
-            self.damaged.push(format!("the record at offset {offset} is damaged and passed over: {reason}"));
+            self.damaged.push(format!(
+                "[dlq_record_skipped] the record at offset {offset} is damaged and passed over: {reason}"
+            ));
         }
     }
 
@@ -223,7 +228,7 @@ impl Index {
             Kind::Part(..) if entry.letter.is_none() => &mut entry.unread_letter,
             Kind::Part(..) | Kind::Mark => return self.name_damaged(offset, reason),
         };
-        warn!(offset, reason, "a dead letter of this relay cannot be read");
+        warn!(code = "dlq_entry_unreadable", offset, reason, "a dead letter of this relay cannot be read");
         let key = key::write(&self.relay, &row, kind);
         *place = Some(Box::new(Unreadable { id: offset, key, reason: reason.to_owned() }));
     }

@@ -44,7 +44,7 @@ impl Letters {
         let hidden = match settle(settings, topic, PARTITION, SETTLE_LIMIT).await {
             Ok(_) => None,
             Err(error @ ReadError::Hidden { offset, .. }) => {
-                Some(format!("letters behind offset {offset} are not shown, for {error}"))
+                Some(format!("[dlq_list_incomplete] letters behind offset {offset} are not shown, for {error}"))
             }
             Err(error) => return Err(LetterError::Read(error)),
         };

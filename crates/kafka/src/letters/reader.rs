@@ -193,7 +193,10 @@ fn is_of(client: &Client, topic: &str, index: &SharedIndex, end: i64) -> Result<
     if is_it {
         debug!(next, end, "the dead letters are known, and read on from where they were read before");
     } else {
-        warn!(topic, "the topic of dead letters is not what it was; it is read from its beginning");
+        warn!(
+            code = "dlq_topic_changed",
+            topic, "the topic of dead letters is not what it was; it is read from its beginning"
+        );
     }
     Ok(is_it)
 }

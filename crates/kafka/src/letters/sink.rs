@@ -28,7 +28,7 @@ pub(crate) struct GroupLetters {
 /// Why a group has failed for the sake of a letter. No row is at fault and no other letter helps, and the group cannot go without: it is given up and
 /// sent again, for as long as it takes until somebody has mended the topic. Nothing is lost meanwhile, and nothing is published past it.
 fn group_failure(Failure { class, reason }: Failure, topic: &str) -> Failure {
-    let reason = format!("a dead letter cannot be written: {reason}");
+    let reason = format!("[dlq_write_failed] a dead letter cannot be written: {reason}");
     match class {
         Class::Row | Class::Route => Failure::new(
             Class::Sink,
@@ -77,7 +77,8 @@ impl GroupLetters {
         let now = now();
         let index = self.index.lock();
         if index.get(id).is_none() {
-            let reason = format!("the dead letter {} is not known any more; the group is sent again", id.0);
+            let reason =
+                format!("[dlq_write_failed] the dead letter {} is not known any more; the group is sent again", id.0);
             return Err(Failure::new(Class::Sink, reason));
         }
         if let Some((row, standing)) = index.concluded(id, end, now) {
@@ -114,7 +115,7 @@ impl GroupLetters {
         Failure::new(
             Class::Withdrawn,
             format!(
-                "a dead letter cannot be written, to topic \"{topic}\", because its transaction failed: {why}; to see what topics have to be like, run: \
+                "[dlq_write_failed] a dead letter cannot be written, to topic \"{topic}\", because its transaction failed: {why}; to see what topics have to be like, run: \
                  walpost check; the whole group waits and is sent again"
             ),
         )

@@ -53,7 +53,7 @@ impl Counts {
                 }
                 // Only now, for it holds of the next record.
                 if let Some((before, partitions)) = known.zip(count).filter(|(known, count)| known != count) {
-                    info!(%topic, before, partitions, "keys are spread over another number of partitions from now on");
+                    info!(code = "topic_partitions_changed", %topic, before, partitions, "keys are spread over another number of partitions from now on");
                 }
             }
         });

@@ -35,7 +35,9 @@ pub(super) fn opaque_of(ticket: Ticket, record: &Record) -> Result<usize, Failur
     // On a 32-bit machine tickets could outgrow a pointer; it would take half a billion records in one process.
     Tag { ticket, asks_for_partition: record.partition.is_some(), is_dated_by_row: record.is_dated_by_row }
         .to_opaque()
-        .ok_or_else(|| Failure::new(Class::Configuration, "the numbers of tickets are used up; start walpost again"))
+        .ok_or_else(|| {
+            Failure::new(Class::Configuration, "[unexpected] the numbers of tickets are used up; start walpost again")
+        })
 }
 
 /// Kafka's own rule (`org.apache.kafka.common.internals.Topic.validate`). A name that breaks it would poison the metadata

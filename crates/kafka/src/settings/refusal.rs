@@ -241,21 +241,21 @@ pub(super) fn warnings_about(properties: &BTreeMap<String, String>) -> Vec<Strin
     let mut warnings = Vec::new();
     if is_set("allow.auto.create.topics", is_true) {
         warnings.push(
-            "allow.auto.create.topics is on: a wrong topic name makes a topic, with the broker's default number of \
+            "[kafka_auto_create_topics] allow.auto.create.topics is on: a wrong topic name makes a topic, with the broker's default number of \
              partitions and replicas; create topics by hand and leave it out"
                 .to_owned(),
         );
     }
     if is_set("partitioner", |value| !value.starts_with("murmur2")) {
         warnings.push(
-            "partitioner hashes keys differently from Kafka's Java client: records of a key that other producers wrote, \
+            "[kafka_partitioner_differs] partitioner hashes keys differently from Kafka's Java client: records of a key that other producers wrote, \
              Debezium among them, lie in another partition; murmur2_random is the default here"
                 .to_owned(),
         );
     }
     if is_set("enable.ssl.certificate.verification", |value| !is_true(value)) {
         warnings.push(
-            "enable.ssl.certificate.verification is off: anybody on the way can pose as the broker and read what is \
+            "[kafka_tls_unverified] enable.ssl.certificate.verification is off: anybody on the way can pose as the broker and read what is \
              sent; name the authority in ssl.ca.location instead"
                 .to_owned(),
         );

@@ -133,7 +133,10 @@ impl Failed {
     pub(super) fn into_failure(self, call: Call, id: &str, timeout: Duration, was_allowed: bool) -> Failure {
         match self {
             Self::Verdict(failure) => failure,
-            Self::Lost => Failure::new(Class::Sink, "the Kafka client has died over a transaction; it is tried again"),
+            Self::Lost => Failure::new(
+                Class::Sink,
+                "[transaction_failed] the Kafka client has died over a transaction; it is tried again",
+            ),
             Self::Refused(error) => refusal(&error, call, id, timeout, was_allowed),
         }
     }
@@ -145,9 +148,11 @@ fn refusal(error: &KafkaError, call: Call, id: &str, timeout: Duration, was_allo
         return fenced(id, timeout);
     }
     let what = match call {
-        Call::Open => format!("transactions of \"{id}\" cannot begin"),
-        Call::Commit => "a transaction was not committed, or nobody knows whether it was".to_owned(),
-        Call::Abort => "a transaction was not aborted".to_owned(),
+        Call::Open => format!("[transaction_begin_failed] transactions of \"{id}\" cannot begin"),
+        Call::Commit => {
+            "[transaction_commit_failed] a transaction was not committed, or nobody knows whether it was".to_owned()
+        }
+        Call::Abort => "[transaction_abort_failed] a transaction was not aborted".to_owned(),
     };
     let remedy = match code {
         Code::TransactionalIdAuthorizationFailed => Some(format!(
@@ -183,7 +188,7 @@ pub(super) fn fenced(id: &str, timeout: Duration) -> Failure {
     Failure::new(
         Class::Configuration,
         format!(
-            "another instance with this relay name has taken over (transactional id \"{id}\"), or a transaction grew older than \
+            "[transaction_fenced] another instance with this relay name has taken over (transactional id \"{id}\"), or a transaction grew older than \
              transaction.timeout.ms = {}; run one relay for each name, or raise transaction.timeout.ms",
             timeout.as_millis()
         ),
@@ -193,7 +198,7 @@ pub(super) fn fenced(id: &str, timeout: Duration) -> Failure {
 /// Why the record of a checkpoint was not taken: no row is at fault, no dead letter helps, and the group cannot go without. What `was_allowed` before
 /// comes back when an operator gives it back, with no new start of ours, so that it is waited for; what never was has to be put right first.
 pub(super) fn checkpoint_failure(Failure { class, reason }: Failure, topic: &str, was_allowed: bool) -> Failure {
-    let reason = format!("the checkpoint cannot be written: {reason}");
+    let reason = format!("[checkpoint_write_failed] the checkpoint cannot be written: {reason}");
     let check = format!("to see what topic \"{topic}\" has to be like, run: walpost check");
     match class {
         Class::Row | Class::Route if was_allowed => {
@@ -209,7 +214,7 @@ pub(super) fn withdrawn_checkpoint(topic: &str, why: &str) -> Failure {
     Failure::new(
         Class::Withdrawn,
         format!(
-            "the checkpoint cannot be written, to topic \"{topic}\", because its transaction failed: {why}; to see what topics have to be like, run: \
+            "[checkpoint_write_failed] the checkpoint cannot be written, to topic \"{topic}\", because its transaction failed: {why}; to see what topics have to be like, run: \
              walpost check; a right to this one is given with {}; the whole group waits and is sent again",
             compacted::permission(topic)
         ),

@@ -484,10 +484,10 @@ async fn a_check_names_missing_topics_illegal_names_and_single_replicas() {
         let subject = format!("topic \"{topic}\"");
         findings.iter().find(|finding| finding.subject == subject && finding.severity == severity)
     };
-    assert!(about("orders", Severity::Warning).unwrap().sentence.contains("single replica"), "{findings:?}");
+    assert!(about("orders", Severity::Warning).unwrap().sentence.contains("[topic_single_replica]"), "{findings:?}");
     assert!(about("orders", Severity::Error).is_none(), "{findings:?}");
     assert!(about("lost", Severity::Error).unwrap().remedy.contains("--create --topic lost"), "{findings:?}");
-    assert!(about("a b", Severity::Error).unwrap().sentence.contains("no topic can have this name"), "{findings:?}");
+    assert!(about("a b", Severity::Error).unwrap().sentence.contains("[topic_name_invalid]"), "{findings:?}");
 }
 
 #[tokio::test]

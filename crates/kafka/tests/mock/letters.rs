@@ -126,7 +126,7 @@ async fn a_letter_that_fails_is_told_by_the_commit_alone_and_the_next_group_is_a
     let failure = timeout(PATIENCE, sink.commit(&checkpoint(1))).await.unwrap().unwrap_err();
     for failure in [refused, failure] {
         assert_eq!(failure.class, Class::Sink, "it is sent again: {failure}");
-        for word in ["a dead letter cannot be written", "topic \"letters\"", "walpost check"] {
+        for word in ["[dlq_write_failed]", "topic \"letters\"", "walpost check"] {
             assert!(failure.reason.contains(word), "{word} in {failure}");
         }
     }

@@ -148,7 +148,7 @@ async fn a_fence_is_told_from_other_failures_and_says_what_it_may_be() {
     let failure = timeout(PATIENCE, sink.commit(&checkpoint(1))).await.unwrap().unwrap_err();
     assert!(sink.is_fenced());
     assert_eq!(failure.class, Class::Configuration);
-    assert!(failure.reason.contains("another instance with this relay name has taken over"), "{failure}");
+    assert!(failure.reason.contains("[transaction_fenced]"), "{failure}");
     let refused = sink.publish(Ticket(9), &record(9));
     assert!(matches!(&refused, Err(Refusal::Failed(said)) if *said == failure), "{refused:?}");
     // It does not come back by itself, and may be told to.

@@ -57,7 +57,7 @@ impl RowReader {
     /// The database cannot be reached or did not answer in time.
     pub async fn fetch(&mut self, letter: &DeadLetter) -> Result<Fetched, Error> {
         let Some(wanted) = Wanted::of(letter) else {
-            return Ok(Err("the key that its letter keeps cannot be read".to_owned()));
+            return Ok(Err("[dlq_key_damaged] the key that its letter keeps cannot be read".to_owned()));
         };
         let answer = self.rows_with_retry(&wanted.statement).await;
         wanted.judge(answer, letter)
@@ -72,13 +72,17 @@ impl RowReader {
     pub async fn fetch_current(&mut self, letter: &DeadLetter, id_column: &str) -> Result<Option<Fetched>, Error> {
         let table = &letter.table;
         let Some(wanted) = Wanted::current(letter, id_column) else {
-            return Ok(Some(Err(format!("{table} has no primary key, and the row has no value in \"{id_column}\""))));
+            return Ok(Some(Err(format!(
+                "[dlq_source_row_ambiguous] {table} has no primary key, and the row has no value in \"{id_column}\""
+            ))));
         };
         match self.rows_with_retry(&wanted.statement).await {
             Ok(lines) => Ok(match lines.as_slice() {
                 [] => None,
                 [line] => Some(Ok(snapshot::insert_of_line(wanted.relation, line))),
-                _ => Some(Err(format!("{table} has several rows with this \"{id_column}\""))),
+                _ => {
+                    Some(Err(format!("[dlq_source_row_ambiguous] {table} has several rows with this \"{id_column}\"")))
+                }
             }),
             Err(error) if error.sqlstate() == Some(INSUFFICIENT_PRIVILEGE) => {
                 let role = quote_identifier(self.connection.user());
@@ -173,17 +177,17 @@ impl Wanted {
         let table = &letter.table;
         Ok(match answer {
             Err(error) if is_refusal(&error) => Err(format!(
-                "its letter keeps a reference to its row, which cannot be read from {table}: {}",
+                "[dlq_source_row_unreadable] its letter keeps a reference to its row, which cannot be read from {table}: {}",
                 walpost_core::failure::chain(&error)
             )),
             Err(error) => return Err(Error::Rows { source: error }),
             Ok(lines) => match lines.as_slice() {
                 [line] => Ok(snapshot::insert_of_line(self.relation, line)),
                 [] => Err(format!(
-                    "its letter keeps a reference to its row, which is not in {table} any more; write it there again as it was, or give the letter up with: walpost dlq drop"
+                    "[dlq_source_row_missing] its letter keeps a reference to its row, which is not in {table} any more; write it there again as it was, or give the letter up with: walpost dlq drop"
                 )),
                 _ => Err(format!(
-                    "its letter keeps a reference to its row, and {table} has more than one row of its key; leave one of them, or give the letter up with: walpost dlq drop"
+                    "[dlq_source_row_ambiguous] its letter keeps a reference to its row, and {table} has more than one row of its key; leave one of them, or give the letter up with: walpost dlq drop"
                 )),
             },
         })

@@ -329,7 +329,11 @@ impl LetterStore {
             Ok(rows) if i64::try_from(rows.len()).is_ok_and(|count| count >= PURGE_BATCH) => self.purged = None,
             Ok(_) => {}
             Err(error) => {
-                tracing::warn!(reason = chain(&error), "dead letters that ended long ago could not be deleted");
+                tracing::warn!(
+                    code = "dlq_cleanup_failed",
+                    reason = chain(&error),
+                    "dead letters that ended long ago could not be deleted"
+                );
             }
         }
     }
@@ -498,7 +502,7 @@ fn marked(row: &Row) -> Result<Marked, Error> {
 
 fn damaged(id: LetterId, column: &str) -> String {
     format!(
-        "the column {column} of its letter holds what no relay wrote: put it right in walpost.dead_letter and have it sent again, or give it up with: walpost dlq drop --id {}",
+        "[dlq_entry_damaged] the column {column} of its letter holds what no relay wrote: put it right in walpost.dead_letter and have it sent again, or give it up with: walpost dlq drop --id {}",
         id.0
     )
 }

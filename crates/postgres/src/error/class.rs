@@ -6,7 +6,7 @@ use super::{Error, Phase, ServerError};
 
 const CHECK_TLS: &str = "correct sslmode, sslrootcert, sslcert and sslkey of source.url, or the server's certificate";
 const USE_SCRAM: &str = "give the role a SCRAM password: SET password_encryption = 'scram-sha-256', then ALTER ROLE … PASSWORD …; and scram-sha-256 in pg_hba.conf";
-const ENABLE_BINDING: &str = "that takes TLS with a certificate that is signed by SHA-256 or SHA-384 (not RSA-PSS, not Ed25519), scram-sha-256 in pg_hba.conf, and source.engine = \"native\"; where all of it holds, somebody may stand in between";
+const ENABLE_BINDING: &str = "channel binding needs TLS with a certificate signed with SHA-256 or SHA-384 (not RSA-PSS or Ed25519), scram-sha-256 in pg_hba.conf, and source.engine = \"native\"; if all three are in place, the connection may be intercepted";
 const SET_PASSWORD: &str =
     "put the password into source.password_file, source.url, PGPASSWORD, or the password file that PGPASSFILE names";
 const CHECK_LOGIN: &str = "correct the user and password of source.url, or the line of pg_hba.conf that should admit this user from this host to this database";

@@ -22,8 +22,8 @@ impl fmt::Display for LockWait {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let blockers = describe_processes(&self.blockers);
         match &self.relation {
-            Some(relation) => write!(f, "waiting for a lock on {relation}, blocked by {blockers}"),
-            None => write!(f, "waiting for an open transaction to end, blocked by {blockers}"),
+            Some(relation) => write!(f, "[waiting_for_lock] waiting for a lock on {relation}, blocked by {blockers}"),
+            None => write!(f, "[waiting_for_lock] waiting for an open transaction to end, blocked by {blockers}"),
         }
     }
 }

@@ -109,7 +109,7 @@ impl Server {
     pub fn no_room_for_a_slot(&self) -> Option<(String, &'static str)> {
         let is_full = i64::try_from(self.slots.len()).is_ok_and(|slots| slots >= self.max_slots);
         is_full.then(|| {
-            let sentence = format!("all {} replication slots are taken: {}", self.max_slots, self.slots.join(", "));
+            let sentence = format!("[slots_exhausted] all {} replication slots are taken: {}", self.max_slots, self.slots.join(", "));
             (sentence, "raise max_replication_slots and restart PostgreSQL, or drop a slot that nobody needs: SELECT pg_drop_replication_slot('…')")
         })
     }

@@ -84,11 +84,17 @@ struct Report<'a> {
 
 impl Report<'_> {
     fn error(&mut self, code: &'static str, message: String, remedy: String) {
-        self.found.push(Bypass { code, finding: Finding::error(format!("outbox {}", self.outbox), message, remedy) });
+        self.add(Severity::Error, code, message, remedy);
     }
 
     fn warning(&mut self, code: &'static str, message: String, remedy: String) {
-        self.found.push(Bypass { code, finding: Finding::warning(format!("outbox {}", self.outbox), message, remedy) });
+        self.add(Severity::Warning, code, message, remedy);
+    }
+
+    fn add(&mut self, severity: Severity, code: &'static str, mut message: String, remedy: String) {
+        message.insert_str(0, &format!("[{code}] "));
+        let finding = Finding::new(severity, format!("outbox {}", self.outbox), message, remedy);
+        self.found.push(Bypass { code, finding });
     }
 
     fn child(&mut self, Target { name, .. }: &Target) {

@@ -22,7 +22,7 @@ pub fn heirs(tables: &[InspectedTable]) -> Vec<Finding> {
         };
         Some(Finding::warning(
             subject_of(&inspected.subject.table),
-            format!("{those}: such rows are passed over"),
+            format!("[outbox_inheritance_child] {those}: such rows are passed over"),
             "insert into the outbox itself, name each of these tables as an outbox of its own, or have partitions (PARTITION BY) instead of INHERITS",
         ))
     };
@@ -57,7 +57,7 @@ pub fn unreferable(inspected: &InspectedTable, publications: &[Publication]) -> 
         let remedy = format!(
             "give it a primary key and run ALTER TABLE {quoted} REPLICA IDENTITY DEFAULT, or ALTER TABLE {quoted} REPLICA IDENTITY USING INDEX with a unique one, {KEEP}"
         );
-        let sentence = "the WAL does not tell its rows apart by a key, so a dead letter can keep no reference to one";
+        let sentence = "[outbox_key_missing] the WAL does not tell its rows apart by a key, so a dead letter can keep no reference to one";
         return Some(Finding::error(subject_of(name), sentence, remedy));
     }
     let published = publications.iter().flat_map(|publication| &publication.tables).filter(|table| table.name == *name);
@@ -67,7 +67,7 @@ pub fn unreferable(inspected: &InspectedTable, publications: &[Publication]) -> 
     Some(Finding::error(
         subject_of(name),
         format!(
-            "its publication has a column list without \"{withheld}\" of its key, so a dead letter can keep no reference to a row"
+            "[outbox_key_not_published] its publication has a column list without \"{withheld}\" of its key, so a dead letter can keep no reference to a row"
         ),
         format!("add the table anew without a column list, or with this column in it, {KEEP}"),
     ))
@@ -75,7 +75,9 @@ pub fn unreferable(inspected: &InspectedTable, publications: &[Publication]) -> 
 
 fn unreadable(subject: &OutboxSubject, table: &Table, role: &str, found: &mut Vec<Finding>) {
     if !table.is_readable {
-        let sentence = format!("the role \"{role}\" may not read it, and dead letters keep references to its rows");
+        let sentence = format!(
+            "[outbox_select_denied] the role \"{role}\" may not read it, and dead letters keep references to its rows"
+        );
         let grant = format!("run GRANT SELECT ON {} TO {}", quote_table(&subject.table), quote_identifier(role));
         found.push(Finding::error(subject_of(&subject.table), sentence, grant));
     }
@@ -93,21 +95,26 @@ fn missing(inspected: &InspectedTable) -> Finding {
         .map(|name| format!("did you mean {name}? Then correct outbox.table; otherwise, "))
         .unwrap_or_default();
     let remedy = format!("{hint}to create the reference table, run: walpost init --with-outbox");
-    Finding::error(subject_of(table), "the table does not exist", remedy)
+    Finding::error(subject_of(table), "[outbox_table_missing] the table does not exist", remedy)
 }
 
 fn shape(subject: &OutboxSubject, table: &Table, found: &mut Vec<Finding>) {
     let name = subject_of(&subject.table);
     if !matches!(table.kind, 'r' | 'p') {
-        let sentence = "it is a view or foreign table, whose rows never reach the WAL";
+        let sentence = "[outbox_not_a_table] it is a view or foreign table, whose rows never reach the WAL";
         found.push(Finding::error(&name, sentence, "name the table that is written to"));
     }
     if table.is_unlogged {
         let remedy = format!("run ALTER TABLE {} SET LOGGED", quote_table(&subject.table));
-        found.push(Finding::error(&name, "it is unlogged or temporary, so its rows never reach the WAL", remedy));
+        found.push(Finding::error(
+            &name,
+            "[outbox_unlogged] it is unlogged or temporary, so its rows never reach the WAL",
+            remedy,
+        ));
     }
     if let Some(root) = &table.root {
-        let sentence = format!("it is a partition of {root}, under whose name its rows come");
+        let sentence =
+            format!("[outbox_published_as_ancestor] it is a partition of {root}, under whose name its rows come");
         found.push(Finding::error(&name, sentence, format!("set outbox.table to \"{root}\"")));
     }
 }
@@ -130,13 +137,15 @@ fn columns(subject: &OutboxSubject, table: &Table, found: &mut Vec<Finding>) {
                 };
                 found.push(Finding::error(
                     subject_of(&subject.table),
-                    format!("it has no column \"{wanted}\", which the router needs"),
+                    format!("[column_missing] it has no column \"{wanted}\", which the router needs"),
                     remedy,
                 ));
             }
             Some(column) if column.is_generated => found.push(Finding::error(
                 subject_of(&subject.table),
-                format!("the column \"{wanted}\" is generated, and generated columns are not published"),
+                format!(
+                    "[column_generated] the column \"{wanted}\" is generated, and generated columns are not published"
+                ),
                 "write the value into an ordinary column",
             )),
             Some(_) => {}
@@ -169,12 +178,15 @@ fn unpublished(inspection: &Inspection, subject: &OutboxSubject, table: &Table) 
     Some(match by_leaf {
         Some(by_leaf) => Finding::error(
             subject_of(&subject.table),
-            "it is partitioned and its publication names the rows by partition, so none would be recognised",
+            "[publication_by_partition] it is partitioned and its publication names the rows by partition, so none would be recognised",
             format!("run {}", by_leaf.naming_roots()),
         ),
         None => Finding::error(
             subject_of(&subject.table),
-            format!("the publication \"{}\" does not contain it, so no row would come", publication.name),
+            format!(
+                "[outbox_not_published] the publication \"{}\" does not contain it, so no row would come",
+                publication.name
+            ),
             format!(
                 "run: walpost init, or ALTER PUBLICATION {} ADD TABLE {}",
                 quote_identifier(&publication.name),
@@ -200,7 +212,7 @@ fn filter(publication: &Publication, published: &PublishedTable) -> Option<Findi
     let filter = published.row_filter.as_ref()?;
     Some(Finding::note(
         subject_of(&published.name),
-        format!("the publication \"{}\" has a row filter on it: {filter}", publication.name),
+        format!("[publication_row_filter] the publication \"{}\" has a row filter on it: {filter}", publication.name),
         "rows that do not pass it are not published by this relay; if that is not meant, add the table anew without WHERE",
     ))
 }
@@ -227,14 +239,18 @@ fn narrowed(
     if !withheld.is_empty() {
         found.push(Finding::error(
             &name,
-            format!("the publication \"{}\" has a column list without {}", publication.name, withheld.join(", ")),
+            format!(
+                "[publication_column_list] the publication \"{}\" has a column list without {}",
+                publication.name,
+                withheld.join(", ")
+            ),
             "add the table anew without a column list, or with these columns in it",
         ));
     }
     if (150_000..150_002).contains(&inspection.server.version) && !columns.is_empty() {
         found.push(Finding::note(
             &name,
-            "PostgreSQL 15.0 and 15.1 decode column lists wrongly in some cases",
+            "[column_list_bug] PostgreSQL 15.0 and 15.1 decode column lists wrongly in some cases",
             "upgrade to the latest 15, and use no column list until then",
         ));
     }

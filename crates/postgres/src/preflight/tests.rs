@@ -137,23 +137,28 @@ fn each_fault_of_server_and_role_is_found_and_its_remedy_named() {
             "wal_level is replica",
             "ALTER SYSTEM SET wal_level = logical",
         ),
-        (|i| i.server.is_direct = false, Error, "pooler", "PostgreSQL's own port"),
+        (|i| i.server.is_direct = false, Error, "[pooler_detected]", "PostgreSQL's own port"),
         (|i| i.server.encoding = "SQL_ASCII".into(), Warning, "is SQL_ASCII", "write UTF-8"),
         (|i| i.server.encoding = "WIN1252".into(), Note, "is WIN1252", "UTF8"),
         (|i| i.server.max_slot_wal_keep_mb = -1, Warning, "unlimited", "limit"),
-        (|i| i.server.fsync = false, Warning, "fsync is off", "fsync = on"),
+        (|i| i.server.fsync = false, Warning, "[fsync_off]", "fsync = on"),
         (|i| i.server.synchronous_commit = "off".into(), Note, "synchronous_commit", "on"),
-        (|i| i.server.synchronous_standbys = "ANY 1 (*)".into(), Warning, "synchronous standby", "name the"),
-        (|i| i.server.wal_sender_timeout_ms = 0, Note, "wal_sender_timeout is 0", "nothing"),
-        (|i| i.server.max_slots = 1, Error, "all 1 replication slots are taken: other", "raise"),
+        (
+            |i| i.server.synchronous_standbys = "ANY 1 (*)".into(),
+            Warning,
+            "[synchronous_standby_match]",
+            "synchronous_standby_names",
+        ),
+        (|i| i.server.wal_sender_timeout_ms = 0, Note, "[wal_sender_timeout_off]", "walpost"),
+        (|i| i.server.max_slots = 1, Error, "[slots_exhausted]", "max_replication_slots"),
         (|i| i.server.senders = 10, Error, "all 10 walsenders", "raise"),
         (
             |i| (i.server.senders, i.server.max_senders) = (0, 0),
             Error,
-            "max_wal_senders is 0: nobody can follow the log",
+            "[walsenders_disabled]",
             "ALTER SYSTEM SET max_wal_senders = 10",
         ),
-        (|i| i.role.may_replicate = false, Error, "\"relay\" may not replicate", "ALTER ROLE \"relay\" REPLICATION"),
+        (|i| i.role.may_replicate = false, Error, "[role_lacks_replication]", "ALTER ROLE \"relay\" REPLICATION"),
     ]);
 }
 
@@ -161,17 +166,12 @@ fn each_fault_of_server_and_role_is_found_and_its_remedy_named() {
 fn each_fault_of_publications_and_tables_is_found_and_its_remedy_named() {
     use Severity::{Error, Note, Warning};
     assert_found(&[
-        (|i| i.publications.clear(), Error, "publication \"walpost\" does not exist", "walpost init"),
+        (|i| i.publications.clear(), Error, "[publication_missing]", "walpost init"),
         (|i| i.publications[0].all_tables = true, Error, "FOR ALL TABLES", "DROP PUBLICATION \"walpost\""),
-        (|i| i.publications[0].inserts = false, Error, "does not publish inserts", "publish = 'insert'"),
+        (|i| i.publications[0].inserts = false, Error, "[publication_without_inserts]", "publish = 'insert'"),
         (|i| i.publications[0].updates = true, Warning, "publishes update besides", "publish = 'insert'"),
-        (|i| i.publications[0].tables.clear(), Error, "does not contain it", "ADD TABLE \"public\".\"outbox\""),
-        (
-            |i| i.publications[0].tables[0].row_filter = Some("(id > 1)".into()),
-            Note,
-            "row filter on it: (id > 1)",
-            "without WHERE",
-        ),
+        (|i| i.publications[0].tables.clear(), Error, "[outbox_not_published]", "ADD TABLE \"public\".\"outbox\""),
+        (|i| i.publications[0].tables[0].row_filter = Some("(id > 1)".into()), Note, "(id > 1)", "without WHERE"),
         (
             |i| i.publications[0].tables[0].columns = Some(vec!["id".into()]),
             Error,
@@ -179,7 +179,7 @@ fn each_fault_of_publications_and_tables_is_found_and_its_remedy_named() {
             "without a column list",
         ),
         (|i| i.server.version = 150_001, Note, "15.0 and 15.1", "upgrade"),
-        (|i| table(i).kind = 'v', Error, "view or foreign table", "written to"),
+        (|i| table(i).kind = 'v', Error, "[outbox_not_a_table]", "written to"),
         (|i| table(i).is_unlogged = true, Error, "unlogged", "SET LOGGED"),
         (
             |i| table(i).root = Some(TableName { schema: "public".into(), table: "events".into() }),
@@ -193,7 +193,7 @@ fn each_fault_of_publications_and_tables_is_found_and_its_remedy_named() {
             "public.urgent inherits from it",
             "an outbox of its own",
         ),
-        (|i| table(i).columns[1].is_generated = true, Error, "is generated", "ordinary column"),
+        (|i| table(i).columns[1].is_generated = true, Error, "[column_generated]", "ordinary column"),
     ]);
 }
 
@@ -202,7 +202,7 @@ fn a_table_that_is_gone_is_not_said_to_be_added_and_before_a_first_start_there_i
     let mut publications = sound().publications;
     publications[0].tables.clear();
     let gone = gap(&publications, &[outbox()], &subject()).expect("a gap").to_string();
-    assert!(gone.contains("no table of this name any more") && gone.contains("make it again"), "{gone}");
+    assert!(gone.contains("[outbox_table_missing]") && gone.contains("outbox.table"), "{gone}");
     assert!(gone.contains("repair --fill") && !gone.contains("adds it"), "{gone}");
     let told = |publications: &[Publication], missing: &[TableName]| {
         let finding = unprepared(publications, missing, &subject()).expect("nothing is prepared").to_string();
@@ -302,10 +302,10 @@ fn a_start_that_would_pass_over_rows_is_refused() {
     let cases: [(Change, Option<&str>); 6] = [
         (|_| {}, None),
         (|found| found[0].updates = true, None),
-        (|found| found.clear(), Some("\"walpost\" does not exist")),
-        (|found| found[0].inserts = false, Some("passed over")),
-        (|found| found[0].tables.clear(), Some("passed over")),
-        (|found| found[0].tables[0].name.table = "outbox_p1".to_owned(), Some("passed over")),
+        (|found| found.clear(), Some("[publication_missing]")),
+        (|found| found[0].inserts = false, Some("[outbox_not_published]")),
+        (|found| found[0].tables.clear(), Some("[outbox_not_published]")),
+        (|found| found[0].tables[0].name.table = "outbox_p1".to_owned(), Some("[outbox_not_published]")),
     ];
     for (change, expected) in cases {
         let mut publications = sound().publications;
@@ -515,7 +515,10 @@ fn a_missing_column_is_told_with_the_one_that_is_near_and_is_not_also_withheld()
             inspection.publications[0].tables[0].columns = Some(columns.into_iter().map(str::to_owned).collect());
             let found = findings(&inspection, &subject());
             let [finding] = found.as_slice() else { panic!("{found:?}") };
-            assert_eq!(finding.sentence, "it has no column \"payload\", which the router needs");
+            assert!(
+                finding.sentence.starts_with("[column_missing]") && finding.sentence.contains("\"payload\""),
+                "{finding}"
+            );
             assert_eq!((finding.severity, finding.remedy.as_str()), (Severity::Error, remedy));
         }
     }
@@ -526,15 +529,15 @@ fn a_table_whose_rows_nobody_could_find_again_is_refused_where_letters_keep_refe
     let whole = Subject { with_references: false, ..subject() };
     type Case = (fn(&mut Inspection), &'static str, &'static str);
     let cases: [Case; 3] = [
-        (|inspection| table(inspection).identity.clear(), "keep no reference to one", "REPLICA IDENTITY DEFAULT"),
+        (|inspection| table(inspection).identity.clear(), "[outbox_key_missing]", "REPLICA IDENTITY DEFAULT"),
         (
             |inspection| table(inspection).identity = vec!["no".to_owned()],
-            "column list without \"no\"",
+            "[outbox_key_not_published]",
             "keep = \"row\"",
         ),
         (
             |inspection| table(inspection).is_readable = false,
-            "may not read it",
+            "[outbox_select_denied]",
             "GRANT SELECT ON \"public\".\"outbox\" TO \"relay\"",
         ),
     ];

@@ -59,7 +59,7 @@ fn outboxes(settings: &SetupSettings, facts: &Facts, plan: &mut Plan) {
         let table = &inspected.subject.table;
         if settings.with_outbox && facts.missing_schemas.contains(&table.schema) {
             plan.obstacles.push(format!(
-                "the schema of the outbox table {table} does not exist; correct outbox.table, or run CREATE SCHEMA {} and walpost init --with-outbox again",
+                "[outbox_schema_missing] the schema of the outbox table {table} does not exist; correct outbox.table, or run CREATE SCHEMA {} and walpost init --with-outbox again",
                 quote_identifier(&table.schema)
             ));
         } else if settings.with_outbox {
@@ -70,7 +70,7 @@ fn outboxes(settings: &SetupSettings, facts: &Facts, plan: &mut Plan) {
         } else {
             let hint = inspected.nearest.as_ref().map(|name| format!(" (there is {name})")).unwrap_or_default();
             plan.obstacles.push(format!(
-                "the outbox table {table} does not exist{hint}; correct outbox.table, or run: walpost init --with-outbox"
+                "[outbox_table_missing] the outbox table {table} does not exist{hint}; correct outbox.table, or run: walpost init --with-outbox"
             ));
         }
     }
@@ -86,7 +86,7 @@ fn publications(settings: &SetupSettings, facts: &Facts, plan: &mut Plan) {
         match facts.publications.iter().find(|publication| publication.name == *name) {
             // Its log could not be read: a slot decodes with the catalogue as it was, without the publication.
             None if facts.slot.is_some() => plan.obstacles.push(format!(
-                "the publication \"{name}\" does not exist and the slot \"{slot}\" does: the WAL of a slot cannot be read through a younger publication; name the publication that the slot was read with in source.publication, or {}",
+                "[publication_missing] the publication \"{name}\" does not exist and the slot \"{slot}\" does: the WAL of a slot cannot be read through a younger publication; name the publication that the slot was read with in source.publication, or {}",
                 younger(name, &settings.outboxes),
                 slot = settings.slot
             )),
@@ -171,17 +171,19 @@ fn judge(publication: &Publication, settings: &SetupSettings, facts: &Facts, pla
     let quoted = quote_identifier(name);
     if publication.all_tables {
         plan.obstacles.push(format!(
-            "the publication \"{name}\" is FOR ALL TABLES; make it anew under the same name for the outboxes alone, in one transaction, for no row may be committed without it: {}",
+            "[publication_all_tables] the publication \"{name}\" is FOR ALL TABLES; make it anew under the same name for the outboxes alone, in one transaction, for no row may be committed without it: {}",
             made_anew(name, &settings.outboxes.iter().collect::<Vec<_>>())
         ));
         return;
     }
     if !publication.inserts {
-        plan.obstacles
-            .push(format!("the publication \"{name}\" does not publish inserts; run {}", publication.inserting()));
+        plan.obstacles.push(format!(
+            "[publication_without_inserts] the publication \"{name}\" does not publish inserts; run {}",
+            publication.inserting()
+        ));
     } else if publication.updates || publication.deletes || publication.truncates {
         plan.difference(
-            format!("the publication \"{name}\" publishes more than inserts, which costs the server and is ignored"),
+            format!("[publication_extra_operations] the publication \"{name}\" publishes more than inserts, which costs the server and is ignored"),
             Some(format!("ALTER PUBLICATION {quoted} SET (publish = 'insert')")),
         );
     }
@@ -192,7 +194,7 @@ fn judge(publication: &Publication, settings: &SetupSettings, facts: &Facts, pla
     };
     if !publication.via_root && settings.outboxes.iter().any(is_partitioned) {
         plan.difference(
-            format!("the publication \"{name}\" names rows by partition, and an outbox is partitioned: its rows would not be recognised"),
+            format!("[publication_by_partition] the publication \"{name}\" names rows by partition, and an outbox is partitioned: its rows would not be recognised"),
             Some(publication.naming_roots()),
         );
     }
@@ -200,7 +202,7 @@ fn judge(publication: &Publication, settings: &SetupSettings, facts: &Facts, pla
         publication.members.iter().filter(|member| !settings.outboxes.contains(member)).collect();
     if !strangers.is_empty() {
         plan.difference(
-            format!("the publication \"{name}\" has tables that are no outbox; their rows are sent and ignored"),
+            format!("[publication_extra_tables] the publication \"{name}\" has tables that are no outbox; their rows are sent and ignored"),
             Some(format!("ALTER PUBLICATION {quoted} DROP TABLE {}", list(&strangers))),
         );
     }
@@ -240,11 +242,11 @@ fn without_its_slot(checkpoint: &Checkpoint, name: &str) -> String {
     let Checkpoint { slot, database, system, position, .. } = checkpoint;
     if slot == name {
         return format!(
-            "the checkpoint stands at {position} and the slot \"{name}\" does not exist: rows since then may be missing; to see the ways out, of which one fills the gap from the table, run: walpost repair; to accept that they are not published, {FORGET}"
+            "[slot_missing] the checkpoint stands at {position} and the slot \"{name}\" does not exist: rows since then may be missing; to see the ways out, of which one fills the gap from the table, run: walpost repair; to accept that they are not published, {FORGET}"
         );
     }
     format!(
-        "the checkpoint stands at {position} of the slot \"{slot}\", in database \"{database}\" of the cluster with system identifier {}, and the slot \"{name}\" does not exist: a new one begins now, behind the rows that \"{slot}\" still has to give; to go on with that one, write slot = \"{slot}\" under [source]; once nothing of it is to be published any more, {FORGET}",
+        "[checkpoint_of_other_relay] the checkpoint stands at {position} of the slot \"{slot}\", in database \"{database}\" of the cluster with system identifier {}, and the slot \"{name}\" does not exist: a new one begins now, behind the rows that \"{slot}\" still has to give; to go on with that one, write slot = \"{slot}\" under [source]; once nothing of it is to be published any more, {FORGET}",
         system.0
     )
 }
@@ -261,7 +263,7 @@ fn slot(settings: &SetupSettings, facts: &Facts, checkpoint: Option<&Checkpoint>
                 return;
             }
             if let Some(no_room) = &facts.no_room {
-                plan.obstacles.push(format!("the slot \"{name}\" cannot be made: {no_room}"));
+                plan.obstacles.push(format!("[slots_exhausted] the slot \"{name}\" cannot be made: {no_room}"));
                 return;
             }
             let failover = settings.failover && facts.version >= failover::FIRST_VERSION;
@@ -278,7 +280,7 @@ fn slot(settings: &SetupSettings, facts: &Facts, checkpoint: Option<&Checkpoint>
                 let repair =
                     if is_ours { "to publish the missed rows, run: walpost repair; to give them up, " } else { "" };
                 plan.obstacles.push(format!(
-                    "the slot \"{name}\" exists and cannot be read by walpost{}; {repair}name another in source.slot, or run: SELECT pg_drop_replication_slot('{name}')",
+                    "[slot_unusable] the slot \"{name}\" exists and cannot be read by walpost{}; {repair}name another in source.slot, or run: SELECT pg_drop_replication_slot('{name}')",
                     slot.lost.as_ref().map(|reason| format!(" ({reason})")).unwrap_or_default()
                 ));
             } else if settings.failover && facts.version >= failover::FIRST_VERSION && !facts.is_carried {
@@ -292,7 +294,7 @@ fn slot(settings: &SetupSettings, facts: &Facts, checkpoint: Option<&Checkpoint>
 fn carry(name: &SlotName, slot: &SlotState, plan: &mut Plan) {
     match slot.active_pid {
         Some(pid) => plan.obstacles.push(format!(
-            "the slot \"{name}\" is not a failover slot, and while process {pid} reads it, it cannot be made one; stop the relay and run walpost init again"
+            "[slot_failover_off] the slot \"{name}\" is not a failover slot, and while process {pid} reads it, it cannot be made one; stop the relay and run walpost init again"
         )),
         None => plan.steps.push(Step {
             kind: StepKind::Carry,
@@ -309,16 +311,18 @@ fn privileges(settings: &SetupSettings, facts: &Facts, plan: &mut Plan) {
     let creates = |step: &Step| step.kind == StepKind::Schema && !step.sql.starts_with("ALTER") && !step.is_lock();
     if !role.may_create && plan.steps.iter().any(creates) {
         plan.lacks.push(format!(
-            "the role \"{name}\" may not create in this database; run GRANT CREATE ON DATABASE … TO {quoted}, or let a role that may create run walpost init, or the SQL that walpost init --dry-run prints"
+            "[role_lacks_create] the role \"{name}\" may not create in this database; run GRANT CREATE ON DATABASE … TO {quoted}, or let a role that may create run walpost init, or the SQL that walpost init --dry-run prints"
         ));
     }
     for table in unpublished(settings, facts).filter(|table| is_foreign(facts, table)) {
         plan.lacks.push(format!(
-            "the role \"{name}\" does not own {table} and cannot publish it; let its owner run walpost init, or the SQL that walpost init --dry-run prints"
+            "[role_not_table_owner] the role \"{name}\" does not own {table} and cannot publish it; let its owner run walpost init, or the SQL that walpost init --dry-run prints"
         ));
     }
     if !role.may_replicate && plan.steps.iter().any(|step| step.kind == StepKind::Slot) {
-        plan.lacks.push(format!("the role \"{name}\" may not replicate; run ALTER ROLE {quoted} REPLICATION"));
+        plan.lacks.push(format!(
+            "[role_lacks_replication] the role \"{name}\" may not replicate; run ALTER ROLE {quoted} REPLICATION"
+        ));
     }
 }
 

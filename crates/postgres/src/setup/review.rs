@@ -45,7 +45,7 @@ fn published_by_partition(table: &InspectedTable, subject: &Subject, publication
         Finding::error(
             format!("outbox {name}"),
             format!(
-                "it is partitioned, and the publication \"{}\" publishes rows under the names of the partitions",
+                "[publication_by_partition] it is partitioned, and the publication \"{}\" publishes rows under the names of the partitions",
                 publication.name
             ),
             format!("run {}", publication.naming_roots()),

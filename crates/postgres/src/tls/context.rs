@@ -35,10 +35,9 @@ pub(super) fn build(files: &Files, options: &TlsOptions) -> Result<SslContext, E
         chain.next().map_or(Ok(()), |own| context.set_certificate(&own)).map_err(internal)?;
         chain.try_for_each(|issuer| context.add_extra_chain_cert(issuer)).map_err(internal)?;
         let key = private_key(key, options)?;
-        context
-            .set_private_key(&key)
-            .and_then(|()| context.check_private_key())
-            .map_err(|stack| Error::Tls { reason: format!("sslcert and sslkey do not fit: {}", reasons(&stack)) })?;
+        context.set_private_key(&key).and_then(|()| context.check_private_key()).map_err(|stack| Error::Tls {
+            reason: format!("[tls_key_mismatch] sslcert and sslkey do not fit: {}", reasons(&stack)),
+        })?;
     }
     Ok(context.build())
 }
@@ -126,10 +125,16 @@ fn read(path: &Path) -> Result<Vec<u8>, Error> {
 
 fn certificates(path: &Path) -> Result<Vec<X509>, Error> {
     let certificates = X509::stack_from_pem(&read(path)?).map_err(|stack| Error::Tls {
-        reason: format!("{} holds no readable certificate: {}", path.display(), reasons(&stack)),
+        reason: format!(
+            "[tls_certificate_unreadable] {} holds no readable certificate: {}",
+            path.display(),
+            reasons(&stack)
+        ),
     })?;
     if certificates.is_empty() {
-        return Err(Error::Tls { reason: format!("{} holds no certificate in PEM format", path.display()) });
+        return Err(Error::Tls {
+            reason: format!("[tls_certificate_unreadable] {} holds no certificate in PEM format", path.display()),
+        });
     }
     Ok(certificates)
 }
@@ -149,6 +154,9 @@ fn private_key(path: &Path, options: &TlsOptions) -> Result<PKey<Private>, Error
         .or_else(|_| PKey::private_key_from_der(&bytes))
         .or_else(|_| PKey::private_key_from_pkcs8_callback(&bytes, supply))
         .map_err(|_| Error::Tls {
-            reason: format!("{} holds no readable key; an encrypted key needs the right sslpassword", path.display()),
+            reason: format!(
+                "[tls_key_unreadable] {} holds no readable key; an encrypted key needs the right sslpassword",
+                path.display()
+            ),
         })
 }

@@ -15,9 +15,9 @@ use tokio::runtime::Runtime;
 use tokio_postgres::Client;
 
 use super::Error;
-use super::clock::{let_pass, unix_ms};
 use super::probe::{LIMIT, reader_of};
 use crate::checker::{Census, Letter, LetterState, Letters};
+use crate::clock::{let_pass, unix_ms};
 use crate::consumer;
 use crate::relay::Walpost;
 use crate::servers::wait_until;

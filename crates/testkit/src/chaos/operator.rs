@@ -14,8 +14,8 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::Error;
-use super::clock::let_pass;
 use super::strike::LIMIT;
+use crate::clock::let_pass;
 use crate::relay::Walpost;
 use crate::servers::{KafkaEndpoint, tail, wait_until};
 use crate::workload::NARROW_TOPIC;

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use rdkafka::ClientConfig;
 
 use super::Error;
-use super::clock::now_ms;
 use crate::checker::Census;
+use crate::clock::now_ms;
 use crate::consumer::{self, Client, Consumer, Peek};
 use crate::servers::wait_until;
 

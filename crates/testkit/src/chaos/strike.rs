@@ -10,8 +10,8 @@ mod processes;
 
 use std::time::Duration;
 
-use super::clock::{let_pass, now_ms};
 use super::{Error, Fault, Run, Step, Store};
+use crate::clock::{let_pass, now_ms};
 
 /// Longer than anything may take on a busy machine that is in order.
 pub(super) const LIMIT: Duration = Duration::from_secs(90);

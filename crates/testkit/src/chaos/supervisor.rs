@@ -9,8 +9,8 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use super::Error;
-use super::clock::now_ms;
 use super::probe::Probe;
+use crate::clock::now_ms;
 use crate::relay::{Ended, Relay, Walpost};
 use crate::servers::{Patience, Signal, tail, wait_until};
 

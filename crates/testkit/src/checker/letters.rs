@@ -132,9 +132,7 @@ impl Letters {
         // Its row was published, came again, and was set aside then: the letter is a repeat whenever it is sent.
         let between = repeat.first_read_ms - SKEW_MS..=repeat.read_ms;
         let was_published = |window: &Window| window.holds(repeat.committed_ms) && between.contains(&window.crash_ms);
-        let excuses = |window: &&mut Window| was_under_way(window) || was_published(window);
-        let window = windows.iter_mut().rev().find(excuses);
-        window.map(|window| window.count += 1).is_some()
+        super::windows::charge(windows, |window| was_under_way(window) || was_published(window))
     }
 
     /// The letter of a row that was committed.

@@ -9,8 +9,8 @@
 //! included. It drops what is in flight before it does anything else, and sends that again unless somebody else has: a window
 //! of as many records as may be in flight, up to the moment at which it froze.
 //!
-//! A record that the broker refuses ends its producer, and the next one cannot ask what became of records whose acknowledgements were lost. That is
-//! a window of the same size, up to a refusal between a fault that loses any and the next checkpoint. What came again before that refusal, or after the next fault, has no excuse.
+//! A refused batch ends its producer, and the next producer resends the records that were unacknowledged. Such a
+//! window allows exactly as many duplicates as the proxy saw unacknowledged records.
 //!
 //! Times of commits are not quite in the order of the log (a backend takes the time before it takes its place), so a window
 //! begins [`SKEW_MS`] early.
@@ -62,17 +62,19 @@ impl Window {
     }
 }
 
-/// Gives each repeat to the last crash that excuses it, and returns those that none does.
+/// Counts one duplicate in the earliest matching window that has room, or else as an excess of the last matching one.
+/// Returns whether any window matches.
+pub(super) fn charge(windows: &mut [Window], matches: impl Fn(&Window) -> bool) -> bool {
+    let has_room = |window: &Window| window.most.is_none_or(|most| window.count < most);
+    let index = windows.iter().position(|window| matches(window) && has_room(window));
+    let window = index.or_else(|| windows.iter().rposition(&matches)).and_then(|index| windows.get_mut(index));
+    window.map(|window| window.count += 1).is_some()
+}
+
+/// Counts each duplicate in a window that excuses it, and returns the duplicates that no window excuses.
 #[must_use]
 pub fn excuse(repeats: &[Repeat], windows: &mut [Window]) -> Vec<Repeat> {
-    let mut without = Vec::new();
-    for repeat in repeats {
-        match windows.iter_mut().rev().find(|window| window.excuses(repeat)) {
-            Some(window) => window.count += 1,
-            None => without.push(*repeat),
-        }
-    }
-    without
+    repeats.iter().filter(|repeat| !charge(windows, |window| window.excuses(repeat))).copied().collect()
 }
 
 #[cfg(test)]
@@ -107,11 +109,11 @@ mod tests {
     }
 
     #[test]
-    fn the_last_crash_that_excuses_a_repeat_counts_it_and_too_many_are_an_excess() {
+    fn duplicates_beyond_the_room_of_all_matching_windows_are_an_excess() {
         let mut windows = [window(40_000, 60_000), window(40_000, 70_000), window(69_000, 80_000)];
         let repeat = Repeat { id: [0; 2], committed_ms: 50_000, read_ms: 90_000, first_read_ms: 50_000 };
         assert!(excuse(&[repeat; 3], &mut windows).is_empty());
-        assert_eq!(windows.each_ref().map(|window| window.count), [0, 3, 0]);
-        assert_eq!(windows.each_ref().map(Window::excess), [0, 2, 0]);
+        assert_eq!(windows.each_ref().map(|window| window.count), [1, 2, 0]);
+        assert_eq!(windows.each_ref().map(Window::excess), [0, 1, 0]);
     }
 }

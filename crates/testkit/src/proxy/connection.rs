@@ -1,7 +1,7 @@
 //! One connection through the proxy.
 
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -9,7 +9,8 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 
 use super::kafka::Conversation;
-use super::{Behaviour, Cut, Direction, Rules, Shared, Trap};
+use super::{Behaviour, Cut, Direction, Rules, Shared, Trap, lock};
+use crate::clock::now_ms;
 
 const BUFFER: usize = 16 * 1024;
 /// What a muted server may say before nobody listens any more.
@@ -124,13 +125,25 @@ impl<'a> Listener<'a> {
         Self { shared, conversation: listens.then(Mutex::default) }
     }
 
+    /// Observes bytes that are passed on, or that a muted proxy keeps back.
     fn hear(&self, bytes: &[u8], direction: Direction, is_kept_back: bool) {
         let Some(conversation) = &self.conversation else { return };
-        let heard = conversation.lock().unwrap_or_else(PoisonError::into_inner).hear(bytes, direction);
-        match direction {
-            Direction::ToServer => Shared::note(&self.shared.asked, &heard),
-            Direction::ToClient if is_kept_back => Shared::note(&self.shared.kept_back, &heard),
-            Direction::ToClient => {}
+        let (mut conversation, shared) = (lock(conversation), self.shared);
+        if direction == Direction::ToServer {
+            for request in conversation.requests(bytes) {
+                lock(&shared.asked).add(request.name);
+                if let Some(batch) = request.batch {
+                    lock(&shared.producers).sent(batch, now_ms());
+                }
+            }
+            return;
+        }
+        for (request, error) in conversation.responses(bytes) {
+            if is_kept_back {
+                lock(&shared.kept_back).add(request.name);
+            } else if let Some((batch, error)) = request.batch.zip(error) {
+                lock(&shared.producers).answered(&batch, error, now_ms());
+            }
         }
     }
 }
@@ -158,7 +171,7 @@ async fn pump(
         }
         if !is_muted && !kept_back.is_empty() {
             let bytes = std::mem::take(&mut kept_back);
-            if let Some(over) = pass(&bytes, to, direction, shared).await {
+            if let Some(over) = pass(spring(&bytes, direction, shared), to, direction, shared).await {
                 return over;
             }
         }
@@ -176,12 +189,14 @@ async fn pump(
             Ok(count) => buffer.get(..count).unwrap_or_default(),
             Err(_) => return Over::Cut(Cut::Reset),
         };
-        listener.hear(bytes, direction, is_muted);
         if is_muted {
+            listener.hear(bytes, direction, true);
             kept_back.extend_from_slice(bytes);
             continue;
         }
-        if let Some(over) = pass(bytes, to, direction, shared).await {
+        let (passed, cut) = spring(bytes, direction, shared);
+        listener.hear(passed, direction, false);
+        if let Some(over) = pass((passed, cut), to, direction, shared).await {
             return over;
         }
         if let Behaviour::Slow { .. } = behaviour {
@@ -199,9 +214,13 @@ fn share(behaviour: Behaviour) -> usize {
     }
 }
 
-/// Writes the bytes, or those of them that come before the cut that they spring. Answers the end, where that is one.
-async fn pass(bytes: &[u8], to: &mut (impl AsyncWrite + Unpin), direction: Direction, shared: &Shared) -> Option<Over> {
-    let (passed, cut) = spring(bytes, direction, shared);
+/// Writes the bytes that [`spring`] lets through. Returns the end of the connection if a cut follows them.
+async fn pass(
+    (passed, cut): (&[u8], Option<Cut>),
+    to: &mut (impl AsyncWrite + Unpin),
+    direction: Direction,
+    shared: &Shared,
+) -> Option<Over> {
     let count = u64::try_from(passed.len()).unwrap_or(u64::MAX);
     // First, so that whoever has read a byte finds it counted.
     shared.bytes(direction).fetch_add(count, Ordering::Relaxed);

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 
-use super::Direction;
+use super::produce::{Batch, error_code};
 
 /// How many requests to publish of each kind, or answers to such.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -57,66 +57,80 @@ fn name_of(api: i16) -> Option<&'static str> {
     })
 }
 
-/// What one connection has asked and not been answered.
+/// A request that publishes.
+#[derive(Clone, Debug)]
+pub(super) struct Request {
+    pub(super) name: &'static str,
+    /// The batch of a Produce request.
+    pub(super) batch: Option<Batch>,
+}
+
+/// The unanswered requests of one connection.
 #[derive(Debug, Default)]
 pub(super) struct Conversation {
     requests: Frames,
-    answers: Frames,
-    unanswered: HashMap<i32, &'static str>,
+    responses: Frames,
+    unanswered: HashMap<i32, Request>,
 }
 
 impl Conversation {
-    /// Takes what came from one side, and names the requests that it brings, or those that it answers.
-    pub(super) fn hear(&mut self, bytes: &[u8], direction: Direction) -> Vec<&'static str> {
-        let (mut heard, unanswered) = (Vec::new(), &mut self.unanswered);
-        match direction {
-            Direction::ToServer => self.requests.take::<8>(bytes, |[a, b, _, _, number @ ..]| {
-                if let Some(name) = name_of(i16::from_be_bytes([a, b])) {
-                    unanswered.insert(i32::from_be_bytes(number), name);
-                    heard.push(name);
-                }
-            }),
-            Direction::ToClient => self.answers.take::<4>(bytes, |number| {
-                heard.extend(unanswered.remove(&i32::from_be_bytes(number)));
-            }),
-        }
-        heard
+    /// Takes bytes from the client, and returns the requests that they complete.
+    pub(super) fn requests(&mut self, bytes: &[u8]) -> Vec<Request> {
+        let mut complete = Vec::new();
+        self.requests.take(bytes, |head| {
+            let Some([a, b, _, _, correlation @ ..]) = head.first_chunk::<8>().copied() else { return };
+            let Some(name) = name_of(i16::from_be_bytes([a, b])) else { return };
+            let request = Request { name, batch: (name == "Produce").then(|| Batch::parse(head)).flatten() };
+            self.unanswered.insert(i32::from_be_bytes(correlation), request.clone());
+            complete.push(request);
+        });
+        complete
+    }
+
+    /// Takes bytes from the broker, and returns the requests that they answer, each batch with its error code.
+    pub(super) fn responses(&mut self, bytes: &[u8]) -> Vec<(Request, Option<i16>)> {
+        let mut answered = Vec::new();
+        self.responses.take(bytes, |head| {
+            let correlation = head.first_chunk().copied().map(i32::from_be_bytes);
+            let Some(request) = correlation.and_then(|id| self.unanswered.remove(&id)) else { return };
+            let error = request.batch.as_ref().and_then(|_| error_code(head));
+            answered.push((request, error));
+        });
+        answered
     }
 }
 
-/// Cuts a stream into frames, and keeps no more of each than it begins with.
+/// Splits a stream into length-prefixed frames, and keeps only the start of each.
 #[derive(Debug, Default)]
 struct Frames {
-    /// The length of the frame that comes, and its first bytes.
+    /// The current frame's length prefix and first bytes.
     head: Vec<u8>,
-    /// What is still to come of a frame whose beginning was told.
-    rest: usize,
+    /// How many bytes of the current frame have arrived, including the prefix.
+    received: usize,
 }
 
 impl Frames {
-    /// Tells the first bytes of each frame that begins in these.
-    fn take<const N: usize>(&mut self, mut bytes: &[u8], mut tell: impl FnMut([u8; N])) {
-        loop {
-            let skipped = self.rest.min(bytes.len());
-            self.rest -= skipped;
-            bytes = bytes.get(skipped..).unwrap_or_default();
-            if bytes.is_empty() {
-                return;
+    const PREFIX: usize = 4;
+    /// Enough for a request header, the longest topic name and a batch header.
+    const HEAD: usize = 1024;
+
+    /// Calls `on_frame` with the start of each frame that these bytes complete.
+    fn take(&mut self, mut bytes: &[u8], mut on_frame: impl FnMut(&[u8])) {
+        while !bytes.is_empty() {
+            let (more, rest) = bytes.split_at((self.size() - self.received).min(bytes.len()));
+            self.head.extend(more.iter().take(Self::HEAD - self.head.len()));
+            self.received += more.len();
+            bytes = rest;
+            if self.received == self.size() {
+                on_frame(self.head.get(Self::PREFIX..).unwrap_or_default());
+                *self = Self::default();
             }
-            let missing = (4 + N).saturating_sub(self.head.len()).min(bytes.len());
-            let (more, left) = bytes.split_at(missing);
-            self.head.extend(more);
-            bytes = left;
-            let (Some(length), Some(begins)) =
-                (self.head.first_chunk(), self.head.get(4..).and_then(<[u8]>::first_chunk))
-            else {
-                continue;
-            };
-            let length = usize::try_from(u32::from_be_bytes(*length)).unwrap_or(0);
-            tell(*begins);
-            self.rest = length.saturating_sub(N);
-            self.head.clear();
         }
+    }
+
+    /// The size of the current frame, or of its prefix until that has arrived.
+    fn size(&self) -> usize {
+        Self::PREFIX + self.head.first_chunk().map_or(0, |prefix| u32::from_be_bytes(*prefix) as usize)
     }
 }
 
@@ -140,12 +154,14 @@ mod tests {
         let answered = [answer(3, 6), answer(2, 70), answer(1, 0)].concat();
         for piece in [1, 3, 7, 5_000] {
             let mut conversation = Conversation::default();
-            let mut hear = |bytes: &[u8], direction| -> Vec<&'static str> {
-                bytes.chunks(piece).flat_map(|bytes| conversation.hear(bytes, direction)).collect()
+            let requests = asked.chunks(piece).flat_map(|bytes| conversation.requests(bytes));
+            assert_eq!(requests.map(|request| request.name).collect::<Vec<_>>(), ["Produce", "EndTxn"], "{piece}");
+            let mut responses = || -> Vec<&'static str> {
+                let responses = answered.chunks(piece).flat_map(|bytes| conversation.responses(bytes));
+                responses.map(|(request, _)| request.name).collect()
             };
-            assert_eq!(hear(&asked, Direction::ToServer), ["Produce", "EndTxn"], "{piece}");
-            assert_eq!(hear(&answered, Direction::ToClient), ["EndTxn", "Produce"], "{piece}");
-            assert!(hear(&answered, Direction::ToClient).is_empty(), "{piece}");
+            assert_eq!(responses(), ["EndTxn", "Produce"], "{piece}");
+            assert!(responses().is_empty(), "{piece}");
         }
     }
 

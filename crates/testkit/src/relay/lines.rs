@@ -5,6 +5,8 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use super::Says;
+
 /// How a wait for a line ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Awaited {
@@ -95,11 +97,11 @@ impl Lines {
         state.lines.get(from..).unwrap_or_default().join("\n")
     }
 
-    /// Waits for a line from the `from`th on that contains `text`.
+    /// Waits for a line from the `from`th on that [matches](Says::says) `text`.
     pub(super) fn wait_for(&self, text: &str, from: usize, limit: Duration) -> Awaited {
         let mut next = from;
         self.wait(limit, |lines| {
-            let found = lines.get(next..).unwrap_or_default().iter().find(|line| line.contains(text)).cloned();
+            let found = lines.get(next..).unwrap_or_default().iter().find(|line| line.says(text)).cloned();
             next = next.max(lines.len());
             found
         })

@@ -8,14 +8,18 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use super::Error;
 use super::http::{Answer, ask};
 use super::lines::{Awaited, Lines};
+use super::pattern::lacks_code;
+use super::{Error, Says};
 use crate::consumer::{self, Received, parse_line};
 use crate::servers::{Identity, Scratch, Signal, wait_until};
 
 /// How long a killed process may take to be gone.
 const KILL_LIMIT: Duration = Duration::from_secs(10);
+
+/// The exit code for a wrong command line.
+const USAGE: i32 = 2;
 
 /// How a process ended, and all that it wrote.
 #[derive(Clone, Debug)]
@@ -53,7 +57,7 @@ impl Ended {
         records(self.output.lines().take(lines - usize::from(self.is_torn && lines > 0)))
     }
 
-    /// Fails the test unless it ended with this code and said all of this, in its output or its log.
+    /// Fails the test unless it ended with this code and its output or its log [matches](Says::says) each pattern.
     ///
     /// # Panics
     ///
@@ -63,8 +67,13 @@ impl Ended {
         let Self { status, output, log, .. } = self;
         assert!(self.code() == Some(code), "ended with {status} instead of {code}; output:\n{output}\nlog:\n{log}");
         for word in words {
-            let is_said = output.contains(word) || log.contains(word);
+            let is_said = output.says(word) || log.says(word);
             assert!(is_said, "did not say {word:?}; output:\n{output}\nlog:\n{log}");
+        }
+        // Syntax errors of the command line have no code, and neither have the releases that record fixtures.
+        if code != USAGE && std::env::var_os("WALPOST_RECORD").is_none() {
+            let uncoded = output.lines().chain(log.lines()).find(|line| lacks_code(line));
+            assert!(uncoded.is_none(), "this message has no code: {}", uncoded.unwrap_or_default());
         }
     }
 
@@ -127,7 +136,7 @@ impl Relay {
         self.log.count()
     }
 
-    /// Waits for a line of its log that contains `text`, and returns it.
+    /// Waits for a line of its log that [matches](Says::says) `text`, and returns it.
     ///
     /// # Errors
     ///
@@ -177,7 +186,7 @@ impl Relay {
     ///
     /// As [`Relay::wait_for_log`]; it answers nowhere, or has not said where.
     pub fn http_address(&self, limit: Duration) -> Result<SocketAddr, Error> {
-        let line = self.wait_for_log("serving /metrics", limit)?;
+        let line = self.wait_for_log("/metrics … /readyz", limit)?;
         // The field is `address=…` in a text log and `"address":"…"` in a JSON log.
         let value = line.split_once("address=").or_else(|| line.split_once(r#""address":""#));
         let address = value.and_then(|(_, rest)| rest.split([' ', '"']).next()?.parse().ok());

@@ -121,7 +121,7 @@ pub(super) async fn take_offset(settings: &Settings, from: &Offsets, owner: Owne
         return Err(Ended::with_sentence(
             Exit::SlotAhead,
             format!(
-                "the slot {:?} is confirmed up to {}, beyond the stored offset {}: somebody else moved it, or the offset is an old one; nothing \
+                "[import_slot_ahead] the slot {:?} is confirmed up to {}, beyond the stored offset {}: somebody else moved it, or the offset is an old one; nothing \
                  before the slot's position can be read any more. To go on from there, run it with --checkpoint instead",
                 slot.name,
                 base.position,
@@ -132,7 +132,7 @@ pub(super) async fn take_offset(settings: &Settings, from: &Offsets, owner: Owne
     if resume.commit() > server.flushed {
         let state = StartState::Future { position: resume.commit(), flushed: server.flushed };
         let sentence = format!(
-            "the stored offset {} lies beyond the server's log, which ends at {}: the offset is that of another server, or this one was \
+            "[import_offset_beyond_wal] the stored offset {} lies beyond the server's log, which ends at {}: the offset is that of another server, or this one was \
              restored from older data; nothing was taken over",
             resume.commit(),
             server.flushed
@@ -164,13 +164,15 @@ async fn look(settings: &Settings) -> Result<(ServerState, SlotState), Ended> {
     let slot = inspect::slot_state(&sql, settings.source().slot()).await.map_err(|error| postgres_refused(&error))?;
     let server = inspect::server_state(&sql, connection).await.map_err(|error| postgres_refused(&error))?;
     let Some(slot) = slot else {
-        let sentence =
-            format!("the slot {} does not exist, so that there is nothing to take over", settings.source().slot());
+        let sentence = format!(
+            "[slot_missing] the slot {} does not exist, so that there is nothing to take over",
+            settings.source().slot()
+        );
         return Err(Ended::with_sentence(Exit::SourceRefused, sentence));
     };
     if let Some(pid) = slot.active_pid {
         let sentence = format!(
-            "the slot {:?} is in use (process {pid}): the connector still runs; stop it first, so that its last offset is stored",
+            "[slot_busy] the slot {:?} is in use (process {pid}): the connector still runs; stop it first, so that its last offset is stored",
             slot.name
         );
         return Err(Ended::with_sentence(Exit::SlotBusy, sentence));
@@ -201,14 +203,14 @@ fn read_file(path: &Path) -> Result<java::Pairs, String> {
 fn read_topic(settings: &Settings, topic: &str, servers: Option<&str>) -> Result<java::Pairs, Ended> {
     use crate::config::settings::Sink;
     let Sink::Kafka(kafka) = settings.sink() else {
-        let sentence = "the configuration names no broker whose topic could be read";
+        let sentence = "[config_conflict] the configuration names no broker whose topic could be read";
         return Err(Ended::with_sentence(Exit::Configuration, sentence));
     };
     let refused = |error: walpost_kafka::ReadError| {
         let exit = if error.is_retried() { Exit::Unreachable } else { Exit::Configuration };
         let doubt = match error {
             walpost_kafka::ReadError::Hidden { .. } => {
-                "there may be a newer offset than the one that can be seen; try again later: "
+                "[import_offset_hidden] there may be a newer offset than the one that can be seen; try again later: "
             }
             _ => "",
         };
@@ -221,7 +223,7 @@ fn read_topic(settings: &Settings, topic: &str, servers: Option<&str>) -> Result
 
 #[cfg(not(feature = "kafka"))]
 fn read_topic(_: &Settings, _: &str, _: Option<&str>) -> Result<java::Pairs, Ended> {
-    let sentence = "this walpost was built without Kafka and cannot read a topic";
+    let sentence = "[kafka_not_built_in] this walpost was built without Kafka and cannot read a topic";
     Err(Ended::with_sentence(Exit::Configuration, sentence))
 }
 

@@ -37,7 +37,7 @@ pub(super) async fn wait(
 ) -> Result<(), Error> {
     let mut open = inspect::writers(sql, tables).await?;
     if !open.is_empty() {
-        report(&format!("waiting for {}", describe(tables, &open)));
+        report(&format!("[waiting_for_writers] waiting for {}", describe(tables, &open)));
     }
     loop {
         if Instant::now() >= deadline {
@@ -63,7 +63,11 @@ fn describe(tables: &[TableName], writers: &[Writer]) -> String {
 fn timed_out(tables: &[TableName], writers: &[Writer]) -> Error {
     let error = ServerError {
         sqlstate: Some(LOCK_NOT_AVAILABLE.to_owned()),
-        message: format!("could not get a lock within {} s because of {}", LIMIT.as_secs(), describe(tables, writers)),
+        message: format!(
+            "[writers_timeout] could not get a lock within {} s because of {}",
+            LIMIT.as_secs(),
+            describe(tables, writers)
+        ),
         detail: None,
         hint: Some("the publication is unchanged; end those transactions or pause the writers, then retry".to_owned()),
     };

@@ -177,7 +177,7 @@ impl<'a> Filling<'a> {
         let endpoint = self.found.sql.endpoint();
         let slot =
             NewSlot::create(source.connection(), endpoint, source.slot(), for_standbys).await.map_err(refused)?;
-        tracing::info!(position = %slot.consistent, since = self.since.to_rfc3339(), "the slot is made anew; publishing the rows of the gap");
+        tracing::info!(code = "fill_started", position = %slot.consistent, since = self.since.to_rfc3339(), "the slot is made anew; publishing the rows of the gap");
         if !parked.is_empty() {
             self.meet_letters(&slot).await?;
         }
@@ -229,7 +229,7 @@ impl<'a> Filling<'a> {
         let slot = inspect::slot_state(&self.found.sql, source.slot()).await.map_err(refused)?;
         if slot.is_none_or(|slot| slot.confirmed != Some(consistent) || slot.lost.is_some()) {
             let sentence = format!(
-                "the slot \"{}\" that was made at {consistent} was moved, lost or dropped meanwhile; run this again",
+                "[fill_slot_moved] the slot \"{}\" that was made at {consistent} was moved, lost or dropped meanwhile; run this again",
                 source.slot()
             );
             return Err(Ended::with_sentence(Exit::SlotAhead, sentence));
@@ -285,7 +285,7 @@ impl<'a> Filling<'a> {
                 );
                 return Err(Ended::with_sentence(Exit::BadRow, sentence));
             }
-            tracing::error!(reason, "a row is passed over");
+            tracing::error!(code = "fill_row_skipped", reason, "a row is passed over");
             self.skipped.insert(identity);
             self.reset().await?;
             let first = end.first_owed.unwrap_or(identity);
@@ -432,7 +432,7 @@ fn unknown(why: former::Unknown) -> Ended {
 
 fn stopped(count: u64) -> String {
     format!(
-        "stopped after {}; the checkpoint has not moved; run this again: what was published is published again",
+        "[fill_interrupted] stopped after {}; the checkpoint has not moved; run this again: what was published is published again",
         rows(i64::try_from(count).unwrap_or(i64::MAX))
     )
 }
@@ -467,7 +467,7 @@ impl Checkpoints for Progress {
 
     async fn save(&mut self, checkpoint: &Checkpoint) -> Result<(), Infallible> {
         if let Some(time) = checkpoint.commit_time {
-            tracing::info!(until = time.to_rfc3339(), "filling");
+            tracing::info!(code = "fill_progress", until = time.to_rfc3339(), "filling");
         }
         Ok(())
     }

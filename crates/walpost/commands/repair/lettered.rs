@@ -24,7 +24,7 @@ pub(super) async fn prospect(settings: &Settings) -> Result<Option<String>, Ende
     }
     let count = Desk::open(settings).await?.count(&filter()).await?;
     Ok((count > 0).then(|| {
-        format!("rows of {count} dead letters that are open or were dropped are passed over, where they lie in the gap; walpost dlq list shows them")
+        format!("[fill_skips_dead_letters] rows of {count} dead letters that are open or were dropped are passed over, where they lie in the gap; walpost dlq list shows them")
     }))
 }
 
@@ -37,7 +37,7 @@ pub(super) async fn rows(settings: &Settings) -> Result<LetteredRows, Ended> {
     let mut desk = Desk::open(settings).await?;
     if let Some(letter) = desk.unreadable().first() {
         let sentence = format!(
-            "dead letter {} cannot be read, so nobody knows which row is to be passed over for it: {}; to give it up, run: walpost dlq drop --id {} --yes",
+            "[dlq_entry_unreadable] dead letter {} cannot be read, so nobody knows which row is to be passed over for it: {}; to give it up, run: walpost dlq drop --id {} --yes",
             letter.id, letter.reason, letter.id
         );
         return Err(Ended::with_sentence(Exit::CheckpointRefused, sentence));

@@ -50,8 +50,12 @@ impl Candidate<'_> {
         let reordered = self.reordered_rows(sql, since).await?;
         let cause = match (updates, reordered) {
             (0, 0) => return Ok(Choice::Commit),
-            (0, _) => format!("rows of {name} appear to have been updated ({reordered} out of order within their key)"),
-            _ => format!("rows of {name} have been updated ({updates} since the statistics were reset)"),
+            (0, _) => format!(
+                "[fill_rows_updated] rows of {name} appear to have been updated ({reordered} out of order within their key)"
+            ),
+            _ => format!(
+                "[fill_rows_updated] rows of {name} have been updated ({updates} since the statistics were reset)"
+            ),
         };
         let cause = format!("{cause}, and the commit time of an updated row is that of its update");
         if let Some(time) = self.configured {

@@ -63,7 +63,7 @@ impl Survey {
         }
         if let Some((asked, settled)) = fill.since.zip(settled(found)).filter(|_| survey.since != fill.since) {
             survey.notes.push(format!(
-                "the rows begin before {}, for by the checkpoint all is owed since {} less the margin, and what the slot keeps goes with it; to have your time count all the same, run first: walpost checkpoint forget",
+                "[fill_older_rows] the rows begin before {}, for by the checkpoint all is owed since {} less the margin, and what the slot keeps goes with it; to have your time count all the same, run first: walpost checkpoint forget",
                 asked.to_rfc3339(),
                 settled.to_rfc3339()
             ));
@@ -131,7 +131,7 @@ impl Survey {
         let mut tally = repair::tally(&found.sql, &surveyed.table, id, since).await?;
         if surveyed.table.time == Time::Commit && tally.unknown > 0 && tally.older == 0 && !tracked.reaches(since) {
             let unknown = format!(
-                "the server does not know when {} of {name} were committed: track_commit_timestamp was not on for the whole of the gap",
+                "[fill_commit_times_unknown] the server does not know when {} of {name} were committed: track_commit_timestamp was not on for the whole of the gap",
                 rows(tally.unknown)
             );
             let Some(time) = fallback.clone() else {
@@ -174,7 +174,7 @@ impl Survey {
     fn note_left_out(&mut self, name: &TableName, count: i64) {
         if count > 0 {
             self.note_order(format!(
-                "the fill leaves out {} of {name} with a commit in the gap and a timestamp before it; that is correct \
+                "[fill_rows_left_out] the fill leaves out {} of {name} with a commit in the gap and a timestamp before it; that is correct \
                  for old rows that were updated; if new rows can have such timestamps, add an earlier --since TIME",
                 rows(count)
             ));
@@ -187,21 +187,21 @@ impl Survey {
         let there = repair::outbox(&found.sql, name).await?;
         let may_use_schema = repair::may_use_schema(&found.sql, &name.schema).await?;
         let obstacle = match &there {
-            None => format!("the outbox table {name} does not exist"),
+            None => format!("[outbox_table_missing] the outbox table {name} does not exist"),
             Some(_) if !may_use_schema => format!(
-                "the role \"{role}\" may not use the schema of {name}; \
+                "[outbox_select_denied] the role \"{role}\" may not use the schema of {name}; \
                  run GRANT USAGE ON SCHEMA {} TO {grantee}; GRANT SELECT ON {name} TO {grantee}",
                 quote_identifier(&name.schema),
                 grantee = quote_identifier(role)
             ),
             Some(there) if !there.may_be_read => {
                 format!(
-                    "the role \"{role}\" may not read {name}; run GRANT SELECT ON {name} TO {}",
+                    "[outbox_select_denied] the role \"{role}\" may not read {name}; run GRANT SELECT ON {name} TO {}",
                     quote_identifier(role)
                 )
             }
             Some(there) if there.hides_rows => format!(
-                "row-level security hides rows of {name} from the role \"{role}\"; let the table's owner run this, or a role with BYPASSRLS"
+                "[fill_row_security] row-level security hides rows of {name} from the role \"{role}\"; let the table's owner run this, or a role with BYPASSRLS"
             ),
             Some(_) => return Ok(there),
         };
@@ -215,17 +215,17 @@ impl Survey {
         match &table.time {
             Time::Column(column) => {
                 self.notes.push(format!(
-                    "the rows of {name} are taken by their column \"{column}\": a transaction that took longer than the margin between that time and its commit is missed, the column's order is theirs, and its time is the records'"
+                    "[fill_ordered_by_column] the rows of {name} are taken by their column \"{column}\": a transaction that took longer than the margin between that time and its commit is missed, the column's order is theirs, and its time is the records'"
                 ));
                 if tally.unknown > 0 {
                     self.obstacles.push(format!(
-                        "{} of {name} have no time in \"{column}\"; name another with --by COLUMN",
+                        "[fill_time_null] {} of {name} have no time in \"{column}\"; name another with --by COLUMN",
                         rows(tally.unknown)
                     ));
                 }
             }
             Time::Commit if tally.unknown > 0 => self.notes.push(format!(
-                "{} of {name} were committed before the server kept the times of commits, and so before the gap",
+                "[fill_commit_times_unknown] {} of {name} were committed before the server kept the times of commits, and so before the gap",
                 rows(tally.unknown)
             )),
             Time::Commit => {}
@@ -236,17 +236,19 @@ impl Survey {
                 Time::Column(_) => "may change places with rows of the same time unless the table has a serial column",
             };
             self.notes.push(format!(
-                "{} updates of {name} were counted: a row that was updated {effect}, and is published as it is now",
+                "[fill_rows_updated] {} updates of {name} were counted: a row that was updated {effect}, and is published as it is now",
                 changes.updates
             ));
         }
         let (older, all) = (tally.older + tally.unknown, tally.older + tally.unknown + tally.rows);
         if changes.deletes > 0 {
-            self.doubts
-                .push(format!("rows of {name} are deleted ({} since the statistics were reset)", changes.deletes));
+            self.doubts.push(format!(
+                "[fill_rows_deleted] rows of {name} are deleted ({} since the statistics were reset)",
+                changes.deletes
+            ));
         } else if older == 0 && changes.inserts != all {
             self.doubts.push(format!(
-                "{name} holds no row from before the gap, and the statistics do not show that all {} were kept",
+                "[fill_rows_maybe_deleted] {name} holds no row from before the gap, and the statistics do not show that all {} were kept",
                 if changes.inserts > all {
                     format!("of the {} that were inserted", changes.inserts)
                 } else {
@@ -282,12 +284,12 @@ fn time_of(
     match (by, tracked, fallback) {
         (Some(Ok(time)), _, _) => Ok(time),
         (Some(Err(by)), _, _) => Err(format!(
-            "{name} has no column \"{by}\" of type timestamp or timestamptz; name another with --by COLUMN"
+            "[fill_time_column_invalid] {name} has no column \"{by}\" of type timestamp or timestamptz; name another with --by COLUMN"
         )),
         (None, TracksCommits::Since(_), _) => Ok(Time::Commit),
         (None, TracksCommits::No, Some(time)) => Ok(time.clone()),
         (None, TracksCommits::No, None) => Err(format!(
-            "nothing tells when the rows of {name} were committed: track_commit_timestamp is off; name the column that tells when a row was made with --by COLUMN"
+            "[fill_time_column_needed] nothing tells when the rows of {name} were committed: track_commit_timestamp is off; name the column that tells when a row was made with --by COLUMN"
         )),
     }
 }
@@ -351,19 +353,23 @@ fn settled(found: &Found) -> Option<Timestamp> {
 fn no_beginning(found: &Found) -> &'static str {
     match &found.state {
         StartState::Resume { .. } | StartState::ResumePromoted { .. } => {
-            "nothing is missing as far as slot and checkpoint tell, so it has to be said since when rows are to be published again"
+            "[fill_no_gap] nothing is missing as far as slot and checkpoint tell, so it has to be said since when rows are to be published again"
         }
         StartState::Promoted { .. } => {
-            "the checkpoint's time is that of the former primary; since the promotion this server has had rows of its own, so it has to be said when that was"
+            "[fill_since_needed] the checkpoint's time is that of the former primary; since the promotion this server has had rows of its own, so it has to be said when that was"
         }
         StartState::Future { .. }
         | StartState::TimelineBehind { .. }
         | StartState::OtherSystem { .. }
         | StartState::OtherCheckpoint { .. } => {
-            "the checkpoint's time is that of another history, so it has to be said when this server's began"
+            "[fill_since_needed] the checkpoint's time is that of another history, so it has to be said when this server's began"
         }
-        _ if found.stored.is_none() => "there is no checkpoint, so it is not known when the gap begins",
-        _ => "the checkpoint does not say when its last row was committed, for none was settled yet",
+        _ if found.stored.is_none() => {
+            "[fill_since_needed] there is no checkpoint, so it is not known when the gap begins"
+        }
+        _ => {
+            "[fill_since_needed] the checkpoint does not say when its last row was committed, for none was settled yet"
+        }
     }
 }
 

@@ -57,16 +57,16 @@ pub(super) fn ways_out(found: &Found, survey: &Survey, fill: &Fill) -> Vec<WayOu
 
 /// What it comes to when the relay goes on from where the slot stands.
 pub(super) fn adopting(found: &Found) -> Result<String, Vec<String>> {
-    let Some(slot) = &found.slot else { return Err(vec!["there is no slot".to_owned()]) };
+    let Some(slot) = &found.slot else { return Err(vec!["[slot_missing] there is no slot".to_owned()]) };
     if let Some(reason) = &slot.lost {
-        return Err(vec![format!("the server has invalidated the slot ({reason})")]);
+        return Err(vec![format!("[slot_lost] the server has invalidated the slot ({reason})")]);
     }
     let Some(confirmed) = slot.confirmed.filter(|position| position.is_valid()) else {
-        return Err(vec!["the slot has no confirmed position".to_owned()]);
+        return Err(vec!["[slot_unfinished] the slot has no confirmed position".to_owned()]);
     };
     if confirmed > found.server.flushed {
         return Err(vec![format!(
-            "the slot's {confirmed} lies beyond the server's log, which ends at {}",
+            "[position_beyond_wal] the slot's {confirmed} lies beyond the server's log, which ends at {}",
             found.server.flushed
         )]);
     }
@@ -140,11 +140,10 @@ pub(super) fn filling(found: &Found, survey: &Survey, fill: &Fill) -> Result<Str
 }
 
 /// Why a slot alone is not enough.
-const NO_STORE: &str = "checkpoint.store = \"slot\" keeps nothing by which a fill that was broken off is told from one that is done; set checkpoint.store to postgres or file, and run walpost repair --fill with --since TIME";
+const NO_STORE: &str = "[checkpoint_store_is_slot] checkpoint.store = \"slot\" keeps nothing by which a fill that was broken off is told from one that is done; set checkpoint.store to postgres or file, and run walpost repair --fill with --since TIME";
 
 /// Why the row cannot be written.
-const NO_TABLE: &str =
-    "the table walpost.checkpoint does not exist; run walpost init first, then walpost repair --fill with --since TIME";
+const NO_TABLE: &str = "[checkpoint_table_missing] the table walpost.checkpoint does not exist; run walpost init first, then walpost repair --fill with --since TIME";
 
 fn written(survey: &Survey) -> String {
     survey.since.map_or_else(|| "the beginning".to_owned(), |since| since.to_rfc3339())

@@ -73,7 +73,7 @@ impl Letters {
         match self {
             Self::NoTable => None,
             Self::Lying(summary) => flood(summary, settings.dead_letter().policy().flood_limit),
-            Self::Unread(reason) => Some(format!("the dead letters cannot be read: {reason}")),
+            Self::Unread(reason) => Some(format!("[dlq_unreadable] the dead letters cannot be read: {reason}")),
         }
     }
 
@@ -124,7 +124,7 @@ fn flood(summary: &Summary, limit: u64) -> Option<String> {
     let is_full = u64::try_from(summary.roots).is_ok_and(|roots| roots >= limit);
     is_full.then(|| {
         format!(
-            "{} dead letters lie there for a reason of their own and dead_letter.flood_limit is {limit}: the stream is held in front of the next row that \
+            "[dlq_flood_limit] {} dead letters lie there for a reason of their own and dead_letter.flood_limit is {limit}: the stream is held in front of the next row that \
              cannot be published; look at them with `walpost dlq list` and replay or drop them, or raise dead_letter.flood_limit",
             summary.roots
         )

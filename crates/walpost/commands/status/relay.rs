@@ -41,7 +41,7 @@ impl Answer {
         match self {
             Self::Said { reasons, .. } => reasons.clone(),
             Self::Mute { address } => vec![format!(
-                "the process that listens at {address} does not answer within {} s: it is frozen or stuck; if it is the relay, start it again",
+                "[relay_unresponsive] the process that listens at {address} does not answer within {} s: it is frozen or stuck; if it is the relay, start it again",
                 TIMEOUT.as_secs()
             )],
             Self::NotAsked | Self::None { .. } | Self::Other { .. } => Vec::new(),

@@ -95,7 +95,7 @@ impl Conversion<'_> {
             return None;
         }
         if typed.is_empty() {
-            let reason = "there is none; write [[outbox]] with table = \"public.outbox\" under it";
+            let reason = "[config_missing_key] there is none; write [[outbox]] with table = \"public.outbox\" under it";
             self.findings.fault("outbox", None, reason);
             return None;
         }
@@ -120,7 +120,11 @@ impl Conversion<'_> {
         let field = &outbox.table;
         let Some(text) = &field.value else {
             if !self.findings.is_at_fault(&field.key) {
-                self.findings.fault(&field.key, outbox.place, "it is missing; write table = \"public.outbox\"");
+                self.findings.fault(
+                    &field.key,
+                    outbox.place,
+                    "[config_missing_key] it is missing; write table = \"public.outbox\"",
+                );
             }
             return None;
         };
@@ -132,10 +136,16 @@ impl Conversion<'_> {
             }
         };
         if !parsed.has_schema {
-            self.warn(field, format!("no schema is given, so {} is meant; write it out", parsed.name));
+            self.warn(
+                field,
+                format!("[config_schema_assumed] no schema is given, so {} is meant; write it out", parsed.name),
+            );
         }
         if seen.contains(&parsed.name) {
-            self.fault(field, format!("{} is configured twice; a table has one router: delete one", parsed.name));
+            self.fault(
+                field,
+                format!("[config_duplicate] {} is configured twice; a table has one router: delete one", parsed.name),
+            );
             return None;
         }
         seen.push(parsed.name.clone());
@@ -147,13 +157,16 @@ impl Conversion<'_> {
             // What was typed for it has been judged.
             None if self.findings.is_at_fault(&sink.r#type.key) || self.findings.is_at_fault("sink") => None,
             None => {
-                let reason = "it is missing; write type = \"kafka\" under [sink]; \"stdout\" and \"null\" are for trying and measuring";
+                let reason = "[config_missing_key] it is missing; write type = \"kafka\" under [sink]; \"stdout\" and \"null\" are for trying and measuring";
                 self.findings.fault(&sink.r#type.key, sink.place, reason);
                 None
             }
             Some(SinkKind::Kafka) => self.kafka(sink, limits).map(Sink::Kafka),
             Some(kind) if sink.kafka.is_typed() => {
-                let reason = format!("the sink is {:?}; delete this section, or write type = \"kafka\"", kind.word());
+                let reason = format!(
+                    "[config_conflict] the sink is {:?}; delete this section, or write type = \"kafka\"",
+                    kind.word()
+                );
                 self.fault(&sink.kafka, reason);
                 None
             }
@@ -190,7 +203,7 @@ impl Conversion<'_> {
         if bytes == 0 {
             self.fault(
                 &limits.in_flight_bytes,
-                "nothing could ever be sent; write at least 1, and \"16MiB\" if in doubt",
+                "[config_out_of_range] nothing could ever be sent; write at least 1, and \"16MiB\" if in doubt",
             );
             return None;
         }
@@ -209,7 +222,9 @@ impl Conversion<'_> {
             let field = if retry.max_ms.is_typed() { &retry.max_ms } else { &retry.initial_ms };
             self.fault(
                 field,
-                format!("the first wait ({initial} ms) is longer than the longest ({max} ms); swap them"),
+                format!(
+                    "[config_conflict] the first wait ({initial} ms) is longer than the longest ({max} ms); swap them"
+                ),
             );
             return None;
         }
@@ -255,13 +270,16 @@ impl Conversion<'_> {
         if (least..=most).contains(&millis) {
             return Some(field.value.into());
         }
-        self.fault(field, format!("{millis} is out of range; write {least} to {most} milliseconds"));
+        self.fault(
+            field,
+            format!("[config_out_of_range] {millis} is out of range; write {least} to {most} milliseconds"),
+        );
         None
     }
 
     fn at_least_one(&mut self, field: &Field<u64>) -> Option<u64> {
         if field.value == 0 {
-            self.fault(field, "it has to be at least 1");
+            self.fault(field, "[config_out_of_range] it has to be at least 1");
             return None;
         }
         Some(field.value)

@@ -128,8 +128,9 @@ fn to_decide(mut faults: Vec<Sentence>, pairs: &[(&str, &str)]) -> Vec<Sentence>
     for Sentence { key, reason } in &mut faults {
         let pair = pairs.iter().find(|(name, _)| key.as_deref() == Some(name));
         if let Some(option) = key.as_deref().and_then(|key| key.strip_prefix(options::DECIDE_PREFIX)) {
-            *reason =
-                format!("{option} could not be imported as it is; follow its DECIDE comment, then delete this line");
+            *reason = format!(
+                "[config_import_undecided] {option} could not be imported as it is; follow its DECIDE comment, then delete this line"
+            );
         } else if let Some(entry) = pair.and_then(|(name, value)| options::to_decide(name, value)) {
             *reason = format!(
                 "this is an option of Debezium's that cannot be had: {} Decide what consumers are to get without it, and delete this line",
@@ -187,7 +188,8 @@ pub(super) fn longest_group(_: Option<&super::Store>) -> Option<u64> {
 /// There is no producer.
 #[cfg(not(feature = "kafka"))]
 pub(super) fn kafka<'a>(_: impl Iterator<Item = (&'a str, &'a str)>, _: usize, _: usize) -> Judgement<KafkaSettings> {
-    let reason = "this walpost was built without Kafka; take one that was built with the feature `kafka`";
+    let reason =
+        "[kafka_not_built_in] this walpost was built without Kafka; take one that was built with the feature `kafka`";
     Err(vec![Sentence::about_all(reason)])
 }
 

@@ -48,5 +48,8 @@ pub(super) fn of_kafka(section: &Field<Properties<true>>, around: &dyn Surroundi
 }
 
 fn unreadable(path: &Path, cause: &io::Error) -> String {
-    format!("{} cannot be read ({cause}); create it, or let this user read it", crate::input::shown(path))
+    format!(
+        "[config_file_unreadable] {} cannot be read ({cause}); create it, or let this user read it",
+        crate::input::shown(path)
+    )
 }

@@ -8,6 +8,8 @@ use walpost_core::lsn::Lsn;
 use walpost_core::session::{Counters, View};
 use walpost_core::time::Timestamp;
 
+use walpost_testkit::relay::Says;
+
 use super::*;
 use crate::driver::Clock;
 use crate::observe::behind::behind;
@@ -92,13 +94,13 @@ const CASES: &[Case] = &[
         |s| (s.phase, s.link, s.down_since) = (Phase::Reconnecting("connection refused".into()), None, at(93)),
         true,
         "reconnecting",
-        &["down for 7 s and is made anew: connection refused"],
+        &["[reconnecting] … 7 s … connection refused"],
     ),
     ("stopping", |s| link(s).view.is_stopping = true, true, "stopping", &["ends"]),
     ("stopped", |s| (s.phase, s.link) = (Phase::Stopping, None), true, "stopping", &["ends"]),
-    ("the thread is stuck", |s| s.beat_at = at(89), false, "streaming", &["not turned for 11 s"]),
+    ("the thread is stuck", |s| s.beat_at = at(89), false, "streaming", &["[process_stuck] … 11 s"]),
     ("the thread was busy", |s| s.beat_at = at(91), true, "streaming", &[]),
-    ("the driver is stuck", |s| s.turned_at = at(80), false, "streaming", &["driver has not turned for 20 s"]),
+    ("the driver is stuck", |s| s.turned_at = at(80), false, "streaming", &["[process_stuck] … 20 s"]),
     (
         "no driver turns between sessions",
         |s| (s.turned_at, s.phase, s.link) = (at(0), Phase::Reconnecting("away".into()), None),
@@ -114,17 +116,17 @@ const CASES: &[Case] = &[
         },
         true,
         "holding",
-        &["for 2 s (route): topic \"a\" is missing"],
+        &["[rows_held] … 2 s … route … topic \"a\" is missing"],
     ),
     (
         "held by dead letters",
         |s| {
-            link(s).view.trouble = Some(Failure::new(Class::Row, "100 dead letters lie there"));
+            link(s).view.trouble = Some(Failure::new(Class::Row, "100 dead letters"));
             link(s).held_since = Some(at(98));
         },
         true,
         "holding",
-        &["for 2 s (row): 100 dead letters lie there"],
+        &["[rows_held] … 2 s … row … 100 dead letters"],
     ),
     (
         "the sink is silent",
@@ -134,7 +136,7 @@ const CASES: &[Case] = &[
         },
         true,
         "streaming",
-        &["not acknowledged anything for 12 s, and 3 records"],
+        &["[sink_stalled] … 12 s … 3"],
     ),
     (
         "a recent outage explains a stall",
@@ -153,7 +155,7 @@ const CASES: &[Case] = &[
         |s| s.sink_away = Some(("refused".into(), at(90))),
         true,
         "streaming",
-        &["the sink has been away for 10 s: refused"],
+        &["[sink_unreachable] … 10 s … refused"],
     ),
     ("nothing is owed by a silent sink", |s| link(s).acknowledged_at = at(0), true, "streaming", &[]),
     ("a checkpoint is due", |s| link(s).checkpoint_due_since = Some(at(95)), true, "streaming", &[]),
@@ -164,7 +166,7 @@ const CASES: &[Case] = &[
         |s| link(s).letters_due_since = Some(at(88)),
         true,
         "streaming",
-        &["dead letters has not answered for 12 s"],
+        &["[dlq_writer_stalled] … 12 s"],
     ),
     ("marks are looked for", |s| s.marks_unread = Some((None, at(95))), true, "streaming", &[]),
     (
@@ -172,18 +174,24 @@ const CASES: &[Case] = &[
         |s| s.marks_unread = Some((Some("there is no table".into()), at(89))),
         true,
         "streaming",
-        &["marked dead letters cannot be read, for 11 s now: there is no table"],
+        &["[dlq_requests_unreadable] … 11 s … there is no table"],
     ),
     (
         "a look for marks is not answered",
         |s| s.marks_unread = Some((None, at(89))),
         true,
         "streaming",
-        &["marked dead letters cannot be read, for 11 s now: whoever keeps them has not answered"],
+        &["[dlq_requests_unreadable] … 11 s"],
     ),
-    ("no description comes", |s| link(s).undescribed_since = Some(at(85)), true, "streaming", &["describes an outbox"]),
+    (
+        "no description comes",
+        |s| link(s).undescribed_since = Some(at(85)),
+        true,
+        "streaming",
+        &["[outbox_describe_failed]"],
+    ),
     ("the server is quiet", |s| link(s).view.heard_at = at(81), true, "streaming", &[]),
-    ("the server is silent", |s| link(s).view.heard_at = at(79), true, "streaming", &["said nothing for 21 s"]),
+    ("the server is silent", |s| link(s).view.heard_at = at(79), true, "streaming", &["[postgres_silent] … 21 s"]),
     (
         "we do not listen",
         |s| (link(s).view.heard_at, link(s).view.wants_frames) = (at(0), false),
@@ -199,7 +207,7 @@ const CASES: &[Case] = &[
         },
         true,
         "streaming",
-        &["WAL behind 0/3E8 since 20 s, and nothing of it has come for 30 s"],
+        &["[wal_not_sent] … 0/3E8 … 20 s … 30 s"],
     ),
     ("the server sends", |s| s.server.horizon.see(at(80), Lsn::new(5000), None), true, "streaming", &[]),
     (
@@ -223,7 +231,7 @@ fn each_way_to_stand_is_judged_with_a_reason() {
         assert_eq!((health.is_live(), health.state), (*is_live, *state), "{name}: {health:?}");
         assert_eq!(health.unready.len(), words.len(), "{name}: {health:?}");
         for (reason, word) in health.unready.iter().zip(*words) {
-            assert!(reason.contains(word), "{name}: {reason}");
+            assert!(reason.says(word), "{name}: {reason}");
         }
     }
 }

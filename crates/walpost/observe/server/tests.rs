@@ -7,6 +7,8 @@ use walpost_postgres::{ConnectionSettings, Endpoint, SlotName};
 use walpost_testkit::exposition::Page;
 use walpost_testkit::relay::ask;
 
+use walpost_testkit::relay::Says;
+
 use super::*;
 use crate::driver::Clock;
 use crate::observe::health::Limits;
@@ -77,8 +79,8 @@ fn a_loop_that_is_blocked_is_seen_not_to_live() {
         answer
     });
     assert_eq!(blocked.status, 503);
-    assert!(blocked.body.contains("the loop has not turned for 2 s"), "{blocked:?}");
-    assert!(ask(address, "GET", "/readyz").unwrap().body.contains("the loop has not turned"));
+    assert!(blocked.body.says("[process_stuck] … 2 s"), "{blocked:?}");
+    assert!(ask(address, "GET", "/readyz").unwrap().body.contains("[process_stuck]"));
 }
 
 #[test]

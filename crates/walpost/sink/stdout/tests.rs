@@ -135,7 +135,7 @@ async fn a_closed_pipe_fails_what_is_out_and_what_comes_after() {
         panic!("the record was not failed");
     };
     assert_eq!(failure.class, Class::Configuration);
-    assert!(failure.reason.contains("closed by whoever read it"), "{failure}");
+    assert!(failure.reason.contains("[output_closed]"), "{failure}");
     let refusal = sink.publish(Ticket(1), &record()).unwrap_err();
     assert_eq!(refusal, Refusal::Failed(failure.clone()));
     assert_eq!(sink.reset().await, Err(failure.clone()));

@@ -7,6 +7,8 @@ use walpost_core::poison::RowFault;
 use walpost_core::position::Timeline;
 use walpost_postgres::error::{Phase, ServerError};
 
+use walpost_testkit::relay::Says;
+
 use super::*;
 
 const NOTHING_LEFT: Rest = Rest { unsettled: 0, unsaved: 0, is_cut: false };
@@ -74,6 +76,7 @@ fn aborted(class: DeliveryClass) -> Trouble {
 
 #[test]
 fn what_ends_an_attempt_leads_to_a_new_one_to_waiting_or_to_a_code_of_its_own() {
+    const FILE: &str = "[checkpoint_file_failed]";
     let slot = || "orders".to_owned();
     let finding = Finding::error("outbox", "unpublished", "run: walpost init");
     let renamed = Finding::error("name", "letters of another name", "write name = \"former\"");
@@ -81,51 +84,46 @@ fn what_ends_an_attempt_leads_to_a_new_one_to_waiting_or_to_a_code_of_its_own() 
     let cases = [
         ("told to stop before", Trouble::StoppedBefore(NOTHING_LEFT), "0", ""),
         ("told to stop", ended(Cause::Stopped), "0", ""),
-        ("moved", Trouble::Moved, "again", "moved"),
-        ("busy", Trouble::Start(busy(false)), "stand by", "is read by process 7"),
-        ("in creation", Trouble::Start(busy(true)), "stand by", "is being created by process 7"),
-        (
-            "busy with ourselves",
-            Trouble::Lingering(busy(false)),
-            "linger",
-            "process 7 of the server, which is our own last connection",
-        ),
+        ("moved", Trouble::Moved, "again", "[checkpoint_moved]"),
+        ("busy", Trouble::Start(busy(false)), "stand by", "[slot_busy] … 7"),
+        ("in creation", Trouble::Start(busy(true)), "stand by", "[slot_being_created] … 7"),
+        ("busy with ourselves", Trouble::Lingering(busy(false)), "linger", "[slot_held_by_own_connection]"),
         ("fresh", Trouble::Start(StartState::Fresh { slot: slot() }), "20", "walpost init"),
         ("a standby at the start", Trouble::Start(StartState::InRecovery), "35", "standby"),
         ("a standby in a failover", Trouble::NoPrimary(StartState::InRecovery), "again", "standby"),
         ("unpublished", Trouble::Unpublished(finding), "4", "walpost init"),
         ("renamed", Trouble::FormerLetters(renamed), "11", "write name"),
-        ("misfits", Trouble::Misfit(misfits.into()), "4", "2 faults"),
+        ("misfits", Trouble::Misfit(misfits.into()), "4", "[outbox_unroutable] … 2"),
         ("starting up", Trouble::Postgres(refused("57P03")), "again", "57P03"),
-        ("cut", lost(PostgresError::Ended), "again", "ended"),
+        ("cut", lost(PostgresError::Ended), "again", "[postgres_stream_ended]"),
         ("no such right", Trouble::Postgres(refused("42501")), "4", "walpost check"),
         ("unheard of", lost(refused("XX000")), "again", "XX000"),
-        ("held", Trouble::Checkpoint(checkpoint::Error::Locked { path: "c".into() }.into()), "stand by", "in use"),
+        (
+            "held",
+            Trouble::Checkpoint(checkpoint::Error::Locked { path: "c".into() }.into()),
+            "stand by",
+            "[checkpoint_file_locked]",
+        ),
         ("too new", Trouble::Checkpoint(checkpoint::Error::NewerFormat { found: 9 }.into()), "11", "format 9"),
         ("damaged", Trouble::Checkpoint(file_damaged().into()), "11", "walpost checkpoint adopt-slot"),
-        ("read-only", Trouble::Checkpoint(file_refused(ErrorKind::ReadOnlyFilesystem).into()), "11", "mount it"),
-        ("a full disk", Trouble::Checkpoint(file_refused(ErrorKind::StorageFull).into()), "again", "cannot be written"),
-        (
-            "a disk that went",
-            Trouble::StoreAway(file_refused(ErrorKind::NotFound).into()),
-            "again",
-            "cannot be written",
-        ),
+        ("read-only", Trouble::Checkpoint(file_refused(ErrorKind::ReadOnlyFilesystem).into()), "11", "checkpoint.path"),
+        ("a full disk", Trouble::Checkpoint(file_refused(ErrorKind::StorageFull).into()), "again", FILE),
+        ("a disk that went", Trouble::StoreAway(file_refused(ErrorKind::NotFound).into()), "again", FILE),
         (
             "a checkpoint that is gone",
             Trouble::CheckpointGone { place: "topic c".to_owned(), confirmed: Lsn::new(0x10) },
             "11",
-            "gone from topic c, and an older one is there: the topic was made anew, and somebody wrote one since; nothing is lost",
+            "[checkpoint_removed] … topic c … 0/10",
         ),
         ("no right to the row", Trouble::Checkpoint(row_refused("42501").into()), "4", "walpost check"),
-        ("given up", ended(Cause::SourceLost), "again", "given up"),
+        ("given up", ended(Cause::SourceLost), "again", "[postgres_stream_ended]"),
         ("silent", ended(Cause::Silent), "again", "wal_sender_timeout"),
-        ("unreadable", ended(Cause::Broken(SessionError::NotReady)), "again", "had not asked"),
+        ("unreadable", ended(Cause::Broken(SessionError::NotReady)), "again", "[unexpected]"),
         (
             "a bad row",
             ended(Cause::Broken(bad_row())),
             "7",
-            "(id 7, commit 0/10, insert 4 of its transaction): it is bad; if the configuration",
+            "[row_unpublishable] … 7 … 0/10 … 4 … it is bad … pg_replication_slot_advance",
         ),
         ("a row for no broker", undelivered(DeliveryClass::Row), "7", "commit 0/10, insert 4"),
         ("a wrong password", undelivered(DeliveryClass::Configuration), "6", "too large"),
@@ -137,7 +135,7 @@ fn what_ends_an_attempt_leads_to_a_new_one_to_waiting_or_to_a_code_of_its_own() 
     for (what, trouble, decision, words) in cases {
         let (decided, said) = decided(trouble);
         assert_eq!(decided, decision, "{what}: {said}");
-        assert!(said.contains(words), "{what}: {said}");
+        assert!(said.says(words), "{what}: {said}");
         assert!(!said.contains("error:"), "the log says itself that it is one: {said}");
     }
 }
@@ -147,14 +145,15 @@ fn a_transaction_that_the_server_cannot_send_ends_the_relay_with_where_it_is_and
     let trouble = |commit| Trouble::Undecodable { error: refused("22012"), received: Lsn::new(0x20), commit };
     let advance = "SELECT pg_replication_slot_advance('orders', ";
     for (commit, place, way) in [
-        (Some(Lsn::new(0x30)), "the transaction that committed at 0/30", format!("{advance}'0/30'::pg_lsn + 1)")),
-        (None, "a transaction that committed behind 0/20", format!("{advance}'LSN')")),
+        (Some(Lsn::new(0x30)), "0/30", format!("{advance}'0/30'::pg_lsn + 1)")),
+        (None, "0/20", format!("{advance}'LSN')")),
     ] {
         let (code, said) = decided(trouble(commit));
         assert_eq!(code, "4", "{said}");
-        let words = ["no [SQLSTATE 22012]", place, "nothing is lost", "walpost repair --fill --since TIME", &way];
-        assert!(words.iter().all(|word| said.contains(word)), "{said}");
-        assert!(said.contains("then walpost checkpoint adopt-slot"), "{said}");
+        let words =
+            ["no [SQLSTATE 22012]", place, "[transaction_undecodable]", "walpost repair --fill --since TIME", &way];
+        assert!(words.iter().all(|word| said.says(word)), "{said}");
+        assert!(said.contains("walpost checkpoint adopt-slot"), "{said}");
         assert_eq!(said.contains("pg_copy_logical_replication_slot('orders'"), commit.is_none(), "{said}");
         assert!(!decided_with(trouble(commit), false).1.contains("adopt-slot"), "{said}");
     }
@@ -211,7 +210,7 @@ fn a_stop_is_clean_only_when_the_next_start_publishes_nothing_again() {
         {
             let (code, said) = decided(trouble);
             assert_eq!(code, "9", "{rest:?}");
-            assert!(said.contains(&rest.to_string()) && said.contains("comes again"), "{said}");
+            assert!(said.contains(&rest.to_string()) && said.contains("[stop_incomplete]"), "{said}");
         }
     }
 }

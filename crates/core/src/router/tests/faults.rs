@@ -41,7 +41,7 @@ fn a_type_that_cannot_play_a_role_is_named() {
     ];
     for (options, field, option) in cases {
         let reason = fault(options, &[*field]);
-        for part in [*option, &format!("\"{}\"", field.0), "what can be is"] {
+        for part in [*option, &format!("\"{}\"", field.0), "[column_type_unusable]"] {
             assert!(reason.contains(part), "{part}: {reason}");
         }
     }
@@ -68,8 +68,8 @@ fn a_time_that_no_record_can_carry_is_the_rows_fault() {
     let cases = [
         (TIMESTAMP, "1969-12-31 23:59:59.5", "1970"),
         (INT8, "-500", "1970"),
-        (TIMESTAMPTZ, "infinity", "infinite time"),
-        (TIMESTAMPTZ, "-infinity", "infinite time"),
+        (TIMESTAMPTZ, "infinity", "[record_timestamp_infinite]"),
+        (TIMESTAMPTZ, "-infinity", "[record_timestamp_infinite]"),
         (TIMESTAMP, "24.03.2019 20:52", "ISO style"),
         (INT8, "1.5", "bigint"),
     ];

@@ -485,7 +485,7 @@ fn what_is_held_in_the_midst_of_a_transaction_is_given_up_after_a_grace() {
     };
     assert_eq!(waited, Duration::from_secs(5), "{end:?}");
     let Cause::Aborted(None, failure) = end.cause else { panic!("{:?}", end.cause) };
-    assert!(failure.reason.contains("dead_letter.flood_limit is 0"), "{failure}");
+    assert!(failure.reason.contains("[dlq_flood_limit]"), "{failure}");
 }
 
 #[test]

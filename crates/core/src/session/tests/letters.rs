@@ -87,7 +87,7 @@ fn the_flood_limit_counts_what_lies_there_for_a_reason_of_its_own_and_holds_the_
     desk.begin(0x2000).rows(2).bad_row("3").row_of_key(Some("4")).commit(0x2000, 0x2030);
     let expected = [Asked::SetAside(0, parked()), Asked::SetAside(1, parked())];
     assert_eq!(desk.asked_besides(START), expected, "those that wait for another one do not count");
-    assert!(desk.trouble().contains("dead_letter.flood_limit is 1"), "{}", desk.trouble());
+    assert!(desk.trouble().contains("[dlq_flood_limit]"), "{}", desk.trouble());
     desk.set_aside(0).set_aside(1);
     assert_eq!(desk.wait(Duration::from_secs(10)).asked_besides(START), [], "for as long as it takes");
 
@@ -121,7 +121,7 @@ fn beyond_the_bytes_that_may_wait_for_a_letter_the_stream_is_held() {
     let mut desk = Desk::at(start_with_a_letter(), with_policy(Policy { parked_bytes: 1, ..Policy::default() }));
     desk.begin(0x2000).rows(2).row_of_key(Some("2"));
     assert_eq!(desk.asked_besides(START), [Asked::SetAside(0, parked())], "one may, however large it is");
-    assert!(desk.trouble().contains("dead_letter.parked_bytes is 1"), "{}", desk.trouble());
+    assert!(desk.trouble().contains("[dlq_parked_limit]"), "{}", desk.trouble());
     assert_eq!(desk.set_aside(0).asked_besides(START), []);
 }
 

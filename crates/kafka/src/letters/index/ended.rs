@@ -68,7 +68,11 @@ impl Index {
             News::Gone => drop(self.ended.remove(&row)),
             News::Damaged(reason) => self.name_damaged(told.offset, reason),
             News::Open => {
-                warn!(offset = told.offset, "a dead letter that had ended may be open again; the topic is read anew");
+                warn!(
+                    code = "dlq_topic_changed",
+                    offset = told.offset,
+                    "a dead letter that had ended may be open again; the topic is read anew"
+                );
                 self.clear();
                 self.reopened.insert(row);
             }

@@ -168,7 +168,7 @@ fn a_publication_younger_than_the_slot_is_never_made_for_its_log_could_not_be_re
     assert_eq!(statements(&plan), [""; 0]);
     let [obstacle] = plan.obstacles.as_slice() else { panic!("{:?}", plan.obstacles) };
     assert!(
-        obstacle.contains("younger publication") && obstacle.contains("walpost repair --fill --since TIME"),
+        obstacle.contains("[publication_missing]") && obstacle.contains("walpost repair --fill --since TIME"),
         "{obstacle}"
     );
 }
@@ -177,7 +177,7 @@ fn a_publication_younger_than_the_slot_is_never_made_for_its_log_could_not_be_re
 fn a_publication_for_all_tables_or_without_inserts_is_refused() {
     let all = Publication { all_tables: true, ..publication(Vec::new()) };
     let without = Publication { inserts: false, ..publication(settings().outboxes) };
-    for (publication, part) in [(all, "FOR ALL TABLES"), (without, "does not publish inserts")] {
+    for (publication, part) in [(all, "FOR ALL TABLES"), (without, "[publication_without_inserts]")] {
         let facts = Facts { publications: vec![publication], ..everything() };
         let plan = plan(&settings(), &facts, None);
         assert!(plan.obstacles[0].contains(part) && plan.steps.is_empty(), "{plan:?}");

@@ -3,8 +3,8 @@
 use std::fs;
 
 use super::{Blow, LIMIT};
-use crate::chaos::clock::{let_pass, now_ms};
 use crate::chaos::{Error, Fault, Run, Step};
+use crate::clock::{let_pass, now_ms};
 use crate::servers::wait_until;
 
 /// Publishing goes on while the checkpoint stands still.

@@ -1,8 +1,8 @@
 //! Connections of the relay that are cut, stalled, slow, half-open or refused, and answers that are lost.
 
 use super::{Blow, LIMIT, Stops, stand_still};
-use crate::chaos::clock::let_pass;
 use crate::chaos::{Error, Run, Step, Store};
+use crate::clock::let_pass;
 use crate::proxy::{Cut, Direction, Exchanges, Proxy};
 use crate::servers::wait_until;
 

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use super::{Blow, LIMIT, Standstill, Stops, stand_still};
-use crate::chaos::clock::{let_pass, now_ms};
 use crate::chaos::stage::{IN_FLIGHT, SILENCE};
 use crate::chaos::{Error, Fault, Run, Step};
 use crate::checker::Window;
+use crate::clock::{let_pass, now_ms};
 use crate::servers::{Identity, Signal, Stop};
 
 /// A busy machine makes a sleep longer by so much.

@@ -35,7 +35,7 @@ impl Resumed {
     /// Nothing after the position is published.
     pub(super) fn at(position: Lsn) -> Self {
         let sentence =
-            "nothing is lost, and nothing that Connect had stored as published is published again".to_owned();
+            "[import_position_exact] nothing is lost, and nothing that Connect had stored as published is published again".to_owned();
         Self { position, settled_rows: None, sentence }
     }
 }

@@ -49,14 +49,17 @@ impl Conversion<'_> {
             (StoreKind::File, Some(file)) => Some(Store::File(PathBuf::from(&file.value))),
             (StoreKind::File, None) => {
                 if !self.findings.is_at_fault(&path.key) {
-                    let reason = "the store \"file\" needs it; write path = \"/var/lib/walpost/checkpoint\"";
+                    let reason = "[config_missing_key] the store \"file\" needs it; write path = \"/var/lib/walpost/checkpoint\"";
                     self.findings.fault(&path.key, checkpoint.store.place, reason);
                 }
                 None
             }
             (StoreKind::Postgres | StoreKind::Slot | StoreKind::Kafka, _) if path.is_typed() => {
                 let word = checkpoint.store.value.word();
-                self.fault(path, format!("the store {word:?} has no path; delete it, or write store = \"file\""));
+                self.fault(
+                    path,
+                    format!("[config_conflict] the store {word:?} has no path; delete it, or write store = \"file\""),
+                );
                 None
             }
             (StoreKind::Postgres, _) => Some(Store::Postgres),
@@ -76,7 +79,7 @@ impl Conversion<'_> {
             (&checkpoint.events.key, checkpoint.events.is_typed().then_some(checkpoint.events.place)),
         ] {
             if let Some(place) = is_typed {
-                let reason = "the store \"kafka\" writes a checkpoint with each group of events; see group_interval_ms and group_events, and delete it";
+                let reason = "[config_no_effect] the store \"kafka\" writes a checkpoint with each group of events; see group_interval_ms and group_events, and delete it";
                 self.findings.warn(key, place, reason);
             }
         }
@@ -90,7 +93,7 @@ impl Conversion<'_> {
             Some(sink @ (Sink::Stdout | Sink::Null)) => {
                 let word = sink.word();
                 let reason = format!(
-                    "the store \"kafka\" is written by the sink \"kafka\", and the sink is {word:?}; write type = \"kafka\" under [sink], or choose another store"
+                    "[config_conflict] the store \"kafka\" is written by the sink \"kafka\", and the sink is {word:?}; write type = \"kafka\" under [sink], or choose another store"
                 );
                 self.fault(&checkpoint.store, reason);
                 None
@@ -108,7 +111,7 @@ impl Conversion<'_> {
                 (&group_bytes.key, group_bytes.place, group_bytes.is_typed()),
             ] {
                 if is_typed {
-                    self.findings.warn(key, place, "only the store \"kafka\" has groups; delete it");
+                    self.findings.warn(key, place, "[config_no_effect] only the store \"kafka\" has groups; delete it");
                 }
             }
         }

@@ -24,13 +24,13 @@ impl Conversion<'_> {
         {
             self.fault(
                 &typed.topic,
-                "checkpoints are kept in this topic, and that of dead letters is read as a whole at each start; name another",
+                "[config_conflict] checkpoints are kept in this topic, and that of dead letters is read as a whole at each start; name another",
             );
         }
         let flood_limit = self.at_least_one(&typed.flood_limit);
         let Size(parked_bytes) = typed.parked_bytes.value;
         if parked_bytes == 0 {
-            let reason = "no row could ever wait behind another; write at least 1, and \"256MiB\" if in doubt, or on_bad_row = \"dead_letter\"";
+            let reason = "[config_out_of_range] no row could ever wait behind another; write at least 1, and \"256MiB\" if in doubt, or on_bad_row = \"dead_letter\"";
             self.fault(&typed.parked_bytes, reason);
         }
         let keep_ended = self.days(&typed.keep_ended_days);
@@ -65,7 +65,7 @@ impl Conversion<'_> {
             (LetterStoreKind::Kafka, Some(sink @ (Sink::Stdout | Sink::Null))) if is_typed => {
                 let word = sink.word();
                 let reason = format!(
-                    "the store \"kafka\" is a topic of the sink's cluster, and the sink is {word:?}; write type = \"kafka\" under [sink], or store = \"postgres\""
+                    "[config_conflict] the store \"kafka\" is a topic of the sink's cluster, and the sink is {word:?}; write type = \"kafka\" under [sink], or store = \"postgres\""
                 );
                 self.fault(&dead_letter.store, reason);
                 None
@@ -85,7 +85,7 @@ impl Conversion<'_> {
         let sets_aside = dead_letter.on_bad_row.value != raw::OnBadRow::Stop
             || dead_letter.on_closed_route.value == raw::OnClosedRoute::DeadLetter;
         if sets_aside && dead_letter.store.value == Some(LetterStoreKind::Postgres) {
-            let reason = "with checkpoint.store = \"kafka\" a dead letter in the database and a transaction of Kafka cannot become durable as one; delete it, so that letters are kept in the topic dead_letter.topic, or write on_bad_row = \"stop\" and on_closed_route = \"hold\", or another checkpoint.store";
+            let reason = "[config_conflict] with checkpoint.store = \"kafka\" a dead letter in the database and a transaction of Kafka cannot become durable as one; delete it, so that letters are kept in the topic dead_letter.topic, or write on_bad_row = \"stop\" and on_closed_route = \"hold\", or another checkpoint.store";
             self.fault(&dead_letter.store, reason);
         }
     }
@@ -93,7 +93,10 @@ impl Conversion<'_> {
     fn days(&mut self, field: &Field<u64>) -> Option<Duration> {
         let days = u32::try_from(field.value).ok().filter(|_| (1..=MAX_DAYS).contains(&field.value));
         if days.is_none() {
-            self.fault(field, format!("{} is out of range; write 1 to {MAX_DAYS} days", field.value));
+            self.fault(
+                field,
+                format!("[config_out_of_range] {} is out of range; write 1 to {MAX_DAYS} days", field.value),
+            );
         }
         days.map(|days| DAY * days)
     }

@@ -92,7 +92,7 @@ impl Conversion<'_> {
                 Some("postgres://".to_owned())
             }
             None => {
-                let reason = "the database is missing; write url = \"postgres://user@host:5432/database\", or set PGHOST and PGDATABASE";
+                let reason = "[config_missing_key] the database is missing; write url = \"postgres://user@host:5432/database\", or set PGHOST and PGDATABASE";
                 self.findings.fault(&source.url.key, source.place, reason);
                 None
             }
@@ -118,12 +118,15 @@ impl Conversion<'_> {
         for (parameter, key, place) in keys {
             let is_reported_below = parameter == "password" && password_of(&url.value).is_some();
             if place.is_some() && !is_reported_below && has_parameter(&url.value, parameter) {
-                let reason = format!("source.url says `{parameter}` too; delete one of the two");
+                let reason = format!("[config_conflict] source.url says `{parameter}` too; delete one of the two");
                 self.findings.fault(key, place, reason);
             }
         }
         if source.password_file.is_typed() && password_of(&url.value).is_some() {
-            self.fault(&source.password_file, "source.url holds a password too; delete one of the two");
+            self.fault(
+                &source.password_file,
+                "[config_conflict] source.url holds a password too; delete one of the two",
+            );
         }
     }
 
@@ -134,9 +137,9 @@ impl Conversion<'_> {
         if command.value.trim().is_empty() {
             self.fault(field, "the command is empty; write a command that prints the password, or delete the key");
         } else if source.password_file.is_typed() {
-            self.fault(field, "source.password_file is set too; delete one of the two");
+            self.fault(field, "[config_conflict] source.password_file is set too; delete one of the two");
         } else if source.url.value.as_ref().is_some_and(|url| has_parameter(&url.value, "password")) {
-            self.fault(field, "source.url holds a password too; delete one of the two");
+            self.fault(field, "[config_conflict] source.url holds a password too; delete one of the two");
         }
     }
 
@@ -159,10 +162,16 @@ impl Conversion<'_> {
         let has_key = source.sslkey.is_typed() || elsewhere("PGSSLKEY", "sslkey");
         let has_certificate = source.sslcert.is_typed() || elsewhere("PGSSLCERT", "sslcert");
         if source.sslcert.is_typed() && !has_key {
-            self.fault(&source.sslcert, "the certificate's key is missing; write sslkey = \"…\" beside it");
+            self.fault(
+                &source.sslcert,
+                "[config_missing_key] the certificate's key is missing; write sslkey = \"…\" beside it",
+            );
         }
         if source.sslkey.is_typed() && !has_certificate {
-            self.fault(&source.sslkey, "the key's certificate is missing; write sslcert = \"…\" beside it");
+            self.fault(
+                &source.sslkey,
+                "[config_missing_key] the key's certificate is missing; write sslcert = \"…\" beside it",
+            );
         }
         has_key == has_certificate
     }
@@ -178,7 +187,7 @@ impl Conversion<'_> {
             let reason = if name.is_empty() || name.len() > MAX_NAME_BYTES || name.contains('\0') {
                 format!("{name:?} cannot be the name of a publication; write 1 to {MAX_NAME_BYTES} bytes")
             } else if names.iter().take(index).any(|earlier| earlier == name) {
-                format!("{name:?} is listed twice; delete one")
+                format!("[config_duplicate] {name:?} is listed twice; delete one")
             } else {
                 continue;
             };

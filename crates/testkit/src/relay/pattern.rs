@@ -1,0 +1,94 @@
+//! Matches walpost's messages by their codes and values, so that tests do not depend on wording.
+
+/// Separates the parts of a pattern.
+const GAP: &str = " … ";
+
+/// Text that walpost printed or logged.
+pub trait Says {
+    /// Whether the text matches the pattern.
+    ///
+    /// - `[slot_busy]` matches that code, in a message or in the `code` field of a text or JSON log event.
+    /// - `[slot_busy] … orders … 42` matches one line that has the code, and the other parts in order as whole words.
+    /// - Any other pattern matches as a substring.
+    fn says(&self, pattern: &str) -> bool;
+
+    /// The number of lines that match the pattern.
+    fn count_lines(&self, pattern: &str) -> usize;
+}
+
+impl Says for str {
+    fn says(&self, pattern: &str) -> bool {
+        if pattern.contains(GAP) {
+            return self.lines().any(|line| has_parts(line, pattern));
+        }
+        code_in(pattern).map_or_else(|| self.contains(pattern), |code| has_code(self, code))
+    }
+
+    fn count_lines(&self, pattern: &str) -> usize {
+        self.lines().filter(|line| line.says(pattern)).count()
+    }
+}
+
+/// Whether the line is an error or a warning of walpost without a code.
+pub(super) fn lacks_code(line: &str) -> bool {
+    let is_message = ["error: ", "warning: ", "not well: "].iter().any(|start| line.starts_with(start))
+        || [" ERROR walpost", " WARN walpost", " INFO walpost"].iter().any(|level| line.contains(level));
+    is_message && !line.contains(" code=\"") && !line.split(' ').any(|word| code_in(word).is_some())
+}
+
+fn code_in(part: &str) -> Option<&str> {
+    let code = part.strip_prefix('[')?.strip_suffix(']')?;
+    code.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_').then_some(code)
+}
+
+fn has_code(text: &str, code: &str) -> bool {
+    [format!("[{code}]"), format!(" code=\"{code}\""), format!("\"code\":\"{code}\"")]
+        .iter()
+        .any(|form| text.contains(form))
+}
+
+fn has_parts(line: &str, pattern: &str) -> bool {
+    let mut rest = line;
+    pattern.split(GAP).all(|part| match code_in(part) {
+        Some(code) => has_code(line, code),
+        None => after_word(rest, part).map(|after| rest = after).is_some(),
+    })
+}
+
+/// The text after the first occurrence of `word` that is not part of a longer word or number.
+fn after_word<'a>(text: &'a str, word: &str) -> Option<&'a str> {
+    let joins =
+        |left: &str, right: &str| left.ends_with(char::is_alphanumeric) && right.starts_with(char::is_alphanumeric);
+    text.match_indices(word).find_map(|(at, _)| {
+        let (before, after) = (text.get(..at)?, text.get(at + word.len()..)?);
+        (!joins(before, word) && !joins(word, after)).then_some(after)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_code_matches_in_a_message_and_in_both_log_formats() {
+        for text in ["error: [slot_busy] text", r#"WARN text code="slot_busy""#, r#"{"code":"slot_busy"}"#] {
+            assert!(text.says("[slot_busy]") && !text.says("[slot]"), "{text}");
+        }
+        assert!(!"slot_busy".says("[slot_busy]"));
+    }
+
+    #[test]
+    fn an_error_or_log_event_without_a_code_is_detected() {
+        assert!(lacks_code("error: text") && lacks_code("2000-01-01T00:00:00Z  WARN walpost::journal: text"));
+        assert!(!lacks_code("error: [usage] text") && !lacks_code("slot:  text"));
+    }
+
+    #[test]
+    fn values_match_as_whole_words_in_order_on_the_line_of_the_code() {
+        let text = "[a_code] 12 of 30 rows\n[b_code] 7";
+        assert!(text.says("[a_code] … 12 … 30") && text.says("12 … rows"));
+        for pattern in ["[a_code] … 30 … 12", "[a_code] … 3", "[a_code] … 7", "[c_code] … 12"] {
+            assert!(!text.says(pattern), "{pattern}");
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! `docs/codes.md` lists exactly the codes in the source, and every log event has one.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// The codes in `docs/codes.md`.
+pub(crate) fn documented() -> BTreeSet<&'static str> {
+    let rows = include_str!("../docs/codes.md").lines().filter_map(|line| line.strip_prefix("| `"));
+    rows.filter_map(|row| row.split('`').next()).collect()
+}
+
+/// The Rust files under a directory, each without its unit tests.
+fn add_sources(directory: &Path, sources: &mut Vec<(PathBuf, String)>) {
+    for path in fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()) {
+        let name = path.file_stem().unwrap().to_string_lossy();
+        if name.ends_with("tests") || name == "simulation" {
+            continue;
+        }
+        if path.is_dir() {
+            add_sources(&path, sources);
+        } else if path.extension().is_some_and(|extension| extension == "rs") {
+            let text = fs::read_to_string(&path).unwrap();
+            let product = text.split("\nmod tests {").next().unwrap().to_owned();
+            sources.push((path, product));
+        }
+    }
+}
+
+fn sources(directories: &[&str]) -> Vec<(PathBuf, String)> {
+    let mut sources = Vec::new();
+    for directory in directories {
+        add_sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join(directory), &mut sources);
+    }
+    sources
+}
+
+const PRODUCT: &[&str] = &["crates/core/src", "crates/postgres/src", "crates/kafka/src", "crates/walpost"];
+
+/// The lowercase words that stand between `before` and `after`.
+fn words_between<'a>(text: &'a str, before: &'a str, after: &'a str) -> impl Iterator<Item = &'a str> {
+    text.split(before).skip(1).filter_map(move |rest| {
+        let (word, rest) = rest.split_at(rest.find(|c: char| !c.is_ascii_lowercase() && c != '_')?);
+        (!word.is_empty() && rest.starts_with(after)).then_some(word)
+    })
+}
+
+#[test]
+fn every_code_in_the_source_is_documented() {
+    let documented = documented();
+    for (path, text) in sources(PRODUCT) {
+        let forms = [("\"[", "] "), ("code = \"", "\""), ("warn_once(\"", "\""), ("or_default(\"", "\"")];
+        for code in forms.into_iter().flat_map(|(before, after)| words_between(&text, before, after)) {
+            assert!(documented.contains(code), "{}: add `{code}` to docs/codes.md", path.display());
+        }
+    }
+}
+
+#[test]
+fn every_documented_code_is_in_the_source() {
+    let source: String = sources(PRODUCT).into_iter().map(|(_, text)| text).collect();
+    let is_used = |code: &&str| source.contains(&format!("\"[{code}] ")) || source.contains(&format!("\"{code}\""));
+    let unused: Vec<&str> = documented().into_iter().filter(|code| !is_used(code)).collect();
+    assert!(unused.is_empty(), "{unused:?}");
+}
+
+/// A test that asserts the absence of a misspelled code would always pass.
+#[test]
+fn every_code_in_an_integration_test_is_documented() {
+    let documented = documented();
+    for (path, text) in sources(&["tests"]) {
+        let codes = words_between(&text, "\"[", "]\"").chain(words_between(&text, "\"[", "] …"));
+        for code in codes {
+            assert!(documented.contains(code), "{}: `{code}` is not a code", path.display());
+        }
+    }
+}
+
+#[test]
+fn every_log_event_above_debug_has_a_code() {
+    let mut events = 0;
+    for (path, text) in sources(PRODUCT) {
+        for arguments in ["error!(", "warn!(", "info!("].into_iter().flat_map(|start| text.split(start).skip(1)) {
+            let arguments = arguments.trim_start().trim_start_matches("target: \"librdkafka\", ");
+            let has_code = ["code,", "code = ", "?code, \"["].iter().any(|start| arguments.starts_with(start));
+            assert!(has_code, "{}: {}", path.display(), arguments.lines().next().unwrap());
+            events += 1;
+        }
+    }
+    assert!(events > 50, "found only {events} log events");
+}
