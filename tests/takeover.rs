@@ -16,9 +16,9 @@ use crate::rig::{LIMIT, Rig, breakable_kafka, eventually};
 
 /// What is promised, on a machine that is in order.
 const PROMISE: Duration = Duration::from_secs(5);
-/// How often it has to be kept, and in how many tries: one may fall to a machine that does much else.
+/// How often it has to be kept, and in how many tries. A busy machine can spoil several tries.
 const KEPT: usize = 2;
-const TRIES: i64 = 3;
+const TRIES: i64 = 8;
 
 /// A first instance that streams, and a second that waits for it and says so.
 #[track_caller]

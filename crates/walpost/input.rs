@@ -41,29 +41,8 @@ fn read_from(source: impl Read, limit: u64) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Converts UTF-16 to UTF-8 and removes a byte order mark. Windows PowerShell 5 writes UTF-16 for `> file`.
 fn without_utf16(bytes: Vec<u8>) -> io::Result<Vec<u8>> {
-    let (body, unit): (_, fn([u8; 2]) -> u16) = match bytes.as_slice() {
-        [0xEF, 0xBB, 0xBF, rest @ ..] => return Ok(rest.to_vec()),
-        [0xFF, 0xFE, 0, 0, ..] | [0, 0, 0xFE, 0xFF, ..] => {
-            return Err(invalid("[file_encoding] the file is UTF-32; save it as UTF-8"));
-        }
-        [0x1F, 0x8B, ..] | [b'P', b'K', 3, 4, ..] => {
-            return Err(invalid("[file_compressed] the file is compressed; unpack it first"));
-        }
-        [0xFF, 0xFE, rest @ ..] => (rest, u16::from_le_bytes),
-        [0xFE, 0xFF, rest @ ..] => (rest, u16::from_be_bytes),
-        // Without a byte order mark, the zero bytes of two ASCII characters show the byte order.
-        all @ [1..=0x7F, 0, 1..=0x7F, 0, ..] => (all, u16::from_le_bytes),
-        all @ [0, 1..=0x7F, 0, 1..=0x7F, ..] => (all, u16::from_be_bytes),
-        _ => return Ok(bytes),
-    };
-    let (pairs, odd) = body.as_chunks::<2>();
-    let text: Result<String, _> = char::decode_utf16(pairs.iter().copied().map(unit)).collect();
-    match text {
-        Ok(text) if odd.is_empty() => Ok(text.into_bytes()),
-        _ => Err(invalid("[file_encoding] the file starts as UTF-16 but is not valid UTF-16; save it as UTF-8")),
-    }
+    walpost_core::text_file::to_utf8(bytes).map_err(invalid)
 }
 
 /// The text of bytes that must be UTF-8. The error names the line.

@@ -189,3 +189,25 @@ fn a_password_that_is_changed_under_a_running_relay_is_told_and_waited_for_until
     rig.assert_delivered(Repeats::Forbidden);
     relay.stop(LIMIT).unwrap().assert_success();
 }
+
+#[test]
+#[ignore = "slow: starts its own broker"]
+fn a_rotated_kafka_password_file_is_used_without_a_restart() {
+    let (mut rig, mut user) = restricted("password_file");
+    let path = rig.walpost.folder().join("kafka-password");
+    std::fs::write(&path, format!("{PASSWORD}\n")).unwrap();
+    rig.configure(|config| config.set("sink.kafka", "sasl.password", &format!("\"${{file:{}}}\"", path.display())));
+    let relay = start_ready(&mut rig);
+    std::fs::write(&path, "").unwrap();
+    relay.wait_for_log("[kafka_tls_files_unusable] … sasl.password", LIMIT).unwrap();
+    rig.insert("before", 0, 10);
+    rig.assert_delivered(Repeats::Forbidden);
+    user.set_password(NEXT_PASSWORD).unwrap();
+    relay.wait_for_log("[kafka_login_failed]", LIMIT).unwrap();
+    rig.insert("after", 0, 10);
+    std::fs::write(&path, format!("{NEXT_PASSWORD}\n")).unwrap();
+    rig.assert_delivered(Repeats::Forbidden);
+    let ended = relay.stop(LIMIT).unwrap();
+    ended.assert_success();
+    assert!(!ended.log.contains(PASSWORD) && !ended.log.contains(NEXT_PASSWORD), "{}", ended.log);
+}

@@ -36,6 +36,7 @@ pub mod record;
 pub mod router;
 pub mod session;
 pub mod start;
+pub mod text_file;
 pub mod time;
 pub mod traffic;
 pub mod value;

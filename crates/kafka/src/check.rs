@@ -5,9 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use rdkafka::admin::{AdminClient, AdminOptions, ConfigResource, OwnedResourceSpecifier, ResourceSpecifier};
-use rdkafka::client::DefaultClientContext;
-use rdkafka::config::FromClientConfig;
+use rdkafka::admin::{ConfigResource, OwnedResourceSpecifier};
 use rdkafka::metadata::MetadataTopic;
 use rdkafka::producer::Producer as _;
 use rdkafka::types::{RDKafkaErrorCode as Code, RDKafkaRespErr};
@@ -17,6 +15,7 @@ use crate::client::Client;
 use crate::context::Context;
 use crate::producer::{is_legal_topic, refusal_of_settings};
 use crate::settings::Settings;
+use crate::topic_configs::{self, value_of};
 
 /// How long the brokers may take for all answers together.
 const LIMIT: Duration = Duration::from_secs(15);
@@ -215,25 +214,16 @@ async fn look_at_configs(settings: &Settings, topics: &[String], deadline: Insta
     if topics.is_empty() {
         return Vec::new();
     }
-    let Ok(admin) = AdminClient::<DefaultClientContext>::from_config(&settings.client_config()) else {
-        return Vec::new();
-    };
-    let resources: Vec<ResourceSpecifier<'_>> = topics.iter().map(|topic| ResourceSpecifier::Topic(topic)).collect();
-    let options = AdminOptions::new().request_timeout(Some(left(deadline)));
-    let described = admin.describe_configs(&resources, &options).await;
-    // Its thread has to be joined, and it may be asleep for a tenth of a second.
-    tokio::task::spawn_blocking(move || drop(admin));
-    let Ok(described) = described else {
+    let Some(described) = topic_configs::describe(settings, topics, left(deadline)).await else {
         return vec![unread("topics")];
     };
-    described.iter().flatten().flat_map(|config| weaknesses_of(settings, config)).collect()
+    described.iter().flat_map(|config| weaknesses_of(settings, config)).collect()
 }
 
 fn weaknesses_of(settings: &Settings, config: &ConfigResource) -> Vec<Finding> {
     let OwnedResourceSpecifier::Topic(topic) = &config.specifier else {
         return Vec::new();
     };
-    // rdkafka drops the error of a single resource and leaves its list of entries empty.
     if config.entries.is_empty() {
         return vec![unread(&subject_of(topic))];
     }
@@ -248,10 +238,6 @@ fn unread(subject: &str) -> Finding {
         "[topic_settings_unreadable] its settings cannot be read, so they were not looked at",
         remedy,
     )
-}
-
-fn value_of(config: &ConfigResource, name: &str) -> Option<String> {
-    config.get(name).and_then(|entry| entry.value.clone())
 }
 
 /// What a topic's settings, looked up by name, weaken.

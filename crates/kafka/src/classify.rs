@@ -124,6 +124,28 @@ pub(crate) fn too_large_for_producer(record: &Undelivered<'_>, limit: &str) -> F
     Failure::new(Class::Row, reason)
 }
 
+/// The failure of a record that the broker refused for its size. `limit` is the topic's, where it is known.
+pub(crate) fn too_large_for_topic(record: &Undelivered<'_>, limit: Option<&str>) -> Failure {
+    let Undelivered { topic, size, .. } = *record;
+    let reason = format!(
+        "[record_too_large] topic \"{topic}\": a record of {size} bytes was not delivered: {}: {}",
+        Code::MessageSizeTooLarge,
+        exceeds("max.message.bytes", limit, record)
+    );
+    Failure::new(Class::Row, reason)
+}
+
+/// Names the topic setting that a record exceeds, and the command that raises it.
+fn exceeds(setting: &str, limit: Option<&str>, record: &Undelivered<'_>) -> String {
+    let value = limit.map(|limit| format!(" = {limit}")).unwrap_or_default();
+    format!(
+        "it exceeds the topic's {setting}{value}; to raise the limit, run: kafka-configs.sh --bootstrap-server <broker> \
+         --entity-type topics --entity-name {} --alter --add-config {setting}={}",
+        record.topic,
+        sufficient_limit(record.size)
+    )
+}
+
 /// A size limit that admits a key and value of `size` bytes, with room for headers and the batch overhead.
 fn sufficient_limit(size: usize) -> usize {
     const ROOM: usize = 64 << 10;
@@ -152,12 +174,9 @@ fn reason(class: Class, code: Code, record: &Undelivered<'_>) -> String {
     let stable = stable_code(class, code);
     let what = format!("[{stable}] topic \"{topic}\": a record of {size} bytes was not delivered: {code}");
     match (class, code) {
-        (_, Code::MessageSizeTooLarge | Code::MessageBatchTooLarge | Code::InvalidMessageSize) => format!(
-            "{what}: it exceeds the topic's max.message.bytes; to see that limit, run: kafka-configs.sh --bootstrap-server <broker> \
-             --entity-type topics --entity-name {topic} --describe --all; to raise it, replace --describe --all with --alter \
-             --add-config max.message.bytes={}",
-            sufficient_limit(size)
-        ),
+        (_, Code::MessageSizeTooLarge | Code::InvalidMessageSize) => too_large_for_topic(record, None).reason,
+        // RECORD_LIST_TOO_LARGE: the batch does not fit in a log segment.
+        (_, Code::MessageBatchTooLarge) => format!("{what}: {}", exceeds("segment.bytes", None, record)),
         (_, Code::InvalidRecord) => {
             format!(
                 "{what}; a compacted topic, for one, takes no record without a key: look at the topic's cleanup.policy; \
@@ -369,7 +388,7 @@ mod tests {
             (Code::NetworkException, &["NetworkException", "[kafka_temporary_error]"]),
         ] {
             let reason = failure(code, &RECORD).reason;
-            assert!(reason.starts_with("topic \"orders\": "), "{reason}");
+            assert!(walpost_core::code::split(&reason).0.is_some() && reason.contains("\"orders\""), "{reason}");
             for word in words {
                 assert!(reason.contains(word), "{word:?} in {reason}");
             }

@@ -33,6 +33,8 @@ impl Client {
     pub(crate) fn new(settings: &Settings, context: Context) -> Result<Self, KafkaError> {
         // Read before librdkafka reads the files, so that a change in between is not missed.
         let file_versions = FileVersions::read(settings);
+        // A client with the password from the start must not replace one that works.
+        settings.with_current_secrets().map_err(KafkaError::ClientCreation)?;
         let (bell, rung) = sync_channel(1);
         let handle = Arc::new(Handle::new(settings.client_config().create_with_context(context)?, bell));
         let is_ending = Arc::<AtomicBool>::default();
@@ -45,7 +47,7 @@ impl Client {
         Ok(Self(Arc::new(Served { handle, is_ending, thread: Some(thread), file_versions })))
     }
 
-    /// The versions of the TLS files that this client has loaded.
+    /// The versions of the TLS and password files that this client has loaded.
     pub(crate) fn file_versions(&self) -> &FileVersions {
         &self.0.file_versions
     }

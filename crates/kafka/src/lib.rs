@@ -26,6 +26,7 @@ mod reload;
 mod settings;
 mod settle;
 mod topic;
+mod topic_configs;
 mod transactional;
 
 pub use check::check;

@@ -9,6 +9,7 @@
 
 mod cause;
 mod record;
+mod size_limit;
 
 use std::time::Duration;
 
@@ -75,6 +76,7 @@ pub struct Producer {
     pulse: Box<Pulse>,
     opening: Box<Opening>,
     reload: Box<Reload>,
+    size_limit: Box<size_limit::SizeLimit>,
     /// The record that was accepted last and its timestamp: of one that is sent alone, its own.
     last: Option<(Ticket, i64)>,
     /// Whether everything was called back because no broker will have us.
@@ -104,6 +106,7 @@ impl Producer {
             linger: Box::new(Linger::new(settings.queued_records())),
             pulse: Box::new(Pulse::new(settings.servers())),
             reload: Box::new(Reload::new(&settings)),
+            size_limit: Box::default(),
             settings,
             client,
             topics: Box::default(),
@@ -194,7 +197,7 @@ impl Producer {
             self.pulse.heard();
         }
         let mut cause = None;
-        let (client, last) = (&self.client, self.last);
+        let (client, last, size_limit) = (&self.client, self.last, &self.size_limit);
         into.extend(self.reports.drain(..).map(|report| {
             let outcome = report.outcome.map_err(|loss| {
                 let timestamp_ms = last.filter(|(ticket, _)| *ticket == report.ticket).map(|(_, ms)| ms);
@@ -202,6 +205,9 @@ impl Producer {
                 match loss.code {
                     Code::PurgeQueue | Code::PurgeInflight | Code::Fatal => {
                         cause.get_or_insert_with(|| Cause::of(client)).failure(client, loss.code, &record)
+                    }
+                    Code::MessageSizeTooLarge => {
+                        crate::classify::too_large_for_topic(&record, size_limit.of(record.topic))
                     }
                     code => client.context().failure(code, &record),
                 }
@@ -247,7 +253,10 @@ impl Producer {
             return;
         }
         let Some(fresh) = self.reload.poll(&self.settings, &self.client) else { return };
-        info!(code = "kafka_tls_files_reloaded", "a Kafka TLS file has changed; recreating the Kafka client");
+        info!(
+            code = "kafka_tls_files_reloaded",
+            "a Kafka TLS or password file has changed; recreating the Kafka client"
+        );
         if self.outstanding > 0 {
             // The withdrawn records make the caller reset the producer, which reads the files again.
             self.client.context().shut();
@@ -381,6 +390,7 @@ impl Sink for Producer {
                 self.collect();
             }
             if !self.reports.is_empty() {
+                self.size_limit.refresh(&self.settings, &self.reports).await;
                 return self.hand_over(into);
             }
             self.recall();

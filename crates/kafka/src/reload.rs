@@ -1,4 +1,4 @@
-//! Builds a new client when a TLS file changes.
+//! Builds a new client when a TLS or password file changes.
 //!
 //! librdkafka reads certificates and keys once, when a client is created. The replacement is created in the background
 //! while the old client keeps working, so a half-written file or a certificate without its new key does no harm.
@@ -92,7 +92,7 @@ impl Reload {
                 |error| {
                     warn!(
                         code = "kafka_tls_files_unusable",
-                        "cannot load the changed Kafka TLS files: {}; the previous ones stay in use until the files \
+                        "cannot load the changed Kafka TLS or password files: {}; the previous ones stay in use until the files \
                          are corrected",
                         refusal_of_settings(&error)
                     );

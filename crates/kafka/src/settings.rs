@@ -4,6 +4,7 @@
 //! nothing here judges a value.
 
 mod refusal;
+mod secret_files;
 mod security;
 mod servers;
 
@@ -31,6 +32,8 @@ pub struct Limits {
 #[derive(Clone, PartialEq, Eq)]
 pub struct Settings {
     properties: BTreeMap<String, String>,
+    /// For each property that is read from a file, the file's path.
+    secret_files: BTreeMap<String, String>,
     warnings: Vec<String>,
     is_linger_fixed: bool,
 }
@@ -90,7 +93,11 @@ impl Settings {
         let is_linger_fixed = properties.contains_key("linger.ms");
         complete(&mut properties, limits);
         faults.extend(refusal::queue_fault(&properties));
-        if faults.is_empty() { Ok(Self { properties, warnings, is_linger_fixed }) } else { Err(faults) }
+        if faults.is_empty() {
+            Ok(Self { properties, secret_files: BTreeMap::new(), warnings, is_linger_fixed })
+        } else {
+            Err(faults)
+        }
     }
 
     /// What is allowed and still worth a warning, each in one sentence.
@@ -199,7 +206,7 @@ impl Settings {
     /// As librdkafka wants it.
     pub(crate) fn client_config(&self) -> ClientConfig {
         let mut config = ClientConfig::new();
-        config.extend(self.properties.iter().map(|(name, value)| (name.clone(), value.clone())));
+        config.extend(self.with_current_secrets().unwrap_or_else(|_| self.clone()).properties);
         // rdkafka would otherwise ask the `log` crate, which knows nothing of a `tracing` subscriber.
         let is_debugging = self.properties.contains_key("debug");
         config.set_log_level(if is_debugging { RDKafkaLogLevel::Debug } else { RDKafkaLogLevel::Info });

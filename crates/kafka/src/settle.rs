@@ -162,10 +162,10 @@ mod tests {
     async fn what_stays_open_is_told_by_its_offset_and_tried_again() {
         let error = wait(7, &[3], Duration::ZERO).await.unwrap_err();
         assert!(error.is_retried());
-        assert_eq!(
-            error.to_string(),
-            "topic letters cannot be read from offset 3 on: a transaction of another producer has been open in front of it for 0 s; it ends by \
-             itself after its transaction.timeout.ms at the latest"
+        let message = error.to_string();
+        assert!(
+            ["[topic_blocked_by_transaction]", "letters", "offset 3"].iter().all(|part| message.contains(part)),
+            "{message}"
         );
     }
 }

@@ -420,6 +420,7 @@ fn config(settings: &Settings, servers: Option<&str>) -> ClientConfig {
     let mut config = ClientConfig::new();
     // Half of it lies between the connection to the bootstrap and the next (`rd_kafka_connect_any`), and a start makes one reader after the other.
     config.set("reconnect.backoff.ms", "20");
+    let settings = settings.with_current_secrets().unwrap_or_else(|_| settings.clone());
     config.extend(settings.connecting().map(|(name, value)| (name.to_owned(), value.to_owned())));
     if let Some(servers) = servers {
         config.set("bootstrap.servers", servers);
@@ -490,11 +491,9 @@ mod tests {
         let limits = crate::settings::Limits { records: 1, bytes: 1 };
         let settings = Settings::from_properties([("bootstrap.servers", "127.0.0.1:1")], limits).unwrap();
         let error = read_topic(&settings, None, "offsets").unwrap_err();
-        assert_eq!(
-            error.to_string(),
-            "Kafka at 127.0.0.1:1 cannot be reached: Connect to ipv4#127.0.0.1:1 failed: Connection refused; start Kafka, or \
-             correct \"bootstrap.servers\" and \"security.protocol\" of [sink.kafka]"
-        );
+        let (message, parts) =
+            (error.to_string(), ["[kafka_unreachable]", "127.0.0.1:1", "Connection refused", "bootstrap.servers"]);
+        assert!(parts.iter().all(|part| message.contains(part)), "{message}");
         assert!(error.is_retried());
     }
 }

@@ -27,6 +27,7 @@ pub mod snapshot;
 pub mod sql;
 pub mod stream;
 pub mod synchronous;
+mod text_file;
 mod tls;
 pub mod usage;
 

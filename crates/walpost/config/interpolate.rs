@@ -119,14 +119,7 @@ fn resolve(reference: &str, around: &dyn Surroundings) -> Result<String, Problem
 
 /// The text of a file without its last line break, which editors and `echo` put there and nobody means.
 pub(super) fn read_value(path: &str, around: &dyn Surroundings) -> io::Result<String> {
-    let mut value = around.read(Path::new(path))?;
-    if value.ends_with('\n') {
-        value.pop();
-        if value.ends_with('\r') {
-            value.pop();
-        }
-    }
-    Ok(value)
+    Ok(walpost_core::text_file::without_final_newline(&around.read(Path::new(path))?).to_owned())
 }
 
 fn is_variable_name(name: &str) -> bool {

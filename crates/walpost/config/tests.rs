@@ -286,10 +286,8 @@ fn a_table_without_a_schema_is_taken_from_public_and_said_so() {
         parse_fake(&format!("[source]\nurl = \"postgres://u@h/d\"\n[[outbox]]\ntable = \"Orders\"\n{STDOUT}")).unwrap();
     assert_eq!(loaded.settings.outboxes()[0].table.to_string(), "public.orders");
     assert_eq!(loaded.warnings.len(), 1);
-    assert_eq!(
-        loaded.warnings[0].to_string(),
-        "4:1: outbox[0].table: no schema is given, so public.orders is meant; write it out"
-    );
+    let warning = loaded.warnings[0].to_string();
+    assert!(warning.starts_with("4:1: outbox[0].table: [config_schema_assumed]") && warning.contains("public.orders"));
 }
 
 #[test]
@@ -301,5 +299,5 @@ fn the_variable_of_the_log_goes_before_the_file_and_is_checked_like_it() {
     };
     assert_eq!(filter("trace").unwrap(), "trace");
     assert_eq!(filter("").unwrap(), "warn");
-    assert!(filter("loud").unwrap_err()[0].to_string().starts_with("WALPOST_LOG: \"loud\" is no level"));
+    assert!(filter("loud").unwrap_err()[0].to_string().starts_with("WALPOST_LOG: [config_invalid_value] \"loud\""));
 }

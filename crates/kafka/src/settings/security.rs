@@ -29,7 +29,8 @@ impl Settings {
     /// The paths that librdkafka reads when it creates a client.
     pub(crate) fn files(&self) -> impl Iterator<Item = &str> {
         let is_file = |name: &str| name.starts_with("ssl.") && name.ends_with(".location");
-        self.properties().filter(move |(name, value)| is_file(name) && *value != PROBE).map(|(_, path)| path)
+        let tls_files = self.properties().filter(move |(name, value)| is_file(name) && *value != PROBE);
+        tls_files.map(|(_, path)| path).chain(self.secret_files.values().map(String::as_str))
     }
 
     /// Checks that this build can log in with the SASL mechanism. librdkafka checks only when it creates a client.

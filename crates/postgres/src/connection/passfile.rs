@@ -23,7 +23,8 @@ pub(super) fn password(
     if is_open_to_others(&metadata) {
         return Err(SettingsError::PasswordFileMode { path: path.to_owned() });
     }
-    let text = std::fs::read(path).map_err(|source| SettingsError::PasswordFile { path: path.to_owned(), source })?;
+    let text =
+        crate::text_file::read(path).map_err(|source| SettingsError::PasswordFile { path: path.to_owned(), source })?;
     let port = endpoint.port.to_string();
     let host = match &endpoint.host {
         Host::Name(name) => name.clone(),

@@ -11,8 +11,9 @@ pub(super) fn read(name: &str, lookup: &impl Fn(&str) -> Option<String>) -> Resu
     let inside = |variable, file| lookup(variable).map(|directory| Path::new(&directory).join(file));
     let own = lookup("PGSERVICEFILE").map(PathBuf::from).or_else(|| inside("HOME", ".pg_service.conf"));
     for path in own.into_iter().chain(inside("PGSYSCONFDIR", "pg_service.conf")).filter(|path| path.is_file()) {
-        let text = std::fs::read_to_string(&path)
+        let bytes = crate::text_file::read(&path)
             .map_err(|error| failed(format!("cannot read {}: {error}", path.display())))?;
+        let text = String::from_utf8_lossy(&bytes);
         let mut lines = (1..).zip(text.lines().map(str::trim));
         let header = format!("[{name}]");
         if !lines.any(|(_, line)| line.starts_with(&header)) {

@@ -116,7 +116,7 @@ mod tests {
         ];
         for (error, tried, expected) in cases {
             let error = error.of_servers(&settings, &tried);
-            assert_eq!(chain(&error), expected);
+            assert_eq!(walpost_core::code::split(&chain(&error)), (Some("postgres_unreachable"), expected));
             assert_eq!(error.class(), Class::Transient, "{error}");
         }
     }

@@ -120,7 +120,8 @@ fn add_revocation_lists(store: &mut X509StoreBuilderRef, files: &Files, options:
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, Error> {
-    std::fs::read(path).map_err(|error| Error::Tls { reason: format!("cannot read {}: {error}", path.display()) })
+    crate::text_file::read(path)
+        .map_err(|error| Error::Tls { reason: format!("cannot read {}: {error}", path.display()) })
 }
 
 fn certificates(path: &Path) -> Result<Vec<X509>, Error> {

@@ -35,7 +35,12 @@ fn url(options: &mut Given, draft: &mut Draft) {
     if !missing.is_empty() {
         draft.check(&format!("the connector has no {}.", missing.join(", no ")));
     }
-    let url = format!("postgres://{}@{}/{}", encoded(&user, draft), hosts.join(","), encoded(&database, draft));
+    let mut url = format!("postgres://{}@{}/{}", encoded(&user, draft), hosts.join(","), encoded(&database, draft));
+    if options.take("database.sslpassword").is_some_and(|password| !password.is_empty()) {
+        draft.remark("database.sslpassword (not shown): set the variable PGSSLPASSWORD to it, percent-encoded");
+        draft.needs("PGSSLPASSWORD");
+        url.push_str("?sslpassword=${PGSSLPASSWORD}");
+    }
     draft.written("url", &url);
 }
 
@@ -112,14 +117,8 @@ fn certificate(options: &mut Given, draft: &mut Draft) {
         (Some(certificate), Some(key)) => {
             draft.remark("database.sslcert: a PEM file");
             from_connect("sslcert", &certificate, draft);
-            let pem = key.strip_suffix(".pk8").or_else(|| key.strip_suffix(".der")).map(|stem| format!("{stem}.key"));
-            match &pem {
-                Some(pem) => draft.check(&format!(
-                    "database.sslkey = {key}: pgjdbc's keys are DER, and here they are PEM: openssl pkcs8 -inform DER -in {key} -out {pem} -nocrypt"
-                )),
-                None => draft.remark("database.sslkey: a PEM file, not encrypted (pgjdbc takes PKCS#8 in DER as well, which has to be converted)"),
-            }
-            from_connect("sslkey", pem.as_deref().unwrap_or(&key), draft);
+            draft.remark("database.sslkey: a PEM or DER file");
+            from_connect("sslkey", &key, draft);
         }
         (Some(certificate), None) => {
             draft.leave(

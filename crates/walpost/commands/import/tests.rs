@@ -60,7 +60,6 @@ fn around() -> Fake {
         .with_file("/etc/ca.pem", "PEM")
         .with_file("/etc/client.pem", "PEM")
         .with_file("/etc/client.pk8", "DER")
-        .with_file("/etc/client.key", "PEM")
         .with_file("/etc/client.p12", "PKCS#12")
 }
 

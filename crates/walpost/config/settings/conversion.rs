@@ -182,7 +182,8 @@ impl Conversion<'_> {
         let judgement = edges::kafka(pairs(properties), records, bytes);
         let place = sink.kafka.place.or(sink.r#type.place);
         files::of_kafka(&sink.kafka, self.around, self.findings);
-        self.judged(judgement, &Field { value: (), key: sink.kafka.key.clone(), place }, properties)
+        let settings = self.judged(judgement, &Field { value: (), key: sink.kafka.key.clone(), place }, properties);
+        settings.map(|settings| super::rotation::apply_to_kafka(properties, settings))
     }
 
     fn topic(&mut self, field: &Field<Text>) -> Option<String> {

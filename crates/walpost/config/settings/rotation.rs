@@ -1,10 +1,12 @@
-//! Makes each PostgreSQL connection use the current password, so that a rotation needs no restart.
+//! Makes each connection to PostgreSQL and Kafka use the current password, so that a rotation needs no restart.
 
 use std::path::Path;
 
 use walpost_postgres::ConnectionSettings;
 
+use super::KafkaSettings;
 use crate::config::surroundings::Process;
+use crate::config::value::Property;
 use crate::config::{interpolate, raw};
 
 /// Adds the password's source to the settings: `password_command`, `password_file`, or a `${file:…}` in `url`.
@@ -23,6 +25,24 @@ pub(super) fn apply(source: &raw::Source, connection: ConnectionSettings) -> Con
         return connection.with_password_reload(move || from_url(&template));
     }
     connection
+}
+
+/// Makes the Kafka client follow the files of the `sasl.*` and `ssl.*` properties whose whole value is a `${file:…}`.
+#[cfg(feature = "kafka")]
+pub(super) fn apply_to_kafka(properties: &[Property], settings: KafkaSettings) -> KafkaSettings {
+    let is_credential = |property: &&Property| property.name.starts_with("sasl.") || property.name.starts_with("ssl.");
+    properties.iter().filter(is_credential).fold(settings, |settings, property| {
+        let path = property.typed.strip_prefix("${file:").and_then(|rest| rest.strip_suffix('}'));
+        match path.filter(|path| !property.value.is_empty() && can_reread(path)) {
+            Some(path) => settings.with_secret_file(&property.name, path),
+            None => settings,
+        }
+    })
+}
+
+#[cfg(not(feature = "kafka"))]
+pub(super) fn apply_to_kafka(_: &[Property], settings: KafkaSettings) -> KafkaSettings {
+    settings
 }
 
 /// A pipe, such as the shell's `<(command)`, yields its content only once.

@@ -14,8 +14,8 @@ pub(super) const DATABASE: Group = Group {
         "database.dbname", "", "0.9" .. "", Same: "the database of `source.url`.";
         "database.sslmode", "prefer", "0.9" .. "", Same: "`source.sslmode`; `allow` becomes `prefer`.";
         "database.sslcert", "", "0.9" .. "", Same: "`source.sslcert`, a PEM file.";
-        "database.sslkey", "", "0.9" .. "", Same: "`source.sslkey`; it has to be PEM, and pgjdbc's is usually PKCS#8 in DER (`.pk8`): openssl pkcs8 -inform DER -in client.pk8 -nocrypt -out client.key.";
-        "database.sslpassword", "", "0.9" .. "", Cannot: "the key file must not be encrypted; let file permissions keep it.";
+        "database.sslkey", "", "0.9" .. "", Same: "`source.sslkey`, a PEM or DER file.";
+        "database.sslpassword", "", "0.9" .. "", Same: "`sslpassword` in `source.url`; the importer refers to the variable PGSSLPASSWORD.";
         "database.sslrootcert", "", "0.9" .. "", Same: "`source.sslrootcert`, a PEM file.";
         "database.sslfactory", "", "0.9" .. "", Cannot: "there are no Java classes here; certificates are named by the keys of `[source]`.";
         "database.tcpKeepAlive", "true", "0.9" .. "", Better: "always on, with intervals that notice a dead peer within a minute; libpq's keepalives parameters of the URL change them.";

@@ -131,7 +131,8 @@ async fn what_a_store_needs_of_an_operator_is_told_with_what_holds_the_rows() {
     let is_told = move || {
         let trouble = board.read().link.and_then(|link| link.view.trouble);
         trouble.is_some_and(|failure| {
-            failure.reason == "the dead letters cannot be written: the letters are away; bring them back"
+            failure.reason.starts_with("[dlq_store_failed]")
+                && failure.reason.ends_with("the letters are away; bring them back")
         })
     };
     let driven = stage.play(sound_store, until(is_told), pending()).await;

@@ -86,7 +86,7 @@ fn of_several_faults_the_first_in_debeziums_order_is_told() {
         let mut row = order_with(&[("at", INT8, None)]);
         row.retain(|field| !order[missing..].contains(&field.0));
         let reason = route(&[("table.field.event.timestamp", "at")], &row).unwrap_err().reason;
-        assert!(reason.starts_with(&format!("column \"{}\"", order[missing])), "{reason}");
+        assert!(reason.starts_with(&format!("[column_missing] column \"{}\"", order[missing])), "{reason}");
     }
 }
 

@@ -1,0 +1,35 @@
+//! Properties whose values come from files. Each new client reads them again, so that a rotation needs no restart.
+
+use walpost_core::text_file::{to_utf8, without_final_newline};
+
+use super::Settings;
+
+impl Settings {
+    /// Makes each new client read the property's value from this file.
+    #[must_use]
+    pub fn with_secret_file(mut self, property: &str, path: &str) -> Self {
+        self.secret_files.insert(property.to_owned(), path.to_owned());
+        self
+    }
+
+    /// The settings with the files' current contents.
+    ///
+    /// # Errors
+    /// A file is unreadable or empty, as it may be during a rotation.
+    pub(crate) fn with_current_secrets(&self) -> Result<Self, String> {
+        let mut current = self.clone();
+        for (property, path) in &self.secret_files {
+            let value = read(path).map_err(|cause| format!("cannot read {property} from {path}: {cause}"))?;
+            current.properties.insert(property.clone(), value);
+        }
+        Ok(current)
+    }
+}
+
+fn read(path: &str) -> Result<String, String> {
+    let bytes = to_utf8(std::fs::read(path).map_err(|error| error.to_string())?)?;
+    match without_final_newline(std::str::from_utf8(&bytes).map_err(|_| "the file is not UTF-8")?) {
+        "" => Err("the file is empty".to_owned()),
+        value => Ok(value.to_owned()),
+    }
+}
