@@ -9,6 +9,7 @@ pub mod chaos;
 pub mod checker;
 #[cfg(feature = "clients")]
 mod clock;
+#[cfg(feature = "clients")]
 pub mod conformance;
 #[cfg(feature = "clients")]
 pub mod consumer;
