@@ -74,10 +74,13 @@ fn the_proxy_counts_the_records_that_a_refusal_leaves_unacknowledged() {
     rig.assert_delivered(Repeats::Forbidden);
     let (earlier, withheld) = (network.abandoned().len(), network.kept_back());
     network.mute();
-    rig.insert("key", 1, 1);
+    rig.sql(
+        "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, seq) \
+         SELECT gen_random_uuid(), 'order', 'key', 'Large', jsonb_agg(md5(n::text)), 1 FROM generate_series(1, 500) AS n",
+    );
     eventually("a withheld acknowledgement", || network.kept_back().since(&withheld).count() > 0);
     // The broker has written the record, and will refuse the retry.
-    rig.limit_records(64);
+    rig.limit_records(5_000);
     network.cut(Cut::Reset);
     network.pass();
     eventually("the refusal", || network.abandoned().len() > earlier);

@@ -59,7 +59,7 @@ fn every_code_in_the_source_is_documented() {
 #[test]
 fn every_documented_code_is_in_the_source() {
     let source: String = sources(PRODUCT).into_iter().map(|(_, text)| text).collect();
-    let is_used = |code: &&str| source.contains(&format!("\"[{code}] ")) || source.contains(&format!("\"{code}\""));
+    let is_used = |code: &&str| source.contains(&format!("[{code}] ")) || source.contains(&format!("\"{code}\""));
     let unused: Vec<&str> = documented().into_iter().filter(|code| !is_used(code)).collect();
     assert!(unused.is_empty(), "{unused:?}");
 }
@@ -70,7 +70,8 @@ fn every_code_in_an_integration_test_is_documented() {
     let documented = documented();
     for (path, text) in sources(&["tests"]) {
         let codes = words_between(&text, "\"[", "]\"").chain(words_between(&text, "\"[", "] …"));
-        for code in codes {
+        // Single words in brackets are also TOML section headers.
+        for code in codes.filter(|code| code.contains('_')) {
             assert!(documented.contains(code), "{}: `{code}` is not a code", path.display());
         }
     }

@@ -336,7 +336,8 @@ fn what_the_broker_says_is_told_also_where_postgresql_cannot_be_asked() {
     let mut rig = Rig::ready("unasked", &["public.outbox"]);
     rig.reach_by_port(1);
     rig.configure(|config| config.set("sink.kafka", "bootstrap.servers", r#""127.0.0.1:1""#));
-    rig.call(&["check"]).assert_said(5, &["error: source.url", "refused", "error: brokers", "bootstrap.servers"]);
+    rig.call(&["check"])
+        .assert_said(5, &["[postgres_unreachable] … source.url … refused", "[kafka_unreachable] … bootstrap.servers"]);
 }
 
 /// The relay keeps its checkpoint there from now on.

@@ -271,10 +271,9 @@ fn tables_that_inherit_from_an_outbox_are_named_wherever_an_operator_looks_for_t
     rig.sql(
         "CREATE TABLE urgent () INHERITS (outbox); CREATE SCHEMA later; CREATE TABLE later.deep () INHERITS (urgent)",
     );
-    let warning = "later.deep, public.urgent inherit from it";
-    let told = format!("outbox public.outbox: {warning}");
-    rig.call(&["check"]).assert_said(0, &[&format!("warning: {told}"), "[outbox_inheritance_child]", "PARTITION BY"]);
-    rig.call(&["init"]).assert_said(0, &[&format!("-- note: {told}")]);
+    let warning = "[outbox_inheritance_child] … later.deep, public.urgent";
+    rig.call(&["check"]).assert_said(0, &[&format!("warning: … public.outbox … {warning} … PARTITION BY")]);
+    rig.call(&["init"]).assert_said(0, &[&format!("-- note: … public.outbox … {warning}")]);
     let relay = rig.start_streaming();
     relay.wait_for_log(warning, LIMIT).unwrap();
     let into = |table: &str| {

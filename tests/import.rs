@@ -94,7 +94,7 @@ fn what_somebody_has_to_decide_is_a_line_that_keeps_the_relay_from_running() {
     for arguments in [["config", "check", "-c", &config].as_slice(), &["run", "-c", &config]] {
         let refused = Command::new(&*WALPOST).args(arguments).output().unwrap();
         assert_eq!(refused.status.code(), Some(3), "{}", text(&refused.stdout));
-        assert!(text(&refused.stderr).contains("\"value.converter\": \"io.confluent"), "{}", text(&refused.stderr));
+        assert!(text(&refused.stderr).says("\"value.converter\" … \"io.confluent"), "{}", text(&refused.stderr));
     }
     let decided =
         text(&printed.stdout).replace("\"value.converter\" = \"io.confluent.connect.avro.AvroConverter\"\n", "");

@@ -40,7 +40,8 @@ fn content_given_in_place_of_a_file_name_is_never_printed() {
     }
     for keys in ["password_file = \"hunter2\"", "sslcert = \"/c\"\nsslkey = \"-----BEGIN PRIVATE KEY-----\\nhunter2\""]
     {
-        let (code, output) = check(&CONFIG.replace(":hunter2", "").replace("[sink]", &format!("{keys}\n[sink]")), &[]);
+        let (code, output) =
+            check(&CONFIG.replace(":hunter2", "").replace("\n[sink]", &format!("\n{keys}\n[sink]")), &[]);
         assert!(code == 3 && !output.contains("hunter2"), "{code}: {output}");
     }
 }

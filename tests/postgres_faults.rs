@@ -38,12 +38,13 @@ struct Fault {
 /// A server of its own, a relay that streams from it, and writers.
 struct Stage {
     watched: Watched,
-    running: Running,
     /// Sessions that take what the relay needs.
     others: Vec<Child>,
     /// The network by which the relay reaches the server.
     network: Proxy,
     postgres: Postgres,
+    /// Dropped after the server, because the writers of a failed test cannot stop while the server is frozen.
+    running: Running,
 }
 
 impl Stage {
@@ -155,7 +156,8 @@ impl Stage {
 
 const DOWN: Sight = Sight { state: "reconnecting", reason: "[reconnecting]" };
 const REFUSED: Sight = Sight { state: "reconnecting", reason: "Connection refused" };
-const HANGS: Sight = Sight { state: "reconnecting", reason: "[postgres_timeout]" };
+/// The reason names the connect timeout.
+const HANGS: Sight = Sight { state: "reconnecting", reason: "[reconnecting] … 2s" };
 const SILENT: &str = "[postgres_silent]";
 
 /// Those that end a server's process and not the server are struck while the door is closed, so that the relay cannot be back before anybody
@@ -232,7 +234,7 @@ const FAULTS: &[Fault] = &[
             stage.postgres.identity().unwrap().signal(Signal::Stop).unwrap();
         },
         sight: HANGS,
-        log: "[postgres_timeout]",
+        log: "[postgres_unreachable] … 2s",
         cause: "postgres",
         heal: |stage| {
             stage.postgres.identity().unwrap().signal(Signal::Continue).unwrap();

@@ -21,9 +21,6 @@ use walpost_testkit::workload::{Outbox, Workload};
 /// Longer than anything may take on a busy machine that is in order.
 pub(crate) const LIMIT: Duration = Duration::from_secs(120);
 
-/// The log event of a stream's start. Matched by its fields, so that the tests also work with releases without codes.
-pub(crate) const STREAMING: &str = "position= … timeline= … slot=";
-
 /// Partitions of each topic.
 pub(crate) const PARTITIONS: i32 = 3;
 
@@ -304,7 +301,7 @@ impl Rig {
     pub(crate) fn start_streaming(&self) -> Relay {
         let relay = self.start();
         // The slot is taken some steps before, and may be another's.
-        relay.wait_for_log(STREAMING, LIMIT).unwrap();
+        relay.wait_for_log("[streaming]", LIMIT).unwrap();
         relay
     }
 

@@ -260,7 +260,7 @@ fn a_wrong_password_ends_with_4_and_a_remedy_and_is_not_told() {
     let (mut rig, role) = guarded("wrong");
     let url = rig.database.endpoint().url_for(&role, Some("pearls before swine"), rig.database.name());
     reach(&mut rig, &url);
-    assert_refused(&rig, &["password authentication failed", "[postgres_refused] … source.url"]);
+    assert_refused(&rig, &["password authentication failed", "[login_failed] … source.url"]);
 }
 
 #[test]

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use walpost_testkit::checker::Repeats;
 use walpost_testkit::consumer::Consumer;
 use walpost_testkit::neighbour::OpenTransaction;
+use walpost_testkit::proxy::Direction;
 use walpost_testkit::relay::{Relay, Says, toml_string};
 use walpost_testkit::servers::{shared_kafka, shared_postgres};
 
@@ -164,7 +165,7 @@ fn what_an_instance_had_open_in_a_transaction_when_another_took_over_is_never_se
     let mut consumer = rig.consumer();
     consumer.read_ids(&rig.committed(), LIMIT).unwrap();
     eventually("the group to be committed", || network.asked().to_string().contains("EndTxn"));
-    let before = network.asked();
+    let (before, sent) = (network.asked(), network.bytes(Direction::ToServer));
     network.slow(4_000);
     rig.sql(&format!(
         "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, seq) \
@@ -172,7 +173,7 @@ fn what_an_instance_had_open_in_a_transaction_when_another_took_over_is_never_se
          FROM generate_series(1, {ROWS}) AS seq"
     ));
     // The broker has written some of it, and its answers do not come back any more: the transaction is open.
-    eventually("rows to be published", || network.asked().since(&before).to_string().contains("Produce"));
+    eventually("a Produce request to be under way", || network.bytes(Direction::ToServer) > sent + 1_000);
     network.mute();
     eventually("rows to be with the broker", || network.kept_back().to_string().contains("Produce"));
     first.sigstop().unwrap();
@@ -194,7 +195,7 @@ fn what_an_instance_had_open_in_a_transaction_when_another_took_over_is_never_se
     consumer.read_ids(&rig.committed(), LIMIT).unwrap();
     // It knows of nobody who published what it had open.
     let ended = first.stop(LIMIT).unwrap();
-    ended.assert_said(9, &[&format!("stopped with {ROWS} rows neither delivered nor set aside")]);
+    ended.assert_said(9, &[&format!("[stop_incomplete] … {ROWS}")]);
     second.stop(LIMIT).unwrap().assert_success();
     exactly_once::assert_exactly_once(&rig, &endpoint);
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use walpost_core::code;
 use walpost_core::description::Description;
-use walpost_core::failure::Failure;
+use walpost_core::failure::{Class, Failure};
 use walpost_core::finding::{Finding, Severity};
 use walpost_core::lsn::Lsn;
 use walpost_core::outbox::{Outbox, TableName};
@@ -152,6 +152,8 @@ pub fn more_undelivered(records: u64) {
 pub fn refused(record: &Record, refusal: &Refusal) {
     match refusal {
         Refusal::Full => {}
+        // The failure that caused the withdrawal is logged.
+        Refusal::Failed(failure) if failure.class == Class::Withdrawn => {}
         Refusal::Failed(failure) => tracing::warn!(code = "record_refused",
             class = ?failure.class,
             topic = &*record.topic,
@@ -182,7 +184,7 @@ pub fn set_aside(letter: &DeadLetter, count: u64) {
     }
     let reason = match &letter.cause {
         Cause::Row(reason) | Cause::Route(reason) => reason.as_str(),
-        Cause::Parked => "a letter of its key lies there",
+        Cause::Parked => "[dlq_parked] parked behind an earlier dead letter with the same key",
     };
     tracing::warn!(code = "row_dead_lettered",
         table = %letter.table,

@@ -162,7 +162,7 @@ impl Supervisor {
                 Decision::Pause(reason) => {
                     self.recorder.reconnecting(cause, &reason);
                     if self.is_new_reason(&reason) {
-                        tracing::warn!(code = "synchronous_standby", reason, "paused");
+                        synchronous::log_pause(&reason);
                     }
                     self.wait(STAND_BY_INTERVAL).await;
                 }

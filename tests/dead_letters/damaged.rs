@@ -133,7 +133,7 @@ fn where_nobody_knows_the_key_of_a_letter_a_relay_does_not_start_before_it_is_pu
             continue;
         };
         let said = format!("[dlq_key_damaged] … 1 … {column}");
-        assert_eq!(desk.start(), Err(said), "{change}");
+        assert!(desk.start().is_err_and(|error| error.says(&said)), "{change}");
         desk.dlq(&["drop", "--id", "1", "--state", "replay", "--yes"]).assert_said(0, &[&wording::marked(1)]);
         // What is never sent keeps no order.
         assert_eq!(desk.start(), Ok(vec![]), "{change}");

@@ -48,7 +48,8 @@ fn an_outbox_that_is_taken_out_renamed_or_dropped_ends_the_relay_and_its_rows_ar
                 let Watched { rig, relay } = Watched::start(dated(label));
                 rig.insert("key", 0, 10);
                 rig.sql(&strike.replace('$', rig.database.name()));
-                let words = ["outbox public.outbox", "[outbox_", remedy];
+                let code = if remedy == gone { gone } else { "[outbox_not_published]" };
+                let words = ["outbox public.outbox", code, remedy];
                 relay.wait(LIMIT).unwrap().assert_said(4, &words);
                 let findings = findings(&rig);
                 assert!(words.iter().all(|word| findings.says(word)), "{findings}");

@@ -48,7 +48,7 @@ const LOSSES: &[Loss] = &[
         is_retried: true,
         take: |rig, role| alter(rig, role, "NOLOGIN"),
         give: |rig, role| alter(rig, role, "LOGIN"),
-        words: &["is not permitted to log in", "[postgres_refused] … source.url"],
+        words: &["is not permitted to log in", "[login_failed] … source.url"],
         finding: "is not permitted to log in",
     },
     Loss {
@@ -56,7 +56,7 @@ const LOSSES: &[Loss] = &[
         is_retried: true,
         take: |rig, role| alter(rig, role, "PASSWORD 'pearls before swine'"),
         give: |rig, role| alter(rig, role, &format!("PASSWORD '{}'", PASSWORD.replace('\'', "''"))),
-        words: &["password authentication failed", "[postgres_refused] … source.url"],
+        words: &["password authentication failed", "[login_failed] … source.url"],
         finding: "password authentication failed",
     },
     Loss {
@@ -64,7 +64,7 @@ const LOSSES: &[Loss] = &[
         is_retried: true,
         take: |rig, role| change_admission(rig, role, true),
         give: |rig, role| change_admission(rig, role, false),
-        words: &["pg_hba.conf rejects connection", "[postgres_refused] … source.url … pg_hba.conf"],
+        words: &["pg_hba.conf rejects connection", "[login_failed] … source.url … pg_hba.conf"],
         finding: "pg_hba.conf rejects connection",
     },
 ];

@@ -58,10 +58,10 @@ fn assert_ends(rig: &Rig, strike: impl FnOnce(), words: &[&str]) -> Ended {
     again
 }
 
-/// The SQL statement in `text` that begins with `start` and ends with a closing parenthesis.
+/// The last SQL statement in `text` that begins with `start` and ends with a closing parenthesis.
 #[track_caller]
 fn statement<'a>(text: &'a str, start: &str) -> &'a str {
-    let rest = &text[text.find(start).unwrap_or_else(|| panic!("{text}"))..];
+    let rest = &text[text.rfind(start).unwrap_or_else(|| panic!("{text}"))..];
     &rest[..=rest.find(')').unwrap()]
 }
 

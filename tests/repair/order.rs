@@ -94,3 +94,27 @@ fn a_role_without_select_is_offered_the_fill_first_with_everything_it_needs() {
     insert_and_update(&rig, false);
     assert_eq!(filled(&rig, &["--by", "created_at"]), ["Created", "Cancelled"]);
 }
+
+#[test]
+fn a_fill_by_the_timestamp_column_is_refused_if_it_would_leave_out_a_row_of_the_gap() {
+    let postgres = tracking().start().unwrap();
+    let rig = without_slot(postgres.endpoint(), "backdated", CREATED_AT, CONFIGURED);
+    insert_and_update(&rig, false);
+    rig.sql("UPDATE outbox SET created_at = '2020-01-01T00:00:00Z' WHERE payload = 'Created'");
+    let advice = ["--by", "created_at", "--since", "2020-01-01T00:00:00.000000Z"];
+    rig.call(&["repair", "--fill", "--yes"]).assert_said(4, &["[fill_rows_left_out] … 1", &advice.join(" ")]);
+    assert_eq!(filled(&rig, &advice), ["Created", "Cancelled"]);
+}
+
+#[test]
+fn a_commit_order_that_contradicts_the_timestamps_is_reported_without_any_update() {
+    let postgres = tracking().start().unwrap();
+    let rig = without_slot(postgres.endpoint(), "contradiction", CREATED_AT, CONFIGURED);
+    rig.sql(&format!("{INSERT} ('order', '7', 'Created')"));
+    rig.sql("INSERT INTO outbox VALUES (DEFAULT, 'order', '7', 'Cancelled', 0, now() - interval '1 hour')");
+    eventually("the statistics", || {
+        rig.value("SELECT n_tup_ins FROM pg_stat_user_tables WHERE relname = 'outbox'") == "3"
+    });
+    rig.call(&["repair", "--fill"]).assert_said(0, &["[fill_order_differs] … 1 … --by COLUMN"]);
+    assert_eq!(filled(&rig, &[]), ["Created", "Cancelled"]);
+}

@@ -131,3 +131,30 @@ fn relay_gives_way_to_a_standby_without_pg_read_all_stats() {
 fn relay_gives_way_to_a_standby_with_pg_read_all_stats() {
     with_a_real_standby(false);
 }
+
+#[test]
+fn the_pause_is_reported_while_the_sink_is_blocked() {
+    let postgres = Postgres::start().unwrap();
+    let mut rig = Rig::ready_on(postgres.endpoint(), shared_kafka(), "blocked", &["public.outbox"]);
+    // The session outlasts the test, so only a report before its end can be seen.
+    rig.configure(|config| config.stdout().set("stop", "timeout_ms", "600000"));
+    let relay = rig.start_streaming();
+    relay.stall_output(true);
+    rig.insert("key", 0, 2000);
+    rig.wait_until_sent();
+    let _reset = ResetOnDrop(&rig);
+    set_standby_names(&rig, "*");
+    wait_until_paused(&rig, &relay);
+}
+
+#[test]
+fn init_says_that_its_commit_waits_for_a_standby() {
+    let postgres = Postgres::start().unwrap();
+    let rig = Rig::with_tables_on(postgres.endpoint(), shared_kafka(), "init_waits", &["public.outbox"]);
+    let reset = ResetOnDrop(&rig);
+    set_standby_names(&rig, "absent");
+    let init = rig.walpost.begin(&["init"]).unwrap();
+    init.wait_for_log("[waiting_for_standby] … synchronous_standby_names", LIMIT).unwrap();
+    drop(reset);
+    init.wait(LIMIT).unwrap().assert_success();
+}

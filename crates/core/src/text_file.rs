@@ -29,8 +29,23 @@ pub fn to_utf8(bytes: Vec<u8>) -> Result<Vec<u8>, &'static str> {
     }
 }
 
-/// Removes one trailing line break, which an editor or `echo` adds to a file that holds a single value.
+/// Removes the line break and the blank lines that an editor or `echo` adds after a file's value. Spaces at the end of
+/// the value's own line stay, because they can be part of a password.
 #[must_use]
 pub fn without_final_newline(text: &str) -> &str {
-    text.strip_suffix('\n').map_or(text, |line| line.strip_suffix('\r').unwrap_or(line))
+    let (value, blank) = text.split_at(text.trim_end().len());
+    blank.find(['\r', '\n']).and_then(|spaces| text.get(..value.len() + spaces)).unwrap_or(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn blank_lines_after_a_value_are_not_part_of_it() {
+        for text in ["a b ", "a b \n", "a b \r\n", "a b \r", "a b \n\n", "a b \n  \n"] {
+            assert_eq!(without_final_newline(text), "a b ", "{text:?}");
+        }
+        assert_eq!(without_final_newline("a\nb\n"), "a\nb");
+    }
 }

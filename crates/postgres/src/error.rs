@@ -62,7 +62,7 @@ pub enum Error {
         source: Box<dyn std::error::Error + Send + Sync>,
     },
     /// The server refused.
-    #[error("[postgres_refused] PostgreSQL refused {phase}: {error}")]
+    #[error("[{}] PostgreSQL reported an error {phase}: {error}", .error.code())]
     Server {
         /// What was being done.
         phase: Phase,
@@ -139,9 +139,20 @@ impl fmt::Display for Phase {
         f.write_str(match self {
             Self::Connecting => "while connecting",
             Self::Query => "in an SQL statement",
-            Self::Starting => "to start replication",
+            Self::Starting => "while starting replication",
             Self::Streaming => "while streaming",
         })
+    }
+}
+
+impl ServerError {
+    /// The stable code for its SQLSTATE.
+    fn code(&self) -> &'static str {
+        match self.sqlstate.as_deref().unwrap_or_default() {
+            sqlstate if sqlstate.starts_with("28") => "login_failed",
+            "57P01" | "57P02" | "57P03" => "postgres_terminated",
+            _ => "postgres_refused",
+        }
     }
 }
 

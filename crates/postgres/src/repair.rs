@@ -15,7 +15,7 @@ use walpost_core::time::Timestamp;
 use crate::error::Error;
 use crate::identifier::{SlotName, quote_identifier};
 use crate::server_time::ServerTime;
-use crate::snapshot::Table;
+use crate::snapshot::{Table, Time};
 use crate::sql::{Session, field};
 
 /// What the server knows of the times of commits.
@@ -176,6 +176,25 @@ pub async fn reordered_rows(
          OVER (PARTITION BY o.{key}::text ORDER BY {order}) AS is_reordered {from}) AS compared WHERE is_reordered"
     );
     field(&session.query_one(&count, &[]).await?, 0)
+}
+
+/// Finds the rows that were committed since `since` although the column `time` holds an earlier time. Returns their
+/// number and the earliest such time.
+///
+/// # Errors
+/// The session has ended, or the table cannot be read.
+pub async fn backdated_rows(
+    session: &Session,
+    table: &Table,
+    time: &Time,
+    since: Timestamp,
+) -> Result<Option<(i64, Timestamp)>, Error> {
+    let by_commit = Table { time: Time::Commit, ..table.clone() };
+    let (time, from) = (time.sql(), by_commit.source_since(since));
+    let query = format!("SELECT count(*), min({time}) {from} AND {time} < $1");
+    let row = session.query_one(&query, &[&since.postgres_micros()]).await?;
+    let (count, earliest): (i64, Option<i64>) = (field(&row, 0)?, field(&row, 1)?);
+    Ok(earliest.map(|earliest| (count, Timestamp::from_postgres_micros(earliest))))
 }
 
 /// Whether the session's role has USAGE on a schema. False if the schema does not exist.

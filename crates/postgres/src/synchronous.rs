@@ -60,8 +60,8 @@ impl fmt::Display for Conflict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "[synchronous_standby] synchronous_standby_names = {:?} makes walpost (application_name {:?}) a synchronous standby, so commits \
-             would wait for it; streaming is paused until that changes; {NAME_THE_STANDBYS}",
+            "[synchronous_standby] synchronous_standby_names = {:?} makes walpost (application_name {:?}) a synchronous standby, so streaming \
+             is paused; while no real standby is connected, every commit waits; {NAME_THE_STANDBYS}",
             self.setting, self.name
         )
     }

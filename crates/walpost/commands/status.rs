@@ -128,14 +128,14 @@ fn compare(
 fn findings(settings: &Settings, database: &Result<Database, String>, relay: &Answer) -> Vec<String> {
     let mut findings = Vec::new();
     match database {
-        Ok(database) => of_database(settings, database, &mut findings),
+        Ok(database) => of_database(settings, database, relay, &mut findings),
         Err(reason) => findings.push(format!("[database_unavailable] the database cannot be asked: {reason}")),
     }
     findings.extend(relay.reasons());
     findings
 }
 
-fn of_database(settings: &Settings, database: &Database, findings: &mut Vec<String>) {
+fn of_database(settings: &Settings, database: &Database, relay: &Answer, findings: &mut Vec<String>) {
     if let Err(reason) = &database.stored {
         findings.push(reason.clone());
     }
@@ -150,7 +150,8 @@ fn of_database(settings: &Settings, database: &Database, findings: &mut Vec<Stri
     findings.extend(database.role.clone());
     findings.extend(database.letters.finding(settings));
     let Some(slot) = &database.usage.slot else { return };
-    if slot.active_pid.is_none() && refusal.is_none() {
+    // A relay that answers and is not ready gives its own reason.
+    if slot.active_pid.is_none() && refusal.is_none() && relay.reasons().is_empty() {
         findings
             .push(format!("[slot_inactive] no relay reads the slot {}; run: walpost run", settings.source().slot()));
     }

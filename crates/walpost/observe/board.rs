@@ -219,7 +219,7 @@ impl Board {
         self.shared.turned_at.store(millis(now), Ordering::Relaxed);
     }
 
-    pub(super) fn sight(&self) -> MutexGuard<'_, Sight> {
+    pub(crate) fn sight(&self) -> MutexGuard<'_, Sight> {
         self.shared.sight.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

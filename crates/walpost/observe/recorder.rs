@@ -142,8 +142,11 @@ impl Recorder {
         self.board.sight().traffic = Arc::from(self.past_traffic.flows());
         self.link = None;
         self.board.sight().link = None;
-        self.board.sight().down_since = now;
-        self.enter(Phase::Reconnecting("the connection has just ended".to_owned()));
+        // The reason may have been reported before the session finished draining.
+        if !matches!(self.board.sight().phase, Phase::Reconnecting(_)) {
+            self.board.sight().down_since = now;
+            self.enter(Phase::Reconnecting("the connection has just ended".to_owned()));
+        }
     }
 
     /// The next attempt comes after a wait, because of this. `cause` is its word for the figures.

@@ -55,7 +55,11 @@ impl Supervisor {
                 Trouble::Undecodable { error, received: session.received(), commit: session.open_commit() }
             }
             trouble => match (trouble, conflict) {
-                (Trouble::Session { cause: Cause::SourceLost, .. }, Some(conflict)) => self.pause_for(conflict),
+                (Trouble::Session { cause: Cause::SourceLost, .. }, Some(conflict)) => {
+                    // `drive` has logged it.
+                    self.stands_by_for = Some(conflict.to_string());
+                    self.pause_for(conflict)
+                }
                 (trouble, _) => trouble,
             },
         }
@@ -113,16 +117,17 @@ impl Supervisor {
         let (source, walsender, busy_limit) = (self.settings.source(), self.reader, &mut self.busy_limit);
         let monitor = busy::Monitor::default();
         let mut conflict = None;
+        let board = self.recorder.board().clone();
         // The driver closes the stream as soon as this completes.
         let server_gone = async {
             tokio::select! {
                 () = session_ended => {}
-                found = synchronous::watch(sql, source.connection(), walsender) => conflict = Some(found),
+                found = synchronous::watch(sql, source.connection(), walsender) => synchronous::report(&board, conflict.insert(found)),
                 never = monitor.run(sql, walsender, source.wal_sender_timeout(), busy_limit) => match never {},
             }
         };
         let mut gap = None;
-        let (coverage, board) = (&mut self.coverage, self.recorder.board().clone());
+        let coverage = &mut self.coverage;
         let stopped_or_gap = async {
             tokio::select! {
                 () = stop.asked() => {}

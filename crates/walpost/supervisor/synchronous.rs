@@ -11,6 +11,7 @@ use walpost_postgres::{ConnectionSettings, Error, sql};
 
 use super::Supervisor;
 use super::decide::Trouble;
+use crate::observe::board::{Board, Phase};
 
 /// The time between two checks of a streaming relay, and the time that a check waits for the shared session.
 const CHECK_INTERVAL: Duration = Duration::from_millis(900);
@@ -42,6 +43,19 @@ impl Supervisor {
         self.last_conflict = Some((conflict.clone(), Instant::now()));
         Trouble::Synchronous(conflict)
     }
+}
+
+pub(super) fn log_pause(reason: &str) {
+    tracing::warn!(code = "synchronous_standby", reason = walpost_core::code::split(reason).1, "paused");
+}
+
+/// Logs the conflict and shows it in `/readyz` at once, because a blocked sink can delay the end of the session.
+pub(super) fn report(board: &Board, conflict: &Conflict) {
+    let reason = conflict.to_string();
+    log_pause(&reason);
+    let mut sight = board.sight();
+    sight.down_since = board.clock().now();
+    sight.phase = Phase::Reconnecting(reason);
 }
 
 /// Checks once whether the server has chosen this walsender.

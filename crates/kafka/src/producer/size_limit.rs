@@ -12,7 +12,7 @@ use crate::settings::Settings;
 use crate::topic_configs;
 
 /// How long delivery reports wait for the lookup.
-const TIMEOUT: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(1);
 /// A limit is reused for one burst of rejections only, because the operator is likely to change it next.
 const REUSE_FOR: Duration = Duration::from_secs(2);
 /// After a failed lookup, such as for a missing ACL, rejections are reported without the limit for this long.

@@ -115,7 +115,7 @@ async fn a_mark_says_who_asked_for_it_by_client_and_person() {
 async fn a_letter_that_fails_is_told_by_the_commit_alone_and_the_next_group_is_a_new_one() {
     let cluster = cluster();
     let mut sink = opened(&cluster).await;
-    cluster.request_errors(RDKafkaApiKey::Produce, &[RDKafkaRespErr::RD_KAFKA_RESP_ERR_MSG_SIZE_TOO_LARGE]);
+    cluster.request_errors(RDKafkaApiKey::Produce, &[RDKafkaRespErr::RD_KAFKA_RESP_ERR_INVALID_RECORD]);
     sink.set_aside(&letter(0)).unwrap();
     // Its report has come, and nobody is told of it.
     let mut deliveries = Vec::new();

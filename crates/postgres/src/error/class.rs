@@ -9,7 +9,7 @@ const USE_SCRAM: &str = "give the role a SCRAM password: SET password_encryption
 const ENABLE_BINDING: &str = "channel binding needs TLS with a certificate signed with SHA-256 or SHA-384 (not RSA-PSS or Ed25519), scram-sha-256 in pg_hba.conf, and source.engine = \"native\"; if all three are in place, the connection may be intercepted";
 const SET_PASSWORD: &str =
     "put the password into source.password_file, source.url, PGPASSWORD, or the password file that PGPASSFILE names";
-const CHECK_LOGIN: &str = "correct the user and password of source.url, or the line of pg_hba.conf that should admit this user from this host to this database";
+const CHECK_LOGIN: &str = "check the user in source.url and its password (source.password_file and source.password_command take precedence over PGPASSWORD), and the pg_hba.conf line for this user, host and database";
 const CHECK_COMMAND: &str = "run source.password_command by hand as walpost's user; it must print only the password";
 const CHECK_METHOD: &str = "change the method in pg_hba.conf, or allow it in require_auth or PGREQUIREAUTH";
 /// The remedies of all errors that prevent a login.

@@ -15,6 +15,7 @@ pub struct LockWait {
     /// The locked table or index. `None` if the session waits for a transaction to end, or for another kind of lock.
     pub relation: Option<TableName>,
     /// The server processes that block the session. 0 stands for a prepared transaction.
+    /// Empty if the session's commit waits for a synchronous standby.
     pub blockers: Vec<i32>,
 }
 
@@ -22,6 +23,10 @@ impl fmt::Display for LockWait {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let blockers = describe_processes(&self.blockers);
         match &self.relation {
+            _ if self.blockers.is_empty() => f.write_str(
+                "[waiting_for_standby] a commit is waiting for a synchronous standby; connect one, or change \
+                 synchronous_standby_names",
+            ),
             Some(relation) => write!(f, "[waiting_for_lock] waiting for a lock on {relation}, blocked by {blockers}"),
             None => write!(f, "[waiting_for_lock] waiting for an open transaction to end, blocked by {blockers}"),
         }
@@ -57,6 +62,13 @@ WHERE NOT l.granted AND a.datname = current_database() AND a.usename = session_u
   AND a.backend_start >= clock_timestamp() - make_interval(secs => $1)
 ORDER BY a.backend_start";
 
+const WAITS_FOR_STANDBY: &str = "
+SELECT EXISTS (SELECT FROM pg_stat_activity
+               WHERE wait_event = 'SyncRep' AND datname = current_database() AND usename = session_user
+                 AND application_name = current_setting('application_name')
+                 AND backend_start >= clock_timestamp() - make_interval(secs => $1)
+                 AND state_change < clock_timestamp() - interval '1 second')";
+
 // The listed modes are those that conflict with SHARE, except the one that VACUUM holds.
 const WRITERS: &str = "
 WITH RECURSIVE target(oid) AS (
@@ -87,7 +99,8 @@ pub async fn lock_wait(session: &Session, age: Duration) -> Result<Option<LockWa
             return Ok(Some(LockWait { relation, blockers }));
         }
     }
-    Ok(None)
+    let waits_for_standby: bool = field(&session.query_one(WAITS_FOR_STANDBY, &[&age.as_secs_f64()]).await?, 0)?;
+    Ok(waits_for_standby.then_some(LockWait { relation: None, blockers: Vec::new() }))
 }
 
 /// Lists the open transactions that have written to these tables or their partitions.

@@ -70,8 +70,8 @@ impl Ended {
             let is_said = output.says(word) || log.says(word);
             assert!(is_said, "did not say {word:?}; output:\n{output}\nlog:\n{log}");
         }
-        // Syntax errors of the command line have no code, and neither have the releases that record fixtures.
-        if code != USAGE && std::env::var_os("WALPOST_RECORD").is_none() {
+        // Syntax errors of the command line have no code.
+        if code != USAGE {
             let uncoded = output.lines().chain(log.lines()).find(|line| lacks_code(line));
             assert!(uncoded.is_none(), "this message has no code: {}", uncoded.unwrap_or_default());
         }
@@ -186,7 +186,7 @@ impl Relay {
     ///
     /// As [`Relay::wait_for_log`]; it answers nowhere, or has not said where.
     pub fn http_address(&self, limit: Duration) -> Result<SocketAddr, Error> {
-        let line = self.wait_for_log("/metrics … /readyz", limit)?;
+        let line = self.wait_for_log("[http_listening]", limit)?;
         // The field is `address=…` in a text log and `"address":"…"` in a JSON log.
         let value = line.split_once("address=").or_else(|| line.split_once(r#""address":""#));
         let address = value.and_then(|(_, rest)| rest.split([' ', '"']).next()?.parse().ok());

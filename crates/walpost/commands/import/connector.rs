@@ -80,6 +80,7 @@ pub(super) fn import(
     connector.options.iter().for_each(|(name, value)| given.put(name, value));
     block_unresolved(&given, &mut connect);
     block_missing(&connector.options, &mut connect);
+    block_omissions(&mut options, &connector.options, &mut connect);
     outboxes(&mut options, &routings, connect, &mut draft);
     sink(&mut options, &mut worker, connector.home, &mut draft);
     leave_rest(&options, connector.home, version, &mut draft);
@@ -113,6 +114,29 @@ fn opening(connector: &Connector, everything: &Everything, version: Version, how
         format!("Made by `walpost import debezium` of {of}{worker}, for Debezium {version} ({how})."),
         "Above each key stands the option that it comes from; what has no key is at the end. How to hand over: docs/handover.md.".to_owned(),
     ]
+}
+
+/// Blocks the file where the connector leaves out data that walpost would publish. `all` includes the options that were
+/// already taken from `options`.
+fn block_omissions(options: &mut Given, all: &Given, connect: &mut Section) {
+    let is_routed = |column: &str| {
+        let names_it = |value: &str| value.split([',', ':']).any(|part| part.trim().eq_ignore_ascii_case(column));
+        ["id", "aggregateid", "aggregatetype", "payload"].contains(&column.to_lowercase().as_str())
+            || all.iter().any(|(name, value)| name.contains(".table.field") && names_it(value))
+    };
+    let excludes_routed = |entry: &str| entry.rsplit('.').next().is_some_and(is_routed);
+    type Applies<'a> = &'a dyn Fn(&str) -> bool;
+    let rules: [(&str, Applies<'_>, &str); 3] = [
+        ("skipped.operations", &|entry| entry == "c", "the connector skips inserts, and walpost publishes them."),
+        ("snapshot.mode", &|entry| entry == "initial_only", "the connector never streams, and walpost only streams."),
+        ("column.exclude.list", &excludes_routed, "if this excludes an outbox column, note that walpost publishes it."),
+    ];
+    for (name, applies, why) in rules {
+        if let Some(value) = all.get(name).filter(|value| value.split(',').map(str::trim).any(applies)) {
+            options.take(name);
+            connect.block(name, value, why);
+        }
+    }
 }
 
 /// Blocks the file for each option that would be carried over with template syntax as its literal value.

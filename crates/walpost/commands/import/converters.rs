@@ -103,7 +103,7 @@ fn converter(
 
 /// An option of a converter's own. One that holds a secret is another converter's, and is not shown.
 fn own_option(name: &str, value: &str, section: &mut Section, draft: &mut Draft) {
-    if is_secret(name) {
+    if is_secret(name) || super::text::holds_password(value) {
         draft.leave(Heading::Needless, name, value, "no converter that is built in has such an option.");
     } else {
         pair(name, value, section, draft);

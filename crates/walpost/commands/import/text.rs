@@ -113,7 +113,7 @@ pub(super) fn shown(name: &str, value: &str) -> String {
 }
 
 /// A URL with a password, or what looks like a login.
-fn holds_password(value: &str) -> bool {
+pub(super) fn holds_password(value: &str) -> bool {
     let authorities = value.split("://").skip(1).filter_map(|rest| rest.split(['/', '?']).next());
     let mut logins = authorities.filter_map(|authority| authority.rsplit_once('@'));
     let assigned: String = value.to_lowercase().split_whitespace().collect();

@@ -21,7 +21,7 @@ pub(super) enum Choice {
     Commit,
     /// By the router's timestamp column, with a note that says why.
     Column(Time, String),
-    /// By commit time with this warning, because the table offers no other order.
+    /// By commit time with this warning, because no other order is known to be better.
     Unverified(String),
     /// The operator must choose, for this reason.
     Refused(String),
@@ -42,12 +42,17 @@ pub(super) struct Candidate<'a> {
 impl Candidate<'_> {
     pub(super) async fn choose(&self, sql: &sql::Session, since: Timestamp) -> Result<Choice, Error> {
         let (name, updates) = (&self.table.name, self.changes.updates);
-        // A crash or a promotion resets the statistics. Then only the rows themselves can show an update.
-        let has_statistics = self.changes.inserts >= self.rows;
-        if updates == 0 && has_statistics {
-            return Ok(Choice::Commit);
-        }
         let reordered = self.reordered_rows(sql, since).await?;
+        // A crash or a promotion resets the statistics, and an update that moves a row to another partition counts as
+        // a delete. Then only the rows themselves can show an update.
+        let may_have_moved = self.table.is_partitioned && self.changes.deletes > 0;
+        if updates == 0 && self.changes.inserts >= self.rows && !may_have_moved && reordered > 0 {
+            return Ok(Choice::Unverified(format!(
+                "[fill_order_differs] the commit order of {reordered} rows of {name} contradicts their timestamp or id \
+                 within a key; the fill keeps commit order, which is correct for concurrent writers; if the rows were \
+                 just updated or the table was rewritten, order them with --by COLUMN"
+            )));
+        }
         let cause = match (updates, reordered) {
             (0, 0) => return Ok(Choice::Commit),
             (0, _) => format!(
@@ -58,7 +63,16 @@ impl Candidate<'_> {
             ),
         };
         let cause = format!("{cause}, and the commit time of an updated row is that of its update");
-        if let Some(time) = self.configured {
+        if let Some(time @ Time::Column(column)) = self.configured {
+            if let Some((count, earliest)) = repair::backdated_rows(sql, self.table, time, since).await? {
+                return Ok(Choice::Refused(format!(
+                    "{cause}; [fill_rows_left_out] selecting by \"{column}\" would leave out {count} rows that were \
+                     committed during the gap with an earlier timestamp; to publish them too, add --by {by} --since {}; \
+                     if they are only old rows that were updated, add --by {by}",
+                    earliest.to_rfc3339(),
+                    by = crate::commands::dlq::quoted(column)
+                )));
+            }
             return Ok(Choice::Column(time.clone(), format!("{cause}, so the fill uses table.field.event.timestamp")));
         }
         let accept = format!("to accept the order of the last updates, add --by {BY_COMMIT}");

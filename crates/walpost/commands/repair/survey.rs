@@ -151,10 +151,8 @@ impl Survey {
                 Choice::Commit => {}
                 Choice::Column(time, note) => {
                     surveyed.table.time = time;
-                    let by_commit = tally.rows;
                     tally = repair::tally(&found.sql, &surveyed.table, id, since).await?;
                     self.note_order(note);
-                    self.note_left_out(name, by_commit - tally.rows);
                 }
                 Choice::Unverified(note) => self.note_order(note),
                 Choice::Refused(obstacle) => self.obstacles.push(obstacle),
@@ -168,17 +166,6 @@ impl Survey {
     fn note_order(&mut self, note: String) {
         self.notes.push(note.clone());
         self.order_notes.push(note);
-    }
-
-    /// Notes rows that were written during the gap although their timestamp column lies before it.
-    fn note_left_out(&mut self, name: &TableName, count: i64) {
-        if count > 0 {
-            self.note_order(format!(
-                "[fill_rows_left_out] the fill leaves out {} of {name} with a commit in the gap and a timestamp before it; that is correct \
-                 for old rows that were updated; if new rows can have such timestamps, add an earlier --since TIME",
-                rows(count)
-            ));
-        }
     }
 
     /// The outbox, if all of its rows can be read.

@@ -87,7 +87,7 @@ impl Letters {
 
     pub(super) fn text(&self) -> String {
         match self {
-            Self::NoTable => "the table walpost.dead_letter does not exist".to_owned(),
+            Self::NoTable => "[dlq_table_missing] the table walpost.dead_letter does not exist".to_owned(),
             Self::Lying(Summary { letters: 0, .. }) => "none".to_owned(),
             Self::Lying(summary) => text(summary),
             Self::Unread(_) => "not known".to_owned(),
@@ -153,7 +153,11 @@ mod tests {
         });
         for (letters, text, json) in [
             (Letters::Lying(SOME), line, object),
-            (Letters::NoTable, "the table walpost.dead_letter does not exist", json!({ "exists": false })),
+            (
+                Letters::NoTable,
+                "[dlq_table_missing] the table walpost.dead_letter does not exist",
+                json!({ "exists": false }),
+            ),
             (Letters::Unread("no".to_owned()), "not known", Value::Null),
         ] {
             assert_eq!((letters.text().as_str(), letters.json()), (text, json));

@@ -182,3 +182,29 @@ fn yaml_that_expands_without_bound_is_refused() {
         assert!(error.contains("YAML at line"), "{error}");
     }
 }
+
+#[test]
+fn a_connector_that_leaves_out_data_is_blocked() {
+    for (option, is_blocked) in [
+        ("skipped.operations=u, c", true),
+        ("skipped.operations=u,d", false),
+        ("snapshot.mode=initial_only", true),
+        ("column.exclude.list=public.outbox.payload", true),
+        ("column.exclude.list=public.outbox.note", false),
+    ] {
+        let mut everything = Everything::default();
+        everything.read("connector.properties", &(properties() + option)).unwrap();
+        let imported = connector::import(&everything.connectors[0], &everything, None).unwrap();
+        assert_eq!(!faults(&imported.toml).is_empty(), is_blocked, "{}", imported.toml);
+    }
+}
+
+#[test]
+fn a_password_in_the_url_of_a_converter_option_is_not_printed() {
+    let converter = "value.converter=org.apache.kafka.connect.json.JsonConverter
+                     value.converter.schema.registry.url=https://user:opal@registry.example";
+    let mut everything = Everything::default();
+    everything.read("connector.properties", &(properties() + converter)).unwrap();
+    let toml = connector::import(&everything.connectors[0], &everything, None).unwrap().toml;
+    assert!(toml.contains("schema.registry.url") && !toml.contains("opal"), "{toml}");
+}
