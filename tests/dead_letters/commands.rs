@@ -196,7 +196,7 @@ fn what_can_fit_no_letter_or_fits_all_by_mistake_is_refused_and_a_key_is_whateve
         desk.dlq(&[command, "--since", "99999999d"]).assert_said(2, &["--since"]);
     }
     assert_eq!(desk.states(), before);
-    desk.dlq(&["unmark", "--id", "1", "--state", "waiting", "--yes"]).assert_said(0, &[wording::DLQ_UNCHANGED]);
+    desk.dlq(&["unmark", "--id", "1", "--state", "waiting", "--yes"]).assert_said(0, &["[dlq_unchanged]"]);
     desk.set_aside(&[letter(20, "new\nline", Cause::Parked)]);
     let dropped = desk.dlq(&["drop", "--id", "4"]);
     dropped.assert_said(0, &[r"walpost dlq drop --state waiting,replay --outbox public.outbox --key $'new\nline'"]);
@@ -213,7 +213,7 @@ fn nothing_is_marked_without_yes_nor_without_saying_which() {
         desk.dlq(&[command, "--state", "sent"]).assert_said(2, &["[dlq_entry_ended]"]);
     }
     desk.dlq(&["replay", "--all"]).assert_said(0, &[&wording::would_replay(6), "3 keys", "add --yes"]);
-    desk.dlq(&["replay", "--key", "nobody", "--yes"]).assert_said(0, &[wording::DLQ_NO_MATCH_TO_MARK]);
+    desk.dlq(&["replay", "--key", "nobody", "--yes"]).assert_said(0, &["[dlq_no_match]"]);
     assert_eq!(desk.states(), before);
 }
 
@@ -285,7 +285,7 @@ fn what_an_operator_unmarks_lies_there_until_it_is_marked_again_and_what_the_rel
     two_queues(&mut desk);
     // Not marked, and told to wait all the same.
     desk.dlq(&["unmark", "--key", "b", "--state", "waiting", "--yes"]).assert_said(0, &[&wording::unmarked(1)]);
-    desk.dlq(&["unmark", "--key", "b", "--state", "waiting", "--yes"]).assert_said(0, &[wording::DLQ_UNCHANGED]);
+    desk.dlq(&["unmark", "--key", "b", "--state", "waiting", "--yes"]).assert_said(0, &["[dlq_unchanged]"]);
     desk.dlq(&["drop", "--id", "1,4", "--yes"]).assert_said(0, &["[dlq_parked_follow] … 2", "[dlq_parked_remain] … 1"]);
     desk.conclude(1, Conclusion::Dropped);
     desk.conclude(4, Conclusion::Dropped);

@@ -86,22 +86,22 @@ impl Drop for Program {
 impl Log {
     /// From the start of the relay until its sink had taken a record.
     pub(crate) fn first_event(&self) -> Result<Duration> {
-        self.number("the first record is delivered", "since_start_ms").map(Duration::from_millis)
+        self.number("first_record_delivered", "since_start_ms").map(Duration::from_millis)
     }
 
     /// Refuses unless the relay counted so many events, in one session.
     pub(crate) fn must_count(&self, events: u32) -> Result<()> {
-        let counted = self.number("the session ended", "events")?;
+        let counted = self.number("stream_summary", "events")?;
         ensure!(counted == u64::from(events), "{events} events were committed, and it counted {counted}");
         Ok(())
     }
 
-    /// A field of the one line that says this.
-    fn number(&self, message: &str, field: &str) -> Result<u64> {
+    /// A field of the only log event with this code.
+    fn number(&self, code: &str, field: &str) -> Result<u64> {
         let lines = self.0.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
         let numbers: Vec<u64> =
-            lines.filter(|line| line["message"] == message).filter_map(|line| line[field].as_u64()).collect();
-        let [number] = numbers[..] else { bail!("it does not say exactly once that {message}:\n{}", self.0) };
+            lines.filter(|line| line["code"] == code).filter_map(|line| line[field].as_u64()).collect();
+        let [number] = numbers[..] else { bail!("expected exactly one {code} event:\n{}", self.0) };
         Ok(number)
     }
 }
@@ -112,7 +112,7 @@ mod tests {
 
     #[test]
     fn a_line_that_comes_twice_or_never_is_no_count() {
-        let log = |times| Log("not JSON\n{\"message\":\"the session ended\",\"events\":5}\n".repeat(times));
+        let log = |times| Log("not JSON\n{\"code\":\"stream_summary\",\"events\":5}\n".repeat(times));
         log(1).must_count(5).unwrap();
         for (times, events) in [(1, 6), (0, 5), (2, 5)] {
             assert!(log(times).must_count(events).is_err(), "{times}, {events}");

@@ -311,7 +311,7 @@ async fn mark(desk: &mut Desk, marking: Marking, keeps_order: bool) -> Outcome {
         return Ok(Exit::Success);
     }
     if count == 0 {
-        say!("no letter fits that could be marked; to see what there is, run: {}", command("dlq list"));
+        say!("[dlq_no_match] no open dead letter matches; to list the open ones, run: {}", command("dlq list"));
         return Ok(Exit::Success);
     }
     // Read before marking, because the relay may end the dead letters at once.
@@ -329,7 +329,7 @@ async fn mark(desk: &mut Desk, marking: Marking, keeps_order: bool) -> Outcome {
     let count = desk.mark(&selection, mark, &who(&Process)).await?;
     if count == 0 {
         say!(
-            "nothing was changed: they are marked so already, or not any more; to see how they stand, run: {}",
+            "[dlq_unchanged] nothing changed, because the dead letters are already in that state; to list them, run: {}",
             command("dlq list")
         );
         return Ok(Exit::Success);

@@ -157,7 +157,7 @@ impl Operator {
         self.desk.mark(&["replay", "--reason", TOO_LARGE]);
         self.settle()?;
         let bad = self.desk.list(&["--cause", "row,route", "--limit", EVERYTHING]).unwrap_or_default();
-        let hopeless = bad.iter().filter(|letter| !letter.reason.contains("routes to no topic"));
+        let hopeless = bad.iter().filter(|letter| !letter.reason.contains("[route_null]"));
         let ids: Vec<&str> = hopeless.map(|letter| letter.id.as_str()).collect();
         if !ids.is_empty() {
             self.desk.mark(&["drop", "--state", "waiting,replay", "--id", &ids.join(",")]);
@@ -231,7 +231,7 @@ impl Desk {
             Deed::Widen => drop(self.widen(WIDE_TOPIC).map(|()| self.mark(&["replay", "--reason", TOO_LARGE]))),
             Deed::Narrow => drop(self.widen(NARROW_TOPIC)),
             Deed::ReplayAll => self.mark(&["replay", "--all"]),
-            Deed::DropReason => self.mark(&["drop", "--reason", "no topic can be called"]),
+            Deed::DropReason => self.mark(&["drop", "--reason", "topic_name_invalid"]),
             Deed::Unmark => self.mark(&["unmark", "--all"]),
             Deed::ReplayOne | Deed::ReplayKey | Deed::DropOne | Deed::DropKey => {
                 let Some(told) = self.list(&["--state", "waiting", "--cause", "row,route"]) else { return };
@@ -332,13 +332,10 @@ impl Desk {
     }
 }
 
-/// Whether letters were marked, or marks taken back, as a command says that ended well; none where it does not say. The relay, or an end by itself, may
-/// have been quicker than who looked.
+/// Whether a successful command changed any mark, or `None` if it printed nothing. It changes none when the relay has
+/// already processed the selected dead letters.
 fn is_marked(output: &str) -> Option<bool> {
-    if output.contains("marked\n") || output.contains("not marked any more") {
-        return Some(true);
-    }
-    ["no letter fits", "nothing was changed"].iter().any(|said| output.contains(said)).then_some(false)
+    (!output.is_empty()).then(|| !["[dlq_no_match]", "[dlq_unchanged]"].iter().any(|code| output.contains(code)))
 }
 
 /// A letter of a line of `walpost dlq list --json`.
@@ -382,13 +379,9 @@ mod tests {
         for (output, expected) in [
             ("3 letters are marked\na relay that runs sends them within seconds\n", Some(true)),
             ("1 letter is not marked any more\n", Some(true)),
-            ("no letter fits that could be marked; to see what there is, run: walpost dlq list\n", Some(false)),
-            (
-                "nothing was changed: they are marked so already, or not any more; to see how they stand, run: x\n",
-                Some(false),
-            ),
+            ("[dlq_no_match] text\n", Some(false)),
+            ("[dlq_unchanged] text\n", Some(false)),
             ("", None),
-            ("nothing was marked; to do it, add --yes\n", None),
         ] {
             assert_eq!(is_marked(output), expected, "{output}");
         }
