@@ -1,8 +1,8 @@
 //! The checkpoint as a row of the source database, where two write it.
 
-use walpost_core::lsn::Lsn;
 use walpost_core::port::Checkpoints;
 use walpost_core::position::{Checkpoint, Epoch, SettledRows, SystemIdentifier, Timeline};
+use walpost_core::protocol::lsn::Lsn;
 use walpost_core::time::Timestamp;
 use walpost_postgres::checkpoint::{PostgresStore, Store};
 use walpost_postgres::{ConnectionSettings, Endpoint};

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use walpost::config::surroundings::Surroundings;
+use walpost::config::environment::Environment;
 use walpost::config::{self, reference};
 
 /// A folder that is gone with its owner.
@@ -40,7 +40,7 @@ impl Drop for Folder {
 /// An environment without a variable or a file.
 struct Nothing;
 
-impl Surroundings for Nothing {
+impl Environment for Nothing {
     fn run_id(&self) -> String {
         "00000000-0000-4000-8000-000000000000".to_owned()
     }

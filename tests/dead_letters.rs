@@ -14,20 +14,19 @@ mod stale_statistics;
 mod store;
 mod topic;
 
-pub(crate) use topic::{insert_large, open, stop, wait_for_open};
-
 use std::future::Future;
 
 use bytes::{Bytes, BytesMut};
-use walpost_core::lsn::Lsn;
-use walpost_core::outbox::TableName;
-use walpost_core::pgoutput::{Cell, Column, Insert, Message, Relation, Tuple};
-use walpost_core::poison::{Cause, Conclusion, DeadLetter, LetterId, Marked, ParkingKey, Row};
+pub(crate) use topic::{insert_large, open, stop, wait_for_open};
+use walpost_core::dlq::{Cause, Conclusion, DeadLetter, DeadLetterId, Marked, ParkingKey, Row};
 use walpost_core::port::DeadLetters;
 use walpost_core::position::{Identity, Timeline};
+use walpost_core::protocol::lsn::Lsn;
+use walpost_core::protocol::pgoutput::{Cell, Column, Insert, Message, Relation, Tuple};
 use walpost_core::record::{Header, Record};
+use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
-use walpost_postgres::dead_letter::LetterStore;
+use walpost_postgres::dlq::DlqTable;
 use walpost_postgres::{ConnectionSettings, Endpoint};
 use walpost_testkit::relay::{Config, Ended, Walpost};
 use walpost_testkit::servers::{Database, shared_postgres};
@@ -43,7 +42,7 @@ struct Desk {
     database: Database,
     walpost: Walpost,
     runtime: tokio::runtime::Runtime,
-    store: LetterStore,
+    store: DlqTable,
 }
 
 impl Desk {
@@ -84,7 +83,7 @@ impl Desk {
 
     #[track_caller]
     fn conclude(&mut self, id: i64, end: Conclusion) {
-        self.runtime.block_on(self.store.conclude(&[(LetterId(id), end)])).unwrap();
+        self.runtime.block_on(self.store.conclude(&[(DeadLetterId(id), end)])).unwrap();
     }
 
     #[track_caller]
@@ -105,9 +104,9 @@ impl Desk {
     }
 }
 
-fn store_of(database: &Database, relay: &str) -> LetterStore {
+fn store_of(database: &Database, relay: &str) -> DlqTable {
     let endpoint = Endpoint::new(database.endpoint().host(), database.endpoint().port());
-    LetterStore::new(ConnectionSettings::new(endpoint, "postgres", database.name()), relay, 7 * DAY)
+    DlqTable::new(ConnectionSettings::new(endpoint, "postgres", database.name()), relay, 7 * DAY)
 }
 
 fn outbox() -> TableName {

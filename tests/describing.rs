@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use walpost_core::description::{Description, TypeKind};
+use walpost_core::table::description::{Description, TypeKind};
 use walpost_postgres::ConnectionSettings;
-use walpost_postgres::describe::describe;
-use walpost_postgres::sql::Session;
+use walpost_postgres::client::sql::Session;
+use walpost_postgres::wal::describe::describe;
 use walpost_testkit::checker::{Repeats, Truth};
 use walpost_testkit::relay::Says;
 use walpost_testkit::servers::shared_postgres;

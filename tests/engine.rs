@@ -2,10 +2,10 @@
 
 mod scripted;
 
-use walpost_core::frame::{Frame, StatusUpdate};
-use walpost_core::lsn::Lsn;
 use walpost_core::port::Source;
-use walpost_postgres::stream::{Stream, StreamSettings};
+use walpost_core::protocol::frame::{Frame, StatusUpdate};
+use walpost_core::protocol::lsn::Lsn;
+use walpost_postgres::wal::stream::{Stream, StreamSettings};
 use walpost_postgres::{ConnectionSettings, SlotName};
 use walpost_testkit::checker::Repeats;
 use walpost_testkit::servers::shared_kafka;

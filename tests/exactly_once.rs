@@ -10,9 +10,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use tokio::runtime::Runtime;
-use walpost_core::lsn::Lsn;
 use walpost_core::port::{Checkpoints, Refusal, Sink, Ticket, TransactionalSink};
 use walpost_core::position::{Checkpoint, Epoch, Identity, SystemIdentifier, Timeline};
+use walpost_core::protocol::lsn::Lsn;
 use walpost_core::record::{Headers, Record};
 use walpost_kafka::{CheckpointError, CheckpointTopic, Limits, Settings, Transactional};
 use walpost_testkit::checker::{Repeats, check};

@@ -5,9 +5,9 @@ use std::process::{Command, Output, Stdio};
 
 use bytes::Bytes;
 use walpost::debezium::page;
-use walpost_core::lsn::Lsn;
 use walpost_core::port::{Sink as _, Ticket};
 use walpost_core::position::{Identity, Timeline};
+use walpost_core::protocol::lsn::Lsn;
 use walpost_core::record::{Headers, Record};
 use walpost_kafka::{Limits, Settings};
 use walpost_testkit::neighbour::OpenTransaction;

@@ -1,8 +1,8 @@
 //! The relay seen from outside: what `/metrics`, `/livez` and `/readyz` say while servers and networks fail, and `walpost status`.
 
 use serde_json::Value;
-use walpost::observe::manual;
-use walpost::observe::metrics::METRICS;
+use walpost::telemetry::metrics::METRICS;
+use walpost::telemetry::reference;
 use walpost_testkit::exposition::Page;
 use walpost_testkit::proxy::{Cut, Proxy};
 use walpost_testkit::relay::{Relay, Says};
@@ -289,8 +289,8 @@ fn status_says_when_the_database_cannot_be_asked() {
 fn the_page_about_monitoring_has_every_figure_and_names_no_other() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/monitoring.md");
     let page = std::fs::read_to_string(path).unwrap();
-    let [opening, closing] = manual::MARKS;
-    let generated = format!("{opening}{}{closing}", manual::render());
+    let [opening, closing] = reference::MARKS;
+    let generated = format!("{opening}{}{closing}", reference::render());
     assert!(page.contains(&generated), "docs/monitoring.md is stale; between its marks has to stand:\n{generated}");
     let is_part_of_name = |c: char| c.is_ascii_lowercase() || c == '_';
     let named = page.split(|c| !is_part_of_name(c)).filter(|word| word.starts_with("walpost_"));

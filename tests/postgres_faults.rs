@@ -18,9 +18,9 @@ use walpost_testkit::checker::Repeats;
 use walpost_testkit::proxy::{Cut, Direction, Proxy};
 use walpost_testkit::servers::{Identity, Postgres, Signal, Stop, shared_kafka};
 use walpost_testkit::workload::Running;
+use watched::{Sight, Watched};
 
 use crate::rig::{LIMIT, Rig, eventually};
-use watched::{Sight, Watched};
 
 /// A fault that passes.
 struct Fault {

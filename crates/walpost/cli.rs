@@ -15,17 +15,16 @@ use std::time::{Duration, SystemTime};
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Args, CommandFactory as _, Parser, Subcommand};
-use walpost_core::code;
-use walpost_core::lsn::Lsn;
+use walpost_core::connect::postgres_text::{PointInTime, parse_timestamptz};
+use walpost_core::diagnostics::code;
+use walpost_core::protocol::lsn::Lsn;
 use walpost_core::time::Timestamp;
-use walpost_core::value::{PointInTime, parse_timestamptz};
 
 use crate::commands::{self, Outcome};
 use crate::config::{self, Error, Loaded, Process, Settings};
-use crate::debezium;
-use crate::exit::{Ended, Exit};
-use crate::observe::{log, manual};
-use crate::output;
+use crate::exit::{CommandError, Exit};
+use crate::telemetry::{log, reference};
+use crate::{debezium, output};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -196,8 +195,11 @@ impl Repair {
     fn read(self) -> (ConfigFile, commands::Repair) {
         let Self { config, adopt_slot, recreate, fill, margin, since, by, rows_are_kept, skip_bad, yes, json, .. } =
             self;
-        let chosen =
-            [(adopt_slot, commands::Way::AdoptSlot), (recreate, commands::Way::Recreate), (fill, commands::Way::Fill)];
+        let chosen = [
+            (adopt_slot, commands::RecoveryOption::AdoptSlot),
+            (recreate, commands::RecoveryOption::Recreate),
+            (fill, commands::RecoveryOption::Fill),
+        ];
         let way = chosen.into_iter().find_map(|(is_chosen, way)| is_chosen.then_some(way));
         let fill = commands::Fill { margin, since, by, rows_are_kept, skips_bad: skip_bad };
         (config, commands::Repair { way, fill, is_json: json, is_agreed: yes })
@@ -384,7 +386,7 @@ fn perform(command: Command) -> Exit {
             with_settings(&config, |settings| commands::repair(settings, asked))
         }
         Command::Status(Status { config, json }) => {
-            let form = if json { commands::Form::Json } else { commands::Form::Table };
+            let form = if json { commands::StatusFormat::Json } else { commands::StatusFormat::Table };
             with_settings(&config, |settings| commands::status(settings, form))
         }
         Command::Dlq(asked) => {
@@ -395,7 +397,7 @@ fn perform(command: Command) -> Exit {
         Command::Config(Config::Reference) => print(&config::reference::render()),
         Command::Completions { shell } => write_out(&commands::completions(Cli::command(), shell)),
         Command::Man { folder } => finish(async move { commands::man(Cli::command(), &folder) }),
-        Command::Config(Config::Metrics) => print(&manual::render()),
+        Command::Config(Config::Metrics) => print(&reference::render()),
         Command::Config(Config::Debezium) => print(&debezium::page::render()),
         Command::Import(Import::Debezium(asked)) => {
             let ImportDebezium { files, output, config, debezium_version, checkpoint, offsets } = asked;
@@ -465,7 +467,7 @@ fn block_on(command: impl Future<Output = Outcome>) -> Outcome {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|cause| Ended::because(Exit::Unexpected, cause))?;
+        .map_err(|cause| CommandError::because(Exit::Unexpected, cause))?;
     let outcome = runtime.block_on(command);
     runtime.shutdown_timeout(LAST_WAIT);
     outcome

@@ -6,14 +6,15 @@
 //!
 //! Nothing here connects to anything: what only a server can tell is a matter of `walpost check`.
 
+pub mod environment;
 mod finding;
 mod interpolate;
+pub(crate) mod log_filter;
 pub mod raw;
 mod reader;
 pub mod reference;
 pub mod settings;
 pub(crate) mod spelling;
-pub mod surroundings;
 mod table_name;
 mod value;
 
@@ -27,17 +28,18 @@ mod tests;
 use std::ops::Range;
 use std::path::Path;
 
-use toml::de::DeTable;
-use walpost_core::outbox::TableName;
-
+pub use environment::{Environment, Process};
 pub use finding::{Error, Finding, Place};
-pub use settings::Settings;
-pub use surroundings::{Process, Surroundings};
-
-use crate::input;
 use finding::{Findings, MAX_ERRORS};
 use raw::File;
 use reader::Reader;
+pub use settings::Settings;
+use toml::de::DeTable;
+use walpost_core::table::TableName;
+
+#[doc(hidden)]
+pub use crate::compat::in_config::*;
+use crate::input;
 
 /// The name of a table as SQL writes it: `table`, `schema.table`, `"Schema"."Table"`. Without a schema `public` is meant.
 ///
@@ -60,7 +62,7 @@ pub struct Loaded {
 ///
 /// # Errors
 /// The file cannot be read, or everything that is wrong with it.
-pub fn load(path: &Path, around: &dyn Surroundings) -> Result<Loaded, Error> {
+pub fn load(path: &Path, around: &dyn Environment) -> Result<Loaded, Error> {
     let text = around.read_configuration(path).map_err(|source| {
         let path = if input::looks_like_content(path) { input::shown(path).into() } else { path.to_owned() };
         Error::Unreadable { path, source }
@@ -73,7 +75,7 @@ pub fn load(path: &Path, around: &dyn Surroundings) -> Result<Loaded, Error> {
 ///
 /// # Errors
 /// Everything that is wrong with it.
-pub fn parse(text: &str, is_public: bool, around: &dyn Surroundings) -> Result<Loaded, Vec<Finding>> {
+pub fn parse(text: &str, is_public: bool, around: &dyn Environment) -> Result<Loaded, Vec<Finding>> {
     let (root, mistakes) = DeTable::parse_recoverable(text);
     if !mistakes.is_empty() {
         return Err(of_a_connector(text).map_or_else(|| syntax(text, &mistakes), |finding| vec![finding]));

@@ -3,7 +3,11 @@
 //!
 //! The router's own options are not in it: `walpost-core` has them, with their former names.
 
+pub(crate) mod import;
 pub mod options;
 pub mod page;
 
-pub use options::{Entry, Fate, Group};
+pub use options::{Entry, Group, Support};
+
+#[doc(hidden)]
+pub use crate::compat::in_debezium::*;

@@ -4,9 +4,12 @@
 use std::fmt::Write;
 use std::io::Write as _;
 
-use walpost_core::code;
-use walpost_core::start::StartState;
-use walpost_postgres::error::Class;
+use walpost_core::diagnostics::code;
+use walpost_core::wal::startup::StartState;
+use walpost_postgres::client::error::Class;
+
+#[doc(hidden)]
+pub use crate::compat::in_exit::*;
 
 /// Defines the codes and their help from one list.
 macro_rules! exits {
@@ -159,14 +162,14 @@ impl Exit {
 /// An error together with the code that the process ends with because of it.
 #[derive(Debug, thiserror::Error)]
 #[error("{cause:#}")]
-pub struct Ended {
+pub struct CommandError {
     /// The code.
     pub exit: Exit,
     /// Why; displayed with all of its causes, in one line.
     pub cause: anyhow::Error,
 }
 
-impl Ended {
+impl CommandError {
     /// Ends with this code because of this.
     pub fn because(exit: Exit, cause: impl Into<anyhow::Error>) -> Self {
         Self { exit, cause: cause.into() }
@@ -202,6 +205,9 @@ impl Ended {
 #[error("{}", .0.join("; "))]
 struct Several(Vec<String>);
 
+/// How a command ended: with a code of its own choice, or with an error.
+pub type Outcome = Result<Exit, CommandError>;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -218,14 +224,20 @@ mod tests {
     #[test]
     fn an_end_is_displayed_with_its_causes_in_one_line() {
         let cause = anyhow::Error::msg("connection refused").context("the broker is away");
-        assert_eq!(Ended::because(Exit::SinkRefused, cause).to_string(), "the broker is away: connection refused");
+        assert_eq!(
+            CommandError::because(Exit::SinkRefused, cause).to_string(),
+            "the broker is away: connection refused"
+        );
     }
 
     #[test]
     fn several_sentences_are_told_one_by_one() {
         let sentences = ["the table is missing", "the role may not create"].map(str::to_owned);
-        assert_eq!(Ended::with_sentences(Exit::SourceRefused, &sentences).sentences(), sentences);
+        assert_eq!(CommandError::with_sentences(Exit::SourceRefused, &sentences).sentences(), sentences);
         let cause = anyhow::Error::msg("connection refused").context("the broker is away");
-        assert_eq!(Ended::because(Exit::SinkRefused, cause).sentences(), ["the broker is away: connection refused"]);
+        assert_eq!(
+            CommandError::because(Exit::SinkRefused, cause).sentences(),
+            ["the broker is away: connection refused"]
+        );
     }
 }

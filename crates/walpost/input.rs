@@ -42,7 +42,7 @@ fn read_from(source: impl Read, limit: u64) -> io::Result<Vec<u8>> {
 }
 
 fn without_utf16(bytes: Vec<u8>) -> io::Result<Vec<u8>> {
-    walpost_core::text_file::to_utf8(bytes).map_err(invalid)
+    walpost_core::util::text_file::to_utf8(bytes).map_err(invalid)
 }
 
 /// The text of bytes that must be UTF-8. The error names the line.

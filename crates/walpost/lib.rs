@@ -5,21 +5,17 @@
 //! put together and run.
 
 pub mod allocator;
+pub mod backends;
 pub mod cli;
 pub mod commands;
+mod compat;
 pub mod config;
 pub mod debezium;
-pub mod driver;
 pub mod exit;
-pub mod former;
 mod input;
-pub mod journal;
-pub mod letters;
-pub mod misfit;
-pub mod observe;
 pub mod output;
-pub mod relay;
-pub mod signals;
-pub mod sink;
-pub mod store;
-pub mod supervisor;
+pub mod runtime;
+pub mod telemetry;
+
+#[doc(hidden)]
+pub use compat::*;

@@ -17,6 +17,11 @@ pub fn line(line: Arguments<'_>) {
     keep(writeln!(io::stdout().lock(), "{line}"));
 }
 
+/// Prints a line to standard error. A failure to write it cannot be reported anywhere.
+pub(crate) fn error_line(line: &str) {
+    let _ = writeln!(io::stderr().lock(), "{line}");
+}
+
 /// Writes these bytes.
 pub fn bytes(bytes: &[u8]) {
     keep(io::stdout().lock().write_all(bytes));

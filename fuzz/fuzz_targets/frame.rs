@@ -3,7 +3,7 @@
 
 use bytes::{Bytes, BytesMut};
 use libfuzzer_sys::fuzz_target;
-use walpost_core::frame::{Frame, FrameError};
+use walpost_core::protocol::frame::{Frame, FrameError};
 
 fuzz_target!(|data: &[u8]| {
     match Frame::parse(Bytes::copy_from_slice(data)) {

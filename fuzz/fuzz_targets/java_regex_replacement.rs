@@ -4,10 +4,10 @@
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use walpost_core::description::Description;
-use walpost_core::event::Event;
-use walpost_core::lsn::Lsn;
-use walpost_core::pgoutput::{Cell, Column, Relation};
+use walpost_core::table::description::Description;
+use walpost_core::router::event::Event;
+use walpost_core::protocol::lsn::Lsn;
+use walpost_core::protocol::pgoutput::{Cell, Column, Relation};
 use walpost_core::position::{Identity, Timeline};
 use walpost_core::router::{Options, Routed, Router};
 use walpost_core::time::Timestamp;

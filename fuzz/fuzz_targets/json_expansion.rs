@@ -6,7 +6,7 @@ use serde::de::IgnoredAny;
 use serde_json::Deserializer;
 
 use walpost_core::connect::Value;
-use walpost_core::expand::{Expanded, Settings, expand};
+use walpost_core::connect::expand::{Expanded, Settings, expand};
 use walpost_core::router::{EmptyArrayBehavior, FieldNameAdjustment, NullBehavior};
 
 fuzz_target!(|data: &[u8]| {

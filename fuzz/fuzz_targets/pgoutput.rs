@@ -3,7 +3,7 @@
 
 use bytes::BytesMut;
 use libfuzzer_sys::fuzz_target;
-use walpost_core::pgoutput::Message;
+use walpost_core::protocol::pgoutput::Message;
 
 fuzz_target!(|data: &[u8]| {
     match Message::parse(data) {

@@ -1,11 +1,11 @@
 //! What more than one target does: a column read from text, and its value written by every converter.
 
 use bytes::Bytes;
-use walpost_core::column::ColumnType;
+use walpost_core::connect::column::ColumnType;
 use walpost_core::connect::{ConverterChoice, Options};
-use walpost_core::convert::{Converter, Side};
-use walpost_core::description::Description;
-use walpost_core::pgoutput::Column;
+use walpost_core::connect::convert::{Converter, Side};
+use walpost_core::table::description::Description;
+use walpost_core::protocol::pgoutput::Column;
 
 /// Reads the text of a column of this type, and writes what comes of it.
 pub fn read_and_write(type_id: u32, type_modifier: i32, options: &Options, text: &[u8]) {

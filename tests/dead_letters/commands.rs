@@ -1,10 +1,10 @@
 //! The operator's side.
 
-use crate::wording;
 use serde_json::Value;
 use walpost_testkit::relay::{Says, toml_string};
 
 use super::*;
+use crate::wording;
 
 /// What `--json` printed, an object a line.
 #[track_caller]

@@ -1,10 +1,10 @@
 //! Letters in the table of which somebody changed a column by hand: what the relay's side of the store and the commands make of it.
 
-use crate::wording;
-use walpost_core::poison::{Inventory, Request};
+use walpost_core::dlq::{Inventory, Request};
 use walpost_testkit::relay::Says;
 
 use super::*;
+use crate::wording;
 
 /// What shows of a change.
 enum Shows {

@@ -51,10 +51,13 @@ fn a_relay_that_is_told_of_a_deadlock_ends_its_letters_at_the_next_try() {
     let mut desk = Desk::new("end_deadlock");
     two_queues(&mut desk);
     desk.dlq(&["replay", "--all", "--yes"]).assert_success();
-    let ends = [1, 4].map(|id| (LetterId(id), Conclusion::Sent));
+    let ends = [1, 4].map(|id| (DeadLetterId(id), Conclusion::Sent));
     let (runtime, store) = (&desk.runtime, &mut desk.store);
     let error = against_another(&desk.database, || runtime.block_on(store.conclude(&ends))).unwrap_err();
-    assert!(error.class().is_retried() && walpost_core::failure::chain(&error).contains("SQLSTATE 40P01"), "{error:?}");
+    assert!(
+        error.class().is_retried() && walpost_core::diagnostics::failure::chain(&error).contains("SQLSTATE 40P01"),
+        "{error:?}"
+    );
     desk.runtime.block_on(desk.store.conclude(&ends)).unwrap();
     assert_eq!(desk.states(), "1 sent, 2 replay, 3 replay, 4 sent, 5 replay, 6 replay");
 }

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use walpost_core::poison::LetterId;
-use walpost_core::poison::operator::{Filter, Mark, Selection};
+use walpost_core::dlq::DeadLetterId;
+use walpost_core::dlq::admin::{Filter, Mark, Selection};
 use walpost_core::port::{Checkpoints, Refusal, Sink, Ticket, TransactionalSink};
 use walpost_core::position::{Checkpoint, Epoch, SystemIdentifier};
-use walpost_kafka::{CheckpointTopic, LetterTopic, Letters, Limits, Settings, Transactional};
+use walpost_kafka::{CheckpointTopic, DlqAdmin, DlqTopic, Limits, Settings, Transactional};
 use walpost_testkit::consumer::Consumer;
 use walpost_testkit::relay::Says;
 use walpost_testkit::servers::{shared_kafka, wait_until};
@@ -27,7 +27,7 @@ impl Stage {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let stage = Self { name, runtime };
         shared_kafka().create_topic(&stage.topic("events"), 1).unwrap();
-        let letters = LetterTopic::new(stage.settings(), &stage.name, &stage.topic("letters"), DAY);
+        let letters = DlqTopic::new(stage.settings(), &stage.name, &stage.topic("letters"), DAY);
         let checkpoints = stage.checkpoints();
         assert!(stage.wait(async { letters.create().await.unwrap() && checkpoints.create().await.unwrap() }));
         stage
@@ -96,8 +96,8 @@ impl Stage {
         (events, letters, checkpoint.map(|checkpoint| checkpoint.position.get()))
     }
 
-    fn desk(&self) -> Letters {
-        self.wait(Letters::open(&self.settings(), &self.name, &self.topic("letters"))).unwrap()
+    fn desk(&self) -> DlqAdmin {
+        self.wait(DlqAdmin::open(&self.settings(), &self.name, &self.topic("letters"))).unwrap()
     }
 
     /// Commits come into sight a moment after they are made.
@@ -158,7 +158,7 @@ fn a_replay_and_its_mark_sent_are_one_and_the_sink_knows_what_its_store_has_read
     sink.set_aside(&letter(0, "a", bad("too large"))).unwrap();
     sink.set_aside(&letter(1, "a", Cause::Parked)).unwrap();
     stage.wait(sink.commit(&stage.checkpoint(1))).unwrap();
-    let unknown = sink.conclude(LetterId(0), &Conclusion::Sent).unwrap_err();
+    let unknown = sink.conclude(DeadLetterId(0), &Conclusion::Sent).unwrap_err();
     assert!(matches!(unknown, Refusal::Failed(_)), "nobody has read it: {unknown}");
 
     let all = Selection { filter: Filter::default(), with_those_behind: false };

@@ -33,7 +33,7 @@ fn preview_mark_and_conclude_finish_when_the_statistics_show_no_open_dead_letter
     desk.dlq(&["replay", "--all"]).assert_said(0, &[&(2 * KEYS).to_string(), &KEYS.to_string()]);
 
     // When 500 failed rows are dropped, the row parked behind each is marked.
-    let ends: Vec<_> = (1..=500).map(|key| (LetterId(2 * key), Conclusion::Dropped)).collect();
+    let ends: Vec<_> = (1..=500).map(|key| (DeadLetterId(2 * key), Conclusion::Dropped)).collect();
     desk.runtime.block_on(desk.store.conclude(&ends)).unwrap();
     assert_eq!(count(&desk, "replay"), "500");
 

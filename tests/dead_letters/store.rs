@@ -1,17 +1,17 @@
 //! The relay's side.
 
-use crate::wording;
 use std::time::{Duration, Instant};
 
-use walpost_core::poison::{Inventory, Parked, Request};
+use walpost_core::dlq::{Inventory, Parked, Request};
 use walpost_core::position::Place;
 use walpost_core::record::Headers;
-use walpost_postgres::dead_letter::Error;
-use walpost_postgres::error::Class;
+use walpost_postgres::client::error::Class;
+use walpost_postgres::dlq::Error;
 use walpost_testkit::relay::Says;
 use walpost_testkit::servers::{Database, PostgresEndpoint};
 
 use super::*;
+use crate::wording;
 
 /// The letter as it comes back once it is marked for replay.
 #[track_caller]
@@ -191,7 +191,7 @@ fn of_each_key_the_next_letters_are_answered_and_an_unmarked_one_stands_in_the_w
     assert_eq!(desk.next(), [4, 6], "1 stands in front of 2");
     let overtaking: Vec<i64> = desk.marked(true).iter().map(|marked| marked.id.0).collect();
     assert_eq!(overtaking, [2, 4, 6]);
-    assert_eq!(desk.runtime.block_on(desk.store.marked(1, false)).unwrap()[0].id, LetterId(4));
+    assert_eq!(desk.runtime.block_on(desk.store.marked(1, false)).unwrap()[0].id, DeadLetterId(4));
     mark(&desk, "1, 3, 5");
     assert_eq!(desk.next(), [1, 2, 3, 4, 5, 6]);
     let shared: Vec<i64> =
@@ -355,8 +355,11 @@ fn what_lies_there_only_because_of_its_key_is_marked_once_nothing_stands_in_fron
     assert_eq!(open(&desk), "2 waiting, 3 replay*, 4 waiting, 5 waiting, 6 waiting, 7 waiting, 8 waiting");
     // The answer is lost, and it is said again.
     for _ in 0..2 {
-        let ends =
-            [(LetterId(2), Conclusion::Sent), (LetterId(3), Conclusion::Sent), (LetterId(7), Conclusion::Dropped)];
+        let ends = [
+            (DeadLetterId(2), Conclusion::Sent),
+            (DeadLetterId(3), Conclusion::Sent),
+            (DeadLetterId(7), Conclusion::Dropped),
+        ];
         desk.runtime.block_on(desk.store.conclude(&ends)).unwrap();
         assert_eq!(open(&desk), "4 waiting, 5 waiting, 6 waiting, 8 replay*");
     }

@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value;
-use walpost_core::poison::{Inventory, Request};
-use walpost_kafka::{LetterError, LetterMemory, LetterTopic, Limits, ReadError, Settings};
+use walpost_core::dlq::{Inventory, Request};
+use walpost_kafka::{DlqCache, DlqError, DlqTopic, Limits, ReadError, Settings};
 use walpost_testkit::checker::Repeats;
 use walpost_testkit::consumer::Consumer;
 use walpost_testkit::neighbour::OpenTransaction;
@@ -41,8 +41,8 @@ impl Shelf {
         Self { topic, runtime }
     }
 
-    fn store(&self, relay: &str, keep_ended: std::time::Duration) -> LetterTopic {
-        LetterTopic::new(settings(shared_kafka()), relay, &self.topic, keep_ended)
+    fn store(&self, relay: &str, keep_ended: std::time::Duration) -> DlqTopic {
+        DlqTopic::new(settings(shared_kafka()), relay, &self.topic, keep_ended)
     }
 
     fn wait<T>(&self, future: impl Future<Output = T>) -> T {
@@ -61,7 +61,7 @@ fn a_topic_of_letters_is_made_once_compacted_and_found_in_order() {
     let shelf = Shelf::not_made("made");
     let mut store = shelf.store("orders", DAY);
     let missing = shelf.wait(store.inventory()).unwrap_err();
-    assert!(matches!(missing, LetterError::Read(ReadError::Missing { .. })), "{missing:?}");
+    assert!(matches!(missing, DlqError::Read(ReadError::Missing { .. })), "{missing:?}");
     let remedy = missing.remedy().unwrap();
     assert!(remedy.contains("walpost init") && remedy.contains("cleanup.policy=compact"), "{remedy}");
     let findings = shelf.wait(store.check());
@@ -92,9 +92,10 @@ fn letters_come_back_as_they_were_set_aside_and_the_same_row_is_the_same_letter(
     assert_eq!((inventory.letters, inventory.roots, inventory.parked.len()), (4, 3, 3));
     assert_eq!(shelf.wait(shelf.store("invoices", DAY).inventory()).unwrap(), Inventory::default());
 
-    let mut desk = shelf.wait(walpost_kafka::Letters::open(&settings(shared_kafka()), "orders", &shelf.topic)).unwrap();
-    let all = walpost_core::poison::operator::Selection { filter: Default::default(), with_those_behind: false };
-    let mark = walpost_core::poison::operator::Mark::Replay;
+    let mut desk =
+        shelf.wait(walpost_kafka::DlqAdmin::open(&settings(shared_kafka()), "orders", &shelf.topic)).unwrap();
+    let all = walpost_core::dlq::admin::Selection { filter: Default::default(), with_those_behind: false };
+    let mark = walpost_core::dlq::admin::Mark::Replay;
     assert_eq!(shelf.wait(desk.mark(&all, mark, "alice@box")).unwrap(), 4);
     assert_eq!(shelf.wait(desk.mark(&all, mark, "alice@box")).unwrap(), 0);
     let marked = shelf.wait(store.marked(100, false)).unwrap();
@@ -110,7 +111,8 @@ fn letters_come_back_as_they_were_set_aside_and_the_same_row_is_the_same_letter(
     let (listed, shown) = shelf.wait(desk.show(first.0)).unwrap().unwrap();
     assert_eq!((listed.state.as_str(), listed.attempts), ("replay", 2), "as it was when the desk looked");
     assert_eq!(shown, letters[0]);
-    let mut desk = shelf.wait(walpost_kafka::Letters::open(&settings(shared_kafka()), "orders", &shelf.topic)).unwrap();
+    let mut desk =
+        shelf.wait(walpost_kafka::DlqAdmin::open(&settings(shared_kafka()), "orders", &shelf.topic)).unwrap();
     let (listed, shown) = shelf.wait(desk.show(first.0)).unwrap().unwrap();
     assert_eq!((listed.state.as_str(), listed.attempts), ("waiting", 3));
     assert_eq!(listed.marked_by.as_deref(), Some("walpost (alice@box)"));
@@ -123,14 +125,14 @@ fn letters_come_back_as_they_were_set_aside_and_the_same_row_is_the_same_letter(
 
 #[test]
 fn a_mark_that_is_set_while_the_letter_is_under_way_outlives_its_return_whatever_is_read_meanwhile() {
-    use walpost_core::poison::operator::{Filter, Mark, Selection, State};
+    use walpost_core::dlq::admin::{Filter, Mark, Selection, State};
     let shelf = Shelf::new("remarked");
     let mut store = shelf.store("orders", DAY);
     let letters = [letter(0, "a", bad("too large")), letter(1, "b", bad("too large"))];
     shelf.wait(store.set_aside(&letters)).unwrap();
     let mark = |mark: Mark, ids: &[i64]| {
         let settings = settings(shared_kafka());
-        let mut desk = shelf.wait(walpost_kafka::Letters::open(&settings, "orders", &shelf.topic)).unwrap();
+        let mut desk = shelf.wait(walpost_kafka::DlqAdmin::open(&settings, "orders", &shelf.topic)).unwrap();
         let filter = Filter { ids: ids.to_vec(), states: State::OPEN.to_vec(), ..Filter::default() };
         let selection = Selection { filter, with_those_behind: false };
         shelf.wait(desk.mark(&selection, mark, "alice")).unwrap()
@@ -149,9 +151,9 @@ fn a_mark_that_is_set_while_the_letter_is_under_way_outlives_its_return_whatever
 #[test]
 fn what_was_read_is_remembered_by_the_next_store_of_a_process_unless_the_topic_is_another() {
     let shelf = Shelf::new("remembered");
-    let memory = LetterMemory::new("orders");
-    let next = || LetterTopic::remembering(settings(shared_kafka()), "orders", &shelf.topic, DAY, &memory);
-    let open = |store: &mut LetterTopic| shelf.wait(store.inventory()).unwrap().letters;
+    let memory = DlqCache::new("orders");
+    let next = || DlqTopic::remembering(settings(shared_kafka()), "orders", &shelf.topic, DAY, &memory);
+    let open = |store: &mut DlqTopic| shelf.wait(store.inventory()).unwrap().letters;
     assert_eq!(open(&mut next()), 0);
     shelf.wait(next().set_aside(&[letter(0, "a", bad("odd")), letter(1, "b", bad("odd"))])).unwrap();
     assert_eq!(open(&mut next()), 2);
@@ -159,7 +161,7 @@ fn what_was_read_is_remembered_by_the_next_store_of_a_process_unless_the_topic_i
     shelf.wait(shelf.store("orders", DAY).set_aside(&[letter(2, "c", bad("odd"))])).unwrap();
     let mut third = next();
     assert_eq!(open(&mut third), 3);
-    shelf.wait(third.conclude(&[(LetterId(0), Conclusion::Dropped)])).unwrap();
+    shelf.wait(third.conclude(&[(DeadLetterId(0), Conclusion::Dropped)])).unwrap();
     assert_eq!(open(&mut next()), 2);
     // Made anew, and longer than it was: the offsets alone would not tell.
     shared_kafka().delete_topic(&shelf.topic).unwrap();
@@ -182,7 +184,7 @@ fn an_inventory_waits_for_a_transaction_that_hides_letters() {
     let patience = std::time::Duration::from_millis(500);
     let mut store = shelf.store("orders", DAY).with_patience(patience);
     let error = shelf.wait(store.inventory()).unwrap_err();
-    assert!(matches!(error, LetterError::Read(ReadError::Hidden { offset: 0, .. })), "{error:?}");
+    assert!(matches!(error, DlqError::Read(ReadError::Hidden { offset: 0, .. })), "{error:?}");
     assert_eq!(error.remedy(), None, "it is tried again");
     neighbour.commit().unwrap();
     assert_eq!(shelf.wait(shelf.store("orders", DAY).inventory()).unwrap().letters, 1);
@@ -201,7 +203,8 @@ fn a_letter_of_three_megabytes_lies_in_several_records_and_is_whole_again() {
     let records = shelf.records();
     assert!(records.len() > 6, "{} records", records.len());
     assert!(records.iter().all(|record| record.value.as_ref().is_some_and(|value| value.len() <= 1_000_000)));
-    let mut desk = shelf.wait(walpost_kafka::Letters::open(&settings(shared_kafka()), "orders", &shelf.topic)).unwrap();
+    let mut desk =
+        shelf.wait(walpost_kafka::DlqAdmin::open(&settings(shared_kafka()), "orders", &shelf.topic)).unwrap();
     let ids: Vec<i64> = desk.list(&Default::default(), -1).iter().map(|listed| listed.id).collect();
     assert_eq!(ids[..2], [0, 1]);
     for (id, letter) in ids.iter().zip(&letters) {
@@ -218,7 +221,7 @@ fn ended_letters_are_tidied_away_by_tombstones_for_all_their_keys() {
     let shelf = Shelf::new("tidied");
     let mut store = shelf.store("orders", std::time::Duration::ZERO);
     shelf.wait(store.set_aside(&[letter(0, "a", bad("odd")), letter(1, "b", bad("odd"))])).unwrap();
-    let id = LetterId(0);
+    let id = DeadLetterId(0);
     shelf.wait(store.conclude(&[(id, Conclusion::Dropped)])).unwrap();
     eventually("the ended letter to go", || {
         let mut store = shelf.store("orders", std::time::Duration::ZERO);
@@ -232,7 +235,7 @@ fn ended_letters_are_tidied_away_by_tombstones_for_all_their_keys() {
     let alive: BTreeSet<bool> =
         last.iter().filter(|(key, _)| key.contains(":0:800000000123456:")).map(|(_, is)| *is).collect();
     assert_eq!(alive, BTreeSet::from([false]), "{last:?}");
-    let desk = shelf.wait(walpost_kafka::Letters::open(&settings(shared_kafka()), "orders", &shelf.topic)).unwrap();
+    let desk = shelf.wait(walpost_kafka::DlqAdmin::open(&settings(shared_kafka()), "orders", &shelf.topic)).unwrap();
     assert_eq!(desk.count(&Default::default()), 1);
 }
 
@@ -241,7 +244,7 @@ struct Both {
     table: Desk,
     topic: Walpost,
     shelf: Shelf,
-    store: LetterTopic,
+    store: DlqTopic,
 }
 
 impl Both {
@@ -284,7 +287,7 @@ impl Both {
     /// The numbers of either begin alike, and marks and states lie between those of later letters alone.
     fn conclude(&mut self, id: i64, end: &Conclusion) {
         self.table.conclude(id, end.clone());
-        self.shelf.wait(self.store.conclude(&[(LetterId(id), end.clone())])).unwrap();
+        self.shelf.wait(self.store.conclude(&[(DeadLetterId(id), end.clone())])).unwrap();
     }
 
     /// What both say, once what differs from one moment to the next, or between a database and a broker, is taken out.

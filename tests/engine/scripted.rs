@@ -5,10 +5,10 @@
 use std::time::{Duration, SystemTime};
 
 use tokio::time::timeout;
-use walpost_core::frame::{Frame, StatusUpdate};
-use walpost_core::lsn::Lsn;
 use walpost_core::port::Source;
-use walpost_postgres::stream::{Stream, StreamSettings};
+use walpost_core::protocol::frame::{Frame, StatusUpdate};
+use walpost_core::protocol::lsn::Lsn;
+use walpost_postgres::wal::stream::{Stream, StreamSettings};
 use walpost_postgres::{Class, ConnectionSettings, Error, SlotName};
 use walpost_testkit::relay::Says;
 use walpost_testkit::walsender::{

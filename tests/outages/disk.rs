@@ -3,7 +3,8 @@
 use walpost_testkit::checker::Repeats;
 use walpost_testkit::servers::{Kafka, SmallDisk, shared_postgres};
 
-use super::{assert_over, assert_seen, broker::UNACKNOWLEDGED, start_ready};
+use super::broker::UNACKNOWLEDGED;
+use super::{assert_over, assert_seen, start_ready};
 use crate::observe::value;
 use crate::rig::{LIMIT, Rig, eventually};
 

@@ -4,7 +4,8 @@ use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::Says;
 use walpost_testkit::servers::{Kafka, shared_postgres};
 
-use super::{assert_over, assert_seen, broker::UNACKNOWLEDGED, start_ready};
+use super::broker::UNACKNOWLEDGED;
+use super::{assert_over, assert_seen, start_ready};
 use crate::observe::{value, wait_for_value};
 use crate::rig::{LIMIT, PARTITIONS, Rig, breakable_kafka};
 

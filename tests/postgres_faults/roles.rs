@@ -1,7 +1,8 @@
 //! The role loses what it needs, or the line of `pg_hba.conf` that lets it in, while the stream goes on. The server asks only when somebody connects,
 //! so the next connection fails. The relay retries a failed login, and exits if the role lacks a privilege.
 
-use walpost_postgres::{ConnectionSettings, sql};
+use walpost_postgres::ConnectionSettings;
+use walpost_postgres::client::sql;
 use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::{Says, toml_string};
 use walpost_testkit::servers::{PostgresEndpoint, shared_kafka, shared_postgres};

@@ -1,6 +1,7 @@
 //! Timeouts that a database sets as defaults for its sessions.
 
-use walpost_postgres::{ConnectionSettings, sql};
+use walpost_postgres::ConnectionSettings;
+use walpost_postgres::client::sql;
 use walpost_testkit::checker::Repeats;
 use walpost_testkit::servers::{Postgres, postgres_of, shared_kafka, shared_postgres};
 

@@ -14,10 +14,10 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use list::Mutant;
 
 use crate::interrupt::{self, Race};
 use crate::steps::{cargo, workspace};
-use list::Mutant;
 
 const LIST: &str = "crates/core/mutants.txt";
 /// The time limit of one simulation run. A timeout fails the check, because a slow machine causes one as well.

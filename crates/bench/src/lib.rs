@@ -26,14 +26,12 @@ use std::thread::ScopedJoinHandle;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use walpost_testkit::servers::install;
-
-pub use options::Options;
-
 use contestant::Contestant;
+pub use options::Options;
 use outbox::{Backlog, Outbox};
 use report::{Contest, Figures, Report, Turn};
 use stand::Stand;
+use walpost_testkit::servers::install;
 use workload::{Pace, Plan, Shape, Task, Workload};
 
 /// Longer than anything may take, or stand still, that is in order.

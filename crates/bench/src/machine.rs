@@ -1,10 +1,9 @@
 //! On what a figure was taken, without which it means nothing. Each thing is asked itself.
 
 use std::fmt::Display;
-use std::fs;
 use std::path::Path;
 use std::process::Command;
-use std::thread;
+use std::{fs, thread};
 
 use anyhow::{Context as _, Result};
 

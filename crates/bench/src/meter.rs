@@ -3,9 +3,8 @@
 //! The kernel counts processor time in hundredths of a second, which is fine beside runs of seconds. Memory is the
 //! kernel's own high-water mark, so a late look still finds the peak.
 
-use std::fs;
-use std::thread;
 use std::time::{Duration, Instant, SystemTime};
+use std::{fs, thread};
 
 use anyhow::{Context as _, Result, ensure};
 

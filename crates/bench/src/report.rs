@@ -14,16 +14,15 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use serde::{Deserialize, Serialize};
-
 pub(crate) use figure::{Figure, Figures, milliseconds};
+use serde::{Deserialize, Serialize};
+use spread::Spread;
 pub(crate) use spread::number;
 
 use crate::contestant::Contestant;
 use crate::stand::Stand;
 use crate::workload::{Task, Workload};
 use crate::{Options, machine, workspace};
-use spread::Spread;
 
 const PAGE: &str = "benchmarks.md";
 /// Beside the page, with the figures and the charts.

@@ -1,10 +1,9 @@
 //! The servers that all contestants share.
 
 use std::cell::OnceCell;
-use std::fs;
 use std::path::PathBuf;
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{fs, thread};
 
 use anyhow::{Context as _, Result};
 use walpost_testkit::servers::{Identity, Kafka, Postgres, wait_until};

@@ -14,6 +14,7 @@ use std::thread;
 use std::time::Instant;
 
 use anyhow::{Context as _, Result};
+use traffic::Traffic;
 
 use crate::contestant::Contestant;
 use crate::entry::Entry;
@@ -24,7 +25,6 @@ use crate::report::{Figure, Figures};
 use crate::running::Running;
 use crate::stand::Stand;
 use crate::workload::Pace;
-use traffic::Traffic;
 
 /// A new Java machine is first given events at this rate, for as long as a turn takes, and then at the turn's own for twice as long, to have its code compiled.
 const PEER_EXERCISE_PER_SECOND: u32 = 5_000;

@@ -6,13 +6,19 @@
 //! schemas are published, a `Decimal` is bytes to one converter and digits to another, and a column's DEFAULT is part of its
 //! schema and takes the place of NULL.
 //!
-//! What it refuses to do: read text (that is for [`column`](crate::column)) or write bytes (that is for
-//! [`convert`](crate::convert)).
+//! What it refuses to do: read text (that is for [`column`](crate::connect::column)) or write bytes (that is for
+//! [`convert`](crate::connect::convert)).
 //!
 //! Rows whose key, value and headers are text, as most are, never come here: the binding of their table knows that text passes
 //! as it is.
 
+pub mod column;
+pub mod convert;
+pub mod expand;
+pub(crate) mod java_regex;
+pub(crate) mod java_text;
 mod options;
+pub mod postgres_text;
 mod schema;
 mod value;
 

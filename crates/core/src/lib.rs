@@ -9,34 +9,20 @@
 //! [`convert::Prepared::convert`] writes it), [`ledger::Ledger`] keeps it until it is settled, and
 //! [`session::Session::poll`] says what to do next.
 
-pub mod backoff;
-pub mod catalog;
-pub mod code;
-pub mod column;
+mod compat;
 pub mod connect;
-pub mod convert;
-pub mod description;
-pub mod event;
-pub mod expand;
-pub mod failure;
-pub mod feedback;
-pub mod finding;
-pub mod frame;
-mod java_text;
-pub mod ledger;
-pub mod lsn;
-pub mod nearest;
-pub mod options;
-pub mod outbox;
-pub mod pgoutput;
-pub mod poison;
+pub mod delivery;
+pub mod diagnostics;
+pub mod dlq;
 pub mod port;
 pub mod position;
+pub mod protocol;
 pub mod record;
 pub mod router;
-pub mod session;
-pub mod start;
-pub mod text_file;
+pub mod table;
 pub mod time;
-pub mod traffic;
-pub mod value;
+pub mod util;
+pub mod wal;
+
+#[doc(hidden)]
+pub use compat::*;

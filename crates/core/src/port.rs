@@ -4,12 +4,12 @@
 
 use std::future::Future;
 
-use crate::description::Description;
-use crate::failure::Failure;
-use crate::frame::{Frame, StatusUpdate};
-use crate::poison::{Conclusion, DeadLetter, Inventory, LetterId, Marked};
+use crate::diagnostics::failure::Failure;
+use crate::dlq::{Conclusion, DeadLetter, DeadLetterId, Inventory, Marked};
 use crate::position::{Checkpoint, Epoch};
+use crate::protocol::frame::{Frame, StatusUpdate};
 use crate::record::Record;
+use crate::table::description::Description;
 
 /// A replication stream that has been started and is owned by one driver.
 pub trait Source {
@@ -119,7 +119,7 @@ pub trait TransactionalSink: Sink {
     ///
     /// # Errors
     /// As [`set_aside`](Self::set_aside).
-    fn conclude(&mut self, letter: LetterId, conclusion: &Conclusion) -> Result<(), Refusal>;
+    fn conclude(&mut self, letter: DeadLetterId, conclusion: &Conclusion) -> Result<(), Refusal>;
 }
 
 /// Where a relay keeps its checkpoint.
@@ -148,7 +148,7 @@ pub trait Checkpoints {
 
 /// Where rows are set aside. Only the relay writes letters and ends them; an operator marks them.
 ///
-/// A letter that lies there only because of its key ([`Cause::Parked`](crate::poison::Cause::Parked)) goes by itself as soon as nothing of its key stands
+/// A letter that lies there only because of its key ([`Cause::Parked`](crate::dlq::Cause::Parked)) goes by itself as soon as nothing of its key stands
 /// in front of it: a store takes it for marked for replay, unless an operator took a mark of it back, once all in front of it have ended or are marked for that. One that
 /// comes back lies there for a reason of its own from then on, and those behind it wait.
 pub trait DeadLetters {
@@ -179,7 +179,7 @@ pub trait DeadLetters {
     ///
     /// # Errors
     /// The store cannot be written.
-    fn conclude(&mut self, ends: &[(LetterId, Conclusion)]) -> impl Future<Output = Result<(), Self::Error>>;
+    fn conclude(&mut self, ends: &[(DeadLetterId, Conclusion)]) -> impl Future<Output = Result<(), Self::Error>>;
 
     /// Deletes some of the letters that ended long ago, if it is time to. For whoever has nothing else to ask; what fails is tried again another time.
     fn tidy(&mut self) -> impl Future<Output = ()>;

@@ -1,6 +1,6 @@
 //! Who an event is, and how far the relay got.
 
-use crate::lsn::Lsn;
+use crate::protocol::lsn::Lsn;
 use crate::time::Timestamp;
 
 /// The number that `initdb` gave a cluster. A standby shares it with its primary, a restored copy keeps it.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::value::{PointInTime, parse_timestamptz};
+use crate::connect::postgres_text::{PointInTime, parse_timestamptz};
 
 /// A point on the caller's monotonic clock. Its origin is arbitrary and the same for a whole process.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]

@@ -11,16 +11,17 @@ use std::ops::Range;
 
 use bytes::BytesMut;
 use walpost_core::connect::Options as ConnectorOptions;
-use walpost_core::description::Description;
-use walpost_core::frame::Frame;
-use walpost_core::lsn::Lsn;
-use walpost_core::outbox::{Outbox, TableName};
-use walpost_core::pgoutput::{Begin, Cell, Column, Commit, Insert, Message, Relation, Tuple};
 use walpost_core::port::Delivery;
 use walpost_core::position::Timeline;
+use walpost_core::protocol::frame::Frame;
+use walpost_core::protocol::lsn::Lsn;
+use walpost_core::protocol::pgoutput::{Begin, Cell, Column, Commit, Insert, Message, Relation, Tuple};
+use walpost_core::router::outbox::Outbox;
 use walpost_core::router::{Connector, Options, Router};
-use walpost_core::session::{Action, Session, Settings, Start};
+use walpost_core::table::TableName;
+use walpost_core::table::description::Description;
 use walpost_core::time::{Moment, Timestamp};
+use walpost_core::wal::session::{Action, Session, Settings, Start};
 
 thread_local! {
     static ALLOCATIONS: Counter<usize> = const { Counter::new(0) };

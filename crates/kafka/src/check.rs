@@ -9,13 +9,13 @@ use rdkafka::admin::{ConfigResource, OwnedResourceSpecifier};
 use rdkafka::metadata::MetadataTopic;
 use rdkafka::producer::Producer as _;
 use rdkafka::types::{RDKafkaErrorCode as Code, RDKafkaRespErr};
-use walpost_core::finding::{Finding, Severity};
+use walpost_core::diagnostics::finding::{Finding, Severity};
 
-use crate::client::Client;
-use crate::context::Context;
-use crate::producer::{is_legal_topic, refusal_of_settings};
+use crate::client::context::Context;
+use crate::client::topic_configs::value_of;
+use crate::client::{Client, refusal_of_settings, topic_configs};
+use crate::producer::is_legal_topic;
 use crate::settings::Settings;
-use crate::topic_configs::{self, value_of};
 
 /// How long the brokers may take for all answers together.
 const LIMIT: Duration = Duration::from_secs(15);

@@ -3,6 +3,15 @@
 //! rdkafka's `ThreadedProducer` is the same but for the waiting: its thread polls for 100 ms at a time and spins through the last of them,
 //! which is all the processor time of an idle relay, and whoever drops it waits for that. This one sleeps until there is an event.
 
+pub(crate) mod bootstrap;
+pub(crate) mod classify;
+pub(crate) mod context;
+pub(crate) mod inbox;
+pub(crate) mod raw;
+pub(crate) mod reload;
+pub(crate) mod token;
+pub(crate) mod topic_configs;
+
 use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,9 +22,9 @@ use std::time::Duration;
 use rdkafka::error::KafkaError;
 use rdkafka::producer::BaseProducer;
 
-use crate::context::Context;
-use crate::raw::Handle;
-use crate::reload::FileVersions;
+use crate::client::context::Context;
+use crate::client::raw::Handle;
+use crate::client::reload::FileVersions;
 use crate::settings::Settings;
 
 /// Clones are the same client. Dropping the last one blocks until its threads have ended.
@@ -81,5 +90,26 @@ impl Drop for Served {
         // Neither fails unless the thread has ended.
         let _ = self.handle.bell().send(());
         let _ = self.thread.take().map(JoinHandle::join);
+    }
+}
+
+/// The sentence for settings that librdkafka refuses as a whole. The error's own text may hold a property's value.
+pub(crate) fn refusal_of_settings(error: &KafkaError) -> String {
+    match error {
+        KafkaError::ClientConfig(_, _, name, _) => {
+            format!("[kafka_settings_refused] librdkafka refuses the value of {name}; correct it")
+        }
+        KafkaError::ClientCreation(reason) => {
+            format!("[kafka_settings_refused] librdkafka refuses the settings of the sink: {reason}")
+        }
+        error => format!("[kafka_settings_refused] the Kafka client cannot be made: {error}"),
+    }
+}
+
+/// Does something that blocks where it is in nobody's way.
+pub(crate) fn run_in_background(work: impl FnOnce() + Send + 'static) {
+    match tokio::runtime::Handle::try_current() {
+        Ok(runtime) => drop(runtime.spawn_blocking(work)),
+        Err(_) => work(),
     }
 }

@@ -1,39 +1,28 @@
 //! The sink edge: Kafka, by way of librdkafka.
 //!
 //! [`Producer`] implements [`walpost_core::port::Sink`], [`Transactional`] also [`walpost_core::port::TransactionalSink`], with
-//! [`CheckpointTopic`] beside it; [`LetterTopic`] implements [`walpost_core::port::DeadLetters`]; [`Settings`] says what an operator may choose about it, and
+//! [`CheckpointTopic`] beside it; [`DlqTopic`] implements [`walpost_core::port::DeadLetters`]; [`Settings`] says what an operator may choose about it, and
 //! [`check`] looks at the brokers and topics before anything is sent. What an error of Kafka means is decided in one place,
-//! in the classes of [`walpost_core::failure::Class`], and nobody outside this crate sees an error of Kafka.
+//! in the classes of [`walpost_core::diagnostics::failure::Class`], and nobody outside this crate sees an error of Kafka.
 
-mod bootstrap;
-mod by_topic;
 mod check;
-mod checkpoints;
-mod classify;
+mod checkpoint;
 mod client;
-mod compacted;
-mod context;
-mod inbox;
-mod letters;
-mod linger;
-mod opening;
-mod partitioner;
+mod compat;
+mod dlq;
+mod internal_topic;
 mod producer;
-mod properties;
-mod pulse;
-mod raw;
-mod reload;
+mod reader;
 mod settings;
-mod settle;
-mod topic;
-mod topic_configs;
-mod transactional;
+mod transaction;
 
 pub use check::check;
-pub use checkpoints::{CheckpointError, CheckpointTopic};
-pub use letters::{LetterError, LetterMemory, LetterTopic, Letters};
+pub use checkpoint::{CheckpointError, CheckpointTopic};
+#[doc(hidden)]
+pub use compat::*;
+pub use dlq::{DlqAdmin, DlqCache, DlqError, DlqTopic};
 pub use producer::Producer;
-pub use settings::{Limits, SettingFault, Settings};
-pub use settle::settle_topic;
-pub use topic::{LastValues, ReadError, read_topic};
-pub use transactional::Transactional;
+pub use reader::stable_offset::settle_topic;
+pub use reader::{LastValues, ReadError, read_topic};
+pub use settings::{Limits, SettingError, Settings};
+pub use transaction::Transactional;

@@ -7,36 +7,38 @@
 //! and after the first failed report nothing more is accepted until [`reset`](walpost_core::port::Sink::reset). What
 //! librdkafka can survive by itself (brokers going away, leaders moving) it retries for ever and in order.
 
+pub(crate) mod batching;
+pub(crate) mod by_topic;
 mod cause;
+pub(crate) mod first_write;
+pub(crate) mod partitioner;
+pub(crate) mod probe;
 mod record;
 mod size_limit;
 
 use std::time::Duration;
 
-use rdkafka::error::KafkaError;
+use cause::Cause;
 use rdkafka::producer::{Producer as _, PurgeConfig};
 use rdkafka::types::RDKafkaErrorCode as Code;
+pub(crate) use record::is_legal_topic;
+use record::{opaque_of, topic_of, undelivered};
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tracing::{debug, info, warn};
-use walpost_core::failure::{Class, Failure};
+use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::port::{Delivery, Refusal, Sink, Ticket};
 use walpost_core::record::Record;
 
-use crate::by_topic::ByTopic;
-use crate::classify::Undelivered;
-use crate::client::Client;
-use crate::context::Context;
-use crate::inbox::Report;
-use crate::linger::Linger;
-use crate::opening::{Admission, First, Opening};
-use crate::pulse::Pulse;
-use crate::raw;
-use crate::reload::Reload;
+use crate::client::classify::Undelivered;
+use crate::client::context::Context;
+use crate::client::inbox::Report;
+use crate::client::reload::Reload;
+use crate::client::{Client, raw, refusal_of_settings};
+use crate::producer::batching::Linger;
+use crate::producer::by_topic::ByTopic;
+use crate::producer::first_write::{Admission, First, Opening};
+use crate::producer::probe::Pulse;
 use crate::settings::Settings;
-
-use cause::Cause;
-pub(crate) use record::is_legal_topic;
-use record::{opaque_of, topic_of, undelivered};
 
 /// How long a reset waits for answers to what is on the wire already. Each that comes is a record that is not repeated.
 const GRACE: Duration = Duration::from_secs(2);
@@ -207,7 +209,7 @@ impl Producer {
                         cause.get_or_insert_with(|| Cause::of(client)).failure(client, loss.code, &record)
                     }
                     Code::MessageSizeTooLarge => {
-                        crate::classify::too_large_for_topic(&record, size_limit.of(record.topic))
+                        crate::client::classify::too_large_for_topic(&record, size_limit.of(record.topic))
                     }
                     code => client.context().failure(code, &record),
                 }
@@ -345,7 +347,7 @@ impl Producer {
         match code {
             Code::QueueFull => Refusal::Full,
             Code::MessageSizeTooLarge => {
-                crate::classify::too_large_for_producer(&about, self.settings.message_max_bytes()).into()
+                crate::client::classify::too_large_for_producer(&about, self.settings.message_max_bytes()).into()
             }
             Code::Fatal => Cause::of(&self.client).failure(&self.client, Code::Fatal, &about).into(),
             code => {
@@ -373,7 +375,7 @@ impl Producer {
 }
 
 impl Sink for Producer {
-    /// Accepts a record, unless it has to wait for the [wave](crate::linger) in front of it.
+    /// Accepts a record, unless it has to wait for the [wave](crate::producer::batching) in front of it.
     fn publish(&mut self, ticket: Ticket, record: &Record) -> Result<(), Refusal> {
         if !self.linger.admits(Instant::now) {
             return Err(Refusal::Full);
@@ -460,24 +462,11 @@ fn connect(settings: &Settings, context: Context) -> Result<Client, Failure> {
     Client::new(settings, context).map_err(|error| Failure::new(Class::Configuration, refusal_of_settings(&error)))
 }
 
-/// The sentence for settings that librdkafka refuses as a whole. The error's own text may hold a property's value.
-pub(crate) fn refusal_of_settings(error: &KafkaError) -> String {
-    match error {
-        KafkaError::ClientConfig(_, _, name, _) => {
-            format!("[kafka_settings_refused] librdkafka refuses the value of {name}; correct it")
-        }
-        KafkaError::ClientCreation(reason) => {
-            format!("[kafka_settings_refused] librdkafka refuses the settings of the sink: {reason}")
-        }
-        error => format!("[kafka_settings_refused] the Kafka client cannot be made: {error}"),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use rdkafka::mocking::MockCluster;
-    use walpost_core::lsn::Lsn;
     use walpost_core::position::{Identity, Timeline};
+    use walpost_core::protocol::lsn::Lsn;
     use walpost_core::record::Headers;
 
     use super::*;

@@ -3,6 +3,7 @@
 //! The names are librdkafka's own and pass through. What is refused, and with which sentence, is the subject of [`refusal`];
 //! nothing here judges a value.
 
+pub(crate) mod properties;
 mod refusal;
 mod secret_files;
 mod security;
@@ -13,10 +14,7 @@ use std::fmt;
 use std::time::Duration;
 
 use rdkafka::config::{ClientConfig, RDKafkaLogLevel};
-
-use crate::properties;
-
-pub use refusal::SettingFault;
+pub use refusal::SettingError;
 
 /// How much may be on its way to the broker at once. The producer's queue is made so large that it is never the narrower
 /// of the two.
@@ -87,7 +85,7 @@ impl Settings {
     pub fn from_properties<'a>(
         given: impl IntoIterator<Item = (&'a str, &'a str)>,
         limits: Limits,
-    ) -> Result<Self, Vec<SettingFault>> {
+    ) -> Result<Self, Vec<SettingError>> {
         let (mut properties, mut faults) = refusal::sift(given);
         let warnings = refusal::warnings_about(&properties);
         let is_linger_fixed = properties.contains_key("linger.ms");
@@ -120,7 +118,7 @@ impl Settings {
     ///
     /// # Errors
     /// `transaction.timeout.ms` is below what one request may take.
-    pub fn in_transactions(&self, id: &str) -> Result<Self, SettingFault> {
+    pub fn in_transactions(&self, id: &str) -> Result<Self, SettingError> {
         let mut properties = self.properties.clone();
         let timeout = properties.entry(TIMEOUT.to_owned()).or_insert_with(|| TRANSACTION_TIMEOUT.to_owned());
         if let Some(fault) = refusal::transaction_timeout_fault(timeout) {
@@ -265,7 +263,7 @@ mod tests {
         Settings::from_properties(given.iter().copied().chain([SERVERS]), LIMITS).unwrap()
     }
 
-    fn faults(given: &[(&str, &str)]) -> Vec<SettingFault> {
+    fn faults(given: &[(&str, &str)]) -> Vec<SettingError> {
         Settings::from_properties(given.iter().copied().chain([SERVERS]), LIMITS).unwrap_err()
     }
 

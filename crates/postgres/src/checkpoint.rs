@@ -1,7 +1,7 @@
 //! Where a relay keeps how far it got: a row of the source database, a file, or nothing but the slot.
 //!
 //! A store moves forward only, and only for the writer whose epoch it carries. It does not judge whether its content fits the
-//! server: `walpost_core::start` does.
+//! server: `walpost_core::wal::startup` does.
 
 mod file;
 mod postgres;
@@ -10,16 +10,15 @@ mod slot;
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 
-use walpost_core::lsn::Lsn;
-use walpost_core::port::Checkpoints;
-use walpost_core::position::{Checkpoint, Epoch};
-use walpost_core::start::{ServerState, SlotState, Wanted};
-
 pub use file::FileStore;
 pub use postgres::PostgresStore;
 pub use slot::SlotStore;
+use walpost_core::port::Checkpoints;
+use walpost_core::position::{Checkpoint, Epoch};
+use walpost_core::protocol::lsn::Lsn;
+use walpost_core::wal::startup::{Expected, ServerState, SlotState};
 
-use crate::error::Class;
+use crate::client::error::Class;
 
 /// Why a checkpoint could not be read or written.
 #[derive(Debug, thiserror::Error)]
@@ -30,7 +29,7 @@ pub enum Error {
     Postgres {
         /// Why.
         #[source]
-        source: crate::error::Error,
+        source: crate::client::error::Error,
     },
     /// Another writer has claimed the checkpoint.
     #[error(
@@ -282,7 +281,7 @@ impl Checkpoints for Store {
 ///
 /// # Errors
 /// The slot has been invalidated, or has no confirmed position.
-pub fn at_slot(server: &ServerState, slot: &SlotState, wanted: &Wanted) -> Result<Checkpoint, Error> {
+pub fn at_slot(server: &ServerState, slot: &SlotState, wanted: &Expected) -> Result<Checkpoint, Error> {
     let no_position = |reason: &str| Error::NoPosition { slot: slot.name.clone(), reason: reason.to_owned() };
     if let Some(reason) = &slot.lost {
         return Err(no_position(reason));

@@ -8,29 +8,16 @@
 //!
 //! Nothing here decides what to publish, and nothing here reconnects a stream: core decides, the driver does.
 
+pub mod admin;
 pub mod checkpoint;
-pub mod connection;
-pub mod dead_letter;
-pub mod describe;
-pub mod error;
-pub mod failover;
-pub mod former;
-pub mod identifier;
-pub mod inspect;
-pub mod patroni;
-pub mod preflight;
-pub mod repair;
-pub mod replication;
-mod server_time;
-pub mod setup;
+pub mod client;
+mod compat;
+pub mod dlq;
 pub mod snapshot;
-pub mod sql;
-pub mod stream;
-pub mod synchronous;
-mod text_file;
-mod tls;
-pub mod usage;
+pub mod wal;
 
-pub use connection::{ConnectionSettings, Endpoint};
-pub use error::{Class, Error};
-pub use identifier::SlotName;
+pub use client::connection::{ConnectionSettings, Endpoint};
+pub use client::error::{Class, Error};
+pub use client::identifier::SlotName;
+#[doc(hidden)]
+pub use compat::*;

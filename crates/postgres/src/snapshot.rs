@@ -20,7 +20,7 @@
 //! and on timeline 0, which no server has: a filled row is never taken for a streamed one, nor for one that an earlier fill has set aside, whose
 //! ordinals are left out.
 //!
-//! What it refuses to do: judge whether rows were deleted. That is for [`repair`](crate::repair).
+//! What it refuses to do: judge whether rows were deleted. That is for [`repair`](crate::admin::repair).
 
 mod reader;
 mod rows;
@@ -29,19 +29,20 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use walpost_core::lsn::Lsn;
-use walpost_core::outbox::TableName;
-use walpost_core::pgoutput::{Column, Message, Relation};
+pub use rows::{Rows, SkippedRows};
 #[cfg(doc)]
 use walpost_core::port::Source;
+use walpost_core::protocol::lsn::Lsn;
+use walpost_core::protocol::pgoutput::{Column, Message, Relation};
+use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 
-use crate::connection::{ConnectionSettings, Endpoint};
-use crate::error::Error;
-use crate::identifier::{SlotName, quote_identifier, quote_table};
-use crate::replication;
-
-pub use rows::{Lettered, Rows};
+use crate::client::connection::{ConnectionSettings, Endpoint};
+use crate::client::error::Error;
+use crate::client::identifier::{SlotName, quote_identifier, quote_table};
+use crate::client::replication;
+#[doc(hidden)]
+pub use crate::compat::in_snapshot::*;
 
 /// How long the slot may take to be made: the server waits for every transaction that is running.
 const SLOT_TIMEOUT: Duration = Duration::from_secs(300);
@@ -73,7 +74,7 @@ impl NewSlot {
         let options = if failover { "(SNAPSHOT 'export', FAILOVER true)" } else { "EXPORT_SNAPSHOT" };
         let command = format!("CREATE_REPLICATION_SLOT \"{slot}\" LOGICAL pgoutput {options}");
         let mut session = replication::Session::connect(connection, endpoint, MAY_IDLE).await?;
-        session.command(crate::sql::NO_TRANSACTION_TIMEOUT, connection.connect_timeout()).await?;
+        session.command(crate::client::sql::NO_TRANSACTION_TIMEOUT, connection.connect_timeout()).await?;
         let row = session.command(&command, SLOT_TIMEOUT).await?;
         let text = |place: usize| row.get(place).cloned().unwrap_or_default();
         let (consistent, snapshot) = (text(1), text(2));

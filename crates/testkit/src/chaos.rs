@@ -36,22 +36,22 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-pub use crate::failure::Error;
 pub use fault::Fault;
-pub use operator::Deeds;
-pub use outcome::{Act, Outcome};
-pub use schedule::{Schedule, Step};
-
-use crate::checker::{Audit, Repeats, Verdict, Window, excuse, for_each_row};
-use crate::clock::{let_pass, now_ms};
-use crate::servers::{Scratch, tail, wait_until};
-use crate::workload::{Misfit, Outbox, Running};
 use letters::{Watch, all_letters};
+pub use operator::Deeds;
 use operator::{Operator, Weather};
+pub use outcome::{Act, Outcome};
 use reader::Reader;
+pub use schedule::{Schedule, Step};
 use stage::{MOST_REPEATS, PARTITIONS, Stage};
 use strike::{Blow, LIMIT, strike};
 use supervisor::{Death, Supervisor};
+
+use crate::checker::{Audit, Repeats, Verdict, Window, excuse, for_each_row};
+use crate::clock::{let_pass, now_ms};
+pub use crate::failure::Error;
+use crate::servers::{Scratch, tail, wait_until};
+use crate::workload::{Misfit, Outbox, Running};
 
 /// How many times a fault is injected before the run gives up on making it hit.
 pub const ATTEMPTS: usize = 4;

@@ -9,14 +9,12 @@ mod outcome;
 mod stage;
 
 use std::collections::VecDeque;
-use std::fmt;
 use std::sync::{Mutex, PoisonError, mpsc};
-use std::thread;
-
-use serde_json::Value;
+use std::{fmt, thread};
 
 pub use case::Case;
 pub use outcome::Outcome;
+use serde_json::Value;
 use stage::Stage;
 
 use crate::{consumer, servers};

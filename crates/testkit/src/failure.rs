@@ -1,8 +1,7 @@
 //! Why what was to be played or measured could not be: the stage failed, or one of those on it. What a play showed is no failure.
 
-use std::fmt;
-use std::io;
 use std::process::ExitStatus;
+use std::{fmt, io};
 
 use crate::relay::Walpost;
 use crate::{checker, consumer, relay, servers, workload};

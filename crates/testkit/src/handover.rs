@@ -13,15 +13,15 @@ use std::fmt;
 use std::path::Path;
 use std::time::Duration;
 
-pub use crate::failure::Error;
+use debezium::Predecessor;
 
 use crate::checker::{Repeats, Truth, Verdict, check};
 use crate::consumer::{Consumer, Received};
+pub use crate::failure::Error;
 use crate::failure::succeed;
 use crate::relay::{Config, Relay, Walpost};
 use crate::servers::{Database, Kafka, Postgres, wait_until};
 use crate::workload::{Outbox, Running, Workload};
-use debezium::Predecessor;
 
 /// Longer than anything may take on a busy machine that is in order.
 const LIMIT: Duration = Duration::from_secs(120);

@@ -9,13 +9,11 @@ mod lines;
 mod pattern;
 mod process;
 
-use std::fmt;
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, fs, io};
 
 pub use config::{Config, toml_string};
 pub use http::{Answer, ask};

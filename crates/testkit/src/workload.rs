@@ -20,13 +20,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use connection::{block_on, connect};
+pub use misfit::Misfit;
+pub use tables::{NARROW_TOPIC, Outbox};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 use crate::servers;
-use connection::{block_on, connect};
-pub use misfit::Misfit;
-pub use tables::{NARROW_TOPIC, Outbox};
 
 /// How long the writers may take to come to the end of their transactions once they are told to stop.
 const STOP_LIMIT: Duration = Duration::from_secs(10);

@@ -4,13 +4,12 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use clap::{Arg, Args, Subcommand, ValueEnum};
-use walpost_core::outbox::TableName;
-use walpost_core::poison::operator::{Filter, Mark, State, When, Why};
+use walpost_core::dlq::admin::{CauseKind, Filter, Mark, State, TimeBound};
+use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 
 use super::ConfigFile;
-use crate::commands;
-use crate::config;
+use crate::{commands, config};
 
 /// How many letters are listed where nothing is said.
 const LIST_LIMIT: u32 = 100;
@@ -161,7 +160,7 @@ struct Which {
     reason: Option<String>,
     /// Set aside for these causes
     #[arg(long, value_delimiter = ',', ignore_case = true)]
-    cause: Vec<Word<Why>>,
+    cause: Vec<Word<CauseKind>>,
     /// In these states
     #[arg(long, value_delimiter = ',', ignore_case = true)]
     state: Vec<Word<State>>,
@@ -187,9 +186,9 @@ impl Dlq {
             }
             Self::Show(Show { config, id, json, payload, fetch }) => {
                 let form = match (json, payload) {
-                    (_, true) => commands::LetterForm::Payload,
-                    (true, false) => commands::LetterForm::Json,
-                    (false, false) => commands::LetterForm::Text,
+                    (_, true) => commands::DlqFormat::Payload,
+                    (true, false) => commands::DlqFormat::Json,
+                    (false, false) => commands::DlqFormat::Text,
                 };
                 (config, commands::Dlq::Show { id, form, fetches: fetch })
             }
@@ -267,9 +266,10 @@ impl ValueEnum for Word<State> {
     }
 }
 
-impl ValueEnum for Word<Why> {
+impl ValueEnum for Word<CauseKind> {
     fn value_variants<'a>() -> &'a [Self] {
-        const ALL: [Word<Why>; Why::ALL.len()] = [Word(Why::Row), Word(Why::Route), Word(Why::Parked)];
+        const ALL: [Word<CauseKind>; CauseKind::ALL.len()] =
+            [Word(CauseKind::Row), Word(CauseKind::Route), Word(CauseKind::Parked)];
         &ALL
     }
 
@@ -290,13 +290,13 @@ impl FromStr for Outbox {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Time(When);
+struct Time(TimeBound);
 
 impl FromStr for Time {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let when = ago(text).map(When::Ago).or_else(|| Timestamp::from_rfc3339(text).map(When::At));
+        let when = ago(text).map(TimeBound::Ago).or_else(|| Timestamp::from_rfc3339(text).map(TimeBound::At));
         when.map(Self).ok_or("write a time such as 2026-01-31T12:00:00Z, or how long ago: 90s, 30m, 2h, 7d")
     }
 }
@@ -321,8 +321,8 @@ mod tests {
 
     #[test]
     fn times_are_points_of_rfc_3339_or_a_while_ago() {
-        let at = |micros| Some(Time(When::At(Timestamp::from_postgres_micros(micros))));
-        let ago = |seconds| Some(Time(When::Ago(Duration::from_secs(seconds))));
+        let at = |micros| Some(Time(TimeBound::At(Timestamp::from_postgres_micros(micros))));
+        let ago = |seconds| Some(Time(TimeBound::Ago(Duration::from_secs(seconds))));
         let cases = [
             ("2000-01-01T00:00:01Z", at(1_000_000)),
             ("2000-01-01T02:00:01.5+02:00", at(1_500_000)),
@@ -362,7 +362,7 @@ mod tests {
     fn the_words_of_the_command_line_are_those_of_the_table() {
         let states: Vec<_> = Word::<State>::value_variants().iter().map(|word| word.0).collect();
         assert_eq!(states, State::ALL);
-        let causes: Vec<_> = Word::<Why>::value_variants().iter().map(|word| word.0).collect();
-        assert_eq!(causes, Why::ALL);
+        let causes: Vec<_> = Word::<CauseKind>::value_variants().iter().map(|word| word.0).collect();
+        assert_eq!(causes, CauseKind::ALL);
     }
 }

@@ -3,25 +3,25 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use walpost_core::failure::chain;
-use walpost_core::finding::{Finding, Severity};
-use walpost_core::outbox::Outbox;
-use walpost_core::start::{self, StartState};
+use walpost_core::diagnostics::failure::chain;
+use walpost_core::diagnostics::finding::{Finding, Severity};
+use walpost_core::router::outbox::Outbox;
+use walpost_core::wal::startup;
+use walpost_core::wal::startup::StartState;
 use walpost_postgres::Error as PostgresError;
-use walpost_postgres::failover;
-use walpost_postgres::inspect::{self, InspectedTable, Inspection, Publication};
-use walpost_postgres::preflight;
-use walpost_postgres::sql;
+use walpost_postgres::admin::inspect::{InspectedTable, Inspection, Publication};
+use walpost_postgres::admin::{failover, inspect, preflight};
+use walpost_postgres::client::sql;
 
 use super::Outcome;
+#[cfg(feature = "kafka")]
+use crate::backends::checkpoint::AnyStore;
+#[cfg(feature = "kafka")]
+use crate::backends::dlq::AnyDlq;
+use crate::backends::{factory, orphaned_dlq, schema_check};
 use crate::config::settings::{self, Settings, Sink};
 use crate::exit::Exit;
-#[cfg(feature = "kafka")]
-use crate::letters::AnyLetters;
-use crate::observe::lock_wait;
-#[cfg(feature = "kafka")]
-use crate::store::AnyStore;
-use crate::{former, journal, misfit, relay};
+use crate::telemetry::{events, lock_wait};
 
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -51,18 +51,18 @@ pub async fn check(settings: Settings) -> Outcome {
 /// The same while the relay runs, into its log.
 pub(super) async fn beside_the_stream(settings: &Settings) {
     match source_findings(settings, false).await {
-        Ok(findings) => findings.iter().for_each(journal::finding),
+        Ok(findings) => findings.iter().for_each(events::finding),
         Err(error) => {
             tracing::warn!(code = "check_failed", reason = chain(&error), "the database could not be checked");
         }
     }
-    sink_findings(settings).await.iter().for_each(journal::finding);
+    sink_findings(settings).await.iter().for_each(events::finding);
 }
 
 /// What the database has to say; `with_start` also whether slot and checkpoint let a relay start.
 async fn source_findings(settings: &Settings, with_start: bool) -> Result<Vec<Finding>, PostgresError> {
     let connection = settings.source().connection();
-    let subject = relay::subject(settings);
+    let subject = factory::subject(settings);
     let sql = sql::Session::connect(connection, STATEMENT_TIMEOUT).await?;
     let inspection = inspect::inspect(&sql, connection, &subject).await?;
     let mut findings = preflight::findings(&inspection, &subject);
@@ -70,8 +70,8 @@ async fn source_findings(settings: &Settings, with_start: bool) -> Result<Vec<Fi
     findings.extend(outboxes.flat_map(|outbox| misfits(outbox, &inspection.publications)));
     let carried = failover::look(&sql, &subject.slot).await?;
     findings.extend(failover::findings(&carried, settings.source().is_for_standbys()));
-    findings.extend(walpost_postgres::synchronous::name_finding(&sql).await?);
-    findings.extend(walpost_postgres::patroni::finding(&sql, &subject.slot).await?);
+    findings.extend(walpost_postgres::admin::synchronous::name_finding(&sql).await?);
+    findings.extend(walpost_postgres::admin::patroni::finding(&sql, &subject.slot).await?);
     if with_start {
         // A running relay logs these itself, with their codes.
         let paths = inspect::insert_paths(&sql, &subject.outboxes).await?;
@@ -85,7 +85,7 @@ async fn source_findings(settings: &Settings, with_start: bool) -> Result<Vec<Fi
 
 /// Letters of a name, or in a store, that the relay had before. What keeps them from being read is told elsewhere.
 async fn former_letters(settings: &Settings, sql: &sql::Session) -> Option<Finding> {
-    former::letters(sql, settings).await.unwrap_or_else(|unknown| {
+    orphaned_dlq::letters(sql, settings).await.unwrap_or_else(|unknown| {
         tracing::debug!(?unknown, "letters of a former name could not be looked for");
         None
     })
@@ -98,7 +98,7 @@ fn misfits((outbox, inspected): (&Outbox, &InspectedTable), publications: &[Publ
     if !outbox.router.required_columns().iter().all(has) {
         return Vec::new();
     }
-    misfit::of_outbox(outbox, table, publications)
+    schema_check::of_outbox(outbox, table, publications)
 }
 
 /// Why a relay would refuse to start, if it would.
@@ -107,7 +107,7 @@ async fn start_finding(
     sql: &sql::Session,
     inspection: &Inspection,
 ) -> Result<Option<Finding>, PostgresError> {
-    let mut store = relay::store(settings);
+    let mut store = factory::store(settings);
     let has_table = inspection.checkpoint_table.as_ref();
     let (stored, doubt) = match settings.checkpoint().store() {
         settings::Store::Postgres if has_table.is_none() => (None, None),
@@ -134,7 +134,7 @@ async fn start_finding(
         )));
     }
     let server = inspect::server_state(sql, settings.source().connection()).await?;
-    let state = start::compare(&server, inspection.slot.as_ref(), stored.as_ref(), &relay::wanted(settings));
+    let state = startup::compare(&server, inspection.slot.as_ref(), stored.as_ref(), &factory::wanted(settings));
     // A slot in use is waited for, and it may be the relay's own.
     let is_refused = state.start().is_none() && !matches!(state, StartState::SlotBusy { .. });
     if let Some(doubt) = doubt.filter(|_| is_refused) {
@@ -168,11 +168,11 @@ async fn sink_findings(settings: &Settings) -> Vec<Finding> {
             topics.sort();
             topics.dedup();
             let mut findings = walpost_kafka::check(kafka, &topics).await;
-            if let AnyStore::Kafka(topic) = relay::store(settings) {
+            if let AnyStore::Kafka(topic) = factory::store(settings) {
                 findings.extend(topic.check().await);
             }
             if settings.dead_letter().is_used() {
-                findings.extend(AnyLetters::new(settings).check().await);
+                findings.extend(AnyDlq::new(settings).check().await);
             }
             findings
         }

@@ -4,14 +4,18 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use walpost_core::position::Checkpoint as Stored;
-use walpost_core::start::{self, ServerState, SlotState};
-use walpost_postgres::{inspect, sql};
+use walpost_core::wal::startup;
+use walpost_core::wal::startup::{ServerState, SlotState};
+use walpost_postgres::admin::inspect;
+use walpost_postgres::client::sql;
 
-use super::{Outcome, checkpoint_refused, postgres_refused};
+use super::Outcome;
+use crate::backends::factory;
+use crate::backends::setup::{checkpoint_refused, postgres_refused};
 use crate::config::Settings;
 use crate::config::settings::{Sink, Store as StoreKind};
-use crate::exit::{Ended, Exit};
-use crate::{journal, relay};
+use crate::exit::{CommandError, Exit};
+use crate::telemetry::events;
 
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -44,7 +48,7 @@ impl Target {
         not(feature = "kafka"),
         expect(unreachable_code, reason = "there are no settings of a sink that is not built in")
     )]
-    fn store(&self, settings: &Settings) -> Result<StoreKind, Ended> {
+    fn store(&self, settings: &Settings) -> Result<StoreKind, CommandError> {
         match self {
             Self::Postgres => Ok(StoreKind::Postgres),
             Self::File(path) => Ok(StoreKind::File(path.clone())),
@@ -52,7 +56,7 @@ impl Target {
                 Sink::Kafka(kafka) => Ok(StoreKind::Kafka(kafka.clone())),
                 Sink::Stdout | Sink::Null => {
                     let sentence = "[config_conflict] the store kafka lies on the brokers of the sink, and the sink is another; write type = \"kafka\" under [sink]";
-                    Err(Ended::with_sentence(Exit::Configuration, sentence))
+                    Err(CommandError::with_sentence(Exit::Configuration, sentence))
                 }
             },
         }
@@ -74,7 +78,7 @@ pub async fn checkpoint(settings: Settings, action: Checkpoint) -> Outcome {
 
 async fn show(settings: &Settings) -> Outcome {
     let (server, slot) = look(settings).await?;
-    let mut store = relay::store(settings);
+    let mut store = factory::store(settings);
     let (stored, doubt) = store.look().await.map_err(|error| checkpoint_refused(&error))?;
     doubt.iter().for_each(|doubt| complain!("{doubt}"));
     say!("store:      {}", store.place());
@@ -90,8 +94,8 @@ async fn show(settings: &Settings) -> Outcome {
         None => say!("slot:       [slot_missing] {} does not exist", settings.source().slot()),
     }
     say!("server:     system {}, timeline {}, flushed {}", server.system.0, server.timeline.0, server.flushed);
-    let state = start::compare(&server, slot.as_ref(), stored.as_ref(), &relay::wanted(settings));
-    say!("start:      {}", journal::with_remedy(&state.sentence(), state.remedy().as_deref()));
+    let state = startup::compare(&server, slot.as_ref(), stored.as_ref(), &factory::wanted(settings));
+    say!("start:      {}", events::with_remedy(&state.sentence(), state.remedy().as_deref()));
     Ok(Exit::Success)
 }
 
@@ -115,11 +119,13 @@ async fn adopt_slot(settings: &Settings) -> Outcome {
     let Some(slot) = slot else {
         let sentence =
             format!("[slot_missing] the slot {} does not exist; run: walpost init", settings.source().slot());
-        return Err(Ended::with_sentence(Exit::SourceRefused, sentence));
+        return Err(CommandError::with_sentence(Exit::SourceRefused, sentence));
     };
-    let mut store = relay::store(settings);
-    let adopted =
-        store.adopt_slot(&server, &slot, &relay::wanted(settings)).await.map_err(|error| checkpoint_refused(&error))?;
+    let mut store = factory::store(settings);
+    let adopted = store
+        .adopt_slot(&server, &slot, &factory::wanted(settings))
+        .await
+        .map_err(|error| checkpoint_refused(&error))?;
     say!("the checkpoint of relay {:?} now stands at the slot's {}", adopted.relay, adopted.position);
     if let Some(pid) = slot.active_pid {
         say!(
@@ -130,7 +136,7 @@ async fn adopt_slot(settings: &Settings) -> Outcome {
 }
 
 async fn forget(settings: &Settings) -> Outcome {
-    let mut store = relay::store(settings);
+    let mut store = factory::store(settings);
     let had_one = store.forget().await.map_err(|error| checkpoint_refused(&error))?;
     let was = if had_one { "is forgotten" } else { "was not there" };
     say!("the checkpoint in {} {was}", store.place());
@@ -138,14 +144,14 @@ async fn forget(settings: &Settings) -> Outcome {
 }
 
 async fn copy(settings: &Settings, to: &Target) -> Outcome {
-    let (mut from, mut to) = (relay::store(settings), relay::store_of(settings, &to.store(settings)?));
+    let (mut from, mut to) = (factory::store(settings), factory::store_of(settings, &to.store(settings)?));
     to.create().await.map_err(|error| checkpoint_refused(&error))?;
     let copied = from.copy_to(&mut to).await.map_err(|error| checkpoint_refused(&error))?;
     say!("the checkpoint at {} was copied from {} to {}", copied.position, from.place(), to.place());
     Ok(Exit::Success)
 }
 
-async fn look(settings: &Settings) -> Result<(ServerState, Option<SlotState>), Ended> {
+async fn look(settings: &Settings) -> Result<(ServerState, Option<SlotState>), CommandError> {
     let connection = settings.source().connection();
     let sql = sql::Session::connect(connection, STATEMENT_TIMEOUT).await.map_err(|error| postgres_refused(&error))?;
     let slot = inspect::slot_state(&sql, settings.source().slot()).await.map_err(|error| postgres_refused(&error))?;
@@ -153,6 +159,6 @@ async fn look(settings: &Settings) -> Result<(ServerState, Option<SlotState>), E
     Ok((server, slot))
 }
 
-fn written(position: Option<walpost_core::lsn::Lsn>) -> String {
+fn written(position: Option<walpost_core::protocol::lsn::Lsn>) -> String {
     position.map_or_else(|| "nothing".to_owned(), |position| position.to_string())
 }

@@ -2,28 +2,27 @@
 //!
 //! It never publishes: the relay alone does, for it alone keeps the order of a key. So what is marked here happens where a relay runs.
 
-pub(super) mod desk;
+pub(super) mod admin;
 mod json;
-mod letter;
 mod queue;
+mod show;
 mod table;
 
 use std::io::IsTerminal as _;
 use std::path::Path;
 
-use walpost_core::poison::DeadLetter;
-use walpost_core::poison::operator::{Affected, Filter, Mark, Selection, State, Unreadable, When};
-
-use walpost_postgres::dead_letter::RowReader;
-
-use desk::Desk;
+use admin::Desk;
+pub(super) use table::{age, printable};
+use walpost_core::dlq::DeadLetter;
+use walpost_core::dlq::admin::{Affected, Filter, Mark, Selection, State, TimeBound, Unreadable};
+use walpost_postgres::dlq::RowReader;
 
 use super::Outcome;
 use super::hint::command;
-use crate::config::{Process, Settings, Surroundings};
-use crate::exit::{Ended, Exit};
-use crate::{letters, output};
-pub(super) use table::{age, printable};
+use crate::backends::dlq;
+use crate::config::{Environment, Process, Settings};
+use crate::exit::{CommandError, Exit};
+use crate::output;
 
 /// How many keys a preview names.
 const NAMED_KEYS: usize = 20;
@@ -46,7 +45,7 @@ pub enum Dlq {
         /// Which.
         id: i64,
         /// How.
-        form: LetterForm,
+        form: DlqFormat,
         /// Whether its row is read from its table, where it keeps a reference.
         fetches: bool,
     },
@@ -56,7 +55,7 @@ pub enum Dlq {
 
 /// How a letter is printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LetterForm {
+pub enum DlqFormat {
     /// For people.
     Text,
     /// One JSON object.
@@ -98,7 +97,7 @@ pub async fn dlq(settings: Settings, action: Dlq) -> Outcome {
     match action {
         Dlq::List { filter, is_json } => list(&desk, &filter, is_json).await,
         Dlq::Show { id, form, fetches } => {
-            let rows = fetches.then(|| letters::reader(&settings));
+            let rows = fetches.then(|| dlq::reader(&settings));
             show(&mut desk, id, form, rows).await
         }
         Dlq::Mark(marking) => mark(&mut desk, marking, settings.dead_letter().policy().is_parking()).await,
@@ -106,7 +105,7 @@ pub async fn dlq(settings: Settings, action: Dlq) -> Outcome {
 }
 
 /// Refuses numbers that no letter has, in whatever state: nothing is marked of what was named by mistake.
-async fn refuse_missing(desk: &Desk, ids: &[i64]) -> Result<(), Ended> {
+async fn refuse_missing(desk: &Desk, ids: &[i64]) -> Result<(), CommandError> {
     let mut missing: Vec<i64> = ids.to_vec();
     missing.retain(|id| !desk.unreadable().iter().any(|letter| letter.id == *id));
     if missing.is_empty() {
@@ -125,7 +124,7 @@ async fn refuse_missing(desk: &Desk, ids: &[i64]) -> Result<(), Ended> {
         "[dlq_entry_not_found] there {missing}, and nothing was marked; to see which there are, run: {}",
         command("dlq list")
     );
-    Err(Ended::with_sentence(Exit::Usage, sentence))
+    Err(CommandError::with_sentence(Exit::Usage, sentence))
 }
 
 async fn list(desk: &Desk, filter: &Filter, is_json: bool) -> Outcome {
@@ -186,16 +185,16 @@ fn summarize(listed: u32, total: i64) {
     }
 }
 
-async fn show(desk: &mut Desk, id: i64, form: LetterForm, rows: Option<RowReader>) -> Outcome {
+async fn show(desk: &mut Desk, id: i64, form: DlqFormat, rows: Option<RowReader>) -> Outcome {
     if let Some(letter) = desk.unreadable().iter().find(|letter| letter.id == id) {
-        return Err(Ended::with_sentence(Exit::Usage, cannot_be_read(letter)));
+        return Err(CommandError::with_sentence(Exit::Usage, cannot_be_read(letter)));
     }
     let Some((listed, mut letter)) = desk.show(id).await? else {
         let sentence = format!(
             "[dlq_entry_not_found] there is no letter {id}; to see which there are, run: {}",
             command("dlq list")
         );
-        return Err(Ended::with_sentence(Exit::Usage, sentence));
+        return Err(CommandError::with_sentence(Exit::Usage, sentence));
     };
     let is_unroutable = letter.record.is_none() && listed.state == "waiting" && listed.cause == "row";
     let suggests_correction = is_unroutable && letter.row.reference.is_none();
@@ -203,21 +202,21 @@ async fn show(desk: &mut Desk, id: i64, form: LetterForm, rows: Option<RowReader
         letter = fetched(&mut rows, id, letter).await?;
     }
     match form {
-        LetterForm::Text => {
-            letter::lines(&listed, &letter).iter().for_each(|line| say!("{line}"));
+        DlqFormat::Text => {
+            show::lines(&listed, &letter).iter().for_each(|line| say!("{line}"));
             if suggests_correction {
                 let replay = command(&format!("dlq replay --id {id} --changed"));
                 say!("hint:       if the row is wrong, correct it in its table, then run: {replay}");
             }
         }
-        LetterForm::Json => say!("{}", json::line(&json::shown(&listed, &letter))),
-        LetterForm::Payload => {
+        DlqFormat::Json => say!("{}", json::line(&json::shown(&listed, &letter))),
+        DlqFormat::Payload => {
             let Some(record) = &letter.record else {
                 let sentence = format!(
                     "[dlq_entry_without_record] letter {id} has no record, so it has no payload; to see its row, run: {}",
                     command(&format!("dlq show {id}"))
                 );
-                return Err(Ended::with_sentence(Exit::Usage, sentence));
+                return Err(CommandError::with_sentence(Exit::Usage, sentence));
             };
             if letter.row.reference.is_some() {
                 let sentence = format!(
@@ -225,11 +224,11 @@ async fn show(desk: &mut Desk, id: i64, form: LetterForm, rows: Option<RowReader
                     printable(&letter.table.to_string()),
                     command(&format!("dlq show {id} --payload --fetch"))
                 );
-                return Err(Ended::with_sentence(Exit::Usage, sentence));
+                return Err(CommandError::with_sentence(Exit::Usage, sentence));
             }
             let payload = record.value.as_deref().unwrap_or_default();
             if std::io::stdout().is_terminal() {
-                letter::payload_for_terminal(payload).iter().for_each(|line| say!("{line}"));
+                show::payload_for_terminal(payload).iter().for_each(|line| say!("{line}"));
             } else {
                 output::bytes(payload);
             }
@@ -239,22 +238,22 @@ async fn show(desk: &mut Desk, id: i64, form: LetterForm, rows: Option<RowReader
 }
 
 /// A letter with the row that it keeps a reference to. One that was changed is told of.
-async fn fetched(rows: &mut RowReader, id: i64, letter: DeadLetter) -> Result<DeadLetter, Ended> {
+async fn fetched(rows: &mut RowReader, id: i64, letter: DeadLetter) -> Result<DeadLetter, CommandError> {
     let Some(reference) = letter.row.reference.clone() else { return Ok(letter) };
-    let row = rows.fetch(&letter).await.map_err(|error| Ended::from(letters::Error::from(error)))?;
+    let row = rows.fetch(&letter).await.map_err(|error| CommandError::from(dlq::Error::from(error)))?;
     let row = row.map_err(|reason| {
-        Ended::with_sentence(
+        CommandError::with_sentence(
             Exit::Usage,
             format!("[dlq_entry_unsendable] letter {id} cannot be sent: {}", printable(&reason)),
         )
     })?;
     if !reference.is_of(&row) {
-        complain!("{}", printable(&letters::changed(id, &letter)));
+        complain!("{}", printable(&dlq::changed(id, &letter)));
     }
     Ok(letter.with_row(row))
 }
 
-fn refuse_nonsense(marking: &Marking) -> Result<(), Ended> {
+fn refuse_nonsense(marking: &Marking) -> Result<(), CommandError> {
     let is_ended = |state: &State| !State::OPEN.contains(state);
     let sentence = if !marking.is_limited {
         "[dlq_selection_missing] say which letters: by --id, --key, --outbox, --topic, --reason, --cause, --state, --since or --until; or --all"
@@ -263,11 +262,11 @@ fn refuse_nonsense(marking: &Marking) -> Result<(), Ended> {
     } else {
         return Ok(());
     };
-    Err(Ended::with_sentence(Exit::Usage, sentence))
+    Err(CommandError::with_sentence(Exit::Usage, sentence))
 }
 
 /// Letters that nobody can read are given up here, by their numbers: no relay starts that could do it. Answers whether there were any.
-async fn give_up_unreadable(desk: &mut Desk, marking: &Marking) -> Result<bool, Ended> {
+async fn give_up_unreadable(desk: &mut Desk, marking: &Marking) -> Result<bool, CommandError> {
     let Marking { filter, mark, is_meant, .. } = marking;
     let unreadable = if filter.ids.is_empty() { Vec::new() } else { unreadable(desk, filter) };
     if *mark != Mark::Drop || unreadable.is_empty() {
@@ -286,16 +285,16 @@ async fn give_up_unreadable(desk: &mut Desk, marking: &Marking) -> Result<bool, 
 }
 
 /// Between `--until` and a later `--since` no letter can be.
-fn refuse_no_time(filter: &Filter) -> Result<(), Ended> {
+fn refuse_no_time(filter: &Filter) -> Result<(), CommandError> {
     let is_empty = match (filter.since, filter.until) {
-        (Some(When::At(since)), Some(When::At(until))) => until <= since,
-        (Some(When::Ago(since)), Some(When::Ago(until))) => until >= since,
+        (Some(TimeBound::At(since)), Some(TimeBound::At(until))) => until <= since,
+        (Some(TimeBound::Ago(since)), Some(TimeBound::Ago(until))) => until >= since,
         _ => false,
     };
     if is_empty {
         let sentence =
             "[dlq_time_range_empty] --until is not later than --since, so no letter can fit; exchange the two";
-        return Err(Ended::with_sentence(Exit::Usage, sentence));
+        return Err(CommandError::with_sentence(Exit::Usage, sentence));
     }
     Ok(())
 }
@@ -359,7 +358,7 @@ fn what_now(mark: Mark, count: i64) -> String {
 }
 
 /// What else has to be done before the letters move, or behind them.
-async fn hints(desk: &Desk, affected: &[Affected], mark: Mark, keeps_order: bool) -> Result<Vec<String>, Ended> {
+async fn hints(desk: &Desk, affected: &[Affected], mark: Mark, keeps_order: bool) -> Result<Vec<String>, CommandError> {
     let first = |stand: fn(&Affected) -> bool| affected.iter().find(|affected| stand(affected));
     let mut hints = Vec::new();
     if !keeps_order || mark == Mark::Nothing {
@@ -437,7 +436,7 @@ fn keys(affected: &[Affected]) -> String {
 }
 
 /// Who asks, beside the role of the database.
-fn who(around: &dyn Surroundings) -> String {
+fn who(around: &dyn Environment) -> String {
     let user = around.variable("USER").or_else(|| around.variable("LOGNAME")).unwrap_or_else(|| "somebody".to_owned());
     let host = around.read(Path::new("/proc/sys/kernel/hostname")).ok().or_else(|| around.variable("HOSTNAME"));
     match host.as_deref().map(str::trim) {

@@ -4,43 +4,22 @@
 //! What cannot be had and changes what consumers get stands there as a line that walpost refuses, so that nobody runs the file unread.
 //! Passwords are never printed. Nothing in Kafka Connect is touched, and in the database nothing but the checkpoint, on request.
 
-mod connector;
-mod converters;
-mod database;
-mod draft;
-mod given;
-mod json;
-mod manifest;
 mod offsets;
-mod outboxes;
-mod producer;
-mod properties;
-mod router;
-mod script;
-mod section;
-mod security;
-mod tables;
-mod text;
-mod variables;
-mod version;
-mod yaml;
-
-#[cfg(test)]
-mod tests;
 
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
+pub use offsets::Offsets;
+
 use super::Outcome;
 use crate::config::{self, Process, Settings};
-use crate::exit::{Ended, Exit};
+use crate::debezium::import::connector::Imported;
+use crate::debezium::import::given::Everything;
+pub use crate::debezium::import::version::Version;
+use crate::debezium::import::{connector, given};
+use crate::exit::{CommandError, Exit};
 use crate::input;
-use connector::Imported;
-use given::Everything;
-
-pub use offsets::Offsets;
-pub use version::Version;
 
 /// A configuration is some kilobytes.
 const MAX_FILE_BYTES: u64 = 16 << 20;
@@ -88,7 +67,7 @@ pub async fn import(import: Import) -> Outcome {
     }
     if imported.is_empty() {
         let sentence = "[import_no_connector] there is nothing to import; name the configuration of a connector for PostgreSQL that has an outbox event router";
-        return Err(Ended::with_sentence(Exit::Configuration, sentence));
+        return Err(CommandError::with_sentence(Exit::Configuration, sentence));
     }
     if import.folder.is_none() && imported.len() > 1 {
         // A slot has one reader, so that two connectors never become one relay.
@@ -96,11 +75,11 @@ pub async fn import(import: Import) -> Outcome {
         let sentence = format!(
             "[import_several_connectors] {count} connectors become {count} files, and standard output is one; name a folder for them: -o DIR"
         );
-        return Err(Ended::with_sentence(Exit::Usage, sentence));
+        return Err(CommandError::with_sentence(Exit::Usage, sentence));
     }
     if import.into.is_some() && imported.len() > 1 {
         let sentence = "[import_several_connectors] one configuration is one relay, and these are several connectors; name the files of the one that became it";
-        return Err(Ended::with_sentence(Exit::Usage, sentence));
+        return Err(CommandError::with_sentence(Exit::Usage, sentence));
     }
     match &import.folder {
         None if import.into.is_some() => {}
@@ -116,7 +95,7 @@ pub async fn import(import: Import) -> Outcome {
 }
 
 /// Makes how far the connector got the checkpoint of the relay that was made of it.
-async fn take_over(imported: &Imported, into: Option<Settings>, position: &Position) -> Result<(), Ended> {
+async fn take_over(imported: &Imported, into: Option<Settings>, position: &Position) -> Result<(), CommandError> {
     let settings = match into {
         Some(settings) => settings,
         None => made(imported)?,
@@ -131,7 +110,7 @@ async fn take_over(imported: &Imported, into: Option<Settings>, position: &Posit
 }
 
 /// The settings of what was made of a connector.
-fn made(imported: &Imported) -> Result<Settings, Ended> {
+fn made(imported: &Imported) -> Result<Settings, CommandError> {
     let loaded = config::parse(&imported.without_undecided(), false, &Process).map_err(|faults| {
         let faults: Vec<String> = faults.iter().map(ToString::to_string).collect();
         let sentence = format!(
@@ -139,17 +118,17 @@ fn made(imported: &Imported) -> Result<Settings, Ended> {
             imported.name,
             faults.join("; ")
         );
-        Ended::with_sentence(Exit::Configuration, sentence)
+        CommandError::with_sentence(Exit::Configuration, sentence)
     })?;
     Ok(loaded.settings)
 }
 
-fn read(files: &[PathBuf]) -> Result<Everything, Ended> {
+fn read(files: &[PathBuf]) -> Result<Everything, CommandError> {
     let mut everything = Everything::default();
     for path in files {
         let name = input::shown(path);
         let refused = |reason: String| {
-            Ended::with_sentence(Exit::Configuration, format!("[import_file_invalid] {name}: {reason}"))
+            CommandError::with_sentence(Exit::Configuration, format!("[import_file_invalid] {name}: {reason}"))
         };
         let bytes = input::read_argument(path, MAX_FILE_BYTES)
             .map_err(|error| refused(format!("it cannot be read: {error}")))?;
@@ -159,13 +138,13 @@ fn read(files: &[PathBuf]) -> Result<Everything, Ended> {
 }
 
 /// Writes a file that is not there yet.
-fn write(folder: &Path, imported: &Imported) -> Result<(), Ended> {
+fn write(folder: &Path, imported: &Imported) -> Result<(), CommandError> {
     let path = folder.join(file_name(&imported.name));
     let written = fs::create_dir_all(folder)
         .and_then(|()| File::create_new(&path))
         .and_then(|mut file| file.write_all(imported.toml.as_bytes()));
     written.map_err(|error| {
-        Ended::with_sentence(
+        CommandError::with_sentence(
             Exit::Configuration,
             format!("[output_failed] {} cannot be written: {error}", path.display()),
         )

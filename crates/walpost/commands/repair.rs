@@ -3,30 +3,33 @@
 //! It shows and does nothing unless it is told which way, and `--yes`. What each way loses or repeats is said before it is gone. It does not
 //! run beside a relay: whoever reads the slot, or holds the checkpoint file, is named, and nothing is done.
 
+mod dead_letters;
 mod fill;
-mod lettered;
+mod gap;
+mod options;
 mod order;
 mod recreate;
 mod show;
-mod survey;
-mod ways;
 
 use std::time::Duration;
 
 use tokio::task::LocalSet;
-use walpost_core::finding::Finding;
-use walpost_core::outbox::TableName;
+use walpost_core::diagnostics::finding::Finding;
 use walpost_core::position::Checkpoint;
-use walpost_core::start::{self, ServerState, SlotState, StartState};
+use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
-use walpost_postgres::setup::{self, Facts};
-use walpost_postgres::{failover, inspect, preflight, sql};
+use walpost_core::wal::startup;
+use walpost_core::wal::startup::{ServerState, SlotState, StartState};
+use walpost_postgres::admin::setup::Facts;
+use walpost_postgres::admin::{failover, inspect, preflight, setup};
+use walpost_postgres::client::sql;
 
-use super::{Outcome, checkpoint_refused, postgres_refused};
+use super::Outcome;
+use crate::backends::checkpoint::AnyStore;
+use crate::backends::factory;
+use crate::backends::setup::{checkpoint_refused, postgres_refused};
 use crate::config::Settings;
-use crate::exit::{Ended, Exit};
-use crate::relay;
-use crate::store::AnyStore;
+use crate::exit::{CommandError, Exit};
 
 /// Counting the rows of a large outbox takes its time.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(600);
@@ -35,7 +38,7 @@ const STATEMENT_TIMEOUT: Duration = Duration::from_secs(600);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Repair {
     /// Which way is gone; none: all are shown.
-    pub way: Option<Way>,
+    pub way: Option<RecoveryOption>,
     /// How a gap is filled, or would be.
     pub fill: Fill,
     /// Shown as JSON.
@@ -46,7 +49,7 @@ pub struct Repair {
 
 /// A way out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Way {
+pub enum RecoveryOption {
     /// Go on from where the slot stands.
     AdoptSlot,
     /// Make the slot anew, and accept the gap.
@@ -88,14 +91,14 @@ pub async fn repair(settings: Settings, asked: Repair) -> Outcome {
 async fn go(settings: Settings, asked: Repair) -> Outcome {
     let mut found = Found::look(&settings).await?;
     match &found.doubt {
-        Some(doubt) if asked.way.is_some() => return Err(Ended::with_sentence(Exit::Unreachable, doubt)),
+        Some(doubt) if asked.way.is_some() => return Err(CommandError::with_sentence(Exit::Unreachable, doubt)),
         doubt => doubt.iter().for_each(|doubt| complain!("{doubt}")),
     }
     match asked.way {
         None => show::everything(&settings, &found, &asked).await,
-        Some(Way::AdoptSlot) => recreate::adopt(&settings, &mut found, asked.is_agreed).await,
-        Some(Way::Recreate) => recreate::recreate(&settings, &mut found, asked.is_agreed).await,
-        Some(Way::Fill) => fill::fill(&settings, found, &asked).await,
+        Some(RecoveryOption::AdoptSlot) => recreate::adopt(&settings, &mut found, asked.is_agreed).await,
+        Some(RecoveryOption::Recreate) => recreate::recreate(&settings, &mut found, asked.is_agreed).await,
+        Some(RecoveryOption::Fill) => fill::fill(&settings, found, &asked).await,
     }
 }
 
@@ -119,24 +122,24 @@ impl Found {
     fn gap(&self, settings: &Settings) -> Option<Finding> {
         let gone = self.facts.tables.iter().filter(|table| table.found.is_none());
         let missing: Vec<TableName> = gone.map(|table| table.subject.table.clone()).collect();
-        preflight::gap(&self.facts.publications, &missing, &relay::subject(settings))
+        preflight::gap(&self.facts.publications, &missing, &factory::subject(settings))
     }
 
-    async fn look(settings: &Settings) -> Result<Self, Ended> {
+    async fn look(settings: &Settings) -> Result<Self, CommandError> {
         let connection = settings.source().connection();
         let refused = |error| postgres_refused(&error);
         let sql = sql::Session::connect(connection, STATEMENT_TIMEOUT).await.map_err(refused)?;
-        let setup = relay::setup(settings, false);
+        let setup = factory::setup(settings, false);
         let facts = setup::facts(&sql, &setup).await.map_err(refused)?;
         let slot = inspect::slot_state(&sql, settings.source().slot()).await.map_err(refused)?;
-        let mut store = relay::store(settings);
+        let mut store = factory::store(settings);
         let can_keep = !setup.with_checkpoint_table || facts.has_checkpoint_table;
         let (stored, doubt) = match can_keep {
             true => store.look().await.map_err(|error| checkpoint_refused(&error))?,
             false => (None, None),
         };
         let server = inspect::server_state(&sql, connection).await.map_err(refused)?;
-        let state = start::compare(&server, slot.as_ref(), stored.as_ref(), &relay::wanted(settings));
+        let state = startup::compare(&server, slot.as_ref(), stored.as_ref(), &factory::wanted(settings));
         Ok(Self { sql, store, facts, server, slot, stored, doubt, state, can_keep })
     }
 
@@ -183,23 +186,24 @@ impl Found {
     }
 
     /// The end of a command that may not touch the slot.
-    fn refuse_hands_off(&self) -> Result<(), Ended> {
+    fn refuse_hands_off(&self) -> Result<(), CommandError> {
         match self.hands_off() {
             None => Ok(()),
             Some(sentence) if self.state.start().is_some() || self.state.exit_code() == 0 => {
-                Err(Ended::with_sentence(Exit::SlotBusy, sentence))
+                Err(CommandError::with_sentence(Exit::SlotBusy, sentence))
             }
-            Some(sentence) => Err(Ended::with_sentence(Exit::of_start(&self.state), sentence)),
+            Some(sentence) => Err(CommandError::with_sentence(Exit::of_start(&self.state), sentence)),
         }
     }
 
     /// Keeps other repairs of this slot away.
-    async fn lock(&self, settings: &Settings) -> Result<(), Ended> {
+    async fn lock(&self, settings: &Settings) -> Result<(), CommandError> {
         let slot = settings.source().slot();
-        let locked = walpost_postgres::repair::lock(&self.sql, slot).await.map_err(|error| postgres_refused(&error))?;
+        let locked =
+            walpost_postgres::admin::repair::lock(&self.sql, slot).await.map_err(|error| postgres_refused(&error))?;
         locked.map_err(|pid| {
             let process = pid.map(|pid| format!(" (process {pid} of the server)")).unwrap_or_default();
-            Ended::with_sentence(
+            CommandError::with_sentence(
                 Exit::SlotBusy,
                 format!("[repair_in_progress] the slot \"{slot}\" is being repaired by another session{process}"),
             )
@@ -208,6 +212,6 @@ impl Found {
 }
 
 /// The end of a way that is not possible.
-fn impossible(sentences: &[String]) -> Ended {
-    Ended::with_sentences(Exit::SourceRefused, sentences)
+fn impossible(sentences: &[String]) -> CommandError {
+    CommandError::with_sentences(Exit::SourceRefused, sentences)
 }

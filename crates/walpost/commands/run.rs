@@ -6,22 +6,22 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use tokio::task::LocalSet;
-use walpost_core::lsn::Lsn;
+use walpost_core::protocol::lsn::Lsn;
 use walpost_postgres::ConnectionSettings;
 
 use super::{Outcome, check};
+use crate::backends::sink::AnySink;
 use crate::config::Settings;
-use crate::driver::Clock;
-use crate::exit::{Ended, Exit};
-use crate::observe::board::Board;
-use crate::observe::health::Limits;
-use crate::observe::metrics::About;
-use crate::observe::probe::Probe;
-use crate::observe::recorder::Recorder;
-use crate::observe::{server, standstill};
-use crate::signals::Stop;
-use crate::sink::AnySink;
-use crate::supervisor::Supervisor;
+use crate::exit::{CommandError, Exit};
+use crate::runtime::driver::Clock;
+use crate::runtime::signals::Stop;
+use crate::runtime::supervisor::Supervisor;
+use crate::telemetry::health::Limits;
+use crate::telemetry::metrics::About;
+use crate::telemetry::probe::Probe;
+use crate::telemetry::recorder::Recorder;
+use crate::telemetry::status::SharedStatus;
+use crate::telemetry::{server, stall};
 
 /// How long a sink may take to go.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -52,12 +52,12 @@ async fn relay(settings: Settings, until: Option<Lsn>) -> Outcome {
         sink = settings.sink().place(),
         "starting"
     );
-    let board = Board::new(clock);
+    let board = SharedStatus::new(clock);
     tokio::task::spawn_local(board.clone().beat());
-    tokio::task::spawn_local(standstill::tell(board.clone(), Limits::of(&settings)));
+    tokio::task::spawn_local(stall::tell(board.clone(), Limits::of(&settings)));
     observe(&settings, &board)?;
-    let stop = Stop::listen().map_err(|error| Ended::because(Exit::Unexpected, error))?;
-    let sink = AnySink::open(&settings).map_err(|failure| Ended::because(Exit::SinkRefused, failure))?;
+    let stop = Stop::listen().map_err(|error| CommandError::because(Exit::Unexpected, error))?;
+    let sink = AnySink::open(&settings).map_err(|failure| CommandError::because(Exit::SinkRefused, failure))?;
     let beside = settings.clone();
     let on_first_stream = move || {
         let beside = beside.clone();
@@ -86,9 +86,10 @@ fn place_of(connection: &ConnectionSettings) -> String {
 
 /// Starts to answer over HTTP, where that is not off. A relay that nobody can watch would be found out too late, so one whose address is taken
 /// does not start.
-fn observe(settings: &Settings, board: &Board) -> Result<(), Ended> {
+fn observe(settings: &Settings, board: &SharedStatus) -> Result<(), CommandError> {
     let Some(listen) = settings.http().listen() else { return Ok(()) };
-    let refused = |error: std::io::Error| Ended::with_sentence(Exit::Configuration, cannot_listen(listen, &error));
+    let refused =
+        |error: std::io::Error| CommandError::with_sentence(Exit::Configuration, cannot_listen(listen, &error));
     let listener = server::bind(listen).map_err(refused)?;
     let address = listener.local_addr().map_err(refused)?;
     let source = settings.source();
@@ -99,7 +100,8 @@ fn observe(settings: &Settings, board: &Board) -> Result<(), Ended> {
         limits: Limits::of(settings),
     };
     let probe = Probe::new(source.connection().clone(), source.slot().clone());
-    server::spawn(listener, board.clone(), about, probe).map_err(|error| Ended::because(Exit::Unexpected, error))?;
+    server::spawn(listener, board.clone(), about, probe)
+        .map_err(|error| CommandError::because(Exit::Unexpected, error))?;
     tracing::info!(code = "http_listening", %address, "serving /metrics, /livez and /readyz");
     Ok(())
 }

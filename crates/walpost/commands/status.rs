@@ -2,26 +2,29 @@
 //!
 //! It works while no relay runs, and changes nothing. Whatever cannot be asked is one more thing that is not well, and not the end of it.
 
-mod letters;
+mod dlq;
 mod relay;
 mod report;
 
 use std::time::Duration;
 
-use walpost_core::failure::chain;
-use walpost_core::finding::Finding;
+use dlq::Letters;
+use relay::Answer;
+use walpost_core::diagnostics::failure::chain;
+use walpost_core::diagnostics::finding::Finding;
 use walpost_core::position::Checkpoint;
-use walpost_core::start::{self, ServerState, SlotState, StartState};
-use walpost_postgres::error::Error;
-use walpost_postgres::usage::{Usage, usage};
-use walpost_postgres::{inspect, preflight, sql};
+use walpost_core::wal::startup;
+use walpost_core::wal::startup::{ServerState, SlotState, StartState};
+use walpost_postgres::admin::usage::{Usage, usage};
+use walpost_postgres::admin::{inspect, preflight};
+use walpost_postgres::client::error::Error;
+use walpost_postgres::client::sql;
 
 use super::Outcome;
+use crate::backends::schema_check;
 use crate::config::Settings;
 use crate::exit::Exit;
-use crate::{journal, misfit};
-use letters::Letters;
-use relay::Answer;
+use crate::telemetry::events;
 
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -30,7 +33,7 @@ const SAFE_SHARE: u64 = 10;
 
 /// How `walpost status` prints.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Form {
+pub enum StatusFormat {
     /// For people.
     Table,
     /// One JSON object.
@@ -71,15 +74,15 @@ struct Database {
 ///
 /// # Errors
 /// None so far: whatever goes wrong is printed.
-pub async fn status(settings: Settings, form: Form) -> Outcome {
+pub async fn status(settings: Settings, form: StatusFormat) -> Outcome {
     let (database, relay) = tokio::join!(ask_database(&settings), relay::ask(&settings));
     let database = database.map_err(|error| chain(&error));
     let findings = findings(&settings, &database, &relay);
     let notes = database.as_ref().map(|database| database.filters.clone()).unwrap_or_default();
     let status = Status { database, relay, findings, notes };
     match form {
-        Form::Table => report::table(&settings, &status),
-        Form::Json => report::json(&settings, &status),
+        StatusFormat::Table => report::table(&settings, &status),
+        StatusFormat::Json => report::json(&settings, &status),
     }
     Ok(if status.findings.is_empty() { Exit::Success } else { Exit::Unwell })
 }
@@ -87,29 +90,29 @@ pub async fn status(settings: Settings, form: Form) -> Outcome {
 async fn ask_database(settings: &Settings) -> Result<Database, Error> {
     let source = settings.source();
     let sql = sql::Session::connect(source.connection(), STATEMENT_TIMEOUT).await?;
-    let mut store = crate::relay::store(settings);
+    let mut store = crate::backends::factory::store(settings);
     // In this order, as the relay itself looks: what it moves in between is read later.
     let slot = inspect::slot_state(&sql, source.slot()).await?;
-    let looked = store.look().await.map_err(|error| journal::with_remedy(&error.sentence(), error.remedy().as_deref()));
+    let looked = store.look().await.map_err(|error| events::with_remedy(&error.sentence(), error.remedy().as_deref()));
     let (stored, doubt) = looked.map_or_else(|reason| (Err(reason), None), |(stored, doubt)| (Ok(stored), doubt));
     let server = inspect::server_state(&sql, source.connection()).await?;
     let usage = usage(&sql, source.slot()).await?;
     let published = inspect::publications(&sql, source.publications()).await?;
-    let subject = crate::relay::subject(settings);
+    let subject = crate::backends::factory::subject(settings);
     let missing = inspect::missing_tables(&sql, &subject.outboxes).await?;
     let is_prepared = slot.is_some() || matches!(stored, Ok(Some(_)));
     let look = if is_prepared { preflight::gap } else { preflight::unprepared };
     let bypasses = preflight::bypasses(&inspect::insert_paths(&sql, &subject.outboxes).await?, &published);
     let bypass = bypasses.into_iter().find(preflight::Bypass::is_error).map(|bypass| bypass.finding);
     let gap = bypass.or_else(|| look(&published, &missing, &subject)).map(|finding| finding.to_string());
-    let misfits = match misfit::of_outboxes(&sql, settings, &published).await {
+    let misfits = match schema_check::of_outboxes(&sql, settings, &published).await {
         Ok(misfits) => misfits.iter().map(Finding::to_string).collect(),
         Err(error) => vec![format!("[check_failed] the outboxes cannot be looked at: {}", chain(&error))],
     };
     let filters = preflight::filters(&published, &subject).iter().map(Finding::without_severity).collect();
     let role = preflight::no_replication(&inspect::verified_role(&sql, source.connection()).await?)
         .map(|finding| finding.to_string());
-    let letters = letters::ask(&sql, settings).await;
+    let letters = dlq::ask(&sql, settings).await;
     let start = stored.as_ref().ok().map(|stored| compare(settings, &server, slot, stored.as_ref()));
     Ok(Database { usage, server, stored, doubt, store: store.place(), start, gap, misfits, filters, role, letters })
 }
@@ -122,7 +125,7 @@ fn compare(
     stored: Option<&Checkpoint>,
 ) -> StartState {
     let idle = slot.map(|slot| SlotState { active_pid: slot.active_pid.filter(|_| slot.is_in_creation()), ..slot });
-    start::compare(server, idle.as_ref(), stored, &crate::relay::wanted(settings))
+    startup::compare(server, idle.as_ref(), stored, &crate::backends::factory::wanted(settings))
 }
 
 fn findings(settings: &Settings, database: &Result<Database, String>, relay: &Answer) -> Vec<String> {
@@ -141,7 +144,7 @@ fn of_database(settings: &Settings, database: &Database, relay: &Answer, finding
     }
     findings.extend(database.doubt.clone());
     let refusal = database.start.as_ref().filter(|state| state.start().is_none());
-    findings.extend(refusal.map(|state| journal::with_remedy(&state.sentence(), state.remedy().as_deref())));
+    findings.extend(refusal.map(|state| events::with_remedy(&state.sentence(), state.remedy().as_deref())));
     match &database.gap {
         // Of what is not published at all, no column is.
         Some(gap) => findings.push(gap.clone()),

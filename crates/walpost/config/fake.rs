@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::surroundings::Surroundings;
+use super::environment::Environment;
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Fake {
@@ -32,7 +32,7 @@ impl Fake {
     }
 }
 
-impl Surroundings for Fake {
+impl Environment for Fake {
     fn variable(&self, name: &str) -> Option<String> {
         self.variables.get(name).cloned()
     }

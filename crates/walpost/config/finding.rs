@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use walpost_core::code;
+use walpost_core::diagnostics::code;
 
 /// How many errors are reported for one file. A file with more is almost certainly the wrong file.
 pub(super) const MAX_ERRORS: usize = 100;

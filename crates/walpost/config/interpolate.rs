@@ -8,7 +8,7 @@
 use std::io;
 use std::path::Path;
 
-use super::surroundings::Surroundings;
+use super::environment::Environment;
 
 /// Why a string cannot be completed.
 #[derive(Debug, thiserror::Error)]
@@ -44,7 +44,7 @@ pub(super) enum Problem {
 ///
 /// # Errors
 /// Everything that could not be replaced.
-pub(super) fn expand(text: &str, around: &dyn Surroundings) -> Result<String, Vec<Problem>> {
+pub(super) fn expand(text: &str, around: &dyn Environment) -> Result<String, Vec<Problem>> {
     let mut expanded = String::with_capacity(text.len());
     let mut problems = Vec::new();
     let mut rest = text;
@@ -77,7 +77,7 @@ pub(super) fn expand(text: &str, around: &dyn Surroundings) -> Result<String, Ve
 ///
 /// # Errors
 /// Everything that could not be replaced.
-pub(super) fn expand_prefixed(text: &str, around: &dyn Surroundings) -> Result<String, Vec<Problem>> {
+pub(super) fn expand_prefixed(text: &str, around: &dyn Environment) -> Result<String, Vec<Problem>> {
     let mut parts = text.split("${");
     let mut expanded = parts.next().unwrap_or_default().to_owned();
     let mut problems = Vec::new();
@@ -96,7 +96,7 @@ pub(super) fn expand_prefixed(text: &str, around: &dyn Surroundings) -> Result<S
 }
 
 /// What stands between the braces.
-fn resolve(reference: &str, around: &dyn Surroundings) -> Result<String, Problem> {
+fn resolve(reference: &str, around: &dyn Environment) -> Result<String, Problem> {
     if let Some(path) = reference.strip_prefix("file:") {
         return read_value(path, around).map_err(|cause| Problem::Unreadable { path: path.to_owned(), cause });
     }
@@ -118,8 +118,8 @@ fn resolve(reference: &str, around: &dyn Surroundings) -> Result<String, Problem
 }
 
 /// The text of a file without its last line break, which editors and `echo` put there and nobody means.
-pub(super) fn read_value(path: &str, around: &dyn Surroundings) -> io::Result<String> {
-    Ok(walpost_core::text_file::without_final_newline(&around.read(Path::new(path))?).to_owned())
+pub(super) fn read_value(path: &str, around: &dyn Environment) -> io::Result<String> {
+    Ok(walpost_core::util::text_file::without_final_newline(&around.read(Path::new(path))?).to_owned())
 }
 
 fn is_variable_name(name: &str) -> bool {

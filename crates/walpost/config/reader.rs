@@ -5,11 +5,11 @@ use std::path::Path;
 
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
-use walpost_core::nearest::nearest;
+use walpost_core::util::nearest::nearest;
 
+use super::environment::Environment;
 use super::finding::{Findings, Place};
 use super::interpolate::{self, Problem, expand};
-use super::surroundings::Surroundings;
 use super::value::{Value, kind_of};
 
 /// A value with the key that it belongs to. It is the default where nothing (or nothing that can be used) was typed.
@@ -32,14 +32,14 @@ pub(super) struct Reader<'a> {
     text: &'a str,
     /// The byte offset of each line.
     line_starts: Vec<usize>,
-    pub(super) around: &'a dyn Surroundings,
+    pub(super) around: &'a dyn Environment,
     pub(super) findings: Findings,
     /// Every key of the manual as `section.key`, to tell where a misplaced key belongs.
     known: Vec<(&'static str, &'static str)>,
 }
 
 impl<'a> Reader<'a> {
-    pub(super) fn new(text: &'a str, around: &'a dyn Surroundings, known: Vec<(&'static str, &'static str)>) -> Self {
+    pub(super) fn new(text: &'a str, around: &'a dyn Environment, known: Vec<(&'static str, &'static str)>) -> Self {
         let line_starts = std::iter::once(0).chain(text.match_indices('\n').map(|(at, _)| at + 1)).collect();
         Self { text, line_starts, around, findings: Findings::default(), known }
     }
@@ -180,7 +180,7 @@ fn place_of(typed: &str, section: &str) -> Option<&'static str> {
 }
 
 /// The content of a file that holds a secret, and a warning when everybody may read it.
-pub(super) fn secret_file(path: &Field<String>, around: &dyn Surroundings, findings: &mut Findings) -> Option<String> {
+pub(super) fn secret_file(path: &Field<String>, around: &dyn Environment, findings: &mut Findings) -> Option<String> {
     let file = path.value.as_str();
     if around.is_readable_by_all(Path::new(file)) {
         let reason =

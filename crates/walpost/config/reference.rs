@@ -3,8 +3,8 @@
 use std::fmt::Write;
 
 use walpost_core::connect;
-use walpost_core::options::KnownOption;
 use walpost_core::router::Options;
+use walpost_core::util::options::KnownOption;
 
 use super::raw::{self, Key, Section};
 

@@ -3,8 +3,8 @@
 //! Every field is private and there is one way in, [`from_file`], so that whoever holds a [`Settings`] need not check
 //! anything again.
 
+mod adapters;
 mod conversion;
-mod edges;
 mod files;
 mod rotation;
 mod router_checks;
@@ -14,16 +14,17 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use walpost_core::lsn::Lsn;
-use walpost_core::outbox::{Outbox, Outboxes};
-use walpost_core::poison::{Keep, Policy};
-use walpost_postgres::stream::{Engine, StreamSettings};
+pub use adapters::KafkaSettings;
+pub(super) use conversion::{from_file, password_of};
+use walpost_core::dlq::{Keep, Policy};
+use walpost_core::protocol::lsn::Lsn;
+use walpost_core::router::outbox::{Outbox, Outboxes};
+use walpost_postgres::wal::stream::{Engine, StreamSettings};
 use walpost_postgres::{ConnectionSettings, SlotName};
 
-pub(super) use conversion::{from_file, password_of};
-pub use edges::KafkaSettings;
-
 pub use super::raw::LogFormat;
+#[doc(hidden)]
+pub use crate::compat::in_config_settings::*;
 
 /// The whole configuration of one relay.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -319,7 +320,7 @@ impl Sink {
 /// What becomes of rows that cannot be delivered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeadLetter {
-    store: LetterStore,
+    store: DlqStoreKind,
     topic: String,
     policy: Policy,
     keep_ended: Duration,
@@ -327,7 +328,7 @@ pub struct DeadLetter {
 
 /// Where rows are set aside.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum LetterStore {
+pub enum DlqStoreKind {
     /// The table `walpost.dead_letter` of the source database.
     Postgres,
     /// A topic of the sink's cluster.
@@ -337,7 +338,7 @@ pub enum LetterStore {
 impl DeadLetter {
     /// Where.
     #[must_use]
-    pub fn store(&self) -> &LetterStore {
+    pub fn store(&self) -> &DlqStoreKind {
         &self.store
     }
 
@@ -374,7 +375,7 @@ impl DeadLetter {
     /// Whether that place is the table.
     #[must_use]
     pub fn is_used_table(&self) -> bool {
-        self.is_used() && self.store == LetterStore::Postgres
+        self.is_used() && self.store == DlqStoreKind::Postgres
     }
 }
 

@@ -3,7 +3,7 @@
 //! It goes by PostgreSQL's rules ("Identifiers and Key Words" in its manual): unquoted parts are folded to lower case, quoted ones kept,
 //! `""` within quotes is one quote, and a name has at most 63 bytes. PostgreSQL cuts a longer one off; here it is refused.
 
-use walpost_core::outbox::TableName;
+use walpost_core::table::TableName;
 
 /// `NAMEDATALEN - 1`.
 pub(super) const MAX_NAME_BYTES: usize = 63;

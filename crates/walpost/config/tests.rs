@@ -6,7 +6,7 @@ mod spellings;
 
 use std::time::Duration;
 
-use walpost_postgres::connection::TlsMode;
+use walpost_postgres::client::connection::TlsMode;
 
 use super::fake::Fake;
 use super::settings::{LogFormat, Sink, Store};

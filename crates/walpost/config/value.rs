@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
-use walpost_core::nearest::nearest;
+use walpost_core::util::nearest::nearest;
 
 use super::finding::Place;
 use super::reader::Reader;

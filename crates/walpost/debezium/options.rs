@@ -6,14 +6,17 @@ mod connector;
 mod producer;
 mod server;
 
-use walpost_core::nearest::nearest;
+use walpost_core::util::nearest::nearest;
+
+#[doc(hidden)]
+pub use crate::compat::in_debezium_options::*;
 
 /// The prefix of a key that the importer writes so that the file is refused until the user has made a decision.
 pub(crate) const DECIDE_PREFIX: &str = "decide.";
 
 /// What becomes of an option.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fate {
+pub enum Support {
     /// It means the same here.
     Same,
     /// What it is for is done otherwise here, for the reason that the note gives.
@@ -26,7 +29,7 @@ pub enum Fate {
     Decide,
 }
 
-impl Fate {
+impl Support {
     /// The word for it in tables and comments.
     #[must_use]
     pub fn word(self) -> &'static str {
@@ -52,7 +55,7 @@ pub struct Entry {
     /// The last version that knew it; empty where the newest does.
     pub until: &'static str,
     /// What becomes of it.
-    pub fate: Fate,
+    pub fate: Support,
     /// A sentence about that.
     pub note: &'static str,
 }
@@ -109,7 +112,7 @@ macro_rules! entries {
             default: $default,
             since: $since,
             until: $until,
-            fate: $crate::debezium::options::Fate::$fate,
+            fate: $crate::debezium::options::Support::$fate,
             note: $note,
         }, )+]
     };
@@ -159,7 +162,7 @@ pub fn to_decide(name: &str, value: &str) -> Option<&'static Entry> {
     let is_transformation = name.starts_with("transforms.") && name.ends_with(".type");
     let entry =
         if is_transformation { find(TRANSFORMS, value) } else { find(CONNECTOR, name).or(find(PRODUCER, name)) };
-    entry.filter(|entry| entry.fate == Fate::Decide)
+    entry.filter(|entry| entry.fate == Support::Decide)
 }
 
 /// The name that was probably meant by one that no entry covers.
@@ -175,7 +178,7 @@ mod tests {
 
     #[test]
     fn a_star_stands_for_one_character_or_more() {
-        let entry = |name| Entry { name, default: "", since: "", until: "", fate: Fate::Same, note: "" };
+        let entry = |name| Entry { name, default: "", since: "", until: "", fate: Support::Same, note: "" };
         for (pattern, name, expected) in [
             ("a.b", "a.b", true),
             ("a.b", "a.bc", false),
@@ -208,8 +211,8 @@ mod tests {
 
     #[test]
     fn an_exact_entry_goes_before_a_family_and_a_slip_of_the_finger_is_guessed() {
-        assert_eq!(find(CONNECTOR, "database.hostname").map(|entry| entry.fate), Some(Fate::Same));
-        assert_eq!(find(CONNECTOR, "database.history.kafka.topic").map(|entry| entry.fate), Some(Fate::Needless));
+        assert_eq!(find(CONNECTOR, "database.hostname").map(|entry| entry.fate), Some(Support::Same));
+        assert_eq!(find(CONNECTOR, "database.history.kafka.topic").map(|entry| entry.fate), Some(Support::Needless));
         assert_eq!(find(CONNECTOR, "slot.nam"), None);
         assert_eq!(meant(CONNECTOR, "slot.nam"), Some("slot.name"));
         assert_eq!(meant(CONNECTOR, "zzzzzzzzzzzz"), None);

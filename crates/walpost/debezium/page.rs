@@ -2,11 +2,10 @@
 
 use std::fmt::Write;
 
-use walpost_core::connect;
-use walpost_core::options::KnownOption;
-use walpost_core::router;
+use walpost_core::util::options::KnownOption;
+use walpost_core::{connect, router};
 
-use super::options::{CONNECTOR, Fate, Group, PRODUCER, SERVER, TRANSFORMS, WORKER};
+use super::options::{CONNECTOR, Group, PRODUCER, SERVER, Support, TRANSFORMS, WORKER};
 
 const OPENING: &str = "\
 # Debezium and walpost
@@ -71,7 +70,7 @@ pub fn render() -> String {
          | option | default | fate |\n|---|---|---|\n",
     );
     for option in router::Options::known() {
-        row(&mut page, &[&code(option.name), &default_of(option), Fate::Same.word()]);
+        row(&mut page, &[&code(option.name), &default_of(option), Support::Same.word()]);
     }
     page.push_str("\nFormer names, which are understood with a warning. Debezium itself ignores them.\n\n| former name | ignored since | now |\n|---|---|---|\n");
     for former in router::Options::former() {
@@ -136,7 +135,7 @@ mod tests {
     fn every_option_of_the_connector_that_decides_bytes_is_in_its_table_too() {
         for option in connect::Options::known() {
             let entry = options::find(CONNECTOR, option.name);
-            assert_eq!(entry.map(|entry| entry.fate), Some(Fate::Same), "{}", option.name);
+            assert_eq!(entry.map(|entry| entry.fate), Some(Support::Same), "{}", option.name);
         }
     }
 }

@@ -1,13 +1,14 @@
 //! What walpost sets out to reach, held against the median of what was measured.
 
+use Bound::{AtLeast, AtMost};
+use Measure::{OverFloor, Own, Ratio, Relative};
+
 use super::page::cell;
 use super::spread::Spread;
 use super::{Contest, Figure, Report};
 use crate::contestant::Contestant::{self, ExactlyOnce, Kafka, Null, PgRecvlogical, Producer};
 use crate::workload::Task;
 use crate::workload::Workload::{self, Fifties, Latency, OtherWalLive, Singles};
-use Bound::{AtLeast, AtMost};
-use Measure::{OverFloor, Own, Ratio, Relative};
 
 /// The most memory on ordinary events.
 const MEMORY_MB: f64 = 30.0;

@@ -1,6 +1,7 @@
 //! The options of the Debezium connector and of Connect's converters that decide what bytes a value becomes.
 
-use crate::options::{self, KnownOption, OptionFault, Parsed, boolean, word};
+use crate::util::options;
+use crate::util::options::{KnownOption, OptionError, Parsed, boolean, word};
 
 /// What decides the bytes of keys, values and headers, under the names that the options have in Debezium and Kafka Connect, with
 /// `_` for `.`.
@@ -155,10 +156,10 @@ impl Options {
     ///
     /// # Errors
     /// Every fault of a name or a value, all at once. Whether a converter exists and takes its options is for
-    /// [`Converter::new`](crate::convert::Converter::new) to say.
+    /// [`Converter::new`](crate::connect::convert::Converter::new) to say.
     pub fn from_pairs<'a>(
         pairs: impl IntoIterator<Item = (&'a str, &'a str)>,
-    ) -> Result<Parsed<Self>, Vec<OptionFault>> {
+    ) -> Result<Parsed<Self>, Vec<OptionError>> {
         let (options, _, faults) = options::read(pairs, Self::set);
         if faults.is_empty() { Ok(Parsed { options, warnings: Vec::new() }) } else { Err(faults) }
     }
@@ -183,7 +184,7 @@ impl Options {
 }
 
 fn unknown(name: &str) -> String {
-    match crate::nearest::nearest(name, KNOWN.iter().map(|option| option.name)) {
+    match crate::util::nearest::nearest(name, KNOWN.iter().map(|option| option.name)) {
         Some(known) => format!("no such option decides the bytes of a record; did you mean \"{known}\"?"),
         None => "no such option decides the bytes of a record".to_owned(),
     }

@@ -10,14 +10,14 @@ use super::options::{Missing, Options};
 use super::placement::Target;
 use super::topic::Memory;
 use super::written::Written;
-use crate::column::{ColumnType, TextForm};
-use crate::convert::Converter;
-use crate::description::Description;
-use crate::outbox::TableName;
-use crate::pgoutput::Relation;
-use crate::poison::RowFault;
+use crate::connect::column::{ColumnType, TextForm};
+use crate::connect::convert::Converter;
+use crate::connect::postgres_text::Kind;
+use crate::diagnostics::row_error::RowError;
+use crate::protocol::pgoutput::Relation;
 use crate::record::Header;
-use crate::value::Kind;
+use crate::table::TableName;
+use crate::table::description::Description;
 
 /// Which column of a relation plays which role, and the topics seen so far. Lives as long as the relation's shape does.
 ///
@@ -42,7 +42,7 @@ pub struct Binding {
 }
 
 /// What plays a role, or the fault of every row.
-pub(super) type Slot<T> = Result<T, RowFault>;
+pub(super) type Slot<T> = Result<T, RowError>;
 
 /// A column that plays a role.
 #[derive(Debug, Clone)]
@@ -96,7 +96,7 @@ impl Binding {
 
     /// What every row of this relation will be at fault for, in the order in which a row is looked at. Empty for a table that
     /// fits.
-    pub fn faults(&self) -> impl Iterator<Item = &RowFault> {
+    pub fn faults(&self) -> impl Iterator<Item = &RowError> {
         let placed = self.placed.iter().filter_map(Placed::fault);
         let first = [self.body.as_ref().err(), fault_of(self.timestamp.as_ref())];
         let last = [fault_of(self.version.as_ref()), self.key.as_ref().err(), self.route.as_ref().err()];
@@ -104,12 +104,12 @@ impl Binding {
     }
 }
 
-fn fault_of<T>(slot: Option<&Slot<T>>) -> Option<&RowFault> {
+fn fault_of<T>(slot: Option<&Slot<T>>) -> Option<&RowError> {
     slot.and_then(|slot| slot.as_ref().err())
 }
 
 impl Placed {
-    fn fault(&self) -> Option<&RowFault> {
+    fn fault(&self) -> Option<&RowError> {
         match self {
             Self::Header(_, slot) => slot.as_ref().err(),
             Self::Partition(slot) => slot.as_ref().err(),
@@ -221,15 +221,15 @@ impl<'r, 'a> Finder<'r, 'a> {
         Ok(EnvelopeField::new(column, read, Arc::clone(alias)))
     }
 
-    fn unfit(&self, name: &str, role: Role, reason: &str) -> RowFault {
+    fn unfit(&self, name: &str, role: Role, reason: &str) -> RowError {
         let Role { option, purpose } = role;
-        RowFault::new(format!(
+        RowError::new(format!(
             "[column_type_unusable] column \"{name}\" of {} cannot be {purpose} (option \"{option}\"): {reason}",
             self.table
         ))
     }
 
-    fn missing(&self, name: &str, role: Role) -> RowFault {
+    fn missing(&self, name: &str, role: Role) -> RowError {
         let mut reason = format!(
             "[column_missing] column \"{name}\", which option \"{}\" asks for as {}, is not in table {}",
             role.option, role.purpose, self.table
@@ -239,7 +239,7 @@ impl<'r, 'a> Finder<'r, 'a> {
             // Writing to a String cannot fail.
             let _ = write!(reason, "{separator} \"{}\"", column.name);
         }
-        RowFault::new(reason)
+        RowError::new(reason)
     }
 
     fn additional(&self, options: &Options) -> Vec<Placed> {

@@ -17,12 +17,12 @@ use super::binding::Column;
 use super::connector::Connector;
 use super::options::Options;
 use super::written::Written;
-use crate::column::ColumnType;
-use crate::connect::{Field, Schema, SchemaType, Value};
-use crate::convert::{ConvertError, Converter, Prepared};
-use crate::event::Event;
-use crate::expand::{self, Expanded};
-use crate::poison::RowFault;
+use crate::connect::column::ColumnType;
+use crate::connect::convert::{ConvertError, Converter, Prepared};
+use crate::connect::expand::Expanded;
+use crate::connect::{Field, Schema, SchemaType, Value, expand};
+use crate::diagnostics::row_error::RowError;
+use crate::router::event::Event;
 
 /// The name of the payload within an envelope.
 pub(super) const PAYLOAD_FIELD: &str = "payload";
@@ -95,7 +95,7 @@ impl EnvelopeField {
         Field { name: Arc::clone(&self.alias), schema: Arc::clone(self.read.schema()) }
     }
 
-    pub(super) fn value(&self, event: &Event<'_>) -> Result<Value, RowFault> {
+    pub(super) fn value(&self, event: &Event<'_>) -> Result<Value, RowError> {
         self.column.value_or_default(&self.read, event)
     }
 }
@@ -149,7 +149,7 @@ impl Body {
     }
 
     /// The payload through the converter.
-    pub(super) fn plain(&self, event: &Event<'_>) -> Result<Option<Bytes>, RowFault> {
+    pub(super) fn plain(&self, event: &Event<'_>) -> Result<Option<Bytes>, RowError> {
         if !self.may_vanish {
             return self.payload.bytes(event);
         }
@@ -165,7 +165,7 @@ impl Body {
         &mut self,
         event: &Event<'_>,
         around: Surroundings<'_>,
-    ) -> Result<Option<Bytes>, RowFault> {
+    ) -> Result<Option<Bytes>, RowError> {
         let value = self.payload.value(event)?;
         if self.may_vanish && is_empty(&value) {
             return Ok(None);
@@ -268,7 +268,7 @@ fn is_blank(text: &[u8]) -> bool {
 mod tests {
     use super::*;
     use crate::connect::ConverterChoice;
-    use crate::convert::Side;
+    use crate::connect::convert::Side;
 
     #[test]
     fn the_memory_of_schemas_is_bounded_by_what_they_take() {

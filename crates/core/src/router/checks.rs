@@ -9,9 +9,9 @@ use bytes::Bytes;
 use super::connector::Connector;
 use super::options::Options;
 use super::placement::Target;
-use crate::column::{ColumnType, Labels};
-use crate::description::Description;
-use crate::pgoutput::{Cell, Relation};
+use crate::connect::column::{ColumnType, Labels};
+use crate::protocol::pgoutput::{Cell, Relation};
+use crate::table::description::Description;
 
 /// The columns of one relation that need a check.
 #[derive(Debug, Default)]

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use crate::connect::convert::{Converter, Prepared, Side};
 use crate::connect::{Options, Schema, SchemaNameAdjustment, SchemaType, Value};
-use crate::convert::{Converter, Prepared, Side};
-use crate::options::OptionFault;
 use crate::record::Header;
+use crate::util::options::OptionError;
 
 /// The connector that the records are made in the name of.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,7 +32,7 @@ impl Connector {
     ///
     /// # Errors
     /// Every option that cannot be honoured, all at once.
-    pub fn new(options: Options, run_id: &str) -> Result<Self, Vec<OptionFault>> {
+    pub fn new(options: Options, run_id: &str) -> Result<Self, Vec<OptionError>> {
         let mut faults = Vec::new();
         let mut converter = |choice, side| Converter::new(choice, side).map_err(|fault| faults.push(fault)).ok();
         let key = converter(&options.key_converter, Side::Key);
@@ -95,8 +95,8 @@ impl Connector {
 }
 
 /// Debezium 3.6 writes these four, in this order, before all others (`CommonConnectorConfig`, `ExtendedHeaders`).
-fn context_headers(options: &Options, converter: &Converter, run_id: &str) -> Result<Vec<Header>, OptionFault> {
-    let fault = |reason: String| OptionFault::new("extended.headers.enabled", reason);
+fn context_headers(options: &Options, converter: &Converter, run_id: &str) -> Result<Vec<Header>, OptionError> {
+    let fault = |reason: String| OptionError::new("extended.headers.enabled", reason);
     let Some(prefix) = &options.topic_prefix else {
         return Err(fault("one of these headers says the connector's \"topic.prefix\"; set that too".to_owned()));
     };

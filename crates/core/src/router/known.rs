@@ -2,7 +2,7 @@
 
 use super::options::{EmptyArrayBehavior, FieldNameAdjustment, InvalidOperation, Missing, NullBehavior, Options};
 use super::placement::Placement;
-use crate::options::{KnownOption, boolean, word};
+use crate::util::options::{KnownOption, boolean, word};
 
 /// Every option, in the order of Debezium's documentation.
 pub(super) static KNOWN: &[KnownOption<Options>] = &[

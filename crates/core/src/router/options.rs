@@ -2,14 +2,16 @@
 
 mod former;
 
+use former::FORMER;
+pub use former::FormerName;
+
 use super::known::KNOWN;
 use super::placement::Placement;
-use crate::expand;
-use crate::nearest::nearest;
-use crate::options::{self, KnownOption, OptionFault, Parsed};
-use former::FORMER;
-
-pub use former::FormerName;
+use crate::connect::expand;
+pub use crate::connect::expand::{EmptyArrayBehavior, FieldNameAdjustment, NullBehavior};
+use crate::util::nearest::nearest;
+use crate::util::options;
+use crate::util::options::{KnownOption, OptionError, Parsed};
 
 /// The router's options. Each field bears Debezium's name for it; [`Options::known`] documents them.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -105,38 +107,6 @@ pub enum Missing {
     Ignore,
 }
 
-/// What becomes of nulls in an expanded payload.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum NullBehavior {
-    /// They are left out.
-    #[default]
-    Ignore,
-    /// They are kept, as optional bytes.
-    OptionalBytes,
-}
-
-/// What becomes of empty arrays in an expanded payload.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum EmptyArrayBehavior {
-    /// They are left out.
-    #[default]
-    Ignore,
-    /// They are kept, as arrays of optional strings.
-    OptionalString,
-}
-
-/// How the names in an expanded payload are adjusted.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum FieldNameAdjustment {
-    /// Not at all.
-    #[default]
-    None,
-    /// What Avro does not allow becomes an underscore.
-    Avro,
-    /// What Avro does not allow becomes its Unicode number.
-    AvroUnicode,
-}
-
 const MISSING: &str = "table.field.additional.missing";
 
 impl Options {
@@ -159,7 +129,7 @@ impl Options {
     /// [`Router::new`](super::Router::new) to say.
     pub fn from_pairs<'a>(
         pairs: impl IntoIterator<Item = (&'a str, &'a str)>,
-    ) -> Result<Parsed<Self>, Vec<OptionFault>> {
+    ) -> Result<Parsed<Self>, Vec<OptionError>> {
         let (options, seen, mut faults) = options::read(pairs, Self::set);
         faults.extend(former::repeated(&seen));
         if !faults.is_empty() {

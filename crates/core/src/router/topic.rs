@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::java::{Pattern, Refusal, Replacement, StepLimit};
 use super::options::Options;
-use crate::options::OptionFault;
+use crate::connect::java_regex::{Pattern, Refusal, Replacement, StepLimit};
+use crate::util::options::OptionError;
 
 /// Debezium's default for `route.topic.regex`.
 pub(super) const DEFAULT_REGEX: &str = "(?<routedByValue>.*)";
@@ -26,8 +26,8 @@ pub(super) struct Routes {
 }
 
 impl Routes {
-    pub(super) fn new(options: &Options) -> Result<Self, OptionFault> {
-        let pattern = Pattern::new(&options.route_topic_regex).map_err(|refusal| OptionFault {
+    pub(super) fn new(options: &Options) -> Result<Self, OptionError> {
+        let pattern = Pattern::new(&options.route_topic_regex).map_err(|refusal| OptionError {
             option: "route.topic.regex".into(),
             reason: sentence(&options.route_topic_regex, &refusal),
         })?;
@@ -36,7 +36,7 @@ impl Routes {
         if let Err(reason) = &replacement
             && matches_whatever(&pattern)
         {
-            return Err(OptionFault::new("route.topic.replacement", reason.clone()));
+            return Err(OptionError::new("route.topic.replacement", reason.clone()));
         }
         let is_default = options.route_topic_regex == DEFAULT_REGEX;
         let fixed = replacement.as_ref().ok().and_then(Replacement::fixed).filter(|_| is_default);
@@ -44,7 +44,7 @@ impl Routes {
             Some((topic, None)) => Some(Arc::from(topic)),
             Some((topic, Some(rule))) => {
                 let reason = format!("every row would go to the topic \"{topic}\", and {rule}");
-                return Err(OptionFault::new("route.topic.replacement", reason));
+                return Err(OptionError::new("route.topic.replacement", reason));
             }
             None => None,
         };

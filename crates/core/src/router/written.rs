@@ -6,11 +6,11 @@
 use bytes::Bytes;
 
 use super::binding::Column;
-use crate::column::ColumnType;
 use crate::connect::Value;
-use crate::convert::{ConvertError, Converter, Prepared};
-use crate::event::Event;
-use crate::poison::RowFault;
+use crate::connect::column::ColumnType;
+use crate::connect::convert::{ConvertError, Converter, Prepared};
+use crate::diagnostics::row_error::RowError;
+use crate::router::event::Event;
 
 /// See the module's documentation.
 #[derive(Debug)]
@@ -41,7 +41,7 @@ impl Written {
     }
 
     /// What the converter makes of the row's value.
-    pub(super) fn bytes(&self, event: &Event<'_>) -> Result<Option<Bytes>, RowFault> {
+    pub(super) fn bytes(&self, event: &Event<'_>) -> Result<Option<Bytes>, RowError> {
         match self.column.text(event)? {
             Some(text) if self.passes => Ok(Some(event.bytes_of(text))),
             Some(text) => self.convert(&self.column.value(&self.read, text, event)?),
@@ -55,18 +55,18 @@ impl Written {
     }
 
     /// The row's value; see [`Column::value_or_default`].
-    pub(super) fn value(&self, event: &Event<'_>) -> Result<Value, RowFault> {
+    pub(super) fn value(&self, event: &Event<'_>) -> Result<Value, RowError> {
         self.column.value_or_default(&self.read, event)
     }
 
-    pub(super) fn convert(&self, value: &Value) -> Result<Option<Bytes>, RowFault> {
+    pub(super) fn convert(&self, value: &Value) -> Result<Option<Bytes>, RowError> {
         self.write.convert(value).map_err(|error| self.column.unwritable(&error))
     }
 }
 
 impl Column {
     /// The value of a text. What the type has no value for is null, and the DEFAULT stands in for it too.
-    fn value(&self, read: &ColumnType, text: &[u8], event: &Event<'_>) -> Result<Value, RowFault> {
+    fn value(&self, read: &ColumnType, text: &[u8], event: &Event<'_>) -> Result<Value, RowError> {
         match read.read(&event.bytes_of(text)) {
             Ok(Value::Null) => Ok(read.schema().null()),
             Ok(value) => Ok(value),
@@ -75,14 +75,14 @@ impl Column {
     }
 
     /// The row's value. With a converter, the column's DEFAULT replaces NULL, as in Connect's `Struct.get`.
-    pub(super) fn value_or_default(&self, read: &ColumnType, event: &Event<'_>) -> Result<Value, RowFault> {
+    pub(super) fn value_or_default(&self, read: &ColumnType, event: &Event<'_>) -> Result<Value, RowError> {
         match self.text(event)? {
             Some(text) => self.value(read, text, event),
             None => Ok(read.null()),
         }
     }
 
-    pub(super) fn unwritable(&self, error: &ConvertError) -> RowFault {
+    pub(super) fn unwritable(&self, error: &ConvertError) -> RowError {
         self.fault(&format!("[value_unconvertible] cannot be written: {error}"))
     }
 }

@@ -11,12 +11,12 @@ mod words;
 use std::collections::BTreeSet;
 
 use bytes::{Bytes, BytesMut};
-use walpost_core::frame::{Frame, XLogData};
-use walpost_core::pgoutput::{Cell, Insert, Kind as MessageKind, Message, OldTuple, ParseError, Relation};
-use walpost_core::time::Timestamp;
-use walpost_core::value::{
+use walpost_core::connect::postgres_text::{
     Kind, PointInTime, ValueError, parse_bool, parse_bytea, parse_i32, parse_i64, parse_timestamp, parse_timestamptz,
 };
+use walpost_core::protocol::frame::{Frame, XLogData};
+use walpost_core::protocol::pgoutput::{Cell, Insert, Kind as MessageKind, Message, OldTuple, ParseError, Relation};
+use walpost_core::time::Timestamp;
 
 /// What one server sent.
 struct Recording {

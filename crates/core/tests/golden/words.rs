@@ -3,8 +3,8 @@
 use std::fmt::Write;
 
 use bytes::Bytes;
-use walpost_core::frame::Frame;
-use walpost_core::pgoutput::{Cell, Column, Message, OldTuple, Relation, Truncate, Tuple};
+use walpost_core::protocol::frame::Frame;
+use walpost_core::protocol::pgoutput::{Cell, Column, Message, OldTuple, Relation, Truncate, Tuple};
 
 /// Panics on what does not parse.
 pub(crate) fn of_frame(bytes: &Bytes) -> String {

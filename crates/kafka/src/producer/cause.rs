@@ -2,10 +2,10 @@
 
 use rdkafka::producer::Producer as _;
 use rdkafka::types::RDKafkaErrorCode as Code;
-use walpost_core::failure::Failure;
+use walpost_core::diagnostics::failure::Failure;
 
-use crate::classify::{self, Undelivered};
-use crate::client::Client;
+use crate::client::classify::Undelivered;
+use crate::client::{Client, classify};
 
 /// See the module's documentation.
 pub(super) enum Cause {

@@ -1,14 +1,13 @@
 //! A record in the client's terms, and what keeps it from being handed over at all.
 
 use rdkafka::types::RDKafkaErrorCode as Code;
-use walpost_core::failure::{Class, Failure};
+use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::port::Ticket;
 use walpost_core::record::Record;
 
-use crate::classify::{self, Undelivered};
-use crate::client::Client;
-use crate::inbox::Tag;
-use crate::raw;
+use crate::client::classify::Undelivered;
+use crate::client::inbox::Tag;
+use crate::client::{Client, classify, raw};
 
 pub(super) fn undelivered(record: &Record) -> Undelivered<'_> {
     let length = |bytes: &Option<bytes::Bytes>| bytes.as_ref().map_or(0, bytes::Bytes::len);

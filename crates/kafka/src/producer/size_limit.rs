@@ -7,9 +7,9 @@ use rdkafka::types::RDKafkaErrorCode as Code;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use crate::inbox::Report;
+use crate::client::inbox::Report;
+use crate::client::topic_configs;
 use crate::settings::Settings;
-use crate::topic_configs;
 
 /// How long delivery reports wait for the lookup.
 const TIMEOUT: Duration = Duration::from_secs(1);

@@ -11,12 +11,12 @@ use rdkafka::error::KafkaError;
 use rdkafka::types::RDKafkaConfRes;
 
 use super::{KILOBYTES, TIMEOUT, TRANSACTION_TIMEOUT, number};
-use crate::properties;
+use crate::settings::properties;
 
 /// Why a property is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{name}: {reason}")]
-pub struct SettingFault {
+pub struct SettingError {
     /// The property, as it was typed.
     pub name: String,
     /// What is wrong with it and what to do. Never contains the value of a secret.
@@ -82,7 +82,7 @@ const LEAST_TRANSACTION_TIMEOUT: u64 = 2000;
 /// What is taken of what was typed, each under the one name that is used here, and what is refused of it.
 pub(super) fn sift<'a>(
     given: impl IntoIterator<Item = (&'a str, &'a str)>,
-) -> (BTreeMap<String, String>, Vec<SettingFault>) {
+) -> (BTreeMap<String, String>, Vec<SettingError>) {
     let mut properties = BTreeMap::new();
     let mut faults = Vec::new();
     let mut taken = Vec::new();
@@ -96,7 +96,7 @@ pub(super) fn sift<'a>(
         };
         match verdict {
             None => taken.push(typed),
-            Some(reason) => faults.push(SettingFault { name: typed.to_owned(), reason }),
+            Some(reason) => faults.push(SettingError { name: typed.to_owned(), reason }),
         }
     }
     faults.extend(void_of_protocol(&properties, &taken));
@@ -166,7 +166,7 @@ fn refusal_of_librdkafka(name: &str, value: &str) -> Option<String> {
 }
 
 /// What is set for a secured connection while the protocol has none.
-fn void_of_protocol(properties: &BTreeMap<String, String>, typed: &[&str]) -> Vec<SettingFault> {
+fn void_of_protocol(properties: &BTreeMap<String, String>, typed: &[&str]) -> Vec<SettingError> {
     let protocol = properties.get("security.protocol").map_or("plaintext", String::as_str);
     if !protocol.eq_ignore_ascii_case("plaintext") {
         return Vec::new();
@@ -180,7 +180,7 @@ fn void_of_protocol(properties: &BTreeMap<String, String>, typed: &[&str]) -> Ve
         let reason = format!(
             "it means nothing while security.protocol is plaintext, which never {what}; set \"security.protocol\" to {instead}, or leave it out"
         );
-        Some(SettingFault { name: name.to_owned(), reason })
+        Some(SettingError { name: name.to_owned(), reason })
     };
     typed.iter().filter_map(|name| void(name)).collect()
 }
@@ -201,20 +201,20 @@ fn unknown(name: &str) -> String {
     }
 }
 
-fn no_servers(properties: &BTreeMap<String, String>, faults: &[SettingFault]) -> Option<SettingFault> {
-    let is_about_servers = |fault: &SettingFault| properties::canonical(&fault.name) == "bootstrap.servers";
+fn no_servers(properties: &BTreeMap<String, String>, faults: &[SettingError]) -> Option<SettingError> {
+    let is_about_servers = |fault: &SettingError| properties::canonical(&fault.name) == "bootstrap.servers";
     let is_missing = !properties.contains_key("bootstrap.servers") && !faults.iter().any(is_about_servers);
-    is_missing.then(|| SettingFault {
+    is_missing.then(|| SettingError {
         name: "bootstrap.servers".to_owned(),
         reason: "it is missing; name at least one broker, as in \"kafka-1:9092,kafka-2:9092\"".to_owned(),
     })
 }
 
 /// A queue that cannot hold the largest record would answer "full" to it for ever.
-pub(super) fn queue_fault(properties: &BTreeMap<String, String>) -> Option<SettingFault> {
+pub(super) fn queue_fault(properties: &BTreeMap<String, String>) -> Option<SettingError> {
     let record = number(properties, "message.max.bytes");
     let is_too_small = number(properties, KILOBYTES).saturating_mul(1024) < record;
-    is_too_small.then(|| SettingFault {
+    is_too_small.then(|| SettingError {
         name: KILOBYTES.to_owned(),
         reason: format!(
             "the queue cannot hold a single record of message.max.bytes = {record}; set it to at least {} or leave it out",
@@ -224,9 +224,9 @@ pub(super) fn queue_fault(properties: &BTreeMap<String, String>) -> Option<Setti
 }
 
 /// A transaction that the broker would abort before one request is answered.
-pub(super) fn transaction_timeout_fault(timeout: &str) -> Option<SettingFault> {
+pub(super) fn transaction_timeout_fault(timeout: &str) -> Option<SettingError> {
     let is_too_short = timeout.parse().unwrap_or(0) < LEAST_TRANSACTION_TIMEOUT;
-    is_too_short.then(|| SettingFault {
+    is_too_short.then(|| SettingError {
         name: TIMEOUT.to_owned(),
         reason: format!(
             "\"{timeout}\" leaves a broker no time to answer; set it to at least {LEAST_TRANSACTION_TIMEOUT}, or leave it out \
@@ -274,7 +274,7 @@ mod tests {
     use super::super::tests::{LIMITS, SERVERS, settings};
     use super::*;
 
-    fn faults(given: &[(&str, &str)]) -> Vec<SettingFault> {
+    fn faults(given: &[(&str, &str)]) -> Vec<SettingError> {
         Settings::from_properties(given.iter().copied().chain([SERVERS]), LIMITS).unwrap_err()
     }
 

@@ -1,6 +1,6 @@
 //! Properties whose values come from files. Each new client reads them again, so that a rotation needs no restart.
 
-use walpost_core::text_file::{to_utf8, without_final_newline};
+use walpost_core::util::text_file::{to_utf8, without_final_newline};
 
 use super::Settings;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::refusal::is_true;
-use super::{SettingFault, Settings};
+use super::{SettingError, Settings};
 
 const CA_LOCATION: &str = "ssl.ca.location";
 const MECHANISM: &str = "sasl.mechanism";
@@ -37,7 +37,7 @@ impl Settings {
     ///
     /// # Errors
     /// The mechanism is missing or unknown, or needs Kerberos or OIDC, which are not compiled in.
-    pub fn check_sasl_mechanism(&self) -> Result<(), SettingFault> {
+    pub fn check_sasl_mechanism(&self) -> Result<(), SettingError> {
         if !self.get("security.protocol").to_ascii_lowercase().starts_with("sasl") {
             return Ok(());
         }
@@ -51,7 +51,7 @@ impl Settings {
             "" => "the mechanism is not set, and walpost is built without the default, GSSAPI (Kerberos)".to_owned(),
             other => format!("{other:?} is not a supported mechanism (names are case-sensitive)"),
         };
-        Err(SettingFault {
+        Err(SettingError {
             name: MECHANISM.to_owned(),
             reason: format!(
                 "{cause}; set it to PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512, or use a client certificate with \

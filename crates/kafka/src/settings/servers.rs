@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::refusal::SettingFault;
+use super::refusal::SettingError;
 
 const PROTOCOLS: [&str; 4] = ["plaintext", "ssl", "sasl_plaintext", "sasl_ssl"];
 
@@ -24,7 +24,7 @@ pub(super) fn has_url(servers: &str) -> bool {
 
 /// Removes the protocol prefixes from `bootstrap.servers`. A prefix that contradicts `security.protocol` is an error,
 /// because librdkafka would skip that broker.
-pub(super) fn strip_protocols(properties: &mut BTreeMap<String, String>) -> Option<SettingFault> {
+pub(super) fn strip_protocols(properties: &mut BTreeMap<String, String>) -> Option<SettingError> {
     let configured = properties.get("security.protocol").map_or("plaintext", String::as_str).to_ascii_lowercase();
     let servers = properties.get_mut("bootstrap.servers").filter(|servers| servers.contains("://"))?;
     let (protocols, addresses): (Vec<_>, Vec<_>) = servers.split(',').map(split).unzip();
@@ -35,7 +35,7 @@ pub(super) fn strip_protocols(properties: &mut BTreeMap<String, String>) -> Opti
         "the prefix {prefix}:// contradicts security.protocol, which is {configured}; \
          set \"security.protocol\" = \"{other}\", or remove the prefix"
     );
-    Some(SettingFault { name: "bootstrap.servers".to_owned(), reason })
+    Some(SettingError { name: "bootstrap.servers".to_owned(), reason })
 }
 
 #[cfg(test)]

@@ -8,9 +8,9 @@ use bytes::Bytes;
 use rdkafka::mocking::MockCluster;
 use rdkafka::producer::DefaultProducerContext;
 use tokio::time::timeout;
-use walpost_core::lsn::Lsn;
 use walpost_core::port::{Delivery, Refusal, Sink, Ticket};
 use walpost_core::position::{Checkpoint, Epoch, Identity, SystemIdentifier, Timeline};
+use walpost_core::protocol::lsn::Lsn;
 use walpost_core::record::{Headers, Record};
 use walpost_kafka::{Limits, Settings, Transactional};
 

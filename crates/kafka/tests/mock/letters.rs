@@ -5,12 +5,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use rdkafka::types::{RDKafkaApiKey, RDKafkaRespErr};
 use tokio::time::timeout;
-use walpost_core::failure::Class;
-use walpost_core::outbox::TableName;
-use walpost_core::poison::{Cause, DeadLetter, ParkingKey, Row};
+use walpost_core::diagnostics::failure::Class;
+use walpost_core::dlq::{Cause, DeadLetter, ParkingKey, Row};
 use walpost_core::port::{DeadLetters, Refusal, Sink, TransactionalSink};
+use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
-use walpost_kafka::{LetterError, LetterTopic, Letters, Settings, Transactional};
+use walpost_kafka::{DlqAdmin, DlqError, DlqTopic, Settings, Transactional};
 
 use crate::cluster::{self, CHECKPOINTS, Cluster, PATIENCE, checkpoint, identity, open};
 
@@ -24,8 +24,8 @@ fn settings(cluster: &Cluster) -> Settings {
     cluster::settings(cluster, &[("client.id", "desk")])
 }
 
-fn store(cluster: &Cluster) -> LetterTopic {
-    LetterTopic::new(settings(cluster), "relay", LETTERS, Duration::from_secs(3600))
+fn store(cluster: &Cluster) -> DlqTopic {
+    DlqTopic::new(settings(cluster), "relay", LETTERS, Duration::from_secs(3600))
 }
 
 async fn opened(cluster: &Cluster) -> Transactional {
@@ -57,12 +57,12 @@ async fn a_topic_that_is_missing_or_forbidden_is_told_with_the_command_that_mend
         ("absent", &["walpost init", "kafka-topics.sh", "cleanup.policy=compact", "max.message.bytes"] as &[&str]),
         ("closed", &["kafka-acls.sh", "--topic closed"]),
     ] {
-        let mut store = LetterTopic::new(settings(&cluster), "relay", topic, PATIENCE);
+        let mut store = DlqTopic::new(settings(&cluster), "relay", topic, PATIENCE);
         let errors = [
             store.inventory().await.unwrap_err(),
             store.set_aside(&[letter(0)]).await.unwrap_err(),
             store.marked(10, false).await.unwrap_err(),
-            Letters::open(&settings(&cluster), "relay", topic).await.unwrap_err(),
+            DlqAdmin::open(&settings(&cluster), "relay", topic).await.unwrap_err(),
         ];
         let findings = store.check().await;
         assert_eq!(findings.len(), 1, "{findings:?}");
@@ -87,7 +87,7 @@ async fn what_the_topic_does_not_take_is_still_owed_and_the_next_call_writes_it(
     ] {
         cluster.request_errors(RDKafkaApiKey::Produce, &[error]);
         let failed = timeout(PATIENCE, store.set_aside(&[letter(0)])).await.unwrap().unwrap_err();
-        assert!(matches!(failed, LetterError::Write(_)), "{failed:?}");
+        assert!(matches!(failed, DlqError::Write(_)), "{failed:?}");
         assert_eq!(failed.remedy().is_some(), is_final, "{failed}");
         assert!(!is_final || failed.to_string().contains("walpost check"), "{failed}");
     }
@@ -100,13 +100,13 @@ async fn what_the_topic_does_not_take_is_still_owed_and_the_next_call_writes_it(
 
 #[tokio::test]
 async fn a_mark_says_who_asked_for_it_by_client_and_person() {
-    use walpost_core::poison::operator::{Filter, Mark, Selection};
+    use walpost_core::dlq::admin::{Filter, Mark, Selection};
     let cluster = cluster();
     store(&cluster).set_aside(&[letter(0)]).await.unwrap();
-    let mut desk = Letters::open(&settings(&cluster), "relay", LETTERS).await.unwrap();
+    let mut desk = DlqAdmin::open(&settings(&cluster), "relay", LETTERS).await.unwrap();
     let all = Selection { filter: Filter::default(), with_those_behind: false };
     assert_eq!(desk.mark(&all, Mark::Drop, "alice@box").await.unwrap(), 1);
-    let desk = Letters::open(&settings(&cluster), "relay", LETTERS).await.unwrap();
+    let desk = DlqAdmin::open(&settings(&cluster), "relay", LETTERS).await.unwrap();
     let listed = desk.list(&Filter::default(), -1);
     assert_eq!(listed[0].marked_by.as_deref(), Some("desk (alice@box)"));
 }

@@ -8,7 +8,7 @@ use rdkafka::config::ClientConfig;
 use rdkafka::message::{DeliveryResult, Message as _};
 use rdkafka::producer::{BaseRecord, Producer as _, ProducerContext, ThreadedProducer};
 use rdkafka::types::{RDKafkaApiKey, RDKafkaRespErr};
-use walpost_core::failure::Class;
+use walpost_core::diagnostics::failure::Class;
 use walpost_core::port::{Refusal, Sink, Ticket};
 use walpost_core::record::Record;
 

@@ -6,7 +6,7 @@ use rdkafka::config::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::types::{RDKafkaApiKey, RDKafkaRespErr};
 use tokio::time::{Instant, timeout};
-use walpost_core::finding::Severity;
+use walpost_core::diagnostics::finding::Severity;
 use walpost_core::port::Sink as _;
 use walpost_kafka::{Producer, check};
 

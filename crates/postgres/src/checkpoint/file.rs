@@ -9,9 +9,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use serde::{Deserialize, Serialize};
-use walpost_core::lsn::Lsn;
 use walpost_core::port::Checkpoints;
 use walpost_core::position::{Checkpoint, Epoch, SettledRows, SystemIdentifier, Timeline};
+use walpost_core::protocol::lsn::Lsn;
 use walpost_core::time::Timestamp;
 
 use super::Error;

@@ -7,15 +7,16 @@ use std::time::Duration;
 
 use tokio_postgres::Row;
 use tokio_postgres::types::{FromSql, PgLsn, ToSql};
-use walpost_core::lsn::Lsn;
 use walpost_core::port::Checkpoints;
 use walpost_core::position::{Checkpoint, Epoch, SettledRows, SystemIdentifier, Timeline};
+use walpost_core::protocol::lsn::Lsn;
 
 use super::Error;
-use crate::connection::ConnectionSettings;
-use crate::error::Error as SqlError;
-use crate::server_time::ServerTime;
-use crate::sql::{self, Session};
+use crate::client::connection::ConnectionSettings;
+use crate::client::error::Error as SqlError;
+use crate::client::server_time::ServerTime;
+use crate::client::sql;
+use crate::client::sql::Session;
 
 // By way of JSON, a table that an earlier walpost made can be read, which lacks the columns of settled rows: `walpost init` reads it
 // before it adds them.

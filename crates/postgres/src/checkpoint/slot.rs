@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use walpost_core::port::Checkpoints;
 use walpost_core::position::{Checkpoint, Epoch};
-use walpost_core::start::Wanted;
+use walpost_core::wal::startup::Expected;
 
 use super::{Error, at_slot};
-use crate::connection::ConnectionSettings;
-use crate::identifier::SlotName;
-use crate::inspect;
-use crate::sql::Session;
+use crate::admin::inspect;
+use crate::client::connection::ConnectionSettings;
+use crate::client::identifier::SlotName;
+use crate::client::sql::Session;
 
 /// A store that keeps nothing.
 #[derive(Debug)]
@@ -40,7 +40,7 @@ impl SlotStore {
             return Ok(None);
         }
         let server = inspect::server_state(&session, &self.connection).await.map_err(source)?;
-        let wanted = Wanted {
+        let wanted = Expected {
             relay: self.relay.clone(),
             database: self.connection.database().to_owned(),
             slot: self.slot.to_string(),

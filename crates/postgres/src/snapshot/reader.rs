@@ -8,14 +8,14 @@ use bytes::Bytes;
 use futures_core::Stream as _;
 use tokio::time::{Instant, timeout_at};
 use tokio_postgres::CopyOutStream;
-use walpost_core::pgoutput::{Cell, Insert, Message, Tuple};
+use walpost_core::protocol::pgoutput::{Cell, Insert, Message, Tuple};
 use walpost_core::time::Timestamp;
 
 use super::{Table, Time, encoded};
-use crate::connection::{ConnectionSettings, Endpoint};
-use crate::error::{Error, Phase};
-use crate::identifier::quote_literal;
-use crate::sql::{Session, field};
+use crate::client::connection::{ConnectionSettings, Endpoint};
+use crate::client::error::{Error, Phase};
+use crate::client::identifier::quote_literal;
+use crate::client::sql::{Session, field};
 
 /// How long a statement but COPY may take, and COPY to get hold of its table.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -184,7 +184,7 @@ fn unescaped(field: &[u8]) -> Option<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sql::tests::{DONE, frozen_server, scripted};
+    use crate::client::sql::tests::{DONE, frozen_server, scripted};
 
     /// A message of the server.
     fn message(tag: u8, body: &[u8]) -> Vec<u8> {
@@ -202,7 +202,7 @@ mod tests {
     async fn open(answers: Vec<Vec<u8>>) -> Result<Reader, Error> {
         let settings = frozen_server(answers).await;
         let table = Table {
-            name: walpost_core::outbox::TableName { schema: "public".to_owned(), table: "outbox".to_owned() },
+            name: walpost_core::table::TableName { schema: "public".to_owned(), table: "outbox".to_owned() },
             id: 1,
             is_partitioned: false,
             columns: Vec::new(),

@@ -6,34 +6,34 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
-use walpost_core::frame::{Frame, StatusUpdate, XLogData};
-use walpost_core::lsn::Lsn;
-use walpost_core::pgoutput::{Begin, Commit, Message, Relation};
-use walpost_core::poison::{LetteredRows, Parked};
+use walpost_core::dlq::{DeadLetteredRows, Parked};
 use walpost_core::port::Source;
 use walpost_core::position::{Identity, NO_TIMELINE, Place};
+use walpost_core::protocol::frame::{Frame, StatusUpdate, XLogData};
+use walpost_core::protocol::lsn::Lsn;
+use walpost_core::protocol::pgoutput::{Begin, Commit, Message, Relation};
 use walpost_core::time::Timestamp;
 
 use super::reader::{Reader, Row, insert};
 use super::{Table, encoded, place_of};
-use crate::connection::{ConnectionSettings, Endpoint};
-use crate::error::Error;
+use crate::client::connection::{ConnectionSettings, Endpoint};
+use crate::client::error::Error;
 
 /// How much is handed over at once.
 const MAX_BATCH_BYTES: usize = 256 << 10;
 
 /// The rows that are passed over because letters tell of them, and which were met, over all readings of one snapshot.
 #[derive(Debug, Default)]
-pub struct Lettered {
-    rows: LetteredRows,
+pub struct SkippedRows {
+    rows: DeadLetteredRows,
     /// Of each, where it stands among the rows of the tables, and where it stood in the log; nothing of one that an update has moved.
     met: Mutex<BTreeMap<Identity, Option<(Place, Place)>>>,
 }
 
-impl Lettered {
+impl SkippedRows {
     /// Those of these letters, none of them met yet.
     #[must_use]
-    pub fn new(rows: LetteredRows) -> Self {
+    pub fn new(rows: DeadLetteredRows) -> Self {
         Self { rows, met: Mutex::default() }
     }
 
@@ -85,7 +85,7 @@ pub struct Rows {
     /// Rows that are passed over.
     skipped: BTreeSet<Identity>,
     /// And those of which letters tell.
-    lettered: Arc<Lettered>,
+    lettered: Arc<SkippedRows>,
     has_told_of_strangers: bool,
     /// The end of the last transaction that was handed over.
     end: Lsn,
@@ -107,7 +107,7 @@ impl Rows {
         tables: &[Table],
         since: Timestamp,
         skipped: BTreeSet<Identity>,
-        lettered: Arc<Lettered>,
+        lettered: Arc<SkippedRows>,
     ) -> Result<(Self, oneshot::Receiver<Lsn>), Error> {
         let mut readers = Vec::new();
         for table in tables {

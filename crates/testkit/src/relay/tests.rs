@@ -1,7 +1,5 @@
-use crate::servers::wait_until;
-
 use super::*;
-use crate::servers::Identity;
+use crate::servers::{Identity, wait_until};
 
 const LIMIT: Duration = Duration::from_secs(10);
 

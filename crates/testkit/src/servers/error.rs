@@ -1,9 +1,8 @@
 //! Why a server could not be had: always a sentence, with the end of the log that explains it.
 
-use std::fmt;
-use std::io;
 use std::process::ExitStatus;
 use std::time::Duration;
+use std::{fmt, io};
 
 /// A failure to install, start, signal or ask a server.
 #[derive(Debug)]

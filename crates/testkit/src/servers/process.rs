@@ -1,16 +1,13 @@
 //! The processes of servers: born so that they die with us, named so that a reused number is never signalled.
 
 use std::ffi::OsStr;
-use std::fmt;
-use std::fs;
-use std::io;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::str::FromStr;
 use std::sync::OnceLock;
 use std::sync::mpsc::{self, Sender};
-use std::thread;
 use std::time::Duration;
+use std::{fmt, fs, io, thread};
 
 use super::account::Account;
 use super::wait::Patience;

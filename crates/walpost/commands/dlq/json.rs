@@ -3,11 +3,11 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
-use walpost_core::poison::DeadLetter;
-use walpost_core::poison::operator::{Listed, Unreadable};
+use walpost_core::dlq::DeadLetter;
+use walpost_core::dlq::admin::{Listed, Unreadable};
 use walpost_core::record::Record;
 
-use super::{letter, table};
+use super::{show, table};
 
 /// Serializes a value. JSON allows DEL, C1 controls and bidirectional marks in strings; this escapes them too.
 pub(super) fn line(value: &Value) -> String {
@@ -79,7 +79,7 @@ fn record(record: &Record) -> Value {
 
 /// Pairs of column and value, for two columns of an odd catalogue may have one name.
 fn row(letter: &DeadLetter) -> Value {
-    let Some(cells) = letter::cells(letter) else { return Value::Null };
+    let Some(cells) = show::cells(letter) else { return Value::Null };
     cells.into_iter().map(|(column, value)| json!([column, bytes(value)])).collect()
 }
 

@@ -1,10 +1,10 @@
 //! Finds command-line options that select exactly one queue: the dead letters of one outbox, route and key.
 
-use walpost_core::poison::operator::{Affected, Filter, Listed, State};
+use walpost_core::dlq::admin::{Affected, Filter, Listed, State};
 
-use super::desk::Desk;
+use super::admin::Desk;
 use super::quoted;
-use crate::letters::Error;
+use crate::backends::dlq::Error;
 
 /// The options that select the open dead letters in the queue of `affected`.
 pub(super) async fn options(desk: &Desk, affected: &Affected) -> Result<String, Error> {

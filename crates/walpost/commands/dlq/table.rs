@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use walpost_core::poison::operator::{Affected, Listed};
+use walpost_core::dlq::admin::{Affected, Listed};
 
 /// What a line may take.
 const WIDTH: usize = 120;

@@ -23,18 +23,18 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
 
-use walpost_core::position::{Checkpoint, Epoch};
-use walpost_core::start::{ServerState, SlotState, StartState};
-use walpost_postgres::checkpoint;
-use walpost_postgres::{inspect, sql};
-
-use super::super::init::create_for_another_checkpoint;
-use super::super::{checkpoint_refused, postgres_refused};
-use crate::config::Settings;
-use crate::exit::{Ended, Exit};
-use crate::relay;
 use resume::Resumed;
 use stored::{Offset, Resume};
+use walpost_core::position::{Checkpoint, Epoch};
+use walpost_core::wal::startup::{ServerState, SlotState, StartState};
+use walpost_postgres::admin::inspect;
+use walpost_postgres::checkpoint;
+use walpost_postgres::client::sql;
+
+use crate::backends::factory;
+use crate::backends::setup::{checkpoint_refused, create_for_another_checkpoint, postgres_refused};
+use crate::config::Settings;
+use crate::exit::{CommandError, Exit};
 
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -91,13 +91,15 @@ const SETTLE_LIMIT: std::time::Duration = std::time::Duration::from_secs(10);
 ///
 /// # Errors
 /// The slot is in use or not there, or the checkpoint cannot be written.
-pub(super) async fn take_slot(settings: &Settings) -> Result<(), Ended> {
+pub(super) async fn take_slot(settings: &Settings) -> Result<(), CommandError> {
     let (server, slot) = look(settings).await?;
     // The checkpoint's table, which a connector has no use for. Slot and publication are there and stay as they are.
     create_for_another_checkpoint(settings).await?;
-    let mut store = relay::store(settings);
-    let adopted =
-        store.adopt_slot(&server, &slot, &relay::wanted(settings)).await.map_err(|error| checkpoint_refused(&error))?;
+    let mut store = factory::store(settings);
+    let adopted = store
+        .adopt_slot(&server, &slot, &factory::wanted(settings))
+        .await
+        .map_err(|error| checkpoint_refused(&error))?;
     let place = store.place();
     complain!("the checkpoint of relay {:?} stands at the slot's {}, in {place}", adopted.relay, adopted.position);
     complain!("what the connector published after it is published again, with the same ids");
@@ -108,17 +110,17 @@ pub(super) async fn take_slot(settings: &Settings) -> Result<(), Ended> {
 ///
 /// # Errors
 /// There is no such offset, the slot is in use or does not fit it, or the checkpoint cannot be written.
-pub(super) async fn take_offset(settings: &Settings, from: &Offsets, owner: Owner<'_>) -> Result<(), Ended> {
-    let refused = |reason: String| Ended::with_sentence(Exit::Configuration, reason);
+pub(super) async fn take_offset(settings: &Settings, from: &Offsets, owner: Owner<'_>) -> Result<(), CommandError> {
+    let refused = |reason: String| CommandError::with_sentence(Exit::Configuration, reason);
     let offset = read(settings, from, owner)?;
     let resume = offset.resume().map_err(|reason| refused(format!("{reason}; run it with --checkpoint instead")))?;
     let (server, slot) = look(settings).await?;
     // The checkpoint's table, which a connector has no use for. Slot and publication are there and stay as they are.
     create_for_another_checkpoint(settings).await?;
-    let base = checkpoint::at_slot(&server, &slot, &relay::wanted(settings))
+    let base = checkpoint::at_slot(&server, &slot, &factory::wanted(settings))
         .map_err(|error| checkpoint_refused(&error.into()))?;
     if base.position > resume.commit() {
-        return Err(Ended::with_sentence(
+        return Err(CommandError::with_sentence(
             Exit::SlotAhead,
             format!(
                 "[import_slot_ahead] the slot {:?} is confirmed up to {}, beyond the stored offset {}: somebody else moved it, or the offset is an old one; nothing \
@@ -137,7 +139,7 @@ pub(super) async fn take_offset(settings: &Settings, from: &Offsets, owner: Owne
             resume.commit(),
             server.flushed
         );
-        return Err(Ended::with_sentence(Exit::of_start(&state), sentence));
+        return Err(CommandError::with_sentence(Exit::of_start(&state), sentence));
     }
     let resumed = match resume {
         Resume::At(commit) if commit == base.position => Resumed::at(commit),
@@ -150,7 +152,7 @@ pub(super) async fn take_offset(settings: &Settings, from: &Offsets, owner: Owne
         epoch: Epoch(0),
         ..base
     };
-    let mut store = relay::store(settings);
+    let mut store = factory::store(settings);
     store.replace(&checkpoint).await.map_err(|error| checkpoint_refused(&error))?;
     let (place, Checkpoint { relay, position, .. }) = (store.place(), &checkpoint);
     complain!("the checkpoint of relay {relay:?} stands at {position}, in {place}: {}", resumed.sentence);
@@ -158,7 +160,7 @@ pub(super) async fn take_offset(settings: &Settings, from: &Offsets, owner: Owne
 }
 
 /// Server and slot, of which nobody else may have hold.
-async fn look(settings: &Settings) -> Result<(ServerState, SlotState), Ended> {
+async fn look(settings: &Settings) -> Result<(ServerState, SlotState), CommandError> {
     let connection = settings.source().connection();
     let sql = sql::Session::connect(connection, STATEMENT_TIMEOUT).await.map_err(|error| postgres_refused(&error))?;
     let slot = inspect::slot_state(&sql, settings.source().slot()).await.map_err(|error| postgres_refused(&error))?;
@@ -168,20 +170,20 @@ async fn look(settings: &Settings) -> Result<(ServerState, SlotState), Ended> {
             "[slot_missing] the slot {} does not exist, so that there is nothing to take over",
             settings.source().slot()
         );
-        return Err(Ended::with_sentence(Exit::SourceRefused, sentence));
+        return Err(CommandError::with_sentence(Exit::SourceRefused, sentence));
     };
     if let Some(pid) = slot.active_pid {
         let sentence = format!(
             "[slot_busy] the slot {:?} is in use (process {pid}): the connector still runs; stop it first, so that its last offset is stored",
             slot.name
         );
-        return Err(Ended::with_sentence(Exit::SlotBusy, sentence));
+        return Err(CommandError::with_sentence(Exit::SlotBusy, sentence));
     }
     Ok((server, slot))
 }
 
-fn read(settings: &Settings, from: &Offsets, owner: Owner<'_>) -> Result<Offset, Ended> {
-    let refused = |reason: String| Ended::with_sentence(Exit::Configuration, reason);
+fn read(settings: &Settings, from: &Offsets, owner: Owner<'_>) -> Result<Offset, CommandError> {
+    let refused = |reason: String| CommandError::with_sentence(Exit::Configuration, reason);
     let (pairs, place) = match from {
         Offsets::File(path) => (read_file(path).map_err(refused)?, path.display().to_string()),
         Offsets::Topic { topic, servers } => {
@@ -200,11 +202,11 @@ fn read_file(path: &Path) -> Result<java::Pairs, String> {
 }
 
 #[cfg(feature = "kafka")]
-fn read_topic(settings: &Settings, topic: &str, servers: Option<&str>) -> Result<java::Pairs, Ended> {
+fn read_topic(settings: &Settings, topic: &str, servers: Option<&str>) -> Result<java::Pairs, CommandError> {
     use crate::config::settings::Sink;
     let Sink::Kafka(kafka) = settings.sink() else {
         let sentence = "[config_conflict] the configuration names no broker whose topic could be read";
-        return Err(Ended::with_sentence(Exit::Configuration, sentence));
+        return Err(CommandError::with_sentence(Exit::Configuration, sentence));
     };
     let refused = |error: walpost_kafka::ReadError| {
         let exit = if error.is_retried() { Exit::Unreachable } else { Exit::Configuration };
@@ -214,7 +216,7 @@ fn read_topic(settings: &Settings, topic: &str, servers: Option<&str>) -> Result
             }
             _ => "",
         };
-        Ended::with_sentence(exit, format!("{doubt}{}", walpost_core::failure::chain(&error)))
+        CommandError::with_sentence(exit, format!("{doubt}{}", walpost_core::diagnostics::failure::chain(&error)))
     };
     // Who goes on from an older offset than the last publishes again what lies between the two.
     walpost_kafka::settle_topic(kafka, servers, topic, SETTLE_LIMIT).map_err(refused)?;
@@ -222,9 +224,9 @@ fn read_topic(settings: &Settings, topic: &str, servers: Option<&str>) -> Result
 }
 
 #[cfg(not(feature = "kafka"))]
-fn read_topic(_: &Settings, _: &str, _: Option<&str>) -> Result<java::Pairs, Ended> {
+fn read_topic(_: &Settings, _: &str, _: Option<&str>) -> Result<java::Pairs, CommandError> {
     let sentence = "[kafka_not_built_in] this walpost was built without Kafka and cannot read a topic";
-    Err(Ended::with_sentence(Exit::Configuration, sentence))
+    Err(CommandError::with_sentence(Exit::Configuration, sentence))
 }
 
 #[cfg(test)]

@@ -21,32 +21,35 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
-use walpost_core::failure::{Class, chain};
-use walpost_core::feedback;
-use walpost_core::lsn::Lsn;
-use walpost_core::poison::{Inventory, OnBadRow, Policy};
+use walpost_core::diagnostics::failure::{Class, chain};
+use walpost_core::dlq::{Inventory, OnBadRow, Policy};
 use walpost_core::port::{Checkpoints, DeadLetters as _, Sink as _};
 use walpost_core::position::{Checkpoint, Epoch, Identity, NO_TIMELINE};
-use walpost_core::session::{self, Cause, End, Session, SessionError};
+use walpost_core::protocol::lsn::Lsn;
 use walpost_core::time::Timestamp;
+use walpost_core::wal::session::{Cause, End, Session, SessionError};
+use walpost_core::wal::{feedback, session};
 use walpost_postgres::Error as PostgresError;
-use walpost_postgres::snapshot::{Lettered, NewSlot, Rows, Table, place_of};
-use walpost_postgres::{inspect, repair, sql};
+use walpost_postgres::admin::{inspect, repair};
+use walpost_postgres::client::sql;
+use walpost_postgres::snapshot::{NewSlot, Rows, SkippedRows, Table, place_of};
 
-use super::survey::{Survey, rows};
-use super::{Fill, Found, Outcome, Repair, checkpoint_refused, impossible, lettered, postgres_refused, show, ways};
+use super::gap::{Survey, rows};
+use super::{
+    Fill, Found, Outcome, Repair, checkpoint_refused, dead_letters, impossible, options, postgres_refused, show,
+};
+use crate::backends::dlq::AnyDlq;
+use crate::backends::sink::AnySink;
+use crate::backends::{dlq, factory, orphaned_dlq};
 use crate::config::Settings;
 use crate::config::settings::Sink;
-use crate::driver::{Checkpointer, Clock, LetterWriter, Signals, Staff, drive};
-use crate::exit::{Ended, Exit};
-use crate::letters::{self, AnyLetters};
-use crate::observe::board::Board;
-use crate::observe::health::Limits;
-use crate::observe::recorder::Recorder;
-use crate::observe::{log, standstill};
-use crate::signals::Stop;
-use crate::sink::AnySink;
-use crate::{former, journal, relay};
+use crate::exit::{CommandError, Exit};
+use crate::runtime::driver::{Checkpointer, Clock, DlqWriter, Signals, Workers, drive};
+use crate::runtime::signals::Stop;
+use crate::telemetry::health::Limits;
+use crate::telemetry::recorder::Recorder;
+use crate::telemetry::status::SharedStatus;
+use crate::telemetry::{events, log, stall};
 
 /// Longer than anything here may take: the server's sorting is waited for. Whether the server
 /// is there at all another session is asked.
@@ -71,7 +74,7 @@ const RESET_AGAIN: Duration = Duration::from_secs(1);
 pub(super) async fn fill(settings: &Settings, found: Found, asked: &Repair) -> Outcome {
     found.refuse_hands_off()?;
     let survey = Survey::make(settings, &found, &asked.fill).await.map_err(|error| postgres_refused(&error))?;
-    let prospect = ways::filling(&found, &survey, &asked.fill).map_err(|reasons| impossible(&reasons))?;
+    let prospect = options::filling(&found, &survey, &asked.fill).map_err(|reasons| impossible(&reasons))?;
     // With this sink, standard output is for records.
     let is_quiet = asked.is_agreed && *settings.sink() == Sink::Stdout;
     if !is_quiet {
@@ -82,7 +85,7 @@ pub(super) async fn fill(settings: &Settings, found: Found, asked: &Repair) -> O
         survey.order_notes.iter().for_each(|note| complain!("note: {note}"));
     }
     if !asked.is_agreed {
-        lettered::prospect(settings).await?.iter().for_each(|note| say!("note: {note}"));
+        dead_letters::prospect(settings).await?.iter().for_each(|note| say!("note: {note}"));
         say!("nothing was done; to do it, add --yes");
         return Ok(Exit::Success);
     }
@@ -137,7 +140,7 @@ struct Filling<'a> {
     /// Which were passed over.
     skipped: BTreeSet<Identity>,
     /// Those of which letters tell.
-    lettered: Arc<Lettered>,
+    lettered: Arc<SkippedRows>,
 }
 
 impl<'a> Filling<'a> {
@@ -148,11 +151,11 @@ impl<'a> Filling<'a> {
         tables: Vec<Table>,
         since: Timestamp,
         asked: &Fill,
-    ) -> Result<Self, Ended> {
+    ) -> Result<Self, CommandError> {
         log::start(settings.log());
-        let stop = Stop::listen().map_err(|error| Ended::because(Exit::Unexpected, error))?;
+        let stop = Stop::listen().map_err(|error| CommandError::because(Exit::Unexpected, error))?;
         let sink = AnySink::open_without_transactions(settings)
-            .map_err(|failure| Ended::because(Exit::SinkRefused, failure))?;
+            .map_err(|failure| CommandError::because(Exit::SinkRefused, failure))?;
         found.lock(settings).await?;
         let (asked, skipped) = (asked.clone(), BTreeSet::new());
         let lettered = Arc::default();
@@ -160,13 +163,13 @@ impl<'a> Filling<'a> {
     }
 
     /// Answers where the checkpoint stands, and when the last row that was published was committed.
-    async fn go(&mut self) -> Result<(Lsn, Option<Timestamp>), Ended> {
+    async fn go(&mut self) -> Result<(Lsn, Option<Timestamp>), CommandError> {
         // Before anything is touched: it may be refused.
-        if let Some(finding) = former::letters(&self.found.sql, self.settings).await.map_err(unknown)? {
-            return Err(Ended::with_sentence(Exit::CheckpointRefused, finding.without_severity()));
+        if let Some(finding) = orphaned_dlq::letters(&self.found.sql, self.settings).await.map_err(unknown)? {
+            return Err(CommandError::with_sentence(Exit::CheckpointRefused, finding.without_severity()));
         }
         let parked = self.letters().await?.map(|(_, inventory)| inventory.parked).unwrap_or_default();
-        self.lettered = Arc::new(Lettered::new(lettered::rows(self.settings).await?));
+        self.lettered = Arc::new(SkippedRows::new(dead_letters::rows(self.settings).await?));
         let refused = |error| postgres_refused(&error);
         let begun = repair::now(&self.found.sql).await.map_err(refused)?;
         self.mark(begun).await?;
@@ -195,25 +198,29 @@ impl<'a> Filling<'a> {
     }
 
     /// Where rows are set aside, if any may be, and what lies there. Keys that are parked stay so, whatever becomes of bad rows.
-    async fn letters(&self) -> Result<Option<(AnyLetters, Inventory)>, Ended> {
+    async fn letters(&self) -> Result<Option<(AnyDlq, Inventory)>, CommandError> {
         let parks = self.settings.session().poison.on_bad_row == OnBadRow::Park;
         if !parks && !self.poison().needs_store() {
             return Ok(None);
         }
-        let mut store = AnyLetters::new(self.settings);
-        let inventory = store.inventory().await.map_err(Ended::from)?;
+        let mut store = AnyDlq::new(self.settings);
+        let inventory = store.inventory().await.map_err(CommandError::from)?;
         Ok(Some((store, inventory)))
     }
 
     /// Holds the checkpoint, fences whoever had it, and makes it one that no start can go on from once the new slot is there.
-    async fn mark(&mut self, begun: Timestamp) -> Result<(), Ended> {
+    async fn mark(&mut self, begun: Timestamp) -> Result<(), CommandError> {
         let refused = |error| checkpoint_refused(&error);
         let mark = match self.found.on_our_log() {
             Some(stored) if self.asked.since.is_none() && self.asked.margin <= Fill::default().margin => stored.clone(),
             // The next run begins no later than this one, whatever it is told.
-            _ => {
-                relay::checkpoint_at(self.settings, Lsn::new(1), Some(self.since.min(begun)), None, &self.found.server)
-            }
+            _ => factory::checkpoint_at(
+                self.settings,
+                Lsn::new(1),
+                Some(self.since.min(begun)),
+                None,
+                &self.found.server,
+            ),
         };
         let store = &mut self.found.store;
         store.replace(&mark).await.map_err(refused)?;
@@ -223,7 +230,7 @@ impl<'a> Filling<'a> {
 
     /// Moves the checkpoint to where the new slot's log begins. Its time is no later than when the fill had `begun`: a column may tell of times to come,
     /// and the next fill would leave out all rows until then.
-    async fn settle(&mut self, consistent: Lsn, last: Option<Timestamp>, begun: Timestamp) -> Result<(), Ended> {
+    async fn settle(&mut self, consistent: Lsn, last: Option<Timestamp>, begun: Timestamp) -> Result<(), CommandError> {
         let refused = |error| postgres_refused(&error);
         let source = self.settings.source();
         let slot = inspect::slot_state(&self.found.sql, source.slot()).await.map_err(refused)?;
@@ -232,18 +239,18 @@ impl<'a> Filling<'a> {
                 "[fill_slot_moved] the slot \"{}\" that was made at {consistent} was moved, lost or dropped meanwhile; run this again",
                 source.slot()
             );
-            return Err(Ended::with_sentence(Exit::SlotAhead, sentence));
+            return Err(CommandError::with_sentence(Exit::SlotAhead, sentence));
         }
         let server = inspect::server_state(&self.found.sql, source.connection()).await.map_err(refused)?;
         let commit_time =
             last.or(self.found.stored.as_ref().and_then(|stored| stored.commit_time)).unwrap_or(self.since);
-        let checkpoint = relay::checkpoint_at(self.settings, consistent, Some(commit_time.min(begun)), None, &server);
+        let checkpoint = factory::checkpoint_at(self.settings, consistent, Some(commit_time.min(begun)), None, &server);
         self.found.store.replace(&checkpoint).await.map_err(|error| checkpoint_refused(&error))?;
         Ok(())
     }
 
     /// The rows since then, and where they end.
-    async fn rows(&self, slot: &NewSlot, since: Timestamp) -> Result<(Rows, oneshot::Receiver<Lsn>), Ended> {
+    async fn rows(&self, slot: &NewSlot, since: Timestamp) -> Result<(Rows, oneshot::Receiver<Lsn>), CommandError> {
         let (connection, endpoint) = (self.settings.source().connection(), self.found.sql.endpoint());
         let (skipped, lettered) = (self.skipped.clone(), Arc::clone(&self.lettered));
         let opened = Rows::open(connection, endpoint, &slot.snapshot, &self.tables, since, skipped, lettered);
@@ -251,19 +258,19 @@ impl<'a> Filling<'a> {
     }
 
     /// Finds out where the rows of letters stand among the others, before any of their keys is published or parked.
-    async fn meet_letters(&self, slot: &NewSlot) -> Result<(), Ended> {
+    async fn meet_letters(&self, slot: &NewSlot) -> Result<(), CommandError> {
         let (table_rows, _) = self.rows(slot, self.since).await?;
         let (mut stop, mut watcher) = (self.stop.clone(), self.found.sql.watcher());
         tokio::select! {
             met = table_rows.meet_letters() => met.map_err(|error| postgres_refused(&error)),
-            () = stop.asked() => Err(Ended::with_sentence(Exit::ForcedStop, stopped(0))),
+            () = stop.asked() => Err(CommandError::with_sentence(Exit::ForcedStop, stopped(0))),
             error = watcher.ended() => Err(postgres_refused(&error)),
             never = keep_asking(&self.found.sql, self.settings) => match never {},
         }
     }
 
     /// Publishes all rows, in as many sessions as there are rows to be passed over.
-    async fn publish(&mut self, slot: &NewSlot) -> Result<Option<Timestamp>, Ended> {
+    async fn publish(&mut self, slot: &NewSlot) -> Result<Option<Timestamp>, CommandError> {
         let (clock, seed) = (Clock::start(), seed());
         let mut beginning = session::Start::at(place_of(self.since), NO_TIMELINE, seed);
         loop {
@@ -283,7 +290,7 @@ impl<'a> Filling<'a> {
                     "{reason}; {} were published before it and the checkpoint has not moved; correct the configuration, the topic or the row and run this again, or pass over such rows with --skip-bad",
                     rows(i64::try_from(self.count).unwrap_or(i64::MAX))
                 );
-                return Err(Ended::with_sentence(Exit::BadRow, sentence));
+                return Err(CommandError::with_sentence(Exit::BadRow, sentence));
             }
             tracing::error!(code = "fill_row_skipped", reason, "a row is passed over");
             self.skipped.insert(identity);
@@ -307,7 +314,7 @@ impl<'a> Filling<'a> {
         slot: &NewSlot,
         mut beginning: session::Start,
         clock: Clock,
-    ) -> Result<(End, Option<PostgresError>), Ended> {
+    ) -> Result<(End, Option<PostgresError>), CommandError> {
         let since = Timestamp::from_postgres_micros(i64::try_from(beginning.position.get()).unwrap_or(i64::MAX));
         let (table_rows, exhausted) = self.rows(slot, since).await?;
         let staff = self.staff(&mut beginning).await?;
@@ -315,7 +322,7 @@ impl<'a> Filling<'a> {
         let mut session = Session::new(self.session_settings(), outboxes, beginning, clock.now());
         let mut stop = self.stop.clone();
         let mut watcher = self.found.sql.watcher();
-        let board = Board::new(clock);
+        let board = SharedStatus::new(clock);
         let mut recorder = Recorder::new(board.clone());
         let signals = Signals {
             stop: async {
@@ -332,11 +339,11 @@ impl<'a> Filling<'a> {
         let driven = tokio::select! {
             driven = drive(&mut session, table_rows, &mut self.sink, staff, signals, clock) => driven,
             never = keep_asking(&self.found.sql, self.settings) => match never {},
-            never = standstill::tell(board.clone(), limits) => match never {},
+            never = stall::tell(board.clone(), limits) => match never {},
         };
         self.count += session.counters().events.saturating_sub(u64::try_from(driven.end.unsettled).unwrap_or(u64::MAX));
         if let Some(verdict) = driven.sink_verdict {
-            return Err(Ended::with_sentence(self.sink.exit(), verdict.reason));
+            return Err(CommandError::with_sentence(self.sink.exit(), verdict.reason));
         }
         Ok((driven.end, driven.source_error))
     }
@@ -354,47 +361,47 @@ impl<'a> Filling<'a> {
     }
 
     /// Who works for a session beside the rows and the sink. What lies with the dead letters is told to the session that begins.
-    async fn staff(&self, beginning: &mut session::Start) -> Result<Staff, Ended> {
+    async fn staff(&self, beginning: &mut session::Start) -> Result<Workers, CommandError> {
         let letters = match self.letters().await? {
             Some((store, inventory)) => {
                 beginning.inventory = inventory;
                 self.lettered.place(&mut beginning.inventory.parked);
-                Some(LetterWriter::start(store, !self.poison().is_parking(), letters::Error::with_remedy))
+                Some(DlqWriter::start(store, !self.poison().is_parking(), dlq::Error::with_remedy))
             }
             None => None,
         };
-        let describer = relay::describer(self.settings, self.found.sql.endpoint(), beginning.seed);
-        let pattern = relay::checkpoint_at(self.settings, beginning.position, None, None, &self.found.server);
+        let describer = crate::runtime::driver::describer_for(self.settings, self.found.sql.endpoint(), beginning.seed);
+        let pattern = factory::checkpoint_at(self.settings, beginning.position, None, None, &self.found.server);
         let checkpointer = Checkpointer::start(Progress, pattern, |never| match *never {});
-        Ok(Staff { checkpointer, describer, letters })
+        Ok(Workers { checkpointer, describer, letters })
     }
 
     /// Why it ended before its time.
-    fn broken_off(&self, end: &End, source_error: Option<PostgresError>) -> Ended {
+    fn broken_off(&self, end: &End, source_error: Option<PostgresError>) -> CommandError {
         let again = "the checkpoint has not moved; run this again: what was published is published again";
         match (&end.cause, source_error) {
-            (Cause::Stopped, _) => Ended::with_sentence(Exit::ForcedStop, stopped(self.count)),
+            (Cause::Stopped, _) => CommandError::with_sentence(Exit::ForcedStop, stopped(self.count)),
             (Cause::Undeliverable(_, failure), _) => {
                 let exit = if failure.class == Class::Configuration { self.sink.exit() } else { Exit::BadRow };
-                Ended::with_sentence(exit, format!("{}; {again}", failure.reason))
+                CommandError::with_sentence(exit, format!("{}; {again}", failure.reason))
             }
             (_, Some(error)) => {
-                Ended::with_sentence(Exit::of_source(error.class()), format!("{}; {again}", chain(&error)))
+                CommandError::with_sentence(Exit::of_source(error.class()), format!("{}; {again}", chain(&error)))
             }
             (Cause::SourceLost | Cause::Silent, None) => {
-                Ended::with_sentence(Exit::Unreachable, format!("{}; {again}", said(&end.cause)))
+                CommandError::with_sentence(Exit::Unreachable, format!("{}; {again}", said(&end.cause)))
             }
-            (cause, None) => Ended::with_sentence(Exit::SourceRefused, format!("{}; {again}", said(cause))),
+            (cause, None) => CommandError::with_sentence(Exit::SourceRefused, format!("{}; {again}", said(cause))),
         }
     }
 
     /// Takes back what the sink still has.
-    async fn reset(&mut self) -> Result<(), Ended> {
+    async fn reset(&mut self) -> Result<(), CommandError> {
         while let Err(failure) = self.sink.reset().await {
             if failure.class == Class::Configuration || self.stop.is_asked() {
-                return Err(Ended::because(self.sink.exit(), failure));
+                return Err(CommandError::because(self.sink.exit(), failure));
             }
-            journal::reset_failed(&failure);
+            events::reset_failed(&failure);
             let _ = timeout(RESET_AGAIN, self.stop.asked()).await;
         }
         Ok(())
@@ -403,7 +410,7 @@ impl<'a> Filling<'a> {
 
 /// Completes once the last row was read and is settled, and never where the reading is broken off. A session that was told to stop any sooner would act
 /// upon no mark, and so not get past a limit of the dead letters.
-async fn all_settled(exhausted: oneshot::Receiver<Lsn>, board: &Board) {
+async fn all_settled(exhausted: oneshot::Receiver<Lsn>, board: &SharedStatus) {
     let Ok(end) = exhausted.await else { return std::future::pending().await };
     while board.read().last.is_none_or(|view| view.watermark < end) {
         // The board tells nobody when it is written.
@@ -423,10 +430,10 @@ async fn keep_asking(sql: &sql::Session, settings: &Settings) -> Infallible {
     }
 }
 
-fn unknown(why: former::Unknown) -> Ended {
+fn unknown(why: orphaned_dlq::LookupError) -> CommandError {
     match why {
-        former::Unknown::Postgres(error) => postgres_refused(&error),
-        former::Unknown::Letters(error) => error.into(),
+        orphaned_dlq::LookupError::Postgres(error) => postgres_refused(&error),
+        orphaned_dlq::LookupError::Letters(error) => error.into(),
     }
 }
 

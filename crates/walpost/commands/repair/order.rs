@@ -3,13 +3,15 @@
 //! `pg_xact_commit_timestamp(xmin)` is the time of a row's last update, not of its insert. Ordering by it would move
 //! an updated event after later events of the same key.
 
-use walpost_core::outbox::Outbox;
+use walpost_core::connect::postgres_text::Kind;
+use walpost_core::router::outbox::Outbox;
 use walpost_core::time::Timestamp;
-use walpost_core::value::Kind;
-use walpost_postgres::identifier::quote_identifier;
-use walpost_postgres::repair::{self, Changes};
+use walpost_postgres::Error;
+use walpost_postgres::admin::repair::Changes;
+use walpost_postgres::admin::{inspect, repair};
+use walpost_postgres::client::identifier::quote_identifier;
+use walpost_postgres::client::sql;
 use walpost_postgres::snapshot::{Table, Time};
-use walpost_postgres::{Error, inspect, sql};
 
 /// The value of `--by` that asks for commit order even though rows were updated. No user column can have this name.
 pub(super) const BY_COMMIT: &str = "xmin";

@@ -1,12 +1,12 @@
 //! `walpost repair` without a way: what is wrong, what is known of the gap, and every way out.
 
 use serde_json::{Value, json};
-use walpost_core::finding::Finding;
-use walpost_core::lsn::Lsn;
-use walpost_core::start::StartState;
+use walpost_core::diagnostics::finding::Finding;
+use walpost_core::protocol::lsn::Lsn;
+use walpost_core::wal::startup::StartState;
 
-use super::survey::{Survey, Surveyed, rows};
-use super::ways::{WayOut, ways_out};
+use super::gap::{Survey, Surveyed, rows};
+use super::options::{WayOut, ways_out};
 use super::{Found, Outcome, Repair, postgres_refused};
 use crate::config::Settings;
 use crate::exit::Exit;

@@ -1,17 +1,17 @@
 //! Prints what was learnt: a table for people, an object for programs.
 
 use serde_json::{Value, json};
-use walpost_core::lsn::Lsn;
 use walpost_core::position::Checkpoint;
+use walpost_core::protocol::lsn::Lsn;
 use walpost_core::time::Timestamp;
-use walpost_postgres::usage::Usage;
+use walpost_postgres::admin::usage::Usage;
 
 use super::relay::Answer;
 use super::{Database, Status};
 use crate::commands::dlq::printable;
 use crate::commands::hint::command;
 use crate::config::Settings;
-use crate::observe::server::wall_clock;
+use crate::telemetry::server::wall_clock;
 
 pub(super) fn table(settings: &Settings, status: &Status) {
     say!("relay:      {}", settings.name());

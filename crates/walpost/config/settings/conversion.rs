@@ -9,20 +9,19 @@ mod source;
 
 use std::time::Duration;
 
-use walpost_core::outbox::{Outbox, TableName};
+pub(in crate::config) use source::password_of;
+use walpost_core::router::outbox::Outbox;
+use walpost_core::table::TableName;
 
-use super::edges::{self, Judgement, Sentence};
-use super::files;
-use super::{Http, KafkaSettings, Limits, Log, Retry, Routed, Settings, Sink};
+use super::adapters::{Judgement, Sentence};
+use super::{Http, KafkaSettings, Limits, Log, Retry, Routed, Settings, Sink, adapters, files};
+use crate::config::environment::Environment;
 use crate::config::finding::Findings;
 use crate::config::raw::{self, SinkKind};
 use crate::config::reader::Field;
-use crate::config::spelling;
-use crate::config::surroundings::Surroundings;
 use crate::config::table_name::{self, MAX_NAME_BYTES};
 use crate::config::value::{Millis, Property, Size, Text};
-use crate::observe::log;
-pub(in crate::config) use source::password_of;
+use crate::config::{log_filter, spelling};
 
 /// Longer than any wait that is meant: a year.
 const MAX_MILLIS: u64 = 366 * 24 * 3600 * 1000;
@@ -30,7 +29,7 @@ const MAX_MILLIS: u64 = 366 * 24 * 3600 * 1000;
 /// Converts the file. `None` only if at least one fault was noted.
 pub(in crate::config) fn from_file(
     file: &raw::File,
-    around: &dyn Surroundings,
+    around: &dyn Environment,
     findings: &mut Findings,
 ) -> Option<Settings> {
     let mut conversion = Conversion { around, findings };
@@ -64,7 +63,7 @@ pub(in crate::config) fn from_file(
 
 /// The checks, and where they note what they find. Each returns nothing where it noted a fault.
 struct Conversion<'a> {
-    around: &'a dyn Surroundings,
+    around: &'a dyn Environment,
     findings: &'a mut Findings,
 }
 
@@ -107,11 +106,11 @@ impl Conversion<'_> {
     fn outbox(&mut self, outbox: &raw::Outbox, seen: &mut Vec<TableName>) -> Option<Outbox> {
         let table = self.table(outbox, seen);
         let properties = &outbox.connect.value.0;
-        let judgement = edges::connector(pairs(properties), &self.around.run_id());
+        let judgement = adapters::connector(pairs(properties), &self.around.run_id());
         let connector = self.judged(judgement, &outbox.connect, properties);
         let properties = &outbox.router.value.0;
         // A router is judged also where its connector is at fault, so that all faults are told at once.
-        let judgement = edges::router(pairs(properties), connector.clone().unwrap_or_default());
+        let judgement = adapters::router(pairs(properties), connector.clone().unwrap_or_default());
         let router = self.judged(judgement, &outbox.router, properties).filter(|_| connector.is_some());
         Some(Outbox { table: table?, router: router? })
     }
@@ -179,7 +178,7 @@ impl Conversion<'_> {
         let properties = &sink.kafka.value.0;
         let count = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
         let (records, bytes) = (count(limits.in_flight_records.value), count(limits.in_flight_bytes.value.0));
-        let judgement = edges::kafka(pairs(properties), records, bytes);
+        let judgement = adapters::kafka(pairs(properties), records, bytes);
         let place = sink.kafka.place.or(sink.r#type.place);
         files::of_kafka(&sink.kafka, self.around, self.findings);
         let settings = self.judged(judgement, &Field { value: (), key: sink.kafka.key.clone(), place }, properties);
@@ -251,14 +250,14 @@ impl Conversion<'_> {
     }
 
     fn log(&mut self, log: &raw::Log) -> Option<Log> {
-        let variable = self.around.variable(log::VARIABLE).filter(|filter| !filter.is_empty());
+        let variable = self.around.variable(log_filter::VARIABLE).filter(|filter| !filter.is_empty());
         let variable = variable.as_deref().map(spelling::log_filter);
         let level = spelling::log_filter(&log.level.value.value);
-        if let Some(Err(reason)) = variable.as_deref().map(log::check) {
-            self.findings.fault(log::VARIABLE, None, reason);
+        if let Some(Err(reason)) = variable.as_deref().map(log_filter::check) {
+            self.findings.fault(log_filter::VARIABLE, None, reason);
             return None;
         }
-        if let Err(reason) = log::check(&level) {
+        if let Err(reason) = log_filter::check(&level) {
             self.fault(&log.level, reason);
             return None;
         }

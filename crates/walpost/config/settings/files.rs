@@ -4,12 +4,12 @@ use std::io;
 use std::path::Path;
 
 use walpost_postgres::ConnectionSettings;
-use walpost_postgres::connection::TlsMode;
+use walpost_postgres::client::connection::TlsMode;
 
+use crate::config::environment::Environment;
 use crate::config::finding::Findings;
 use crate::config::raw;
 use crate::config::reader::Field;
-use crate::config::surroundings::Surroundings;
 use crate::config::value::{Properties, Property};
 
 /// Notes each file of the database's that cannot be read: at its own key, or at that of the URL, which names it or leaves it to a variable.
@@ -17,7 +17,7 @@ pub(super) fn of_source(
     source: &raw::Source,
     url: &Field<()>,
     connection: &ConnectionSettings,
-    around: &dyn Surroundings,
+    around: &dyn Environment,
     findings: &mut Findings,
 ) {
     let tls = connection.tls();
@@ -36,7 +36,7 @@ pub(super) fn of_source(
 }
 
 /// Notes each file of the producer's that cannot be read.
-pub(super) fn of_kafka(section: &Field<Properties<true>>, around: &dyn Surroundings, findings: &mut Findings) {
+pub(super) fn of_kafka(section: &Field<Properties<true>>, around: &dyn Environment, findings: &mut Findings) {
     for Property { name, value, place, .. } in &section.value.0 {
         // The authorities may be "probe": wherever the system keeps them.
         let is_file = name.starts_with("ssl.") && name.ends_with(".location") && value != "probe";

@@ -5,7 +5,7 @@ use std::path::Path;
 use walpost_postgres::ConnectionSettings;
 
 use super::KafkaSettings;
-use crate::config::surroundings::Process;
+use crate::config::environment::Process;
 use crate::config::value::Property;
 use crate::config::{interpolate, raw};
 

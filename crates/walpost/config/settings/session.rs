@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use walpost_core::{feedback, session};
+use walpost_core::wal::{feedback, session};
 
 use super::Settings;
 #[cfg(feature = "kafka")]
@@ -44,16 +44,16 @@ impl Settings {
 
     /// How records and position are committed as one, where they are.
     #[cfg(feature = "kafka")]
-    fn grouping(&self) -> Option<session::Grouping> {
+    fn grouping(&self) -> Option<session::TransactionLimits> {
         let Store::Kafka(kafka) = self.checkpoint.store() else { return None };
         let Group { interval, events, bytes } = self.checkpoint.group;
         let timeout = kafka.transaction_timeout();
-        Some(session::Grouping { interval, max_records: events, max_bytes: bytes, timeout })
+        Some(session::TransactionLimits { interval, max_records: events, max_bytes: bytes, timeout })
     }
 
     /// Never, without a sink that could.
     #[cfg(not(feature = "kafka"))]
-    fn grouping(&self) -> Option<session::Grouping> {
+    fn grouping(&self) -> Option<session::TransactionLimits> {
         None
     }
 }

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use walpost_core::connect;
-use walpost_core::options::KnownOption;
 use walpost_core::router::Options;
+use walpost_core::util::options::KnownOption;
 
 use super::*;
 use crate::config::raw::{self, Key, Section};

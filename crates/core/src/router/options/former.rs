@@ -3,8 +3,8 @@
 //! Debezium drops a name with the version that renames it and then ignores it without a word, so that a configuration which has
 //! grown old does something else than it says. Here every name that an option ever had still works, with a warning.
 
-use super::{MISSING, OptionFault};
-use crate::options::boolean;
+use super::{MISSING, OptionError};
+use crate::util::options::boolean;
 
 /// A name that an option had.
 #[derive(Debug)]
@@ -63,13 +63,13 @@ pub(super) fn find(name: &str) -> Option<&'static FormerName> {
 }
 
 /// A fault for each former name that stands beside another name of the same option.
-pub(super) fn repeated(seen: &[&str]) -> Vec<OptionFault> {
+pub(super) fn repeated(seen: &[&str]) -> Vec<OptionError> {
     let mut faults = Vec::new();
     let mut taken: Vec<&str> = seen.to_vec();
     for former in FORMER.iter().filter(|former| seen.contains(&former.name)) {
         if taken.contains(&former.now) {
             let reason = format!("it is a former name of \"{}\", which is given too; remove this one", former.now);
-            faults.push(OptionFault::new(former.name, reason));
+            faults.push(OptionError::new(former.name, reason));
         }
         taken.push(former.now);
     }

@@ -1,7 +1,7 @@
 //! Values that are more than a payload, and what takes the place of NULL.
 
 use super::*;
-use crate::description::{ColumnDescription, TypeDescription, TypeKind};
+use crate::table::description::{ColumnDescription, TypeDescription, TypeKind};
 
 const PLACEMENT: &str = "table.fields.additional.placement";
 const JSON_OFF: Pairs<'static> = &[("value.converter", "JsonConverter"), ("value.converter.schemas.enable", "false")];

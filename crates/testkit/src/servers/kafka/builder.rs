@@ -1,9 +1,8 @@
 //! What a Kafka broker is to be like, and the steps to its first start.
 
-use std::fmt;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::{fmt, fs};
 
 use super::{Kafka, KafkaEndpoint, Layout, SERVER, spawn, wait_until_ready};
 use crate::servers::daemon::{self, Daemon};

@@ -3,21 +3,21 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use walpost_core::frame::{Frame, XLogData};
-use walpost_core::lsn::Lsn;
-use walpost_core::outbox::TableName;
-use walpost_core::pgoutput::Message;
 use walpost_core::port::Source;
 use walpost_core::position::SettledRows;
-use walpost_core::start::ServerState;
-use walpost_postgres::sql;
-use walpost_postgres::stream::Stream;
+use walpost_core::protocol::frame::{Frame, XLogData};
+use walpost_core::protocol::lsn::Lsn;
+use walpost_core::protocol::pgoutput::Message;
+use walpost_core::table::TableName;
+use walpost_core::wal::startup::ServerState;
+use walpost_postgres::client::sql;
+use walpost_postgres::wal::stream::Stream;
 
-use super::super::super::postgres_refused;
 use super::STATEMENT_TIMEOUT;
 use super::stored::Resume;
+use crate::backends::setup::postgres_refused;
 use crate::config::Settings;
-use crate::exit::{Ended, Exit};
+use crate::exit::{CommandError, Exit};
 
 /// How long the server may be silent. It decodes a large transaction before it sends the first of it.
 const SILENCE: Duration = Duration::from_secs(300);
@@ -46,7 +46,7 @@ pub(super) async fn look(
     server: &ServerState,
     confirmed: Lsn,
     resume: Resume,
-) -> Result<Resumed, Ended> {
+) -> Result<Resumed, CommandError> {
     let source = settings.source();
     let connection = source.connection();
     let session =
@@ -62,14 +62,14 @@ pub(super) async fn look(
             Ok(received) => received.map_err(|error| postgres_refused(&error))?,
             Err(_) => {
                 let sentence = format!("the server sent nothing for {} s; try again", SILENCE.as_secs());
-                return Err(Ended::with_sentence(Exit::SourceRefused, sentence));
+                return Err(CommandError::with_sentence(Exit::SourceRefused, sentence));
             }
         }
         for frame in frames.drain(..) {
             match rest.receive(&frame) {
                 Ok(Some(resumed)) => return Ok(resumed),
                 Ok(None) => {}
-                Err(reason) => return Err(Ended::with_sentence(Exit::SourceRefused, reason)),
+                Err(reason) => return Err(CommandError::with_sentence(Exit::SourceRefused, reason)),
             }
         }
     }

@@ -1,7 +1,7 @@
 //! Offsets as Connect stores them: JSON, by `["connector",{"server":"prefix"}]`.
 
 use serde_json::{Map, Value};
-use walpost_core::lsn::Lsn;
+use walpost_core::protocol::lsn::Lsn;
 
 use super::java::Pairs;
 

@@ -2,8 +2,7 @@
 
 use std::path::PathBuf;
 
-use super::super::edges;
-use super::super::{Checkpoint, Group, Idle, Sink, Store};
+use super::super::{Checkpoint, Group, Idle, Sink, Store, adapters};
 use super::{Conversion, MAX_MILLIS};
 use crate::config::raw::{self, StoreKind};
 use crate::config::reader::Field;
@@ -85,7 +84,7 @@ impl Conversion<'_> {
         }
         match sink {
             Some(Sink::Kafka(kafka)) => {
-                let judgement = edges::transactions(kafka, name.unwrap_or_default());
+                let judgement = adapters::transactions(kafka, name.unwrap_or_default());
                 let place = typed.kafka.place.or(typed.r#type.place);
                 let section = Field { value: (), key: typed.kafka.key.clone(), place };
                 self.judged(judgement, &section, &typed.kafka.value.0).map(|()| Store::Kafka(kafka.clone()))
@@ -115,7 +114,7 @@ impl Conversion<'_> {
                 }
             }
         }
-        let most = edges::longest_group(store).unwrap_or(MAX_MILLIS);
+        let most = adapters::longest_group(store).unwrap_or(MAX_MILLIS);
         let interval = self.millis(group_interval_ms, 0, most);
         let events = self.at_least_one(group_events);
         Some(Group { interval: interval?, events: events?, bytes: group_bytes.value.0 })

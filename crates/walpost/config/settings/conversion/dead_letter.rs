@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use walpost_core::poison::{Keep, OnBadRow, OnClosedRoute, Policy};
+use walpost_core::dlq::{Keep, OnBadRow, OnClosedRoute, Policy};
 
-use super::super::{DeadLetter, LetterStore, Sink};
+use super::super::{DeadLetter, DlqStoreKind, Sink};
 use super::Conversion;
 use crate::config::raw::{self, LetterStoreKind, StoreKind};
 use crate::config::reader::Field;
@@ -20,7 +20,7 @@ impl Conversion<'_> {
         let store = self.letter_store(file, sink);
         let topic = self.topic(&typed.topic);
         let is_shared = typed.topic.value.value == file.checkpoint.topic.value.value;
-        if is_shared && file.checkpoint.store.value == StoreKind::Kafka && matches!(store, Some(LetterStore::Kafka(_)))
+        if is_shared && file.checkpoint.store.value == StoreKind::Kafka && matches!(store, Some(DlqStoreKind::Kafka(_)))
         {
             self.fault(
                 &typed.topic,
@@ -52,7 +52,7 @@ impl Conversion<'_> {
     }
 
     /// Where rows are set aside, unless somebody says: with the checkpoint.
-    fn letter_store(&mut self, file: &raw::File, sink: Option<&Sink>) -> Option<LetterStore> {
+    fn letter_store(&mut self, file: &raw::File, sink: Option<&Sink>) -> Option<DlqStoreKind> {
         let raw::File { checkpoint, dead_letter, .. } = file;
         let follows = match checkpoint.store.value {
             StoreKind::Kafka => LetterStoreKind::Kafka,
@@ -60,8 +60,8 @@ impl Conversion<'_> {
         };
         let is_typed = dead_letter.store.value.is_some();
         match (dead_letter.store.value.unwrap_or(follows), sink) {
-            (LetterStoreKind::Postgres, _) => Some(LetterStore::Postgres),
-            (LetterStoreKind::Kafka, Some(Sink::Kafka(kafka))) => Some(kafka).cloned().map(LetterStore::Kafka),
+            (LetterStoreKind::Postgres, _) => Some(DlqStoreKind::Postgres),
+            (LetterStoreKind::Kafka, Some(Sink::Kafka(kafka))) => Some(kafka).cloned().map(DlqStoreKind::Kafka),
             (LetterStoreKind::Kafka, Some(sink @ (Sink::Stdout | Sink::Null))) if is_typed => {
                 let word = sink.word();
                 let reason = format!(

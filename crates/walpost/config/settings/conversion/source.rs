@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use walpost_postgres::stream::Engine;
+use walpost_postgres::wal::stream::Engine;
 use walpost_postgres::{ConnectionSettings, SlotName};
 
-use super::super::Source;
-use super::super::{edges, files, rotation};
+use super::super::{Source, adapters, files, rotation};
 use super::Conversion;
 use crate::config::raw;
 use crate::config::reader::{Field, secret_file};
@@ -71,7 +70,7 @@ impl Conversion<'_> {
         let lookup = |variable: &str| {
             self.around.variable(variable).or_else(|| (variable == "PGAPPNAME").then(|| name.to_owned()))
         };
-        let judgement = edges::connection(&url, keys, lookup);
+        let judgement = adapters::connection(&url, keys, lookup);
         let place = source.url.place.or(source.place);
         let section = Field { value: (), key: source.url.key.clone(), place };
         let connection = self.judged(judgement, &section, &[])?;

@@ -1,6 +1,6 @@
 use bytes::BytesMut;
-use walpost_core::frame::Keepalive;
-use walpost_core::pgoutput::{Begin, Commit, Delete, Insert, OldTuple, Relation, Tuple};
+use walpost_core::protocol::frame::Keepalive;
+use walpost_core::protocol::pgoutput::{Begin, Commit, Delete, Insert, OldTuple, Relation, Tuple};
 use walpost_core::time::Timestamp;
 
 use super::*;

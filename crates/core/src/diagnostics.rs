@@ -1,0 +1,6 @@
+//! Errors, findings and their stable codes.
+
+pub mod code;
+pub mod failure;
+pub mod finding;
+pub mod row_error;

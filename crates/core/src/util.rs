@@ -1,0 +1,6 @@
+//! Small utilities without domain logic.
+
+pub mod backoff;
+pub mod nearest;
+pub mod options;
+pub mod text_file;

@@ -1,0 +1,8 @@
+//! Follows the WAL: start-up checks, the replication session, and feedback to the server.
+
+pub mod catalog;
+pub mod feedback;
+pub(crate) mod resume;
+pub mod session;
+pub mod startup;
+pub mod traffic;

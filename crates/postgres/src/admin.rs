@@ -1,0 +1,10 @@
+//! Inspects and prepares the database: preflight checks, set-up and repair.
+
+pub mod failover;
+pub mod inspect;
+pub mod patroni;
+pub mod preflight;
+pub mod repair;
+pub mod setup;
+pub mod synchronous;
+pub mod usage;

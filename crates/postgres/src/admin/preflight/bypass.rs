@@ -1,0 +1,199 @@
+//! Finds the ways in which a row inserted into an outbox can stay out of the WAL or out of the stream.
+//!
+//! A bypass is an error if it certainly loses rows. It is a warning if that depends on the application.
+
+use walpost_core::diagnostics::finding::{Finding, Severity};
+use walpost_core::table::TableName;
+
+use crate::admin::inspect::{InsertPath, Link, Publication, Target};
+use crate::client::identifier::{quote_identifier, quote_table};
+
+/// One way in which rows of an outbox can miss the stream.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Bypass {
+    /// A stable name for the kind of bypass, for the log.
+    pub code: &'static str,
+    /// The description and the remedy.
+    pub finding: Finding,
+}
+
+impl Bypass {
+    /// Whether a relay must not run with it.
+    #[must_use]
+    pub fn is_error(&self) -> bool {
+        self.finding.severity == Severity::Error
+    }
+
+    /// Whether [`super::findings`] reports the same problem.
+    #[must_use]
+    pub fn is_among_findings(&self) -> bool {
+        [NOT_A_TABLE, UNLOGGED, PUBLISHED_AS_ANCESTOR, CHILD].contains(&self.code)
+    }
+
+    /// Whether [`super::heirs`] reports the same problem.
+    #[must_use]
+    pub fn is_inheritance(&self) -> bool {
+        self.code == CHILD
+    }
+}
+
+const NOT_A_TABLE: &str = "outbox_not_a_table";
+const UNLOGGED: &str = "outbox_unlogged";
+const PUBLISHED_AS_ANCESTOR: &str = "outbox_published_as_ancestor";
+const CHILD: &str = "outbox_inheritance_child";
+
+/// Lists every bypass of these outboxes. `publications` are the relay's publications that exist.
+#[must_use]
+pub fn bypasses(paths: &[InsertPath], publications: &[Publication]) -> Vec<Bypass> {
+    let is_outbox = |name: &TableName| paths.iter().any(|path| path.outbox == *name);
+    let is_published = |name: &TableName| {
+        publications.iter().flat_map(|publication| &publication.tables).any(|table| table.name == *name)
+    };
+    let mut found = Vec::new();
+    for path in paths {
+        let mut report = Report { outbox: &path.outbox, found: &mut found };
+        // pgoutput sends a row under the name of the topmost published ancestor of its partition.
+        if let Some(ancestor) = path.ancestors.iter().rfind(|name| is_published(name) || is_outbox(name)) {
+            report.error(
+                PUBLISHED_AS_ANCESTOR,
+                format!("it is a partition of {ancestor}, and its rows are published under that name"),
+                format!("configure {ancestor} as the outbox instead of its partition"),
+            );
+        }
+        for target in &path.targets {
+            match target.link {
+                Link::Child if is_outbox(&target.name) => {}
+                Link::Child => report.child(target),
+                Link::Outbox if !matches!(target.kind, 'r' | 'p') => report.not_a_table(target),
+                Link::Outbox | Link::Partition => {
+                    report.storage(target);
+                    report.diversions(target);
+                }
+            }
+        }
+    }
+    found
+}
+
+/// Collects the bypasses of one outbox.
+struct Report<'a> {
+    outbox: &'a TableName,
+    found: &'a mut Vec<Bypass>,
+}
+
+impl Report<'_> {
+    fn error(&mut self, code: &'static str, message: String, remedy: String) {
+        self.add(Severity::Error, code, message, remedy);
+    }
+
+    fn warning(&mut self, code: &'static str, message: String, remedy: String) {
+        self.add(Severity::Warning, code, message, remedy);
+    }
+
+    fn add(&mut self, severity: Severity, code: &'static str, mut message: String, remedy: String) {
+        message.insert_str(0, &format!("[{code}] "));
+        let finding = Finding::new(severity, format!("outbox {}", self.outbox), message, remedy);
+        self.found.push(Bypass { code, finding });
+    }
+
+    fn child(&mut self, Target { name, .. }: &Target) {
+        self.warning(
+            CHILD,
+            format!("{name} inherits from the outbox, and rows inserted into it are not published"),
+            format!("configure {name} as an outbox too, or use PARTITION BY instead of INHERITS"),
+        );
+    }
+
+    fn not_a_table(&mut self, target: &Target) {
+        let kind = match target.kind {
+            'v' => "a view",
+            'm' => "a materialized view",
+            'f' => "a foreign table",
+            _ => "not a table",
+        };
+        self.error(
+            NOT_A_TABLE,
+            format!("it is {kind}, and PostgreSQL can publish only local tables"),
+            "set outbox.table to the table that stores the rows".to_owned(),
+        );
+    }
+
+    fn storage(&mut self, target: &Target) {
+        let (table, quoted, outbox) = (described(target), quote_table(&target.name), quote_table(self.outbox));
+        // A partitioned table stores no rows, so the persistence of one in the middle of the tree does not matter.
+        if target.is_unlogged && (target.link == Link::Outbox || target.kind == 'r') {
+            self.error(
+                if target.link == Link::Outbox { UNLOGGED } else { "outbox_partition_unlogged" },
+                format!("{table} is unlogged, so its rows never reach the WAL"),
+                format!("run ALTER TABLE {quoted} SET LOGGED; {FILL}"),
+            );
+        }
+        if target.kind == 'f' {
+            self.error(
+                "outbox_partition_foreign",
+                format!("{table} is a foreign table, so its rows never reach this server's WAL"),
+                format!("detach it from {outbox}, or replace it with a local partition"),
+            );
+        }
+        if target.is_detaching {
+            self.warning(
+                "outbox_partition_detaching",
+                format!("{table} is being detached, and rows inserted directly into it will not be published"),
+                "insert into the outbox instead; if the detach was interrupted, finish it with DETACH PARTITION … FINALIZE"
+                    .to_owned(),
+            );
+        }
+        if let Some(method) = target.access_method.as_ref().filter(|_| target.kind == 'r') {
+            self.warning(
+                "outbox_access_method",
+                format!(
+                    "{table} uses the access method {}, which may not support logical decoding",
+                    quote_identifier(method)
+                ),
+                "check that a test row is published, or store the table with the heap access method".to_owned(),
+            );
+        }
+    }
+
+    fn diversions(&mut self, target: &Target) {
+        let (table, quoted) = (described(target), quote_table(&target.name));
+        for name in &target.rules {
+            let rule = quote_identifier(name);
+            let drop = format!("run DROP RULE {rule} ON {quoted}");
+            // A rule on a partition does not apply to rows that are inserted through its parent.
+            if target.link == Link::Outbox && target.replacing_rules.contains(name) {
+                self.error(
+                    "outbox_rule_replaces_inserts",
+                    format!("the DO INSTEAD rule {rule} replaces every INSERT, so no row reaches the table"),
+                    format!("{drop}, or set outbox.table to the table that receives the rows"),
+                );
+            } else {
+                self.warning(
+                    "outbox_rule_diverts_inserts",
+                    format!("the DO INSTEAD rule {rule} diverts inserts from {table}"),
+                    format!("diverted rows are published only if they go to another outbox; to keep them here, {drop}"),
+                );
+            }
+        }
+        for trigger in &target.triggers {
+            self.warning(
+                "outbox_trigger_may_skip_rows",
+                format!(
+                    "the BEFORE INSERT trigger {} on {table} may return NULL, which skips the row without an error",
+                    quote_identifier(trigger)
+                ),
+                "make sure that its function returns NEW for every row that must be published".to_owned(),
+            );
+        }
+    }
+}
+
+const FILL: &str = "to publish rows that a relay has missed, run: walpost repair --fill --since TIME";
+
+fn described(target: &Target) -> String {
+    match target.link {
+        Link::Outbox => "the table".to_owned(),
+        Link::Partition | Link::Child => format!("the partition {}", target.name),
+    }
+}

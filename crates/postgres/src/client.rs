@@ -1,0 +1,10 @@
+//! Connections to PostgreSQL: settings, TLS, authentication, SQL and replication sessions, and error classes.
+
+pub mod connection;
+pub mod error;
+pub mod identifier;
+pub mod replication;
+pub(crate) mod server_time;
+pub mod sql;
+pub(crate) mod text_file;
+pub(crate) mod tls;

@@ -1,0 +1,78 @@
+//! One login to one server: gets the current password, and makes the second attempt of `sslmode=prefer` and `allow`.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use super::{ConnectionSettings, Endpoint, Host, Secret, TlsMode, warn_once};
+use crate::client::error::Error;
+
+/// `invalid_authorization_specification`: no line of `pg_hba.conf` admits this kind of connection.
+const NOT_ADMITTED: Option<&str> = Some("28000");
+
+/// The inputs of one connection attempt.
+#[derive(Clone)]
+pub(crate) struct Attempt {
+    /// Whether to ask the server for TLS.
+    pub(crate) requests_tls: bool,
+    password: Option<Secret>,
+    tls_offered: Arc<AtomicBool>,
+}
+
+impl Attempt {
+    pub(crate) fn password(&self) -> Option<&str> {
+        self.password.as_ref().map(|secret| secret.0.as_str())
+    }
+
+    /// Records that the server agreed to TLS, so that an attempt without TLS would differ from this one.
+    pub(crate) fn record_tls_offer(&self) {
+        self.tls_offered.store(true, Ordering::Relaxed);
+    }
+}
+
+/// Calls `log_in` once, or twice if `sslmode` allows both kinds of connection and the server refuses the first.
+pub(crate) async fn connect<T, F: Future<Output = Result<T, Error>>>(
+    settings: &ConnectionSettings,
+    endpoint: &Endpoint,
+    log_in: impl Fn(Attempt) -> F,
+) -> Result<T, Error> {
+    for warning in &settings.ignored {
+        warn_once("libpq_variable_ignored", warning);
+    }
+    let mode = settings.tls().mode;
+    let has_choice = mode == TlsMode::Prefer && matches!(endpoint.host, Host::Name(_));
+    let starts_plain = has_choice && settings.tls_options.tries_plain_first;
+    let attempt = Attempt {
+        requests_tls: mode != TlsMode::Disable && !starts_plain,
+        password: settings.current_password(endpoint).await?,
+        tls_offered: Arc::default(),
+    };
+    let first = match log_in(attempt.clone()).await {
+        Err(error) if has_choice => error,
+        result => return result,
+    };
+    let tries_again = if starts_plain {
+        first.class().is_login_failure()
+    } else {
+        // Unlike libpq, never repeat a wrong password without encryption.
+        let is_about_tls = matches!(first, Error::Tls { .. }) || first.sqlstate() == NOT_ADMITTED;
+        is_about_tls && attempt.tls_offered.load(Ordering::Relaxed)
+    };
+    if !tries_again {
+        return Err(first);
+    }
+    match log_in(Attempt { requests_tls: starts_plain, ..attempt }).await {
+        Ok(session) => {
+            if !starts_plain {
+                let message = format!(
+                    "connected to {endpoint} without TLS, because sslmode is prefer and the attempt with TLS failed: \
+                     {first}; set sslmode to require or disable"
+                );
+                warn_once("tls_fallback", &message);
+            }
+            Ok(session)
+        }
+        // The first error is the informative one if the server does not admit the second kind of connection at all.
+        Err(second) if second.sqlstate() == NOT_ADMITTED || matches!(second, Error::NoChannelBinding) => Err(first),
+        Err(second) => Err(second),
+    }
+}

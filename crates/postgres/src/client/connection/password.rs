@@ -1,0 +1,74 @@
+//! Gets the password for each new connection, so that a rotated secret takes effect without a restart.
+
+mod command;
+
+use std::fmt;
+use std::panic::RefUnwindSafe;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use super::{ConnectionSettings, Endpoint, Secret, passfile, warn_once};
+use crate::client::error::Error;
+
+/// The sources of the password, in order of precedence.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Passwords {
+    pub(super) command: Option<Secret>,
+    pub(super) reload: Reload,
+    pub(super) fixed: Option<Secret>,
+    pub(super) passfile: Option<PathBuf>,
+}
+
+type ReloadFn = dyn Fn() -> Result<String, String> + Send + Sync + RefUnwindSafe;
+
+/// A function that reads a newer value of the fixed password.
+#[derive(Clone, Default)]
+pub(super) struct Reload(pub(super) Option<Arc<ReloadFn>>);
+
+/// Functions cannot be compared, so settings are compared by the password that they started with.
+impl PartialEq for Reload {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for Reload {}
+
+impl fmt::Debug for Reload {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if self.0.is_some() { "Some(..)" } else { "None" })
+    }
+}
+
+impl ConnectionSettings {
+    /// The password to use for a connection to `endpoint` now.
+    pub(super) async fn current_password(&self, endpoint: &Endpoint) -> Result<Option<Secret>, Error> {
+        let Passwords { command, reload, fixed, passfile } = &self.passwords;
+        if let Some(Secret(command)) = command {
+            // Shorter than the connect timeout, so that the error names the command and not the server.
+            let limit = self.connect_timeout - self.connect_timeout / 10;
+            let password = command::run(command, limit).await.map_err(|reason| Error::PasswordCommand { reason })?;
+            return Ok(Some(Secret(password)));
+        }
+        match reload.0.as_ref().map(|reload| reload()) {
+            Some(Ok(password)) => return Ok(Some(Secret(password))),
+            Some(Err(reason)) => {
+                warn_once("password_reload_failed", &format!("{reason}; using the password that was read at startup"));
+            }
+            None => {}
+        }
+        let (None, Some(path)) = (fixed, passfile) else { return Ok(fixed.clone()) };
+        // As in libpq, an unusable file is no error, because the server may not ask for a password.
+        let password = passfile::password(path, false, endpoint, &self.database, &self.user).unwrap_or_else(|error| {
+            warn_once("passfile_ignored", &format!("ignoring libpq's password file: {error}"));
+            None
+        });
+        Ok(password.map(Secret))
+    }
+
+    /// A copy whose fixed password is the current one, for a client library that logs in by itself.
+    pub(crate) async fn with_current_password(&self, endpoint: &Endpoint) -> Result<Self, Error> {
+        let passwords = Passwords { fixed: self.current_password(endpoint).await?, ..Passwords::default() };
+        Ok(Self { passwords, ..self.clone() })
+    }
+}

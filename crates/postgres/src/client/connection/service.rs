@@ -1,0 +1,33 @@
+//! Reads a named group of parameters from libpq's connection service file.
+
+use std::path::{Path, PathBuf};
+
+use super::SettingsError;
+use super::parameters::{Given, Values, known_keyword};
+
+/// The parameters of a service, from the user's file or else from the one in `PGSYSCONFDIR`.
+pub(super) fn read(name: &str, lookup: &impl Fn(&str) -> Option<String>) -> Result<Values, SettingsError> {
+    let failed = |reason| SettingsError::Service { name: name.to_owned(), reason };
+    let inside = |variable, file| lookup(variable).map(|directory| Path::new(&directory).join(file));
+    let own = lookup("PGSERVICEFILE").map(PathBuf::from).or_else(|| inside("HOME", ".pg_service.conf"));
+    for path in own.into_iter().chain(inside("PGSYSCONFDIR", "pg_service.conf")).filter(|path| path.is_file()) {
+        let bytes = crate::client::text_file::read(&path)
+            .map_err(|error| failed(format!("cannot read {}: {error}", path.display())))?;
+        let text = String::from_utf8_lossy(&bytes);
+        let mut lines = (1..).zip(text.lines().map(str::trim));
+        let header = format!("[{name}]");
+        if !lines.any(|(_, line)| line.starts_with(&header)) {
+            continue;
+        }
+        let section = lines.take_while(|(_, line)| !line.starts_with('['));
+        let mut values = Values::new();
+        for (number, line) in section.filter(|(_, line)| !line.is_empty() && !line.starts_with('#')) {
+            let pair = line.split_once('=').and_then(|(name, value)| Some((known_keyword(name).ok()?, value)));
+            let (keyword, value) = pair
+                .ok_or_else(|| failed(format!("line {number} of {} is not a known keyword=value", path.display())))?;
+            values.entry(keyword).or_insert(Given { name: keyword.to_owned(), value: value.to_owned() });
+        }
+        return Ok(values);
+    }
+    Err(failed("it is not defined; add it to ~/.pg_service.conf, or name its file in PGSERVICEFILE".to_owned()))
+}

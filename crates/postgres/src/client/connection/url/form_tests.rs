@@ -1,0 +1,103 @@
+//! The forms of a connection string, and libpq's less common parameters.
+
+use super::*;
+use crate::client::connection::TlsMode;
+
+fn settings(text: &str) -> ConnectionSettings {
+    read(text, |_| None).unwrap_or_else(|error| panic!("{text}: {error}"))
+}
+
+#[test]
+fn every_form_gives_the_settings_of_the_equivalent_url() {
+    for (text, url) in [
+        ("host=h port=7 dbname=d user=u", "postgres://u@h:7/d"),
+        (" host = a,b\nuser= u password='p \\'\\\\=' ", "postgres://u:p%20'%5C=@a,b"),
+        ("user=u password=a\\ b;c=d://e dbname=''", "postgres://u:a%20b;c=d%3A%2F%2Fe@"),
+        ("postgresql+psycopg://u@h/d\n", "postgres://u@h/d"),
+        ("postgres://u@h/d?ssl=true", "postgres://u@h/d?sslmode=require"),
+        ("user=u requiressl=1", "postgres://u@?sslmode=require"),
+        ("user=u sslrootcert=system", "postgres://u@?sslrootcert=system&sslmode=verify-full"),
+        ("jdbc:postgresql://h:7/d?user=u&password=a+b%2B&currentSchema=s", "postgres://u:a%20b+@h:7/d"),
+        ("jdbc:postgresql:d?user=u&ApplicationName=a", "postgres://u@/d?application_name=a"),
+        ("jdbc:postgresql://a,b/d?user=u&targetServerType=primary&ssl=false", "postgres://u@a,b/d"),
+        ("jdbc:postgresql://h/d?user=u&ssl=true", "postgres://u@h/d?sslmode=verify-full"),
+        ("jdbc:postgresql://h/d?user=u&sslmode=require&ssl=true", "postgres://u@h/d?sslmode=require"),
+        ("user=u target_session_attrs=read-write gssencmode=disable client_encoding=auto", "postgres://u@"),
+        ("user=u load_balance_hosts=random sslcompression=0 krbsrvname=postgres sslsni=1", "postgres://u@"),
+    ] {
+        assert_eq!(settings(text), settings(url), "{text}");
+    }
+    assert_eq!(settings("user=u sslrootcert=system").tls().mode, TlsMode::VerifyFull);
+}
+
+#[test]
+fn malformed_strings_are_refused_without_the_password() {
+    for text in [
+        "",
+        "hunter2",
+        "user=u password=a hunter2",
+        "user=u password=a hunter2=b",
+        "user=u password='hunter2",
+        "user=u host=h;password=hunter2",
+        "Host=h;Password=hunter2",
+        "user=u host=\0 password=hunter2",
+        "postgre://u:hunter2@h/d?a=b",
+        "jdbc:mysql://h/d?password=hunter2",
+        "jdbc:postgresql://h/d?user=u&password=hunter2%",
+        "jdbc:postgresql://h/d?user=u&socketFactory=x&password=hunter2",
+        "user=u oauth_client_secret=hunter2",
+        "user=u target_session_attrs=standby",
+        "user=u require_auth=md5,!password",
+        "user=u host=a,b hostaddr=127.0.0.1",
+        "user=u hostaddr=name",
+        "user=u ssl_min_protocol_version=SSLv3",
+        "user=u service=none",
+    ] {
+        let error = read(text, |_| None).expect_err(text);
+        assert!(!format!("{error} {error:?}").contains("hunter2"), "{error}");
+    }
+}
+
+#[test]
+fn an_unsupported_variable_is_ignored_with_a_warning() {
+    for (variable, value) in [("PGGSSENCMODE", "require"), ("PGTARGETSESSIONATTRS", "standby"), ("PGSERVICE", "none")] {
+        let read = read("user=u", |name| (name == variable).then(|| value.to_owned())).unwrap();
+        assert!(matches!(&read.ignored[..], [warning] if warning.contains(variable)), "{read:?}");
+    }
+}
+
+#[test]
+fn a_service_ranks_between_explicit_values_and_variables() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let text = "[other]\nuser=x\n[app]\n# note\nhost=h\nport=7\nuser=u\nsslmode=disable\n[next]\ndbname=x\n";
+    std::fs::write(&file, text).unwrap();
+    let lookup = |name: &str| match name {
+        "PGSERVICEFILE" => Some(file.path().display().to_string()),
+        "PGHOST" | "PGDATABASE" => Some("env".to_owned()),
+        _ => None,
+    };
+    let overrides = |name: &str| (name == "PGSSLMODE").then(|| "require".to_owned());
+    let read = read_with_overrides("service=app port=8", overrides, lookup).unwrap();
+    assert_eq!(read, settings("postgres://u@h:8/env?sslmode=require"));
+}
+
+#[tokio::test]
+async fn the_password_file_is_read_for_each_host_and_an_unusable_one_is_skipped() {
+    use std::os::unix::fs::PermissionsExt;
+    let home = tempfile::tempdir().unwrap();
+    let path = home.path().join(".pgpass");
+    let at =
+        |home: &Path| read("host=a,b user=u", |name| (name == "HOME").then(|| home.display().to_string())).unwrap();
+    let password = async |settings: &ConnectionSettings| {
+        settings.current_password(&settings.endpoints()[1]).await.unwrap().map(|secret| secret.0)
+    };
+    let settings = at(home.path());
+    assert_eq!(password(&settings).await, None);
+    std::fs::write(&path, "a:*:*:u:one\nb:*:*:u:two\n").unwrap();
+    for (mode, expected) in [(0o600, Some("two")), (0o644, None)] {
+        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode)).unwrap();
+        assert_eq!(password(&settings).await.as_deref(), expected);
+    }
+    // A file as HOME fails for root too, unlike a directory without permissions.
+    assert_eq!(password(&at(&path)).await, None);
+}

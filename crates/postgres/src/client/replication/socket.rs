@@ -1,0 +1,136 @@
+//! The way to a server: a socket file or TCP, and TLS over that as `sslmode` says.
+
+use std::io;
+
+use bytes::BytesMut;
+use postgres_protocol::message::frontend;
+use socket2::{SockRef, TcpKeepalive};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::{TcpStream, UnixStream};
+
+use super::low_water::{Chatter, LowWater};
+use crate::client::connection::attempt::Attempt;
+use crate::client::connection::{ConnectionSettings, Endpoint, Host, Keepalive, TlsMode};
+use crate::client::error::{Error, Phase};
+use crate::client::tls;
+use crate::client::tls::CertificateHash;
+
+/// Linux doubles it, to what a socket has at first, and then lets it grow no more. Without a line to fill nothing is gained by a larger one, and
+/// a stream that rests wants its window closed.
+const LOOPBACK_BUFFER: usize = 64 << 10;
+
+/// Any of them.
+pub(crate) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
+
+/// A socket, and what is known of it.
+pub(crate) struct Connected {
+    pub(crate) socket: Box<dyn Socket>,
+    /// What a login can be bound to.
+    pub(crate) certificate_hash: Option<CertificateHash>,
+    /// A name in the server's certificate, if the certificate does not match the host.
+    pub(crate) certificate_name: Option<String>,
+    pub(crate) is_loopback: bool,
+}
+
+impl Connected {
+    fn unencrypted(socket: Box<dyn Socket>, is_loopback: bool) -> Self {
+        Self { socket, certificate_hash: None, certificate_name: None, is_loopback }
+    }
+}
+
+/// Connects and negotiates TLS. A replication session passes `chatter`, which tunes the socket for streaming.
+pub(crate) async fn connect(
+    settings: &ConnectionSettings,
+    endpoint: &Endpoint,
+    attempt: &Attempt,
+    chatter: Option<Chatter>,
+) -> Result<Connected, Error> {
+    let host = match &endpoint.host {
+        Host::Name(host) => host,
+        // There is no TLS over a socket file; libpq does not try either.
+        Host::SocketFolder(folder) => {
+            let file = folder.join(format!(".s.PGSQL.{}", endpoint.port));
+            return Ok(Connected::unencrypted(Box::new(UnixStream::connect(file).await.map_err(failed)?), false));
+        }
+    };
+    let tcp = match endpoint.address {
+        Some(address) => TcpStream::connect((address, endpoint.port)).await,
+        None => TcpStream::connect((host.as_str(), endpoint.port)).await,
+    };
+    let mut tcp = tcp.map_err(failed)?;
+    set_options(&tcp, settings.keepalive()).map_err(failed)?;
+    let is_loopback = cfg!(target_os = "linux") && tcp.peer_addr().map_err(failed)?.ip().is_loopback();
+    if is_loopback && chatter.is_some() {
+        SockRef::from(&tcp).set_recv_buffer_size(LOOPBACK_BUFFER).map_err(failed)?;
+    }
+    let uses_tls = attempt.requests_tls && offers_tls(&mut tcp).await?;
+    let socket: Box<dyn Socket> = match chatter {
+        Some(chatter) => Box::new(LowWater::new(tcp, chatter)),
+        None => Box::new(tcp),
+    };
+    if uses_tls {
+        attempt.record_tls_offer();
+        let stream = tls::handshake(socket, host, settings).await?;
+        let (certificate_hash, certificate_name) = (stream.certificate_hash(), stream.other_name(host));
+        return Ok(Connected { socket: Box::new(stream), certificate_hash, certificate_name, is_loopback });
+    }
+    match settings.tls().mode {
+        TlsMode::Disable | TlsMode::Prefer => Ok(Connected::unencrypted(socket, is_loopback)),
+        _ => Err(Error::Tls { reason: "the server does not offer it".to_owned() }),
+    }
+}
+
+fn set_options(tcp: &TcpStream, keepalive: &Keepalive) -> io::Result<()> {
+    let socket = SockRef::from(tcp);
+    socket.set_tcp_nodelay(true)?;
+    #[cfg(target_os = "linux")]
+    if keepalive.user_timeout.is_some() {
+        socket.set_tcp_user_timeout(keepalive.user_timeout)?;
+    }
+    if keepalive.enabled {
+        let probes = TcpKeepalive::new().with_time(keepalive.idle);
+        let probes = keepalive.interval.into_iter().fold(probes, TcpKeepalive::with_interval);
+        socket.set_tcp_keepalive(&keepalive.retries.into_iter().fold(probes, TcpKeepalive::with_retries))?;
+    }
+    Ok(())
+}
+
+/// Reads one byte and no more, so that nothing which came in the clear is later taken for encrypted (CVE-2021-23222).
+async fn offers_tls(tcp: &mut TcpStream) -> Result<bool, Error> {
+    let mut request = BytesMut::new();
+    frontend::ssl_request(&mut request);
+    tcp.write_all(&request).await.map_err(failed)?;
+    match tcp.read_u8().await.map_err(failed)? {
+        b'S' => Ok(true),
+        b'N' => Ok(false),
+        // Also a postmaster that cannot fork. Its text is not shown, for anybody may have written it (CVE-2024-10977).
+        _ => Err(failed(io::Error::other("it answers the request for TLS with neither yes nor no"))),
+    }
+}
+
+fn failed(error: io::Error) -> Error {
+    Error::from_socket(error, Phase::Connecting)
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn keepalive_and_user_timeout_are_those_of_the_url() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let tcp = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let url = "postgres://u@h/d?keepalives_idle=7&keepalives_interval=2&keepalives_count=4&tcp_user_timeout=9000";
+        set_options(&tcp, ConnectionSettings::from_url(url, |_| None).unwrap().keepalive()).unwrap();
+        let socket = SockRef::from(&tcp);
+        assert!(socket.keepalive().unwrap() && socket.tcp_nodelay().unwrap());
+        assert_eq!(socket.tcp_keepalive_time().unwrap(), Duration::from_secs(7));
+        assert_eq!(socket.tcp_keepalive_interval().unwrap(), Duration::from_secs(2));
+        assert_eq!(socket.tcp_keepalive_retries().unwrap(), 4);
+        assert_eq!(socket.tcp_user_timeout().unwrap(), Some(Duration::from_secs(9)));
+    }
+}

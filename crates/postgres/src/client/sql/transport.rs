@@ -1,0 +1,104 @@
+//! Logs tokio-postgres in over a socket that walpost opened, so that SQL and replication sessions follow the same rules.
+
+use std::convert::Infallible;
+use std::future::{Ready, ready};
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio_postgres::config::{SslMode, SslNegotiation};
+use tokio_postgres::tls::{ChannelBinding, TlsConnect, TlsStream};
+use tokio_postgres::{Client, Config, Connection};
+
+use crate::client::connection::attempt::Attempt;
+use crate::client::connection::require_auth::RequireAuth;
+use crate::client::connection::{ConnectionSettings, Endpoint};
+use crate::client::error::{Error, Phase};
+use crate::client::replication::socket;
+use crate::client::replication::socket::{Connected, Socket};
+use crate::client::tls::CertificateHash;
+
+/// The tag, the length and the method code of an authentication request.
+const REQUEST_HEAD_BYTES: usize = 9;
+
+/// Logs in. The returned endpoint records what the library engine needs to make the same kind of connection.
+pub(super) async fn log_in(
+    settings: &ConnectionSettings,
+    endpoint: &Endpoint,
+    mut config: Config,
+    attempt: Attempt,
+) -> Result<(Client, Connection<Transport, Transport>, Endpoint), Error> {
+    let Connected { socket, certificate_hash, certificate_name, .. } =
+        socket::connect(settings, endpoint, &attempt, None).await?;
+    if let Some(password) = attempt.password() {
+        config.password(password);
+    }
+    // In this mode tokio-postgres sends no SSLRequest and passes the socket straight to `Negotiated`.
+    config.ssl_mode(SslMode::Require).ssl_negotiation(SslNegotiation::Direct);
+    let transport =
+        Transport { socket, certificate_hash, require_auth: settings.require_auth.clone(), head: Vec::new() };
+    let (client, connection) =
+        config.connect_raw(transport, Negotiated).await.map_err(|error| Error::from_sql(error, Phase::Connecting))?;
+    let skips_tls = !attempt.requests_tls && settings.tls().mode == crate::client::connection::TlsMode::Prefer;
+    Ok((client, connection, Endpoint { certificate_name, skips_tls, ..endpoint.clone() }))
+}
+
+/// A socket, encrypted or not, that enforces `require_auth`, which tokio-postgres does not support.
+pub(super) struct Transport {
+    socket: Box<dyn Socket>,
+    certificate_hash: Option<CertificateHash>,
+    require_auth: RequireAuth,
+    /// The first bytes from the server. tokio-postgres accepts only an authentication request or an error there.
+    head: Vec<u8>,
+}
+
+/// A TLS connector for a socket whose TLS negotiation is already finished.
+struct Negotiated;
+
+impl TlsConnect<Transport> for Negotiated {
+    type Stream = Transport;
+    type Error = Infallible;
+    type Future = Ready<Result<Transport, Infallible>>;
+
+    fn connect(self, transport: Transport) -> Self::Future {
+        ready(Ok(transport))
+    }
+}
+
+impl TlsStream for Transport {
+    fn channel_binding(&self) -> ChannelBinding {
+        let hash = self.certificate_hash.as_ref();
+        hash.map_or_else(ChannelBinding::none, |hash| ChannelBinding::tls_server_end_point(hash.0.clone()))
+    }
+}
+
+impl AsyncRead for Transport {
+    fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let start = into.filled().len();
+        std::task::ready!(Pin::new(&mut self.socket).poll_read(context, into))?;
+        let missing = REQUEST_HEAD_BYTES - self.head.len();
+        self.head.extend(into.filled().iter().skip(start).take(missing));
+        if let [b'R', _, _, _, _, a, b, c, d] = self.head[..]
+            && let Err(error) = self.require_auth.check(u32::from_be_bytes([a, b, c, d]))
+        {
+            into.set_filled(start);
+            return Poll::Ready(Err(io::Error::other(error)));
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for Transport {
+    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.socket).poll_write(context, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_shutdown(context)
+    }
+}

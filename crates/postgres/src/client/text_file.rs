@@ -1,0 +1,44 @@
+//! Reads the password, service, certificate and key files of a connection.
+
+use std::fs::File;
+use std::io::{self, Read as _};
+use std::path::Path;
+
+use walpost_core::util::text_file::to_utf8;
+
+/// Far above the size of a bundle of all public root certificates.
+const MAX_BYTES: u64 = 16 << 20;
+
+/// The file's content, converted from UTF-16 if necessary and without a byte order mark.
+pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    let mut file = File::open(path)?.take(MAX_BYTES);
+    file.read_to_end(&mut bytes)?;
+    if file.limit() == 0 {
+        return Err(io::Error::other(format!(
+            "[file_too_large] the file must be smaller than {} MiB",
+            MAX_BYTES >> 20
+        )));
+    }
+    to_utf8(bytes).map_err(io::Error::other)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_with_a_byte_order_mark_reads_like_a_clean_one() {
+        let path = std::env::temp_dir().join(format!("walpost-text-file-{}", std::process::id()));
+        for bytes in [&b"a:b"[..], b"\xEF\xBB\xBFa:b", b"\xFF\xFEa\0:\0b\0"] {
+            std::fs::write(&path, bytes).unwrap();
+            assert_eq!(read(&path).unwrap(), b"a:b");
+        }
+        std::fs::remove_file(path).unwrap();
+    }
+
+    #[test]
+    fn an_endless_file_is_refused() {
+        assert!(read(Path::new("/dev/zero")).unwrap_err().to_string().starts_with("[file_too_large]"));
+    }
+}

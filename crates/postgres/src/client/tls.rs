@@ -1,0 +1,207 @@
+//! TLS for SQL and replication sessions, with OpenSSL and libpq's rules.
+//!
+//! `pgwire-replication` has its own TLS, which checks the host name even under `verify-ca`. The SQL session connects
+//! first and records a name from the certificate, and the library then verifies that name.
+
+mod context;
+mod names;
+
+use std::io;
+use std::net::IpAddr;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use openssl::error::ErrorStack;
+use openssl::hash::MessageDigest;
+use openssl::nid::Nid;
+use openssl::ssl::{self, Ssl, SslRef};
+use openssl::x509::X509VerifyResult;
+use tokio::io::{AsyncRead, AsyncWrite, BufReader, ReadBuf};
+use tokio_openssl::SslStream;
+
+use crate::client::connection::tls_options::{Files, Roots};
+use crate::client::connection::{ConnectionSettings, TlsMode, warn_once};
+use crate::client::error::{Error, Phase};
+use crate::client::replication::socket::Socket;
+
+/// Without a buffer, OpenSSL makes two system calls for each record.
+const READ_BUFFER_BYTES: usize = 32 << 10;
+
+/// What a login is bound to: `tls-server-end-point` (RFC 5929, section 4.1).
+pub(crate) struct CertificateHash(pub(crate) Vec<u8>);
+
+/// An encrypted connection.
+pub(crate) struct Stream {
+    inner: SslStream<BufReader<Box<dyn Socket>>>,
+    /// An error that followed data in the same read. The next read returns it.
+    deferred: Option<io::Error>,
+    has_written: bool,
+}
+
+/// Reads the certificate files, performs the handshake and verifies the server as `sslmode` requires.
+pub(crate) async fn handshake(
+    socket: Box<dyn Socket>,
+    host: &str,
+    settings: &ConnectionSettings,
+) -> Result<Stream, Error> {
+    let (tls, options) = (settings.tls().clone(), settings.tls_options.clone());
+    // Parsing a trust store can take 100 ms, which must not stall a running stream.
+    let built = tokio::task::spawn_blocking(move || {
+        let files = Files::find(&tls, &options);
+        context::build(&files, &options).map(|context| (context, files))
+    });
+    let (context, files) =
+        built.await.map_err(|error| Error::from_socket(io::Error::other(error), Phase::Connecting))??;
+    let mut ssl = Ssl::new(&context).map_err(internal)?;
+    if !settings.tls_options.omits_server_name && host.parse::<IpAddr>().is_err() && !host.contains(['\0', '%']) {
+        ssl.set_hostname(host.trim_end_matches('.')).map_err(internal)?;
+    }
+    let mut inner = SslStream::new(ssl, BufReader::with_capacity(READ_BUFFER_BYTES, socket)).map_err(internal)?;
+    if let Err(error) = Pin::new(&mut inner).connect().await {
+        let result = inner.ssl().verify_result();
+        if files.mode.verifies() && result != X509VerifyResult::OK {
+            return Err(Error::Tls { reason: format!("cannot verify the server's certificate: {result}") });
+        }
+        return Err(Error::from_socket(error.into_io_error().unwrap_or_else(io::Error::other), Phase::Connecting));
+    }
+    check_peer(inner.ssl(), host, &files)?;
+    Ok(Stream { inner, deferred: None, has_written: false })
+}
+
+impl TlsMode {
+    fn verifies(self) -> bool {
+        matches!(self, Self::VerifyCa | Self::VerifyFull)
+    }
+}
+
+/// Checks the host name, and warns where libpq would have refused the certificate.
+fn check_peer(ssl: &SslRef, host: &str, files: &Files) -> Result<(), Error> {
+    let certificate =
+        ssl.peer_certificate().ok_or_else(|| Error::Tls { reason: "the server sent no certificate".to_owned() })?;
+    if files.mode == TlsMode::VerifyFull && !names::matches(&certificate, host) {
+        let names = names::all(&certificate);
+        return Err(Error::Tls { reason: format!("the server's certificate is for {names:?}, not for {host:?}") });
+    }
+    let Roots::File(path) = &files.roots else { return Ok(()) };
+    let (path, result) = (path.display(), ssl.verify_result());
+    let anchor = ssl.verified_chain().and_then(|chain| chain.iter().next_back());
+    if result != X509VerifyResult::OK {
+        let message = format!(
+            "cannot verify the certificate of {host} with {path}: {result}; continuing because sslmode does not \
+             require verification; set sslmode to verify-full to refuse such a server"
+        );
+        warn_once("tls_unverified", &message);
+    } else if anchor.is_some_and(|anchor| anchor.issuer_name().to_der().ok() != anchor.subject_name().to_der().ok()) {
+        let message =
+            format!("trusting a certificate in {path} that is not a root CA, which psql refuses; add the root");
+        warn_once("tls_partial_chain", &message);
+    }
+    Ok(())
+}
+
+/// The reason why either side rejected the handshake; `None` for failures that a retry can fix.
+pub(crate) fn rejection(error: &ssl::Error) -> Option<String> {
+    let reason = reasons(error.ssl_error()?);
+    let is_temporary = ["unexpected eof", "alert internal error"].iter().any(|text| reason.contains(text));
+    (!is_temporary && !reason.is_empty()).then_some(reason)
+}
+
+/// OpenSSL's reasons without its codes and source locations.
+fn reasons(stack: &ErrorStack) -> String {
+    stack.errors().iter().filter_map(openssl::error::Error::reason).collect::<Vec<_>>().join(", ")
+}
+
+#[allow(clippy::needless_pass_by_value, reason = "it is an argument of map_err")]
+fn internal(stack: ErrorStack) -> Error {
+    Error::Tls { reason: reasons(&stack) }
+}
+
+impl Stream {
+    /// Hashes the server's certificate with its signature's digest, or with SHA-256 in place of MD5 and SHA-1.
+    /// Signatures that name no digest, such as Ed25519, have no channel binding.
+    pub(crate) fn certificate_hash(&self) -> Option<CertificateHash> {
+        let certificate = self.inner.ssl().peer_certificate()?;
+        let digest = match certificate.signature_algorithm().object().nid().signature_algorithms()?.digest {
+            Nid::UNDEF => return None,
+            Nid::MD5 | Nid::SHA1 => MessageDigest::sha256(),
+            digest => MessageDigest::from_nid(digest)?,
+        };
+        Some(CertificateHash(certificate.digest(digest).ok()?.to_vec()))
+    }
+
+    /// A name that the certificate is valid for, if it is not valid for `host`.
+    pub(crate) fn other_name(&self, host: &str) -> Option<String> {
+        let certificate = self.inner.ssl().peer_certificate().filter(|peer| !names::matches(peer, host))?;
+        names::alternative(&certificate).first().map(|name| name.replacen("*.", "any.", 1))
+    }
+}
+
+impl AsyncRead for Stream {
+    /// Decrypts all buffered records. OpenSSL returns one per call, and the walsender sends one per message.
+    fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        if let Some(error) = self.deferred.take() {
+            return Poll::Ready(Err(error));
+        }
+        let mut filled = into.filled().len();
+        std::task::ready!(Pin::new(&mut self.inner).poll_read(context, into))?;
+        while into.filled().len() > filled && into.remaining() > 0 && !self.inner.get_ref().buffer().is_empty() {
+            filled = into.filled().len();
+            if let Poll::Ready(Err(error)) = Pin::new(&mut self.inner).poll_read(context, into) {
+                self.deferred = Some(error);
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for Stream {
+    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let result = std::task::ready!(Pin::new(&mut self.inner).poll_write(context, bytes));
+        let is_first = !std::mem::replace(&mut self.has_written, true);
+        Poll::Ready(match result.as_ref().map_err(io::Error::kind) {
+            // In TLS 1.3 the server rejects a client certificate after the client has finished its handshake, so the
+            // startup message can meet a closed socket. The read that follows reports the server's alert, or the close.
+            Err(io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe) if is_first => Ok(bytes.len()),
+            _ => result,
+        })
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.inner).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.inner).poll_shutdown(context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::connection::TlsSettings;
+    use crate::client::connection::tls_options::TlsOptions;
+
+    fn build(settings: &TlsSettings) -> Result<(), Error> {
+        let options = TlsOptions::default();
+        context::build(&Files::find(settings, &options), &options).map(drop)
+    }
+
+    #[test]
+    fn every_mode_makes_a_configuration_without_files() {
+        for mode in [TlsMode::Prefer, TlsMode::Require, TlsMode::VerifyCa, TlsMode::VerifyFull] {
+            assert!(build(&TlsSettings { mode, ..TlsSettings::default() }).is_ok(), "{mode:?}");
+        }
+    }
+
+    #[test]
+    fn files_that_hold_no_certificate_are_named() {
+        let folder = tempfile::tempdir().unwrap();
+        let empty = folder.path().join("empty.pem");
+        std::fs::write(&empty, "nothing").unwrap();
+        for path in [empty, folder.path().join("absent.pem")] {
+            let settings = TlsSettings { root_certificate: Some(path.clone()), ..TlsSettings::default() };
+            let error = build(&settings).expect_err("no certificate").to_string();
+            assert!(error.contains(path.file_name().unwrap().to_str().unwrap()), "{error}");
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! Released paths and names that have since changed. They are hidden from the docs; do not use them in new code.
+
+#![allow(missing_docs, reason = "each item is documented at its current path")]
+
+#[deprecated(note = "moved to `walpost_postgres::client::connection`")]
+pub mod connection {
+    pub use crate::client::connection::*;
+}
+
+#[deprecated(note = "moved to `walpost_postgres::dlq`")]
+pub mod dead_letter {
+    pub use crate::dlq::{DlqTable as LetterStore, *};
+    pub mod operator {
+        pub use crate::dlq::admin::{DlqAdmin as Letters, *};
+    }
+}
+
+#[deprecated(note = "moved to `walpost_postgres::wal::describe`")]
+pub mod describe {
+    pub use crate::wal::describe::{CatalogReader as Catalogue, *};
+}
+
+#[deprecated(note = "moved to `walpost_postgres::client::error`")]
+pub mod error {
+    pub use crate::client::error::*;
+}
+
+#[deprecated(note = "moved to `walpost_postgres::admin::failover`")]
+pub mod failover {
+    pub use crate::admin::failover::*;
+}
+
+#[deprecated(note = "moved to `walpost_postgres::dlq::orphaned`")]
+pub mod former {
+    pub use crate::dlq::orphaned::*;
+}
+
+#[deprecated(note = "moved to `walpost_postgres::client::identifier`")]
+pub mod identifier {
+    pub use crate::client::identifier::*;
+}
+
+#[deprecated(note = "moved to `walpost_postgres::admin::inspect`")]
+pub mod inspect {
+    pub use crate::admin::inspect::*;
+}
+
+#[deprecated(note = "moved to `walpost_postgres::admin::patroni`")]
+pub mod patroni {
+    pub use crate::admin::patroni::*;
+}
+
+#[deprecated(note = "moved to `walpost_postgres::admin::preflight`")]
+pub mod preflight {
+    pub use crate::admin::preflight::*;
+}
+
+#[deprecated(note = "moved to `walpost_postgres::admin::repair`")]
+pub mod repair {
+    pub use crate::admin::repair::*;
+}
+
+#[deprecated(note = "moved to `walpost_postgres::client::replication`")]
+pub mod replication {
+    pub use crate::client::replication::*;
+}
+
+#[deprecated(note = "moved to `walpost_postgres::admin::setup`")]
+pub mod setup {
+    pub use crate::admin::setup::*;
+}
+
+#[deprecated(note = "moved to `walpost_postgres::client::sql`")]
+pub mod sql {
+    pub use crate::client::sql::*;
+}
+
+#[deprecated(note = "moved to `walpost_postgres::wal::stream`")]
+pub mod stream {
+    pub use crate::wal::stream::*;
+}
+
+#[deprecated(note = "moved to `walpost_postgres::admin::synchronous`")]
+pub mod synchronous {
+    pub use crate::admin::synchronous::*;
+}
+
+#[deprecated(note = "moved to `walpost_postgres::admin::usage`")]
+pub mod usage {
+    pub use crate::admin::usage::*;
+}
+
+/// Re-exported by `snapshot`.
+pub(crate) mod in_snapshot {
+    pub use crate::snapshot::SkippedRows as Lettered;
+}

@@ -1,0 +1,110 @@
+//! Which letters are meant, as SQL asks for them.
+
+use tokio_postgres::types::ToSql;
+use walpost_core::dlq::admin::{Filter, TimeBound};
+
+use super::super::text::{self, Repertoire};
+use crate::client::server_time::ServerTime;
+
+/// The conditions of a [`Filter`]; the order of the parameters is that of `Parameters`.
+pub(super) const FITS: &str = "letter.relay = $1 AND ($2::bigint[] IS NULL OR letter.id = ANY ($2))
+    AND ($3::text IS NULL OR letter.outbox_schema = $3) AND ($4::text IS NULL OR letter.outbox_table = $4)
+    AND ($5::text IS NULL OR letter.topic = $5) AND ($6::text IS NULL OR letter.key = $6)
+    AND ($7::text IS NULL OR strpos(lower(letter.reason), lower($7)) > 0)
+    AND ($8::text[] IS NULL OR letter.cause = ANY ($8)) AND ($9::text[] IS NULL OR letter.state = ANY ($9))
+    AND ($10::timestamptz IS NULL OR letter.first_at >= $10)
+    AND ($11::float8 IS NULL OR letter.first_at >= now() - make_interval(secs => $11))
+    AND ($12::timestamptz IS NULL OR letter.first_at < $12)
+    AND ($13::float8 IS NULL OR letter.first_at < now() - make_interval(secs => $13))";
+
+/// The relay's open dead letters; `is_selected` is true for those in the
+/// [`Selection`](walpost_core::dlq::admin::Selection).
+///
+/// It uses window functions instead of joins. After a burst of dead letters the planner expects one row, and would
+/// choose nested loops whose time grows with the square of the real count.
+pub(super) const SELECTED: &str = "
+WITH flagged AS (
+    SELECT letter.id, letter.queue, letter.outbox_schema, letter.outbox_table, letter.key, letter.state, letter.cause,
+        letter.marked_at,
+        ({fits} AND ($14::bigint IS NULL OR letter.id <= (
+            SELECT max(id) FROM (
+                SELECT letter.id FROM walpost.dead_letter AS letter
+                WHERE {fits} AND letter.state IN ('waiting', 'replay', 'drop') ORDER BY letter.id LIMIT $14::bigint
+            ) AS within_limit
+        ))) IS TRUE AS matches
+    FROM walpost.dead_letter AS letter WHERE letter.relay = $1 AND letter.state IN ('waiting', 'replay', 'drop')
+), entries AS (
+    SELECT *, matches OR $15::bool AND queue IS NOT NULL AND state = 'waiting'
+        AND bool_or(matches) OVER (PARTITION BY queue ORDER BY id) AS is_selected
+    FROM flagged
+)";
+
+/// A filter in the types of its parameters.
+pub(super) struct Parameters<'a> {
+    relay: &'a str,
+    ids: Option<&'a [i64]>,
+    schema: Option<&'a str>,
+    table: Option<&'a str>,
+    topic: Option<String>,
+    key: Option<String>,
+    reason: Option<String>,
+    causes: Option<Vec<&'static str>>,
+    states: Option<Vec<&'static str>>,
+    since: (Option<ServerTime>, Option<f64>),
+    until: (Option<ServerTime>, Option<f64>),
+    limit: Option<i64>,
+}
+
+impl<'a> Parameters<'a> {
+    pub(super) fn new(filter: &'a Filter, relay: &'a str, repertoire: Repertoire) -> Self {
+        let text = |text: &Option<String>| text.as_ref().map(|text| text::write(text.as_bytes(), repertoire));
+        let outbox = filter.outbox.as_ref();
+        Self {
+            relay,
+            ids: given(filter.ids.as_slice()),
+            schema: outbox.map(|outbox| outbox.schema.as_str()),
+            table: outbox.map(|outbox| outbox.table.as_str()),
+            topic: text(&filter.topic),
+            key: text(&filter.key),
+            reason: text(&filter.reason),
+            causes: given(&filter.causes).map(|causes| causes.iter().map(|cause| cause.word()).collect()),
+            states: given(&filter.states).map(|states| states.iter().map(|state| state.word()).collect()),
+            since: point(filter.since),
+            until: point(filter.until),
+            limit: filter.limit.map(i64::from),
+        }
+    }
+
+    /// In the order of [`FITS`].
+    pub(super) fn of_filter(&self) -> [&(dyn ToSql + Sync); 14] {
+        [
+            &self.relay,
+            &self.ids,
+            &self.schema,
+            &self.table,
+            &self.topic,
+            &self.key,
+            &self.reason,
+            &self.causes,
+            &self.states,
+            &self.since.0,
+            &self.since.1,
+            &self.until.0,
+            &self.until.1,
+            &self.limit,
+        ]
+    }
+}
+
+/// A list, unless it is empty and says nothing.
+fn given<T>(list: &[T]) -> Option<&[T]> {
+    Some(list).filter(|list| !list.is_empty())
+}
+
+fn point(when: Option<TimeBound>) -> (Option<ServerTime>, Option<f64>) {
+    match when {
+        None => (None, None),
+        Some(TimeBound::At(time)) => (Some(ServerTime(time)), None),
+        Some(TimeBound::Ago(time)) => (None, Some(time.as_secs_f64())),
+    }
+}

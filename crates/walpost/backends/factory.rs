@@ -1,0 +1,106 @@
+//! From the settings to the terms of the edges: which slot, which store, which tables, and who asks about them.
+
+use std::path::Path;
+
+use walpost_core::position::{Checkpoint, Epoch, SettledRows};
+use walpost_core::protocol::lsn::Lsn;
+use walpost_core::time::Timestamp;
+use walpost_core::wal::startup::{Expected, ServerState};
+use walpost_postgres::admin::inspect::{OutboxSubject, Subject};
+use walpost_postgres::admin::setup::SetupSettings;
+use walpost_postgres::checkpoint::{FileStore, PostgresStore, SlotStore, Store};
+
+use crate::backends::checkpoint::AnyStore;
+use crate::config::settings::{self, Settings};
+
+/// What the comparison at start is asked about.
+#[must_use]
+pub fn wanted(settings: &Settings) -> Expected {
+    Expected {
+        relay: settings.name().to_owned(),
+        database: settings.source().connection().database().to_owned(),
+        slot: settings.source().slot().to_string(),
+        plugin: "pgoutput".to_owned(),
+        is_exactly_once: matches!(settings.checkpoint().store(), settings::Store::Kafka(_)),
+    }
+}
+
+/// The checkpoint store that is configured.
+#[must_use]
+pub fn store(settings: &Settings) -> AnyStore {
+    store_of(settings, settings.checkpoint().store())
+}
+
+/// A store of this kind for this relay.
+#[must_use]
+pub fn store_of(settings: &Settings, kind: &settings::Store) -> AnyStore {
+    let connection = settings.source().connection().clone();
+    AnyStore::Own(match kind {
+        settings::Store::Postgres => Store::postgres(PostgresStore::new(connection, settings.name())),
+        settings::Store::File(path) => Store::file(FileStore::new(path as &Path)),
+        settings::Store::Slot => {
+            Store::slot(SlotStore::new(connection, settings.name(), settings.source().slot().clone()))
+        }
+        #[cfg(feature = "kafka")]
+        settings::Store::Kafka(kafka) => {
+            let topic = settings.checkpoint().topic();
+            return AnyStore::Kafka(walpost_kafka::CheckpointTopic::new(kafka.clone(), settings.name(), topic));
+        }
+        #[cfg(not(feature = "kafka"))]
+        settings::Store::Kafka(never) => match *never {},
+    })
+}
+
+/// The checkpoint of this relay at a position. Its epoch is still to be claimed.
+#[must_use]
+pub fn checkpoint_at(
+    settings: &Settings,
+    position: Lsn,
+    commit_time: Option<Timestamp>,
+    settled_rows: Option<SettledRows>,
+    server: &ServerState,
+) -> Checkpoint {
+    let Expected { relay, database, slot, .. } = wanted(settings);
+    Checkpoint {
+        relay,
+        system: server.system,
+        timeline: server.timeline,
+        database,
+        slot,
+        position,
+        commit_time,
+        settled_rows,
+        epoch: Epoch(0),
+    }
+}
+
+/// What `init` is asked for.
+#[must_use]
+pub fn setup(settings: &Settings, with_outbox: bool) -> SetupSettings {
+    SetupSettings {
+        slot: settings.source().slot().clone(),
+        publications: settings.source().publications().to_vec(),
+        outboxes: settings.outboxes().iter().map(|outbox| outbox.table.clone()).collect(),
+        with_outbox,
+        with_checkpoint_table: *settings.checkpoint().store() == settings::Store::Postgres,
+        with_dead_letter_table: settings.dead_letter().is_used_table(),
+        failover: settings.source().is_for_standbys(),
+    }
+}
+
+/// What the preflight looks at.
+#[must_use]
+pub fn subject(settings: &Settings) -> Subject {
+    let outbox = |outbox: &walpost_core::router::outbox::Outbox| OutboxSubject {
+        table: outbox.table.clone(),
+        columns: outbox.router.required_columns().into_iter().map(str::to_owned).collect(),
+    };
+    Subject {
+        slot: settings.source().slot().clone(),
+        publications: settings.source().publications().to_vec(),
+        outboxes: settings.outboxes().iter().map(outbox).collect(),
+        with_checkpoint_table: *settings.checkpoint().store() == settings::Store::Postgres,
+        with_dead_letter_table: settings.dead_letter().is_used_table(),
+        with_references: settings.dead_letter().keeps_references(),
+    }
+}

@@ -1,0 +1,109 @@
+//! Released paths and names that have since changed. They are hidden from the docs; do not use them in new code.
+
+#![allow(missing_docs, reason = "each item is documented at its current path")]
+
+#[deprecated(note = "moved to `walpost::runtime::driver`")]
+pub mod driver {
+    pub use crate::runtime::driver::{DescribeTimeouts as Patience, DlqWriter as LetterWriter, Workers as Staff, *};
+}
+
+#[deprecated(note = "moved to `walpost::backends::orphaned_dlq`")]
+pub mod former {
+    pub use crate::backends::orphaned_dlq::{LookupError as Unknown, *};
+}
+
+#[deprecated(note = "moved to `walpost::telemetry::events`")]
+pub mod journal {
+    pub use crate::telemetry::events::*;
+}
+
+#[deprecated(note = "moved to `walpost::backends::dlq`")]
+pub mod letters {
+    pub use crate::backends::dlq::{AnyDlq as AnyLetters, AnyDlqCache as Memory, *};
+}
+
+#[deprecated(note = "moved to `walpost::backends::schema_check`")]
+pub mod misfit {
+    pub use crate::backends::schema_check::*;
+}
+
+#[deprecated(note = "moved to `walpost::telemetry`")]
+pub mod observe {
+    pub use crate::telemetry::*;
+    pub mod behind {
+        pub use crate::telemetry::lag::*;
+    }
+    pub mod board {
+        pub use crate::telemetry::status::{
+            DlqSnapshot as Letters, ServerSnapshot as ServerSight, SharedStatus as Board, Snapshot as Sight,
+            StreamSnapshot as Link, *,
+        };
+    }
+    pub mod manual {
+        pub use crate::telemetry::reference::*;
+    }
+    pub mod standstill {
+        pub use crate::telemetry::stall::*;
+    }
+}
+
+#[deprecated(note = "moved to `walpost::backends::factory`")]
+pub mod relay {
+    pub use crate::backends::factory::*;
+    pub use crate::runtime::driver::describer_for as describer;
+}
+
+#[deprecated(note = "moved to `walpost::runtime::signals`")]
+pub mod signals {
+    pub use crate::runtime::signals::*;
+}
+
+#[deprecated(note = "moved to `walpost::backends::sink`")]
+pub mod sink {
+    pub use crate::backends::sink::*;
+}
+
+#[deprecated(note = "moved to `walpost::backends::checkpoint`")]
+pub mod store {
+    pub use crate::backends::checkpoint::*;
+}
+
+#[deprecated(note = "moved to `walpost::runtime::supervisor`")]
+pub mod supervisor {
+    pub use crate::runtime::supervisor::*;
+}
+
+/// Re-exported by `commands`.
+pub(crate) mod in_commands {
+    pub use crate::backends::setup::{SetupError as Hindrance, create};
+    pub use crate::commands::{DlqFormat as LetterForm, RecoveryOption as Way, StatusFormat as Form};
+}
+
+/// Re-exported by `config::settings`.
+pub(crate) mod in_config_settings {
+    pub use crate::config::settings::DlqStoreKind as LetterStore;
+}
+
+/// Re-exported by `config`.
+pub(crate) mod in_config {
+    pub use crate::config::Environment as Surroundings;
+    #[deprecated(note = "moved to `walpost::config::environment`")]
+    pub mod surroundings {
+        pub use crate::config::environment::{Environment as Surroundings, *};
+    }
+}
+
+/// Re-exported by `debezium::options`.
+pub(crate) mod in_debezium_options {
+    pub use crate::debezium::options::Support as Fate;
+}
+
+/// Re-exported by `debezium`.
+pub(crate) mod in_debezium {
+    pub use crate::debezium::Support as Fate;
+}
+
+/// Re-exported by `exit`.
+pub(crate) mod in_exit {
+    pub use crate::exit::CommandError as Ended;
+}

@@ -1,0 +1,97 @@
+//! Log events that can occur once per row, limited so that a burst does not flood the log.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use walpost_core::dlq::{Conclusion, DeadLetterId};
+use walpost_core::table::TableName;
+use walpost_core::time::Moment;
+use walpost_core::wal::session::LossyValues;
+
+use crate::telemetry::events;
+
+/// The shortest time between two warnings about the same column.
+const LOSS_INTERVAL: Duration = Duration::from_secs(60);
+
+/// How long replayed and dropped dead letters are counted before a summary is logged.
+const SUMMARY_INTERVAL: Duration = Duration::from_secs(10);
+
+/// How many dead letters get their own line in each [`SUMMARY_INTERVAL`].
+const LINES_PER_INTERVAL: u64 = 10;
+
+/// Warns about columns whose values the records do not preserve.
+#[derive(Debug, Default)]
+pub(super) struct LossLog {
+    /// The time of each column's last warning, and the values lost since.
+    columns: BTreeMap<(TableName, Arc<str>), (Option<Moment>, u64)>,
+}
+
+impl LossLog {
+    pub(super) fn record(&mut self, values: LossyValues, now: Moment) {
+        for (key, count) in values {
+            let (warned_at, values) = self.columns.entry(key.clone()).or_default();
+            *values += count;
+            if warned_at.is_none_or(|at| now.since(at) >= LOSS_INTERVAL) {
+                *warned_at = Some(now);
+                tracing::warn!(
+                    code = "value_lost",
+                    table = %key.0,
+                    column = &*key.1,
+                    values = std::mem::take(values),
+                    "Debezium's format cannot represent a value of this column, so the record has null, the column's \
+                     DEFAULT or a different value; choose another mode under [outbox.connect], or store it as text"
+                );
+            }
+        }
+    }
+}
+
+/// Logs the first dead letters of a replay or drop one by one, and the rest as a summary.
+#[derive(Debug, Default)]
+pub(super) struct ConclusionLog {
+    started_at: Option<Moment>,
+    sent: u64,
+    dropped: u64,
+    failed: u64,
+}
+
+impl ConclusionLog {
+    pub(super) fn record(&mut self, letter: DeadLetterId, conclusion: &Conclusion, now: Moment) {
+        self.tick(now);
+        self.started_at.get_or_insert(now);
+        match conclusion {
+            Conclusion::Sent => self.sent += 1,
+            Conclusion::Dropped => self.dropped += 1,
+            Conclusion::Returned(_) => self.failed += 1,
+        }
+        if self.total() <= LINES_PER_INTERVAL {
+            events::concluded(letter, conclusion);
+        }
+    }
+
+    /// Logs the summary when its interval has passed.
+    pub(super) fn tick(&mut self, now: Moment) {
+        if self.started_at.is_some_and(|at| now.since(at) >= SUMMARY_INTERVAL) {
+            self.flush();
+        }
+    }
+
+    /// Logs the summary, unless every dead letter had its own line.
+    pub(super) fn flush(&mut self) {
+        if self.total() > LINES_PER_INTERVAL {
+            tracing::info!(
+                code = "dlq_summary",
+                sent = self.sent,
+                dropped = self.dropped,
+                failed = self.failed,
+                "processed marked dead letters; `walpost dlq list` shows those that are still open"
+            );
+        }
+        *self = Self::default();
+    }
+
+    fn total(&self) -> u64 {
+        self.sent + self.dropped + self.failed
+    }
+}

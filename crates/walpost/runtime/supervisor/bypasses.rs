@@ -1,0 +1,58 @@
+//! Logs the ways in which outbox rows can miss the stream: at the start, and when a schema change adds one.
+
+use std::collections::BTreeSet;
+
+use walpost_core::diagnostics::finding::Finding;
+use walpost_core::table::TableName;
+use walpost_postgres::admin::inspect::{InsertPath, Publication};
+use walpost_postgres::admin::preflight;
+use walpost_postgres::admin::preflight::Bypass;
+
+/// Remembers the previous check, so that each change is logged once.
+#[derive(Debug, Default)]
+pub(super) struct BypassWatch {
+    paths: Option<Vec<InsertPath>>,
+    bypasses: Vec<Bypass>,
+}
+
+impl BypassWatch {
+    /// Logs what has changed since the previous check. Returns the first problem that must stop the relay.
+    pub(super) fn check(&mut self, paths: Vec<InsertPath>, publications: &[Publication]) -> Option<Finding> {
+        let bypasses = preflight::bypasses(&paths, publications);
+        // The checks that follow the first connection report the inheritance children that exist at the start.
+        let is_new = |bypass: &&Bypass| match self.paths {
+            None => !bypass.is_inheritance(),
+            Some(_) => !self.bypasses.contains(bypass),
+        };
+        bypasses.iter().filter(is_new).for_each(|bypass| crate::telemetry::events::finding(&bypass.finding));
+        for (before, now) in self.paths.iter().flatten().zip(&paths) {
+            log_partition_changes(before, now);
+        }
+        let error = bypasses.iter().find(|bypass| bypass.is_error()).map(|bypass| bypass.finding.clone());
+        *self = Self { paths: Some(paths), bypasses };
+        error
+    }
+}
+
+/// Partition maintenance is routine, and the catalog does not show whether it left rows out, so this is not a warning.
+fn log_partition_changes(before: &InsertPath, now: &InsertPath) {
+    let table = &now.outbox;
+    let (before, now): (BTreeSet<&TableName>, BTreeSet<&TableName>) =
+        (before.partitions().collect(), now.partitions().collect());
+    for partition in now.difference(&before) {
+        tracing::info!(
+            code = "outbox_partition_attached",
+            %table,
+            %partition,
+            "the outbox has a new partition; rows that it held before it was attached are not published"
+        );
+    }
+    for partition in before.difference(&now) {
+        tracing::info!(
+            code = "outbox_partition_detached",
+            %table,
+            %partition,
+            "a partition was detached, dropped or renamed; rows inserted into a detached partition are not published"
+        );
+    }
+}

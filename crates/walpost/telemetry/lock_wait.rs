@@ -1,0 +1,67 @@
+//! Reports which lock a slow start or command is waiting for, and who holds it.
+//!
+//! A blocked session cannot ask, so a second session does. It is opened only when the work is already slow.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use walpost_postgres::admin::inspect;
+use walpost_postgres::admin::inspect::LockWait;
+use walpost_postgres::client::sql;
+use walpost_postgres::{ConnectionSettings, Error};
+
+use super::status::{Phase, SharedStatus};
+
+/// The delay before the first check, and between checks.
+const INTERVAL: Duration = Duration::from_secs(2);
+
+const STATEMENT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Runs `work`, and calls `report` once for each lock that blocks a session that `work` has opened.
+pub(crate) async fn reporting<T>(
+    connection: &ConnectionSettings,
+    report: impl Fn(&LockWait),
+    work: impl Future<Output = T>,
+) -> T {
+    let started = Instant::now();
+    tokio::select! {
+        result = work => result,
+        never = watch(connection, started, report) => match never {},
+    }
+}
+
+/// Logs a relay's wait and shows it in `/readyz` and `walpost status`.
+pub(crate) fn record(board: &SharedStatus, wait: &LockWait) {
+    let table = wait.relation.as_ref().map(ToString::to_string);
+    let message = wait.to_string();
+    let (code, message) = walpost_core::diagnostics::code::split(&message);
+    tracing::warn!(code, table, blockers = ?wait.blockers, "{message}");
+    let mut sight = board.sight();
+    if sight.phase == Phase::Starting {
+        sight.phase_since = board.clock().now();
+    }
+    if matches!(sight.phase, Phase::Starting | Phase::Reconnecting(_)) {
+        sight.phase = Phase::Reconnecting(wait.to_string());
+    }
+}
+
+async fn watch(connection: &ConnectionSettings, started: Instant, report: impl Fn(&LockWait)) -> Infallible {
+    let mut reported = None;
+    loop {
+        sleep(INTERVAL).await;
+        // If the server is unreachable, the work itself reports that.
+        if let Ok(Some(wait)) = check(connection, started).await
+            && reported.as_ref() != Some(&wait)
+        {
+            report(&wait);
+            reported = Some(wait);
+        }
+    }
+}
+
+async fn check(connection: &ConnectionSettings, started: Instant) -> Result<Option<LockWait>, Error> {
+    let session = sql::Session::connect(connection, STATEMENT_TIMEOUT).await?;
+    // The margin covers the query's way to the server.
+    inspect::lock_wait(&session, started.elapsed() + INTERVAL).await
+}
