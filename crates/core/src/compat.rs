@@ -65,6 +65,8 @@ pub mod frame {
 #[deprecated(note = "moved to `walpost_core::delivery::ledger`")]
 pub mod ledger {
     pub use crate::delivery::ledger::*;
+    pub type Ledger = crate::delivery::ledger::Ledger<crate::protocol::lsn::Lsn>;
+    pub type Watermark = crate::delivery::ledger::Watermark<crate::protocol::lsn::Lsn>;
 }
 
 #[deprecated(note = "moved to `walpost_core::protocol::lsn`")]

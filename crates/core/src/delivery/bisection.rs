@@ -12,8 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::dlq::{Cause, DeadLetterId};
-use crate::position::{Identity, Timeline};
-use crate::protocol::lsn::Lsn;
+use crate::position::Identity;
 
 /// See the module's documentation. A session of groups is given them ([`Start::lessons`](crate::wal::session::Start::lessons)) and gives them back
 /// ([`End::lessons`](crate::wal::session::End::lessons)).
@@ -116,22 +115,13 @@ impl Bisection {
         }
     }
 
-    /// Everything before this position is committed.
-    pub(crate) fn forget_before(&mut self, position: Lsn) {
-        self.keep_rows(|row| row.commit_lsn >= position);
-    }
-
-    /// On another timeline the same place in the log can hold another row.
-    pub(crate) fn forget_other_timelines(&mut self, timeline: Timeline) {
-        self.keep_rows(|row| row.timeline == timeline);
-    }
-
     #[cfg(test)]
     pub(crate) fn rows(&self) -> impl Iterator<Item = &Identity> {
         self.failed.iter().chain(self.parts.keys()).chain(self.judged.keys())
     }
 
-    fn keep_rows(&mut self, is_kept: impl Fn(&Identity) -> bool) {
+    /// Forgets every row that `is_kept` rejects.
+    pub(crate) fn keep_rows(&mut self, is_kept: impl Fn(&Identity) -> bool) {
         self.parts.retain(|row, _| is_kept(row));
         self.failed.retain(&is_kept);
         self.judged.retain(|row, _| is_kept(row));

@@ -6,9 +6,14 @@
 //! parked, and so is every row of it that comes after. Where too much lies with the dead letters already, the row is held, and all
 //! that was taken from the log behind it; only letters that go again pass, for they are the way out.
 
+mod admission;
+mod replay;
 mod retry;
 
+pub(crate) use admission::Capacity;
 use retry::{Flow, Verdict};
+#[cfg(test)]
+pub(crate) use {admission::SPAN, replay::REPLAY_SPAN};
 
 use super::bisection::{Bisection, Part};
 use super::dlq_tracker::{Letters, Order, Stance};
@@ -17,16 +22,18 @@ use crate::diagnostics::failure::Failure;
 use crate::dlq::{Cause, Conclusion, DeadLetter, DeadLetterId, Marked, Request};
 use crate::port::{Delivery, Refusal, Ticket};
 use crate::position::Identity;
-use crate::protocol::lsn::Lsn;
 use crate::record::Record;
 use crate::time::Moment;
 use crate::util::backoff::Backoff;
 
 /// See the module's documentation.
 #[derive(Debug)]
-pub(crate) struct Outbound {
-    pub(crate) ledger: Ledger,
+pub(crate) struct Dispatcher<P> {
+    pub(crate) ledger: Ledger<P>,
     pub(crate) letters: Letters,
+    capacity: Capacity,
+    /// An item that exceeds the capacity, and waits for pending records to settle.
+    overflow: Option<Item>,
     flow: Flow,
     backoff: Backoff,
     /// The sink's queue is full; offered again after a report, or at this moment.
@@ -72,11 +79,13 @@ enum Fate {
 /// How long to wait before a full sink is offered a record again, if no report comes.
 const FULL_RETRY: std::time::Duration = std::time::Duration::from_millis(20);
 
-impl Outbound {
-    pub(crate) fn new(ledger: Ledger, letters: Letters, backoff: Backoff) -> Self {
+impl<P: Copy + Ord> Dispatcher<P> {
+    pub(crate) fn new(ledger: Ledger<P>, letters: Letters, backoff: Backoff, capacity: Capacity) -> Self {
         Self {
             ledger,
             letters,
+            capacity,
+            overflow: None,
             flow: Flow::Flowing,
             backoff,
             full_until: None,
@@ -99,9 +108,9 @@ impl Outbound {
         self.lessons = lessons;
     }
 
-    /// The group is committed, and all before this position with it.
-    pub(crate) fn committed(&mut self, position: Lsn) {
-        self.lessons.forget_before(position);
+    /// The Kafka transaction is committed. `is_uncommitted` selects the rows that it did not cover.
+    pub(crate) fn committed(&mut self, is_uncommitted: impl Fn(&Identity) -> bool) {
+        self.lessons.keep_rows(is_uncommitted);
         for (letter, is_ended) in self.letters.committed() {
             self.lessons.forget_letter(letter, is_ended);
         }
@@ -173,6 +182,7 @@ impl Outbound {
         }
         let report = self.ledger.set_aside(ticket);
         debug_assert_eq!(report, Report::Answered, "a dead letter is durable before its ticket settles");
+        self.admit_overflow();
     }
 
     /// Moves on with the time where nothing may be handed over.
@@ -227,6 +237,7 @@ impl Outbound {
                 self.judge(ticket, failure, was_alone, false, now);
             }
         }
+        self.admit_overflow();
     }
 
     /// When something may go that may not go now.

@@ -198,7 +198,12 @@ impl Letters {
     }
 
     /// What to ask of the store now; of rows only where it takes any. How letters ended comes first, so that an inventory counts no end twice.
-    pub(super) fn next_order(&mut self, ledger: &Ledger, takes_rows: bool, now: Moment) -> Option<Order> {
+    pub(super) fn next_order(
+        &mut self,
+        ledger: &Ledger<impl Copy + Ord>,
+        takes_rows: bool,
+        now: Moment,
+    ) -> Option<Order> {
         if self.away_until.is_some_and(|until| now < until) {
             return None;
         }
@@ -223,7 +228,7 @@ impl Letters {
         Order::TakeInventory
     }
 
-    fn is_waiting_for_others(&mut self, ledger: &Ledger) -> bool {
+    fn is_waiting_for_others(&mut self, ledger: &Ledger<impl Copy + Ord>) -> bool {
         let waits = |aside: &&Aside| aside.waits && !self.is_grouping;
         let Some(next) = self.aside.unasked().next().filter(waits) else { return false };
         self.waits_for = ledger.first_undecided(self.waits_for.take(), next.ticket);

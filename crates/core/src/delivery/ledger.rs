@@ -13,15 +13,14 @@ use crate::diagnostics::row_error::RowError;
 use crate::dlq::{DeadLetterId, WalRow};
 use crate::port::Ticket;
 use crate::position::Identity;
-use crate::protocol::lsn::Lsn;
 use crate::record::Record;
 use crate::time::Timestamp;
 
 /// How far everything is settled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Watermark {
+pub struct Watermark<P> {
     /// Everything before it is settled.
-    pub position: Lsn,
+    pub position: P,
     /// When the last transaction before it committed, if one was seen.
     pub commit_time: Option<Timestamp>,
     /// How many rows have been settled before it. It rises only when an outbox moved, not while others write.
@@ -94,7 +93,7 @@ pub enum Report {
 
 /// See the module's documentation.
 #[derive(Debug)]
-pub struct Ledger {
+pub struct Ledger<P> {
     /// The items from the first that is not settled on, in the order of the log. Settled ones wait here for those before them, but for
     /// letters that nothing is behind: however many come and go behind a row that is held, they keep nothing but their numbers.
     entries: VecDeque<Entry>,
@@ -109,8 +108,8 @@ pub struct Ledger {
     /// How many items of the log there have been.
     events: u64,
     /// The ends of transactions that are not wholly settled.
-    boundaries: VecDeque<Boundary>,
-    watermark: Watermark,
+    boundaries: VecDeque<Boundary<P>>,
+    watermark: Watermark<P>,
     owed: Load,
     out: usize,
     waiting: usize,
@@ -152,19 +151,19 @@ enum Place {
 
 /// The end of a transaction.
 #[derive(Debug, Clone, Copy)]
-struct Boundary {
+struct Boundary<P> {
     /// The number of the first ticket after it.
     behind: u64,
     /// How many items of the log come before it.
     events: u64,
-    commit_end: Lsn,
+    commit_end: P,
     commit_time: Timestamp,
 }
 
-impl Ledger {
+impl<P: Copy + Ord> Ledger<P> {
     /// An empty ledger at a settled position. Its first record gets the ticket `first`.
     #[must_use]
-    pub fn new(first: Ticket, position: Lsn, commit_time: Option<Timestamp>) -> Self {
+    pub fn new(first: Ticket, position: P, commit_time: Option<Timestamp>) -> Self {
         Self {
             entries: VecDeque::new(),
             head: first.0,
@@ -210,7 +209,7 @@ impl Ledger {
     }
 
     /// A transaction is complete: once everything issued so far is settled, the watermark may rest at its end.
-    pub fn close_transaction(&mut self, commit_end: Lsn, commit_time: Timestamp) {
+    pub fn close_transaction(&mut self, commit_end: P, commit_time: Timestamp) {
         let behind = self.next_ticket().0;
         let boundary = Boundary { behind, events: self.events, commit_end, commit_time };
         match self.boundaries.back_mut() {
@@ -221,7 +220,7 @@ impl Ledger {
     }
 
     /// The server has read up to here and sent all that was committed. Counts only while nothing is owed.
-    pub fn rest_at(&mut self, wal_end: Lsn) {
+    pub fn rest_at(&mut self, wal_end: P) {
         if self.owed.records == 0 {
             self.watermark.position = self.watermark.position.max(wal_end);
         }
@@ -359,7 +358,7 @@ impl Ledger {
 
     /// How far everything is settled.
     #[must_use]
-    pub fn watermark(&self) -> Watermark {
+    pub fn watermark(&self) -> Watermark<P> {
         self.watermark
     }
 
@@ -502,7 +501,7 @@ impl Ledger {
         }
     }
 
-    fn rest_behind(&mut self, boundary: Boundary) {
+    fn rest_behind(&mut self, boundary: Boundary<P>) {
         self.watermark = Watermark {
             position: self.watermark.position.max(boundary.commit_end),
             commit_time: Some(boundary.commit_time),

@@ -78,7 +78,7 @@ pub struct Feedback {
     /// The slot stays where it is: it may keep rows that the checkpoint takes for settled and that are not.
     is_retracing: bool,
     /// The watermark that is being saved.
-    saving: Option<Watermark>,
+    saving: Option<Watermark<Lsn>>,
     /// When the last checkpoint was asked for.
     asked_at: Moment,
     /// Set after a failed checkpoint.
@@ -130,7 +130,7 @@ impl Feedback {
     }
 
     /// The checkpoint to write now, if one is due.
-    pub fn poll_checkpoint(&mut self, watermark: Watermark, wanted: Urgency, now: Moment) -> Option<Progress> {
+    pub fn poll_checkpoint(&mut self, watermark: Watermark<Lsn>, wanted: Urgency, now: Moment) -> Option<Progress> {
         let due = self.checkpoint_due(watermark, wanted, now)?;
         if now < due {
             return None;
@@ -173,20 +173,20 @@ impl Feedback {
 
     /// When one of the two polls will have something, if nothing happens before.
     #[must_use]
-    pub fn deadline(&self, watermark: Watermark, wanted: Urgency, now: Moment) -> Moment {
+    pub fn deadline(&self, watermark: Watermark<Lsn>, wanted: Urgency, now: Moment) -> Moment {
         let status = self.deadline_of_status(now);
         self.checkpoint_due(watermark, wanted, now).map_or(status, |checkpoint| checkpoint.min(status))
     }
 
     /// How many settled events the store is not known to hold.
     #[must_use]
-    pub fn unsaved(&self, watermark: Watermark) -> u64 {
+    pub fn unsaved(&self, watermark: Watermark<Lsn>) -> u64 {
         watermark.events.saturating_sub(self.checkpointed_events)
     }
 
     /// Whether the store holds the watermark, and nothing is being saved.
     #[must_use]
-    pub fn is_checkpointed(&self, watermark: Watermark) -> bool {
+    pub fn is_checkpointed(&self, watermark: Watermark<Lsn>) -> bool {
         self.saving.is_none() && self.checkpointed >= watermark.position
     }
 
@@ -216,7 +216,7 @@ impl Feedback {
     }
 
     /// When a checkpoint of this watermark is due; `None` while there is nothing new, or one is under way.
-    fn checkpoint_due(&self, watermark: Watermark, wanted: Urgency, now: Moment) -> Option<Moment> {
+    fn checkpoint_due(&self, watermark: Watermark<Lsn>, wanted: Urgency, now: Moment) -> Option<Moment> {
         let has_news = watermark.position > self.checkpointed || wanted == Urgency::InAnyCase;
         if self.saving.is_some() || !has_news {
             return None;
@@ -228,7 +228,7 @@ impl Feedback {
         Some(self.not_before.map_or(wanted_at, |not_before| wanted_at.max(not_before)))
     }
 
-    fn wanted_at(&self, watermark: Watermark, now: Moment) -> Moment {
+    fn wanted_at(&self, watermark: Watermark<Lsn>, now: Moment) -> Moment {
         let events = watermark.events.saturating_sub(self.checkpointed_events);
         if self.is_start_unsaved || events >= self.settings.checkpoint_events {
             now
@@ -268,7 +268,7 @@ mod tests {
         Moment::since_origin(Duration::from_millis(millis))
     }
 
-    fn watermark(position: u64, events: u64) -> Watermark {
+    fn watermark(position: u64, events: u64) -> Watermark<Lsn> {
         Watermark { position: Lsn::new(position), commit_time: None, events }
     }
 

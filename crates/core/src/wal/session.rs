@@ -4,9 +4,12 @@
 //! a late delivery cannot outlive the connection that it came from. It decides and never does: the driver feeds it frames,
 //! deliveries and the time, and performs what [`Session::poll`] says until there is nothing more to do.
 //!
+//! The session follows the WAL: [`Decoder`] turns frames into items, and [`Feedback`] checkpoints and confirms positions.
+//! [`Dispatcher`] delivers the items, and does not depend on their source.
+//!
 //! # Invariants
 //!
-//! Each is a `debug_assert` here or in a part, and a property of the simulation.
+//! The simulation checks all of them. A few, such as the first, are also a `debug_assert`.
 //!
 //! 1. `confirmed ≤ checkpointed ≤ watermark ≤ received`, and each of them only rises.
 //! 2. The watermark rests on a commit's end LSN, or on a keepalive's WAL end while nothing is owed.
@@ -37,21 +40,22 @@ mod status;
 mod tests;
 
 pub use api::{Action, Cause, End, Settings};
-use decoder::Inbound;
+use decoder::Decoder;
 pub use decoder::{Counters, LossyValues, Notice, SessionError};
 pub use divergence::Diverged;
 pub use status::View;
 
 pub use crate::delivery::bisection::Bisection;
-use crate::delivery::dispatcher::Outbound;
+use crate::delivery::dispatcher::{Capacity, Dispatcher};
 use crate::delivery::dlq_tracker::Letters;
-use crate::delivery::ledger::{Item, Ledger, Origin};
+use crate::delivery::ledger::Ledger;
 use crate::delivery::transaction::Group;
 pub use crate::delivery::transaction::TransactionLimits;
 use crate::diagnostics::failure::Failure;
-use crate::dlq::{DeadLetterId, Inventory, Marked, Request};
+use crate::dlq::{DeadLetterId, Inventory, Marked};
 use crate::port::{Delivery, Refusal, Ticket};
 use crate::protocol::frame::Frame;
+use crate::protocol::lsn::Lsn;
 use crate::router::outbox::Outboxes;
 use crate::table::description::Description;
 use crate::time::Moment;
@@ -59,24 +63,15 @@ use crate::util::backoff::Backoff;
 use crate::wal::feedback::Feedback;
 pub use crate::wal::resume::Start;
 
-/// While one partition hangs, others may get ahead by so many times [`Settings::max_records`]. A settled record keeps a
-/// place in the books until those before it are settled, and places are memory too.
-const SPAN: usize = 4;
-
-/// So many places more are there for letters that go again, while a row is held that they are to make way for.
-const LETTER_SPAN: usize = 1000;
-
 /// See the module's documentation.
 #[derive(Debug)]
 pub struct Session {
     settings: Settings,
-    inbound: Inbound,
-    outbound: Outbound,
+    decoder: Decoder,
+    dispatcher: Dispatcher<Lsn>,
     feedback: Feedback,
     /// See [`Settings::grouping`].
     group: Option<Group>,
-    /// A row that does not fit beside what is owed. No frame is taken before it.
-    held: Option<Item>,
     phase: Phase,
     is_source_lost: bool,
     heard_at: Moment,
@@ -106,19 +101,20 @@ impl Session {
         let backoff =
             |part| Backoff::new(settings.retry_initial, settings.retry_ceiling, start.seed.wrapping_add(part));
         let letters = Letters::new(settings.poison.clone(), inventory, backoff(2));
-        let mut outbound = Outbound::new(ledger, letters, backoff(0));
+        let capacity = Capacity { max_records: settings.max_records, max_bytes: settings.max_bytes };
+        let mut dispatcher = Dispatcher::new(ledger, letters, backoff(0), capacity);
         if settings.grouping.is_some() {
             let mut lessons = std::mem::take(&mut start.lessons);
-            lessons.forget_before(start.position);
-            lessons.forget_other_timelines(start.timeline);
-            outbound.commit_in_groups(lessons);
+            lessons.keep_rows(|row| row.commit_lsn >= start.position);
+            // On another timeline, the same LSN can hold another row.
+            lessons.keep_rows(|row| row.timeline == start.timeline);
+            dispatcher.commit_in_groups(lessons);
         }
         let mut session = Self {
-            inbound: Inbound::new(outboxes, settings.poison.on_bad_row, &start),
-            outbound,
+            decoder: Decoder::new(outboxes, settings.poison.on_bad_row, &start),
+            dispatcher,
             feedback: Feedback::new(settings.feedback.clone(), &start, now),
             group: settings.grouping.clone().map(Group::new),
-            held: None,
             phase: Phase::Running,
             is_source_lost: false,
             heard_at: now,
@@ -136,7 +132,7 @@ impl Session {
     /// Whether the next frame may be given to [`receive`](Self::receive). While not, leave it where it is.
     #[must_use]
     pub fn wants_frames(&self) -> bool {
-        self.goes_on() && self.has_room() && !self.inbound.is_awaiting_description()
+        self.goes_on() && self.dispatcher.has_room() && !self.decoder.is_awaiting_description()
     }
 
     /// Takes in the next frame of the stream. One that cannot be applied ends the session; see [`Cause::Broken`].
@@ -146,19 +142,19 @@ impl Session {
         }
         self.heard(now);
         let applied = match frame {
-            Frame::XLogData(data) => self.inbound.apply(data, &mut self.outbound.ledger).map(|item| {
+            Frame::XLogData(data) => self.decoder.apply(data, &mut self.dispatcher.ledger).map(|item| {
                 if let Some(item) = item {
-                    self.admit_or_hold(item);
+                    self.dispatcher.admit(item);
                 }
             }),
             Frame::Keepalive(keepalive) => {
                 if keepalive.reply_requested {
                     self.feedback.reply_requested();
                 }
-                self.inbound.on_keepalive(keepalive, &mut self.outbound.ledger)
+                self.decoder.on_keepalive(keepalive, &mut self.dispatcher.ledger)
             }
         };
-        if !self.inbound.is_retracing() {
+        if !self.decoder.is_retracing() {
             self.feedback.retraced();
         }
         match applied {
@@ -171,17 +167,17 @@ impl Session {
 
     /// The sink did not accept a record that [`Action::Publish`] offered.
     pub fn refused(&mut self, ticket: Ticket, refusal: Refusal, now: Moment) {
-        let was_offered = self.outbound.ledger.is_out(ticket);
+        let was_offered = self.dispatcher.ledger.is_out(ticket);
         let failure = match &refusal {
             Refusal::Full => None,
             Refusal::Failed(failure) => Some(failure.clone()),
         };
-        self.outbound.refused(ticket, refusal, now);
+        self.dispatcher.refused(ticket, refusal, now);
         self.end_on_verdict(now);
         let Some(group) = self.group.as_mut().filter(|_| was_offered) else { return };
         group.take_back();
         // A sink that has to be made anew has lost what it had of the group.
-        if let Some(failure) = failure.filter(|_| self.outbound.is_giving_back()) {
+        if let Some(failure) = failure.filter(|_| self.dispatcher.is_giving_back()) {
             self.lose_group(failure, now);
         }
     }
@@ -190,7 +186,7 @@ impl Session {
     pub fn letter_refused(&mut self, refusal: Refusal, now: Moment) {
         let Some(group) = &mut self.group else { return };
         group.take_back();
-        self.outbound.letter_waits(now);
+        self.dispatcher.letter_waits(now);
         if let Refusal::Failed(failure) = refusal {
             self.lose_group(failure, now);
         }
@@ -199,13 +195,12 @@ impl Session {
     /// The sink reported on a record.
     pub fn settle(&mut self, delivery: Delivery, now: Moment) {
         let failed = self.failed_in_group(&delivery);
-        self.outbound.settle(delivery, now);
+        self.dispatcher.settle(delivery, now);
         self.end_on_verdict(now);
         if let Some((identity, failure)) = failed {
             self.abort(identity, failure, now);
         }
         self.give_up_lost_group(now);
-        self.admit_held();
         self.check();
     }
 
@@ -213,18 +208,19 @@ impl Session {
     /// awaited changes nothing.
     pub fn described(&mut self, relation: u32, description: &Description) {
         // A shape that was told after the question is asked about by itself.
-        if self.outbound.letters.is_awaiting(relation) {
-            return self.route_letters(relation, description);
+        if self.dispatcher.letters.is_awaiting(relation) {
+            let decoder = &mut self.decoder;
+            return self.dispatcher.route_replays(relation, |letter| decoder.route_anew(letter, description));
         }
-        self.inbound.described(relation, description);
+        self.decoder.described(relation, description);
         self.apply_deferred();
     }
 
     /// Applies the insert that waited for its table's description. A session that is ending leaves it to the next.
     fn apply_deferred(&mut self) {
-        let Some(frame) = self.inbound.take_deferred().filter(|_| self.goes_on()) else { return };
-        match self.inbound.apply(&frame, &mut self.outbound.ledger) {
-            Ok(Some(item)) => self.admit_or_hold(item),
+        let Some(frame) = self.decoder.take_deferred().filter(|_| self.goes_on()) else { return };
+        match self.decoder.apply(&frame, &mut self.dispatcher.ledger) {
+            Ok(Some(item)) => self.dispatcher.admit(item),
             Ok(None) => {}
             Err(error) => self.end(Cause::Broken(error), self.polled_at),
         }
@@ -232,30 +228,29 @@ impl Session {
 
     /// Returns the values that records did not preserve since the last call.
     pub fn take_lossy_values(&mut self) -> LossyValues {
-        self.inbound.take_lossy_values()
+        self.decoder.take_lossy_values()
     }
 
     /// A row that [`Action::SetAside`] told of is durable; `is_new` unless a letter of it lay there already.
     pub fn set_aside(&mut self, ticket: Ticket, is_new: bool) {
-        self.outbound.row_set_aside(ticket, is_new);
-        self.admit_held();
+        self.dispatcher.row_set_aside(ticket, is_new);
         self.check();
     }
 
     /// The end that [`Action::Conclude`] told of is durable.
     pub fn concluded(&mut self, letter: DeadLetterId) {
-        self.outbound.letters.concluded(letter);
+        self.dispatcher.letters.concluded(letter);
     }
 
     /// The answer to [`Action::TakeInventory`].
     pub fn inventoried(&mut self, inventory: Inventory) {
-        let next_ticket = self.outbound.ledger.next_ticket();
-        self.outbound.letters.inventoried(inventory, next_ticket);
+        let next_ticket = self.dispatcher.ledger.next_ticket();
+        self.dispatcher.letters.inventoried(inventory, next_ticket);
     }
 
     /// The store of the letters has failed. What it was asked for and has not answered is asked for again, after a while.
     pub fn letters_failed(&mut self, reason: &str, now: Moment) {
-        self.outbound.letters.store_failed(reason, now);
+        self.dispatcher.letters.store_failed(reason, now);
     }
 
     /// Whether records, letters and position are committed as one: [`Action::SetAside`] and [`Action::Conclude`] go to the sink then.
@@ -267,26 +262,20 @@ impl Session {
     /// Whether letters may lie there that an operator has marked, and none of them is under way.
     #[must_use]
     pub fn wants_marked(&self) -> bool {
-        matches!(self.phase, Phase::Running) && self.outbound.letters.wants_marked()
+        matches!(self.phase, Phase::Running) && self.dispatcher.letters.wants_marked()
     }
 
     /// Letters that an operator marked, in order, of each key those that come next. They come on top of what may be owed, and a session
     /// that ends forgets them: they are still marked.
     pub fn replay(&mut self, marked: Vec<Marked>) {
-        if !matches!(self.phase, Phase::Running) {
-            return;
+        if matches!(self.phase, Phase::Running) {
+            self.dispatcher.replay(marked, self.polled_at);
         }
-        self.outbound.letters.look_anew(marked.iter().map(|marked| marked.id).min());
-        let has_places = self.outbound.ledger.span() < self.max_span().saturating_add(LETTER_SPAN);
-        for marked in marked.into_iter().filter(|marked| has_places || marked.request == Request::Drop) {
-            self.outbound.on_marked(marked);
-        }
-        self.outbound.letters.see_what_leaves(self.polled_at);
     }
 
     /// The outcome of [`Action::ResetSink`].
     pub fn sink_reset(&mut self, outcome: Result<(), Failure>, now: Moment) {
-        self.outbound.sink_reset(outcome, now);
+        self.dispatcher.sink_reset(outcome, now);
         self.end_on_verdict(now);
     }
 
@@ -307,7 +296,8 @@ impl Session {
             Ok(()) => {
                 self.feedback.checkpointed();
                 self.group.iter_mut().for_each(Group::committed);
-                self.outbound.committed(self.feedback.checkpointed_position());
+                let position = self.feedback.checkpointed_position();
+                self.dispatcher.committed(|row| row.commit_lsn >= position);
             }
             Err(failure) => {
                 self.feedback.checkpoint_failed(now);
@@ -337,22 +327,26 @@ impl Session {
         self.watch_silence(now);
         let age = self.group.as_mut().and_then(|group| group.take_age(now));
         let age = age.map(|(age, timeout)| Notice::GroupOld(age, timeout));
-        if let Some(notice) = age.or_else(|| self.inbound.take_notice()) {
+        if let Some(notice) = age.or_else(|| self.decoder.take_notice()) {
             return Some(Action::Notice(notice));
         }
         if !self.is_out_of_time(now) {
             if self.takes_question() {
-                return self.inbound.undescribed().map(|(relation, table)| Action::Describe(relation, table));
+                return self.decoder.undescribed().map(|(relation, table)| Action::Describe(relation, table));
             }
             if self.takes_question_of_letters() {
-                return self.outbound.letters.undescribed().map(|(relation, table)| Action::Describe(relation, table));
+                return self
+                    .dispatcher
+                    .letters
+                    .undescribed()
+                    .map(|(relation, table)| Action::Describe(relation, table));
             }
             // The reset of a sink that has lost a group is for the next session.
-            if self.group.is_none() && self.outbound.take_reset(now) {
+            if self.group.is_none() && self.dispatcher.take_reset(now) {
                 return Some(Action::ResetSink);
             }
             if let Some(ticket) = self.next_publication(now) {
-                return self.outbound.record(ticket).map(|record| Action::Publish(ticket, record));
+                return self.dispatcher.record(ticket).map(|record| Action::Publish(ticket, record));
             }
             if let Some(order) = self.next_order(now) {
                 return self.order(order, now);
@@ -372,7 +366,7 @@ impl Session {
     /// When to poll again if no input comes before.
     #[must_use]
     pub fn deadline(&self, now: Moment) -> Moment {
-        let watermark = self.outbound.ledger.watermark();
+        let watermark = self.dispatcher.ledger.watermark();
         let feedback = match self.wanted_progress(now) {
             Some(wanted) => self.feedback.deadline(watermark, wanted, now),
             None => self.feedback.deadline_of_status(now),
@@ -385,11 +379,11 @@ impl Session {
         };
         // However long the waits that are configured: a driver that is later than this was not waiting but asleep.
         let awake = self.polled_at.after(self.settings.silence_timeout / 2);
-        self.outbound.deadline(now).into_iter().chain(of_group).chain([feedback, phase]).fold(awake, Moment::min)
+        self.dispatcher.deadline(now).into_iter().chain(of_group).chain([feedback, phase]).fold(awake, Moment::min)
     }
 
     fn has_reached_its_stop(&self) -> bool {
-        self.settings.stop_at.is_some_and(|position| self.received() >= position) && !self.inbound.is_in_transaction()
+        self.settings.stop_at.is_some_and(|position| self.received() >= position) && !self.decoder.is_in_transaction()
     }
 
     /// Whether frames are still to be taken, now or after what they wait for.
@@ -398,69 +392,20 @@ impl Session {
             Phase::Running => true,
             // A stop waits for the end of the transaction that is open, so that a restart repeats none of it; and until its position can be confirmed.
             Phase::Ending { cause: Cause::Stopped, .. } => {
-                !self.is_source_lost && (self.inbound.is_in_transaction() || self.inbound.is_retracing())
+                !self.is_source_lost && (self.decoder.is_in_transaction() || self.decoder.is_retracing())
             }
             Phase::Ending { .. } | Phase::Ended => false,
         }
     }
 
-    fn has_room(&self) -> bool {
-        let has_places = self.outbound.ledger.span() < self.max_span();
-        self.held.is_none() && self.owed().records < self.settings.max_records && has_places
-    }
-
-    fn max_span(&self) -> usize {
-        self.settings.max_records.saturating_mul(SPAN)
-    }
-
-    fn admit_or_hold(&mut self, item: Item) {
-        debug_assert!(self.held.is_none(), "no frame is taken while a row is held");
-        if self.fits(&item) {
-            self.outbound.ledger.issue(item);
-        } else {
-            self.held = Some(item);
-        }
-    }
-
-    fn admit_held(&mut self) {
-        if let Some(item) = self.held.take() {
-            self.admit_or_hold(item);
-        }
-    }
-
-    /// A row larger than the whole budget is admitted when nothing else is owed.
-    fn fits(&self, item: &Item) -> bool {
-        let owed = self.owed();
-        owed.records == 0
-            || (owed.records < self.settings.max_records
-                && owed.bytes.saturating_add(item.weight()) <= self.settings.max_bytes)
-    }
-
     /// Whether a description has to be asked for. One question at a time: no answer may be taken for another's.
     fn takes_question(&mut self) -> bool {
-        self.goes_on() && !self.outbound.letters.is_asking() && self.inbound.take_question()
+        self.goes_on() && !self.dispatcher.letters.is_asking() && self.decoder.take_question()
     }
 
     fn takes_question_of_letters(&mut self) -> bool {
-        let is_free = matches!(self.phase, Phase::Running) && !self.inbound.is_awaiting_description();
-        is_free && self.outbound.letters.take_question()
-    }
-
-    /// Letters get a record as the configuration is today, or lie there still.
-    fn route_letters(&mut self, relation: u32, description: &Description) {
-        for Marked { id, letter, .. } in self.outbound.letters.take_described(relation) {
-            // One of its key in front of it may just have come back.
-            if !self.outbound.letters.is_going(id) {
-                continue;
-            }
-            match self.inbound.route_anew(&letter, description) {
-                Ok(record) => {
-                    let origin = Origin::Letter(id);
-                    self.outbound.ledger.issue(Item { identity: letter.identity, made: Ok(record), origin });
-                }
-                Err(fault) => self.outbound.give_back(id, fault.reason),
-            }
-        }
+        let is_free = matches!(self.phase, Phase::Running) && !self.decoder.is_awaiting_description();
+        is_free && self.dispatcher.letters.take_question()
     }
 
     fn check(&self) {

@@ -8,7 +8,7 @@
 //! Where records and position are committed as one group, a failed report takes the group with it and so the session. Then a row is judged
 //! over several sessions, which hand on what they learned.
 
-use super::{Held, Outbound, Part};
+use super::{Dispatcher, Held, Part};
 use crate::delivery::ledger::{Item, Origin};
 use crate::diagnostics::failure::{Class, Failure};
 use crate::dlq::{Cause, DeadLetterId, OnBadRow, OnClosedRoute};
@@ -47,7 +47,7 @@ pub(crate) struct Verdict {
     pub(crate) failure: Failure,
 }
 
-impl Outbound {
+impl<P: Copy + Ord> Dispatcher<P> {
     /// Whether the sink has to be reset now. Says so once.
     pub(crate) fn take_reset(&mut self, now: Moment) -> bool {
         self.turn(now);

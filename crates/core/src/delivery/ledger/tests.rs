@@ -1,5 +1,6 @@
 //! The books, entry by entry and against a simple model.
 
+use crate::protocol::lsn::Lsn;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -28,18 +29,18 @@ fn letter() -> Item {
 }
 
 /// Hands the next one over.
-fn publish_next(ledger: &mut Ledger) -> Option<Ticket> {
+fn publish_next(ledger: &mut Ledger<Lsn>) -> Option<Ticket> {
     let ticket = ledger.next_waiting()?;
     ledger.hand_over(ticket);
     Some(ticket)
 }
 
-fn ledger() -> Ledger {
+fn ledger() -> Ledger<Lsn> {
     Ledger::new(Ticket(7), Lsn::new(100), None)
 }
 
 /// Hands everything over that waits.
-fn publish_all(ledger: &mut Ledger) -> Vec<u64> {
+fn publish_all(ledger: &mut Ledger<Lsn>) -> Vec<u64> {
     std::iter::from_fn(|| publish_next(ledger)).map(|ticket| ticket.0).collect()
 }
 
@@ -115,7 +116,7 @@ fn a_record_that_is_out_stays_out_when_one_before_it_leaves_again() {
 #[test]
 fn it_is_between_transactions_where_one_ends_and_at_rest_once_all_of_it_is_settled() {
     let mut ledger = ledger();
-    let stands = |ledger: &Ledger| (ledger.is_between_transactions(), ledger.is_at_rest());
+    let stands = |ledger: &Ledger<Lsn>| (ledger.is_between_transactions(), ledger.is_at_rest());
     assert_eq!(stands(&ledger), (true, true));
     for end in [120, 130] {
         ledger.issue(record(0, 0));

@@ -17,11 +17,11 @@ impl Session {
     /// The next record to hand over, if one may go now.
     pub(super) fn next_publication(&mut self, now: Moment) -> Option<Ticket> {
         if !self.may_hand_over(now) {
-            self.outbound.pass(now);
+            self.dispatcher.pass(now);
             return None;
         }
-        let ticket = self.outbound.next_publication(now)?;
-        if let (Some(group), Some(record)) = (&mut self.group, self.outbound.record(ticket)) {
+        let ticket = self.dispatcher.next_publication(now)?;
+        if let (Some(group), Some(record)) = (&mut self.group, self.dispatcher.record(ticket)) {
             group.add(record.weight(), now);
         }
         Some(ticket)
@@ -35,13 +35,13 @@ impl Session {
             Some(group) if group.is_broken() || self.feedback.is_saving() => return None,
             Some(_) => self.takes_more(),
         };
-        self.outbound.next_order(takes_rows, now)
+        self.dispatcher.next_order(takes_rows, now)
     }
 
     pub(super) fn order(&mut self, order: Order, now: Moment) -> Option<Action<'_>> {
         let (action, weight) = match order {
             Order::SetAside(ticket, cause) => {
-                let letter = Box::new(self.outbound.letter(ticket, cause)?);
+                let letter = Box::new(self.dispatcher.letter(ticket, cause)?);
                 let weight = letter.weight();
                 (Action::SetAside(ticket, letter), weight)
             }
@@ -55,7 +55,7 @@ impl Session {
     /// Whether records may be added to the group, where there are groups.
     fn may_hand_over(&self, now: Moment) -> bool {
         let Some(group) = &self.group else { return true };
-        let is_closed = group.is_full(now, self.inbound.delay()) && self.outbound.ledger.is_between_transactions();
+        let is_closed = group.is_full(now, self.decoder.delay()) && self.dispatcher.ledger.is_between_transactions();
         self.takes_more() && !is_closed && !group.is_broken() && !self.feedback.is_saving()
     }
 
@@ -68,7 +68,7 @@ impl Session {
     /// What is to be made durable now, if anything is.
     pub(super) fn poll_progress(&mut self, now: Moment) -> Option<Progress> {
         let wanted = self.wanted_progress(now)?;
-        self.feedback.poll_checkpoint(self.outbound.ledger.watermark(), wanted, now)
+        self.feedback.poll_checkpoint(self.dispatcher.ledger.watermark(), wanted, now)
     }
 
     /// How soon progress is wanted durable; `None` while it cannot be: a group is committed as a whole, once the sink has all of it and no more is
@@ -79,7 +79,7 @@ impl Session {
         if !self.can_commit(group) || self.is_out_of_time(now) {
             return None;
         }
-        let grows = self.outbound.has_more() && self.may_hand_over(now);
+        let grows = self.dispatcher.has_more() && self.may_hand_over(now);
         match group.is_empty() {
             true => Some(in_time),
             false => (!grows).then_some(Urgency::InAnyCase),
@@ -87,15 +87,16 @@ impl Session {
     }
 
     pub(super) fn can_commit(&self, group: &Group) -> bool {
-        !group.is_broken() && self.outbound.ledger.is_at_rest() && !self.outbound.letters.has_ends()
+        !group.is_broken() && self.dispatcher.ledger.is_at_rest() && !self.dispatcher.letters.has_ends()
     }
 
     /// Gives a group up that is held up in the midst of a transaction for too long. The next session begins that one anew, and what of it was
     /// there already keeps nobody waiting until then.
     pub(super) fn watch_hold(&mut self, now: Moment) {
-        let Self { group: Some(group), outbound, feedback, .. } = self else { return };
+        let Self { group: Some(group), dispatcher, feedback, .. } = self else { return };
         let is_open = !group.is_empty() && !feedback.is_saving();
-        let Some(trouble) = outbound.hold_up().filter(|_| is_open && !outbound.ledger.is_between_transactions()) else {
+        let Some(trouble) = dispatcher.hold_up().filter(|_| is_open && !dispatcher.ledger.is_between_transactions())
+        else {
             return group.go_on();
         };
         group.hold(now);
@@ -107,8 +108,8 @@ impl Session {
 
     /// The row and the failure of a delivery that takes its group with it.
     pub(super) fn failed_in_group(&self, delivery: &Delivery) -> Option<(Option<Identity>, Failure)> {
-        self.group.as_ref().filter(|_| self.outbound.ledger.is_out(delivery.ticket))?;
+        self.group.as_ref().filter(|_| self.dispatcher.ledger.is_out(delivery.ticket))?;
         let failure = delivery.outcome.as_ref().err()?.clone();
-        Some((self.outbound.record(delivery.ticket).map(|record| record.identity), failure))
+        Some((self.dispatcher.record(delivery.ticket).map(|record| record.identity), failure))
     }
 }

@@ -165,7 +165,7 @@ pub struct Counters {
 
 /// See the module's documentation.
 #[derive(Debug)]
-pub(super) struct Inbound {
+pub(super) struct Decoder {
     catalog: Catalog,
     timeline: Timeline,
     start: Lsn,
@@ -210,7 +210,7 @@ struct Transaction {
     has_said_updated: bool,
 }
 
-impl Inbound {
+impl Decoder {
     pub(super) fn new(outboxes: Outboxes, on_bad_row: OnBadRow, start: &Start) -> Self {
         Self {
             catalog: Catalog::new(outboxes).with_relations(start.relations.clone()),
@@ -237,7 +237,7 @@ impl Inbound {
     }
 
     /// Takes in one message. A row that is to be published comes back, with its record or with what is wrong with it.
-    pub(super) fn apply(&mut self, frame: &XLogData, ledger: &mut Ledger) -> Result<Option<Item>, SessionError> {
+    pub(super) fn apply(&mut self, frame: &XLogData, ledger: &mut Ledger<Lsn>) -> Result<Option<Item>, SessionError> {
         // By reference: a message is several hundred bytes, and moving it costs more than reading it.
         match &Message::parse(&frame.data) {
             Ok(Message::Insert(insert)) => return self.on_insert(insert, frame),
@@ -261,7 +261,7 @@ impl Inbound {
     }
 
     /// While a transaction is open the server's WAL end says nothing about what was sent of it.
-    pub(super) fn on_keepalive(&mut self, keepalive: &Keepalive, ledger: &mut Ledger) -> Result<(), SessionError> {
+    pub(super) fn on_keepalive(&mut self, keepalive: &Keepalive, ledger: &mut Ledger<Lsn>) -> Result<(), SessionError> {
         if self.open.is_none() {
             self.reach(keepalive.wal_end)?;
             self.received = self.received.max(keepalive.wal_end);
@@ -373,7 +373,7 @@ impl Inbound {
     }
 
     /// The rows behind the watermark that are settled, by this session or by those before it.
-    pub(super) fn settled_ahead(&self, ledger: &Ledger) -> Arc<[Identity]> {
+    pub(super) fn settled_ahead(&self, ledger: &Ledger<Lsn>) -> Arc<[Identity]> {
         let watermark = ledger.watermark().position;
         let is_ahead = |row: &Identity| row.commit_lsn >= watermark && row.timeline == self.timeline;
         let known = self.settled_ahead.iter().copied();
@@ -410,7 +410,7 @@ impl Inbound {
         Ok(())
     }
 
-    fn on_commit(&mut self, commit: Commit, ledger: &mut Ledger) -> Result<(), ProtocolError> {
+    fn on_commit(&mut self, commit: Commit, ledger: &mut Ledger<Lsn>) -> Result<(), ProtocolError> {
         let Some(open) = &self.open else {
             return Err(ProtocolError::CommitOutside(commit.commit_lsn));
         };

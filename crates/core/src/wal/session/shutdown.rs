@@ -27,7 +27,7 @@ impl Session {
         };
         self.phase = Phase::Ending { cause, deadline };
         // No more letters are looked for.
-        self.outbound.letters.wait_no_longer();
+        self.dispatcher.letters.wait_no_longer();
     }
 
     /// Gives the group up. Nothing is awaited: whatever the sink still does belongs to what is given up.
@@ -51,14 +51,14 @@ impl Session {
 
     /// Gives up a group that is lost once no report is awaited any more.
     pub(super) fn give_up_lost_group(&mut self, now: Moment) {
-        let lost = self.group.as_ref().and_then(Group::lost).filter(|_| self.outbound.ledger.out() == 0);
+        let lost = self.group.as_ref().and_then(Group::lost).filter(|_| self.dispatcher.ledger.out() == 0);
         if let Some(failure) = lost.cloned() {
             self.abort(None, failure, now);
         }
     }
 
     pub(super) fn end_on_verdict(&mut self, now: Moment) {
-        let Some(verdict) = self.outbound.verdict() else { return };
+        let Some(verdict) = self.dispatcher.verdict() else { return };
         debug_assert!(verdict.identity.is_some(), "whatever fails is a row's");
         if let Some(identity) = verdict.identity {
             self.end(Cause::Undeliverable(identity, verdict.failure.clone()), now);
@@ -114,13 +114,16 @@ impl Session {
             Phase::Running => false,
             Phase::Ending { .. } if self.is_out_of_time(now) => true,
             Phase::Ending { cause: Cause::Undeliverable(..), .. } => {
-                self.outbound.ledger.out() == 0 && self.outbound.letters.is_quiet()
+                self.dispatcher.ledger.out() == 0 && self.dispatcher.letters.is_quiet()
             }
             Phase::Ending { cause, .. } if self.group.is_some() && *cause != Cause::Stopped => {
-                self.outbound.ledger.out() == 0
+                self.dispatcher.ledger.out() == 0
             }
             Phase::Ending { .. } => {
-                self.owed().records == 0 && self.held.is_none() && !self.goes_on() && self.are_letters_done()
+                self.owed().records == 0
+                    && self.dispatcher.overflow().is_none()
+                    && !self.goes_on()
+                    && self.are_letters_done()
             }
             Phase::Ended => true,
         }
@@ -128,12 +131,12 @@ impl Session {
 
     /// Whether what went again has arrived, and the store knows.
     fn are_letters_done(&self) -> bool {
-        self.outbound.ledger.letters() == 0 && self.outbound.letters.is_quiet()
+        self.dispatcher.ledger.letters() == 0 && self.dispatcher.letters.is_quiet()
     }
 
     pub(super) fn poll_end(&mut self, now: Moment) -> Option<End> {
         let Phase::Ending { cause, deadline } = &self.phase else { return None };
-        let watermark = self.outbound.ledger.watermark();
+        let watermark = self.dispatcher.ledger.watermark();
         // The next session of this process takes up from memory, and need not wait for a store that may be gone as well.
         let goes_on = match &self.group {
             None => matches!(cause, Cause::SourceLost | Cause::Silent),
@@ -154,14 +157,14 @@ impl Session {
             first_owed: if self.group.is_some() { None } else { self.first_owed() },
             settled_ahead: match &self.group {
                 Some(_) => Arc::default(),
-                None => self.inbound.settled_ahead(&self.outbound.ledger),
+                None => self.decoder.settled_ahead(&self.dispatcher.ledger),
             },
-            lessons: Box::new(self.outbound.lessons_for_the_next()),
-            next_ticket: self.outbound.ledger.next_ticket(),
-            unsettled: self.owed().records + usize::from(self.held.is_some()),
+            lessons: Box::new(self.dispatcher.lessons_for_the_next()),
+            next_ticket: self.dispatcher.ledger.next_ticket(),
+            unsettled: self.owed().records + usize::from(self.dispatcher.overflow().is_some()),
             unsaved: self.feedback.unsaved(watermark),
-            out: self.outbound.ledger.out(),
-            needs_reset: self.outbound.needs_reset()
+            out: self.dispatcher.ledger.out(),
+            needs_reset: self.dispatcher.needs_reset()
                 || self.group.as_ref().is_some_and(|group| !group.is_empty() || group.is_broken())
                 || (self.group.is_some() && self.feedback.is_saving()),
         })
@@ -169,7 +172,7 @@ impl Session {
 
     /// The first event in the order of the log that is not settled, as far as it is known.
     fn first_owed(&self) -> Option<Identity> {
-        let held = self.held.as_ref().map(|item| item.identity);
-        self.outbound.ledger.first_owed().or(held).or_else(|| self.inbound.next_identity())
+        let held = self.dispatcher.overflow().map(|item| item.identity);
+        self.dispatcher.ledger.first_owed().or(held).or_else(|| self.decoder.next_identity())
     }
 }

@@ -47,7 +47,7 @@ impl Session {
     /// How it stands.
     #[must_use]
     pub fn view(&self) -> View {
-        let ledger = &self.outbound.ledger;
+        let ledger = &self.dispatcher.ledger;
         View {
             received: self.received(),
             watermark: self.watermark(),
@@ -55,12 +55,12 @@ impl Session {
             confirmed: self.confirmed(),
             owed: self.owed(),
             out: ledger.out(),
-            oldest_unsettled: ledger.oldest_commit_time().or_else(|| self.inbound.open_commit_time()),
+            oldest_unsettled: ledger.oldest_commit_time().or_else(|| self.decoder.open_commit_time()),
             last_settled: ledger.watermark().commit_time,
             counters: self.counters(),
             wants_frames: self.wants_frames(),
-            awaits_description: self.inbound.is_awaiting_description(),
-            awaits_letters: self.outbound.letters.is_awaiting_store(),
+            awaits_description: self.decoder.is_awaiting_description(),
+            awaits_letters: self.dispatcher.letters.is_awaiting_store(),
             heard_at: self.heard_at,
             is_stopping: matches!(self.phase, Phase::Ending { cause: Cause::Stopped, .. }),
             trouble: self.trouble().cloned(),
@@ -70,7 +70,7 @@ impl Session {
     /// Everything before it is settled.
     #[must_use]
     pub fn watermark(&self) -> Lsn {
-        self.outbound.ledger.watermark().position
+        self.dispatcher.ledger.watermark().position
     }
 
     /// The watermark that the checkpoint store holds.
@@ -88,50 +88,50 @@ impl Session {
     /// The end of what was taken in.
     #[must_use]
     pub fn received(&self) -> Lsn {
-        self.inbound.received()
+        self.decoder.received()
     }
 
     /// The commit of the transaction of which a part was taken in, if there is one.
     #[must_use]
     pub fn open_commit(&self) -> Option<Lsn> {
-        self.inbound.open_commit()
+        self.decoder.open_commit()
     }
 
     /// What was taken from the log and is not settled.
     #[must_use]
     pub fn owed(&self) -> Load {
-        self.outbound.ledger.owed()
+        self.dispatcher.ledger.owed()
     }
 
     /// What was counted so far.
     #[must_use]
     pub fn counters(&self) -> Counters {
-        let Counts { set_aside, parked, replayed, returned, given_up } = self.outbound.letters.counts;
-        let stale_reports = self.outbound.stale_reports;
-        Counters { stale_reports, set_aside, parked, replayed, returned, given_up, ..self.inbound.counters() }
+        let Counts { set_aside, parked, replayed, returned, given_up } = self.dispatcher.letters.counts;
+        let stale_reports = self.dispatcher.stale_reports;
+        Counters { stale_reports, set_aside, parked, replayed, returned, given_up, ..self.decoder.counters() }
     }
 
     /// How many keys have letters that are neither sent nor dropped, as far as it is known.
     #[must_use]
     pub fn parked_keys(&self) -> usize {
-        self.outbound.letters.parked_keys()
+        self.dispatcher.letters.parked_keys()
     }
 
     /// How many letters are neither sent nor dropped, as far as it is known.
     #[must_use]
     pub fn open_letters(&self) -> u64 {
-        self.outbound.letters.open()
+        self.dispatcher.letters.open()
     }
 
     /// Why records are held, if they are.
     #[must_use]
     pub fn trouble(&self) -> Option<&Failure> {
-        self.outbound.trouble()
+        self.dispatcher.trouble()
     }
 
     /// What it took from the log, by outbox and topic.
     #[must_use]
     pub fn traffic(&self) -> &Traffic {
-        self.inbound.traffic()
+        self.decoder.traffic()
     }
 }

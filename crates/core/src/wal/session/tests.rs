@@ -10,6 +10,7 @@ mod progress;
 mod protocol;
 mod retrace;
 
+use crate::dlq::Request;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -427,7 +427,7 @@ impl World {
                     let begun = record.identity.commit_lsn;
                     if let Err(refusal) = outcome {
                         self.session.refused(ticket, refusal, self.now);
-                    } else if !self.session.outbound.ledger.is_letter(ticket) {
+                    } else if !self.session.dispatcher.ledger.is_letter(ticket) {
                         self.begun.insert(begun);
                     }
                 }
@@ -540,21 +540,21 @@ impl World {
     /// What the session knows of the letters is exact: what lies there, and what is on its way.
     fn check_counts(&self) {
         let inventory = self.letters.inventory();
-        let on_their_way = self.session.outbound.ledger.aside().count();
+        let on_their_way = self.session.dispatcher.ledger.aside().count();
         assert_eq!(self.session.open_letters(), inventory.letters + on_their_way as u64, "letters");
         if on_their_way == 0 {
             assert_eq!(self.session.parked_keys(), inventory.parked.len(), "parked keys");
-            let [_, roots, parked_bytes] = self.session.outbound.letters.counted();
+            let [_, roots, parked_bytes] = self.session.dispatcher.letters.counted();
             assert_eq!((roots, parked_bytes), (inventory.roots, inventory.parked_bytes), "roots and parked bytes");
         }
     }
 
     /// What is held up keeps no transaction open: between two of the source it is committed at once, and within one it is given up after a grace.
     fn check_hold(&mut self) {
-        let outbound = &self.session.outbound;
-        let is_held_up = outbound.hold_up().is_some() && self.broker.is_open() && self.committing.is_none();
-        let Some(held) = outbound.ledger.first_waiting().filter(|_| is_held_up) else {
-            self.tally.held_between += u64::from(outbound.hold_up().is_some());
+        let dispatcher = &self.session.dispatcher;
+        let is_held_up = dispatcher.hold_up().is_some() && self.broker.is_open() && self.committing.is_none();
+        let Some(held) = dispatcher.ledger.first_waiting().filter(|_| is_held_up) else {
+            self.tally.held_between += u64::from(dispatcher.hold_up().is_some());
             return self.held_since = None;
         };
         let Broker { out, reports, .. } = &self.broker;
@@ -564,9 +564,9 @@ impl World {
             let grace = Duration::from_secs(5).min(timeout / 4);
             assert!(self.now.since(since) < grace, "a transaction is held open");
         } else {
-            let waits_for_room = outbound.letters.has_ends() || outbound.ledger.aside().next().is_some();
+            let waits_for_room = dispatcher.letters.has_ends() || dispatcher.ledger.aside().next().is_some();
             let is_moving =
-                !out.is_empty() || !reports.is_empty() || outbound.ledger.has_waiting_letters() || waits_for_room;
+                !out.is_empty() || !reports.is_empty() || dispatcher.ledger.has_waiting_letters() || waits_for_room;
             assert!(is_moving, "a transaction is held open while nothing of the one that is held is in it");
             self.held_since = None;
         }
@@ -611,7 +611,7 @@ impl World {
 
     /// A route that is closed is waited for, unless its rows are to be set aside.
     fn blame(&mut self, report: &Delivery, was_alone: bool) {
-        let ledger = &self.session.outbound.ledger;
+        let ledger = &self.session.dispatcher.ledger;
         let item = ledger.item(report.ticket).filter(|_| ledger.is_out(report.ticket));
         let (Some(item), Err(failure)) = (item, &report.outcome) else { return };
         let is_waited_for = self.settings.poison.on_closed_route == OnClosedRoute::Hold;
@@ -622,7 +622,7 @@ impl World {
             _ => return,
         };
         let patience = self.settings.retry_ceiling.max(self.settings.retry_initial);
-        let was_judged = self.session.outbound.lessons.judgement(item.identity).is_some();
+        let was_judged = self.session.dispatcher.lessons.judgement(item.identity).is_some();
         self.blame.failed(sent, was_alone, was_judged, patience, self.now);
     }
 

@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use super::server::{OUTBOXES, TABLES};
 use super::suspicion::Suspicion;
+use crate::delivery::dispatcher::{REPLAY_SPAN, SPAN};
 use crate::port::{Delivery, Refusal, Ticket};
 use crate::protocol::frame::Frame;
 use crate::protocol::lsn::Lsn;
 use crate::protocol::pgoutput::Message;
 use crate::time::Moment;
-use crate::wal::session::{LETTER_SPAN, SPAN, Session, Settings, Start};
+use crate::wal::session::{Session, Settings, Start};
 
 /// A model of one session: what was handed to it and what it answered.
 #[derive(Debug)]
@@ -102,7 +103,7 @@ impl Watch {
     /// over; a letter may pass a row that is held.
     pub(super) fn publishing(&mut self, ticket: Ticket, event: usize, session: &Session) {
         assert!(!self.has_overslept, "{ticket:?} left after a sleep in which the slot may have become another's");
-        let ledger = &session.outbound.ledger;
+        let ledger = &session.dispatcher.ledger;
         let is_letter = ledger.is_letter(ticket);
         let is_gone = |ticket: &Ticket| ledger.item(*ticket).is_none() || ledger.is_aside(*ticket);
         self.returned.retain(|ticket| !is_gone(ticket));
@@ -185,10 +186,10 @@ impl Watch {
         let owed = session.owed();
         assert!(owed.records <= settings.max_records, "{} records are owed", owed.records);
         assert!(owed.records <= 1 || owed.bytes <= settings.max_bytes, "{} bytes are owed", owed.bytes);
-        let unsettled_since = session.outbound.ledger.oldest_commit_time();
+        let unsettled_since = session.dispatcher.ledger.oldest_commit_time();
         assert!(owed.records > 0 || unsettled_since.is_none(), "nothing is owed, and the watermark stays behind");
-        let span = session.outbound.ledger.span();
-        assert!(span <= settings.max_records * SPAN + LETTER_SPAN, "the books hold {span} places");
+        let span = session.dispatcher.ledger.span();
+        assert!(span <= settings.max_records * SPAN + REPLAY_SPAN, "the books hold {span} places");
         assert!(self.undescribed.is_none() || !session.wants_frames(), "frames are wanted before a description");
         let held = self.unsettled(session) - owed.records as u64;
         assert!(held == 0 || (held == 1 && !session.wants_frames()), "{held} records are neither owed nor settled");
@@ -211,11 +212,11 @@ impl Watch {
 
     /// Whatever may go beside all that is with the sink has gone.
     fn check_that_nothing_lingers(&self, session: &Session) {
-        let is_held = session.trouble().is_some() || !session.outbound.has_more() || !session.goes_on();
+        let is_held = session.trouble().is_some() || !session.dispatcher.has_more() || !session.goes_on();
         if is_held || self.is_full || self.suspicion.awaits_reset() {
             return;
         }
-        let ledger = &session.outbound.ledger;
+        let ledger = &session.dispatcher.ledger;
         // A letter that failed before goes alone whenever it is marked again.
         if ledger.letters() > 0 {
             return;

@@ -257,7 +257,7 @@ fn of_letters_that_have_ended_those_are_kept_in_mind_that_a_store_may_tell_of_st
     ] {
         desk.session.replay(told);
         assert_eq!(desk.asked_and_taken().len(), asked, "how they ended, and a commit");
-        assert_eq!(desk.commit_succeeds().session.outbound.letters.remembered(), remembered);
+        assert_eq!(desk.commit_succeeds().session.dispatcher.letters.remembered(), remembered);
     }
 }
 
@@ -288,11 +288,11 @@ fn a_letter_that_came_back_lies_there_for_a_reason_of_its_own_though_a_store_tha
         desk.refuse(0, refused(Class::Row));
     }
     assert_eq!(desk.asked_and_taken().len(), 2, "it came back, and that is committed");
-    assert_eq!(desk.commit_succeeds().session.outbound.letters.counted(), [1, 1, 0]);
+    assert_eq!(desk.commit_succeeds().session.dispatcher.letters.counted(), [1, 1, 0]);
     desk.session.replay(marked_as_parked(Request::Drop));
     let dropped = Asked::Conclude(LETTER.0, Conclusion::Dropped);
     assert_eq!(desk.asked_and_taken(), [dropped, Asked::Commit(START)]);
-    assert_eq!(desk.commit_succeeds().session.outbound.letters.counted(), [0, 0, 0]);
+    assert_eq!(desk.commit_succeeds().session.dispatcher.letters.counted(), [0, 0, 0]);
 }
 
 #[test]

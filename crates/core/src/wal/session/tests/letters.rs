@@ -1,6 +1,7 @@
 //! What becomes of rows that cannot be delivered, and of their keys, where the letters have a store of their own.
 
 use super::*;
+use crate::delivery::dispatcher::{REPLAY_SPAN, SPAN};
 
 fn with_policy(poison: Policy) -> Settings {
     Settings { poison, ..Settings::default() }
@@ -198,7 +199,7 @@ type Event = (&'static str, fn(&mut Desk));
 fn a_row_waits_for_no_letter_that_comes_back_nor_for_long_nor_for_a_store_that_failed_nor_where_the_session_ends() {
     let cases: [Event; 4] = [
         ("it comes back", |desk| {
-            desk.session.outbound.letters.give_back(DeadLetterId(8), "still bad".to_owned());
+            desk.session.dispatcher.letters.give_back(DeadLetterId(8), "still bad".to_owned());
             let asked = desk.asked();
             assert!(asked.contains(&Asked::Conclude(8, Conclusion::Returned("still bad".to_owned()))), "{asked:?}");
             desk.session.concluded(DeadLetterId(8));
@@ -325,7 +326,7 @@ fn a_key_is_let_go_when_its_last_letter_was_given_up_and_did_not_tell_its_key_an
 fn behind_a_row_that_is_held_letters_may_fail_as_often_as_they_are_marked() {
     let held = with_policy(Policy { flood_limit: 1, ..Policy::default() });
     let settings = Settings { max_records: 4, ..held };
-    let places = settings.max_records * SPAN + LETTER_SPAN;
+    let places = settings.max_records * SPAN + REPLAY_SPAN;
     let mut desk = Desk::at(start_with_a_letter(), settings);
     desk.begin(0x2000).bad_row("3");
     assert_eq!(desk.asked_besides(START), []);

@@ -1,0 +1,43 @@
+//! Queues the dead letters that an operator marked for replay or for dropping.
+
+use super::Dispatcher;
+use crate::delivery::ledger::{Item, Origin};
+use crate::diagnostics::row_error::RowError;
+use crate::dlq::{DeadLetter, Marked, Request};
+use crate::record::Record;
+use crate::time::Moment;
+
+/// Extra ledger entries reserved for replays, because a full ledger may be waiting for exactly those replays.
+pub(crate) const REPLAY_SPAN: usize = 1000;
+
+impl<P: Copy + Ord> Dispatcher<P> {
+    /// Accepts marked dead letters. Replays that find no room stay marked in the store, which returns them again.
+    pub(crate) fn replay(&mut self, marked: Vec<Marked>, now: Moment) {
+        self.letters.look_anew(marked.iter().map(|marked| marked.id).min());
+        let has_entries = self.ledger.span() < self.max_span().saturating_add(REPLAY_SPAN);
+        for marked in marked.into_iter().filter(|marked| has_entries || marked.request == Request::Drop) {
+            self.on_marked(marked);
+        }
+        self.letters.see_what_leaves(now);
+    }
+
+    /// Routes the replays that waited for the description of `relation`. One that cannot be routed stays open.
+    pub(crate) fn route_replays(
+        &mut self,
+        relation: u32,
+        mut route: impl FnMut(&DeadLetter) -> Result<Record, RowError>,
+    ) {
+        for Marked { id, letter, .. } in self.letters.take_described(relation) {
+            // An earlier dead letter with the same key may just have failed, which cancels this replay.
+            if !self.letters.is_going(id) {
+                continue;
+            }
+            match route(&letter) {
+                Ok(record) => {
+                    self.ledger.issue(Item { identity: letter.identity, made: Ok(record), origin: Origin::Letter(id) });
+                }
+                Err(error) => self.give_back(id, error.reason),
+            }
+        }
+    }
+}
