@@ -109,7 +109,7 @@ fn taken() -> impl Fn() -> Item {
     let table = TableName { schema: "shop".to_owned(), table: "outbox".to_owned() };
     let mut catalog = Catalog::new([Outbox { table, router: router(&[], &[]) }].into());
     catalog.learn(&relation());
-    catalog.take_question();
+    catalog.take_describe_request();
     catalog.described(1, &Description::default());
     let Some(Lookup::Outbox { outbox, binding, head }) = catalog.outbox_of(1) else { unreachable!("it was described") };
     let row = WalRow { head: head.clone(), commit_time: Timestamp::default(), insert: insert() };
@@ -133,12 +133,12 @@ fn ledger(criterion: &mut Criterion) {
             for _ in 0..WAVE {
                 let ticket = ledger.issue(item());
                 ledger.close_transaction(Lsn::new(ticket.0 + 1), Timestamp::default());
-                ledger.hand_over(ticket);
+                ledger.mark_in_flight(ticket);
             }
             for number in (first..).take(partitions).flat_map(|from| (from..first + WAVE).step_by(partitions)) {
-                ledger.settle(Ticket(number));
+                ledger.acknowledge(Ticket(number));
             }
-            assert!(ledger.is_at_rest());
+            assert!(ledger.is_settled_at_boundary());
         };
         group.bench_function(format!("{partitions} partitions"), |bencher| bencher.iter(&mut wave));
     }

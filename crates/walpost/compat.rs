@@ -107,3 +107,108 @@ pub(crate) mod in_debezium {
 pub(crate) mod in_exit {
     pub use crate::exit::CommandError as Ended;
 }
+
+mod backends_checkpoint_methods {
+    use crate::backends::checkpoint::AnyStore;
+    use crate::backends::checkpoint::Error;
+    use std::time::Duration;
+    use walpost_core::position::Checkpoint;
+
+    #[doc(hidden)]
+    impl Error {
+        #[deprecated(note = "renamed to `message`")]
+        pub fn sentence(&self) -> String {
+            Self::message(self)
+        }
+
+        #[deprecated(note = "renamed to `is_retried_while_streaming`")]
+        pub fn is_retried_under_way(&self) -> bool {
+            Self::is_retried_while_streaming(self)
+        }
+    }
+
+    #[doc(hidden)]
+    impl AnyStore {
+        #[deprecated(note = "renamed to `await_open_transactions`")]
+        pub async fn settle(&self, limit: Duration) -> Result<(), Error> {
+            Self::await_open_transactions(self, limit).await
+        }
+
+        #[deprecated(note = "renamed to `peek`")]
+        pub async fn look(&mut self) -> Result<(Option<Checkpoint>, Option<String>), Error> {
+            Self::peek(self).await
+        }
+    }
+}
+
+mod backends_dlq_methods {
+    use crate::backends::dlq::AnyDlq;
+    use crate::backends::dlq::Error;
+    use crate::config::settings::Settings;
+
+    #[doc(hidden)]
+    impl Error {
+        #[deprecated(note = "renamed to `message`")]
+        pub fn sentence(&self) -> String {
+            Self::message(self)
+        }
+
+        #[deprecated(note = "renamed to `is_retried_while_streaming`")]
+        pub fn is_retried_under_way(&self) -> bool {
+            Self::is_retried_while_streaming(self)
+        }
+    }
+
+    #[doc(hidden)]
+    impl AnyDlq {
+        #[deprecated(note = "renamed to `with_short_timeout`")]
+        pub fn in_haste(settings: &Settings) -> Self {
+            Self::with_short_timeout(settings)
+        }
+
+        #[deprecated(note = "renamed to `catch_up`")]
+        pub async fn read_along(&mut self) -> Result<(), Error> {
+            Self::catch_up(self).await
+        }
+    }
+}
+
+mod exit_methods {
+    use crate::exit::{CommandError, Exit};
+
+    #[doc(hidden)]
+    impl CommandError {
+        #[deprecated(note = "renamed to `with_message`")]
+        pub fn with_sentence(exit: Exit, sentence: impl Into<String>) -> Self {
+            Self::with_message(exit, sentence)
+        }
+
+        #[deprecated(note = "renamed to `with_messages`")]
+        pub fn with_sentences<'a>(exit: Exit, sentences: impl IntoIterator<Item = &'a String>) -> Self {
+            Self::with_messages(exit, sentences)
+        }
+
+        #[deprecated(note = "renamed to `messages`")]
+        pub fn sentences(&self) -> Vec<String> {
+            Self::messages(self)
+        }
+    }
+}
+
+mod telemetry_recorder_methods {
+    use crate::telemetry::recorder::Recorder;
+    use crate::telemetry::status::SharedStatus;
+
+    #[doc(hidden)]
+    impl Recorder {
+        #[deprecated(note = "renamed to `status`")]
+        pub fn board(&self) -> &SharedStatus {
+            Self::status(self)
+        }
+
+        #[deprecated(note = "renamed to `sink_unreachable`")]
+        pub fn sink_away(&mut self, reason: Option<&str>) {
+            Self::sink_unreachable(self, reason);
+        }
+    }
+}

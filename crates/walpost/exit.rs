@@ -176,18 +176,18 @@ impl CommandError {
     }
 
     /// Ends with this code and this sentence.
-    pub fn with_sentence(exit: Exit, sentence: impl Into<String>) -> Self {
+    pub fn with_message(exit: Exit, sentence: impl Into<String>) -> Self {
         Self { exit, cause: anyhow::Error::msg(sentence.into()) }
     }
 
     /// Ends with this code and these sentences.
-    pub fn with_sentences<'a>(exit: Exit, sentences: impl IntoIterator<Item = &'a String>) -> Self {
+    pub fn with_messages<'a>(exit: Exit, sentences: impl IntoIterator<Item = &'a String>) -> Self {
         Self::because(exit, Several(sentences.into_iter().cloned().collect()))
     }
 
     /// What there is to say, a sentence each: a line on standard error or an entry of the log, which say themselves that it is an error.
     #[must_use]
-    pub fn sentences(&self) -> Vec<String> {
+    pub fn messages(&self) -> Vec<String> {
         match self.cause.downcast_ref::<Several>() {
             Some(Several(sentences)) => sentences.clone(),
             None => vec![format!("{:#}", self.cause)],
@@ -196,7 +196,7 @@ impl CommandError {
 
     /// The same messages, each starting with a [code].
     pub(crate) fn coded_messages(&self) -> Vec<String> {
-        self.sentences().iter().map(|message| code::or_default(self.exit.default_error_code(), message)).collect()
+        self.messages().iter().map(|message| code::or_default(self.exit.default_error_code(), message)).collect()
     }
 }
 
@@ -233,10 +233,10 @@ mod tests {
     #[test]
     fn several_sentences_are_told_one_by_one() {
         let sentences = ["the table is missing", "the role may not create"].map(str::to_owned);
-        assert_eq!(CommandError::with_sentences(Exit::SourceRefused, &sentences).sentences(), sentences);
+        assert_eq!(CommandError::with_messages(Exit::SourceRefused, &sentences).messages(), sentences);
         let cause = anyhow::Error::msg("connection refused").context("the broker is away");
         assert_eq!(
-            CommandError::because(Exit::SinkRefused, cause).sentences(),
+            CommandError::because(Exit::SinkRefused, cause).messages(),
             ["the broker is away: connection refused"]
         );
     }

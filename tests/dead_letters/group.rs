@@ -55,7 +55,7 @@ impl Stage {
 
     fn opened(&self, settings: &Settings) -> Transactional {
         let sink = Transactional::new(settings, &self.name, &self.topic("checkpoints")).unwrap();
-        let mut sink = sink.with_letters(settings, &self.topic("letters"));
+        let mut sink = sink.with_dlq(settings, &self.topic("letters"));
         self.wait(sink.open()).unwrap();
         sink
     }
@@ -154,7 +154,7 @@ fn a_replay_and_its_mark_sent_are_one_and_the_sink_knows_what_its_store_has_read
     let stage = Stage::new("replay");
     let settings = stage.settings();
     let mut sink = stage.opened(&settings);
-    let mut store = sink.letter_topic(&settings, DAY).unwrap();
+    let mut store = sink.dlq_topic(&settings, DAY).unwrap();
     sink.set_aside(&letter(0, "a", bad("too large"))).unwrap();
     sink.set_aside(&letter(1, "a", Cause::Parked)).unwrap();
     stage.wait(sink.commit(&stage.checkpoint(1))).unwrap();

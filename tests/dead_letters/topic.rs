@@ -152,7 +152,7 @@ fn a_mark_that_is_set_while_the_letter_is_under_way_outlives_its_return_whatever
 fn what_was_read_is_remembered_by_the_next_store_of_a_process_unless_the_topic_is_another() {
     let shelf = Shelf::new("remembered");
     let memory = DlqCache::new("orders");
-    let next = || DlqTopic::remembering(settings(shared_kafka()), "orders", &shelf.topic, DAY, &memory);
+    let next = || DlqTopic::with_cache(settings(shared_kafka()), "orders", &shelf.topic, DAY, &memory);
     let open = |store: &mut DlqTopic| shelf.wait(store.inventory()).unwrap().letters;
     assert_eq!(open(&mut next()), 0);
     shelf.wait(next().set_aside(&[letter(0, "a", bad("odd")), letter(1, "b", bad("odd"))])).unwrap();
@@ -182,7 +182,7 @@ fn an_inventory_waits_for_a_transaction_that_hides_letters() {
     let neighbour = OpenTransaction::begin(shared_kafka().bootstrap(), &id, &[&shelf.topic]).unwrap();
     shelf.wait(shelf.store("orders", DAY).set_aside(&[letter(0, "a", bad("odd"))])).unwrap();
     let patience = std::time::Duration::from_millis(500);
-    let mut store = shelf.store("orders", DAY).with_patience(patience);
+    let mut store = shelf.store("orders", DAY).with_timeout(patience);
     let error = shelf.wait(store.inventory()).unwrap_err();
     assert!(matches!(error, DlqError::Read(ReadError::Hidden { offset: 0, .. })), "{error:?}");
     assert_eq!(error.remedy(), None, "it is tried again");

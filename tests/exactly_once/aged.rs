@@ -38,7 +38,7 @@ fn a_checkpoint_is_found_however_far_from_the_end_it_lies_and_what_lies_before_i
     let settings = Settings::from_properties(given, Limits { records: 10_000, bytes: 16 << 20 }).unwrap();
     let store = || CheckpointTopic::new(settings.clone(), &stage.relay, &stage.checkpoints);
     let position = || {
-        stage.runtime.block_on(store().settle(LIMIT)).unwrap();
+        stage.runtime.block_on(store().await_open_transactions(LIMIT)).unwrap();
         stage.runtime.block_on(store().load()).unwrap().map(|checkpoint| checkpoint.position.get())
     };
     stage.runtime.block_on(store().create()).unwrap();

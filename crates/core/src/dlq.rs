@@ -243,7 +243,7 @@ pub enum Conclusion {
 impl Conclusion {
     /// Whether it lies there no more.
     #[must_use]
-    pub fn is_for_good(&self) -> bool {
+    pub fn is_final(&self) -> bool {
         match self {
             Self::Sent | Self::Dropped => true,
             Self::Returned(_) => false,

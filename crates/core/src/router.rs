@@ -146,7 +146,7 @@ impl Router {
     /// What the letters of this relation's rows have in common. Its columns are found by their names alone, so that a row which cannot be
     /// converted has its key too.
     #[must_use]
-    pub fn letterhead(&self, table: TableName, relation: &Relation<'_>) -> RowLayout {
+    pub fn dead_letter_fields(&self, table: TableName, relation: &Relation<'_>) -> RowLayout {
         let place_of = |name: &str| relation.columns.iter().position(|column| column.name == name);
         let mut told = BytesMut::new();
         Message::Relation(relation.clone()).encode(&mut told);

@@ -105,7 +105,7 @@ fn feed(session: &mut Session, frames: &[Frame]) -> usize {
                 Action::Describe(relation, _) => session.described(relation, &Description::default()),
                 Action::Publish(ticket, _) => {
                     published += 1;
-                    session.settle(Delivery { ticket, outcome: Ok(()) }, now);
+                    session.delivery_reported(Delivery { ticket, outcome: Ok(()) }, now);
                 }
                 Action::Checkpoint(_) => session.checkpointed(),
                 other => assert!(matches!(other, Action::Confirm(_)), "{other:?}"),

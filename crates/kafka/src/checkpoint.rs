@@ -151,7 +151,7 @@ impl CheckpointTopic {
     ///
     /// # Errors
     /// The topic cannot be read, or a transaction is open for longer than `limit`.
-    pub async fn settle(&self, limit: Duration) -> Result<bool, CheckpointError> {
+    pub async fn await_open_transactions(&self, limit: Duration) -> Result<bool, CheckpointError> {
         settle(&self.settings, &self.topic, PARTITION, limit).await.map_err(CheckpointError::Read)
     }
 
@@ -194,7 +194,7 @@ impl CheckpointTopic {
                 .insert(Transactional::new(&self.settings, &self.relay, &self.topic).map_err(CheckpointError::Write)?),
         };
         writer.open().await.map_err(CheckpointError::Write)?;
-        self.settle(SETTLE_LIMIT).await.map(drop)
+        self.await_open_transactions(SETTLE_LIMIT).await.map(drop)
     }
 
     async fn write(&mut self, checkpoint: Option<&Checkpoint>) -> Result<(), CheckpointError> {

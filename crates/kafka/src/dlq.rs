@@ -167,7 +167,7 @@ impl DlqTopic {
 
     /// The same, by what an earlier one of them has read already.
     #[must_use]
-    pub fn remembering(settings: Settings, relay: &str, topic: &str, keep_ended: Duration, memory: &DlqCache) -> Self {
+    pub fn with_cache(settings: Settings, relay: &str, topic: &str, keep_ended: Duration, memory: &DlqCache) -> Self {
         Self::of_index(settings, relay, topic, keep_ended, memory.0.clone())
     }
 
@@ -193,7 +193,7 @@ impl DlqTopic {
 
     /// For somebody who waits no longer than this for the transactions of others.
     #[must_use]
-    pub fn with_patience(self, settle_limit: Duration) -> Self {
+    pub fn with_timeout(self, settle_limit: Duration) -> Self {
         Self { settle_limit, ..self }
     }
 

@@ -106,7 +106,7 @@ impl Transactional {
 
     /// Has rows set aside in this topic.
     #[must_use]
-    pub fn with_letters(mut self, settings: &Settings, topic: &str) -> Self {
+    pub fn with_dlq(mut self, settings: &Settings, topic: &str) -> Self {
         self.letters = Some(TransactionalDlq::new(settings, &String::from_utf8_lossy(&self.relay), topic));
         self
     }
@@ -114,7 +114,7 @@ impl Transactional {
     /// The store of the letters that this sink writes, by which they are read; `settings` are those of the sink. What it reads, this sink knows: a letter
     /// is concluded by the number under which it was read.
     #[must_use]
-    pub fn letter_topic(&self, settings: &Settings, keep_ended: Duration) -> Option<DlqTopic> {
+    pub fn dlq_topic(&self, settings: &Settings, keep_ended: Duration) -> Option<DlqTopic> {
         let relay = String::from_utf8_lossy(&self.relay);
         self.letters.as_ref().map(|letters| letters.store(settings.clone(), &relay, keep_ended))
     }

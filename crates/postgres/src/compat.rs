@@ -94,3 +94,16 @@ pub mod usage {
 pub(crate) mod in_snapshot {
     pub use crate::snapshot::SkippedRows as Lettered;
 }
+
+mod snapshot_rows_methods {
+    use crate::client::error::Error;
+    use crate::snapshot::Rows;
+
+    #[doc(hidden)]
+    impl Rows {
+        #[deprecated(note = "renamed to `match_dead_letters`")]
+        pub async fn meet_letters(self) -> Result<(), Error> {
+            Self::match_dead_letters(self).await
+        }
+    }
+}

@@ -80,7 +80,7 @@ impl Error {
     /// the relay has written there, and publishes meanwhile. A topic that is missing or forbidden by now is waited for as any other is; whether it holds
     /// the checkpoint still when it is back is seen then.
     #[must_use]
-    pub fn is_retried_under_way(&self) -> bool {
+    pub fn is_retried_while_streaming(&self) -> bool {
         match self {
             Self::Own(checkpoint::Error::File { .. }) => true,
             #[cfg(feature = "kafka")]
@@ -115,14 +115,14 @@ impl Error {
 
     /// The error with its causes.
     #[must_use]
-    pub fn sentence(&self) -> String {
+    pub fn message(&self) -> String {
         chain(self)
     }
 
     /// The same, with what to do about it.
     #[must_use]
     pub fn with_remedy(&self) -> String {
-        events::with_remedy(&self.sentence(), self.remedy().as_deref())
+        events::with_remedy(&self.message(), self.remedy().as_deref())
     }
 }
 
@@ -142,11 +142,11 @@ impl AnyStore {
     /// # Errors
     /// The store cannot be read, or it is still hidden after `limit`.
     #[cfg_attr(not(feature = "kafka"), allow(unused_variables, reason = "only in a topic anything is hidden"))]
-    pub async fn settle(&self, limit: Duration) -> Result<(), Error> {
+    pub async fn await_open_transactions(&self, limit: Duration) -> Result<(), Error> {
         match self {
             Self::Own(_) => Ok(()),
             #[cfg(feature = "kafka")]
-            Self::Kafka(topic) => Ok(topic.settle(limit).await.map(drop)?),
+            Self::Kafka(topic) => Ok(topic.await_open_transactions(limit).await.map(drop)?),
         }
     }
 
@@ -155,13 +155,13 @@ impl AnyStore {
     ///
     /// # Errors
     /// The store cannot be read.
-    pub async fn look(&mut self) -> Result<(Option<Checkpoint>, Option<String>), Error> {
-        let doubt = match self.settle(LOOK_LIMIT).await {
+    pub async fn peek(&mut self) -> Result<(Option<Checkpoint>, Option<String>), Error> {
+        let doubt = match self.await_open_transactions(LOOK_LIMIT).await {
             Ok(()) => None,
             #[cfg(feature = "kafka")]
             Err(error @ Error::Kafka(CheckpointError::Read(ReadError::Hidden { .. }))) => Some(format!(
                 "[checkpoint_maybe_stale] there may be a newer checkpoint than the one that can be seen: {}",
-                error.sentence()
+                error.message()
             )),
             Err(error) => return Err(error),
         };
@@ -245,7 +245,7 @@ impl AnyStore {
     /// # Errors
     /// The one is empty or cannot be read, or the other cannot be written.
     pub async fn copy_to(&mut self, to: &mut Self) -> Result<Checkpoint, Error> {
-        self.settle(SETTLE_LIMIT).await?;
+        self.await_open_transactions(SETTLE_LIMIT).await?;
         let checkpoint = self.load().await?.ok_or(checkpoint::Error::Empty)?;
         let epoch = to.replace(&checkpoint).await?;
         Ok(Checkpoint { epoch, ..checkpoint })
@@ -410,7 +410,7 @@ mod tests {
             (checkpoint::Error::Fenced { ours: 1, theirs: 2 }.into(), false, false),
             (checkpoint::Error::NewerFormat { found: 9 }.into(), false, false),
         ] {
-            assert_eq!((error.is_retried(), error.is_retried_under_way()), (at_start, under_way), "{error}");
+            assert_eq!((error.is_retried(), error.is_retried_while_streaming()), (at_start, under_way), "{error}");
         }
     }
 
@@ -431,7 +431,7 @@ mod tests {
             (CheckpointError::NewerFormat { found: 9 }, false, false),
         ] {
             let error = Error::from(error);
-            assert_eq!((error.is_retried(), error.is_retried_under_way()), (at_start, under_way), "{error}");
+            assert_eq!((error.is_retried(), error.is_retried_while_streaming()), (at_start, under_way), "{error}");
         }
     }
 }

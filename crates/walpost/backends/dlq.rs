@@ -108,7 +108,7 @@ impl Error {
     /// Whether a relay that streamed goes on trying: a topic that it has read is missing or forbidden by now, or brokers let it in no more. In front of a first stream that is a
     /// fault of the configuration.
     #[must_use]
-    pub fn is_retried_under_way(&self) -> bool {
+    pub fn is_retried_while_streaming(&self) -> bool {
         match self {
             Self::Table(_) => false,
             #[cfg(feature = "kafka")]
@@ -120,14 +120,14 @@ impl Error {
 
     /// The error with its causes.
     #[must_use]
-    pub fn sentence(&self) -> String {
+    pub fn message(&self) -> String {
         chain(self)
     }
 
     /// The same, with what to do about it.
     #[must_use]
     pub fn with_remedy(&self) -> String {
-        events::with_remedy(&self.sentence(), self.remedy().as_deref())
+        events::with_remedy(&self.message(), self.remedy().as_deref())
     }
 }
 
@@ -148,7 +148,7 @@ impl From<Error> for CommandError {
             #[cfg(feature = "kafka")]
             Error::Topic(_) => Exit::SinkRefused,
         };
-        Self::with_sentence(exit, error.with_remedy())
+        Self::with_message(exit, error.with_remedy())
     }
 }
 
@@ -171,12 +171,12 @@ impl AnyDlq {
 
     /// The same for whoever only looks, and waits for the transactions of others no longer than an operator does.
     #[must_use]
-    pub fn in_haste(settings: &Settings) -> Self {
+    pub fn with_short_timeout(settings: &Settings) -> Self {
         let Self { store, rows, id_columns } = Self::new(settings);
         let store = match store {
             Store::Table(table) => Store::Table(table),
             #[cfg(feature = "kafka")]
-            Store::Topic(topic) => Store::Topic(topic.with_patience(HASTE)),
+            Store::Topic(topic) => Store::Topic(topic.with_timeout(HASTE)),
         };
         Self { store, rows, id_columns }
     }
@@ -206,7 +206,7 @@ impl AnyDlq {
     ///
     /// # Errors
     /// It cannot be read.
-    pub async fn read_along(&mut self) -> Result<(), Error> {
+    pub async fn catch_up(&mut self) -> Result<(), Error> {
         match &mut self.store {
             Store::Table(_) => Ok(()),
             #[cfg(feature = "kafka")]
@@ -305,7 +305,7 @@ impl Store {
         #[cfg(feature = "kafka")]
         if let (AnySink::Transactional(sink), settings::DlqStoreKind::Kafka(kafka)) =
             (sink, settings.dead_letter().store())
-            && let Some(topic) = sink.letter_topic(kafka, settings.dead_letter().keep_ended())
+            && let Some(topic) = sink.dlq_topic(kafka, settings.dead_letter().keep_ended())
         {
             return Self::Topic(topic);
         }
@@ -325,7 +325,7 @@ impl Store {
             #[cfg(feature = "kafka")]
             settings::DlqStoreKind::Kafka(kafka) => {
                 let (kafka, topic, keep) = (kafka.clone(), dead_letter.topic(), dead_letter.keep_ended());
-                Self::Topic(DlqTopic::remembering(kafka, settings.name(), topic, keep, &memory.topic))
+                Self::Topic(DlqTopic::with_cache(kafka, settings.name(), topic, keep, &memory.topic))
             }
             #[cfg(not(feature = "kafka"))]
             settings::DlqStoreKind::Kafka(never) => match *never {},

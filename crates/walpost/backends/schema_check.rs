@@ -69,7 +69,7 @@ pub fn of_outbox(outbox: &Outbox, table: &Table, publications: &[Publication]) -
     let remedy = "add the column or change the column's type, or name another column in the router's option";
     let subject = format!("outbox {}", outbox.table);
     let binding = outbox.router.bind(&relation, &table.description);
-    binding.faults().map(|fault| Finding::error(subject.clone(), fault.reason.clone(), remedy)).collect()
+    binding.errors().map(|fault| Finding::error(subject.clone(), fault.reason.clone(), remedy)).collect()
 }
 
 /// Whether a column comes with the rows of its table: it is not generated, and on the list of columns if a publication has one. (From

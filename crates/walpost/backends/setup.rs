@@ -193,8 +193,8 @@ impl Preparation {
         // The plan does not know the server: of another one it would say that the slot is missing.
         let is_of_another_system = facts.slot.is_none() && matches!(state, StartState::OtherSystem { .. });
         if is_of_another_system || is_refused(&state) && plan.obstacles.is_empty() && plan.lacks.is_empty() {
-            let sentence = events::with_remedy(&state.sentence(), state.remedy().as_deref());
-            return Err(CommandError::with_sentence(Exit::of_start(&state), sentence).into());
+            let sentence = events::with_remedy(&state.message(), state.remedy().as_deref());
+            return Err(CommandError::with_message(Exit::of_start(&state), sentence).into());
         }
         let has_checkpoint = checkpoint.as_ref().is_some_and(Checkpoint::has_begun);
         Ok(Self { sql, store, setup, asker, facts, checkpoint, plan, has_checkpoint, lacks_place })
@@ -280,7 +280,7 @@ impl Preparation {
         if obstacles.is_empty() {
             return Ok(());
         }
-        Err(CommandError::with_sentences(Exit::SourceRefused, obstacles.iter().chain(lacks)))
+        Err(CommandError::with_messages(Exit::SourceRefused, obstacles.iter().chain(lacks)))
     }
 
     /// What keeps this role from running the SQL.
@@ -288,7 +288,7 @@ impl Preparation {
         if self.plan.lacks.is_empty() {
             return Ok(());
         }
-        Err(CommandError::with_sentences(Exit::SourceRefused, &self.plan.lacks))
+        Err(CommandError::with_messages(Exit::SourceRefused, &self.plan.lacks))
     }
 
     /// Applies the plan and writes the first checkpoint, if there is none; answers where it stands.
@@ -347,7 +347,7 @@ pub(crate) async fn create_letters(settings: &Settings) -> Result<Option<String>
 
 /// What the store holds that nothing hides any more.
 async fn settled(store: &mut AnyStore) -> Result<Option<Checkpoint>, CheckpointError> {
-    store.settle(SETTLE_LIMIT).await?;
+    store.await_open_transactions(SETTLE_LIMIT).await?;
     store.load().await
 }
 
@@ -370,11 +370,11 @@ async fn stored(store: &mut AnyStore) -> Result<(Option<Checkpoint>, bool), Chec
 /// The end of a command that PostgreSQL did not let go on.
 pub(crate) fn postgres_refused(error: &PostgresError) -> CommandError {
     let sentence = events::with_remedy(&chain(error), error.remedy());
-    CommandError::with_sentence(Exit::of_source(error.class()), sentence)
+    CommandError::with_message(Exit::of_source(error.class()), sentence)
 }
 
 /// The end of a command that a checkpoint store did not let go on.
 pub(crate) fn checkpoint_refused(error: &crate::backends::checkpoint::Error) -> CommandError {
-    let sentence = events::with_remedy(&error.sentence(), error.remedy().as_deref());
-    CommandError::with_sentence(error.exit(), sentence)
+    let sentence = events::with_remedy(&error.message(), error.remedy().as_deref());
+    CommandError::with_message(error.exit(), sentence)
 }

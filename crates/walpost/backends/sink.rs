@@ -51,7 +51,7 @@ impl AnySink {
             let dead_letter = settings.dead_letter();
             let sink = match dead_letter.store() {
                 settings::DlqStoreKind::Kafka(kafka) if dead_letter.is_used() => {
-                    sink.with_letters(kafka, dead_letter.topic())
+                    sink.with_dlq(kafka, dead_letter.topic())
                 }
                 _ => sink,
             };

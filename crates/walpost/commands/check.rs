@@ -115,11 +115,11 @@ async fn start_finding(
         settings::Store::Postgres if has_table.is_some_and(|table| !table.is_reachable || !table.is_writable) => {
             return Ok(None);
         }
-        _ => match store.look().await {
+        _ => match store.peek().await {
             Ok(looked) => looked,
             Err(error) => {
                 let remedy = error.remedy().unwrap_or_else(|| "try again".to_owned());
-                return Ok(Some(Finding::error("checkpoint.store", error.sentence(), remedy)));
+                return Ok(Some(Finding::error("checkpoint.store", error.message(), remedy)));
             }
         },
     };
@@ -145,7 +145,7 @@ async fn start_finding(
         Some(_) => remedy,
         None => preflight::meant_or(settings.source().slot().as_str(), &inspection.slot_names, "source.slot", &remedy),
     };
-    Ok(is_refused.then(|| Finding::error("source.slot", state.sentence(), remedy)))
+    Ok(is_refused.then(|| Finding::error("source.slot", state.message(), remedy)))
 }
 
 fn unasked(error: &PostgresError) -> Finding {

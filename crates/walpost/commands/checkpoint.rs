@@ -56,7 +56,7 @@ impl Target {
                 Sink::Kafka(kafka) => Ok(StoreKind::Kafka(kafka.clone())),
                 Sink::Stdout | Sink::Null => {
                     let sentence = "[config_conflict] the store kafka lies on the brokers of the sink, and the sink is another; write type = \"kafka\" under [sink]";
-                    Err(CommandError::with_sentence(Exit::Configuration, sentence))
+                    Err(CommandError::with_message(Exit::Configuration, sentence))
                 }
             },
         }
@@ -79,7 +79,7 @@ pub async fn checkpoint(settings: Settings, action: Checkpoint) -> Outcome {
 async fn show(settings: &Settings) -> Outcome {
     let (server, slot) = look(settings).await?;
     let mut store = factory::store(settings);
-    let (stored, doubt) = store.look().await.map_err(|error| checkpoint_refused(&error))?;
+    let (stored, doubt) = store.peek().await.map_err(|error| checkpoint_refused(&error))?;
     doubt.iter().for_each(|doubt| complain!("{doubt}"));
     say!("store:      {}", store.place());
     match &stored {
@@ -95,7 +95,7 @@ async fn show(settings: &Settings) -> Outcome {
     }
     say!("server:     system {}, timeline {}, flushed {}", server.system.0, server.timeline.0, server.flushed);
     let state = startup::compare(&server, slot.as_ref(), stored.as_ref(), &factory::wanted(settings));
-    say!("start:      {}", events::with_remedy(&state.sentence(), state.remedy().as_deref()));
+    say!("start:      {}", events::with_remedy(&state.message(), state.remedy().as_deref()));
     Ok(Exit::Success)
 }
 
@@ -119,7 +119,7 @@ async fn adopt_slot(settings: &Settings) -> Outcome {
     let Some(slot) = slot else {
         let sentence =
             format!("[slot_missing] the slot {} does not exist; run: walpost init", settings.source().slot());
-        return Err(CommandError::with_sentence(Exit::SourceRefused, sentence));
+        return Err(CommandError::with_message(Exit::SourceRefused, sentence));
     };
     let mut store = factory::store(settings);
     let adopted = store

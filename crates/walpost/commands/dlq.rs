@@ -124,7 +124,7 @@ async fn refuse_missing(desk: &Desk, ids: &[i64]) -> Result<(), CommandError> {
         "[dlq_entry_not_found] there {missing}, and nothing was marked; to see which there are, run: {}",
         command("dlq list")
     );
-    Err(CommandError::with_sentence(Exit::Usage, sentence))
+    Err(CommandError::with_message(Exit::Usage, sentence))
 }
 
 async fn list(desk: &Desk, filter: &Filter, is_json: bool) -> Outcome {
@@ -187,14 +187,14 @@ fn summarize(listed: u32, total: i64) {
 
 async fn show(desk: &mut Desk, id: i64, form: DlqFormat, rows: Option<RowReader>) -> Outcome {
     if let Some(letter) = desk.unreadable().iter().find(|letter| letter.id == id) {
-        return Err(CommandError::with_sentence(Exit::Usage, cannot_be_read(letter)));
+        return Err(CommandError::with_message(Exit::Usage, cannot_be_read(letter)));
     }
     let Some((listed, mut letter)) = desk.show(id).await? else {
         let sentence = format!(
             "[dlq_entry_not_found] there is no letter {id}; to see which there are, run: {}",
             command("dlq list")
         );
-        return Err(CommandError::with_sentence(Exit::Usage, sentence));
+        return Err(CommandError::with_message(Exit::Usage, sentence));
     };
     let is_unroutable = letter.record.is_none() && listed.state == "waiting" && listed.cause == "row";
     let suggests_correction = is_unroutable && letter.row.reference.is_none();
@@ -216,7 +216,7 @@ async fn show(desk: &mut Desk, id: i64, form: DlqFormat, rows: Option<RowReader>
                     "[dlq_entry_without_record] letter {id} has no record, so it has no payload; to see its row, run: {}",
                     command(&format!("dlq show {id}"))
                 );
-                return Err(CommandError::with_sentence(Exit::Usage, sentence));
+                return Err(CommandError::with_message(Exit::Usage, sentence));
             };
             if letter.row.reference.is_some() {
                 let sentence = format!(
@@ -224,7 +224,7 @@ async fn show(desk: &mut Desk, id: i64, form: DlqFormat, rows: Option<RowReader>
                     printable(&letter.table.to_string()),
                     command(&format!("dlq show {id} --payload --fetch"))
                 );
-                return Err(CommandError::with_sentence(Exit::Usage, sentence));
+                return Err(CommandError::with_message(Exit::Usage, sentence));
             }
             let payload = record.value.as_deref().unwrap_or_default();
             if std::io::stdout().is_terminal() {
@@ -242,7 +242,7 @@ async fn fetched(rows: &mut RowReader, id: i64, letter: DeadLetter) -> Result<De
     let Some(reference) = letter.row.reference.clone() else { return Ok(letter) };
     let row = rows.fetch(&letter).await.map_err(|error| CommandError::from(dlq::Error::from(error)))?;
     let row = row.map_err(|reason| {
-        CommandError::with_sentence(
+        CommandError::with_message(
             Exit::Usage,
             format!("[dlq_entry_unsendable] letter {id} cannot be sent: {}", printable(&reason)),
         )
@@ -262,7 +262,7 @@ fn refuse_nonsense(marking: &Marking) -> Result<(), CommandError> {
     } else {
         return Ok(());
     };
-    Err(CommandError::with_sentence(Exit::Usage, sentence))
+    Err(CommandError::with_message(Exit::Usage, sentence))
 }
 
 /// Letters that nobody can read are given up here, by their numbers: no relay starts that could do it. Answers whether there were any.
@@ -294,7 +294,7 @@ fn refuse_no_time(filter: &Filter) -> Result<(), CommandError> {
     if is_empty {
         let sentence =
             "[dlq_time_range_empty] --until is not later than --since, so no letter can fit; exchange the two";
-        return Err(CommandError::with_sentence(Exit::Usage, sentence));
+        return Err(CommandError::with_message(Exit::Usage, sentence));
     }
     Ok(())
 }

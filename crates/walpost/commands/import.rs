@@ -67,7 +67,7 @@ pub async fn import(import: Import) -> Outcome {
     }
     if imported.is_empty() {
         let sentence = "[import_no_connector] there is nothing to import; name the configuration of a connector for PostgreSQL that has an outbox event router";
-        return Err(CommandError::with_sentence(Exit::Configuration, sentence));
+        return Err(CommandError::with_message(Exit::Configuration, sentence));
     }
     if import.folder.is_none() && imported.len() > 1 {
         // A slot has one reader, so that two connectors never become one relay.
@@ -75,11 +75,11 @@ pub async fn import(import: Import) -> Outcome {
         let sentence = format!(
             "[import_several_connectors] {count} connectors become {count} files, and standard output is one; name a folder for them: -o DIR"
         );
-        return Err(CommandError::with_sentence(Exit::Usage, sentence));
+        return Err(CommandError::with_message(Exit::Usage, sentence));
     }
     if import.into.is_some() && imported.len() > 1 {
         let sentence = "[import_several_connectors] one configuration is one relay, and these are several connectors; name the files of the one that became it";
-        return Err(CommandError::with_sentence(Exit::Usage, sentence));
+        return Err(CommandError::with_message(Exit::Usage, sentence));
     }
     match &import.folder {
         None if import.into.is_some() => {}
@@ -118,7 +118,7 @@ fn made(imported: &Imported) -> Result<Settings, CommandError> {
             imported.name,
             faults.join("; ")
         );
-        CommandError::with_sentence(Exit::Configuration, sentence)
+        CommandError::with_message(Exit::Configuration, sentence)
     })?;
     Ok(loaded.settings)
 }
@@ -128,7 +128,7 @@ fn read(files: &[PathBuf]) -> Result<Everything, CommandError> {
     for path in files {
         let name = input::shown(path);
         let refused = |reason: String| {
-            CommandError::with_sentence(Exit::Configuration, format!("[import_file_invalid] {name}: {reason}"))
+            CommandError::with_message(Exit::Configuration, format!("[import_file_invalid] {name}: {reason}"))
         };
         let bytes = input::read_argument(path, MAX_FILE_BYTES)
             .map_err(|error| refused(format!("it cannot be read: {error}")))?;
@@ -144,7 +144,7 @@ fn write(folder: &Path, imported: &Imported) -> Result<(), CommandError> {
         .and_then(|()| File::create_new(&path))
         .and_then(|mut file| file.write_all(imported.toml.as_bytes()));
     written.map_err(|error| {
-        CommandError::with_sentence(
+        CommandError::with_message(
             Exit::Configuration,
             format!("[output_failed] {} cannot be written: {error}", path.display()),
         )

@@ -91,7 +91,7 @@ pub async fn repair(settings: Settings, asked: Repair) -> Outcome {
 async fn go(settings: Settings, asked: Repair) -> Outcome {
     let mut found = Found::look(&settings).await?;
     match &found.doubt {
-        Some(doubt) if asked.way.is_some() => return Err(CommandError::with_sentence(Exit::Unreachable, doubt)),
+        Some(doubt) if asked.way.is_some() => return Err(CommandError::with_message(Exit::Unreachable, doubt)),
         doubt => doubt.iter().for_each(|doubt| complain!("{doubt}")),
     }
     match asked.way {
@@ -135,7 +135,7 @@ impl Found {
         let mut store = factory::store(settings);
         let can_keep = !setup.with_checkpoint_table || facts.has_checkpoint_table;
         let (stored, doubt) = match can_keep {
-            true => store.look().await.map_err(|error| checkpoint_refused(&error))?,
+            true => store.peek().await.map_err(|error| checkpoint_refused(&error))?,
             false => (None, None),
         };
         let server = inspect::server_state(&sql, connection).await.map_err(refused)?;
@@ -165,16 +165,16 @@ impl Found {
     fn hands_off(&self) -> Option<String> {
         let slot = match &self.state {
             StartState::SlotBusy { in_creation: true, .. } => {
-                return Some(format!("{}; wait for its end", self.state.sentence()));
+                return Some(format!("{}; wait for its end", self.state.message()));
             }
             StartState::SlotBusy { .. } => {
-                return Some(format!("{}; stop it first", self.state.sentence()));
+                return Some(format!("{}; stop it first", self.state.message()));
             }
-            StartState::InRecovery | StartState::WrongDatabase { .. } => return Some(self.state.sentence()),
+            StartState::InRecovery | StartState::WrongDatabase { .. } => return Some(self.state.message()),
             StartState::SlotPhysical { .. } | StartState::SlotTemporary { .. } | StartState::WrongPlugin { .. } => {
                 return Some(format!(
                     "{}, so it is somebody else's; name another in source.slot",
-                    self.state.sentence()
+                    self.state.message()
                 ));
             }
             _ => self.slot.as_ref()?,
@@ -190,9 +190,9 @@ impl Found {
         match self.hands_off() {
             None => Ok(()),
             Some(sentence) if self.state.start().is_some() || self.state.exit_code() == 0 => {
-                Err(CommandError::with_sentence(Exit::SlotBusy, sentence))
+                Err(CommandError::with_message(Exit::SlotBusy, sentence))
             }
-            Some(sentence) => Err(CommandError::with_sentence(Exit::of_start(&self.state), sentence)),
+            Some(sentence) => Err(CommandError::with_message(Exit::of_start(&self.state), sentence)),
         }
     }
 
@@ -203,7 +203,7 @@ impl Found {
             walpost_postgres::admin::repair::lock(&self.sql, slot).await.map_err(|error| postgres_refused(&error))?;
         locked.map_err(|pid| {
             let process = pid.map(|pid| format!(" (process {pid} of the server)")).unwrap_or_default();
-            CommandError::with_sentence(
+            CommandError::with_message(
                 Exit::SlotBusy,
                 format!("[repair_in_progress] the slot \"{slot}\" is being repaired by another session{process}"),
             )
@@ -213,5 +213,5 @@ impl Found {
 
 /// The end of a way that is not possible.
 fn impossible(sentences: &[String]) -> CommandError {
-    CommandError::with_sentences(Exit::SourceRefused, sentences)
+    CommandError::with_messages(Exit::SourceRefused, sentences)
 }

@@ -89,7 +89,7 @@ fn place_of(connection: &ConnectionSettings) -> String {
 fn observe(settings: &Settings, board: &SharedStatus) -> Result<(), CommandError> {
     let Some(listen) = settings.http().listen() else { return Ok(()) };
     let refused =
-        |error: std::io::Error| CommandError::with_sentence(Exit::Configuration, cannot_listen(listen, &error));
+        |error: std::io::Error| CommandError::with_message(Exit::Configuration, cannot_listen(listen, &error));
     let listener = server::bind(listen).map_err(refused)?;
     let address = listener.local_addr().map_err(refused)?;
     let source = settings.source();

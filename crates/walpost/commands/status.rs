@@ -93,7 +93,7 @@ async fn ask_database(settings: &Settings) -> Result<Database, Error> {
     let mut store = crate::backends::factory::store(settings);
     // In this order, as the relay itself looks: what it moves in between is read later.
     let slot = inspect::slot_state(&sql, source.slot()).await?;
-    let looked = store.look().await.map_err(|error| events::with_remedy(&error.sentence(), error.remedy().as_deref()));
+    let looked = store.peek().await.map_err(|error| events::with_remedy(&error.message(), error.remedy().as_deref()));
     let (stored, doubt) = looked.map_or_else(|reason| (Err(reason), None), |(stored, doubt)| (Ok(stored), doubt));
     let server = inspect::server_state(&sql, source.connection()).await?;
     let usage = usage(&sql, source.slot()).await?;
@@ -144,7 +144,7 @@ fn of_database(settings: &Settings, database: &Database, relay: &Answer, finding
     }
     findings.extend(database.doubt.clone());
     let refusal = database.start.as_ref().filter(|state| state.start().is_none());
-    findings.extend(refusal.map(|state| events::with_remedy(&state.sentence(), state.remedy().as_deref())));
+    findings.extend(refusal.map(|state| events::with_remedy(&state.message(), state.remedy().as_deref())));
     match &database.gap {
         // Of what is not published at all, no column is.
         Some(gap) => findings.push(gap.clone()),

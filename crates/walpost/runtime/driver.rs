@@ -154,7 +154,7 @@ impl<S: Source> Driver<'_, S> {
                 self.conclusion_log.flush();
                 return self.close(end).await;
             }
-            self.recorder.sink_away(sink.away());
+            self.recorder.sink_unreachable(sink.away());
             self.record_marks();
             self.recorder.turn(self.session, self.clock.now());
             tokio::select! {
@@ -190,7 +190,7 @@ impl<S: Source> Driver<'_, S> {
         let now = self.clock.now();
         let lossy = self.session.take_lossy_values();
         if !lossy.is_empty() {
-            self.recorder.board().add_lossy_values(lossy.values().sum());
+            self.recorder.status().add_lossy_values(lossy.values().sum());
             self.loss_log.record(lossy, now);
         }
         self.conclusion_log.tick(now);

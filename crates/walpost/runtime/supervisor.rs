@@ -211,8 +211,8 @@ impl Supervisor {
         let open = || AnyDlq::of_sink(&self.settings, &self.sink, &self.letter_memory);
         let letters = self.letters_of_another.get_or_insert_with(open);
         tokio::select! {
-            read = letters.read_along() => if let Err(error) = read {
-                tracing::debug!(reason = error.sentence(), "the dead letters are read when the slot is taken over");
+            read = letters.catch_up() => if let Err(error) = read {
+                tracing::debug!(reason = error.message(), "the dead letters are read when the slot is taken over");
             },
             () = self.stop.asked() => {}
         }
@@ -228,7 +228,7 @@ impl Supervisor {
 
     async fn attempt(&mut self, on_first_stream: &impl Fn()) -> Trouble {
         let mut stop = self.stop.clone();
-        let (source, board) = (self.settings.source().connection().clone(), self.recorder.board().clone());
+        let (source, board) = (self.settings.source().connection().clone(), self.recorder.status().clone());
         let connected = tokio::select! {
             connected = lock_wait::reporting(&source, |wait| lock_wait::record(&board, wait), self.connect()) => connected,
             () = stop.asked() => Err(Trouble::StoppedBefore(self.save_memory().await)),

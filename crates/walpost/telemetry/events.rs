@@ -37,7 +37,7 @@ pub(crate) fn warning(message: &str) {
 
 /// How server, slot and checkpoint stand to each other, where the relay may start.
 pub fn start(state: &StartState) {
-    let sentence = state.sentence();
+    let sentence = state.message();
     let (code, message) = code::split(&sentence);
     match state {
         StartState::Resume { .. } => tracing::debug!("{message}"),

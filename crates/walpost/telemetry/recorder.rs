@@ -58,7 +58,7 @@ impl Recorder {
 
     /// Where it writes.
     #[must_use]
-    pub fn board(&self) -> &SharedStatus {
+    pub fn status(&self) -> &SharedStatus {
         &self.board
     }
 
@@ -95,7 +95,7 @@ impl Recorder {
     }
 
     /// The sink is known to be away, for this reason, or is not.
-    pub fn sink_away(&mut self, reason: Option<&str>) {
+    pub fn sink_unreachable(&mut self, reason: Option<&str>) {
         match (&mut self.sink_away, reason) {
             (Some((known, _)), Some(reason)) if known == reason => {}
             (Some((known, _)), Some(reason)) => reason.clone_into(known),
@@ -187,7 +187,7 @@ impl Recorder {
             all.absorb(session.traffic());
             self.board.sight().traffic = Arc::from(all.flows());
         }
-        let letters = DlqSnapshot { open: session.open_letters(), parked_keys: session.parked_keys() as u64 };
+        let letters = DlqSnapshot { open: session.open_dead_letters(), parked_keys: session.parked_keys() as u64 };
         let mut sight = self.board.sight();
         sight.letters = Some(letters);
         sight.totals.clone_from(&self.totals);

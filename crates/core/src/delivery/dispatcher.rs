@@ -144,7 +144,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
 
     /// The next letter, past the row whose turn it is.
     fn hand_over_a_letter(&mut self, now: Moment) -> Option<Ticket> {
-        let letter = self.ledger.next_letter()?;
+        let letter = self.ledger.next_replay()?;
         let part = matches!(self.fate(letter, now), Fate::PublishAlone).then_some(Part::Single);
         self.hand_over_in(part, letter)
     }
@@ -171,7 +171,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
     /// The letter of a row that was put aside.
     pub(crate) fn letter(&self, ticket: Ticket, cause: Cause) -> Option<DeadLetter> {
         let Item { identity, made, origin: Origin::Log(row) } = self.ledger.item(ticket)? else { return None };
-        Some(row.letter(*identity, cause, made.as_ref().ok().cloned()).keeping(self.letters.policy.keep))
+        Some(row.to_dead_letter(*identity, cause, made.as_ref().ok().cloned()).keeping(self.letters.policy.keep))
     }
 
     /// A row that was put aside is durable: it is settled.
@@ -180,7 +180,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
             self.stale_reports += 1;
             return;
         }
-        let report = self.ledger.set_aside(ticket);
+        let report = self.ledger.finish_dead_letter(ticket);
         debug_assert_eq!(report, Report::Answered, "a dead letter is durable before its ticket settles");
         self.admit_overflow();
     }
@@ -199,7 +199,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
     /// The sink did not accept a record that was offered.
     pub(crate) fn refused(&mut self, ticket: Ticket, refusal: Refusal, now: Moment) {
         let was_alone = self.is_alone(ticket);
-        if self.ledger.take_back(ticket) == Report::Stale {
+        if self.ledger.requeue(ticket) == Report::Stale {
             self.stale_reports += 1;
             return;
         }
@@ -213,10 +213,10 @@ impl<P: Copy + Ord> Dispatcher<P> {
     pub(crate) fn settle(&mut self, delivery: Delivery, now: Moment) {
         let Delivery { ticket, outcome } = delivery;
         let was_alone = self.is_alone(ticket);
-        let sent = self.ledger.item(ticket).map(|item| (item.identity, item.letter()));
+        let sent = self.ledger.item(ticket).map(|item| (item.identity, item.replay_id()));
         let report = match &outcome {
-            Ok(()) => self.ledger.settle(ticket),
-            Err(_) => self.ledger.take_back(ticket),
+            Ok(()) => self.ledger.acknowledge(ticket),
+            Err(_) => self.ledger.requeue(ticket),
         };
         if report == Report::Stale {
             self.stale_reports += 1;
@@ -277,7 +277,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
     pub(crate) fn has_more(&self) -> bool {
         match self.flow {
             Flow::Waiting { .. } => false,
-            _ if self.held.is_some() || self.waits_until.is_some() => self.ledger.has_waiting_letters(),
+            _ if self.held.is_some() || self.waits_until.is_some() => self.ledger.has_waiting_replays(),
             _ => self.ledger.has_waiting(),
         }
     }
@@ -333,7 +333,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
     /// Once nothing of another part is with the sink.
     fn hand_over_in(&mut self, part: Option<Part>, ticket: Ticket) -> Option<Ticket> {
         if part != self.part || part == Some(Part::Single) {
-            if self.ledger.out() > 0 {
+            if self.ledger.in_flight() > 0 {
                 return None;
             }
             self.part = part;
@@ -344,7 +344,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
         if let Flow::Again { first } = &mut self.flow {
             first.get_or_insert(ticket);
         }
-        self.ledger.hand_over(ticket);
+        self.ledger.mark_in_flight(ticket);
         Some(ticket)
     }
 
@@ -369,7 +369,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
         let Some(Item { identity, origin: Origin::Log(row), .. }) = self.ledger.item(ticket) else { return };
         let identity = *identity;
         self.letters.put_aside(ticket, identity, cause, row);
-        self.ledger.put_aside(ticket);
+        self.ledger.begin_dead_letter(ticket);
         self.held.take_if(|held| held.ticket == ticket);
         self.row_settles(identity);
         self.passed(ticket);
@@ -394,7 +394,9 @@ impl<P: Copy + Ord> Dispatcher<P> {
         match self.flow {
             Flow::Flowing => {}
             // What passes behind the first that goes again says nothing about that one.
-            Flow::Again { first: Some(first) } if first != ticket && self.ledger.is_pending(first) => return,
+            Flow::Again { first: Some(first) } if first != ticket && self.ledger.is_waiting_or_in_flight(first) => {
+                return;
+            }
             Flow::Again { .. } => self.flow = Flow::Flowing,
             // It was under way before the failure, and says nothing about what comes after.
             Flow::Resetting { .. } | Flow::Shut { .. } | Flow::Collecting { .. } | Flow::Waiting { .. } => return,

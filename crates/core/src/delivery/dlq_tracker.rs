@@ -265,7 +265,7 @@ impl Letters {
         self.store_answered();
         let Some(share) = self.replays.remove(&letter) else { return };
         self.is_under_way(&share, false);
-        let is_ended = conclusion.is_for_good();
+        let is_ended = conclusion.is_final();
         if is_ended {
             self.ended.insert(letter);
             self.became_roots.remove(&letter);

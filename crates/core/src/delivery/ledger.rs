@@ -61,7 +61,7 @@ impl Item {
 
     /// The letter that it is, if it is one.
     #[must_use]
-    pub fn letter(&self) -> Option<DeadLetterId> {
+    pub fn replay_id(&self) -> Option<DeadLetterId> {
         match self.origin {
             Origin::Letter(letter) => Some(letter),
             Origin::Log(_) => None,
@@ -220,7 +220,7 @@ impl<P: Copy + Ord> Ledger<P> {
     }
 
     /// The server has read up to here and sent all that was committed. Counts only while nothing is owed.
-    pub fn rest_at(&mut self, wal_end: P) {
+    pub fn advance_to(&mut self, wal_end: P) {
         if self.owed.records == 0 {
             self.watermark.position = self.watermark.position.max(wal_end);
         }
@@ -239,7 +239,7 @@ impl<P: Copy + Ord> Ledger<P> {
 
     /// The next letter that waits, past whatever of the log does.
     #[must_use]
-    pub fn next_letter(&self) -> Option<Ticket> {
+    pub fn next_replay(&self) -> Option<Ticket> {
         if self.letters.waiting == 0 {
             return None;
         }
@@ -252,7 +252,7 @@ impl<P: Copy + Ord> Ledger<P> {
 
     /// The ticket of this letter, where it waits.
     #[must_use]
-    pub fn waiting_letter(&self, letter: DeadLetterId) -> Option<Ticket> {
+    pub fn waiting_replay(&self, letter: DeadLetterId) -> Option<Ticket> {
         let is_it = |entry: &&Entry| {
             let origin = entry.item.as_ref().map(|item| &item.origin);
             entry.is_waiting() && matches!(origin, Some(Origin::Letter(id)) if *id == letter)
@@ -261,14 +261,14 @@ impl<P: Copy + Ord> Ledger<P> {
     }
 
     /// An item that waits goes to the sink, and is out from now on.
-    pub fn hand_over(&mut self, ticket: Ticket) {
+    pub fn mark_in_flight(&mut self, ticket: Ticket) {
         if self.leave(ticket, Place::Out) {
             self.out += 1;
         }
     }
 
     /// An item that waits is to be set aside, and is not published any more.
-    pub fn put_aside(&mut self, ticket: Ticket) {
+    pub fn begin_dead_letter(&mut self, ticket: Ticket) {
         self.leave(ticket, Place::Aside);
     }
 
@@ -289,7 +289,7 @@ impl<P: Copy + Ord> Ledger<P> {
 
     /// Whether a letter is among them.
     #[must_use]
-    pub fn has_waiting_letters(&self) -> bool {
+    pub fn has_waiting_replays(&self) -> bool {
         self.letters.waiting > 0
     }
 
@@ -307,19 +307,19 @@ impl<P: Copy + Ord> Ledger<P> {
 
     /// Whether a record is with the sink.
     #[must_use]
-    pub fn is_out(&self, ticket: Ticket) -> bool {
+    pub fn is_in_flight(&self, ticket: Ticket) -> bool {
         self.entry(ticket).is_some_and(|entry| entry.place == Place::Out)
     }
 
     /// Whether an item waits or is with the sink.
     #[must_use]
-    pub fn is_pending(&self, ticket: Ticket) -> bool {
+    pub fn is_waiting_or_in_flight(&self, ticket: Ticket) -> bool {
         self.entry(ticket).is_some_and(|entry| entry.is_waiting() || entry.place == Place::Out)
     }
 
     /// A record that was out is delivered.
-    pub fn settle(&mut self, ticket: Ticket) -> Report {
-        if !self.is_out(ticket) {
+    pub fn acknowledge(&mut self, ticket: Ticket) -> Report {
+        if !self.is_in_flight(ticket) {
             return Report::Stale;
         }
         self.out -= 1;
@@ -328,7 +328,7 @@ impl<P: Copy + Ord> Ledger<P> {
     }
 
     /// An item that was put aside lies durably with the dead letters.
-    pub fn set_aside(&mut self, ticket: Ticket) -> Report {
+    pub fn finish_dead_letter(&mut self, ticket: Ticket) -> Report {
         if self.entry(ticket).is_none_or(|entry| entry.place != Place::Aside) {
             return Report::Stale;
         }
@@ -337,7 +337,7 @@ impl<P: Copy + Ord> Ledger<P> {
     }
 
     /// A letter that waits does not go again.
-    pub fn give_up_letter(&mut self, ticket: Ticket) {
+    pub fn cancel_replay(&mut self, ticket: Ticket) {
         let is_letter = self.item(ticket).is_some_and(|item| !item.is_of_the_log());
         if is_letter && self.leave(ticket, Place::Aside) {
             self.close(ticket);
@@ -345,7 +345,7 @@ impl<P: Copy + Ord> Ledger<P> {
     }
 
     /// A record that was out came back undelivered. It waits again.
-    pub fn take_back(&mut self, ticket: Ticket) -> Report {
+    pub fn requeue(&mut self, ticket: Ticket) -> Report {
         let Some(entry @ Entry { place: Place::Out, .. }) = self.entry_mut(ticket) else { return Report::Stale };
         entry.place = Place::Waiting;
         let is_letter = entry.is_letter();
@@ -364,19 +364,19 @@ impl<P: Copy + Ord> Ledger<P> {
 
     /// What was taken from the log and is not settled.
     #[must_use]
-    pub fn owed(&self) -> Load {
+    pub fn pending(&self) -> Load {
         self.owed
     }
 
     /// How many records are with the sink.
     #[must_use]
-    pub fn out(&self) -> usize {
+    pub fn in_flight(&self) -> usize {
         self.out
     }
 
     /// How many letters go again.
     #[must_use]
-    pub fn letters(&self) -> usize {
+    pub fn replays(&self) -> usize {
         self.letters.unsettled
     }
 
@@ -388,7 +388,7 @@ impl<P: Copy + Ord> Ledger<P> {
 
     /// Whether everything that was handed to the sink is settled, in whole transactions. Letters are of none.
     #[must_use]
-    pub fn is_at_rest(&self) -> bool {
+    pub fn is_settled_at_boundary(&self) -> bool {
         let settled = self.events - self.owed.records as u64;
         self.out == 0 && settled == self.watermark.events
     }
@@ -403,7 +403,7 @@ impl<P: Copy + Ord> Ledger<P> {
 
     /// The first row in the order of the log that is not settled.
     #[must_use]
-    pub fn first_owed(&self) -> Option<Identity> {
+    pub fn first_pending(&self) -> Option<Identity> {
         self.item(Ticket(self.first_owed)).map(|item| item.identity)
     }
 

@@ -61,7 +61,7 @@ impl WalRow {
 
     /// The letter of this row.
     #[must_use]
-    pub fn letter(&self, identity: Identity, cause: Cause, record: Option<Record>) -> DeadLetter {
+    pub fn to_dead_letter(&self, identity: Identity, cause: Cause, record: Option<Record>) -> DeadLetter {
         let table = self.head.table.clone();
         let parking_key = self.key_texts().map(|(route, key)| ParkingKey { table: table.clone(), route, key });
         DeadLetter {

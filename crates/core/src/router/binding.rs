@@ -22,7 +22,7 @@ use crate::table::description::Description;
 /// Which column of a relation plays which role, and the topics seen so far. Lives as long as the relation's shape does.
 ///
 /// A column that is missing, or whose type cannot play the role, is a fault of each row and not of the binding: the table may
-/// be altered while the stream goes on. [`faults`](Self::faults) tells in advance.
+/// be altered while the stream goes on. [`errors`](Self::errors) tells in advance.
 #[derive(Debug)]
 pub struct Binding {
     pub(super) table: Arc<str>,
@@ -96,7 +96,7 @@ impl Binding {
 
     /// What every row of this relation will be at fault for, in the order in which a row is looked at. Empty for a table that
     /// fits.
-    pub fn faults(&self) -> impl Iterator<Item = &RowError> {
+    pub fn errors(&self) -> impl Iterator<Item = &RowError> {
         let placed = self.placed.iter().filter_map(Placed::fault);
         let first = [self.body.as_ref().err(), fault_of(self.timestamp.as_ref())];
         let last = [fault_of(self.version.as_ref()), self.key.as_ref().err(), self.route.as_ref().err()];

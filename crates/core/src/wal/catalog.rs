@@ -130,7 +130,7 @@ impl Catalog {
     }
 
     /// Whether there is a question that was not put yet. Says so once.
-    pub fn take_question(&mut self) -> bool {
+    pub fn take_describe_request(&mut self) -> bool {
         self.undescribed.as_mut().is_some_and(|awaited| !std::mem::replace(&mut awaited.is_asked, true))
     }
 
@@ -150,7 +150,7 @@ impl Catalog {
         let told = self.based(shape.as_told(), description);
         if let Some(outbox) = self.outboxes.get(place) {
             let binding = outbox.router.bind(&told, description);
-            let head = outbox.router.letterhead(outbox.table.clone(), &shape.as_told());
+            let head = outbox.router.dead_letter_fields(outbox.table.clone(), &shape.as_told());
             self.relations.insert(relation, Entry::Outbox(place, Box::new(binding), Arc::new(head)));
         }
     }
@@ -161,7 +161,7 @@ impl Catalog {
     ///
     /// # Errors
     /// It still cannot be published.
-    pub fn route_anew(&self, letter: &DeadLetter, description: &Description) -> Result<Record, RowError> {
+    pub fn reroute(&self, letter: &DeadLetter, description: &Description) -> Result<Record, RowError> {
         let as_it_was = |reason: String| letter.record.clone().ok_or_else(|| RowError::new(reason));
         let (relation, insert) = (Message::parse(&letter.row.relation), Message::parse(&letter.row.insert));
         let (Ok(Message::Relation(relation)), Ok(Message::Insert(insert))) = (relation, &insert) else {

@@ -115,7 +115,7 @@ impl Feedback {
     }
 
     /// The log up to the start is the one that was settled.
-    pub fn retraced(&mut self) {
+    pub fn divergence_check_passed(&mut self) {
         self.is_retracing = false;
     }
 

@@ -155,7 +155,7 @@ impl Session {
             }
         };
         if !self.decoder.is_retracing() {
-            self.feedback.retraced();
+            self.feedback.divergence_check_passed();
         }
         match applied {
             Err(error) => self.end(Cause::Broken(error), now),
@@ -167,7 +167,7 @@ impl Session {
 
     /// The sink did not accept a record that [`Action::Publish`] offered.
     pub fn refused(&mut self, ticket: Ticket, refusal: Refusal, now: Moment) {
-        let was_offered = self.dispatcher.ledger.is_out(ticket);
+        let was_offered = self.dispatcher.ledger.is_in_flight(ticket);
         let failure = match &refusal {
             Refusal::Full => None,
             Refusal::Failed(failure) => Some(failure.clone()),
@@ -183,7 +183,7 @@ impl Session {
     }
 
     /// The sink did not take what [`Action::SetAside`] or [`Action::Conclude`] offered, where it is the store of the letters.
-    pub fn letter_refused(&mut self, refusal: Refusal, now: Moment) {
+    pub fn dlq_write_refused(&mut self, refusal: Refusal, now: Moment) {
         let Some(group) = &mut self.group else { return };
         group.take_back();
         self.dispatcher.letter_waits(now);
@@ -193,7 +193,7 @@ impl Session {
     }
 
     /// The sink reported on a record.
-    pub fn settle(&mut self, delivery: Delivery, now: Moment) {
+    pub fn delivery_reported(&mut self, delivery: Delivery, now: Moment) {
         let failed = self.failed_in_group(&delivery);
         self.dispatcher.settle(delivery, now);
         self.end_on_verdict(now);
@@ -232,7 +232,7 @@ impl Session {
     }
 
     /// A row that [`Action::SetAside`] told of is durable; `is_new` unless a letter of it lay there already.
-    pub fn set_aside(&mut self, ticket: Ticket, is_new: bool) {
+    pub fn dead_lettered(&mut self, ticket: Ticket, is_new: bool) {
         self.dispatcher.row_set_aside(ticket, is_new);
         self.check();
     }
@@ -249,13 +249,13 @@ impl Session {
     }
 
     /// The store of the letters has failed. What it was asked for and has not answered is asked for again, after a while.
-    pub fn letters_failed(&mut self, reason: &str, now: Moment) {
+    pub fn dlq_failed(&mut self, reason: &str, now: Moment) {
         self.dispatcher.letters.store_failed(reason, now);
     }
 
     /// Whether records, letters and position are committed as one: [`Action::SetAside`] and [`Action::Conclude`] go to the sink then.
     #[must_use]
-    pub fn is_grouping(&self) -> bool {
+    pub fn is_transactional(&self) -> bool {
         self.group.is_some()
     }
 

@@ -31,7 +31,7 @@ fn store(cluster: &Cluster) -> DlqTopic {
 async fn opened(cluster: &Cluster) -> Transactional {
     let settings = settings(cluster);
     let sink = Transactional::new(&settings, "relay", CHECKPOINTS).unwrap();
-    open(sink.with_letters(&settings, LETTERS)).await
+    open(sink.with_dlq(&settings, LETTERS)).await
 }
 
 fn letter(ordinal: u64) -> DeadLetter {
@@ -135,7 +135,7 @@ async fn a_letter_that_fails_is_told_by_the_commit_alone_and_the_next_group_is_a
     timeout(PATIENCE, sink.open()).await.unwrap().unwrap();
     assert!(sink.set_aside(&letter(0)).unwrap(), "what was given up was never there");
     timeout(PATIENCE, sink.commit(&checkpoint(1))).await.unwrap().unwrap();
-    let mut store = sink.letter_topic(&settings(&cluster), PATIENCE).unwrap();
+    let mut store = sink.dlq_topic(&settings(&cluster), PATIENCE).unwrap();
     assert!(store.inventory().await.unwrap().letters >= 1);
     assert!(!sink.set_aside(&letter(0)).unwrap(), "it lies there, as the store has read");
 }
@@ -147,5 +147,5 @@ async fn a_sink_without_a_topic_of_letters_refuses_them() {
     assert!(
         matches!(sink.set_aside(&letter(0)), Err(Refusal::Failed(failure)) if failure.class == Class::Configuration)
     );
-    assert!(sink.letter_topic(&settings(&cluster), PATIENCE).is_none());
+    assert!(sink.dlq_topic(&settings(&cluster), PATIENCE).is_none());
 }

@@ -424,7 +424,7 @@ impl DeadLetters for DlqTable {
         let are_any: Vec<bool> = ends.iter().map(|(id, _)| !self.told.contains_key(id)).collect();
         let marked_at: Vec<Option<ServerTime>> =
             ends.iter().map(|(id, _)| self.told.get(id).copied().flatten()).collect();
-        let ended: Vec<i64> = ends.iter().filter(|(_, end)| end.is_for_good()).map(|(id, _)| id.0).collect();
+        let ended: Vec<i64> = ends.iter().filter(|(_, end)| end.is_final()).map(|(id, _)| id.0).collect();
         let conclude: Statement<'_> = (CONCLUDE, vec![&relay, &ids, &states, &reasons, &are_any, &marked_at]);
         // A statement of its own sees how they ended.
         let follow: Statement<'_> = (FOLLOW_ENDED, vec![&relay, &FOLLOWS, &FOLLOW_AT_ONCE, &ended]);

@@ -130,7 +130,7 @@ impl Rows {
     ///
     /// # Errors
     /// A table cannot be read.
-    pub async fn meet_letters(mut self) -> Result<(), Error> {
+    pub async fn match_dead_letters(mut self) -> Result<(), Error> {
         let mut frames = Vec::new();
         while let Some(place) = self.next_reader().await? {
             self.tell(place, &mut frames);

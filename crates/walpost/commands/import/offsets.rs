@@ -111,7 +111,7 @@ pub(super) async fn take_slot(settings: &Settings) -> Result<(), CommandError> {
 /// # Errors
 /// There is no such offset, the slot is in use or does not fit it, or the checkpoint cannot be written.
 pub(super) async fn take_offset(settings: &Settings, from: &Offsets, owner: Owner<'_>) -> Result<(), CommandError> {
-    let refused = |reason: String| CommandError::with_sentence(Exit::Configuration, reason);
+    let refused = |reason: String| CommandError::with_message(Exit::Configuration, reason);
     let offset = read(settings, from, owner)?;
     let resume = offset.resume().map_err(|reason| refused(format!("{reason}; run it with --checkpoint instead")))?;
     let (server, slot) = look(settings).await?;
@@ -120,7 +120,7 @@ pub(super) async fn take_offset(settings: &Settings, from: &Offsets, owner: Owne
     let base = checkpoint::at_slot(&server, &slot, &factory::wanted(settings))
         .map_err(|error| checkpoint_refused(&error.into()))?;
     if base.position > resume.commit() {
-        return Err(CommandError::with_sentence(
+        return Err(CommandError::with_message(
             Exit::SlotAhead,
             format!(
                 "[import_slot_ahead] the slot {:?} is confirmed up to {}, beyond the stored offset {}: somebody else moved it, or the offset is an old one; nothing \
@@ -139,7 +139,7 @@ pub(super) async fn take_offset(settings: &Settings, from: &Offsets, owner: Owne
             resume.commit(),
             server.flushed
         );
-        return Err(CommandError::with_sentence(Exit::of_start(&state), sentence));
+        return Err(CommandError::with_message(Exit::of_start(&state), sentence));
     }
     let resumed = match resume {
         Resume::At(commit) if commit == base.position => Resumed::at(commit),
@@ -170,20 +170,20 @@ async fn look(settings: &Settings) -> Result<(ServerState, SlotState), CommandEr
             "[slot_missing] the slot {} does not exist, so that there is nothing to take over",
             settings.source().slot()
         );
-        return Err(CommandError::with_sentence(Exit::SourceRefused, sentence));
+        return Err(CommandError::with_message(Exit::SourceRefused, sentence));
     };
     if let Some(pid) = slot.active_pid {
         let sentence = format!(
             "[slot_busy] the slot {:?} is in use (process {pid}): the connector still runs; stop it first, so that its last offset is stored",
             slot.name
         );
-        return Err(CommandError::with_sentence(Exit::SlotBusy, sentence));
+        return Err(CommandError::with_message(Exit::SlotBusy, sentence));
     }
     Ok((server, slot))
 }
 
 fn read(settings: &Settings, from: &Offsets, owner: Owner<'_>) -> Result<Offset, CommandError> {
-    let refused = |reason: String| CommandError::with_sentence(Exit::Configuration, reason);
+    let refused = |reason: String| CommandError::with_message(Exit::Configuration, reason);
     let (pairs, place) = match from {
         Offsets::File(path) => (read_file(path).map_err(refused)?, path.display().to_string()),
         Offsets::Topic { topic, servers } => {
@@ -206,7 +206,7 @@ fn read_topic(settings: &Settings, topic: &str, servers: Option<&str>) -> Result
     use crate::config::settings::Sink;
     let Sink::Kafka(kafka) = settings.sink() else {
         let sentence = "[config_conflict] the configuration names no broker whose topic could be read";
-        return Err(CommandError::with_sentence(Exit::Configuration, sentence));
+        return Err(CommandError::with_message(Exit::Configuration, sentence));
     };
     let refused = |error: walpost_kafka::ReadError| {
         let exit = if error.is_retried() { Exit::Unreachable } else { Exit::Configuration };
@@ -216,7 +216,7 @@ fn read_topic(settings: &Settings, topic: &str, servers: Option<&str>) -> Result
             }
             _ => "",
         };
-        CommandError::with_sentence(exit, format!("{doubt}{}", walpost_core::diagnostics::failure::chain(&error)))
+        CommandError::with_message(exit, format!("{doubt}{}", walpost_core::diagnostics::failure::chain(&error)))
     };
     // Who goes on from an older offset than the last publishes again what lies between the two.
     walpost_kafka::settle_topic(kafka, servers, topic, SETTLE_LIMIT).map_err(refused)?;

@@ -40,7 +40,7 @@ pub(super) async fn rows(settings: &Settings) -> Result<DeadLetteredRows, Comman
             "[dlq_entry_unreadable] dead letter {} cannot be read, so nobody knows which row is to be passed over for it: {}; to give it up, run: walpost dlq drop --id {} --yes",
             letter.id, letter.reason, letter.id
         );
-        return Err(CommandError::with_sentence(Exit::CheckpointRefused, sentence));
+        return Err(CommandError::with_message(Exit::CheckpointRefused, sentence));
     }
     let (all, mut behind) = (Filter { states: State::ALL.to_vec(), ..filter() }, -1);
     loop {

@@ -166,7 +166,7 @@ impl<'a> Filling<'a> {
     async fn go(&mut self) -> Result<(Lsn, Option<Timestamp>), CommandError> {
         // Before anything is touched: it may be refused.
         if let Some(finding) = orphaned_dlq::letters(&self.found.sql, self.settings).await.map_err(unknown)? {
-            return Err(CommandError::with_sentence(Exit::CheckpointRefused, finding.without_severity()));
+            return Err(CommandError::with_message(Exit::CheckpointRefused, finding.without_severity()));
         }
         let parked = self.letters().await?.map(|(_, inventory)| inventory.parked).unwrap_or_default();
         self.lettered = Arc::new(SkippedRows::new(dead_letters::rows(self.settings).await?));
@@ -239,7 +239,7 @@ impl<'a> Filling<'a> {
                 "[fill_slot_moved] the slot \"{}\" that was made at {consistent} was moved, lost or dropped meanwhile; run this again",
                 source.slot()
             );
-            return Err(CommandError::with_sentence(Exit::SlotAhead, sentence));
+            return Err(CommandError::with_message(Exit::SlotAhead, sentence));
         }
         let server = inspect::server_state(&self.found.sql, source.connection()).await.map_err(refused)?;
         let commit_time =
@@ -262,8 +262,8 @@ impl<'a> Filling<'a> {
         let (table_rows, _) = self.rows(slot, self.since).await?;
         let (mut stop, mut watcher) = (self.stop.clone(), self.found.sql.watcher());
         tokio::select! {
-            met = table_rows.meet_letters() => met.map_err(|error| postgres_refused(&error)),
-            () = stop.asked() => Err(CommandError::with_sentence(Exit::ForcedStop, stopped(0))),
+            met = table_rows.match_dead_letters() => met.map_err(|error| postgres_refused(&error)),
+            () = stop.asked() => Err(CommandError::with_message(Exit::ForcedStop, stopped(0))),
             error = watcher.ended() => Err(postgres_refused(&error)),
             never = keep_asking(&self.found.sql, self.settings) => match never {},
         }
@@ -290,7 +290,7 @@ impl<'a> Filling<'a> {
                     "{reason}; {} were published before it and the checkpoint has not moved; correct the configuration, the topic or the row and run this again, or pass over such rows with --skip-bad",
                     rows(i64::try_from(self.count).unwrap_or(i64::MAX))
                 );
-                return Err(CommandError::with_sentence(Exit::BadRow, sentence));
+                return Err(CommandError::with_message(Exit::BadRow, sentence));
             }
             tracing::error!(code = "fill_row_skipped", reason, "a row is passed over");
             self.skipped.insert(identity);
@@ -343,7 +343,7 @@ impl<'a> Filling<'a> {
         };
         self.count += session.counters().events.saturating_sub(u64::try_from(driven.end.unsettled).unwrap_or(u64::MAX));
         if let Some(verdict) = driven.sink_verdict {
-            return Err(CommandError::with_sentence(self.sink.exit(), verdict.reason));
+            return Err(CommandError::with_message(self.sink.exit(), verdict.reason));
         }
         Ok((driven.end, driven.source_error))
     }
@@ -380,18 +380,18 @@ impl<'a> Filling<'a> {
     fn broken_off(&self, end: &End, source_error: Option<PostgresError>) -> CommandError {
         let again = "the checkpoint has not moved; run this again: what was published is published again";
         match (&end.cause, source_error) {
-            (Cause::Stopped, _) => CommandError::with_sentence(Exit::ForcedStop, stopped(self.count)),
+            (Cause::Stopped, _) => CommandError::with_message(Exit::ForcedStop, stopped(self.count)),
             (Cause::Undeliverable(_, failure), _) => {
                 let exit = if failure.class == Class::Configuration { self.sink.exit() } else { Exit::BadRow };
-                CommandError::with_sentence(exit, format!("{}; {again}", failure.reason))
+                CommandError::with_message(exit, format!("{}; {again}", failure.reason))
             }
             (_, Some(error)) => {
-                CommandError::with_sentence(Exit::of_source(error.class()), format!("{}; {again}", chain(&error)))
+                CommandError::with_message(Exit::of_source(error.class()), format!("{}; {again}", chain(&error)))
             }
             (Cause::SourceLost | Cause::Silent, None) => {
-                CommandError::with_sentence(Exit::Unreachable, format!("{}; {again}", said(&end.cause)))
+                CommandError::with_message(Exit::Unreachable, format!("{}; {again}", said(&end.cause)))
             }
-            (cause, None) => CommandError::with_sentence(Exit::SourceRefused, format!("{}; {again}", said(cause))),
+            (cause, None) => CommandError::with_message(Exit::SourceRefused, format!("{}; {again}", said(cause))),
         }
     }
 

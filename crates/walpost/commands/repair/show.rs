@@ -41,7 +41,7 @@ pub(super) async fn everything(settings: &Settings, found: &Found, asked: &Repai
 fn say_state(settings: &Settings, found: &Found) {
     let Found { state, stored, slot, server, .. } = found;
     say!("state:      {} (exit code {})", state.name(), state.exit_code());
-    say!("            {}", state.sentence());
+    say!("            {}", state.message());
     match slot {
         Some(slot) => say!(
             "slot:       {}, confirmed {}, restart {}",
@@ -141,7 +141,7 @@ fn as_json(found: &Found, gap: Option<&Finding>, survey: &Survey, ways: &[WayOut
     json!({
         "state": state.name(),
         "exit": state.exit_code(),
-        "sentence": state.sentence(),
+        "sentence": state.message(),
         "remedy": state.remedy(),
         "publication": gap.map(Finding::without_severity),
         "slot": slot.as_ref().map(|slot| json!({

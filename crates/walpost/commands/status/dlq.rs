@@ -44,7 +44,7 @@ pub(super) async fn ask(sql: &sql::Session, settings: &Settings) -> Letters {
         },
         DlqStoreKind::Kafka(_) => match timeout(BROKER_TIME, ask_topic(settings)).await {
             Ok(Ok(summary)) => Letters::Lying(summary),
-            Ok(Err(error)) => Letters::Unread(events::with_remedy(&error.sentence(), error.remedy().as_deref())),
+            Ok(Err(error)) => Letters::Unread(events::with_remedy(&error.message(), error.remedy().as_deref())),
             Err(_) => Letters::Unread(format!("the brokers do not answer within {} s", BROKER_TIME.as_secs())),
         },
     }
@@ -52,7 +52,7 @@ pub(super) async fn ask(sql: &sql::Session, settings: &Settings) -> Letters {
 
 /// What the relay counts, and beside it what only an operator wants to know.
 async fn ask_topic(settings: &Settings) -> Result<Summary, dlq::Error> {
-    let Inventory { letters, parked, roots, parked_bytes } = AnyDlq::in_haste(settings).inventory().await?;
+    let Inventory { letters, parked, roots, parked_bytes } = AnyDlq::with_short_timeout(settings).inventory().await?;
     let states = State::OPEN.to_vec();
     let open = Desk::open(settings).await?.list(&Filter { states, ..Filter::default() }, -1).await?;
     let count = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);

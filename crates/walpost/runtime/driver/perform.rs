@@ -78,13 +78,13 @@ impl<S: Source> Driver<'_, S> {
         letter: Box<DeadLetter>,
         now: Moment,
     ) {
-        if self.session.is_grouping() {
+        if self.session.is_transactional() {
             let is_new = match sink.map_or(Err(Refusal::Full), |sink| sink.set_aside(&letter)) {
                 Ok(is_new) => is_new,
                 Err(refusal) => return self.letter_refused(refusal, now),
             };
             self.tell_set_aside(&letter);
-            self.session.set_aside(ticket, is_new);
+            self.session.dead_lettered(ticket, is_new);
         } else {
             self.tell_set_aside(&letter);
             self.order(Order::SetAside(ticket, letter));
@@ -104,7 +104,7 @@ impl<S: Source> Driver<'_, S> {
         conclusion: Conclusion,
         now: Moment,
     ) {
-        if self.session.is_grouping() {
+        if self.session.is_transactional() {
             if let Err(refusal) = sink.map_or(Err(Refusal::Full), |sink| sink.conclude(letter, &conclusion)) {
                 return self.letter_refused(refusal, now);
             }
@@ -120,14 +120,14 @@ impl<S: Source> Driver<'_, S> {
         if let Refusal::Failed(failure) = &refusal {
             events::undelivered(failure);
         }
-        self.session.letter_refused(refusal, now);
+        self.session.dlq_write_refused(refusal, now);
     }
 
     fn order(&mut self, order: Order) {
         match &mut self.letters {
             Some(letters) => letters.order(order),
             // No policy that sets rows aside goes without.
-            None => self.session.letters_failed("nothing is set aside here", self.clock.now()),
+            None => self.session.dlq_failed("nothing is set aside here", self.clock.now()),
         }
     }
 

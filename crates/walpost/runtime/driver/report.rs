@@ -61,7 +61,7 @@ impl<S: Source> Driver<'_, S> {
                 }
                 Err(failure) => self.tell(failure),
             }
-            self.session.settle(delivery, now);
+            self.session.delivery_reported(delivery, now);
         }
     }
 
@@ -117,7 +117,7 @@ impl<S: Source> Driver<'_, S> {
     fn on_letters(&mut self, answer: Result<dlq_writer::Answer, Failed>) {
         match answer {
             Ok(dlq_writer::Answer::SetAside(rows)) => {
-                rows.into_iter().for_each(|(ticket, is_new)| self.session.set_aside(ticket, is_new));
+                rows.into_iter().for_each(|(ticket, is_new)| self.session.dead_lettered(ticket, is_new));
             }
             Ok(dlq_writer::Answer::Concluded(letters)) => {
                 letters.into_iter().for_each(|letter| self.session.concluded(letter));
@@ -146,7 +146,7 @@ impl<S: Source> Driver<'_, S> {
         match failed {
             Failed::Order(reason) => {
                 events::letters_failed(&reason);
-                self.session.letters_failed(&reason, self.clock.now());
+                self.session.dlq_failed(&reason, self.clock.now());
             }
             // Nothing is held for it: the session need not know.
             Failed::Look { reason, is_new } => {

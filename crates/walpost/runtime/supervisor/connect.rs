@@ -177,7 +177,7 @@ impl Supervisor {
 
     /// Waits until nobody hides a checkpoint any more.
     async fn settle(&self, store: &AnyStore) -> Result<(), Trouble> {
-        store.settle(checkpoint::SETTLE_LIMIT).await.map_err(|error| self.store_trouble(error))
+        store.await_open_transactions(checkpoint::SETTLE_LIMIT).await.map_err(|error| self.store_trouble(error))
     }
 
     /// What a state comes to in which there is no start, after what this process has seen.
@@ -203,7 +203,7 @@ impl Supervisor {
         if let Some(finding) = preflight::gap(&published, &missing, &subject) {
             return Err(Trouble::Unpublished(finding));
         }
-        publications::look_for_changes(&mut self.coverage, &published, &self.settings, self.recorder.board());
+        publications::look_for_changes(&mut self.coverage, &published, &self.settings, self.recorder.status());
         if self.has_streamed {
             return Ok(());
         }
@@ -295,7 +295,7 @@ impl Supervisor {
 
     /// What was there may come back; what never was has to be made.
     fn store_trouble(&self, error: checkpoint::Error) -> Trouble {
-        if self.has_streamed && !error.is_retried() && error.is_retried_under_way() {
+        if self.has_streamed && !error.is_retried() && error.is_retried_while_streaming() {
             return Trouble::StoreAway(error);
         }
         Trouble::Checkpoint(error)
@@ -303,7 +303,7 @@ impl Supervisor {
 
     /// The same of letters.
     fn letters_trouble(&self, error: dlq::Error) -> Trouble {
-        if self.has_streamed && error.is_retried_under_way() {
+        if self.has_streamed && error.is_retried_while_streaming() {
             return Trouble::LettersAway(error);
         }
         Trouble::Letters(error)

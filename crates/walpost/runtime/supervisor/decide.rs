@@ -138,7 +138,7 @@ pub(super) enum Decision {
 
 impl Decision {
     fn end_with(exit: Exit, sentence: impl Into<String>) -> Self {
-        Self::End(Err(CommandError::with_sentence(exit, sentence)))
+        Self::End(Err(CommandError::with_message(exit, sentence)))
     }
 }
 
@@ -195,15 +195,15 @@ pub(super) fn decide(trouble: Trouble, relay: Relay<'_>) -> Decision {
         Trouble::StoppedBefore(rest) => stopped(rest),
         Trouble::Moved => Decision::Again("[checkpoint_moved] the checkpoint has moved meanwhile".to_owned()),
         Trouble::Synchronous(conflict) => Decision::Pause(conflict.to_string()),
-        Trouble::NoPrimary(state) => Decision::Again(state.sentence()),
-        Trouble::Start(state @ StartState::SlotBusy { .. }) => Decision::StandBy(state.sentence()),
+        Trouble::NoPrimary(state) => Decision::Again(state.message()),
+        Trouble::Start(state @ StartState::SlotBusy { .. }) => Decision::StandBy(state.message()),
         // A walsender that hangs, or that has not noticed yet that we are gone.
         Trouble::Lingering(state) => Decision::Linger(format!(
             "[slot_held_by_own_connection] {}, which is our own last connection: the server has not noticed its end, or the process hangs; it is waited for; to end it: SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = '{slot}'",
-            code::split(&state.sentence()).1
+            code::split(&state.message()).1
         )),
         Trouble::Start(state) => {
-            let sentence = events::with_remedy(&state.sentence(), state.remedy().as_deref());
+            let sentence = events::with_remedy(&state.message(), state.remedy().as_deref());
             Decision::end_with(Exit::of_start(&state), sentence)
         }
         Trouble::Unpublished(finding) => Decision::end_with(Exit::SourceRefused, finding.without_severity()),
@@ -293,8 +293,8 @@ fn checkpoint_failed(error: &checkpoint::Error) -> Decision {
         return Decision::StandBy(chain(error));
     }
     match error.class() {
-        Some(class) => judge(class, &error.sentence(), error.exit()),
-        None if error.is_retried() => Decision::Again(error.sentence()),
+        Some(class) => judge(class, &error.message(), error.exit()),
+        None if error.is_retried() => Decision::Again(error.message()),
         None => Decision::end_with(error.exit(), error.with_remedy()),
     }
 }
@@ -315,8 +315,8 @@ fn letters_failed(error: &dlq::Error, sink_refusal: Exit) -> Decision {
         return Decision::end_with(Exit::CheckpointRefused, error.with_remedy());
     }
     match (error.class(), error.remedy()) {
-        (Some(class), _) => judge(class, &error.sentence(), Exit::SourceRefused),
-        (None, None) => Decision::Again(error.sentence()),
+        (Some(class), _) => judge(class, &error.message(), Exit::SourceRefused),
+        (None, None) => Decision::Again(error.message()),
         (None, Some(_)) => Decision::end_with(sink_refusal, error.with_remedy()),
     }
 }
@@ -353,9 +353,9 @@ fn judge(class: Class, reason: &str, refusal: Exit) -> Decision {
 fn undeliverable(identity: Identity, failure: &Failure, relay: Relay<'_>) -> CommandError {
     let row = format!("commit {}, insert {} of its transaction", identity.commit_lsn, identity.ordinal + 1);
     match failure.class {
-        DeliveryClass::Configuration => CommandError::with_sentence(relay.sink_refusal, format!("{row}: {failure}")),
+        DeliveryClass::Configuration => CommandError::with_message(relay.sink_refusal, format!("{row}: {failure}")),
         DeliveryClass::Row | DeliveryClass::Route | DeliveryClass::Sink | DeliveryClass::Withdrawn => {
-            CommandError::with_sentence(Exit::BadRow, format!("{row}: {failure}; {}", relay.skipping(identity)))
+            CommandError::with_message(Exit::BadRow, format!("{row}: {failure}; {}", relay.skipping(identity)))
         }
     }
 }

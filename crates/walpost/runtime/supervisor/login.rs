@@ -21,8 +21,8 @@ impl Supervisor {
             Trouble::Postgres(error) | Trouble::Session { cause: Cause::SourceLost, source_error: Some(error), .. } => {
                 (error.class(), chain(error))
             }
-            Trouble::Checkpoint(error) => (error.class()?, error.sentence()),
-            Trouble::Letters(error) => (error.class()?, error.sentence()),
+            Trouble::Checkpoint(error) => (error.class()?, error.message()),
+            Trouble::Letters(error) => (error.class()?, error.message()),
             _ => return None,
         };
         match class {

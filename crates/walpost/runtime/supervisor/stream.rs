@@ -88,7 +88,7 @@ impl Supervisor {
         let checkpointer = if self.sink.is_transactional() {
             Checkpointer::of_sink(checkpoint)
         } else {
-            Checkpointer::start(store, checkpoint, |error| !error.is_retried_under_way())
+            Checkpointer::start(store, checkpoint, |error| !error.is_retried_while_streaming())
         };
         let is_overtaking = !self.session_settings.poison.is_parking();
         let letters = letters.map(|store| DlqWriter::start(store, is_overtaking, dlq::Error::with_remedy));
@@ -118,7 +118,7 @@ impl Supervisor {
         let (source, walsender, busy_limit) = (self.settings.source(), self.reader, &mut self.busy_limit);
         let monitor = busy::Monitor::default();
         let mut conflict = None;
-        let board = self.recorder.board().clone();
+        let board = self.recorder.status().clone();
         // The driver closes the stream as soon as this completes.
         let server_gone = async {
             tokio::select! {

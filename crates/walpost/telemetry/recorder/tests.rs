@@ -83,12 +83,12 @@ fn the_store_of_the_letters_is_waited_for_since_it_answered_for_one() {
 fn a_sink_is_away_since_that_was_known_first_whatever_the_reasons_are() {
     let board = SharedStatus::new(Clock::start());
     let mut recorder = Recorder::new(board);
-    recorder.sink_away(Some("refused"));
+    recorder.sink_unreachable(Some("refused"));
     let (_, since) = recorder.sink_away.clone().unwrap();
-    recorder.sink_away(Some("refused"));
-    recorder.sink_away(Some("no answer"));
+    recorder.sink_unreachable(Some("refused"));
+    recorder.sink_unreachable(Some("no answer"));
     assert_eq!(recorder.sink_away, Some(("no answer".to_owned(), since)));
-    recorder.sink_away(None);
+    recorder.sink_unreachable(None);
     assert_eq!(recorder.sink_away, None);
 }
 

@@ -19,7 +19,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
     /// Whether the source may call [`admit`](Self::admit).
     pub(crate) fn has_room(&self) -> bool {
         let has_entries = self.ledger.span() < self.max_span();
-        self.overflow.is_none() && self.ledger.owed().records < self.capacity.max_records && has_entries
+        self.overflow.is_none() && self.ledger.pending().records < self.capacity.max_records && has_entries
     }
 
     /// Accepts the source's next item. An item that does not fit yet waits as the overflow.
@@ -49,7 +49,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
 
     /// A row larger than the whole budget fits when nothing else is pending.
     fn fits(&self, item: &Item) -> bool {
-        let pending = self.ledger.owed();
+        let pending = self.ledger.pending();
         pending.records == 0
             || (pending.records < self.capacity.max_records
                 && pending.bytes.saturating_add(item.weight()) <= self.capacity.max_bytes)

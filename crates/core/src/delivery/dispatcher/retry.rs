@@ -81,7 +81,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
 
     /// Whether the sink may not be used by another before it is reset.
     pub(crate) fn needs_reset(&self) -> bool {
-        self.ledger.out() > 0 || self.verdict.is_some() || self.is_giving_back()
+        self.ledger.in_flight() > 0 || self.verdict.is_some() || self.is_giving_back()
     }
 
     /// What is to be known of a failure when the record goes again; in the next session, where it takes the group with it.
@@ -120,8 +120,8 @@ impl<P: Copy + Ord> Dispatcher<P> {
     /// A letter lies there still, and those of its key behind it with it: they were to go after it, and wait for it now.
     pub(crate) fn give_back(&mut self, letter: DeadLetterId, reason: String) {
         for behind in self.letters.give_back(letter, reason) {
-            if let Some(ticket) = self.ledger.waiting_letter(behind) {
-                self.ledger.give_up_letter(ticket);
+            if let Some(ticket) = self.ledger.waiting_replay(behind) {
+                self.ledger.cancel_replay(ticket);
             }
         }
     }
@@ -184,7 +184,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
     fn execute(&mut self, ticket: Ticket, sentence: Sentence, failure: &Failure, now: Moment) {
         match sentence {
             Sentence::Return(letter) => {
-                self.ledger.give_up_letter(ticket);
+                self.ledger.cancel_replay(ticket);
                 self.give_back(letter, failure.reason.clone());
                 self.passed(ticket);
             }
@@ -205,7 +205,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
     /// Moves on where only a report or time was awaited.
     pub(super) fn turn(&mut self, now: Moment) {
         if let Flow::Collecting { resume_at } = self.flow
-            && self.ledger.out() == 0
+            && self.ledger.in_flight() == 0
         {
             self.lessons.make_parts();
             self.part = None;
@@ -220,6 +220,6 @@ impl<P: Copy + Ord> Dispatcher<P> {
 
     /// Whether this record is the only one with the sink, sent alone on purpose.
     pub(super) fn is_alone(&self, ticket: Ticket) -> bool {
-        self.part == Some(Part::Single) && self.ledger.out() == 1 && self.ledger.is_out(ticket)
+        self.part == Some(Part::Single) && self.ledger.in_flight() == 1 && self.ledger.is_in_flight(ticket)
     }
 }

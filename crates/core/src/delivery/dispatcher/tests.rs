@@ -71,7 +71,7 @@ fn what_follows_from_a_failure_depends_on_its_class_and_on_whether_the_record_wa
             } else {
                 dispatcher.settle(Delivery { ticket: Ticket(0), outcome: Err(failure(class)) }, NOW);
             }
-            assert_eq!(dispatcher.ledger.out(), 0, "it waits again");
+            assert_eq!(dispatcher.ledger.in_flight(), 0, "it waits again");
             consequence(&dispatcher)
         });
         assert_eq!(seen, expected, "{class:?}");
@@ -119,7 +119,7 @@ fn a_reset_is_asked_for_once_and_awaited_with_its_reports() {
 fn replay(dispatcher: &mut Dispatcher<Lsn>, of: Ticket, id: DeadLetterId) {
     let item = dispatcher.ledger.item(of).unwrap();
     let (identity, made) = (item.identity, item.made.clone());
-    let letter = WalRow::default().letter(identity, Cause::Parked, made.clone().ok());
+    let letter = WalRow::default().to_dead_letter(identity, Cause::Parked, made.clone().ok());
     dispatcher.on_marked(Marked { id, request: Request::Replay, letter, fetched: None });
     dispatcher.ledger.issue(Item { identity, made, origin: Origin::Letter(id) });
 }

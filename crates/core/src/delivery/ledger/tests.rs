@@ -31,7 +31,7 @@ fn letter() -> Item {
 /// Hands the next one over.
 fn publish_next(ledger: &mut Ledger<Lsn>) -> Option<Ticket> {
     let ticket = ledger.next_waiting()?;
-    ledger.hand_over(ticket);
+    ledger.mark_in_flight(ticket);
     Some(ticket)
 }
 
@@ -49,7 +49,7 @@ fn tickets_rise_from_the_first_and_none_is_used_again() {
     let mut ledger = ledger();
     assert_eq!(ledger.issue(record(0, 0)), Ticket(7));
     publish_all(&mut ledger);
-    ledger.settle(Ticket(7));
+    ledger.acknowledge(Ticket(7));
     assert_eq!((ledger.issue(record(1, 0)), ledger.next_ticket()), (Ticket(8), Ticket(9)));
 }
 
@@ -59,13 +59,13 @@ fn what_is_owed_is_weighed_until_it_is_settled() {
     let weight = record(0, 1000).weight();
     ledger.issue(record(0, 1000));
     ledger.issue(record(1, 1000));
-    assert_eq!(ledger.owed(), Load { records: 2, bytes: 2 * weight });
+    assert_eq!(ledger.pending(), Load { records: 2, bytes: 2 * weight });
     publish_all(&mut ledger);
-    assert_eq!((ledger.out(), ledger.has_waiting()), (2, false));
-    ledger.settle(Ticket(8));
-    assert_eq!((ledger.owed(), ledger.span()), (Load { records: 1, bytes: weight }, 2), "8 waits for 7");
-    ledger.settle(Ticket(7));
-    assert_eq!((ledger.owed(), ledger.span(), ledger.out()), (Load::default(), 0, 0));
+    assert_eq!((ledger.in_flight(), ledger.has_waiting()), (2, false));
+    ledger.acknowledge(Ticket(8));
+    assert_eq!((ledger.pending(), ledger.span()), (Load { records: 1, bytes: weight }, 2), "8 waits for 7");
+    ledger.acknowledge(Ticket(7));
+    assert_eq!((ledger.pending(), ledger.span(), ledger.in_flight()), (Load::default(), 0, 0));
 }
 
 #[test]
@@ -73,14 +73,14 @@ fn a_report_counts_once_and_only_for_a_record_that_is_out() {
     let mut ledger = ledger();
     ledger.issue(record(0, 0));
     for stale in [Ticket(0), Ticket(6), Ticket(7), Ticket(8), Ticket(u64::MAX)] {
-        assert_eq!((ledger.settle(stale), ledger.take_back(stale)), (Report::Stale, Report::Stale), "{stale:?}");
+        assert_eq!((ledger.acknowledge(stale), ledger.requeue(stale)), (Report::Stale, Report::Stale), "{stale:?}");
     }
     publish_all(&mut ledger);
-    assert_eq!(ledger.take_back(Ticket(7)), Report::Answered);
-    assert_eq!(ledger.settle(Ticket(7)), Report::Stale, "it waits");
+    assert_eq!(ledger.requeue(Ticket(7)), Report::Answered);
+    assert_eq!(ledger.acknowledge(Ticket(7)), Report::Stale, "it waits");
     publish_all(&mut ledger);
-    assert_eq!(ledger.settle(Ticket(7)), Report::Answered);
-    assert_eq!((ledger.settle(Ticket(7)), ledger.take_back(Ticket(7))), (Report::Stale, Report::Stale));
+    assert_eq!(ledger.acknowledge(Ticket(7)), Report::Answered);
+    assert_eq!((ledger.acknowledge(Ticket(7)), ledger.requeue(Ticket(7))), (Report::Stale, Report::Stale));
 }
 
 #[test]
@@ -90,9 +90,9 @@ fn what_comes_back_leaves_again_first_and_in_order() {
         ledger.issue(record(ordinal, 0));
     }
     assert_eq!(publish_all(&mut ledger), [7, 8, 9, 10, 11]);
-    ledger.settle(Ticket(9));
+    ledger.acknowledge(Ticket(9));
     for ticket in [10, 8, 11] {
-        ledger.take_back(Ticket(ticket));
+        ledger.requeue(Ticket(ticket));
     }
     ledger.issue(record(5, 0));
     assert_eq!(publish_all(&mut ledger), [8, 10, 11, 12]);
@@ -106,17 +106,17 @@ fn a_record_that_is_out_stays_out_when_one_before_it_leaves_again() {
     ledger.issue(record(0, 0));
     ledger.issue(record(1, 0));
     publish_all(&mut ledger);
-    ledger.take_back(Ticket(7));
+    ledger.requeue(Ticket(7));
     assert_eq!(publish_all(&mut ledger), [7]);
-    assert!(ledger.is_out(Ticket(8)));
-    assert_eq!(ledger.take_back(Ticket(8)), Report::Answered);
+    assert!(ledger.is_in_flight(Ticket(8)));
+    assert_eq!(ledger.requeue(Ticket(8)), Report::Answered);
     assert_eq!(publish_all(&mut ledger), [8]);
 }
 
 #[test]
 fn it_is_between_transactions_where_one_ends_and_at_rest_once_all_of_it_is_settled() {
     let mut ledger = ledger();
-    let stands = |ledger: &Ledger<Lsn>| (ledger.is_between_transactions(), ledger.is_at_rest());
+    let stands = |ledger: &Ledger<Lsn>| (ledger.is_between_transactions(), ledger.is_settled_at_boundary());
     assert_eq!(stands(&ledger), (true, true));
     for end in [120, 130] {
         ledger.issue(record(0, 0));
@@ -132,8 +132,8 @@ fn it_is_between_transactions_where_one_ends_and_at_rest_once_all_of_it_is_settl
     assert_eq!(seen, expected);
     let expected = [false, false, false, false, false, true];
     let seen = [7, 8, 9, 10, 12, 11].map(|ticket| {
-        ledger.settle(Ticket(ticket));
-        ledger.is_at_rest()
+        ledger.acknowledge(Ticket(ticket));
+        ledger.is_settled_at_boundary()
     });
     assert_eq!(seen, expected);
 }
@@ -144,28 +144,28 @@ fn a_letter_has_its_place_and_is_not_owed() {
     ledger.issue(letter());
     ledger.issue(record(0, 0));
     ledger.close_transaction(Lsn::new(120), Timestamp::default());
-    assert_eq!((ledger.owed().records, ledger.letters()), (1, 1));
+    assert_eq!((ledger.pending().records, ledger.replays()), (1, 1));
     assert_eq!(publish_all(&mut ledger), [7, 8]);
-    ledger.settle(Ticket(8));
+    ledger.acknowledge(Ticket(8));
     assert_eq!((ledger.watermark().position, ledger.watermark().events), (Lsn::new(120), 1), "7 holds nothing up");
-    assert_eq!((ledger.first_owed(), ledger.span()), (None, 2));
-    ledger.settle(Ticket(7));
-    assert_eq!((ledger.letters(), ledger.span()), (0, 0));
+    assert_eq!((ledger.first_pending(), ledger.span()), (None, 2));
+    ledger.acknowledge(Ticket(7));
+    assert_eq!((ledger.replays(), ledger.span()), (0, 0));
 }
 
 #[test]
 fn a_letter_passes_what_waits_and_may_be_given_up() {
     let mut ledger = ledger();
     ledger.issue(record(0, 0));
-    assert_eq!(ledger.next_letter(), None);
+    assert_eq!(ledger.next_replay(), None);
     ledger.issue(letter());
     ledger.issue(letter());
-    assert_eq!((ledger.next_waiting(), ledger.next_letter()), (Some(Ticket(7)), Some(Ticket(8))));
-    ledger.hand_over(Ticket(8));
-    assert_eq!(ledger.next_letter(), Some(Ticket(9)));
-    ledger.give_up_letter(Ticket(9));
-    ledger.give_up_letter(Ticket(7));
-    assert_eq!((ledger.next_letter(), ledger.letters(), ledger.owed().records), (None, 1, 1), "7 is no letter");
+    assert_eq!((ledger.next_waiting(), ledger.next_replay()), (Some(Ticket(7)), Some(Ticket(8))));
+    ledger.mark_in_flight(Ticket(8));
+    assert_eq!(ledger.next_replay(), Some(Ticket(9)));
+    ledger.cancel_replay(Ticket(9));
+    ledger.cancel_replay(Ticket(7));
+    assert_eq!((ledger.next_replay(), ledger.replays(), ledger.pending().records), (None, 1, 1), "7 is no letter");
 }
 
 #[test]
@@ -174,16 +174,16 @@ fn letters_that_have_ended_keep_no_place_behind_a_row_that_waits_and_their_numbe
     ledger.issue(record(0, 0));
     ledger.issue(letter());
     ledger.issue(letter());
-    ledger.hand_over(Ticket(8));
-    ledger.give_up_letter(Ticket(9));
-    assert_eq!((ledger.settle(Ticket(8)), ledger.span()), (Report::Answered, 1));
-    assert_eq!((ledger.settle(Ticket(8)), ledger.take_back(Ticket(9))), (Report::Stale, Report::Stale));
+    ledger.mark_in_flight(Ticket(8));
+    ledger.cancel_replay(Ticket(9));
+    assert_eq!((ledger.acknowledge(Ticket(8)), ledger.span()), (Report::Answered, 1));
+    assert_eq!((ledger.acknowledge(Ticket(8)), ledger.requeue(Ticket(9))), (Report::Stale, Report::Stale));
     assert_eq!(ledger.issue(record(1, 0)), Ticket(10));
     ledger.close_transaction(Lsn::new(120), Timestamp::default());
     assert_eq!(publish_all(&mut ledger), [7, 10]);
-    assert_eq!(ledger.settle(Ticket(10)), Report::Answered);
+    assert_eq!(ledger.acknowledge(Ticket(10)), Report::Answered);
     assert_eq!(ledger.watermark().position, Lsn::new(100));
-    ledger.settle(Ticket(7));
+    ledger.acknowledge(Ticket(7));
     assert_eq!((ledger.watermark().position, ledger.next_ticket(), ledger.span()), (Lsn::new(120), Ticket(11), 0));
 }
 
@@ -193,14 +193,17 @@ fn a_row_that_is_put_aside_is_not_published_and_settles_once() {
     ledger.issue(record(0, 0));
     ledger.issue(record(1, 0));
     ledger.close_transaction(Lsn::new(120), Timestamp::default());
-    assert_eq!(ledger.set_aside(Ticket(7)), Report::Stale, "it waits");
-    ledger.put_aside(Ticket(7));
+    assert_eq!(ledger.finish_dead_letter(Ticket(7)), Report::Stale, "it waits");
+    ledger.begin_dead_letter(Ticket(7));
     assert_eq!(publish_all(&mut ledger), [8]);
-    assert_eq!((ledger.settle(Ticket(7)), ledger.take_back(Ticket(7))), (Report::Stale, Report::Stale));
+    assert_eq!((ledger.acknowledge(Ticket(7)), ledger.requeue(Ticket(7))), (Report::Stale, Report::Stale));
     assert_eq!(ledger.first_undecided(None, Ticket(9)), Some(Ticket(8)));
-    ledger.settle(Ticket(8));
+    ledger.acknowledge(Ticket(8));
     assert_eq!((ledger.first_undecided(None, Ticket(9)), ledger.watermark().position), (None, Lsn::new(100)));
-    assert_eq!((ledger.set_aside(Ticket(7)), ledger.set_aside(Ticket(7))), (Report::Answered, Report::Stale));
+    assert_eq!(
+        (ledger.finish_dead_letter(Ticket(7)), ledger.finish_dead_letter(Ticket(7))),
+        (Report::Answered, Report::Stale)
+    );
     assert_eq!(ledger.watermark().position, Lsn::new(120));
 }
 
@@ -214,15 +217,15 @@ fn an_empty_transaction_after_what_is_owed_waits_for_it() {
     ledger.close_transaction(Lsn::new(130), Timestamp::default());
     assert_eq!(ledger.watermark().position, Lsn::new(110));
     publish_all(&mut ledger);
-    ledger.settle(Ticket(7));
+    ledger.acknowledge(Ticket(7));
     assert_eq!(ledger.watermark().position, Lsn::new(130));
 }
 
 #[test]
 fn idle_progress_counts_no_events() {
     let mut ledger = ledger();
-    ledger.rest_at(Lsn::new(500));
-    ledger.rest_at(Lsn::new(400));
+    ledger.advance_to(Lsn::new(500));
+    ledger.advance_to(Lsn::new(400));
     assert_eq!(ledger.watermark(), Watermark { position: Lsn::new(500), commit_time: None, events: 0 });
 }
 
@@ -272,7 +275,7 @@ proptest! {
                     boundaries.push((is_settled.len(), Lsn::new(end)));
                 }
                 Step::Rest => {
-                    ledger.rest_at(Lsn::new(end));
+                    ledger.advance_to(Lsn::new(end));
                     if is_settled.iter().all(|settled| *settled) {
                         boundaries.push((is_settled.len(), Lsn::new(end)));
                     }
@@ -287,7 +290,7 @@ proptest! {
                     let was_out = is_out.get(place).copied().unwrap_or(false);
                     let settles = matches!(step, Step::Settle(_));
                     let ticket = Ticket(number + 7);
-                    let report = if settles { ledger.settle(ticket) } else { ledger.take_back(ticket) };
+                    let report = if settles { ledger.acknowledge(ticket) } else { ledger.requeue(ticket) };
                     prop_assert_eq!(report == Report::Answered, was_out);
                     if was_out {
                         is_out[place] = false;
@@ -298,9 +301,9 @@ proptest! {
             let prefix = is_settled.iter().take_while(|settled| **settled).count();
             let rest = boundaries.iter().filter(|(before, _)| *before <= prefix).map(|(_, end)| *end).max();
             prop_assert_eq!(Some(ledger.watermark().position), rest);
-            prop_assert_eq!(ledger.owed().records, is_settled.iter().filter(|settled| !**settled).count());
-            prop_assert_eq!(ledger.out(), is_out.iter().filter(|out| **out).count());
-            let first = ledger.first_owed().map(|identity| identity.ordinal);
+            prop_assert_eq!(ledger.pending().records, is_settled.iter().filter(|settled| !**settled).count());
+            prop_assert_eq!(ledger.in_flight(), is_out.iter().filter(|out| **out).count());
+            let first = ledger.first_pending().map(|identity| identity.ordinal);
             prop_assert_eq!(first, (prefix < is_settled.len()).then_some(prefix as u64));
         }
     }

@@ -23,7 +23,7 @@ fn a_missing_column_is_named_with_the_option_and_the_columns_that_exist() {
         }
         let row = order_with(&[]);
         let binding = router(&[(option, value)]).bind(&relation(&row), &Description::default());
-        let faults: Vec<&str> = binding.faults().map(|fault| fault.reason.as_str()).collect();
+        let faults: Vec<&str> = binding.errors().map(|fault| fault.reason.as_str()).collect();
         assert_eq!(faults, [reason]);
     }
 }
@@ -55,7 +55,7 @@ fn a_column_that_its_converter_does_not_take_is_named_with_what_to_do() {
     {
         let router = connected(&[], &[(converter, "ByteArrayConverter")]);
         let binding = router.bind(&relation(&row), &Description::default());
-        let faults: Vec<&str> = binding.faults().map(|fault| fault.reason.as_str()).collect();
+        let faults: Vec<&str> = binding.errors().map(|fault| fault.reason.as_str()).collect();
         assert_eq!(faults.len(), 1, "{faults:?}");
         for part in [option, "ByteArrayConverter takes bytes alone", "choose StringConverter"] {
             assert!(faults[0].contains(part), "{part}: {faults:?}");
@@ -142,8 +142,8 @@ fn the_table_of_the_catalogue_schema_is_named_although_the_server_leaves_the_sch
     let row = [("x", TEXT, None)];
     let unnamed = Relation { namespace: "", ..relation(&row) };
     let binding = router(&[]).bind(&unnamed, &Description::default());
-    assert!(binding.faults().all(|fault| fault.reason.contains("pg_catalog.\"Outbox\"")));
-    assert_eq!(binding.faults().count(), 4);
+    assert!(binding.errors().all(|fault| fault.reason.contains("pg_catalog.\"Outbox\"")));
+    assert_eq!(binding.errors().count(), 4);
 }
 
 /// Any value that a column of this type could bring, and some that none could.

@@ -80,12 +80,16 @@ fn an_outbox_is_known_once_it_is_described_and_each_time_that_it_is_told() {
             catalog.awaited().map(|(relation, table)| (relation, table.to_string())),
             Some((1, "public.outbox".to_owned()))
         );
-        assert_eq!([catalog.take_question(), catalog.take_question()], [true, false], "it is asked once");
+        assert_eq!(
+            [catalog.take_describe_request(), catalog.take_describe_request()],
+            [true, false],
+            "it is asked once"
+        );
         assert_eq!(lookup(&mut catalog, 1), None, "not by its old shape either");
         catalog.described(2, &Description::default());
         assert!(catalog.is_awaiting(), "the answer was about another");
         catalog.described(1, &Description::default());
-        assert!(!catalog.is_awaiting() && !catalog.take_question());
+        assert!(!catalog.is_awaiting() && !catalog.take_describe_request());
         assert_eq!(lookup(&mut catalog, 1).as_deref(), Some("public.outbox"));
     }
     tell(&mut catalog, 2, "orders");
@@ -200,19 +204,19 @@ fn routing_to(replacement: &str) -> Catalog {
 #[test]
 fn a_letter_goes_again_as_the_router_is_today_and_by_the_same_one_with_the_very_same_record() {
     let today = described(&["id", "aggregatetype", "aggregateid", "added", "payload"]);
-    let as_it_was = routing_to("was.${routedByValue}").route_anew(&letter(None), &today).unwrap();
+    let as_it_was = routing_to("was.${routedByValue}").reroute(&letter(None), &today).unwrap();
     assert_eq!(as_it_was.topic.as_ref(), "was.order");
     let stored = letter(Some(as_it_was.clone()));
-    let same = routing_to("was.${routedByValue}").route_anew(&stored, &today);
+    let same = routing_to("was.${routedByValue}").reroute(&stored, &today);
     assert_eq!(same, Ok(as_it_was.clone()));
-    let corrected = routing_to("now.${routedByValue}").route_anew(&stored, &today).unwrap();
+    let corrected = routing_to("now.${routedByValue}").reroute(&stored, &today).unwrap();
     assert_eq!(corrected, Record { topic: Arc::from("now.order"), ..as_it_was });
 }
 
 #[test]
 fn a_letter_whose_row_cannot_be_routed_any_more_goes_again_with_the_record_that_it_had() {
     let today = described(&["id", "aggregatetype", "aggregateid", "payload"]);
-    let was = routing_to("was.${routedByValue}").route_anew(&letter(None), &today).unwrap();
+    let was = routing_to("was.${routedByValue}").reroute(&letter(None), &today).unwrap();
     let damaged = |record| DeadLetter { row: Row::default(), ..letter(record) };
     let now = routing_to("now.${routedByValue}");
     let nothing = Catalog::new(Arc::from([]));
@@ -226,8 +230,8 @@ fn a_letter_whose_row_cannot_be_routed_any_more_goes_again_with_the_record_that_
         ("another table", &now, letter, &other),
         ("a column of another type", &now, letter, &altered),
     ] {
-        assert_eq!(catalog.route_anew(&letter_of(Some(was.clone())), description), Ok(was.clone()), "{what}");
+        assert_eq!(catalog.reroute(&letter_of(Some(was.clone())), description), Ok(was.clone()), "{what}");
     }
-    assert!(nothing.route_anew(&letter(None), &today).unwrap_err().reason.contains("no outbox any more"));
-    assert!(now.route_anew(&damaged(None), &today).unwrap_err().reason.contains("cannot be read"));
+    assert!(nothing.reroute(&letter(None), &today).unwrap_err().reason.contains("no outbox any more"));
+    assert!(now.reroute(&damaged(None), &today).unwrap_err().reason.contains("cannot be read"));
 }

@@ -87,7 +87,7 @@ impl Session {
     }
 
     pub(super) fn can_commit(&self, group: &Group) -> bool {
-        !group.is_broken() && self.dispatcher.ledger.is_at_rest() && !self.dispatcher.letters.has_ends()
+        !group.is_broken() && self.dispatcher.ledger.is_settled_at_boundary() && !self.dispatcher.letters.has_ends()
     }
 
     /// Gives a group up that is held up in the midst of a transaction for too long. The next session begins that one anew, and what of it was
@@ -108,7 +108,7 @@ impl Session {
 
     /// The row and the failure of a delivery that takes its group with it.
     pub(super) fn failed_in_group(&self, delivery: &Delivery) -> Option<(Option<Identity>, Failure)> {
-        self.group.as_ref().filter(|_| self.dispatcher.ledger.is_out(delivery.ticket))?;
+        self.group.as_ref().filter(|_| self.dispatcher.ledger.is_in_flight(delivery.ticket))?;
         let failure = delivery.outcome.as_ref().err()?.clone();
         Some((self.dispatcher.record(delivery.ticket).map(|record| record.identity), failure))
     }

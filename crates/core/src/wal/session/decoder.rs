@@ -265,7 +265,7 @@ impl Decoder {
         if self.open.is_none() {
             self.reach(keepalive.wal_end)?;
             self.received = self.received.max(keepalive.wal_end);
-            ledger.rest_at(keepalive.wal_end);
+            ledger.advance_to(keepalive.wal_end);
         }
         Ok(())
     }
@@ -306,7 +306,7 @@ impl Decoder {
 
     /// Whether a description has to be asked for. Says so once for each.
     pub(super) fn take_question(&mut self) -> bool {
-        self.catalog.take_question()
+        self.catalog.take_describe_request()
     }
 
     /// The outbox whose description is awaited.
@@ -329,7 +329,7 @@ impl Decoder {
 
     /// See [`Catalog::route_anew`].
     pub(super) fn route_anew(&self, letter: &DeadLetter, description: &Description) -> Result<Record, RowError> {
-        self.catalog.route_anew(letter, description)
+        self.catalog.reroute(letter, description)
     }
 
     pub(super) fn received(&self) -> Lsn {

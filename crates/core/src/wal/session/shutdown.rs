@@ -51,7 +51,7 @@ impl Session {
 
     /// Gives up a group that is lost once no report is awaited any more.
     pub(super) fn give_up_lost_group(&mut self, now: Moment) {
-        let lost = self.group.as_ref().and_then(Group::lost).filter(|_| self.dispatcher.ledger.out() == 0);
+        let lost = self.group.as_ref().and_then(Group::lost).filter(|_| self.dispatcher.ledger.in_flight() == 0);
         if let Some(failure) = lost.cloned() {
             self.abort(None, failure, now);
         }
@@ -114,13 +114,13 @@ impl Session {
             Phase::Running => false,
             Phase::Ending { .. } if self.is_out_of_time(now) => true,
             Phase::Ending { cause: Cause::Undeliverable(..), .. } => {
-                self.dispatcher.ledger.out() == 0 && self.dispatcher.letters.is_quiet()
+                self.dispatcher.ledger.in_flight() == 0 && self.dispatcher.letters.is_quiet()
             }
             Phase::Ending { cause, .. } if self.group.is_some() && *cause != Cause::Stopped => {
-                self.dispatcher.ledger.out() == 0
+                self.dispatcher.ledger.in_flight() == 0
             }
             Phase::Ending { .. } => {
-                self.owed().records == 0
+                self.pending().records == 0
                     && self.dispatcher.overflow().is_none()
                     && !self.goes_on()
                     && self.are_letters_done()
@@ -131,7 +131,7 @@ impl Session {
 
     /// Whether what went again has arrived, and the store knows.
     fn are_letters_done(&self) -> bool {
-        self.dispatcher.ledger.letters() == 0 && self.dispatcher.letters.is_quiet()
+        self.dispatcher.ledger.replays() == 0 && self.dispatcher.letters.is_quiet()
     }
 
     pub(super) fn poll_end(&mut self, now: Moment) -> Option<End> {
@@ -161,9 +161,9 @@ impl Session {
             },
             lessons: Box::new(self.dispatcher.lessons_for_the_next()),
             next_ticket: self.dispatcher.ledger.next_ticket(),
-            unsettled: self.owed().records + usize::from(self.dispatcher.overflow().is_some()),
+            unsettled: self.pending().records + usize::from(self.dispatcher.overflow().is_some()),
             unsaved: self.feedback.unsaved(watermark),
-            out: self.dispatcher.ledger.out(),
+            out: self.dispatcher.ledger.in_flight(),
             needs_reset: self.dispatcher.needs_reset()
                 || self.group.as_ref().is_some_and(|group| !group.is_empty() || group.is_broken())
                 || (self.group.is_some() && self.feedback.is_saving()),
@@ -173,6 +173,6 @@ impl Session {
     /// The first event in the order of the log that is not settled, as far as it is known.
     fn first_owed(&self) -> Option<Identity> {
         let held = self.dispatcher.overflow().map(|item| item.identity);
-        self.dispatcher.ledger.first_owed().or(held).or_else(|| self.decoder.next_identity())
+        self.dispatcher.ledger.first_pending().or(held).or_else(|| self.decoder.next_identity())
     }
 }

@@ -53,13 +53,13 @@ impl World {
         self.until("everything is delivered and confirmed", |world| {
             let end = world.server.log.last().map_or(0, |transaction| transaction.commit_end);
             world.session.received() >= Lsn::new(end)
-                && world.session.owed().records == 0
+                && world.session.pending().records == 0
                 && world.letters.is_empty()
                 && world.server.confirmed >= end
         });
         self.facts.check_nothing_is_missing();
         self.until("no key is parked once no letter lies there", |world| {
-            world.session.parked_keys() == 0 && world.session.open_letters() == 0
+            world.session.parked_keys() == 0 && world.session.open_dead_letters() == 0
         });
 
         self.server.write_others(2 << 20);

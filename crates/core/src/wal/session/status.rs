@@ -53,8 +53,8 @@ impl Session {
             watermark: self.watermark(),
             checkpointed: self.checkpointed_position(),
             confirmed: self.confirmed(),
-            owed: self.owed(),
-            out: ledger.out(),
+            owed: self.pending(),
+            out: ledger.in_flight(),
             oldest_unsettled: ledger.oldest_commit_time().or_else(|| self.decoder.open_commit_time()),
             last_settled: ledger.watermark().commit_time,
             counters: self.counters(),
@@ -63,7 +63,7 @@ impl Session {
             awaits_letters: self.dispatcher.letters.is_awaiting_store(),
             heard_at: self.heard_at,
             is_stopping: matches!(self.phase, Phase::Ending { cause: Cause::Stopped, .. }),
-            trouble: self.trouble().cloned(),
+            trouble: self.stall_reason().cloned(),
         }
     }
 
@@ -99,8 +99,8 @@ impl Session {
 
     /// What was taken from the log and is not settled.
     #[must_use]
-    pub fn owed(&self) -> Load {
-        self.dispatcher.ledger.owed()
+    pub fn pending(&self) -> Load {
+        self.dispatcher.ledger.pending()
     }
 
     /// What was counted so far.
@@ -119,13 +119,13 @@ impl Session {
 
     /// How many letters are neither sent nor dropped, as far as it is known.
     #[must_use]
-    pub fn open_letters(&self) -> u64 {
+    pub fn open_dead_letters(&self) -> u64 {
         self.dispatcher.letters.open()
     }
 
     /// Why records are held, if they are.
     #[must_use]
-    pub fn trouble(&self) -> Option<&Failure> {
+    pub fn stall_reason(&self) -> Option<&Failure> {
         self.dispatcher.trouble()
     }
 

@@ -222,13 +222,13 @@ impl Desk {
     }
 
     fn deliver(&mut self, ticket: u64) -> &mut Self {
-        self.session.settle(Delivery { ticket: Ticket(ticket), outcome: Ok(()) }, self.now);
+        self.session.delivery_reported(Delivery { ticket: Ticket(ticket), outcome: Ok(()) }, self.now);
         self
     }
 
     fn fail(&mut self, ticket: u64, class: Class) -> &mut Self {
         let outcome = Err(Failure::new(class, "it failed"));
-        self.session.settle(Delivery { ticket: Ticket(ticket), outcome }, self.now);
+        self.session.delivery_reported(Delivery { ticket: Ticket(ticket), outcome }, self.now);
         self
     }
 
@@ -297,7 +297,7 @@ fn marked(request: Request) -> Vec<Marked> {
     let (topic, headers) = (std::sync::Arc::from("order"), Headers::new());
     let (key, value, timestamp_ms, is_dated_by_row, partition) = (None, None, 0, false, None);
     let record = Record { identity, topic, key, value, headers, timestamp_ms, is_dated_by_row, partition };
-    let letter = WalRow::default().letter(identity, dlq::Cause::Row("it was bad".to_owned()), Some(record));
+    let letter = WalRow::default().to_dead_letter(identity, dlq::Cause::Row("it was bad".to_owned()), Some(record));
     vec![Marked {
         id: LETTER,
         request,

@@ -40,7 +40,7 @@ impl StartState {
     /// What is wrong, or noteworthy, with the values that show it.
     #[must_use]
     #[expect(clippy::too_many_lines, reason = "one arm for each state")]
-    pub fn sentence(&self) -> String {
+    pub fn message(&self) -> String {
         match self {
             Self::Fresh { slot } => format!("[not_initialized] there is neither a slot \"{slot}\" nor a checkpoint"),
             Self::Resume { start } => format!("resuming at {start}"),

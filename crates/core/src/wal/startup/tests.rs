@@ -252,7 +252,7 @@ fn a_busy_slot_is_busy_even_where_its_holder_has_moved_it_past_our_checkpoint() 
 fn what_refuses_has_a_sentence_a_remedy_and_an_exit_code_of_its_own() {
     let mut codes = std::collections::BTreeMap::new();
     for (.., state) in cases() {
-        assert!(!state.sentence().is_empty());
+        assert!(!state.message().is_empty());
         assert_eq!(state.start().is_some(), state.exit_code() == 0, "{state:?}");
         if state.start().is_none() {
             assert!(state.remedy().is_some(), "{state:?}");
@@ -362,6 +362,6 @@ fn a_slot_that_was_lost_brings_the_advice_for_the_servers_reason() {
             others.iter().filter(|other| remedy.contains(**other)).count(),
             usize::from(others.contains(&advice))
         );
-        assert!(state.sentence().contains(reason), "{reason}");
+        assert!(state.message().contains(reason), "{reason}");
     }
 }

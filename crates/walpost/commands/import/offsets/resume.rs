@@ -62,14 +62,14 @@ pub(super) async fn look(
             Ok(received) => received.map_err(|error| postgres_refused(&error))?,
             Err(_) => {
                 let sentence = format!("the server sent nothing for {} s; try again", SILENCE.as_secs());
-                return Err(CommandError::with_sentence(Exit::SourceRefused, sentence));
+                return Err(CommandError::with_message(Exit::SourceRefused, sentence));
             }
         }
         for frame in frames.drain(..) {
             match rest.receive(&frame) {
                 Ok(Some(resumed)) => return Ok(resumed),
                 Ok(None) => {}
-                Err(reason) => return Err(CommandError::with_sentence(Exit::SourceRefused, reason)),
+                Err(reason) => return Err(CommandError::with_message(Exit::SourceRefused, reason)),
             }
         }
     }

@@ -444,7 +444,7 @@ impl World {
                     match self.broker.set_aside(*letter, is_new, &mut self.random) {
                         Ok(is_new) => {
                             self.begun.insert(begun);
-                            self.session.set_aside(ticket, is_new);
+                            self.session.dead_lettered(ticket, is_new);
                         }
                         Err(refusal) => self.refuse_letter(refusal),
                     }
@@ -474,7 +474,7 @@ impl World {
 
     fn refuse_letter(&mut self, refusal: Refusal) {
         self.is_lost |= refusal != Refusal::Full;
-        self.session.letter_refused(refusal, self.now);
+        self.session.dlq_write_refused(refusal, self.now);
     }
 
     fn commit(&mut self, progress: Progress) {
@@ -541,7 +541,7 @@ impl World {
     fn check_counts(&self) {
         let inventory = self.letters.inventory();
         let on_their_way = self.session.dispatcher.ledger.aside().count();
-        assert_eq!(self.session.open_letters(), inventory.letters + on_their_way as u64, "letters");
+        assert_eq!(self.session.open_dead_letters(), inventory.letters + on_their_way as u64, "letters");
         if on_their_way == 0 {
             assert_eq!(self.session.parked_keys(), inventory.parked.len(), "parked keys");
             let [_, roots, parked_bytes] = self.session.dispatcher.letters.counted();
@@ -566,7 +566,7 @@ impl World {
         } else {
             let waits_for_room = dispatcher.letters.has_ends() || dispatcher.ledger.aside().next().is_some();
             let is_moving =
-                !out.is_empty() || !reports.is_empty() || dispatcher.ledger.has_waiting_letters() || waits_for_room;
+                !out.is_empty() || !reports.is_empty() || dispatcher.ledger.has_waiting_replays() || waits_for_room;
             assert!(is_moving, "a transaction is held open while nothing of the one that is held is in it");
             self.held_since = None;
         }
@@ -605,14 +605,14 @@ impl World {
             note!(self, "report {report:?}");
             self.blame(&report, was_alone);
             self.is_lost |= report.outcome.is_err();
-            self.session.settle(report, self.now);
+            self.session.delivery_reported(report, self.now);
         }
     }
 
     /// A route that is closed is waited for, unless its rows are to be set aside.
     fn blame(&mut self, report: &Delivery, was_alone: bool) {
         let ledger = &self.session.dispatcher.ledger;
-        let item = ledger.item(report.ticket).filter(|_| ledger.is_out(report.ticket));
+        let item = ledger.item(report.ticket).filter(|_| ledger.is_in_flight(report.ticket));
         let (Some(item), Err(failure)) = (item, &report.outcome) else { return };
         let is_waited_for = self.settings.poison.on_closed_route == OnClosedRoute::Hold;
         let sent = match (failure.class, &item.origin) {

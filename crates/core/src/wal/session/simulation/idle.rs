@@ -125,7 +125,7 @@ impl World {
         }
         self.until("everything is delivered and confirmed", |world| {
             let end = world.server.log.last().map_or(0, |transaction| transaction.commit_end);
-            world.session.owed().records == 0 && world.server.confirmed >= end
+            world.session.pending().records == 0 && world.server.confirmed >= end
         });
         self.facts.check_nothing_is_missing();
     }

@@ -95,7 +95,7 @@ impl Watch {
     /// A frame was received; `before` is the watermark from before it.
     pub(super) fn received(&mut self, frame: &Frame, before: Lsn, session: &Session) {
         if matches!(frame, Frame::Keepalive(_)) && session.watermark() != before {
-            assert_eq!(session.owed().records, 0, "a keepalive moved the watermark while something was owed");
+            assert_eq!(session.pending().records, 0, "a keepalive moved the watermark while something was owed");
         }
     }
 
@@ -183,7 +183,7 @@ impl Watch {
         }
         assert!(self.rests.contains(&session.watermark()), "the watermark {} is no place to rest", session.watermark());
         self.positions = now;
-        let owed = session.owed();
+        let owed = session.pending();
         assert!(owed.records <= settings.max_records, "{} records are owed", owed.records);
         assert!(owed.records <= 1 || owed.bytes <= settings.max_bytes, "{} bytes are owed", owed.bytes);
         let unsettled_since = session.dispatcher.ledger.oldest_commit_time();
@@ -212,13 +212,13 @@ impl Watch {
 
     /// Whatever may go beside all that is with the sink has gone.
     fn check_that_nothing_lingers(&self, session: &Session) {
-        let is_held = session.trouble().is_some() || !session.dispatcher.has_more() || !session.goes_on();
+        let is_held = session.stall_reason().is_some() || !session.dispatcher.has_more() || !session.goes_on();
         if is_held || self.is_full || self.suspicion.awaits_reset() {
             return;
         }
         let ledger = &session.dispatcher.ledger;
         // A letter that failed before goes alone whenever it is marked again.
-        if ledger.letters() > 0 {
+        if ledger.replays() > 0 {
             return;
         }
         let is_free = |ticket: Ticket| self.suspicion.may_go(ticket, false, self.out.len());

@@ -194,9 +194,9 @@ impl World {
         self.watch.check(&self.session, &self.settings);
         self.letters.check(&self.settings.poison);
         self.check_counts();
-        let trouble = self.session.trouble();
+        let trouble = self.session.stall_reason();
         let is_held = trouble.is_some_and(|trouble| trouble.reason.contains("walpost dlq list"));
-        assert!(!is_held || self.session.owed().records > 0, "it says that a row is held, and there is none");
+        assert!(!is_held || self.session.pending().records > 0, "it says that a row is held, and there is none");
         self.tally.held += u64::from(is_held);
     }
 
@@ -231,7 +231,7 @@ impl World {
             note!(self, "the letters have failed");
             self.tally.failed_letters += 1;
             self.letters_failed_at = Some(self.now);
-            self.session.letters_failed("it is away", self.now);
+            self.session.dlq_failed("it is away", self.now);
             return self.check();
         }
         for _ in 0..self.random.between(1, 6) {
@@ -240,7 +240,7 @@ impl World {
             match answer {
                 StoreAnswer::SetAside(ticket, is_new) => {
                     self.watch.set_aside();
-                    self.session.set_aside(ticket, is_new);
+                    self.session.dead_lettered(ticket, is_new);
                 }
                 StoreAnswer::Concluded(letter) => self.session.concluded(letter),
                 StoreAnswer::Inventory(inventory) => {
@@ -301,7 +301,7 @@ impl World {
 
     fn settle(&mut self, delivery: Delivery, is_awaited: bool) {
         let before = self.session.counters().stale_reports;
-        self.session.settle(delivery, self.now);
+        self.session.delivery_reported(delivery, self.now);
         let is_stale = self.session.counters().stale_reports > before;
         assert_ne!(is_awaited, is_stale, "a report was taken for another's, or not taken");
         self.check();

@@ -54,7 +54,7 @@ impl Desk {
     /// Until nothing is owed.
     fn work_off(&mut self, is_bad: impl Fn(u64) -> bool) -> Course {
         let mut course = Course::default();
-        while self.session.owed().records > 0 {
+        while self.session.pending().records > 0 {
             let mut batch = Vec::new();
             for asked in self.asked() {
                 match asked {
@@ -66,7 +66,7 @@ impl Desk {
                     Asked::SetAside(ticket, cause) => {
                         assert_eq!(cause, row_cause("it failed"));
                         course.aside.push(ticket);
-                        self.session.set_aside(Ticket(ticket), true);
+                        self.session.dead_lettered(Ticket(ticket), true);
                     }
                     Asked::Confirm(_) => {}
                     other => panic!("{other:?}"),
@@ -208,7 +208,7 @@ fn behind_a_closed_route_nothing_goes_waits_grow_and_once_it_is_open_only_a_part
         let failed_at = desk.reset_succeeds().now;
         let mut asked = desk.asked_besides(START);
         while asked.is_empty() {
-            assert!(desk.session.trouble().is_some_and(|trouble| trouble.class == Class::Route));
+            assert!(desk.session.stall_reason().is_some_and(|trouble| trouble.class == Class::Route));
             desk.keepalive(START, false).wait_for_deadline();
             asked = desk.asked_besides(START);
         }
@@ -223,7 +223,7 @@ fn behind_a_closed_route_nothing_goes_waits_grow_and_once_it_is_open_only_a_part
         assert_eq!(desk.asked_besides(START), publications(part.clone()));
         desk.deliver_all(part);
     }
-    assert!(desk.session.trouble().is_none());
+    assert!(desk.session.stall_reason().is_none());
 }
 
 #[test]
@@ -244,7 +244,7 @@ fn a_record_that_fails_again_and_again_is_waited_for_ever_longer_though_others_p
         longest = longest.max(desk.now.since(failed_at));
         assert_eq!(asked, publications([0, ticket]));
         desk.deliver(ticket);
-        assert!(desk.session.trouble().is_some(), "0 is still held");
+        assert!(desk.session.stall_reason().is_some(), "0 is still held");
     }
     assert!(longest > Duration::from_secs(15) && longest <= Duration::from_secs(30), "{longest:?}");
 }

@@ -82,7 +82,7 @@ fn a_full_sink_is_offered_the_same_record_again_after_a_report_or_a_moment() {
     assert_eq!(desk.asked(), []);
     assert!(desk.wait_for_deadline() <= Duration::from_millis(20));
     assert_eq!(desk.asked(), publications([1, 2]), "after a moment");
-    assert!(desk.session.trouble().is_none(), "a full queue is no trouble");
+    assert!(desk.session.stall_reason().is_none(), "a full queue is no trouble");
 }
 
 #[test]
@@ -94,7 +94,7 @@ fn a_closed_route_holds_everything_with_growing_waits_and_says_why() {
         match desk.next_asked() {
             Some(Asked::Publish(0)) => {
                 desk.refuse(0, refused(Class::Route));
-                assert!(desk.session.trouble().is_some_and(|trouble| trouble.class == Class::Route));
+                assert!(desk.session.stall_reason().is_some_and(|trouble| trouble.class == Class::Route));
             }
             Some(Asked::Confirm(START)) => {}
             Some(other) => panic!("{other:?}"),
@@ -107,7 +107,7 @@ fn a_closed_route_holds_everything_with_growing_waits_and_says_why() {
     desk.wait(Duration::from_secs(30)).keepalive(START, false);
     assert_eq!(desk.asked_besides(START), publications([0]));
     assert_eq!(desk.deliver(0).asked(), publications([1]));
-    assert!(desk.session.trouble().is_none());
+    assert!(desk.session.stall_reason().is_none());
 }
 
 #[test]
@@ -116,7 +116,7 @@ fn what_was_under_way_before_a_failure_does_not_end_the_trouble() {
     desk.transaction(0x2000, 3).asked();
     desk.fail(1, Class::Route).deliver(0).asked();
     desk.reset_succeeds().deliver(2);
-    assert!(desk.session.trouble().is_some(), "1 is still held");
+    assert!(desk.session.stall_reason().is_some(), "1 is still held");
 }
 
 #[test]
@@ -173,10 +173,10 @@ fn a_report_that_nobody_awaits_changes_nothing() {
     let mut desk = Desk::at(Start { first_ticket: Ticket(10), ..start() }, Settings::default());
     desk.transaction(0x2000, 2).asked();
     desk.deliver(9).fail(3, Class::Sink).deliver(12).deliver(u64::MAX);
-    assert_eq!((desk.session.owed().records, desk.session.counters().stale_reports), (2, 4));
+    assert_eq!((desk.session.pending().records, desk.session.counters().stale_reports), (2, 4));
     assert_eq!(desk.asked(), [], "no reset for a failure of another session's record");
     desk.deliver(10).deliver(10).fail(10, Class::Sink);
-    assert_eq!((desk.session.owed().records, desk.session.counters().stale_reports), (1, 6));
+    assert_eq!((desk.session.pending().records, desk.session.counters().stale_reports), (1, 6));
     assert_eq!(desk.watermark(), START);
 }
 
@@ -204,9 +204,9 @@ fn a_row_larger_than_the_whole_budget_is_taken_when_nothing_else_is_owed() {
     let mut desk = Desk::with(Settings { max_bytes: 1000, ..Settings::default() });
     desk.begin(0x2000).row_of(10).row_of(50_000);
     assert_eq!(desk.asked(), publications([0]));
-    assert_eq!(desk.session.owed().records, 1);
+    assert_eq!(desk.session.pending().records, 1);
     assert_eq!(desk.deliver(0).asked(), publications([1]));
-    assert!(desk.session.owed().bytes > 50_000);
+    assert!(desk.session.pending().bytes > 50_000);
     desk.row_of(10);
     assert_eq!(desk.asked(), [], "nothing beside it");
     assert_eq!(desk.deliver(1).asked(), publications([2]));
@@ -228,6 +228,6 @@ fn one_partition_that_hangs_does_not_fill_the_books() {
         }
         taken += 1;
     }
-    assert_eq!((taken, desk.session.owed().records), (40, 1));
+    assert_eq!((taken, desk.session.pending().records), (40, 1));
     assert!(desk.deliver(0).session.wants_frames());
 }

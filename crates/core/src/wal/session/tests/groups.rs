@@ -25,7 +25,7 @@ impl Desk {
                     self.session.described(0, &Description::default());
                     continue;
                 }
-                Asked::SetAside(ticket, _) => self.session.set_aside(Ticket(*ticket), true),
+                Asked::SetAside(ticket, _) => self.session.dead_lettered(Ticket(*ticket), true),
                 Asked::Conclude(letter, _) => self.session.concluded(DeadLetterId(*letter)),
                 _ => {}
             }
@@ -58,7 +58,7 @@ impl Desk {
     }
 
     fn letter_refused(&mut self, refusal: Refusal) -> &mut Self {
-        self.session.letter_refused(refusal, self.now);
+        self.session.dlq_write_refused(refusal, self.now);
         self
     }
 }
@@ -177,7 +177,11 @@ fn letters_alone_are_committed_where_the_position_has_not_moved() {
     assert_eq!(desk.deliver(0).asked_and_taken(), [sent(), Asked::Commit(START)]);
     desk.commit_succeeds();
     assert_eq!(desk.asked_and_taken(), []);
-    assert_eq!((desk.session.open_letters(), desk.session.parked_keys()), (0, 0), "what lies there is known exactly");
+    assert_eq!(
+        (desk.session.open_dead_letters(), desk.session.parked_keys()),
+        (0, 0),
+        "what lies there is known exactly"
+    );
     assert_eq!(desk.transaction(0x2000, 1).asked_and_taken(), publications([1]), "its key is let go");
 }
 
@@ -219,11 +223,11 @@ fn a_row_whose_letter_is_there_already_is_not_counted_again_so_that_its_key_is_l
     let mut desk = Desk::at(start_with_a_letter(), settings());
     desk.transaction(0x2000, 1);
     assert_eq!(desk.next_asked(), Some(Asked::SetAside(0, dlq::Cause::Parked)));
-    desk.session.set_aside(Ticket(0), false);
+    desk.session.dead_lettered(Ticket(0), false);
     assert_eq!(desk.asked_and_taken(), [Asked::Commit(0x2030)]);
-    assert_eq!((desk.commit_succeeds().session.open_letters(), desk.session.parked_keys()), (1, 1));
+    assert_eq!((desk.commit_succeeds().session.open_dead_letters(), desk.session.parked_keys()), (1, 1));
     assert_eq!(desk.mark(Request::Drop).asked_and_taken().len(), 2);
-    assert_eq!((desk.commit_succeeds().session.open_letters(), desk.session.parked_keys()), (0, 0));
+    assert_eq!((desk.commit_succeeds().session.open_dead_letters(), desk.session.parked_keys()), (0, 0));
     assert_eq!(desk.transaction(0x3000, 1).asked_and_taken(), publications([1]), "nothing lies there any more");
 }
 
@@ -367,10 +371,10 @@ fn a_row_whose_letter_has_ended_parks_nothing_when_it_comes_again() {
     let mut desk = Desk::with(settings());
     desk.begin(0x2000).bad_row("1");
     assert!(matches!(desk.next_asked(), Some(Asked::SetAside(0, _))));
-    assert_eq!((desk.session.open_letters(), desk.session.parked_keys()), (1, 1));
+    assert_eq!((desk.session.open_dead_letters(), desk.session.parked_keys()), (1, 1));
     // As where a checkpoint was moved back by hand.
-    desk.session.set_aside(Ticket(0), false);
-    assert_eq!((desk.session.open_letters(), desk.session.parked_keys()), (0, 0));
+    desk.session.dead_lettered(Ticket(0), false);
+    assert_eq!((desk.session.open_dead_letters(), desk.session.parked_keys()), (0, 0));
     desk.commit(0x2000, 0x2030);
     assert_eq!(desk.asked_and_taken(), [Asked::Commit(0x2030)]);
 }
@@ -393,7 +397,7 @@ fn a_full_sink_is_offered_a_row_to_set_aside_again_after_a_moment() {
     assert!(matches!(desk.next_asked(), Some(Asked::SetAside(0, _))));
     desk.letter_refused(Refusal::Full);
     assert_eq!(desk.asked_and_taken(), []);
-    assert!(desk.session.trouble().is_none(), "a full queue is no trouble");
+    assert!(desk.session.stall_reason().is_none(), "a full queue is no trouble");
     assert_eq!(desk.wait_for_deadline(), Duration::from_millis(20));
     let asked = desk.asked_and_taken();
     assert!(matches!(&asked[..], [Asked::SetAside(0, _), Asked::Commit(0x2030)]), "{asked:?}");
@@ -465,7 +469,7 @@ fn what_is_held_between_transactions_keeps_no_transaction_open() {
     desk.transaction(0x2000, 1).begin(0x3000).bad_row("1");
     assert_eq!(desk.asked_and_taken(), publications([0]));
     assert_eq!(desk.deliver(0).asked_and_taken(), [Asked::Commit(0x2030)], "though the group could wait");
-    assert!(desk.session.trouble().is_some_and(|trouble| trouble.reason.contains("walpost dlq list")));
+    assert!(desk.session.stall_reason().is_some_and(|trouble| trouble.reason.contains("walpost dlq list")));
     desk.commit_succeeds();
     for _ in 0..100 {
         assert_eq!(desk.keepalive(0x3000, false).asked_and_taken(), [], "it holds for as long as it takes");
@@ -496,7 +500,7 @@ fn a_hold_names_the_letters_that_nobody_can_see_yet() {
     let mut desk = Desk::with(with_flood_limit(1));
     desk.begin(0x2000).bad_row("1").bad_row("2");
     desk.asked_and_taken();
-    let trouble = desk.session.trouble().map(ToString::to_string).unwrap_or_default();
+    let trouble = desk.session.stall_reason().map(ToString::to_string).unwrap_or_default();
     assert!(trouble.contains("the 1 that are of the same transaction"), "{trouble}");
 }
 

@@ -18,12 +18,12 @@ fn is_row_fault(asked: &Asked, ticket: u64) -> bool {
 
 impl Desk {
     fn set_aside(&mut self, ticket: u64) -> &mut Self {
-        self.session.set_aside(Ticket(ticket), true);
+        self.session.dead_lettered(Ticket(ticket), true);
         self
     }
 
     fn trouble(&self) -> String {
-        self.session.trouble().map(ToString::to_string).unwrap_or_default()
+        self.session.stall_reason().map(ToString::to_string).unwrap_or_default()
     }
 }
 
@@ -109,7 +109,7 @@ fn a_store_that_cannot_tell_what_lies_there_keeps_no_row_from_being_set_aside() 
     desk.session.concluded(LETTER);
     assert_eq!(desk.asked_besides(START), [Asked::TakeInventory]);
     for ticket in 0..2 {
-        desk.session.letters_failed("somebody changed a letter by hand", desk.now);
+        desk.session.dlq_failed("somebody changed a letter by hand", desk.now);
         desk.begin(0x2000 + 0x1000 * ticket).rows(1).commit(0x2000 + 0x1000 * ticket, 0x2030 + 0x1000 * ticket);
         let asked = desk.wait(Duration::from_secs(5)).asked_besides(START);
         assert_eq!(asked[..2], [Asked::SetAside(ticket, parked()), Asked::TakeInventory], "{asked:?}");
@@ -208,7 +208,7 @@ fn a_row_waits_for_no_letter_that_comes_back_nor_for_long_nor_for_a_store_that_f
             desk.wait(Duration::from_secs(2));
         }),
         ("the store fails", |desk| {
-            desk.session.letters_failed("it is away", desk.now);
+            desk.session.dlq_failed("it is away", desk.now);
             desk.wait(Duration::from_secs(1));
         }),
         ("a stop", |desk| {
@@ -231,7 +231,7 @@ fn a_store_that_failed_is_asked_again_in_order_after_a_wait_and_what_it_answers_
     let mut desk = Desk::at(start_with_a_letter(), Settings::default());
     let expected = [Asked::SetAside(0, parked()), Asked::SetAside(1, parked())];
     assert_eq!(desk.transaction(0x2000, 2).asked_besides(START), expected);
-    desk.session.letters_failed("it is away", desk.now);
+    desk.session.dlq_failed("it is away", desk.now);
     assert_eq!(desk.asked_besides(START), [], "not at once");
     assert!(desk.trouble().contains("it is away"), "{}", desk.trouble());
     assert_eq!(desk.set_aside(0).set_aside(1).watermark(), START);
@@ -244,11 +244,11 @@ fn a_store_that_failed_is_asked_again_in_order_after_a_wait_and_what_it_answers_
 fn a_row_whose_letter_lay_there_already_is_counted_until_an_inventory_tells() {
     let mut desk = Desk::at(start_with_a_letter(), Settings::default());
     desk.transaction(0x2000, 1).asked();
-    desk.session.set_aside(Ticket(0), false);
-    assert_eq!(desk.session.open_letters(), 2, "too many park for too long, too few break an order");
+    desk.session.dead_lettered(Ticket(0), false);
+    assert_eq!(desk.session.open_dead_letters(), 2, "too many park for too long, too few break an order");
     assert!(desk.asked_besides(START).contains(&Asked::TakeInventory));
     desk.session.inventoried(start_with_a_letter().inventory);
-    assert_eq!(desk.session.open_letters(), 1);
+    assert_eq!(desk.session.open_dead_letters(), 1);
 }
 
 /// The session begins where rows come again of which the second, and what is behind it, was set aside.
