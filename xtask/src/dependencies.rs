@@ -1,31 +1,67 @@
-//! Who may depend on whom, under which licences, and from where: held by a tool, not by memory.
-//!
-//! `deny.toml` says the same as far as cargo-deny can, for whoever has it; this check stands in where it is not
-//! installed, and adds the directions inside the workspace.
+//! Checks the dependency rules in `deny.toml` with cargo-deny: licences, sources, and which crate may use which.
 
-mod graph;
-mod licence;
-mod rules;
+use std::process::Command;
 
-use std::process::Stdio;
+use anyhow::{Context as _, Result, ensure};
+use walpost_testkit::servers::services_folder;
 
-use anyhow::{Context as _, Result, bail};
-use graph::Graph;
+use crate::steps::{run_cargo, workspace};
 
-use crate::steps::cargo;
+const VERSION: &str = "0.19.0";
 
-/// Fails with every violation, a line each.
+/// Runs cargo-deny, and installs it into the services directory first if necessary.
 pub(crate) fn run() -> Result<()> {
-    let mut metadata = cargo();
-    metadata.args(["metadata", "--format-version", "1", "--locked"]).stdin(Stdio::null()).stderr(Stdio::inherit());
-    let output = metadata.output().context("cannot run cargo metadata")?;
-    if !output.status.success() {
-        bail!("`cargo metadata --locked` failed: is Cargo.lock committed and up to date?");
+    let root = services_folder().join(format!("cargo-deny-{VERSION}"));
+    let program = root.join("bin/cargo-deny");
+    if !program.exists() {
+        install(&root.display().to_string())?;
     }
-    let graph = Graph::parse(&output.stdout)?;
-    let violations = rules::violations(&graph);
-    if violations.is_empty() {
+    let arguments = ["--locked", "check", "bans", "licenses", "sources", "--hide-inclusion-graph"];
+    let status = Command::new(&program).args(arguments).current_dir(workspace()).status();
+    ensure!(status.context("cannot run cargo-deny")?.success(), "the dependencies break a rule in deny.toml");
+    Ok(())
+}
+
+/// Prefers conda-forge's binary, because building cargo-deny takes several minutes.
+fn install(root: &str) -> Result<()> {
+    let package = format!("cargo-deny={VERSION}");
+    let conda =
+        Command::new("micromamba").args(["create", "-q", "-y", "-p", root, "-c", "conda-forge", &package]).status();
+    if conda.is_ok_and(|status| status.success()) {
         return Ok(());
     }
-    bail!("{} violations:\n  {}", violations.len(), violations.join("\n  "))
+    run_cargo(&["install", "--locked", "--root", root, "--version", VERSION, "cargo-deny"], &[])
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::steps::cargo;
+
+    /// Returns the names of the packages that are linked into a package, directly or indirectly.
+    fn dependencies_of(package: &str) -> Vec<String> {
+        let arguments = ["tree", "--locked", "--edges", "normal", "--prefix", "none", "--package", package];
+        let output = cargo().args(arguments).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        let tree = String::from_utf8(output.stdout).unwrap();
+        tree.lines().skip(1).filter_map(|line| line.split(' ').next()).map(str::to_owned).collect()
+    }
+
+    #[test]
+    fn dependencies_point_one_way_and_core_does_no_io() {
+        let workspace = |package| {
+            let mut names = dependencies_of(package);
+            names.retain(|name| name.starts_with("walpost"));
+            names.sort();
+            names.dedup();
+            names
+        };
+        assert_eq!(workspace("walpost"), ["walpost-core", "walpost-kafka", "walpost-postgres"]);
+        assert_eq!(workspace("walpost-kafka"), ["walpost-core"]);
+        assert_eq!(workspace("walpost-postgres"), ["walpost-core"]);
+        assert!(workspace("walpost-core").is_empty());
+        let core = dependencies_of("walpost-core");
+        for io in ["async-std", "chrono", "log", "mio", "rustls", "smol", "socket2", "time", "tokio", "tracing"] {
+            assert!(!core.iter().any(|name| name == io), "walpost-core depends on {io}");
+        }
+    }
 }

@@ -38,7 +38,7 @@ struct Options<'a> {
     filters: Vec<&'a str>,
     /// Run the integration tests on these PostgreSQL versions instead of all tests on the installed version.
     versions: Vec<u32>,
-    /// Add the slow tests, the mutants and the other PostgreSQL versions.
+    /// Add the slow tests, cargo-deny, the mutants and the other PostgreSQL versions.
     is_full: bool,
 }
 
@@ -115,6 +115,7 @@ fn run_suite(steps: &mut Steps, is_full: bool) -> Result<()> {
     })?;
     steps.verdict()?;
     if is_full {
+        steps.step("dependency rules", dependencies::run)?;
         steps.step("mutants", mutants::run)?;
     }
     let kafka = start_kafka(steps)?;
@@ -140,7 +141,6 @@ fn install_servers(versions: &[u32]) -> Result<()> {
 
 fn check(steps: &mut Steps) -> Result<()> {
     steps.step("formatting", || run_cargo(&["fmt", "--all", "--check"], &[]))?;
-    steps.step("dependency rules", dependencies::run)?;
     let clippy = ["clippy", "--quiet", "--locked", "--all-targets"];
     let deny = ["--", "-D", "warnings"];
     steps.step("clippy", || run_cargo(&[&clippy[..], &["--workspace"], &deny].concat(), &[]))?;
