@@ -1,120 +1,117 @@
-//! The command line: what can be asked for, and which code each answer ends with.
+//! Defines the command line, runs the chosen command, and maps its result to an exit code.
 //!
-//! Nothing is configured here that could be configured in the file, so that what a relay does can be read in one place.
+//! Settings belong in the configuration file, not in flags, so that one file describes everything a relay does.
 
 mod dlq;
 mod leading_config;
+mod reference;
 #[cfg(test)]
-mod named;
+mod suggested_commands;
 
 use std::ffi::OsString;
-use std::io::{self, Write};
+use std::io::{self, IsTerminal as _};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::{Duration, SystemTime};
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Args, CommandFactory as _, Parser, Subcommand};
-use walpost_core::connect::postgres_text::{PointInTime, parse_timestamptz};
 use walpost_core::diagnostics::code;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::time::Timestamp;
 
 use crate::commands::{self, Outcome};
+use crate::config::raw::LogFormat;
 use crate::config::{self, Error, Loaded, Process, Settings};
 use crate::exit::{CommandError, Exit};
-use crate::telemetry::{log, reference};
+use crate::telemetry::{self, log};
 use crate::{debezium, output};
 
 const EXAMPLES: &str = "\
 Examples:
-  walpost config check -c walpost.toml     say everything that is wrong with a configuration
+  walpost config check -c walpost.toml     validate the configuration
   walpost init -c walpost.toml --dry-run   print the SQL that prepares the database
-  walpost init -c walpost.toml             run it: publication, tables, slot, first checkpoint
-  walpost run -c walpost.toml              publish until SIGTERM";
+  walpost init -c walpost.toml             create the publication, tables, slot and checkpoint
+  walpost run -c walpost.toml              publish events until SIGTERM
+
+For exit codes and JSON fields, run: walpost config cli";
 
 const REPAIR_EXAMPLES: &str = "\
 Examples:
-  walpost repair                                    what is wrong, and every way out
-  walpost repair --fill                             what would be published from the tables
-  walpost repair --fill --yes                       make the slot anew and publish it
-  walpost repair --recreate --accept-gap --yes      make the slot anew and leave the gap";
+  walpost repair                                    show the problem and the recovery options
+  walpost repair --fill                             preview a backfill from the outbox tables
+  walpost repair --fill --yes                       recreate the slot and publish the gap
+  walpost repair --recreate --accept-gap --yes      recreate the slot and skip the gap";
 
 /// Publishes a PostgreSQL transactional outbox to Kafka, from the write-ahead log.
 #[derive(Debug, Parser)]
-#[command(name = "walpost", version, propagate_version = true, after_help = EXAMPLES, after_long_help = long_help())]
+#[command(name = "walpost", version, propagate_version = true, after_long_help = EXAMPLES)]
 pub struct Cli {
     #[command(subcommand)]
     command: Command,
 }
 
-fn long_help() -> String {
-    format!("{EXAMPLES}\n\n{}", Exit::table())
-}
-
-/// What to do.
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Publish the outbox until told to stop
-    #[command(
-        long_about = "Publishes the outbox until SIGTERM, SIGINT or SIGHUP, and then delivers and checkpoints what is on its way. A second SIGTERM or SIGINT \
-                      ends it at once. No signal has it read its configuration again. It creates nothing in the database unless source.create = true.",
-        after_long_help = Exit::table()
-    )]
+    /// Publish outbox events until stopped
+    ///
+    /// On SIGTERM, SIGINT or SIGHUP, the relay delivers its pending records, writes a checkpoint and exits. A second
+    /// SIGTERM or SIGINT exits at once. No signal reloads the configuration. The relay creates nothing in the database
+    /// unless source.create = true.
     Run(Run),
-    /// Prepare the database: publication, tables of our own, slot, first checkpoint
-    #[command(
-        long_about = "Creates what is missing in the database (publication, tables for checkpoint and dead letters, slot, first checkpoint), in this order, and prints the SQL. \
-                      What is there already stays as it is, so it can be repeated, also after an outbox was added."
-    )]
+    /// Create the publication, tables, slot and first checkpoint
+    ///
+    /// Creates whatever is missing, in this order: the publication, the checkpoint and dead-letter tables, the
+    /// replication slot, and the first checkpoint. Existing objects are kept, so it is safe to run again, for example
+    /// after adding an outbox.
     Init(Init),
-    /// Look for everything that would keep the relay from running, and change nothing
+    /// Check that the relay can run; changes nothing
     Check(ConfigFile),
     /// Show, move, copy or delete the stored position
     #[command(subcommand)]
     Checkpoint(Checkpoint),
-    /// List the ways to recover, and carry one out
-    #[command(
-        long_about = "Shows how server, slot and checkpoint stand to each other, what is known of a gap, and every way out of it with what it loses or repeats. \
-                      Ends with 0 where the relay may start, else with the code that its start would end with.\n\n\
-                      A way is chosen by an option. Without --yes it is only shown what it would come to.",
-        after_help = REPAIR_EXAMPLES,
-        after_long_help = format!("{REPAIR_EXAMPLES}\n\n{}", Exit::table())
-    )]
+    /// Recover from a lost slot or a mismatched checkpoint
+    ///
+    /// Without options, compares the server, the slot and the checkpoint, and lists the recovery options with the rows
+    /// that each would lose or duplicate. Exits with 0 if the relay can start, and otherwise with the same code as
+    /// `walpost run`.
+    ///
+    /// Choose a recovery option with its flag. Without --yes, the command only shows a preview.
+    #[command(after_long_help = REPAIR_EXAMPLES)]
     Repair(Repair),
-    /// Print how things stand, and end with 10 where not all is well
-    #[command(
-        long_about = "Asks the database about slot, checkpoint and publication, and the relay itself where it answers at http.listen. Prints a short \
-                      table, and a sentence for each thing that is not well. Works while no relay runs, and changes nothing."
-    )]
+    /// Show relay, slot and checkpoint status; exits with 10 if unhealthy
+    ///
+    /// Queries the database for the slot, checkpoint and publication, and queries the running relay at http.listen.
+    /// Prints a short table, followed by one line for each problem. Works while the relay is stopped, and changes
+    /// nothing.
     Status(Status),
-    /// Inspect, replay or drop dead letters (rows that could not be delivered)
+    /// Inspect, replay or drop dead letters (undeliverable rows)
     #[command(subcommand)]
     Dlq(dlq::Dlq),
-    /// Look after the configuration file; connects to nothing
+    /// Validate the configuration, or print a reference page
     #[command(subcommand)]
     Config(Config),
     /// Convert a Debezium connector's configuration
     #[command(subcommand)]
     Import(Import),
-    /// Print what a shell needs to complete our command lines
+    /// Print a shell completion script
     #[command(after_help = "Example:\n  walpost completions bash > /etc/bash_completion.d/walpost")]
     Completions {
-        /// Which shell
+        /// The shell to generate the script for
         shell: clap_complete::Shell,
     },
-    /// Write manual pages, one a command
+    /// Write one man page for each command
     #[command(after_help = "Example:\n  walpost man /usr/local/share/man/man1")]
     Man {
-        /// The folder to write them into
+        /// An existing directory for the pages
+        #[arg(value_name = "DIR")]
         folder: PathBuf,
     },
 }
 
-/// Which configuration.
 #[derive(Debug, Args)]
 struct ConfigFile {
-    /// The configuration file, or - for standard input
+    /// Configuration file, or - for stdin
     #[arg(short = 'c', long = "config", value_name = "FILE", env = "WALPOST_CONFIG", default_value = "walpost.toml")]
     // The variable may hold the configuration itself by mistake, with its passwords.
     #[arg(hide_env_values = true)]
@@ -125,7 +122,7 @@ struct ConfigFile {
 struct Run {
     #[command(flatten)]
     config: ConfigFile,
-    /// Stop by itself once everything committed before this position is published and checkpointed
+    /// Exit once all transactions before this LSN are published and checkpointed
     #[arg(long, value_name = "LSN")]
     until: Option<Lsn>,
 }
@@ -143,10 +140,10 @@ struct Status {
 struct Init {
     #[command(flatten)]
     config: ConfigFile,
-    /// Create the outbox tables too, in the reference form
+    /// Also create the outbox tables, with the default columns
     #[arg(long)]
     with_outbox: bool,
-    /// Connect, print the SQL that is still needed, and run nothing
+    /// Print the SQL that is still needed, without running it
     #[arg(long)]
     dry_run: bool,
 }
@@ -156,43 +153,53 @@ struct Init {
 struct Repair {
     #[command(flatten)]
     config: ConfigFile,
-    /// Go on from where the slot stands, whatever the checkpoint says
+    /// Resume from the slot's position, ignoring the checkpoint
     #[arg(long, group = "way")]
     adopt_slot: bool,
-    /// Make the slot anew, and do not publish what lies between the checkpoint and it
+    /// Recreate the slot and skip the rows in the gap
     #[arg(long, group = "way", requires = "accept_gap")]
     recreate: bool,
-    /// Make the slot anew, and publish what lies between from the tables
+    /// Recreate the slot and publish the gap from the outbox tables
     #[arg(long, group = "way")]
     fill: bool,
-    /// Confirm that rows in the gap are never published (required with --recreate)
+    /// Confirm that --recreate loses the rows in the gap
     #[arg(long, requires = "recreate")]
     accept_gap: bool,
-    /// How much earlier than the checkpoint's last commit the rows are to begin: longer than any commit takes; by a column, longer than any transaction takes
+    /// Start the backfill this long before the last checkpoint
+    ///
+    /// The margin counts back from the checkpoint's last commit. It must be longer than any commit takes or, with --by,
+    /// than any transaction takes.
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = duration)]
     margin: Duration,
-    /// When the rows are to begin at the latest, as an RFC 3339 time or an age such as 3d; they begin earlier where the checkpoint's last commit, less the margin, is earlier
+    /// Start the backfill at this time or earlier
+    ///
+    /// Takes an RFC 3339 time or an age such as 3d. The backfill starts earlier if the checkpoint's last commit, minus
+    /// the margin, is earlier.
     #[arg(long, value_name = "TIME", value_parser = time)]
     since: Option<Timestamp>,
-    /// The column of the outboxes that tells when a row was made, instead of the commit's time; xmin keeps commit order although rows were updated
+    /// Select rows by this creation-time column instead of commit time
+    ///
+    /// Use --by xmin to keep commit order even though rows were updated.
     #[arg(long, value_name = "COLUMN")]
     by: Option<String>,
-    /// No row of the gap was deleted, whatever speaks against it
+    /// Skip the check for rows deleted during the gap
     #[arg(long)]
     rows_are_kept: bool,
-    /// Pass over rows that cannot be published, with a line of the log each, instead of setting them aside or ending at the first
+    /// Log and skip unpublishable rows during the backfill
+    ///
+    /// By default such rows follow the dead-letter policy: they are dead-lettered, or the first one stops the backfill.
     #[arg(long, requires = "fill")]
     skip_bad: bool,
-    /// Really do it; without it nothing is changed
+    /// Apply the recovery option instead of previewing it
     #[arg(long, requires = "way")]
     yes: bool,
-    /// Show it as JSON
+    /// Print the analysis as JSON
     #[arg(long, conflicts_with = "way")]
     json: bool,
 }
 
 impl Repair {
-    fn read(self) -> (ConfigFile, commands::Repair) {
+    fn into_options(self) -> (ConfigFile, commands::Repair) {
         let Self { config, adopt_slot, recreate, fill, margin, since, by, rows_are_kept, skip_bad, yes, json, .. } =
             self;
         let chosen = [
@@ -206,48 +213,43 @@ impl Repair {
     }
 }
 
-/// A number with its unit.
+/// Parses a number with a unit, such as `90s`.
 fn duration(text: &str) -> Result<Duration, String> {
-    let millis = config::spelling::duration_millis(text).ok_or("write a number and its unit: 90s, 5m, 2h or 1d")?;
+    let millis = config::spelling::duration_millis(text).ok_or("expected a number with a unit: 90s, 5m, 2h or 1d")?;
     Ok(Duration::from_millis(millis))
 }
 
-/// A time with its offset, or an age that is subtracted from this machine's clock.
-fn time(text: &str) -> Result<Timestamp, String> {
-    let form = "write a date and a time with its offset from UTC, such as 2026-11-30T07:53:26Z, or an age such as 3d";
-    let spaced = text.replacen(['T', 't'], " ", 1).replace(['Z', 'z'], "+00");
-    let point = match duration(text) {
+/// Parses an RFC 3339 time, or an age that is subtracted from this machine's clock.
+fn time(text: &str) -> Result<Timestamp, &'static str> {
+    let time = match duration(text) {
         Ok(age) => {
             let unix = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(age);
-            Ok(PointInTime::UnixMicros(i64::try_from(unix.as_micros()).unwrap_or_default()))
+            Timestamp::from_unix_micros(i64::try_from(unix.as_micros()).unwrap_or_default())
         }
-        Err(_) => parse_timestamptz(spaced.as_bytes()),
+        Err(_) => Timestamp::from_rfc3339(text),
     };
-    match point {
-        Ok(PointInTime::UnixMicros(micros)) if micros > POSTGRES_EPOCH => {
-            Ok(Timestamp::from_postgres_micros(micros - POSTGRES_EPOCH))
-        }
-        Ok(_) => Err("it lies before the year 2000, or is no time".to_owned()),
-        Err(_) => Err(form.to_owned()),
+    match time {
+        Some(time) if time.postgres_micros() > 0 => Ok(time),
+        Some(_) => Err("the time is before the year 2000"),
+        None => Err("expected a time with its UTC offset, such as 2026-11-30T07:53:26Z, or an age such as 3d"),
     }
 }
 
-/// 2000-01-01 00:00 UTC in microseconds since 1970.
-const POSTGRES_EPOCH: i64 = 946_684_800_000_000;
-
 #[derive(Debug, Subcommand)]
 enum Checkpoint {
-    /// Print the checkpoint and where the slot stands
+    /// Show the checkpoint and the slot's position
     Show(ConfigFile),
-    /// Make the slot's position the checkpoint, at once; a slot that is ahead of it LOSES the rows in between
-    #[command(long_about = "Makes the position of the slot the checkpoint, whatever is stored. It acts at once.\n\n\
-                      Where the slot is behind the checkpoint, the rows in between are published again. Where the slot is ahead of it, the rows in \
-                      between are LOST: they are never published. `walpost repair --adopt-slot` shows first which of the two it is, and changes nothing \
-                      without --yes.")]
+    /// Set the checkpoint to the slot's position; can LOSE rows
+    ///
+    /// Acts at once. If the slot is behind the checkpoint, the rows in between are published again. If the slot is
+    /// ahead of it, the rows in between are LOST: they are never published. To see which case applies first, run
+    /// `walpost repair --adopt-slot`, which changes nothing without --yes.
     AdoptSlot(ConfigFile),
-    /// Delete the checkpoint; the next start goes on from where the slot stands, or is refused with the store kafka
+    /// Delete the checkpoint
+    ///
+    /// The next start resumes from the slot's position. With checkpoint.store = "kafka", the next start is refused.
     Forget(ConfigFile),
-    /// Copy the checkpoint into another store, before the configuration is changed to it
+    /// Copy the checkpoint to another store, before switching to that store
     #[command(after_help = "Example:\n  walpost checkpoint copy -c walpost.toml --to file:/var/lib/walpost/checkpoint")]
     Copy(Copy),
 }
@@ -261,7 +263,7 @@ struct Copy {
     to: Target,
 }
 
-/// What `--to` takes.
+/// The value of `--to`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Target(commands::Target);
 
@@ -273,25 +275,29 @@ impl FromStr for Target {
             ("postgres", _) => Ok(Self(commands::Target::Postgres)),
             ("kafka", _) => Ok(Self(commands::Target::Kafka)),
             (_, Some(path)) if !path.is_empty() => Ok(Self(commands::Target::File(PathBuf::from(path)))),
-            _ => Err("write postgres, kafka, or file: and a path".to_owned()),
+            _ => Err("expected postgres, kafka or file:PATH".to_owned()),
         }
     }
 }
 
 #[derive(Debug, Subcommand)]
 enum Import {
-    /// Make a walpost.toml of a Debezium connector's configuration
+    /// Convert a Debezium outbox connector to a walpost.toml
+    ///
+    /// Converts the configuration of a Debezium PostgreSQL connector that uses the Outbox Event Router. Every option
+    /// appears in the output, as a key or as a comment that explains why it has none. An unsupported option that would
+    /// change what consumers receive becomes a line that walpost rejects until you resolve it. Passwords are never
+    /// printed.
+    ///
+    /// A FILE can hold connectors as JSON (the Connect REST request, the bare map, or several of them), a connector or
+    /// worker as a properties file, or Debezium Server's application.properties. These may be inside a ConfigMap or a
+    /// curl script. Strimzi's KafkaConnector and KafkaConnect resources work too. Include the worker's file, because it
+    /// names the brokers and the converters.
+    ///
+    /// With --checkpoint or --offsets, the command also takes over the stopped connector's position, and creates the
+    /// same objects as `walpost init`. docs/handover.md describes the whole migration and how to roll it back.
     #[command(
-        long_about = "Makes a walpost.toml of the configuration of a Debezium connector for PostgreSQL with an outbox event router. Each option appears in what \
-                      comes out: as a key, or in a comment that says why there is none. What cannot be had and changes what consumers get stays as a line that walpost \
-                      refuses until somebody decides. Passwords are never printed.\n\n\
-                      A FILE is a connector as JSON (as it is posted to Connect, or the map alone, or several of them), a connector or a worker in a properties \
-                      file, or Debezium Server's application.properties. These may be inside a ConfigMap or a curl script, and Strimzi's \
-                      KafkaConnector and KafkaConnect resources are read too. Add the worker's file: it says which brokers and which converters.\n\n\
-                      With --checkpoint or --offsets it also takes over how far the stopped connector got, and makes what `walpost init` would: the checkpoint is \
-                      written where the configuration that is made keeps it, or, with -c walpost.toml, where that file does. With -c no configuration is printed. \
-                      docs/handover.md has the whole way, and the way back.",
-        after_help = "Examples:\n  walpost import debezium orders.json connect-distributed.properties > walpost.toml\n  \
+        after_long_help = "Examples:\n  walpost import debezium orders.json connect-distributed.properties > walpost.toml\n  \
                       walpost import debezium connectors.json worker.properties -o /etc/walpost\n  \
                       curl -s connect:8083/connectors?expand=info | walpost import debezium - worker.properties -o /etc/walpost\n  \
                       walpost import debezium orders.json connect-distributed.properties -c walpost.toml --offsets kafka:connect-offsets"
@@ -301,50 +307,57 @@ enum Import {
 
 #[derive(Debug, Args)]
 struct ImportDebezium {
-    /// Configurations of connectors and workers; - is standard input
+    /// Connector and worker configurations, or - for stdin
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// Write one file a connector into this folder, instead of to standard output, which takes one connector alone; what is there is not overwritten
+    /// Write one file per connector into this directory
+    ///
+    /// Existing files are not overwritten. Without this option, the input must hold a single connector, whose
+    /// configuration goes to stdout.
     #[arg(short = 'o', long, value_name = "DIR")]
     output: Option<PathBuf>,
-    /// The configuration that was made of the connector, as it is now: the checkpoint is written where it says, and none is made anew
+    /// Store the checkpoint for this existing configuration instead of generating one
     #[arg(short = 'c', long = "config", value_name = "CONFIG", requires = "position", conflicts_with = "output")]
     config: Option<PathBuf>,
-    /// Which Debezium runs the connector, such as 2.7: what a configuration leaves out depends on it
+    /// The Debezium version, such as 2.7, which determines the defaults
     #[arg(long, value_name = "X.Y")]
     debezium_version: Option<commands::Version>,
-    /// Make the slot's position the checkpoint; what the connector published after it is published again
+    /// Start from the slot's position; may publish duplicates
     #[arg(long, group = "position")]
     checkpoint: bool,
-    /// Make the offset that Connect stored the checkpoint, so that nothing that it covers is published again: the file of a standalone worker or of Debezium Server, or
-    /// kafka:TOPIC (kafka:TOPIC@HOST:PORT for other brokers)
+    /// Start from the offset that Connect stored, without duplicates
+    ///
+    /// Takes the offsets file of a standalone worker or of Debezium Server, or kafka:TOPIC (kafka:TOPIC@HOST:PORT for
+    /// other brokers).
     #[arg(long, value_name = "OFFSETS", group = "position")]
     offsets: Option<commands::Offsets>,
 }
 
 #[derive(Debug, Subcommand)]
 enum Config {
-    /// Print every fault of the configuration, one a line
+    /// Print every error in the configuration; connects to nothing
     Check(ConfigFile),
-    /// Print the reference of the configuration file, as Markdown
+    /// Print the configuration reference as Markdown
     Reference,
-    /// Print the reference of the metrics that /metrics shows, as Markdown
+    /// Print the command-line reference, with exit codes, as Markdown
+    Cli,
+    /// Print the metrics reference as Markdown
     Metrics,
-    /// Print what becomes of every option of Debezium, as Markdown
+    /// Print the table of supported Debezium options as Markdown
     Debezium,
 }
 
-/// The whole program.
+/// Parses the arguments and runs the command.
 #[must_use]
 pub fn main(arguments: impl IntoIterator<Item = OsString>) -> Exit {
     match Cli::try_parse_from(leading_config::move_to_subcommand(&Cli::command(), arguments)) {
         Ok(cli) => perform(cli.command),
-        Err(refusal) => {
-            let printed = refusal.print();
-            if let Some(hint) = hint_of(&refusal) {
-                complain(&hint);
+        Err(error) => {
+            let printed = error.print();
+            if let Some(hint) = config_flag_hint(&error) {
+                output::error_line(&hint);
             }
-            if refusal.use_stderr() {
+            if error.use_stderr() {
                 return Exit::Usage;
             }
             output::keep(printed);
@@ -353,12 +366,12 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> Exit {
     }
 }
 
-/// What to write where a configuration file was named without its option.
-fn hint_of(refusal: &clap::Error) -> Option<String> {
-    let is_unknown = refusal.kind() == ErrorKind::UnknownArgument;
-    match refusal.get(ContextKind::InvalidArg) {
+/// Suggests `-c` when a configuration file was passed as a bare argument.
+fn config_flag_hint(error: &clap::Error) -> Option<String> {
+    let is_unknown = error.kind() == ErrorKind::UnknownArgument;
+    match error.get(ContextKind::InvalidArg) {
         Some(ContextValue::String(argument)) if is_unknown && argument.ends_with(".toml") => {
-            Some(format!("name the file with -c: -c {argument}"))
+            Some(format!("hint: pass the configuration file as -c {argument}"))
         }
         _ => None,
     }
@@ -382,25 +395,26 @@ fn perform(command: Command) -> Exit {
             with_settings(&config, |settings| commands::checkpoint(settings, action))
         }
         Command::Repair(repair) => {
-            let (config, asked) = repair.read();
-            with_settings(&config, |settings| commands::repair(settings, asked))
+            let (config, options) = repair.into_options();
+            with_settings(&config, |settings| commands::repair(settings, options))
         }
         Command::Status(Status { config, json }) => {
             let form = if json { commands::StatusFormat::Json } else { commands::StatusFormat::Table };
             with_settings(&config, |settings| commands::status(settings, form))
         }
-        Command::Dlq(asked) => {
-            let (config, action) = asked.into_action();
+        Command::Dlq(options) => {
+            let (config, action) = options.into_action();
             with_settings(&config, |settings| commands::dlq(settings, action))
         }
         Command::Config(Config::Check(config)) => check_config(&config.path),
         Command::Config(Config::Reference) => print(&config::reference::render()),
         Command::Completions { shell } => write_out(&commands::completions(Cli::command(), shell)),
         Command::Man { folder } => finish(async move { commands::man(Cli::command(), &folder) }),
-        Command::Config(Config::Metrics) => print(&reference::render()),
+        Command::Config(Config::Cli) => print(&reference::render(Cli::command())),
+        Command::Config(Config::Metrics) => print(&telemetry::reference::render()),
         Command::Config(Config::Debezium) => print(&debezium::page::render()),
-        Command::Import(Import::Debezium(asked)) => {
-            let ImportDebezium { files, output, config, debezium_version, checkpoint, offsets } = asked;
+        Command::Import(Import::Debezium(options)) => {
+            let ImportDebezium { files, output, config, debezium_version, checkpoint, offsets } = options;
             let slot = checkpoint.then_some(commands::Position::Slot);
             let position = offsets.map(commands::Position::Offsets).or(slot);
             let into = match config {
@@ -416,73 +430,81 @@ fn perform(command: Command) -> Exit {
     }
 }
 
-/// Runs a command to its end; what it has to say last is a line on standard error.
+/// Runs a command, and prints its errors to standard error.
 fn finish(command: impl Future<Output = Outcome>) -> Exit {
-    output::settled(block_on(command).unwrap_or_else(|ended| {
-        ended.coded_messages().iter().for_each(|message| complain(&format!("error: {message}")));
-        ended.exit
+    output::settled(block_on(command).unwrap_or_else(|error| {
+        error.coded_messages().iter().for_each(|message| output::error_line(&output::labelled("error", message)));
+        error.exit
     }))
 }
 
-/// Runs a command that reports to a person: what it has to say last is a line on standard error.
+/// Loads the configuration and runs an interactive command.
 fn with_settings<F>(config: &ConfigFile, command: impl FnOnce(Settings) -> F) -> Exit
 where
     F: Future<Output = Outcome>,
 {
     let Some(Loaded { settings, warnings }) = load(&config.path) else { return Exit::Configuration };
     for warning in warnings {
-        complain(&format!("warning: {}: {warning}", config.path.display()));
+        output::error_line(&format!("warning: {}: {warning}", config.path.display()));
     }
     commands::hint::set_config_file(&config.path);
     finish(command(settings))
 }
 
-/// Runs a command that reports to an operator: whatever it has to say is an entry of the log.
+/// Loads the configuration and runs a long-lived command, which reports everything through the log.
 fn with_log<F>(config: &ConfigFile, command: impl FnOnce(Settings) -> F) -> Exit
 where
     F: Future<Output = Outcome>,
 {
     let Some(Loaded { settings, warnings }) = load(&config.path) else { return Exit::Configuration };
     log::start(settings.log());
+    // A person at a terminal sees errors laid out as in other commands. Log collectors get one line per event.
+    let is_interactive = io::stderr().is_terminal() && settings.log().format() == LogFormat::Text;
     for warning in warnings {
         let (code, reason) = code::split(&warning.reason);
         let uncoded = config::Finding { reason: reason.to_owned(), ..warning.clone() };
         tracing::warn!(code, config = %config.path.display(), "{uncoded}");
     }
-    block_on(command(settings)).unwrap_or_else(|ended| {
-        for message in ended.coded_messages() {
-            let (code, message) = code::split(&message);
-            tracing::error!(code, exit = ended.exit.code(), "{message}");
+    block_on(command(settings)).unwrap_or_else(|error| {
+        for message in error.coded_messages() {
+            if is_interactive {
+                output::error_line(&output::labelled("error", &message));
+            } else {
+                let (code, message) = code::split(&message);
+                tracing::error!(code, exit = error.exit.code(), "{message}");
+            }
         }
-        ended.exit
+        error.exit
     })
 }
 
-/// How long a process that ends waits for what blocks.
-const LAST_WAIT: Duration = Duration::from_secs(2);
+/// How long the process waits for blocking tasks before it exits.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Runs a command on a runtime of its own. A Kafka client that is being closed is waited for. What is still blocked after that (a pipe that nobody reads, a client
-/// that does not end) is left behind; [`Exit::end`] does not disturb it.
+/// Runs a command on a new runtime, then waits briefly for Kafka clients to close.
+///
+/// Threads that are still blocked after that, such as one writing to a pipe that nobody reads, are abandoned.
+/// [`Exit::end`] does not disturb them.
 fn block_on(command: impl Future<Output = Outcome>) -> Outcome {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .map_err(|cause| CommandError::because(Exit::Unexpected, cause))?;
     let outcome = runtime.block_on(command);
-    runtime.shutdown_timeout(LAST_WAIT);
+    runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     outcome
 }
 
-/// Reads the configuration, or prints what is wrong with it.
+/// Loads the configuration, or prints its errors.
 fn load(path: &Path) -> Option<Loaded> {
     match config::load(path, &Process) {
         Ok(loaded) => Some(loaded),
         Err(error @ Error::Unreadable { .. }) => {
-            complain(&format!("error: {:#}", anyhow::Error::from(error)));
+            output::error_line(&output::labelled("error", &format!("{:#}", anyhow::Error::from(error))));
             None
         }
-        Err(faulty) => {
-            complain(&faulty.to_string());
+        Err(invalid) => {
+            output::error_line(&invalid.to_string());
             None
         }
     }
@@ -491,27 +513,20 @@ fn load(path: &Path) -> Option<Loaded> {
 fn check_config(path: &Path) -> Exit {
     let Some(Loaded { settings, warnings }) = load(path) else { return Exit::Configuration };
     for warning in warnings {
-        complain(&format!("warning: {}: {warning}", path.display()));
+        output::error_line(&format!("warning: {}: {warning}", path.display()));
     }
     let tables: Vec<_> = settings.outboxes().iter().map(|outbox| outbox.table.to_string()).collect();
     let (tables, sink) = (tables.join(", "), settings.sink().place());
-    print(&format!("{}: good; relay {:?} publishes {tables} to {sink}\n", path.display(), settings.name()))
+    print(&format!("{}: valid; relay {:?} publishes {tables} to {sink}\n", path.display(), settings.name()))
 }
 
-/// Writes text to standard output.
 fn print(text: &str) -> Exit {
     write_out(text.as_bytes())
 }
 
-/// Writes to standard output, and nothing else.
 fn write_out(bytes: &[u8]) -> Exit {
     output::bytes(bytes);
     output::settled(Exit::Success)
-}
-
-/// Writes a line to standard error; there is nobody to tell when that fails.
-fn complain(line: &str) {
-    let _ = writeln!(io::stderr().lock(), "{line}");
 }
 
 #[cfg(test)]
@@ -521,7 +536,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_definition_of_the_command_line_holds_together() {
+    fn command_line_definition_is_valid() {
         Cli::command().debug_assert();
     }
 
@@ -546,7 +561,18 @@ mod tests {
     }
 
     #[test]
-    fn a_checkpoint_can_be_copied_to_postgres_to_kafka_or_to_a_file() {
+    fn short_help_fits_one_screen() {
+        fn check(command: &mut clap::Command) {
+            let help = command.render_help().to_string();
+            assert!(help.lines().count() <= 24, "{} lines:\n{help}", help.lines().count());
+            command.get_subcommands_mut().for_each(check);
+        }
+        let mut command = Cli::command().term_width(100);
+        command.build();
+        check(&mut command);
+    }
+    #[test]
+    fn parses_checkpoint_copy_targets() {
         assert_eq!("postgres".parse(), Ok(Target(commands::Target::Postgres)));
         assert_eq!("kafka".parse(), Ok(Target(commands::Target::Kafka)));
         assert_eq!("file:/a:b".parse(), Ok(Target(commands::Target::File(PathBuf::from("/a:b")))));

@@ -1,6 +1,6 @@
-//! What each command does, once the command line and the configuration are known to be good.
+//! The implementation of each command. The command line and the configuration are already validated.
 
-/// Prints a line to standard output; one that cannot be written is no reason to leave work half done, and is told at the end.
+/// Prints a line to standard output. A write error does not interrupt the command, and is reported at the end.
 macro_rules! say {
     ($($arguments:tt)*) => {
         $crate::output::line(format_args!($($arguments)*))

@@ -1,5 +1,4 @@
-//! The codes that the process ends with: one for each thing that an operator, or a supervisor such as systemd, would do
-//! something different about.
+//! Exit codes. There is one for each condition that an operator, or a supervisor such as systemd, handles differently.
 
 use std::fmt::Write;
 use std::io::Write as _;
@@ -11,20 +10,20 @@ use walpost_postgres::client::error::Class;
 #[doc(hidden)]
 pub use crate::compat::in_exit::*;
 
-/// Defines the codes and their help from one list.
+/// Defines the enum, the codes and their descriptions from one list.
 macro_rules! exits {
     ($( #[doc = $doc:literal] $name:ident = $code:literal, )+) => {
-        /// How the process ended.
+        /// The exit status of the process.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
         pub enum Exit {
             $( #[doc = $doc] $name, )+
         }
 
         impl Exit {
-            /// All of them, in the order of their codes.
+            /// All exit statuses, ordered by code.
             pub const ALL: &'static [Self] = &[$( Self::$name, )+];
 
-            /// The code.
+            /// Returns the numeric code.
             #[must_use]
             pub const fn code(self) -> u8 {
                 match self {
@@ -32,7 +31,7 @@ macro_rules! exits {
                 }
             }
 
-            /// What it means.
+            /// Returns the description that the CLI reference shows.
             #[must_use]
             pub const fn meaning(self) -> &'static str {
                 match self {
@@ -44,57 +43,57 @@ macro_rules! exits {
 }
 
 exits! {
-    /// All is well; a relay that was told to stop has delivered and checkpointed what it had
+    /// Success; a stopped relay has delivered and checkpointed all pending records
     Success = 0,
-    /// An error that nobody foresaw
+    /// Unexpected error
     Unexpected = 1,
-    /// The command line cannot be understood, or names what is not there
+    /// Invalid command line, or an argument names something that does not exist
     Usage = 2,
-    /// The configuration is wrong; every fault was printed
+    /// Invalid configuration
     Configuration = 3,
-    /// PostgreSQL refuses, and only an operator can change that
+    /// PostgreSQL rejected a request, and an operator must fix the cause
     SourceRefused = 4,
-    /// `walpost check` found something that has to be put right first
+    /// `walpost check` found a problem that prevents the relay from running
     Findings = 5,
-    /// The broker refuses, and only an operator can change that
+    /// Kafka rejected a request, and an operator must fix the cause
     SinkRefused = 6,
-    /// A row cannot be published and is to stop the relay
+    /// A row cannot be published, and the policy is to stop
     BadRow = 7,
-    /// Standard output cannot be written, or whoever read it went away
+    /// Cannot write to standard output, or its reader closed the pipe
     OutputClosed = 8,
-    /// The relay was made to stop before it had delivered and checkpointed everything; the next start repeats that
+    /// The relay stopped with pending records; the next start publishes them again
     ForcedStop = 9,
-    /// `walpost status` found that not all is well
+    /// `walpost status` found a problem
     Unwell = 10,
-    /// The checkpoint store refuses, or what it or the topic of dead letters holds cannot be used, and only an operator can change that
+    /// The checkpoint store or the DLQ topic is inaccessible or holds unusable data, and an operator must fix it
     CheckpointRefused = 11,
-    /// A server cannot be reached now, or cannot answer now; try again (`run` tries again by itself)
+    /// A server is temporarily unreachable; try again (`walpost run` retries automatically)
     Unreachable = 12,
-    /// Start refused: there is neither a slot nor a checkpoint
+    /// Start refused: neither the slot nor a checkpoint exists
     Fresh = 20,
-    /// Start refused: there is a checkpoint and no slot
+    /// Start refused: a checkpoint exists, but the slot does not
     SlotMissing = 21,
-    /// Start refused: another session reads the slot (`run` waits for it instead)
+    /// Start refused: another process is using the slot (`walpost run` waits instead)
     SlotBusy = 22,
-    /// Start refused: the server has invalidated the slot
+    /// Start refused: the server invalidated the slot
     SlotLost = 23,
-    /// Start refused: the slot was confirmed beyond the checkpoint
+    /// Start refused: the slot is ahead of the checkpoint
     SlotAhead = 24,
     /// Start refused: the slot has no confirmed position
     SlotUnfinished = 25,
-    /// Start refused: the slot is a physical one
+    /// Start refused: the slot is physical
     SlotPhysical = 26,
-    /// Start refused: the slot is a temporary one
+    /// Start refused: the slot is temporary
     SlotTemporary = 27,
-    /// Start refused: the slot decodes with another plugin
+    /// Start refused: the slot uses an output plugin other than pgoutput
     WrongPlugin = 28,
     /// Start refused: the slot belongs to another database
     WrongDatabase = 29,
-    /// Start refused: the position lies beyond the server's log, which was restored from older data
+    /// Start refused: the position is past the end of the WAL, so the server was restored from a backup
     Future = 30,
-    /// Start refused: the server writes an older timeline than the checkpoint's
+    /// Start refused: the server is on an older timeline than the checkpoint
     TimelineBehind = 31,
-    /// Start refused: the checkpoint lies on log that a promotion made void
+    /// Start refused: a promotion discarded the WAL that the checkpoint points to
     Promoted = 32,
     /// Start refused: the checkpoint belongs to another cluster
     OtherSystem = 33,
@@ -102,19 +101,19 @@ exits! {
     OtherCheckpoint = 34,
     /// Start refused: the server is a standby
     InRecovery = 35,
-    /// Start refused: there is a slot and no checkpoint, and with exactly once nothing may be published twice
+    /// Start refused: the slot has no checkpoint, and exactly-once delivery forbids duplicates
     CheckpointMissing = 36,
 }
 
 impl Exit {
-    /// The code for a state that keeps a relay from starting.
+    /// Returns the exit status for a state that prevents the relay from starting.
     #[must_use]
     pub fn of_start(state: &StartState) -> Self {
         let code = state.exit_code();
         Self::ALL.iter().copied().find(|exit| exit.code() == code).unwrap_or(Self::Unexpected)
     }
 
-    /// The code of a command that PostgreSQL did not let go on.
+    /// Returns the exit status for a PostgreSQL error.
     #[must_use]
     pub fn of_source(class: Class) -> Self {
         match class {
@@ -138,7 +137,7 @@ impl Exit {
         }
     }
 
-    /// The table of the help.
+    /// Formats the exit codes for the man page.
     #[must_use]
     pub fn table() -> String {
         Self::ALL.iter().fold(String::from("Exit codes:\n"), |mut table, exit| {
@@ -150,46 +149,48 @@ impl Exit {
 }
 
 impl Exit {
-    /// Ends the process, with what was printed and with nothing else that is done at exit: there OpenSSL frees what it has, and C++ its statics, while
-    /// threads of a Kafka client that was left behind, or was not closed, still work with them and crash (OpenSSL's manual of `OPENSSL_cleanup`).
+    /// Flushes standard output and exits without running exit handlers.
+    ///
+    /// The handlers free OpenSSL's state and C++ statics. Threads of a Kafka client that is still open would keep using
+    /// them and crash (see the OpenSSL manual on `OPENSSL_cleanup`).
     pub fn end(self) -> ! {
-        // A reader that went away has seen what it wanted.
+        // A closed pipe is not an error here.
         let _ = std::io::stdout().flush();
         signal_hook::low_level::exit(self.code().into())
     }
 }
 
-/// An error together with the code that the process ends with because of it.
+/// An error, with the exit status that it causes.
 #[derive(Debug, thiserror::Error)]
 #[error("{cause:#}")]
 pub struct CommandError {
-    /// The code.
+    /// The exit status.
     pub exit: Exit,
-    /// Why; displayed with all of its causes, in one line.
+    /// The error. It is displayed on one line, with its chain of causes.
     pub cause: anyhow::Error,
 }
 
 impl CommandError {
-    /// Ends with this code because of this.
+    /// Wraps an error.
     pub fn because(exit: Exit, cause: impl Into<anyhow::Error>) -> Self {
         Self { exit, cause: cause.into() }
     }
 
-    /// Ends with this code and this sentence.
-    pub fn with_message(exit: Exit, sentence: impl Into<String>) -> Self {
-        Self { exit, cause: anyhow::Error::msg(sentence.into()) }
+    /// Creates an error from one message.
+    pub fn with_message(exit: Exit, message: impl Into<String>) -> Self {
+        Self { exit, cause: anyhow::Error::msg(message.into()) }
     }
 
-    /// Ends with this code and these sentences.
-    pub fn with_messages<'a>(exit: Exit, sentences: impl IntoIterator<Item = &'a String>) -> Self {
-        Self::because(exit, Several(sentences.into_iter().cloned().collect()))
+    /// Creates an error from several independent messages.
+    pub fn with_messages<'a>(exit: Exit, messages: impl IntoIterator<Item = &'a String>) -> Self {
+        Self::because(exit, Messages(messages.into_iter().cloned().collect()))
     }
 
-    /// What there is to say, a sentence each: a line on standard error or an entry of the log, which say themselves that it is an error.
+    /// Returns one message for each problem, without an `error:` label.
     #[must_use]
     pub fn messages(&self) -> Vec<String> {
-        match self.cause.downcast_ref::<Several>() {
-            Some(Several(sentences)) => sentences.clone(),
+        match self.cause.downcast_ref::<Messages>() {
+            Some(Messages(messages)) => messages.clone(),
             None => vec![format!("{:#}", self.cause)],
         }
     }
@@ -200,12 +201,12 @@ impl CommandError {
     }
 }
 
-/// Several things that are wrong at once.
+/// Several independent error messages.
 #[derive(Debug, thiserror::Error)]
 #[error("{}", .0.join("; "))]
-struct Several(Vec<String>);
+struct Messages(Vec<String>);
 
-/// How a command ended: with a code of its own choice, or with an error.
+/// The result of a command: its exit status, or an error.
 pub type Outcome = Result<Exit, CommandError>;
 
 #[cfg(test)]
@@ -213,7 +214,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn codes_are_distinct_and_the_table_names_each() {
+    fn codes_are_distinct_and_listed() {
         let table = Exit::table();
         assert!(Exit::ALL.windows(2).all(|pair| pair[0].code() < pair[1].code()), "{table}");
         for exit in Exit::ALL {
@@ -222,22 +223,22 @@ mod tests {
     }
 
     #[test]
-    fn an_end_is_displayed_with_its_causes_in_one_line() {
-        let cause = anyhow::Error::msg("connection refused").context("the broker is away");
+    fn displays_the_chain_of_causes_on_one_line() {
+        let cause = anyhow::Error::msg("connection refused").context("the broker is unreachable");
         assert_eq!(
             CommandError::because(Exit::SinkRefused, cause).to_string(),
-            "the broker is away: connection refused"
+            "the broker is unreachable: connection refused"
         );
     }
 
     #[test]
-    fn several_sentences_are_told_one_by_one() {
-        let sentences = ["the table is missing", "the role may not create"].map(str::to_owned);
-        assert_eq!(CommandError::with_messages(Exit::SourceRefused, &sentences).messages(), sentences);
-        let cause = anyhow::Error::msg("connection refused").context("the broker is away");
+    fn keeps_several_messages_separate() {
+        let messages = ["the table is missing", "the role may not create"].map(str::to_owned);
+        assert_eq!(CommandError::with_messages(Exit::SourceRefused, &messages).messages(), messages);
+        let cause = anyhow::Error::msg("connection refused").context("the broker is unreachable");
         assert_eq!(
             CommandError::because(Exit::SinkRefused, cause).messages(),
-            ["the broker is away: connection refused"]
+            ["the broker is unreachable: connection refused"]
         );
     }
 }

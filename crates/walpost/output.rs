@@ -1,16 +1,18 @@
-//! Standard output as commands write to it, whose output is what they were asked for.
+//! Writes command output to standard output, and errors to standard error.
 //!
-//! What cannot be written does not end a command, which may be in the midst of its work: the first refusal is kept, and told at the end
-//! ([`settled`]). A reader that went away has seen what it wanted, and is none.
+//! A write error does not interrupt a command, which may be halfway through its work. The first one is saved, and
+//! [`settled`] reports it at the end. A closed pipe, as with `| head`, is not an error.
 
 use std::fmt::Arguments;
 use std::io::{self, Write};
 use std::sync::{Mutex, PoisonError};
 
+use walpost_core::diagnostics::code;
+
 use crate::exit::Exit;
 
-/// Why standard output did not take something, the first time.
-static REFUSED: Mutex<Option<io::Error>> = Mutex::new(None);
+/// The first error from writing to standard output.
+static WRITE_ERROR: Mutex<Option<io::Error>> = Mutex::new(None);
 
 /// Prints a line.
 pub fn line(line: Arguments<'_>) {
@@ -22,31 +24,70 @@ pub(crate) fn error_line(line: &str) {
     let _ = writeln!(io::stderr().lock(), "{line}");
 }
 
-/// Writes these bytes.
+/// Lays out a message of the form `what failed: cause; next step` on up to three labelled lines.
+///
+/// Separators inside quotes, backticks or parentheses do not count, because they belong to a value.
+pub(crate) fn labelled(label: &str, message: &str) -> String {
+    let (problem, hint) = split(message, "; ", |_| true);
+    // A short prefix, such as a configuration key or an address, is context and not a statement of what failed.
+    let (summary, cause) = split(problem, ": ", |before| code::split(before).1.split(' ').count() >= 3);
+    let lines = [(label, Some(summary)), ("cause", cause), ("hint", hint)];
+    lines.iter().filter_map(|(label, text)| Some(format!("{label}: {}", (*text)?))).collect::<Vec<_>>().join("\n")
+}
+
+/// Splits at the first top-level separator for which `accepts` approves of the preceding text.
+fn split<'a>(text: &'a str, separator: &str, accepts: impl Fn(&str) -> bool) -> (&'a str, Option<&'a str>) {
+    let is_top_level = |before: &str| {
+        let count = |character| before.matches(character).count();
+        count('"') % 2 == 0 && count('`') % 2 == 0 && count('(') <= count(')')
+    };
+    // The limit keeps the scan linear for a message that quotes a huge value.
+    let mut parts = text.match_indices(separator).take(100).map(|(at, _)| (&text[..at], &text[at + separator.len()..]));
+    parts.find(|(before, _)| is_top_level(before) && accepts(before)).map_or((text, None), |(a, b)| (a, Some(b)))
+}
+/// Writes raw bytes to standard output.
 pub fn bytes(bytes: &[u8]) {
     keep(io::stdout().lock().write_all(bytes));
 }
 
-/// Keeps how something went that wrote to standard output.
+/// Saves the error of a write to standard output, unless an earlier one is saved.
 pub fn keep(outcome: io::Result<()>) {
     match outcome {
         Ok(()) => {}
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {}
         Err(error) => {
-            REFUSED.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(error);
+            WRITE_ERROR.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(error);
         }
     }
 }
 
-/// How a command ends, once all that it printed is written or is known not to be; that is a line on standard error. A command that failed keeps its code.
+/// Flushes standard output and reports a saved write error. Returns the final exit status: a failed command keeps its
+/// own.
 #[must_use]
 pub fn settled(exit: Exit) -> Exit {
     keep(io::stdout().lock().flush());
-    let Some(error) = REFUSED.lock().unwrap_or_else(PoisonError::into_inner).take() else { return exit };
-    // There is nobody to tell when that fails too.
-    let _ = writeln!(io::stderr().lock(), "error: [output_failed] standard output cannot be written: {error}");
+    let Some(error) = WRITE_ERROR.lock().unwrap_or_else(PoisonError::into_inner).take() else { return exit };
+    error_line(&labelled("error", &format!("[output_failed] cannot write to standard output: {error}")));
     match exit {
         Exit::Success => Exit::OutputClosed,
         failed => failed,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lays_out_error_cause_and_hint() {
+        for (message, expected) in [
+            ("[a] cannot read x: denied; run: y; z", "error: [a] cannot read x\ncause: denied\nhint: run: y; z"),
+            ("[a] x is missing; create it", "error: [a] x is missing\nhint: create it"),
+            ("[a] source.url: cannot parse it: bad port", "error: [a] source.url: cannot parse it\ncause: bad port"),
+            ("[a] the key \"b: c; d\" is bad (e: f; g)", "error: [a] the key \"b: c; d\" is bad (e: f; g)"),
+            ("", "error: "),
+        ] {
+            assert_eq!(labelled("error", message), expected);
+        }
     }
 }

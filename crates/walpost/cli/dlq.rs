@@ -1,4 +1,4 @@
-//! What `walpost dlq` can be asked for.
+//! The arguments of `walpost dlq`.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -11,44 +11,43 @@ use walpost_core::time::Timestamp;
 use super::ConfigFile;
 use crate::{commands, config};
 
-/// How many letters are listed where nothing is said.
+/// The default of `dlq list --limit`.
 const LIST_LIMIT: u32 = 100;
 
-/// A thousand years. PostgreSQL's times begin not so long before.
-const LONGEST_AGO: Duration = Duration::from_secs(365_250 * 24 * 3600);
+/// The largest accepted age: a thousand years, which stays within PostgreSQL's timestamp range.
+const MAX_AGE: Duration = Duration::from_secs(365_250 * 24 * 3600);
 
 const LIST_EXAMPLES: &str = "\
 Examples:
-  walpost dlq list                                   what has still to be sent or dropped
-  walpost dlq list --cause row,route --since 24h     what went wrong of itself since yesterday
-  walpost dlq list --key order-7 --json              the queue of one key, one object a line";
+  walpost dlq list                                   open dead letters
+  walpost dlq list --cause row,route --since 24h     rows that failed in the last day, without parked rows
+  walpost dlq list --key order-7 --json              the dead letters of one key, as JSON lines";
 
 const REPLAY_EXAMPLES: &str = "\
 Examples:
-  walpost dlq replay --key order-7                   show what would be marked
-  walpost dlq replay --key order-7 --yes             mark it
-  walpost dlq replay --reason 'too large' --yes      everything that was set aside for this, each with what waits behind it";
+  walpost dlq replay --key order-7                   preview the replay
+  walpost dlq replay --key order-7 --yes             request the replay
+  walpost dlq replay --reason 'too large' --yes      replay all oversized rows and the rows parked behind them";
 
-/// What `--state` of a command is where it is not given.
-fn of_state(default: &str) -> impl FnOnce(Arg) -> Arg {
-    let help = format!("In these states [default: {default}]");
+/// Adds the command's default to the help of `--state`.
+fn state_help(default: &str) -> impl FnOnce(Arg) -> Arg {
+    let help = format!("Filter by state [default: {default}]");
     move |state| state.help(help)
 }
 
-/// What `--limit` of the list is where it is not given.
-fn of_list(limit: Arg) -> Arg {
-    limit.help(format!("The first so many of them [default: {LIST_LIMIT}]"))
+/// Adds the default of `dlq list` to the help of `--limit`.
+fn list_limit_help(limit: Arg) -> Arg {
+    limit.help(format!("List at most this many [default: {LIST_LIMIT}]"))
 }
 
-/// The number of a letter.
-fn number(typed: &str) -> Result<i64, &'static str> {
-    typed.parse().map_err(|_| "write the number that `walpost dlq list` shows")
+fn parse_id(typed: &str) -> Result<i64, &'static str> {
+    typed.parse().map_err(|_| "expected an ID from `walpost dlq list`")
 }
 
-/// A text that is looked for within another. An empty one is in all of them, and nearly always a variable that was not set.
-fn part(typed: &str) -> Result<String, &'static str> {
+/// Rejects an empty substring, which would match everything and usually comes from an unset shell variable.
+fn parse_substring(typed: &str) -> Result<String, &'static str> {
     if typed.is_empty() {
-        Err("write a part of the reason; for every letter there is --all")
+        Err("expected part of a reason; use --all to select every dead letter")
     } else {
         Ok(typed.to_owned())
     }
@@ -56,32 +55,32 @@ fn part(typed: &str) -> Result<String, &'static str> {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Dlq {
-    /// List letters
-    #[command(after_help = LIST_EXAMPLES, mut_arg("state", of_state("waiting, replay and drop")), mut_arg("limit", of_list))]
+    /// List dead letters
+    #[command(
+        after_long_help = LIST_EXAMPLES,
+        mut_arg("state", state_help("waiting, replay and drop")),
+        mut_arg("limit", list_limit_help)
+    )]
     List(List),
-    /// Print all of one letter
+    /// Show one dead letter in full
     Show(Show),
-    /// Mark letters to be sent again, with those of their keys that wait behind them
-    #[command(
-        long_about = "Marks letters to be sent again; the relay sends them, in order. Each takes along the letters of its key that wait behind it, and what is set \
-                      aside behind those goes by itself. Without --yes it says what would be marked, and marks nothing.",
-        after_help = REPLAY_EXAMPLES,
-        mut_arg("state", of_state("waiting"))
-    )]
+    /// Replay dead letters and the rows parked behind them
+    ///
+    /// Marks dead letters for replay, and the running relay publishes them in order. Rows that are parked behind them
+    /// with the same key follow automatically. Without --yes, the command only shows a preview.
+    #[command(after_long_help = REPLAY_EXAMPLES, mut_arg("state", state_help("waiting")))]
     Replay(Replay),
-    /// Mark letters to be given up: they are never sent
-    #[command(
-        long_about = "Marks letters to be given up: the relay never sends them. Those that only wait behind them are sent by themselves then, unless they are given \
-                      up too, as by --key. Without --yes it says what would be marked, and marks nothing.",
-        mut_arg("state", of_state("waiting; with --id or --key also replay"))
-    )]
+    /// Drop dead letters, so that they are never published
+    ///
+    /// Marks dead letters to be dropped. The relay then publishes the rows that are parked behind them, unless you drop
+    /// those too, for example with --key. Without --yes, the command only shows a preview.
+    #[command(mut_arg("state", state_help("waiting; with --id or --key also replay")))]
     Drop(Marking),
-    /// Take marks back that the relay has not acted upon yet
-    #[command(
-        long_about = "Takes marks back that the relay has not acted upon yet, also those of letters that go by themselves. Such letters, and those behind them, lie \
-                      there until they are marked again. Without --yes it says what would change, and changes nothing.",
-        mut_arg("state", of_state("replay and drop"))
-    )]
+    /// Cancel replay or drop requests that the relay has not processed yet
+    ///
+    /// This also cancels the automatic replay of parked rows. The dead letters, and the rows parked behind them, stay
+    /// in the DLQ until you mark them again. Without --yes, the command only shows a preview.
+    #[command(mut_arg("state", state_help("replay and drop")))]
     Unmark(Marking),
 }
 
@@ -90,8 +89,8 @@ pub(super) struct List {
     #[command(flatten)]
     config: ConfigFile,
     #[command(flatten)]
-    which: Which,
-    /// One JSON object a line
+    filters: FilterArgs,
+    /// Print one JSON object per line
     #[arg(long)]
     json: bool,
 }
@@ -100,16 +99,16 @@ pub(super) struct List {
 pub(super) struct Show {
     #[command(flatten)]
     config: ConfigFile,
-    /// The number of the letter, as `walpost dlq list` tells it
-    #[arg(value_name = "ID", value_parser = number)]
+    /// The ID from `walpost dlq list`
+    #[arg(value_name = "ID", value_parser = parse_id)]
     id: i64,
-    /// As one JSON object
+    /// Print one JSON object
     #[arg(long)]
     json: bool,
-    /// Nothing but the bytes of the record's value
+    /// Print only the bytes of the record's value
     #[arg(long, conflicts_with = "json")]
     payload: bool,
-    /// Read the row from its table, where the letter keeps a reference to it
+    /// Read the row from its table, if the dead letter stores only a reference
     #[arg(long)]
     fetch: bool,
 }
@@ -118,7 +117,7 @@ pub(super) struct Show {
 pub(super) struct Replay {
     #[command(flatten)]
     marking: Marking,
-    /// Read each row from its table again and send its current values
+    /// Read each row again and send its current values
     #[arg(long)]
     changed: bool,
 }
@@ -128,59 +127,59 @@ pub(super) struct Marking {
     #[command(flatten)]
     config: ConfigFile,
     #[command(flatten)]
-    which: Which,
+    filters: FilterArgs,
     /// IDs of dead letters; the same as --id
-    #[arg(value_name = "ID", value_delimiter = ',', value_parser = number)]
+    #[arg(value_name = "ID", value_delimiter = ',', value_parser = parse_id)]
     ids: Vec<i64>,
-    /// Every letter of the relay, where nothing else says which
+    /// Select every dead letter of the relay
     #[arg(long)]
     all: bool,
-    /// Really do it; without it nothing is changed
+    /// Apply the change instead of previewing it
     #[arg(long)]
     yes: bool,
 }
 
-/// Which letters: those that fit everything that is given.
+/// Selects the dead letters that match all of the given filters.
 #[derive(Debug, Args)]
-struct Which {
-    /// Letters of these numbers
-    #[arg(long, value_name = "ID", value_delimiter = ',', value_parser = number)]
+struct FilterArgs {
+    /// Filter by ID
+    #[arg(long, value_name = "ID", value_delimiter = ',', value_parser = parse_id)]
     id: Vec<i64>,
-    /// Of this outbox, written as in SQL
+    /// Filter by outbox table, quoted as in SQL
     #[arg(long, value_name = "TABLE")]
     outbox: Option<Outbox>,
-    /// Whose record goes to this topic
+    /// Filter by destination topic
     #[arg(long)]
     topic: Option<String>,
-    /// With this key
+    /// Filter by key
     #[arg(long, allow_hyphen_values = true)]
     key: Option<String>,
-    /// With this text in their reason
-    #[arg(long, value_name = "TEXT", allow_hyphen_values = true, value_parser = part)]
+    /// Filter by text in the reason
+    #[arg(long, value_name = "TEXT", allow_hyphen_values = true, value_parser = parse_substring)]
     reason: Option<String>,
-    /// Set aside for these causes
+    /// Filter by cause
     #[arg(long, value_delimiter = ',', ignore_case = true)]
-    cause: Vec<Word<CauseKind>>,
-    /// In these states
+    cause: Vec<ColumnValue<CauseKind>>,
+    /// Filter by state
     #[arg(long, value_delimiter = ',', ignore_case = true)]
-    state: Vec<Word<State>>,
-    /// Set aside since then: a time such as 2026-01-31T12:00:00Z, or so long ago: 90s, 30m, 2h, 7d
+    state: Vec<ColumnValue<State>>,
+    /// Dead-lettered since this time (2026-01-31T12:00:00Z) or age (30m, 7d)
     #[arg(long, value_name = "TIME")]
     since: Option<Time>,
-    /// Set aside before then
+    /// Dead-lettered before this time or age
     #[arg(long, value_name = "TIME")]
     until: Option<Time>,
-    /// The first so many of them
+    /// Select at most this many
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     limit: Option<u32>,
 }
 
 impl Dlq {
-    /// With which configuration, and what is to be done.
+    /// Returns the configuration file and the action to perform.
     pub(super) fn into_action(self) -> (ConfigFile, commands::Dlq) {
         match self {
-            Self::List(List { config, which, json }) => {
-                let mut filter = which.filter(&State::OPEN);
+            Self::List(List { config, filters, json }) => {
+                let mut filter = filters.filter(&State::OPEN);
                 filter.limit = filter.limit.or(Some(LIST_LIMIT));
                 (config, commands::Dlq::List { filter, is_json: json })
             }
@@ -197,7 +196,7 @@ impl Dlq {
                 marking.into_action(mark, true, &[State::Waiting])
             }
             Self::Drop(marking) => {
-                let states: &[State] = if marking.which.names_letters() || !marking.ids.is_empty() {
+                let states: &[State] = if marking.filters.has_id_or_key() || !marking.ids.is_empty() {
                     &[State::Waiting, State::Replay]
                 } else {
                     &[State::Waiting]
@@ -211,23 +210,23 @@ impl Dlq {
 
 impl Marking {
     fn into_action(self, mark: Mark, with_those_behind: bool, states: &[State]) -> (ConfigFile, commands::Dlq) {
-        let Self { config, mut which, ids, all, yes } = self;
-        which.id.extend(ids);
-        let is_limited = all || which.says_which();
-        let filter = which.filter(states);
+        let Self { config, mut filters, ids, all, yes } = self;
+        filters.id.extend(ids);
+        let is_limited = all || filters.has_filter();
+        let filter = filters.filter(states);
         let marking = commands::Marking { filter, with_those_behind, mark, is_limited, is_meant: yes };
         (config, commands::Dlq::Mark(marking))
     }
 }
 
-impl Which {
-    /// Whether letters are meant one by one, or all of a key: then also those that are on their way.
-    fn names_letters(&self) -> bool {
+impl FilterArgs {
+    /// Whether the filter names IDs or a key. `dlq drop` then also covers entries that are marked for replay.
+    fn has_id_or_key(&self) -> bool {
         !self.id.is_empty() || self.key.is_some()
     }
 
-    /// Whether anything but a count is given.
-    fn says_which(&self) -> bool {
+    /// Whether any filter other than `--limit` is set.
+    fn has_filter(&self) -> bool {
         let lists = !self.id.is_empty() || !self.cause.is_empty() || !self.state.is_empty();
         let texts = [&self.topic, &self.key, &self.reason].into_iter().any(Option::is_some);
         lists || texts || self.outbox.is_some() || self.since.is_some() || self.until.is_some()
@@ -250,14 +249,19 @@ impl Which {
     }
 }
 
-/// A word of the table as a value of the command line.
+/// Lets clap parse a value of the dead-letter table's `state` or `cause` column.
 #[derive(Debug, Clone, Copy)]
-struct Word<T>(T);
+struct ColumnValue<T>(T);
 
-impl ValueEnum for Word<State> {
+impl ValueEnum for ColumnValue<State> {
     fn value_variants<'a>() -> &'a [Self] {
-        const ALL: [Word<State>; State::ALL.len()] =
-            [Word(State::Waiting), Word(State::Replay), Word(State::Drop), Word(State::Sent), Word(State::Dropped)];
+        const ALL: [ColumnValue<State>; State::ALL.len()] = [
+            ColumnValue(State::Waiting),
+            ColumnValue(State::Replay),
+            ColumnValue(State::Drop),
+            ColumnValue(State::Sent),
+            ColumnValue(State::Dropped),
+        ];
         &ALL
     }
 
@@ -266,10 +270,10 @@ impl ValueEnum for Word<State> {
     }
 }
 
-impl ValueEnum for Word<CauseKind> {
+impl ValueEnum for ColumnValue<CauseKind> {
     fn value_variants<'a>() -> &'a [Self] {
-        const ALL: [Word<CauseKind>; CauseKind::ALL.len()] =
-            [Word(CauseKind::Row), Word(CauseKind::Route), Word(CauseKind::Parked)];
+        const ALL: [ColumnValue<CauseKind>; CauseKind::ALL.len()] =
+            [ColumnValue(CauseKind::Row), ColumnValue(CauseKind::Route), ColumnValue(CauseKind::Parked)];
         &ALL
     }
 
@@ -297,7 +301,7 @@ impl FromStr for Time {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let when = ago(text).map(TimeBound::Ago).or_else(|| Timestamp::from_rfc3339(text).map(TimeBound::At));
-        when.map(Self).ok_or("write a time such as 2026-01-31T12:00:00Z, or how long ago: 90s, 30m, 2h, 7d")
+        when.map(Self).ok_or("expected a time such as 2026-01-31T12:00:00Z, or an age: 90s, 30m, 2h, 7d")
     }
 }
 
@@ -312,7 +316,7 @@ fn ago(text: &str) -> Option<Duration> {
         _ => return None,
     };
     let ago = Duration::from_secs(u64::from(seconds)).checked_mul(count.parse().ok()?)?;
-    (ago <= LONGEST_AGO).then_some(ago)
+    (ago <= MAX_AGE).then_some(ago)
 }
 
 #[cfg(test)]
@@ -320,7 +324,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_points_of_rfc_3339_or_a_while_ago() {
+    fn parses_rfc_3339_times_and_ages() {
         let at = |micros| Some(Time(TimeBound::At(Timestamp::from_postgres_micros(micros))));
         let ago = |seconds| Some(Time(TimeBound::Ago(Duration::from_secs(seconds))));
         let cases = [
@@ -352,17 +356,17 @@ mod tests {
     }
 
     #[test]
-    fn a_letter_is_named_by_the_number_that_is_listed() {
-        for (typed, expected) in [("7", Ok(7)), ("abc", Err("write the number that `walpost dlq list` shows"))] {
-            assert_eq!(number(typed), expected, "{typed}");
+    fn parses_numeric_ids_only() {
+        for (typed, expected) in [("7", Ok(7)), ("abc", Err("expected an ID from `walpost dlq list`"))] {
+            assert_eq!(parse_id(typed), expected, "{typed}");
         }
     }
 
     #[test]
-    fn the_words_of_the_command_line_are_those_of_the_table() {
-        let states: Vec<_> = Word::<State>::value_variants().iter().map(|word| word.0).collect();
+    fn accepts_every_state_and_cause() {
+        let states: Vec<_> = ColumnValue::<State>::value_variants().iter().map(|word| word.0).collect();
         assert_eq!(states, State::ALL);
-        let causes: Vec<_> = Word::<CauseKind>::value_variants().iter().map(|word| word.0).collect();
+        let causes: Vec<_> = ColumnValue::<CauseKind>::value_variants().iter().map(|word| word.0).collect();
         assert_eq!(causes, CauseKind::ALL);
     }
 }

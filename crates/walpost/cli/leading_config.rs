@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_option_moves_behind_the_last_subcommand() {
+    fn moves_the_option_after_the_last_subcommand() {
         for (typed, expected) in [
             ("walpost -c a.toml run --until 0/1", "walpost run -c a.toml --until 0/1"),
             ("walpost --config=a.toml dlq list", "walpost dlq list --config=a.toml"),

@@ -1,5 +1,4 @@
-//! Every command that a sentence of the program names can be typed: it is found in the string literals of what is shipped, and given to the parser
-//! of the real command line.
+//! Tests that every `walpost …` command suggested in a message or in the help is accepted by the real parser.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,10 +8,10 @@ use clap::{ArgAction, Command, CommandFactory as _, Parser as _};
 
 use super::Cli;
 
-/// What stands behind a word that is not part of the command any more.
+/// Punctuation that ends a command inside a message.
 const PUNCTUATION: &[char] = &[',', ';', ':', '.', ')', '`', '\'', '"'];
 
-/// The sources of what is shipped, without their tests.
+/// Returns the product's source files, without their tests.
 fn sources() -> Vec<(PathBuf, String)> {
     let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("crates");
     let mut found = Vec::new();
@@ -22,11 +21,11 @@ fn sources() -> Vec<(PathBuf, String)> {
     found
 }
 
-fn read_into(folder: &Path, found: &mut Vec<(PathBuf, String)>) {
-    for entry in fs::read_dir(folder).unwrap() {
+fn read_into(directory: &Path, found: &mut Vec<(PathBuf, String)>) {
+    for entry in fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
         let name = path.file_name().and_then(|name| name.to_str()).unwrap();
-        if ["tests", "tests.rs", "benches", "named.rs"].contains(&name) {
+        if ["tests", "tests.rs", "benches", "suggested_commands.rs"].contains(&name) {
             continue;
         }
         if path.is_dir() {
@@ -39,7 +38,7 @@ fn read_into(folder: &Path, found: &mut Vec<(PathBuf, String)>) {
     }
 }
 
-/// The string literals of a source, as they are at run time.
+/// Returns the unescaped string literals of a source file.
 fn literals(source: &str) -> Vec<String> {
     let mut found = Vec::new();
     let mut rest = source;
@@ -49,15 +48,15 @@ fn literals(source: &str) -> Vec<String> {
             rest = rest.split_once('\n').map_or("", |(_, rest)| rest);
         } else if let Some((hashes, body)) = raw.filter(|(_, body)| body.starts_with('"')) {
             let end = format!("\"{}", "#".repeat(hashes.len() - body.len()));
-            let (literal, behind) = body[1..].split_once(&end).unwrap();
+            let (literal, after) = body[1..].split_once(&end).unwrap();
             found.push(literal.to_owned());
-            rest = behind;
+            rest = after;
         } else if first == '"' {
             let length = length_of_literal(&rest[1..]);
             found.push(unescaped(&rest[1..=length]));
             rest = &rest[length + 2..];
         } else if first == '\'' {
-            rest = behind_character(rest);
+            rest = skip_character(rest);
         } else {
             rest = &rest[first.len_utf8()..];
         }
@@ -75,14 +74,14 @@ fn length_of_literal(rest: &str) -> usize {
     end.unwrap()
 }
 
-/// What follows a character literal; a lifetime is passed over by its quote alone.
-fn behind_character(rest: &str) -> &str {
+/// Skips a character literal, or only the quote of a lifetime.
+fn skip_character(rest: &str) -> &str {
     let inner = &rest[1..];
     let length = match inner.strip_prefix('\\') {
         Some(escape) => 1 + escape.char_indices().skip(1).find(|(_, c)| *c == '\'').map_or(0, |(at, _)| at),
         None => inner.chars().next().map_or(0, char::len_utf8),
     };
-    inner.get(length..).and_then(|behind| behind.strip_prefix('\'')).unwrap_or(inner)
+    inner.get(length..).and_then(|after| after.strip_prefix('\'')).unwrap_or(inner)
 }
 
 fn unescaped(literal: &str) -> String {
@@ -104,23 +103,23 @@ fn unescaped(literal: &str) -> String {
     text + rest
 }
 
-/// The command lines that a text names.
+/// Returns the command lines that a text mentions.
 fn commands(text: &str) -> Vec<Vec<String>> {
-    let is_of_examples = text.starts_with("Examples:");
+    let is_examples = text.starts_with("Examples:");
     let starts = text.match_indices("walpost ").filter(|(at, _)| {
         let before = text[..*at].chars().next_back();
         before.is_none_or(|c| !c.is_alphanumeric() && !"-_./\"".contains(c))
     });
     let rests = starts.map(|(at, name)| (&text[at + name.len()..], text[..at].ends_with("\n  ")));
-    let named = rests.filter_map(|(rest, begins_a_line)| match is_of_examples && begins_a_line {
-        true => Some(words_of_example(rest)),
-        false => words_of_sentence(rest),
+    let named = rests.filter_map(|(rest, begins_a_line)| match is_examples && begins_a_line {
+        true => Some(arguments_in_example(rest)),
+        false => arguments_in_message(rest),
     });
     named.collect()
 }
 
-/// All of the line up to where it is explained, or goes into a file.
-fn words_of_example(rest: &str) -> Vec<String> {
+/// Splits an example line into arguments, up to its explanation or a redirection.
+fn arguments_in_example(rest: &str) -> Vec<String> {
     let line = rest.lines().next().unwrap_or_default();
     let typed = line.split("  ").next().and_then(|typed| typed.split(" > ").next()).unwrap_or_default();
     let parts = typed.split('\'').enumerate();
@@ -131,8 +130,9 @@ fn words_of_example(rest: &str) -> Vec<String> {
     words.collect()
 }
 
-/// The subcommands, what has to stand behind them, and their options; nothing where it is no command but the program's name.
-fn words_of_sentence(rest: &str) -> Option<Vec<String>> {
+/// Extracts the subcommands, positional arguments and options from a message. Returns `None` if "walpost" is not
+/// followed by a subcommand.
+fn arguments_in_message(rest: &str) -> Option<Vec<String>> {
     let mut command = Cli::command();
     let mut words: Vec<String> = Vec::new();
     let mut tokens = rest.split_whitespace().peekable();
@@ -168,7 +168,7 @@ fn takes_value(command: &Command, flag: &str) -> bool {
     argument.is_some_and(|argument| matches!(argument.get_action(), ArgAction::Set | ArgAction::Append))
 }
 
-/// Something in the place of what the sentence leaves open.
+/// Replaces a placeholder with a sample value.
 fn value(token: &str) -> String {
     match token.trim_end_matches(PUNCTUATION) {
         "TIME" => "2026-01-31T12:00:00Z".to_owned(),
@@ -177,8 +177,8 @@ fn value(token: &str) -> String {
     }
 }
 
-/// Whether it can be typed. A sentence may name a command without what has to follow it, but not an option without another that it needs.
-fn can_be_typed(words: &[String]) -> Result<(), clap::Error> {
+/// Parses a command. A message may omit a command's required arguments, but not an option that another option requires.
+fn try_parse(words: &[String]) -> Result<(), clap::Error> {
     let Err(error) = Cli::try_parse_from(std::iter::once("walpost").chain(words.iter().map(String::as_str))) else {
         return Ok(());
     };
@@ -196,20 +196,20 @@ fn can_be_typed(words: &[String]) -> Result<(), clap::Error> {
 }
 
 #[test]
-fn every_command_that_a_sentence_names_can_be_typed() {
+fn every_suggested_command_parses() {
     let mut count = 0;
     for (path, source) in sources() {
         for words in literals(&source).iter().flat_map(|literal| commands(literal)) {
             count += 1;
             let typed = words.join(" ");
-            can_be_typed(&words).unwrap_or_else(|error| panic!("{}: walpost {typed}\n{error}", path.display()));
+            try_parse(&words).unwrap_or_else(|error| panic!("{}: walpost {typed}\n{error}", path.display()));
         }
     }
     assert!(count > 60, "only {count} commands are named");
 }
 
 #[test]
-fn what_is_no_command_any_more_would_be_found() {
+fn detects_suggestions_that_do_not_parse() {
     for (text, typed) in [
         ("gone; run: walpost init", &["init"][..]),
         ("walpost init again, it takes what is there", &["init"]),
@@ -219,11 +219,11 @@ fn what_is_no_command_any_more_would_be_found() {
     ] {
         let found = commands(text);
         assert_eq!(found, [typed.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>()], "{text}");
-        can_be_typed(&found[0]).unwrap();
+        try_parse(&found[0]).unwrap();
     }
     assert_eq!(commands("walpost reads pgoutput; see /etc/walpost init"), Vec::<Vec<String>>::new());
     for text in ["run: walpost repair --refill", "walpost repair --recreate --yes", "walpost dlq list --state gone"] {
-        can_be_typed(&commands(text)[0]).unwrap_err();
+        try_parse(&commands(text)[0]).unwrap_err();
     }
     let source = "// \"no\"\nlet a: &'static str = \"one \\\"two\\\" \\\n    three\"; let b = ['\"', '\\'']; let c = r#\"four \"five\"\"#;";
     assert_eq!(literals(source), ["one \"two\" three", "four \"five\""]);

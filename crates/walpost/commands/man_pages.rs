@@ -1,5 +1,4 @@
-//! What a package installs beside the program: completions for shells, pages for man. Both are made of the definition of the command
-//! line, so neither can be stale.
+//! Generates shell completions and man pages from the command-line definition.
 
 use std::io;
 use std::path::Path;
@@ -10,7 +9,7 @@ use clap_complete::Shell;
 use crate::commands::Outcome;
 use crate::exit::{CommandError, Exit};
 
-/// What a shell has to know to complete our command lines.
+/// Returns the completion script for a shell.
 #[must_use]
 pub fn completions(mut command: Command, shell: Shell) -> Vec<u8> {
     let mut script = Vec::new();
@@ -18,21 +17,21 @@ pub fn completions(mut command: Command, shell: Shell) -> Vec<u8> {
     script
 }
 
-/// Writes a manual page for the program and for each of its commands into a folder.
+/// Writes one man page for the program and one for each of its commands. The program's page lists the exit codes.
 ///
 /// # Errors
 /// A page cannot be written.
-pub fn man(command: Command, folder: &Path) -> Outcome {
-    clap_mangen::generate_to(command, folder).map_err(|cause| unwritten(folder, cause))?;
+pub fn man(command: Command, directory: &Path) -> Outcome {
+    let examples = command.get_after_long_help().map(ToString::to_string).unwrap_or_default();
+    let command = command.after_long_help(format!("{examples}\n\n{}", Exit::table()));
+    clap_mangen::generate_to(command, directory).map_err(|cause| write_error(directory, &cause))?;
     Ok(Exit::Success)
 }
 
-fn unwritten(folder: &Path, cause: io::Error) -> CommandError {
-    let sentence = format!(
-        "[output_failed] the manual pages cannot be written into {}; name a folder that exists",
-        folder.display()
-    );
-    CommandError::because(Exit::Usage, anyhow::Error::new(cause).context(sentence))
+fn write_error(directory: &Path, cause: &io::Error) -> CommandError {
+    let directory = directory.display();
+    let message = format!("[output_failed] cannot write man pages to {directory}: {cause}; pass an existing directory");
+    CommandError::with_message(Exit::Usage, message)
 }
 
 #[cfg(test)]
@@ -43,7 +42,7 @@ mod tests {
     use crate::cli::Cli;
 
     #[test]
-    fn every_shell_is_told_of_every_command() {
+    fn completions_cover_every_command() {
         for shell in [Shell::Bash, Shell::Zsh, Shell::Fish, Shell::Elvish, Shell::PowerShell] {
             let script = String::from_utf8(completions(Cli::command(), shell)).unwrap();
             for command in Cli::command().get_subcommands() {
@@ -53,10 +52,10 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_that_is_not_there_is_named() {
-        let folder = Path::new("/no/such/folder");
-        let ended = man(Cli::command(), folder).unwrap_err();
-        assert!(ended.to_string().contains("/no/such/folder"), "{ended}");
-        assert_eq!(ended.exit, Exit::Usage);
+    fn error_names_the_missing_directory() {
+        let directory = Path::new("/no/such/folder");
+        let error = man(Cli::command(), directory).unwrap_err();
+        assert!(error.to_string().contains("/no/such/folder"), "{error}");
+        assert_eq!(error.exit, Exit::Usage);
     }
 }

@@ -1,4 +1,4 @@
-//! `walpost run`: publishes until told to stop.
+//! `walpost run`: publishes events until stopped.
 
 use std::collections::hash_map::RandomState;
 use std::hash::{BuildHasher, Hasher};
@@ -13,9 +13,9 @@ use super::{Outcome, check};
 use crate::backends::sink::AnySink;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
-use crate::runtime::driver::Clock;
 use crate::runtime::signals::Stop;
 use crate::runtime::supervisor::Supervisor;
+use crate::telemetry::clock::Clock;
 use crate::telemetry::health::Limits;
 use crate::telemetry::metrics::About;
 use crate::telemetry::probe::Probe;
@@ -23,18 +23,19 @@ use crate::telemetry::recorder::Recorder;
 use crate::telemetry::status::SharedStatus;
 use crate::telemetry::{server, stall};
 
-/// How long a sink may take to go.
+/// How long to wait for the sink to close.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long after the start of the stream database and brokers are checked. Their answers change nothing, and would stand in the way of the first events.
+/// Delays the background check of the database and brokers, so that it does not slow down the first events. The check
+/// only logs warnings.
 const CHECK_AFTER: Duration = Duration::from_millis(200);
 
-/// Publishes until told to stop.
+/// Publishes events until a signal arrives, or until the LSN `until` is checkpointed.
 ///
 /// # Errors
-/// Why the relay cannot go on.
+/// The relay hit an error that it does not retry.
 pub async fn run(settings: Settings, until: Option<Lsn>) -> Outcome {
-    // The session, the watcher and the writer of checkpoints share one thread, and need no locks.
+    // The session, the watcher and the checkpoint writer share one thread, so they need no locks.
     LocalSet::new().run_until(relay(settings, until)).await
 }
 
@@ -47,51 +48,49 @@ async fn relay(settings: Settings, until: Option<Lsn>) -> Outcome {
         version = env!("CARGO_PKG_VERSION"),
         relay = settings.name(),
         outboxes = tables.join(", "),
-        source = place_of(source.connection()),
+        source = describe_database(source.connection()),
         slot = source.slot().as_str(),
         sink = settings.sink().place(),
         "starting"
     );
-    let board = SharedStatus::new(clock);
-    tokio::task::spawn_local(board.clone().beat());
-    tokio::task::spawn_local(stall::tell(board.clone(), Limits::of(&settings)));
-    observe(&settings, &board)?;
+    let status = SharedStatus::new(clock);
+    tokio::task::spawn_local(status.clone().beat());
+    tokio::task::spawn_local(stall::tell(status.clone(), Limits::of(&settings)));
+    start_http(&settings, &status)?;
     let stop = Stop::listen().map_err(|error| CommandError::because(Exit::Unexpected, error))?;
     let sink = AnySink::open(&settings).map_err(|failure| CommandError::because(Exit::SinkRefused, failure))?;
-    let beside = settings.clone();
+    let check_settings = settings.clone();
     let on_first_stream = move || {
-        let beside = beside.clone();
+        let check_settings = check_settings.clone();
         tokio::task::spawn_local(async move {
             tokio::time::sleep(CHECK_AFTER).await;
-            check::beside_the_stream(&beside).await;
+            check::beside_the_stream(&check_settings).await;
         });
     };
-    let supervisor = Supervisor::new(settings, until, sink, stop, clock, seed(), Recorder::new(board));
+    let supervisor = Supervisor::new(settings, until, sink, stop, clock, seed(), Recorder::new(status));
     let (sink, outcome) = supervisor.run(on_first_stream).await;
     sink.close(CLOSE_TIMEOUT).await;
     if outcome.is_ok() {
-        tracing::info!(
-            code = "stopped",
-            "stopped; everything that was taken from the WAL is delivered and checkpointed"
-        );
+        tracing::info!(code = "stopped", "stopped; all received events are delivered and checkpointed");
     }
     outcome
 }
 
-/// Where the database is: each server that is tried, and the database's name.
-fn place_of(connection: &ConnectionSettings) -> String {
+/// Formats the database's hosts and name for the log.
+fn describe_database(connection: &ConnectionSettings) -> String {
     let servers: Vec<_> = connection.endpoints().iter().map(ToString::to_string).collect();
     format!("{}/{}", servers.join(","), connection.database())
 }
 
-/// Starts to answer over HTTP, where that is not off. A relay that nobody can watch would be found out too late, so one whose address is taken
-/// does not start.
-fn observe(settings: &Settings, board: &SharedStatus) -> Result<(), CommandError> {
+/// Starts the HTTP server, unless it is disabled.
+///
+/// A busy address stops the start, because failures of an unmonitored relay would go unnoticed.
+fn start_http(settings: &Settings, status: &SharedStatus) -> Result<(), CommandError> {
     let Some(listen) = settings.http().listen() else { return Ok(()) };
-    let refused =
+    let listen_error =
         |error: std::io::Error| CommandError::with_message(Exit::Configuration, cannot_listen(listen, &error));
-    let listener = server::bind(listen).map_err(refused)?;
-    let address = listener.local_addr().map_err(refused)?;
+    let listener = server::bind(listen).map_err(listen_error)?;
+    let address = listener.local_addr().map_err(listen_error)?;
     let source = settings.source();
     let about = About {
         relay: settings.name().into(),
@@ -100,7 +99,7 @@ fn observe(settings: &Settings, board: &SharedStatus) -> Result<(), CommandError
         limits: Limits::of(settings),
     };
     let probe = Probe::new(source.connection().clone(), source.slot().clone());
-    server::spawn(listener, board.clone(), about, probe)
+    server::spawn(listener, status.clone(), about, probe)
         .map_err(|error| CommandError::because(Exit::Unexpected, error))?;
     tracing::info!(code = "http_listening", %address, "serving /metrics, /livez and /readyz");
     Ok(())
@@ -111,17 +110,19 @@ fn cannot_listen(listen: SocketAddr, error: &std::io::Error) -> String {
         std::io::ErrorKind::AddrInUse => {
             let other = SocketAddr::new(listen.ip(), listen.port().checked_add(1).unwrap_or(9464));
             format!(
-                "[http_address_in_use] http.listen: {listen} is in use, perhaps by another relay; give this one an address of its own, such as [http] listen = \"{other}\", or listen = \"off\" (fuser -n tcp {} says who has it)",
+                "[http_address_in_use] cannot listen on {listen} (http.listen): the address is in use, perhaps by \
+                 another relay; set [http] listen = \"{other}\" or \"off\", or find the process with: fuser -n tcp {}",
                 listen.port()
             )
         }
         _ => format!(
-            "[http_listen_failed] http.listen: {listen} cannot be listened at: {error}; write an address of this machine and a port, such as \"127.0.0.1:9464\", or \"off\""
+            "[http_listen_failed] cannot listen on {listen} (http.listen): {error}; use a local address and port, \
+             such as \"127.0.0.1:9464\", or \"off\""
         ),
     }
 }
 
-/// Another number for each process, for the jitter of its waits.
+/// Returns a random seed for the retry jitter.
 fn seed() -> u64 {
     RandomState::new().build_hasher().finish()
 }

@@ -8,7 +8,8 @@ pub trait Says {
     /// Whether the text matches the pattern.
     ///
     /// - `[slot_busy]` matches that code, in a message or in the `code` field of a text or JSON log event.
-    /// - `[slot_busy] … orders … 42` matches one line that has the code, and the other parts in order as whole words.
+    /// - `[slot_busy] … orders … 42` matches one message that has the code, and the other parts in order as whole
+    ///   words. A message is one line, together with any `cause:` and `hint:` lines that follow it.
     /// - Any other pattern matches as a substring.
     fn says(&self, pattern: &str) -> bool;
 
@@ -18,14 +19,16 @@ pub trait Says {
 
 impl Says for str {
     fn says(&self, pattern: &str) -> bool {
+        let text = self.replace("\ncause: ", ": ").replace("\nhint: ", "; ");
         if pattern.contains(GAP) {
-            return self.lines().any(|line| has_parts(line, pattern));
+            return text.lines().any(|line| has_parts(line, pattern));
         }
-        code_in(pattern).map_or_else(|| self.contains(pattern), |code| has_code(self, code))
+        code_in(pattern).map_or_else(|| text.contains(pattern), |code| has_code(self, code))
     }
 
     fn count_lines(&self, pattern: &str) -> usize {
-        self.lines().filter(|line| line.says(pattern)).count()
+        let text = self.replace("\ncause: ", ": ").replace("\nhint: ", "; ");
+        text.lines().filter(|line| line.says(pattern)).count()
     }
 }
 
