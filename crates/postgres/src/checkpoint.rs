@@ -1,7 +1,7 @@
-//! Where a relay keeps how far it got: a row of the source database, a file, or nothing but the slot.
+//! Checkpoint stores: a row in the source database, a file, or only the slot's confirmed position.
 //!
-//! A store moves forward only, and only for the writer whose epoch it carries. It does not judge whether its content fits the
-//! server: `walpost_core::wal::startup` does.
+//! A store only moves forward, and accepts writes only from the process that claimed its current epoch. It does not
+//! check that the checkpoint matches the server; `walpost_core::wal::startup` does that.
 
 mod file;
 mod postgres;
@@ -24,133 +24,138 @@ use crate::client::error::Class;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The source database did not answer or refused.
-    #[error("[checkpoint_unreachable] the checkpoint in the source database cannot be reached")]
+    /// The source database was unreachable or returned an error.
+    #[error("[checkpoint_unreachable] cannot access the checkpoint in the source database")]
     Postgres {
-        /// Why.
+        /// The underlying error.
         #[source]
         source: crate::client::error::Error,
     },
     /// Another writer has claimed the checkpoint.
     #[error(
-        "[checkpoint_fenced] the checkpoint was claimed by another process (epoch {theirs}, ours is {ours}): this one may no longer write"
+        "[checkpoint_fenced] cannot write the checkpoint: it was claimed by another process \
+         (epoch {theirs}, ours is {ours})"
     )]
     Fenced {
         /// The epoch that this process claimed.
         ours: u64,
-        /// The one that is stored.
+        /// The stored epoch.
         theirs: u64,
     },
-    /// An older position was offered than is stored.
-    #[error("[checkpoint_backwards] the checkpoint stands at {stored} and never goes back to {offered}")]
+    /// The position to save is older than the stored one.
+    #[error("[checkpoint_backwards] cannot move the checkpoint back from {stored} to {offered}")]
     Backwards {
-        /// What is stored.
+        /// The stored position.
         stored: Lsn,
-        /// What was to be stored.
+        /// The rejected position.
         offered: Lsn,
     },
-    /// The checkpoint vanished while it was in use.
-    #[error(
-        "[checkpoint_removed] the checkpoint of relay \"{relay}\" is gone: somebody has removed it while the relay ran"
-    )]
+    /// The checkpoint was removed while it was in use.
+    #[error("[checkpoint_removed] the checkpoint of relay \"{relay}\" was removed while the relay was running")]
     Gone {
-        /// Whose.
+        /// The name of the relay.
         relay: String,
     },
-    /// It was to be saved by somebody who has not claimed it.
-    #[error("[checkpoint_not_claimed] the checkpoint has not been claimed by this process")]
+    /// The process tried to save the checkpoint without claiming it first.
+    #[error("[checkpoint_not_claimed] cannot save the checkpoint: this process has not claimed it")]
     NotClaimed,
-    /// A newer walpost wrote it.
+    /// A newer version of walpost wrote the checkpoint.
     #[error(
-        "[checkpoint_format_newer] the checkpoint has format {found}; this walpost understands up to {}",
+        "[checkpoint_format_newer] the checkpoint has format {found}, but this walpost only supports formats up to {}",
         Checkpoint::FORMAT_VERSION
     )]
     NewerFormat {
-        /// Its format.
+        /// The stored format version.
         found: u32,
     },
-    /// A stored value is not what it should be.
-    #[error("[checkpoint_damaged] the stored checkpoint has \"{value}\" for its {field}")]
+    /// A stored field has an invalid value.
+    #[error("[checkpoint_damaged] the stored checkpoint has an invalid {field}: \"{value}\"")]
     Value {
-        /// Which field.
+        /// The name of the field.
         field: &'static str,
-        /// What it holds.
+        /// The invalid value.
         value: String,
     },
-    /// A file could not be read or written.
-    #[error("[checkpoint_file_failed] the checkpoint file {} cannot be {action}", .path.display())]
+    /// An operation on the checkpoint file failed.
+    #[error("[checkpoint_file_failed] cannot {action} the checkpoint file {}", .path.display())]
     File {
-        /// Which.
+        /// The path of the file.
         path: PathBuf,
-        /// What was tried.
+        /// The operation that failed, as a verb such as "read".
         action: &'static str,
-        /// Why not.
+        /// The underlying error.
         #[source]
         source: io::Error,
     },
-    /// A file holds no whole checkpoint.
+    /// The file does not contain a complete, valid checkpoint.
     #[error("[checkpoint_damaged] the checkpoint file {} is damaged: {reason}", .path.display())]
     Damaged {
-        /// Which.
+        /// The path of the file.
         path: PathBuf,
-        /// How it shows.
+        /// What is wrong with the content.
         reason: String,
     },
-    /// Another process holds the file.
+    /// Another process holds the lock on the file.
     #[error("[checkpoint_file_locked] the checkpoint file {} is in use by another process", .path.display())]
     Locked {
-        /// Which.
+        /// The path of the file.
         path: PathBuf,
     },
     /// There is nothing to copy.
     #[error("[checkpoint_empty] there is no checkpoint to copy")]
     Empty,
     /// The slot cannot be adopted.
-    #[error("[slot_not_adoptable] the slot \"{slot}\" has no position that could be adopted: {reason}")]
+    #[error("[slot_not_adoptable] cannot adopt the position of slot \"{slot}\": {reason}")]
     NoPosition {
-        /// Which.
+        /// The name of the slot.
         slot: String,
-        /// Why.
+        /// Why the slot has no usable position.
         reason: String,
     },
-    /// The store has no place of its own.
-    #[error("[checkpoint_store_is_slot] the store \"slot\" keeps nothing besides the slot's own confirmed position")]
+    /// The `slot` store has no checkpoint of its own to replace or remove.
+    #[error(
+        "[checkpoint_store_is_slot] the \"slot\" store has no checkpoint of its own: it only uses the slot's confirmed position"
+    )]
     SlotKeepsNothing,
-    /// The process is shutting down under the write.
-    #[error("[checkpoint_write_failed] the write of the checkpoint file was given up because the process is ending")]
+    /// The process began to shut down during the write.
+    #[error("[checkpoint_write_failed] cannot write the checkpoint file: the process is shutting down")]
     GivenUp,
 }
 
 impl Error {
-    /// What follows from it.
+    /// Classifies the error as retryable or as needing an operator.
     #[must_use]
     pub fn class(&self) -> Class {
         match self {
             Self::Postgres { source } => source.class(),
-            Self::File { source, .. } => of_file(source),
+            Self::File { source, .. } => classify_file_error(source),
             Self::GivenUp => Class::Transient,
             Self::Locked { .. } => {
-                Class::NeedsOperator("stop the other process, or give this relay a file of its own in checkpoint.path")
+                Class::NeedsOperator("stop the other process, or give this relay its own file in checkpoint.path")
             }
-            Self::Fenced { .. } => Class::NeedsOperator("run one relay for each slot; the one that claimed it goes on"),
-            Self::Gone { .. } => Class::NeedsOperator("start the relay again: it compares slot and checkpoint anew"),
+            Self::Fenced { .. } => Class::NeedsOperator(
+                "run only one relay per slot (the relay that claimed the checkpoint keeps running)",
+            ),
+            Self::Gone { .. } => {
+                Class::NeedsOperator("restart the relay, which then compares the slot and the checkpoint again")
+            }
             Self::Backwards { .. } => {
-                Class::NeedsOperator("start the relay again; to see what is stored, run: walpost checkpoint show")
+                Class::NeedsOperator("restart the relay; to see the stored checkpoint, run: walpost checkpoint show")
             }
-            Self::NewerFormat { .. } => Class::NeedsOperator("run the walpost that wrote it, or a newer one"),
+            Self::NewerFormat { .. } => Class::NeedsOperator("run the walpost version that wrote it, or a newer one"),
             Self::Damaged { .. } | Self::Value { .. } => {
-                Class::NeedsOperator("to go on from the slot's confirmed position, run: walpost checkpoint adopt-slot")
+                Class::NeedsOperator("to resume from the slot's confirmed position, run: walpost checkpoint adopt-slot")
             }
-            Self::Empty => Class::NeedsOperator("to see what a store holds, run: walpost checkpoint show"),
+            Self::Empty => Class::NeedsOperator("to see what a store contains, run: walpost checkpoint show"),
             Self::NoPosition { .. } => {
                 Class::NeedsOperator("drop the slot with pg_drop_replication_slot, then run: walpost init")
             }
-            Self::SlotKeepsNothing => Class::NeedsOperator("name a store that keeps a checkpoint: postgres or file"),
+            Self::SlotKeepsNothing => Class::NeedsOperator("choose a store that keeps a checkpoint (postgres or file)"),
             Self::NotClaimed => Class::Unforeseen,
         }
     }
 
-    /// What an operator has to do, where somebody has to.
+    /// Returns the next step for the operator, if the error needs one.
     #[must_use]
     pub fn remedy(&self) -> Option<&'static str> {
         match self.class() {
@@ -160,54 +165,55 @@ impl Error {
     }
 }
 
-/// What does not change by itself, as far as a start can tell. Anything else, such as a full disk, may pass.
-fn of_file(error: &io::Error) -> Class {
+/// Classifies a file error. A wrong path, missing permissions and a read-only file system need an operator. Other
+/// errors, such as a full disk, may clear up.
+fn classify_file_error(error: &io::Error) -> Class {
     match error.kind() {
-        ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::IsADirectory => Class::NeedsOperator(
-            "make its folder, or correct checkpoint.path: the name of a file in a folder that is there",
-        ),
+        ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::IsADirectory => {
+            Class::NeedsOperator("create its directory, or set checkpoint.path to a file in an existing directory")
+        }
         ErrorKind::PermissionDenied => Class::NeedsOperator(
-            "let the user that walpost runs as read and write the file and its folder, or correct checkpoint.path",
+            "let the user that walpost runs as read and write the file and its directory, or correct checkpoint.path",
         ),
         ErrorKind::ReadOnlyFilesystem => Class::NeedsOperator(
-            "its file system is read-only: mount it so that it can be written, or name a file on another one in checkpoint.path",
+            "remount the read-only file system as writable, or set checkpoint.path to a file on another file system",
         ),
         _ => Class::Transient,
     }
 }
 
-/// One of the stores, as the configuration chooses.
+/// The checkpoint store that the configuration selects.
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant, reason = "a process has one or two of them")]
 pub enum Store {
-    /// A row of the source database.
+    /// A row in the source database.
     Postgres(Box<PostgresStore>),
     /// A file.
     File(FileStore),
-    /// The slot alone.
+    /// Only the slot's confirmed position.
     Slot(Box<SlotStore>),
 }
 
 impl Store {
-    /// The relay's row in the source database.
+    /// Wraps a store that uses a row in the source database.
     #[must_use]
     pub fn postgres(store: PostgresStore) -> Self {
         Self::Postgres(Box::new(store))
     }
 
-    /// A file.
+    /// Wraps a store that uses a file.
     #[must_use]
     pub fn file(store: FileStore) -> Self {
         Self::File(store)
     }
 
-    /// The slot alone.
+    /// Wraps a store that uses only the slot.
     #[must_use]
     pub fn slot(store: SlotStore) -> Self {
         Self::Slot(Box::new(store))
     }
 
-    /// Where it keeps the checkpoint, for people.
+    /// Describes where the checkpoint is stored, for use in messages.
     #[must_use]
     pub fn place(&self) -> String {
         match self {
@@ -217,14 +223,14 @@ impl Store {
         }
     }
 
-    /// Whether it keeps anything of its own.
+    /// Returns whether the store keeps a checkpoint separately from the slot.
     #[must_use]
     pub fn keeps_a_checkpoint(&self) -> bool {
         !matches!(self, Self::Slot(_))
     }
 
-    /// Puts a checkpoint in the place of what is there, forwards or backwards, under the next epoch, so that a relay that
-    /// still runs is fenced. For commands of an operator.
+    /// Overwrites the checkpoint, even with an older position, for operator commands. It increments the epoch, which
+    /// fences any relay that is still running.
     ///
     /// # Errors
     /// The store cannot be written.
@@ -236,7 +242,7 @@ impl Store {
         }
     }
 
-    /// Removes the checkpoint; says whether there was one. A relay that still runs then fails.
+    /// Removes the checkpoint and returns whether one existed. A relay that is still running then fails.
     ///
     /// # Errors
     /// The store cannot be written.
@@ -277,22 +283,22 @@ impl Checkpoints for Store {
     }
 }
 
-/// The checkpoint that stands where the slot is confirmed: the first of a relay, or what `adopt-slot` writes.
+/// Builds a checkpoint at the slot's confirmed position, for a relay's first start or for `adopt-slot`.
 ///
 /// # Errors
 /// The slot has been invalidated, or has no confirmed position.
-pub fn at_slot(server: &ServerState, slot: &SlotState, wanted: &Expected) -> Result<Checkpoint, Error> {
+pub fn at_slot(server: &ServerState, slot: &SlotState, expected: &Expected) -> Result<Checkpoint, Error> {
     let no_position = |reason: &str| Error::NoPosition { slot: slot.name.clone(), reason: reason.to_owned() };
     if let Some(reason) = &slot.lost {
         return Err(no_position(reason));
     }
     let position = slot.confirmed.filter(|lsn| lsn.is_valid()).ok_or_else(|| no_position("it was never confirmed"))?;
     Ok(Checkpoint {
-        relay: wanted.relay.clone(),
+        relay: expected.relay.clone(),
         system: server.system,
         timeline: server.timeline,
-        database: wanted.database.clone(),
-        slot: wanted.slot.clone(),
+        database: expected.database.clone(),
+        slot: expected.slot.clone(),
         position,
         commit_time: None,
         settled_rows: None,

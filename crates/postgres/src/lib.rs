@@ -1,12 +1,15 @@
-//! The source edge of walpost: everything that is said to PostgreSQL.
+//! walpost's PostgreSQL adapter.
 //!
-//! An ordinary session ([`sql`]) reads what start and preflight need ([`inspect`]) and what the slot costs ([`mod@usage`]), creates what
-//! is missing when it is told to ([`setup`]), keeps the checkpoint ([`checkpoint`]) and the rows that were set aside
-//! ([`dead_letter`]), looks for what a lost log leaves behind in the tables ([`repair`], [`snapshot`]), and tells of a table what the log does not ([`mod@describe`]). A
-//! replication session ([`stream`]) brings the log. Both are described by one [`connection::ConnectionSettings`] and classify
-//! what the server says by one table ([`error`]).
+//! - [`client`] opens SQL and replication sessions. Both use the same [`ConnectionSettings`] and [`Error`] type.
+//! - [`wal`] streams the WAL, and reads from the system catalogs the table details that the WAL omits.
+//! - [`checkpoint`] stores the relay's position.
+//! - [`dlq`] stores dead letters in a table.
+//! - [`snapshot`] reads outbox rows directly from their tables.
+//! - [`admin`] inspects the server, runs preflight checks, creates missing objects and analyzes gaps after WAL was
+//!   lost.
 //!
-//! Nothing here decides what to publish, and nothing here reconnects a stream: core decides, the driver does.
+//! This crate neither decides what to publish nor reconnects a stream. `walpost-core` makes those decisions, and the
+//! driver carries them out.
 
 pub mod admin;
 pub mod checkpoint;

@@ -1,7 +1,8 @@
-//! A file: locked for as long as a relay runs, written beside itself, flushed, and put in place by one rename.
+//! Stores the checkpoint in a file, which stays locked while the relay runs.
 //!
-//! A crash at any moment leaves the old or the new checkpoint whole. What is damaged all the same (a disk's fault, an editor) is
-//! found by a checksum and refused; a missing file is no checkpoint.
+//! Each write goes to a temporary file that is synced and then renamed, so a crash leaves either the old or the new
+//! checkpoint intact. A checksum detects other damage, such as a disk error or a manual edit. A missing file means that
+//! there is no checkpoint.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
@@ -16,18 +17,18 @@ use walpost_core::time::Timestamp;
 
 use super::Error;
 
-/// A checkpoint file. Beside it lie `<file>.lock`, and `<file>.tmp` while it is written.
+/// A checkpoint file. The store also creates `<file>.lock`, and `<file>.tmp` during a write.
 #[derive(Debug, Clone)]
 pub struct FileStore {
-    /// Blocking calls run elsewhere and may outlive a cancelled caller; they take turns.
-    held: Arc<Mutex<Held>>,
+    /// Blocking calls run on other threads and may outlive a cancelled caller, so the mutex serializes them.
+    state: Arc<Mutex<State>>,
     path: PathBuf,
 }
 
 #[derive(Debug)]
-struct Held {
+struct State {
     path: PathBuf,
-    /// The lock file, for as long as the lock is held.
+    /// The lock file, while the lock is held.
     lock: Option<Lock>,
     claimed: Option<Epoch>,
 }
@@ -47,11 +48,11 @@ impl Drop for Lock {
 }
 
 impl FileStore {
-    /// The store at this path. Its folder must exist; nothing is touched before the first use.
+    /// Creates a store for this path without accessing it. The directory must exist by the first use.
     #[must_use]
     pub fn new(path: impl Into<PathBuf>) -> Self {
         let path = path.into();
-        Self { held: Arc::new(Mutex::new(Held { path: path.clone(), lock: None, claimed: None })), path }
+        Self { state: Arc::new(Mutex::new(State { path: path.clone(), lock: None, claimed: None })), path }
     }
 
     pub(super) fn place(&self) -> String {
@@ -60,20 +61,20 @@ impl FileStore {
 
     pub(super) async fn replace(&mut self, checkpoint: &Checkpoint) -> Result<Epoch, Error> {
         let checkpoint = checkpoint.clone();
-        self.blocking(move |held| held.replace(&checkpoint)).await
+        self.blocking(move |state| state.replace(&checkpoint)).await
     }
 
     pub(super) async fn forget(&mut self) -> Result<bool, Error> {
-        self.blocking(Held::forget).await
+        self.blocking(State::forget).await
     }
 
     async fn blocking<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&mut Held) -> Result<T, Error> + Send + 'static,
+        work: impl FnOnce(&mut State) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
-        let held = Arc::clone(&self.held);
-        // A panic of an earlier call leaves nothing half-done: each call begins with the file.
-        let work = move || work(&mut held.lock().unwrap_or_else(PoisonError::into_inner));
+        let state = Arc::clone(&self.state);
+        // A poisoned mutex is safe to use, because each call starts from the file's content.
+        let work = move || work(&mut state.lock().unwrap_or_else(PoisonError::into_inner));
         tokio::task::spawn_blocking(work).await.unwrap_or(Err(Error::GivenUp))
     }
 }
@@ -82,21 +83,21 @@ impl Checkpoints for FileStore {
     type Error = Error;
 
     async fn load(&mut self) -> Result<Option<Checkpoint>, Error> {
-        self.blocking(|held| read(&held.path)).await
+        self.blocking(|state| read(&state.path)).await
     }
 
     async fn claim(&mut self, checkpoint: &Checkpoint) -> Result<Epoch, Error> {
         let checkpoint = checkpoint.clone();
-        self.blocking(move |held| held.claim(&checkpoint)).await
+        self.blocking(move |state| state.claim(&checkpoint)).await
     }
 
     async fn save(&mut self, checkpoint: &Checkpoint) -> Result<(), Error> {
         let checkpoint = checkpoint.clone();
-        self.blocking(move |held| held.save(&checkpoint)).await
+        self.blocking(move |state| state.save(&checkpoint)).await
     }
 }
 
-impl Held {
+impl State {
     fn claim(&mut self, checkpoint: &Checkpoint) -> Result<Epoch, Error> {
         self.acquire()?;
         let claimed = checkpoint.claimed(read(&self.path)?.as_ref());
@@ -105,7 +106,8 @@ impl Held {
         Ok(claimed.epoch)
     }
 
-    /// Reads before it writes: the lock file may have been removed under us, and another process have claimed.
+    /// Reads the file first, because the lock file may have been removed and another process may have claimed the
+    /// checkpoint since.
     fn save(&mut self, checkpoint: &Checkpoint) -> Result<(), Error> {
         let ours = self.claimed.ok_or(Error::NotClaimed)?;
         let stored = read(&self.path)?.ok_or_else(|| Error::Gone { relay: checkpoint.relay.clone() })?;
@@ -119,7 +121,7 @@ impl Held {
         write(&self.path, &Checkpoint { epoch: ours, commit_time, ..checkpoint.clone() })
     }
 
-    /// What is damaged may be replaced: that is how an operator repairs it.
+    /// Also overwrites a damaged file, because that is how an operator repairs it.
     fn replace(&mut self, checkpoint: &Checkpoint) -> Result<Epoch, Error> {
         self.while_locked(|path| {
             let stored = match read(path) {
@@ -134,16 +136,16 @@ impl Held {
 
     fn forget(&mut self) -> Result<bool, Error> {
         self.while_locked(|path| match fs::remove_file(path) {
-            Ok(()) => sync_folder(path).map(|()| true),
+            Ok(()) => sync_directory(path).map(|()| true),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-            Err(source) => Err(Error::File { path: path.to_owned(), action: "removed", source }),
+            Err(source) => Err(Error::File { path: path.to_owned(), action: "remove", source }),
         })
     }
 
-    /// Holds the lock for one act, or goes on holding it where a relay has claimed.
-    fn while_locked<T>(&mut self, act: impl FnOnce(&Path) -> Result<T, Error>) -> Result<T, Error> {
+    /// Runs `operation` under the lock. Releases the lock afterwards, unless this store has claimed the checkpoint.
+    fn while_locked<T>(&mut self, operation: impl FnOnce(&Path) -> Result<T, Error>) -> Result<T, Error> {
         self.acquire()?;
-        let outcome = act(&self.path);
+        let outcome = operation(&self.path);
         if self.claimed.is_none() {
             self.lock = None;
         }
@@ -154,8 +156,8 @@ impl Held {
         if self.lock.is_some() {
             return Ok(());
         }
-        let path = beside(&self.path, "lock");
-        let failed = |source| Error::File { path: path.clone(), action: "locked", source };
+        let path = with_suffix(&self.path, "lock");
+        let failed = |source| Error::File { path: path.clone(), action: "lock", source };
         let lock = File::options().create(true).truncate(false).write(true).open(&path).map_err(failed)?;
         match lock.try_lock() {
             Ok(()) => self.lock = Some(Lock(lock)),
@@ -170,7 +172,7 @@ fn next_epoch(stored: Option<&Checkpoint>) -> Epoch {
     Epoch(stored.map_or(0, |stored| stored.epoch.0).saturating_add(1))
 }
 
-fn beside(path: &Path, extension: &str) -> PathBuf {
+fn with_suffix(path: &Path, extension: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(".");
     name.push(extension);
@@ -180,36 +182,36 @@ fn beside(path: &Path, extension: &str) -> PathBuf {
 fn read(path: &Path) -> Result<Option<Checkpoint>, Error> {
     match fs::read(path) {
         Ok(bytes) => decode(path, &bytes).map(Some),
-        // Where the folder is missing too, perhaps since nothing is mounted there, a checkpoint is not known to be missing.
-        Err(error) if error.kind() == io::ErrorKind::NotFound && folder_of(path).is_dir() => Ok(None),
+        // If the directory is missing too, its volume may be unmounted, so the checkpoint may still exist.
+        Err(error) if error.kind() == io::ErrorKind::NotFound && directory_of(path).is_dir() => Ok(None),
         Err(source) => Err(Error::File { path: path.to_owned(), action: "read", source }),
     }
 }
 
 fn write(path: &Path, checkpoint: &Checkpoint) -> Result<(), Error> {
-    let temporary = beside(path, "tmp");
+    let temporary = with_suffix(path, "tmp");
     let bytes = encode(path, checkpoint)?;
-    let failed = |source| Error::File { path: path.to_owned(), action: "written", source };
+    let failed = |source| Error::File { path: path.to_owned(), action: "write", source };
     let mut file = File::create(&temporary).map_err(failed)?;
     file.write_all(&bytes).and_then(|()| file.sync_all()).map_err(failed)?;
     fs::rename(&temporary, path).map_err(failed)?;
-    sync_folder(path)
+    sync_directory(path)
 }
 
-/// A rename is durable once its folder is.
-fn sync_folder(path: &Path) -> Result<(), Error> {
-    File::open(folder_of(path)).and_then(|folder| folder.sync_all()).map_err(|source| Error::File {
+/// Syncs the directory that contains `path`, which makes a rename or removal durable.
+fn sync_directory(path: &Path) -> Result<(), Error> {
+    File::open(directory_of(path)).and_then(|directory| directory.sync_all()).map_err(|source| Error::File {
         path: path.to_owned(),
-        action: "made durable",
+        action: "sync",
         source,
     })
 }
 
-fn folder_of(path: &Path) -> &Path {
-    path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
+fn directory_of(path: &Path) -> &Path {
+    path.parent().filter(|directory| !directory.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-/// The file: the checkpoint, and a checksum over its text.
+/// The content of the file: the checkpoint and a checksum of its JSON text.
 #[derive(Serialize, Deserialize)]
 struct Document {
     checksum: String,
@@ -220,7 +222,7 @@ struct Document {
 struct Body {
     format_version: u32,
     relay: String,
-    /// As text: JSON readers lose digits of large numbers.
+    /// A string, because many JSON parsers round large numbers.
     system_identifier: String,
     timeline: u32,
     database: String,
@@ -238,7 +240,7 @@ struct Rows {
     through: String,
 }
 
-/// What is read first, so that a newer format is told from a damaged file.
+/// Parsed first, to distinguish a newer format from a damaged file.
 #[derive(Deserialize)]
 struct Format {
     checkpoint: FormatVersion,
@@ -265,7 +267,7 @@ fn encode(path: &Path, checkpoint: &Checkpoint) -> Result<Vec<u8>, Error> {
         epoch: checkpoint.epoch.0,
     };
     let failed =
-        |error: serde_json::Error| Error::File { path: path.to_owned(), action: "written", source: error.into() };
+        |error: serde_json::Error| Error::File { path: path.to_owned(), action: "write", source: error.into() };
     let document = Document { checksum: checksum(&body).map_err(failed)?, checkpoint: body };
     let mut bytes = serde_json::to_vec_pretty(&document).map_err(failed)?;
     bytes.push(b'\n');
@@ -285,7 +287,7 @@ fn decode(path: &Path, bytes: &[u8]) -> Result<Checkpoint, Error> {
     let document: Document = serde_json::from_slice(bytes).map_err(|error| damaged(error.to_string()))?;
     let body = document.checkpoint;
     if checksum(&body).ok() != Some(document.checksum) {
-        return Err(damaged("its checksum does not fit its content".to_owned()));
+        return Err(damaged("its checksum does not match its content".to_owned()));
     }
     let value = |field, value: &str| Error::Value { field, value: value.to_owned() };
     let system = body.system_identifier.parse().map_err(|_| value("system_identifier", &body.system_identifier))?;
@@ -309,7 +311,7 @@ fn decode(path: &Path, bytes: &[u8]) -> Result<Checkpoint, Error> {
     })
 }
 
-/// FNV-1a of the body's compact text: it has to find accidents, not forgers.
+/// Returns the FNV-1a hash of the body's compact JSON. It only has to detect accidental damage, not tampering.
 fn checksum(body: &Body) -> Result<String, serde_json::Error> {
     const OFFSET: u64 = 0xCBF2_9CE4_8422_2325;
     const PRIME: u64 = 0x0000_0100_0000_01B3;

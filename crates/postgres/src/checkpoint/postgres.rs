@@ -1,7 +1,8 @@
-//! A row of the source database, written by a session of its own that never blocks the stream.
+//! Stores the checkpoint in a row of the source database, over a separate session that never blocks the stream.
 //!
-//! The session has a statement timeout, commits synchronously whatever the role's default is, and is opened again by the
-//! next call when it was lost or did not answer. Every write is one statement whose WHERE holds the rules, so two writers cannot interleave.
+//! The session has a statement timeout and commits synchronously regardless of the role's default. If it is lost or
+//! times out, the next call reconnects. Each write is a single statement whose WHERE clause enforces the rules, so two
+//! writers cannot interleave.
 
 use std::time::Duration;
 
@@ -18,18 +19,18 @@ use crate::client::server_time::ServerTime;
 use crate::client::sql;
 use crate::client::sql::Session;
 
-// By way of JSON, a table that an earlier walpost made can be read, which lacks the columns of settled rows: `walpost init` reads it
-// before it adds them.
+// Reads the settled-row columns through JSON, because a table created by an earlier version lacks them and
+// `walpost init` reads the table before it adds them.
 const LOAD: &str = "
 SELECT format_version, system_identifier::text AS system_identifier, timeline, database, slot, position, commit_time,
        (to_jsonb(stored) ->> 'settled_commit_lsn')::pg_lsn AS settled_commit_lsn,
        (to_jsonb(stored) ->> 'settled_through')::pg_lsn AS settled_through, epoch
 FROM walpost.checkpoint AS stored WHERE relay = $1";
 
-/// The order of the columns is that of `Written::parameters`.
+/// The columns are in the order of `Columns::parameters`.
 ///
-/// The first epoch is the time in seconds: when the row was forgotten, the next claim must not meet the epoch of a relay that
-/// still runs.
+/// The first epoch is the Unix time in seconds, so that a claim after the row was deleted cannot reuse the epoch of a
+/// relay that is still running.
 macro_rules! upsert {
     ($position:expr, $commit_time:expr, $settled_commit_lsn:expr, $settled_through:expr) => {
         concat!(
@@ -51,7 +52,8 @@ macro_rules! upsert {
     };
 }
 
-/// What a predecessor wrote between our reading and our claim, where that is not behind what is offered, or else what is offered.
+/// Selects `$stored` if the stored position is at or past the offered one, and `$offered` otherwise. A predecessor may
+/// have written the row between the load and the claim.
 macro_rules! furthest {
     ($stored:literal, $offered:literal) => {
         concat!(
@@ -65,7 +67,8 @@ macro_rules! furthest {
     };
 }
 
-// As `Checkpoint::claimed`: not before what a predecessor wrote, for the slot may be confirmed that far.
+// Mirrors `Checkpoint::claimed`. The position never moves back past a predecessor's write, because the slot may already
+// be confirmed that far.
 const CLAIM: &str = upsert!(
     "CASE WHEN stored.system_identifier = excluded.system_identifier AND stored.slot = excluded.slot \
      THEN greatest(stored.position, excluded.position) ELSE excluded.position END",
@@ -85,7 +88,7 @@ const CLAIM: &str = upsert!(
     )
 );
 
-// The time is that of the last commit before the position: of another position it says nothing.
+// Also overwrites the commit time, which belongs to the last commit before the old position.
 const REPLACE: &str =
     upsert!("excluded.position", "excluded.commit_time", "excluded.settled_commit_lsn", "excluded.settled_through");
 
@@ -95,7 +98,7 @@ UPDATE walpost.checkpoint SET format_version = $2, system_identifier = $3::text:
        updated_at = now()
 WHERE relay = $1 AND epoch = $11 AND position <= $7 AND format_version <= $2";
 
-/// `undefined_table`; a schema that does not exist is told so as well.
+/// `undefined_table`. PostgreSQL also reports it when the schema does not exist.
 const UNDEFINED_TABLE: &str = "42P01";
 
 const FORGET: &str = "DELETE FROM walpost.checkpoint WHERE relay = $1";
@@ -111,10 +114,10 @@ pub struct PostgresStore {
 }
 
 impl PostgresStore {
-    /// How long a statement may take where nothing is said.
+    /// The default statement timeout.
     pub const DEFAULT_STATEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 
-    /// The store of this relay. Connects when it is first used.
+    /// Creates the store for this relay. It connects on first use.
     #[must_use]
     pub fn new(connection: ConnectionSettings, relay: impl Into<String>) -> Self {
         Self {
@@ -140,17 +143,17 @@ impl PostgresStore {
     }
 
     async fn upsert(&mut self, statement: &str, checkpoint: &Checkpoint) -> Result<Epoch, Error> {
-        let written = Written::new(&self.relay, checkpoint);
-        let rows = self.query(statement, &written.parameters()).await?;
+        let columns = Columns::new(&self.relay, checkpoint);
+        let rows = self.query(statement, &columns.parameters()).await?;
         match rows.first() {
             Some(row) => Ok(Epoch(unsigned(row, "epoch")?)),
-            // The statement leaves only a row of a newer format alone.
-            None => Err(self.why_not_written(checkpoint).await?),
+            // The upsert only skips a row that has a newer format.
+            None => Err(self.diagnose_failed_write(checkpoint).await?),
         }
     }
 
-    /// Why a write found no row that it may change.
-    async fn why_not_written(&mut self, offered: &Checkpoint) -> Result<Error, Error> {
+    /// Returns the error that explains why a write matched no row.
+    async fn diagnose_failed_write(&mut self, offered: &Checkpoint) -> Result<Error, Error> {
         let Some(stored) = self.load().await? else { return Ok(Error::Gone { relay: self.relay.clone() }) };
         let ours = self.claimed.ok_or(Error::NotClaimed)?;
         Ok(if stored.epoch != ours {
@@ -160,7 +163,7 @@ impl PostgresStore {
         })
     }
 
-    /// Opens a session if there is none that lives.
+    /// Returns the open session, or connects if there is none.
     async fn session(&mut self) -> Result<&Session, SqlError> {
         let is_usable = self.session.as_ref().is_some_and(|session| !session.is_closed());
         if !is_usable {
@@ -172,14 +175,15 @@ impl PostgresStore {
     }
 
     async fn query(&mut self, statement: &str, parameters: &[&(dyn ToSql + Sync)]) -> Result<Vec<Row>, Error> {
-        // Once more on a session that turns out to be dead. Each statement may run twice: a claim only takes one epoch more.
+        // Retry once if a reused session turns out to be dead. Each statement is safe to repeat; a repeated claim only
+        // increments the epoch again.
         for attempt in 1..=2 {
             let was_open = self.session.is_some();
-            let answer = match self.session().await {
+            let result = match self.session().await {
                 Ok(session) => session.query(statement, parameters).await,
                 Err(error) => Err(error),
             };
-            match answer {
+            match result {
                 Ok(rows) => return Ok(rows),
                 Err(source) => {
                     let is_dead = self.session.as_ref().is_none_or(Session::is_closed)
@@ -199,7 +203,7 @@ impl PostgresStore {
         Err(Error::Postgres { source: SqlError::Ended })
     }
 
-    /// How many rows a statement changed.
+    /// Runs a statement and returns the number of rows that it changed.
     async fn execute(&mut self, statement: &str, parameters: &[&(dyn ToSql + Sync)]) -> Result<usize, Error> {
         Ok(self.query(&format!("{statement} RETURNING relay"), parameters).await?.len())
     }
@@ -237,14 +241,14 @@ impl Checkpoints for PostgresStore {
         let relay = self.relay.clone();
         match self.query(LOAD, &[&relay]).await {
             Ok(rows) => rows.first().map(|row| self.checkpoint(row)).transpose(),
-            // A database that nobody prepared has no checkpoint: the comparison at start says what to do.
+            // An uninitialized database has no checkpoint. The startup check tells the operator what to do.
             Err(Error::Postgres { source }) if source.sqlstate() == Some(UNDEFINED_TABLE) => Ok(None),
             Err(error) => Err(error),
         }
     }
 
     async fn claim(&mut self, checkpoint: &Checkpoint) -> Result<Epoch, Error> {
-        // Of what is offered, the rows that its position has passed are left out.
+        // `claimed(None)` drops settled rows that are before the offered position.
         let epoch = self.upsert(CLAIM, &checkpoint.claimed(None)).await?;
         self.claimed = Some(epoch);
         Ok(epoch)
@@ -253,18 +257,18 @@ impl Checkpoints for PostgresStore {
     async fn save(&mut self, checkpoint: &Checkpoint) -> Result<(), Error> {
         let epoch = self.claimed.ok_or(Error::NotClaimed)?;
         let epoch = i64::try_from(epoch.0).map_err(|_| Error::Value { field: "epoch", value: epoch.0.to_string() })?;
-        let written = Written::new(&self.relay, checkpoint);
-        let mut parameters = written.parameters().to_vec();
+        let columns = Columns::new(&self.relay, checkpoint);
+        let mut parameters = columns.parameters().to_vec();
         parameters.push(&epoch);
         match self.execute(SAVE, &parameters).await? {
-            0 => Err(self.why_not_written(checkpoint).await?),
+            0 => Err(self.diagnose_failed_write(checkpoint).await?),
             _ => Ok(()),
         }
     }
 }
 
-/// A checkpoint in the types of its columns.
-struct Written {
+/// A checkpoint converted to the types of its columns.
+struct Columns {
     relay: String,
     format: i32,
     system: String,
@@ -277,7 +281,7 @@ struct Written {
     settled_through: Option<PgLsn>,
 }
 
-impl Written {
+impl Columns {
     fn new(relay: &str, checkpoint: &Checkpoint) -> Self {
         Self {
             relay: relay.to_owned(),
@@ -313,7 +317,7 @@ fn field<'a, T: FromSql<'a>>(row: &'a Row, column: &str) -> Result<T, Error> {
     sql::field(row, column).map_err(|source| Error::Postgres { source })
 }
 
-/// A number of a signed column that is never negative.
+/// Reads a signed integer column that must not be negative.
 fn unsigned(row: &Row, column: &'static str) -> Result<u64, Error> {
     let number = match row.try_get::<_, i64>(column) {
         Ok(number) => number,

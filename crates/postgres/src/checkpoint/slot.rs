@@ -1,5 +1,5 @@
-//! The slot's own confirmed position and nothing else. It can go back when the database crashes; what came after it is then
-//! published again.
+//! Uses the slot's confirmed position as the checkpoint. That position can move back when the database crashes, and the
+//! events after it are then published again.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::client::connection::ConnectionSettings;
 use crate::client::identifier::SlotName;
 use crate::client::sql::Session;
 
-/// A store that keeps nothing.
+/// A store that reads the slot's confirmed position and writes nothing.
 #[derive(Debug)]
 pub struct SlotStore {
     connection: ConnectionSettings,
@@ -22,7 +22,7 @@ pub struct SlotStore {
 }
 
 impl SlotStore {
-    /// The store of this slot.
+    /// Creates the store for this slot.
     #[must_use]
     pub fn new(connection: ConnectionSettings, relay: impl Into<String>, slot: SlotName) -> Self {
         Self { connection, relay: relay.into(), slot }
@@ -40,14 +40,14 @@ impl SlotStore {
             return Ok(None);
         }
         let server = inspect::server_state(&session, &self.connection).await.map_err(source)?;
-        let wanted = Expected {
+        let expected = Expected {
             relay: self.relay.clone(),
             database: self.connection.database().to_owned(),
             slot: self.slot.to_string(),
             plugin: "pgoutput".to_owned(),
             is_exactly_once: false,
         };
-        at_slot(&server, &slot, &wanted).map(Some)
+        at_slot(&server, &slot, &expected).map(Some)
     }
 }
 
@@ -58,7 +58,7 @@ impl Checkpoints for SlotStore {
         self.read().await
     }
 
-    /// Fences nobody: only one session can hold the slot.
+    /// Needs no fencing, because only one session can hold the slot.
     async fn claim(&mut self, _: &Checkpoint) -> Result<Epoch, Error> {
         Ok(Epoch(1))
     }

@@ -1,7 +1,7 @@
-//! How to reach a server: the same settings for the ordinary and for the replication session.
+//! Connection settings, shared by SQL and replication sessions.
 //!
-//! libpq's names and rules are kept where both sessions can follow them; what they cannot is
-//! refused with a sentence instead of being dropped. A password is never shown, not even by `Debug`.
+//! The settings follow libpq's names and rules where both kinds of session support them. An unsupported setting causes
+//! an error instead of being silently ignored. Passwords never appear in output, including `Debug` output.
 
 pub(crate) mod attempt;
 mod jdbc;
@@ -27,7 +27,8 @@ use password::{Passwords, Reload};
 use require_auth::RequireAuth;
 use tls_options::TlsOptions;
 
-/// The settings that a default of database or role must not change, for they change the text of a value: of a row, and of a DEFAULT.
+/// Pins the settings that affect the text form of row values and DEFAULT expressions, so that database and role
+/// defaults cannot change it.
 pub(crate) const TEXT_FORMS: &str = "-c DateStyle=ISO -c IntervalStyle=postgres -c bytea_output=hex -c extra_float_digits=1 \
                                      -c lc_monetary=C -c TimeZone=UTC";
 
@@ -36,18 +37,18 @@ pub(crate) const TEXT_FORMS: &str = "-c DateStyle=ISO -c IntervalStyle=postgres 
 pub enum Host {
     /// A host name or an address.
     Name(String),
-    /// The folder of a Unix-domain socket.
+    /// The directory of a Unix-domain socket.
     SocketFolder(PathBuf),
 }
 
-/// One server of the list.
+/// One server in the host list.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Endpoint {
-    /// Its host or socket folder.
+    /// The host or socket directory.
     pub host: Host,
-    /// Its port; of a socket, the number in the file's name.
+    /// The port. For a Unix-domain socket, it is the number in the file name.
     pub port: u16,
-    /// A name in the certificate that was seen there, where it is not the host's and need not be (`verify-ca`).
+    /// A name from the server's certificate, if the certificate does not match the host, which `verify-ca` allows.
     pub(crate) certificate_name: Option<String>,
     /// The address to connect to instead of resolving the host name (`hostaddr`).
     pub(crate) address: Option<IpAddr>,
@@ -55,49 +56,50 @@ pub struct Endpoint {
     pub(crate) skips_tls: bool,
 }
 
-/// What of TLS is asked for (`sslmode`).
+/// The required level of TLS protection (`sslmode`).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum TlsMode {
-    /// Never TLS.
+    /// Never uses TLS.
     Disable,
-    /// TLS where the server offers it; nothing is verified.
+    /// Uses TLS if the server supports it, without verification.
     #[default]
     Prefer,
-    /// TLS or no connection; nothing is verified, unless a root certificate is named: then as `VerifyCa`, as in libpq.
+    /// Requires TLS, without verification. As in libpq, a configured root certificate makes it act like `VerifyCa`.
     Require,
-    /// The server's certificate must come from a trusted authority.
+    /// Requires a server certificate from a trusted CA.
     VerifyCa,
-    /// And it must bear the host's name.
+    /// Like `VerifyCa`, and the certificate must also match the host name.
     VerifyFull,
 }
 
-/// Whether a login by SCRAM proves that both ends see the same certificate, so that nobody stands in between (`channel_binding`).
+/// Whether SCRAM authentication proves that both ends see the same certificate, which rules out a man in the middle
+/// (`channel_binding`).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum ChannelBinding {
-    /// Never.
+    /// Never uses channel binding.
     Disable,
-    /// Where the server offers it.
+    /// Uses channel binding if the server supports it.
     #[default]
     Prefer,
-    /// Or no login.
+    /// Fails to log in without channel binding.
     Require,
 }
 
-/// The TLS side of a connection.
+/// The TLS settings of a connection.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TlsSettings {
-    /// What is asked for.
+    /// The configured `sslmode`.
     pub mode: TlsMode,
-    /// The PEM file of trusted authorities; without one, `~/.postgresql/root.crt`, else Mozilla's list.
+    /// The PEM file of trusted CAs. The default is `~/.postgresql/root.crt`, or else Mozilla's list.
     pub root_certificate: Option<PathBuf>,
     /// The PEM files of the client's certificate and key.
     pub client: Option<(PathBuf, PathBuf)>,
-    /// Whether the login is bound to it.
+    /// Whether authentication is bound to the TLS channel.
     pub channel_binding: ChannelBinding,
 }
 
 impl TlsSettings {
-    /// The mode that is meant: a named root certificate turns `require` into `verify-ca`, as in libpq.
+    /// Returns the mode in effect. As in libpq, a configured root certificate turns `require` into `verify-ca`.
     #[must_use]
     pub fn effective_mode(&self) -> TlsMode {
         match self.mode {
@@ -107,16 +109,16 @@ impl TlsSettings {
     }
 }
 
-/// TCP keepalive of a session.
+/// The TCP keepalive settings of a session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Keepalive {
-    /// Whether it is on.
+    /// Whether keepalive is enabled.
     pub enabled: bool,
-    /// Silence before the first probe.
+    /// The idle time before the first probe.
     pub idle: Duration,
-    /// Time between probes; the system's own where `None`.
+    /// The time between probes; `None` uses the system default.
     pub interval: Option<Duration>,
-    /// Probes before the connection is given up; the system's own where `None`.
+    /// The number of unanswered probes before the connection is dropped; `None` uses the system default.
     pub retries: Option<u32>,
     /// How long sent data may stay unacknowledged (`TCP_USER_TIMEOUT`).
     pub user_timeout: Option<Duration>,
@@ -134,7 +136,7 @@ impl Default for Keepalive {
     }
 }
 
-/// A text that must not be shown.
+/// A string that `Debug` redacts.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Secret(pub(crate) String);
 
@@ -144,7 +146,7 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// How to reach a server and as whom.
+/// The servers, credentials and options for connecting to PostgreSQL.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConnectionSettings {
     endpoints: Vec<Endpoint>,
@@ -163,12 +165,12 @@ pub struct ConnectionSettings {
 }
 
 impl ConnectionSettings {
-    /// The port where none is given.
+    /// The default port.
     pub const DEFAULT_PORT: u16 = 5432;
-    /// How long connecting, TLS and authentication may take together, where nothing is said.
+    /// The default time limit for connecting, TLS and authentication together.
     pub const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-    /// Settings for one server, one role and one database, everything else as by default.
+    /// Creates settings for one server, role and database, with defaults for everything else.
     pub fn new(endpoint: Endpoint, user: impl Into<String>, database: impl Into<String>) -> Self {
         Self {
             endpoints: vec![endpoint],
@@ -186,11 +188,11 @@ impl ConnectionSettings {
         }
     }
 
-    /// Reads a `postgres://` URL, a `keyword=value` string or a JDBC URL. Missing parameters come from the service
-    /// file, then from libpq's `PG*` variables by `lookup`, then from the defaults.
+    /// Parses a `postgres://` URL, a `keyword=value` string or a JDBC URL. Missing parameters come from the service
+    /// file, then from libpq's `PG*` variables through `lookup`, then from the defaults.
     ///
     /// # Errors
-    /// The part of the URL, or the variable, that cannot be understood. No error bears the password.
+    /// A part of the URL or a variable is invalid. The error never contains the password.
     pub fn from_url(url: &str, lookup: impl Fn(&str) -> Option<String>) -> Result<Self, SettingsError> {
         url::read(url, lookup)
     }
@@ -208,13 +210,14 @@ impl ConnectionSettings {
         url::read_with_overrides(url, overrides, lookup)
     }
 
-    /// The value that a connection string itself gives for a libpq parameter; `None` also if the string is malformed.
+    /// Returns the value of a libpq parameter in the connection string itself, or `None` if the parameter is absent or
+    /// the string is malformed.
     #[must_use]
     pub fn parameter_in(url: &str, keyword: &str) -> Option<String> {
         url::split(url).ok()?.remove(keyword).map(|given| given.value)
     }
 
-    /// Adds a server to try after those that are there.
+    /// Appends a server to the host list.
     #[must_use]
     pub fn with_endpoint(mut self, endpoint: Endpoint) -> Self {
         self.endpoints.push(endpoint);
@@ -246,14 +249,14 @@ impl ConnectionSettings {
         self
     }
 
-    /// Sets the TLS side.
+    /// Sets the TLS settings.
     #[must_use]
     pub fn with_tls(mut self, tls: TlsSettings) -> Self {
         self.tls = tls;
         self
     }
 
-    /// Sets how long connecting, TLS and authentication may take together.
+    /// Sets the time limit for connecting, TLS and authentication together.
     #[must_use]
     pub fn with_connect_timeout(mut self, timeout: Duration) -> Self {
         self.connect_timeout = timeout;
@@ -267,7 +270,7 @@ impl ConnectionSettings {
         self
     }
 
-    /// Sets command-line options for the server, such as `-c work_mem=8MB`. walpost's own come after them and win.
+    /// Sets command-line options for the server, such as `-c work_mem=8MB`. walpost's own options take precedence.
     #[must_use]
     pub fn with_options(mut self, options: impl Into<String>) -> Self {
         self.options = Some(options.into());
@@ -281,13 +284,13 @@ impl ConnectionSettings {
         self
     }
 
-    /// The servers, in the order in which they are tried; at least one.
+    /// Returns the servers in the order in which they are tried. The list is never empty.
     #[must_use]
     pub fn endpoints(&self) -> &[Endpoint] {
         &self.endpoints
     }
 
-    /// The role.
+    /// Returns the role name.
     #[must_use]
     pub fn user(&self) -> &str {
         &self.user
@@ -297,31 +300,31 @@ impl ConnectionSettings {
         self.passwords.fixed.as_ref().map(|secret| secret.0.as_str())
     }
 
-    /// The database.
+    /// Returns the database name.
     #[must_use]
     pub fn database(&self) -> &str {
         &self.database
     }
 
-    /// The TLS side.
+    /// Returns the TLS settings.
     #[must_use]
     pub fn tls(&self) -> &TlsSettings {
         &self.tls
     }
 
-    /// How long connecting, TLS and authentication may take together.
+    /// Returns the time limit for connecting, TLS and authentication together.
     #[must_use]
     pub fn connect_timeout(&self) -> Duration {
         self.connect_timeout
     }
 
-    /// The name that `pg_stat_activity` shows.
+    /// Returns the name that `pg_stat_activity` shows.
     #[must_use]
     pub fn application_name(&self) -> &str {
         &self.application_name
     }
 
-    /// The operator's options, followed by `ours`.
+    /// Returns the configured server options, followed by `ours`.
     pub(crate) fn options_with(&self, ours: &str) -> String {
         match &self.options {
             Some(options) => format!("{options} {ours}"),
@@ -329,7 +332,7 @@ impl ConnectionSettings {
         }
     }
 
-    /// TCP keepalive.
+    /// Returns the TCP keepalive settings.
     #[must_use]
     pub fn keepalive(&self) -> &Keepalive {
         &self.keepalive
@@ -345,7 +348,7 @@ pub(crate) fn warn_once(code: &'static str, message: &str) {
 }
 
 impl Endpoint {
-    /// The server at this host and port. A host that starts with `/` is the folder of a socket, as in libpq.
+    /// Creates an endpoint. As in libpq, a host that starts with `/` is a socket directory.
     pub fn new(host: impl Into<String>, port: u16) -> Self {
         let host = host.into();
         let host = if host.starts_with('/') { Host::SocketFolder(PathBuf::from(host)) } else { Host::Name(host) };
@@ -358,18 +361,19 @@ impl fmt::Display for Endpoint {
         match &self.host {
             Host::Name(name) if name.contains(':') => write!(f, "[{name}]:{}", self.port),
             Host::Name(name) => write!(f, "{name}:{}", self.port),
-            Host::SocketFolder(folder) => write!(f, "{}/.s.PGSQL.{}", folder.display(), self.port),
+            Host::SocketFolder(directory) => write!(f, "{}/.s.PGSQL.{}", directory.display(), self.port),
         }
     }
 }
 
-/// A connection setting that cannot be understood. None bears a secret.
+/// An invalid connection setting. No variant contains a secret.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SettingsError {
-    /// It is no PostgreSQL URL at all.
+    /// The string is not a PostgreSQL URL or connection string.
     #[error(
-        "the URL does not start with postgres:// or postgresql://; write postgres://user@host:port/database, or host=… user=… dbname=…"
+        "the URL does not start with postgres:// or postgresql://; write postgres://user@host:port/database, \
+         or host=… user=… dbname=…"
     )]
     NotPostgres,
     /// A `keyword=value` connection string is malformed.
@@ -386,14 +390,14 @@ pub enum SettingsError {
         /// The cause and the next step.
         reason: String,
     },
-    /// A part of the URL has a percent sign that does not stand for a byte, or bytes that are not UTF-8, or a NUL.
-    #[error("the {part} in the URL is not percent-encoded UTF-8 text; a literal % is written %25")]
+    /// A part of the URL contains an invalid percent escape, invalid UTF-8 or a NUL character.
+    #[error("the {part} in the URL is not percent-encoded UTF-8 text; write a literal % as %25")]
     Encoding {
-        /// Which part.
+        /// The part of the URL, such as "password".
         part: &'static str,
     },
-    /// The host part cannot be read.
-    #[error("the host in the URL cannot be read: {reason}")]
+    /// The host part of the URL is malformed.
+    #[error("cannot parse the host in the URL: {reason}")]
     Host {
         /// What is wrong with it.
         reason: &'static str,
@@ -401,62 +405,62 @@ pub enum SettingsError {
     /// A parameter that libpq does not know.
     #[error("unknown parameter \"{name}\" in the URL{}", .nearest.map(|known| format!("; did you mean \"{known}\"?")).unwrap_or_default())]
     UnknownParameter {
-        /// As it was written.
+        /// The parameter as it appears in the URL.
         name: String,
-        /// The known one that is nearest.
+        /// The most similar known parameter.
         nearest: Option<&'static str>,
     },
-    /// A parameter that libpq knows and walpost cannot honour.
+    /// A libpq parameter or value that walpost does not support.
     #[error("{name} is not supported: {reason}")]
     Unsupported {
         /// The parameter.
         name: &'static str,
-        /// Why, and what to do.
+        /// The cause and the next step.
         reason: &'static str,
     },
-    /// A value that its parameter does not take.
-    #[error("\"{value}\" is no value for {name}: {expected}")]
+    /// A parameter has an invalid value.
+    #[error("invalid value \"{value}\" for {name}; use {expected}")]
     Value {
-        /// The parameter, or the environment variable that stands for it.
+        /// The parameter or environment variable.
         name: String,
-        /// As it was written.
+        /// The invalid value.
         value: String,
-        /// What it takes.
+        /// A description of the valid values.
         expected: &'static str,
     },
-    /// A port that is none.
-    #[error("{name} is not a number from 1 to 65535; a / or ? in the password is written %2F or %3F")]
+    /// A port is invalid.
+    #[error("{name} is not a number from 1 to 65535; write a / or ? in the password as %2F or %3F")]
     Port {
-        /// The parameter, or the environment variable that stands for it.
+        /// The parameter or environment variable.
         name: String,
     },
-    /// There are more or fewer ports than hosts.
+    /// The number of ports does not match the number of hosts.
     #[error("{ports} ports are given for {hosts} hosts; give one port for all or one for each")]
     PortCount {
-        /// How many ports.
+        /// The number of ports.
         ports: usize,
-        /// How many hosts.
+        /// The number of hosts.
         hosts: usize,
     },
-    /// Nobody said who connects.
-    #[error("no user is given; write postgres://user@host/database or set PGUSER")]
+    /// No user is configured.
+    #[error("no user is specified; write postgres://user@host/database or set PGUSER")]
     NoUser,
-    /// A client certificate without a key, or the other way round.
-    #[error("sslcert and sslkey belong together, and only one of them is set")]
+    /// Only one of the client certificate and its key is configured.
+    #[error("only one of sslcert and sslkey is set; set both")]
     HalfClientCertificate,
-    /// A password file that cannot be read.
-    #[error("the password file {} cannot be read; correct PGPASSFILE or make the file readable", .path.display())]
+    /// The password file cannot be read.
+    #[error("cannot read the password file {}; correct PGPASSFILE or make the file readable", .path.display())]
     PasswordFile {
-        /// Which file.
+        /// The path of the file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         #[source]
         source: std::io::Error,
     },
-    /// A password file that others can read, which libpq refuses too.
-    #[error("the password file {} can be read by others; run: chmod 0600 {}", .path.display(), .path.display())]
+    /// Other users can access the password file. libpq rejects such a file too.
+    #[error("other users can access the password file {}; run: chmod 0600 {}", .path.display(), .path.display())]
     PasswordFileMode {
-        /// Which file.
+        /// The path of the file.
         path: PathBuf,
     },
 }

@@ -1,7 +1,7 @@
-//! What can go wrong between walpost and PostgreSQL, classified once.
+//! Errors from PostgreSQL connections and statements.
 //!
-//! What the libraries say is read in [`libraries`], what follows from it is judged in [`class`], and a server that cannot be reached
-//! is named in [`reach`]. Nothing here is tried again or logged: whoever called decides that.
+//! `libraries` converts the errors of the client libraries, and `class` decides which errors are retried. This module
+//! neither retries nor logs; the caller does.
 
 mod class;
 pub(crate) mod libraries;
@@ -11,73 +11,75 @@ use std::time::Duration;
 
 pub use class::Class;
 
-/// What was being done.
+/// The operation during which an error occurred.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Phase {
     /// Connecting, TLS and authentication.
     Connecting,
     /// An SQL statement.
     Query,
-    /// START_REPLICATION, up to the server's consent.
+    /// Running START_REPLICATION, until the server starts to stream.
     Starting,
     /// The replication stream.
     Streaming,
 }
 
-/// What the server said, as far as it reached us.
+/// The available fields of a server's error or notice.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServerError {
-    /// The five characters, where the server gave them.
+    /// The five-character SQLSTATE code, if the server sent one.
     pub sqlstate: Option<String>,
     /// The message.
     pub message: String,
-    /// The detail, unless it may be what a row holds.
+    /// The detail, omitted if it may contain row data.
     pub detail: Option<String>,
     /// The hint.
     pub hint: Option<String>,
 }
 
-/// Why a session could not be opened, ended, or refused a statement.
+/// Why a connection attempt, a session or a statement failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// No server can be reached. The remedy is in the sentence, which is the same in every command and in the log.
-    #[error("[postgres_unreachable] PostgreSQL at {servers} cannot be reached: {reason}; {remedy}")]
+    /// No server is reachable. The message includes the next step, so every command and the log show the same text.
+    #[error("[postgres_unreachable] cannot connect to PostgreSQL at {servers}: {reason}; {remedy}")]
     Unreachable {
-        /// Every server that was tried, with database and user.
+        /// The servers that were tried, with the database and user.
         servers: String,
-        /// Why.
+        /// The cause.
         reason: String,
-        /// What to do.
+        /// The next step.
         remedy: &'static str,
     },
-    /// The network or the server's process is away.
+    /// The network failed, or the server process exited.
     #[error("[postgres_connection_failed] the connection to PostgreSQL failed {phase}")]
     Connection {
-        /// What was being done.
+        /// The operation that failed.
         phase: Phase,
-        /// Why.
+        /// The underlying error.
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// The server refused.
+    /// The server returned an error.
     #[error("[{}] PostgreSQL reported an error {phase}: {error}", .error.code())]
     Server {
-        /// What was being done.
+        /// The operation that failed.
         phase: Phase,
-        /// What it said.
+        /// The server's error.
         error: ServerError,
     },
-    /// TLS cannot be had as it is asked for.
+    /// TLS cannot be established as configured.
     #[error("[postgres_tls_failed] TLS with PostgreSQL failed: {reason}")]
     Tls {
-        /// Why.
+        /// The cause.
         reason: String,
     },
-    /// The server wants a proof of identity that cannot be given.
-    #[error("[postgres_auth_unsupported] PostgreSQL asks for an authentication that walpost cannot give: {reason}")]
+    /// The server requires an authentication method that walpost does not support.
+    #[error(
+        "[postgres_auth_unsupported] PostgreSQL requires an authentication method that walpost does not support: {reason}"
+    )]
     Authentication {
-        /// Which.
+        /// The method, or the client library's description of the failure.
         reason: String,
     },
     /// The server asks for a password and none is configured.
@@ -91,44 +93,43 @@ pub enum Error {
     },
     /// The server chose an authentication method that `require_auth` excludes.
     #[error(
-        "[postgres_auth_not_allowed] PostgreSQL chose the authentication method \"{method}\", which require_auth does not allow"
+        "[postgres_auth_not_allowed] PostgreSQL chose the authentication method \"{method}\", which require_auth \
+         does not allow"
     )]
     MethodNotAllowed {
         /// The method, by its name in `require_auth`.
         method: &'static str,
     },
-    /// `channel_binding=require`, and the login would not be bound to the TLS channel.
+    /// `channel_binding=require` is set, but the login cannot use channel binding.
     #[error(
-        "[postgres_channel_binding] channel_binding=require, and the login at PostgreSQL cannot be bound to the channel"
+        "[postgres_channel_binding] channel_binding=require is set, but the PostgreSQL login cannot use channel binding"
     )]
     NoChannelBinding,
-    /// The server said what its protocol does not allow.
-    #[error("[postgres_protocol_error] PostgreSQL's answer {phase} could not be read: {reason}")]
+    /// The server violated the protocol.
+    #[error("[postgres_protocol_error] cannot read PostgreSQL's response {phase}: {reason}")]
     Protocol {
-        /// What was being done.
+        /// The operation that failed.
         phase: Phase,
-        /// What was wrong.
+        /// What was wrong with the response.
         reason: String,
     },
-    /// It took too long.
+    /// The server did not respond in time.
     #[error("[postgres_timeout] PostgreSQL did not answer within {after:?} {phase}")]
     Deadline {
-        /// What was being done.
+        /// The operation that timed out.
         phase: Phase,
-        /// The deadline.
+        /// The timeout.
         after: Duration,
     },
-    /// The stream was closed in order by either side, or its cause of death was lost with a cancelled read.
+    /// Either side closed the stream cleanly, or a cancelled read discarded the error that ended it.
     #[error("[postgres_stream_ended] the replication stream has ended")]
     Ended,
-    /// The catalogue holds what cannot be.
-    #[error(
-        "[postgres_unexpected_value] PostgreSQL's catalogue says what walpost does not understand: {what} is \"{value}\""
-    )]
+    /// The server returned a value that walpost cannot interpret.
+    #[error("[postgres_unexpected_value] PostgreSQL returned an unexpected value: {what} is \"{value}\"")]
     Unexpected {
-        /// Which value.
+        /// A description of the value.
         what: &'static str,
-        /// What it is.
+        /// The value.
         value: String,
     },
 }
@@ -145,7 +146,7 @@ impl fmt::Display for Phase {
 }
 
 impl ServerError {
-    /// The stable code for its SQLSTATE.
+    /// Returns walpost's stable error code for the SQLSTATE.
     fn code(&self) -> &'static str {
         match self.sqlstate.as_deref().unwrap_or_default() {
             sqlstate if sqlstate.starts_with("28") => "login_failed",
@@ -172,7 +173,7 @@ impl fmt::Display for ServerError {
 }
 
 impl Error {
-    /// The SQLSTATE, where the server gave one.
+    /// Returns the SQLSTATE, if the server sent one.
     #[must_use]
     pub fn sqlstate(&self) -> Option<&str> {
         match self {
@@ -181,7 +182,7 @@ impl Error {
         }
     }
 
-    /// What an operator has to do, where somebody has to.
+    /// Returns the next step for the operator, if the error needs one.
     #[must_use]
     pub fn remedy(&self) -> Option<&'static str> {
         match self.class() {

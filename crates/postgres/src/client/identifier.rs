@@ -1,49 +1,50 @@
-//! How names and values become SQL text: one function for each, so that nothing is ever pasted.
+//! Quotes names and values for SQL, so that no statement interpolates raw text.
 //!
-//! Identifiers are always quoted, so `"Order.Outbox"` and `order` are as good as `orders`.
+//! Identifiers are always quoted, so `"Order.Outbox"` and `order` work as well as `orders`.
 
 use std::fmt;
 
 use walpost_core::table::TableName;
 
-/// A name as an SQL identifier, always quoted.
+/// Quotes a name as an SQL identifier.
 #[must_use]
 pub fn quote_identifier(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }
 
-/// A table as SQL has to name it, always quoted.
+/// Returns the quoted, schema-qualified name of a table.
 #[must_use]
 pub fn quote_table(name: &TableName) -> String {
     format!("{}.{}", quote_identifier(&name.schema), quote_identifier(&name.table))
 }
 
-/// A text as an SQL literal that means the same under any setting of `standard_conforming_strings`.
+/// Quotes text as an SQL literal that means the same under any setting of `standard_conforming_strings`.
 #[must_use]
 pub fn quote_literal(text: &str) -> String {
     let quoted = text.replace('\'', "''");
     if quoted.contains('\\') { format!(" E'{}'", quoted.replace('\\', "\\\\")) } else { format!("'{quoted}'") }
 }
 
-/// The name of a replication slot, as PostgreSQL's `ReplicationSlotValidateName` allows it: 1 to 63 of `a-z`, `0-9`, `_`.
+/// A valid replication slot name: 1 to 63 characters from `a-z`, `0-9` and `_` (`ReplicationSlotValidateName` in
+/// PostgreSQL).
 ///
-/// START_REPLICATION takes it without quotes, so it is checked before anything is connected.
+/// The name goes into START_REPLICATION unescaped, so it is validated before connecting.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct SlotName(String);
 
-/// A text that cannot name a replication slot.
+/// An invalid replication slot name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("\"{name}\" cannot name a replication slot: {rule}")]
+#[error("\"{name}\" is not a valid replication slot name: {rule}")]
 pub struct SlotNameError {
     name: String,
     rule: &'static str,
 }
 
 impl SlotName {
-    /// The longest name, in bytes (`NAMEDATALEN - 1`).
+    /// The maximum length in bytes (`NAMEDATALEN - 1`).
     pub const MAX_LENGTH: usize = 63;
 
-    /// Takes a name that PostgreSQL would take.
+    /// Validates a slot name by PostgreSQL's rules.
     ///
     /// # Errors
     /// The name is empty, too long, or has a character that is not allowed.
@@ -62,7 +63,7 @@ impl SlotName {
         Err(SlotNameError { name, rule })
     }
 
-    /// The name.
+    /// Returns the name.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
@@ -106,13 +107,13 @@ mod tests {
     }
 
     #[test]
-    fn slot_names_follow_postgresqls_rule() {
+    fn validates_slot_names_like_postgresql() {
         for name in ["walpost", "a", "0_1", &"x".repeat(63)] {
             assert_eq!(SlotName::new(name).expect(name).as_str(), name);
         }
         for name in ["", "Walpost", "wal-post", "wal post", "walpöst", "a;b", "a'b", &"x".repeat(64)] {
             let error = SlotName::new(name).expect_err(name);
-            assert!(error.to_string().starts_with(&format!("\"{name}\" cannot name a replication slot: ")));
+            assert!(error.to_string().starts_with(&format!("\"{name}\" is not a valid replication slot name: ")));
         }
     }
 }

@@ -1,9 +1,10 @@
-//! A replication session: a connection to a walsender, which takes commands and can be made to stream.
+//! Replication sessions: connections to a walsender that run replication commands and stream the WAL.
 //!
-//! tokio-postgres has no such mode, so the protocol is spoken here, by the rules of the ordinary session: [`socket`] connects and encrypts,
-//! [`authentication`] logs in, [`reader`] cuts what comes into messages. Nothing here knows what a stream carries.
+//! tokio-postgres has no replication mode, so this module implements the protocol, with the same connection rules as
+//! SQL sessions. [`socket`] connects and negotiates TLS, [`authentication`] logs in, and [`reader`] splits the incoming
+//! bytes into messages. This module does not interpret the content of the stream.
 //!
-//! "Message Flow" and "Streaming Replication Protocol" in PostgreSQL's manual are the sources.
+//! The sources are "Message Flow" and "Streaming Replication Protocol" in PostgreSQL's manual.
 
 mod authentication;
 mod low_water;
@@ -15,10 +16,10 @@ use std::io;
 use std::time::Duration;
 
 use bytes::BytesMut;
-pub(crate) use low_water::Chatter;
+pub(crate) use low_water::KeepaliveStreak;
 use message::{Message, Row, tag};
 use postgres_protocol::message::frontend;
-use reader::Reader;
+use reader::MessageReader;
 use socket::{Connected, Socket};
 use tokio::io::{AsyncWriteExt, ReadHalf, WriteHalf};
 use walpost_core::position::{SystemIdentifier, Timeline};
@@ -28,26 +29,26 @@ use crate::client::connection::attempt::Attempt;
 use crate::client::connection::{ConnectionSettings, Endpoint, TEXT_FORMS, attempt};
 use crate::client::error::{Error, Phase};
 
-/// The settings that would end a stream which is only slow.
+/// Disables the timeouts that would end a slow but healthy stream.
 const NO_TIMEOUTS: &str = "-c statement_timeout=0 -c lock_timeout=0";
 
-/// A session that is logged in. Dropping it cuts the connection.
+/// An authenticated replication session. Dropping it closes the connection.
 pub(crate) struct Session {
     pub(crate) incoming: Incoming,
     pub(crate) outgoing: Outgoing,
-    /// Whether it goes by Linux's TCP to this machine.
+    /// Whether the connection uses TCP loopback on Linux.
     pub(crate) is_loopback: bool,
-    pub(crate) chatter: Chatter,
+    pub(crate) keepalives: KeepaliveStreak,
 }
 
-/// What the server says.
-pub(crate) type Incoming = Reader<ReadHalf<Box<dyn Socket>>>;
+/// The read half of a session.
+pub(crate) type Incoming = MessageReader<ReadHalf<Box<dyn Socket>>>;
 
-/// What it is told.
+/// The write half of a session.
 pub(crate) struct Outgoing(WriteHalf<Box<dyn Socket>>);
 
 impl Session {
-    /// Opens a session for commands, within the connect timeout; `options` are added to ours.
+    /// Opens a session within the connect timeout. `options` are appended to the standard server options.
     pub(crate) async fn connect(
         settings: &ConnectionSettings,
         endpoint: &Endpoint,
@@ -55,10 +56,10 @@ impl Session {
     ) -> Result<Self, Error> {
         let opened =
             within(settings.connect_timeout(), Phase::Connecting, Self::open(settings, endpoint, options)).await;
-        opened.map_err(|error| error.of_servers(settings, std::slice::from_ref(endpoint)))
+        opened.map_err(|error| error.with_servers(settings, std::slice::from_ref(endpoint)))
     }
 
-    /// The same for whoever keeps a deadline of their own.
+    /// Like [`connect`](Self::connect), for callers that apply their own timeout.
     pub(crate) async fn open(settings: &ConnectionSettings, endpoint: &Endpoint, options: &str) -> Result<Self, Error> {
         attempt::connect(settings, endpoint, |attempt| Self::open_once(settings, endpoint, options, attempt)).await
     }
@@ -69,11 +70,12 @@ impl Session {
         options: &str,
         attempt: Attempt,
     ) -> Result<Self, Error> {
-        let chatter = Chatter::default();
+        let keepalives = KeepaliveStreak::default();
         let Connected { socket, certificate_hash, is_loopback, .. } =
-            socket::connect(settings, endpoint, &attempt, Some(chatter.clone())).await?;
+            socket::connect(settings, endpoint, &attempt, Some(keepalives.clone())).await?;
         let (incoming, outgoing) = tokio::io::split(socket);
-        let mut session = Self { incoming: Reader::new(incoming), outgoing: Outgoing(outgoing), is_loopback, chatter };
+        let mut session =
+            Self { incoming: MessageReader::new(incoming), outgoing: Outgoing(outgoing), is_loopback, keepalives };
         let options = server_options(settings, options);
         let parameters = [
             ("user", settings.user()),
@@ -85,30 +87,30 @@ impl Session {
         ];
         session.outgoing.send(Phase::Connecting, |into| frontend::startup_message(parameters, into)).await?;
         authentication::log_in(&mut session, settings, attempt.password(), certificate_hash).await?;
-        session.answer(Phase::Connecting).await?;
+        session.read_result(Phase::Connecting).await?;
         Ok(session)
     }
 
-    /// Runs a command and answers its row; none has more than one. After an error the session is of no more use.
+    /// Runs a command and returns its row; no command returns more than one. The session is unusable after an error.
     pub(crate) async fn command(&mut self, command: &str, limit: Duration) -> Result<Row, Error> {
         within(limit, Phase::Starting, async {
             self.outgoing.send(Phase::Starting, |into| frontend::query(command, into)).await?;
-            self.answer(Phase::Starting).await
+            self.read_result(Phase::Starting).await
         })
         .await
     }
 
-    /// Runs a command that makes the server stream, up to its consent.
+    /// Runs a streaming command and waits for the server's CopyBothResponse.
     pub(crate) async fn start_streaming(&mut self, command: &str) -> Result<(), Error> {
         self.outgoing.send(Phase::Starting, |into| frontend::query(command, into)).await?;
         match self.incoming.next(Phase::Starting).await? {
             Message { tag: tag::COPY_BOTH_RESPONSE, .. } => Ok(()),
-            other => Err(other.out_of_place(Phase::Starting)),
+            other => Err(other.unexpected(Phase::Starting)),
         }
     }
 
-    /// Reads until the server is ready for the next command.
-    async fn answer(&mut self, phase: Phase) -> Result<Row, Error> {
+    /// Reads until the server is ready for the next command, and returns the result row.
+    async fn read_result(&mut self, phase: Phase) -> Result<Row, Error> {
         let mut row = Row::new();
         loop {
             let message = self.incoming.next(phase).await?;
@@ -116,15 +118,15 @@ impl Session {
                 tag::READY_FOR_QUERY => return Ok(row),
                 tag::DATA_ROW => row = message.row().ok_or_else(|| message.malformed(phase))?,
                 tag::BACKEND_KEY_DATA | tag::ROW_DESCRIPTION | tag::COMMAND_COMPLETE => {}
-                _ => return Err(message.out_of_place(phase)),
+                _ => return Err(message.unexpected(phase)),
             }
         }
     }
 }
 
 impl Outgoing {
-    /// Sends a message of a stream's end, which has no content.
-    pub(crate) async fn say(&mut self, message: fn(&mut BytesMut)) -> Result<(), Error> {
+    /// Sends a message without a body that ends the stream or the session (CopyDone or Terminate).
+    pub(crate) async fn send_closing(&mut self, message: fn(&mut BytesMut)) -> Result<(), Error> {
         self.send(Phase::Streaming, |into| {
             message(into);
             Ok(())
@@ -132,7 +134,7 @@ impl Outgoing {
         .await
     }
 
-    /// Sends what `encode` writes. Not cancel-safe.
+    /// Sends the bytes that `encode` writes. Not cancel-safe.
     pub(crate) async fn send(
         &mut self,
         phase: Phase,
@@ -145,12 +147,12 @@ impl Outgoing {
     }
 }
 
-/// The operator's options for the server, those of every replication session, and `more`. The last win.
+/// Joins the configured server options, the standard replication options and `more`. Later options take precedence.
 pub(crate) fn server_options(settings: &ConnectionSettings, more: &str) -> String {
     settings.options_with(&format!("{TEXT_FORMS} {NO_TIMEOUTS} {more}"))
 }
 
-/// What `work` comes to, unless it takes too long.
+/// Awaits `work`, or returns [`Error::Deadline`] if it takes longer than `after`.
 pub(crate) async fn within<T>(
     after: Duration,
     phase: Phase,
@@ -173,13 +175,13 @@ pub(crate) async fn identify_system(
         .ok_or_else(|| Error::Unexpected { what: "the result of IDENTIFY_SYSTEM", value: row.join(", ") })
 }
 
-/// Asks the server which timelines its current one descends from.
+/// Returns the history of `timeline`, or `None` if the history file is missing or malformed.
 ///
-/// A replication command, so it needs the same privileges as the stream; it also shows whether a stream can be opened at all.
-/// Timeline 1 has no ancestors and no history file, so only the session is tried.
+/// This is a replication command, so it needs the same privileges as the stream and also shows whether a stream can be
+/// opened. Timeline 1 has no history file, so for it the function only tests the session.
 ///
 /// # Errors
-/// No replication session can be had.
+/// A replication session cannot be opened, or the command fails.
 pub async fn timeline_history(
     settings: &ConnectionSettings,
     endpoint: &Endpoint,
@@ -187,12 +189,12 @@ pub async fn timeline_history(
 ) -> Result<Option<Vec<Switch>>, Error> {
     let mut session = Session::connect(settings, endpoint, "").await?;
     if timeline == Timeline(1) {
-        // A pooler may let anybody in, and knows no such command.
+        // A pooler may accept the login, but it does not support this command.
         return session.command("IDENTIFY_SYSTEM", settings.connect_timeout()).await.map(|_| Some(Vec::new()));
     }
     match session.command(&format!("TIMELINE_HISTORY {}", timeline.0), settings.connect_timeout()).await {
         Ok(row) => Ok(row.get(1).and_then(|content| parse_history(content))),
-        // undefined_file: it was removed from pg_wal. The history is unknown, and the comparison refuses.
+        // undefined_file: the history file was removed from pg_wal. The startup check rejects an unknown history.
         Err(error) if error.sqlstate() == Some("58P01") => Ok(None),
         Err(error) => Err(error),
     }
@@ -203,7 +205,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn our_session_settings_come_last_so_that_they_win() {
+    fn standard_options_override_configured_ones() {
         let settings = ConnectionSettings::new(Endpoint::new("h", 1), "u", "d").with_options("-c DateStyle=German");
         let options = server_options(&settings, "-c wal_sender_timeout=30000");
         assert!(options.starts_with("-c DateStyle=German -c DateStyle=ISO "), "{options}");

@@ -1,4 +1,4 @@
-//! A server's time as a column of one of our own tables.
+//! Converts a [`Timestamp`] to and from the `timestamptz` columns of walpost's own tables.
 
 use std::error::Error as StdError;
 
@@ -6,7 +6,7 @@ use bytes::{BufMut, BytesMut};
 use tokio_postgres::types::{FromSql, IsNull, ToSql, Type, accepts, to_sql_checked};
 use walpost_core::time::Timestamp;
 
-/// A `timestamptz` with all its microseconds: on the wire it is what [`Timestamp`] is.
+/// A `timestamptz` with microsecond precision. Its binary format is the same as that of [`Timestamp`].
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ServerTime(pub(crate) Timestamp);
 

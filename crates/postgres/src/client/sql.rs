@@ -1,15 +1,15 @@
-//! The ordinary session: an SQL connection with a statement timeout, and a watcher that tells when and why it ended.
+//! SQL sessions with a statement timeout, and a [`Watcher`] that reports when and why a session ended.
 //!
-//! The watcher is what keeps a shutdown of PostgreSQL from waiting for walpost: the server ends ordinary sessions first and
-//! its walsenders last, so whoever streams closes the stream as soon as this session has ended, whatever the reason.
+//! The watcher keeps walpost from delaying a PostgreSQL shutdown. The server ends SQL sessions first and walsenders
+//! last, so the relay closes its stream as soon as the watched session ends for any reason.
 //!
-//! Every statement has two deadlines: the server's own `statement_timeout`, and ours a little later, for a server that is
-//! frozen or cut off keeps no promise of its own.
+//! Every statement has two deadlines: the server's `statement_timeout`, and a slightly later one in the client, because
+//! a frozen or unreachable server cannot enforce its own.
 //!
-//! A session that hangs alone, while the server is well, watches over nothing, and nobody is told: whoever finds it out by
-//! [`Session::ping`] gives it up, and that is its end as any other.
+//! A session can hang while the server is healthy, and its watcher then reports nothing. A caller that detects this
+//! with [`Session::ping`] calls [`Session::give_up`], which notifies the watchers as if the session had ended.
 //!
-//! A session does not reconnect; whoever owns it opens another.
+//! A session never reconnects. Its owner opens a new one.
 
 mod transport;
 
@@ -26,8 +26,8 @@ use tokio_postgres::{Client, Config, CopyOutStream, Row};
 use crate::client::connection::{ChannelBinding, ConnectionSettings, Endpoint, TEXT_FORMS, attempt};
 use crate::client::error::{Error, Phase};
 
-/// How long an answer may be on its way, beyond what the statement may take.
-const ON_ITS_WAY: Duration = Duration::from_secs(5);
+/// How long the client waits for a response after the statement timeout.
+const RESPONSE_GRACE: Duration = Duration::from_secs(5);
 
 /// Turns `transaction_timeout` off. Servers before PostgreSQL 17 reject the setting as a start-up option.
 pub(crate) const NO_TRANSACTION_TIMEOUT: &str = "SELECT pg_catalog.set_config('transaction_timeout', '0', false) \
@@ -41,15 +41,15 @@ pub struct Session {
     statement_timeout: Duration,
 }
 
-/// Tells when a session ended. Outlives it.
+/// Reports when a session has ended. It can outlive the session.
 #[derive(Clone)]
 pub struct Watcher(watch::Receiver<Option<Arc<Error>>>);
 
 impl Session {
-    /// Opens a session on the first server of the list that accepts writes; if none does, on the first that answers.
+    /// Connects to the first server in the list that accepts writes, or else to the first standby that responds.
     ///
     /// # Errors
-    /// No server could be reached, or the last one refused.
+    /// No server accepted the connection. The error is that of the last one.
     pub async fn connect(settings: &ConnectionSettings, statement_timeout: Duration) -> Result<Self, Error> {
         let mut attempts = Vec::new();
         let mut standby = None;
@@ -64,20 +64,20 @@ impl Session {
                 Err(error) => attempts.push((endpoint, error)),
             }
         }
-        standby.ok_or_else(|| Error::of_attempts(settings, attempts))
+        standby.ok_or_else(|| Error::from_attempts(settings, attempts))
     }
 
-    /// Opens a session on one server. The settings' connect timeout covers the whole of it.
+    /// Connects to one server. The connect timeout covers the whole operation.
     ///
     /// # Errors
-    /// The server cannot be reached, refused, or took too long.
+    /// The server is unreachable, rejected the connection, or timed out.
     pub async fn connect_to(
         settings: &ConnectionSettings,
         endpoint: &Endpoint,
         statement_timeout: Duration,
     ) -> Result<Self, Error> {
         let attempt = Self::attempt(settings, endpoint, statement_timeout).await;
-        attempt.map_err(|error| error.of_servers(settings, std::slice::from_ref(endpoint)))
+        attempt.map_err(|error| error.with_servers(settings, std::slice::from_ref(endpoint)))
     }
 
     async fn attempt(
@@ -99,23 +99,24 @@ impl Session {
         let log_in = |attempt| transport::log_in(settings, endpoint, config.clone(), attempt);
         let (client, connection, endpoint) = attempt::connect(settings, endpoint, log_in).await?;
         let end = watch::Sender::new(None);
-        let tell = end.clone();
+        let notify = end.clone();
         tokio::spawn(async move {
             let error = match connection.await {
                 Ok(()) => Error::Ended,
                 Err(error) => Error::from_sql(error, Phase::Query),
             };
-            tell.send_replace(Some(Arc::new(error)));
+            notify.send_replace(Some(Arc::new(error)));
         });
         let session = Self { client, endpoint, end, statement_timeout };
         session.undo_defaults().await?;
         Ok(session)
     }
 
-    /// What a server, database or role may have for a default and a session of ours cannot do with: an `idle_session_timeout` (PostgreSQL 14)
-    /// would end one that has nothing to do, and with `default_transaction_read_only` nothing of ours could be made or written.
+    /// Overrides the server, database and role defaults that would break the session. `idle_session_timeout`
+    /// (PostgreSQL 14) would end it while idle, and `default_transaction_read_only` would block all writes.
     async fn undo_defaults(&self) -> Result<(), Error> {
-        // An older server is to be told that it is one. Not by `pg_settings`, which takes milliseconds to read.
+        // Skip the setting on older servers, so that the version check can report them. Avoid `pg_settings`, which
+        // takes milliseconds to read.
         let undo = "SELECT pg_catalog.set_config('idle_session_timeout', '0', false) \
                     WHERE pg_catalog.current_setting('idle_session_timeout', true) IS NOT NULL; \
                     SET idle_in_transaction_session_timeout = 0; SET default_transaction_read_only = off";
@@ -130,25 +131,25 @@ impl Session {
         field(&row, 0)
     }
 
-    /// Runs statements that return nothing of interest.
+    /// Runs statements and discards their results.
     ///
     /// # Errors
-    /// The server refused one, and those after it did not run; or it did not answer.
+    /// A statement failed, in which case the later ones did not run, or the server did not respond.
     pub async fn execute_batch(&self, statements: &str) -> Result<(), Error> {
-        self.in_time(self.client.batch_execute(statements)).await
+        self.with_timeout(self.client.batch_execute(statements)).await
     }
 
-    /// Runs a statement and answers all of its rows.
+    /// Runs a statement and returns all of its rows.
     pub(crate) async fn query(&self, statement: &str, parameters: &[&(dyn ToSql + Sync)]) -> Result<Vec<Row>, Error> {
-        self.in_time(self.client.query(statement, parameters)).await
+        self.with_timeout(self.client.query(statement, parameters)).await
     }
 
-    /// Runs a statement that has one row.
+    /// Runs a statement that returns exactly one row.
     pub(crate) async fn query_one(&self, statement: &str, parameters: &[&(dyn ToSql + Sync)]) -> Result<Row, Error> {
-        self.in_time(self.client.query_one(statement, parameters)).await
+        self.with_timeout(self.client.query_one(statement, parameters)).await
     }
 
-    /// Runs a statement that has one row, and may take as long as this.
+    /// Like [`query_one`](Self::query_one), with `limit` as the statement timeout.
     pub(crate) async fn query_one_within(
         &self,
         limit: Duration,
@@ -157,58 +158,61 @@ impl Session {
     ) -> Result<Row, Error> {
         let set = |limit: Duration| format!("SET statement_timeout = {}", limit.as_millis());
         self.execute_batch(&set(limit)).await?;
-        let answer = within(limit.saturating_add(ON_ITS_WAY), self.client.query_one(statement, parameters)).await;
-        // Whoever has not answered answers nothing more.
-        if !matches!(answer, Err(Error::Deadline { .. })) {
-            // Where that fails, the answer still stands; the session is over, or has the longer limit.
+        let result = within(limit.saturating_add(RESPONSE_GRACE), self.client.query_one(statement, parameters)).await;
+        // A session that timed out would not respond to another statement either.
+        if !matches!(result, Err(Error::Deadline { .. })) {
+            // If this fails, the result is still valid. The session has either ended or keeps the longer timeout.
             let _ = self.execute_batch(&set(self.statement_timeout)).await;
         }
-        answer
+        result
     }
 
-    /// Waits for a sign of life, which no lock can hold up.
+    /// Checks that the session responds within `after`. It sends an empty query, which no lock can block.
     ///
     /// # Errors
-    /// The session has ended, or nobody answered.
+    /// The session has ended, or the server did not respond.
     pub async fn ping(&self, after: Duration) -> Result<(), Error> {
         within(after, self.client.batch_execute("")).await
     }
 
-    /// Has the watchers told that it is over, for this reason.
+    /// Notifies the watchers that the session has ended because of `reason`.
     pub fn give_up(&self, reason: Error) {
         self.end.send_replace(Some(Arc::new(reason)));
     }
 
-    async fn in_time<T>(&self, answer: impl Future<Output = Result<T, tokio_postgres::Error>>) -> Result<T, Error> {
-        within(self.statement_timeout.saturating_add(ON_ITS_WAY), answer).await
+    async fn with_timeout<T>(
+        &self,
+        result: impl Future<Output = Result<T, tokio_postgres::Error>>,
+    ) -> Result<T, Error> {
+        within(self.statement_timeout.saturating_add(RESPONSE_GRACE), result).await
     }
 
-    /// The server that was taken: the replication session has to go to the same one.
+    /// Returns the server that this session connected to. The replication session must use the same one.
     #[must_use]
     pub fn endpoint(&self) -> &Endpoint {
         &self.endpoint
     }
 
-    /// Whether the session has ended.
+    /// Returns whether the session has ended.
     #[must_use]
     pub fn is_closed(&self) -> bool {
         self.client.is_closed()
     }
 
-    /// A watcher for the session's end.
+    /// Returns a watcher that reports when this session ends.
     #[must_use]
     pub fn watcher(&self) -> Watcher {
         Watcher(self.end.subscribe())
     }
 
-    /// Runs statements in one transaction. Each may take as long as any, or as long as stands beside it, and then has to have the server's
-    /// `statement_timeout` set to that before.
+    /// Runs statements in one transaction. A duration replaces the client-side timeout for its statement; the caller
+    /// must then set the server's `statement_timeout` to match in an earlier statement.
     pub(crate) async fn transact<'a>(
         &mut self,
         statements: impl IntoIterator<Item = (&'a str, Option<Duration>)>,
     ) -> Result<(), Error> {
         let ours = self.statement_timeout;
-        let after = |limit: Option<Duration>| limit.unwrap_or(ours).saturating_add(ON_ITS_WAY);
+        let after = |limit: Option<Duration>| limit.unwrap_or(ours).saturating_add(RESPONSE_GRACE);
         let transaction = within(after(None), self.client.transaction()).await?;
         for (statement, limit) in statements {
             within(after(limit), transaction.batch_execute(statement)).await?;
@@ -216,12 +220,12 @@ impl Session {
         within(after(None), transaction.commit()).await
     }
 
-    /// Begins to copy out of the database; how long its rows may take is for the caller to say.
+    /// Starts a `COPY … TO STDOUT`. The caller applies its own timeout to the rows.
     pub(crate) async fn copy_out(&mut self, statement: &str) -> Result<CopyOutStream, Error> {
-        self.in_time(self.client.copy_out(statement)).await
+        self.with_timeout(self.client.copy_out(statement)).await
     }
 
-    /// For what keeps a deadline of its own.
+    /// Returns the underlying client, for callers that apply their own timeout.
     pub(crate) fn client_mut(&mut self) -> &mut Client {
         &mut self.client
     }
@@ -229,20 +233,20 @@ impl Session {
 
 async fn within<T>(
     after: Duration,
-    answer: impl Future<Output = Result<T, tokio_postgres::Error>>,
+    result: impl Future<Output = Result<T, tokio_postgres::Error>>,
 ) -> Result<T, Error> {
-    match tokio::time::timeout(after, answer).await {
-        Ok(answer) => answer.map_err(|error| Error::from_sql(error, Phase::Query)),
+    match tokio::time::timeout(after, result).await {
+        Ok(result) => result.map_err(|error| Error::from_sql(error, Phase::Query)),
         Err(_) => Err(Error::Deadline { phase: Phase::Query, after }),
     }
 }
 
 impl Watcher {
-    /// Waits until the session has ended and says why. Cancel-safe; answers again when asked again.
+    /// Waits until the session has ended and returns the reason. Cancel-safe, and may be called repeatedly.
     pub async fn ended(&mut self) -> Arc<Error> {
         match self.0.wait_for(Option::is_some).await {
             Ok(error) => error.clone().unwrap_or_else(|| Arc::new(Error::Ended)),
-            // The connection's task is gone without a word: the runtime is going down.
+            // The connection task was dropped without reporting, which means that the runtime is shutting down.
             Err(_) => Arc::new(Error::Ended),
         }
     }
@@ -262,15 +266,15 @@ fn config(settings: &ConnectionSettings, statement_timeout: Duration) -> Config 
         ChannelBinding::Prefer => tokio_postgres::config::ChannelBinding::Prefer,
         ChannelBinding::Require => tokio_postgres::config::ChannelBinding::Require,
     });
-    // A function or operator of somebody's search_path must not stand in for the catalogue's.
     let timeout = statement_timeout.as_millis();
-    // The planner takes some questions about the catalogue for large ones, and would compile for a tenth of a second what runs in a millisecond.
+    // The fixed search_path keeps user-defined functions and operators from shadowing the built-in ones. JIT is off
+    // because the planner overestimates some catalog queries and would spend 100 ms compiling a 1 ms query.
     let ours = format!("{TEXT_FORMS} -c statement_timeout={timeout} -c search_path=pg_catalog -c jit=off");
     config.options(settings.options_with(&ours)).application_name(settings.application_name());
     config
 }
 
-/// A column of a row, by its name or place.
+/// Reads a column of a row by name or index.
 pub(crate) fn field<'a, T: FromSql<'a>>(row: &'a Row, column: impl RowIndex + Display) -> Result<T, Error> {
     row.try_get(column).map_err(|error| Error::from_sql(error, Phase::Query))
 }
@@ -283,53 +287,53 @@ pub(crate) mod tests {
     use super::*;
     use crate::client::connection::TlsMode;
 
-    /// The answer to a statement without rows.
+    /// The response to a statement that returns no rows.
     pub(crate) const DONE: &[u8] = b"C\0\0\0\x0DSELECT 0\0Z\0\0\0\x05I";
 
-    /// A server that lets everybody in, gives these answers, one to each message, and freezes.
-    async fn answer_and_freeze(mut client: TcpStream, answers: Vec<Vec<u8>>) -> std::io::Result<()> {
+    /// Acts as a server that accepts any login, sends one of `responses` for each message, and then hangs.
+    async fn answer_and_freeze(mut client: TcpStream, responses: Vec<Vec<u8>>) -> std::io::Result<()> {
         const WELCOME: &[u8] = b"R\0\0\0\x08\0\0\0\0Z\0\0\0\x05I";
         let mut ignored = [0; 1024];
-        for answer in [WELCOME, DONE].into_iter().chain(answers.iter().map(Vec::as_slice)) {
+        for response in [WELCOME, DONE].into_iter().chain(responses.iter().map(Vec::as_slice)) {
             let _ = client.read(&mut ignored).await?;
-            client.write_all(answer).await?;
+            client.write_all(response).await?;
         }
         while client.read(&mut ignored).await? > 0 {}
         Ok(())
     }
 
-    /// Starts such a server, which takes one session.
-    pub(crate) async fn frozen_server(answers: Vec<Vec<u8>>) -> ConnectionSettings {
+    /// Starts an `answer_and_freeze` server that accepts one connection.
+    pub(crate) async fn frozen_server(responses: Vec<Vec<u8>>) -> ConnectionSettings {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let endpoint = Endpoint::new("127.0.0.1", listener.local_addr().unwrap().port());
         tokio::spawn(async move {
             let (client, _) = listener.accept().await?;
-            answer_and_freeze(client, answers).await
+            answer_and_freeze(client, responses).await
         });
         ConnectionSettings::new(endpoint, "u", "d")
             .with_tls(crate::client::connection::TlsSettings { mode: TlsMode::Disable, ..Default::default() })
     }
 
-    /// A session with a server that gives these answers and freezes.
-    pub(crate) async fn scripted(answers: Vec<Vec<u8>>) -> Session {
-        let settings = frozen_server(answers).await;
+    /// Connects to a server that sends `responses` and then hangs.
+    pub(crate) async fn scripted(responses: Vec<Vec<u8>>) -> Session {
+        let settings = frozen_server(responses).await;
         Session::connect_to(&settings, &settings.endpoints()[0], Duration::from_millis(1)).await.unwrap()
     }
 
     #[tokio::test]
-    async fn a_session_that_hangs_is_found_out_and_its_watchers_are_told_what_it_was_given_up_for() {
+    async fn ping_detects_hang_and_give_up_notifies_watchers() {
         let session = scripted(Vec::new()).await;
         let mut watcher = session.watcher();
-        let reason = session.ping(Duration::from_millis(1)).await.expect_err("nobody answered");
+        let reason = session.ping(Duration::from_millis(1)).await.expect_err("the server is frozen");
         assert!(matches!(reason, Error::Deadline { .. }) && !session.is_closed(), "{reason}");
         session.give_up(reason);
         assert!(matches!(*watcher.ended().await, Error::Deadline { .. }));
     }
 
     #[tokio::test]
-    async fn a_server_that_freezes_under_a_statement_is_given_up() {
+    async fn statement_times_out_on_frozen_server() {
         let session = scripted(Vec::new()).await;
-        let error = session.query("SELECT 1", &[]).await.expect_err("nobody answered");
+        let error = session.query("SELECT 1", &[]).await.expect_err("the server is frozen");
         assert!(matches!(error, Error::Deadline { phase: Phase::Query, .. }), "{error}");
         assert_eq!(error.class(), crate::client::error::Class::Transient);
     }

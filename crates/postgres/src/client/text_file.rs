@@ -9,7 +9,7 @@ use walpost_core::util::text_file::to_utf8;
 /// Far above the size of a bundle of all public root certificates.
 const MAX_BYTES: u64 = 16 << 20;
 
-/// The file's content, converted from UTF-16 if necessary and without a byte order mark.
+/// Returns the file's content, converted from UTF-16 if necessary and without a byte order mark.
 pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     let mut file = File::open(path)?.take(MAX_BYTES);
@@ -28,7 +28,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_with_a_byte_order_mark_reads_like_a_clean_one() {
+    fn strips_byte_order_mark() {
         let path = std::env::temp_dir().join(format!("walpost-text-file-{}", std::process::id()));
         for bytes in [&b"a:b"[..], b"\xEF\xBB\xBFa:b", b"\xFF\xFEa\0:\0b\0"] {
             std::fs::write(&path, bytes).unwrap();
@@ -38,7 +38,7 @@ mod tests {
     }
 
     #[test]
-    fn an_endless_file_is_refused() {
+    fn rejects_endless_file() {
         assert!(read(Path::new("/dev/zero")).unwrap_err().to_string().starts_with("[file_too_large]"));
     }
 }

@@ -27,7 +27,7 @@ use crate::client::replication::socket::Socket;
 /// Without a buffer, OpenSSL makes two system calls for each record.
 const READ_BUFFER_BYTES: usize = 32 << 10;
 
-/// What a login is bound to: `tls-server-end-point` (RFC 5929, section 4.1).
+/// The channel binding data of type `tls-server-end-point` (RFC 5929, section 4.1).
 pub(crate) struct CertificateHash(pub(crate) Vec<u8>);
 
 /// An encrypted connection.
@@ -99,14 +99,14 @@ fn check_peer(ssl: &SslRef, host: &str, files: &Files) -> Result<(), Error> {
     Ok(())
 }
 
-/// The reason why either side rejected the handshake; `None` for failures that a retry can fix.
+/// Returns why either side rejected the handshake, or `None` for failures that a retry can fix.
 pub(crate) fn rejection(error: &ssl::Error) -> Option<String> {
     let reason = reasons(error.ssl_error()?);
     let is_temporary = ["unexpected eof", "alert internal error"].iter().any(|text| reason.contains(text));
     (!is_temporary && !reason.is_empty()).then_some(reason)
 }
 
-/// OpenSSL's reasons without its codes and source locations.
+/// Returns OpenSSL's reasons without its codes and source locations.
 fn reasons(stack: &ErrorStack) -> String {
     stack.errors().iter().filter_map(openssl::error::Error::reason).collect::<Vec<_>>().join(", ")
 }
@@ -129,7 +129,7 @@ impl Stream {
         Some(CertificateHash(certificate.digest(digest).ok()?.to_vec()))
     }
 
-    /// A name that the certificate is valid for, if it is not valid for `host`.
+    /// Returns a name that the certificate is valid for, if it is not valid for `host`.
     pub(crate) fn other_name(&self, host: &str) -> Option<String> {
         let certificate = self.inner.ssl().peer_certificate().filter(|peer| !names::matches(peer, host))?;
         names::alternative(&certificate).first().map(|name| name.replacen("*.", "any.", 1))
@@ -187,18 +187,18 @@ mod tests {
     }
 
     #[test]
-    fn every_mode_makes_a_configuration_without_files() {
+    fn builds_context_without_files_in_every_mode() {
         for mode in [TlsMode::Prefer, TlsMode::Require, TlsMode::VerifyCa, TlsMode::VerifyFull] {
             assert!(build(&TlsSettings { mode, ..TlsSettings::default() }).is_ok(), "{mode:?}");
         }
     }
 
     #[test]
-    fn files_that_hold_no_certificate_are_named() {
-        let folder = tempfile::tempdir().unwrap();
-        let empty = folder.path().join("empty.pem");
+    fn error_names_file_without_certificate() {
+        let directory = tempfile::tempdir().unwrap();
+        let empty = directory.path().join("empty.pem");
         std::fs::write(&empty, "nothing").unwrap();
-        for path in [empty, folder.path().join("absent.pem")] {
+        for path in [empty, directory.path().join("absent.pem")] {
             let settings = TlsSettings { root_certificate: Some(path.clone()), ..TlsSettings::default() };
             let error = build(&settings).expect_err("no certificate").to_string();
             assert!(error.contains(path.file_name().unwrap().to_str().unwrap()), "{error}");

@@ -1,23 +1,25 @@
-//! Asks the catalogue for what pgoutput does not tell of a relation, for core's port.
+//! Implements core's [`Describe`] port: reads the details of a relation that pgoutput omits from the system catalogs.
 //!
-//! Two statements: the columns of the relation, then their types with all that those are made of. The second is asked about what
-//! the first answered and not about the relation again, so that an ALTER TABLE between the two cannot part columns from types.
-//! Needs no privilege beyond connecting, and reads nothing but catalogues; yet `pg_get_expr` waits for whoever holds the table
-//! exclusively (from PostgreSQL 17 on it locks it), which is what the statement timeout is for.
+//! The first query reads the relation's columns, and the second reads their types and all component types. The second
+//! query takes type OIDs instead of the relation, so that an ALTER TABLE between the two cannot make them inconsistent.
+//!
+//! The queries need no privilege beyond connecting and read only catalogs. They still need a statement timeout, because
+//! `pg_get_expr` waits for an exclusive lock on the table to be released (from PostgreSQL 17 on, it locks the table).
 //!
 //! # The text of a DEFAULT
 //!
-//! `pg_get_expr` leaves out the schema of whatever the session's `search_path` would find. Debezium's JDBC session has the
-//! role's, so what it reads changes with ALTER ROLE, ALTER DATABASE, and the name of the role. Ours is that of every session
-//! here, `pg_catalog` alone: whatever is not built in comes with its schema, on every server, for every role. It makes no
-//! difference to what is read out of the text: the literal within the quotes is the same, a call is one with a schema before
-//! its name too, and an enum's cast is compared by its name, and by its schema only where both have one.
+//! `pg_get_expr` omits the schema of any object on the session's `search_path`. Debezium's JDBC session uses the role's
+//! `search_path`, so its text changes with ALTER ROLE, ALTER DATABASE and the role's name. walpost's sessions use only
+//! `pg_catalog`, so every object that is not built in is schema-qualified on every server and for every role. The
+//! difference does not affect the parsed default: the quoted literal is the same, a schema-qualified function call is
+//! still a call, and an enum cast is compared by name, and by schema only if both sides have one.
 //!
 //! # Sources
 //!
-//! "System Catalogs" in PostgreSQL's manual: `pg_attribute`, `pg_attrdef`, `pg_type`, `pg_enum`, `pg_range`. In `pg_attrdef` stand
-//! the expressions of generated columns too. An array is what `array_out` writes: `typelem` alone is not enough, for `point`,
-//! `name` and `oidvector` have it too and are written otherwise; a domain over an array has its base's `typoutput`, and is a domain.
+//! "System Catalogs" in PostgreSQL's manual: `pg_attribute`, `pg_attrdef`, `pg_type`, `pg_enum` and `pg_range`.
+//! `pg_attrdef` also contains the expressions of generated columns. A type counts as an array if its output function is
+//! `array_out`. `typelem` alone is not enough, because `point`, `name` and `oidvector` have it too but use other text
+//! formats. A domain over an array has its base type's `typoutput`, but counts as a domain.
 
 use std::error::Error as StdError;
 use std::time::Duration;
@@ -31,7 +33,6 @@ use crate::client::connection::{ConnectionSettings, Endpoint};
 use crate::client::error::Error;
 use crate::client::sql::{Session, field};
 
-/// How long a statement may take.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 
 const COLUMNS: &str = "
@@ -40,7 +41,7 @@ SELECT a.attname AS name, a.atttypid AS type_id, a.atttypmod AS type_modifier, a
 FROM pg_attribute a LEFT JOIN pg_attrdef d ON d.adrelid = a.attrelid AND d.adnum = a.attnum
 WHERE a.attrelid = $1 AND a.attnum > 0 AND NOT a.attisdropped ORDER BY a.attnum";
 
-// `rngmultitypid` leads from a multirange to its range; UNION ends where nothing new is found.
+// `rngmultitypid` links a multirange to its range. UNION stops the recursion once it finds no new type.
 const TYPES: &str = "
 WITH RECURSIVE reached(id) AS (
     SELECT unnest($1::oid[])
@@ -58,10 +59,10 @@ SELECT t.oid AS id, n.nspname AS schema, t.typname AS name, t.typtype AS kind, t
 FROM reached JOIN pg_type t ON t.oid = reached.id JOIN pg_namespace n ON n.oid = t.typnamespace
 ORDER BY t.oid";
 
-/// Describes a relation as it is now. One that does not exist has no columns.
+/// Returns the current description of a relation. A relation that does not exist has no columns.
 ///
 /// # Errors
-/// The session has ended, or the statement timeout has passed while somebody held the table.
+/// The session has ended, or the statement timed out while another session held a lock on the table.
 pub async fn describe(session: &Session, relation: u32) -> Result<Description, Error> {
     let rows = session.query(COLUMNS, &[&relation]).await?;
     let columns = rows.iter().map(column).collect::<Result<Vec<_>, _>>()?;
@@ -71,7 +72,7 @@ pub async fn describe(session: &Session, relation: u32) -> Result<Description, E
     Ok(Description { columns, types })
 }
 
-/// The catalogue of one server, over a session of its own that is opened by the first question and kept.
+/// Reads one server's system catalogs over a dedicated session, which it opens on first use and then reuses.
 #[derive(Debug)]
 pub struct CatalogReader {
     connection: ConnectionSettings,
@@ -80,15 +81,15 @@ pub struct CatalogReader {
 }
 
 impl CatalogReader {
-    /// The catalogue of this server: that of the stream, for another one may number its tables otherwise.
+    /// Creates a reader. `endpoint` must be the server that is streaming, because OIDs can differ on another server.
     #[must_use]
     pub fn new(connection: ConnectionSettings, endpoint: Endpoint) -> Self {
         Self { connection, endpoint, session: None }
     }
 
-    /// A session that lives, as far as is known.
+    /// Returns the open session, or connects if there is none.
     async fn session(&mut self) -> Result<&Session, Error> {
-        // One that the server has ended is closed since then: its connection is a task of its own.
+        // The connection runs in its own task, so `is_closed` already reflects a session that the server ended.
         if self.session.as_ref().is_none_or(Session::is_closed) {
             let opened = Session::connect_to(&self.connection, &self.endpoint, STATEMENT_TIMEOUT).await?;
             return Ok(self.session.insert(opened));
@@ -102,7 +103,7 @@ impl Describe for CatalogReader {
 
     async fn describe(&mut self, relation: u32) -> Result<Description, Error> {
         let described = describe(self.session().await?, relation).await;
-        // Whatever is wrong with it, the next one is not.
+        // The session may be broken, so use a new one next time.
         if described.is_err() {
             self.session = None;
         }
@@ -112,24 +113,24 @@ impl Describe for CatalogReader {
 
 fn column(row: &Row) -> Result<ColumnDescription, Error> {
     Ok(ColumnDescription {
-        name: field::<Text>(row, "name")?.0,
+        name: field::<LossyText>(row, "name")?.0,
         type_id: field(row, "type_id")?,
         type_modifier: field(row, "type_modifier")?,
         not_null: field(row, "not_null")?,
-        default: field::<Option<Text>>(row, "default")?.map(|text| text.0),
+        default: field::<Option<LossyText>>(row, "default")?.map(|text| text.0),
     })
 }
 
 fn type_from(row: &Row) -> Result<TypeDescription, Error> {
     Ok(TypeDescription {
         id: field(row, "id")?,
-        schema: field::<Text>(row, "schema")?.0,
-        name: field::<Text>(row, "name")?.0,
+        schema: field::<LossyText>(row, "schema")?.0,
+        name: field::<LossyText>(row, "name")?.0,
         kind: kind(row)?,
     })
 }
 
-/// By `typtype`. One that a later version may add is to us what has no parts.
+/// Maps `typtype` to a kind. An unknown value from a later version counts as a base type.
 fn kind(row: &Row) -> Result<TypeKind, Error> {
     let element: Option<u32> = field(row, "element")?;
     Ok(match (field::<i8>(row, "kind")?.cast_unsigned(), element) {
@@ -138,10 +139,10 @@ fn kind(row: &Row) -> Result<TypeKind, Error> {
             base: field(row, "base")?,
             type_modifier: field(row, "type_modifier")?,
             not_null: field(row, "not_null")?,
-            default: field::<Option<Text>>(row, "default")?.map(|text| text.0),
+            default: field::<Option<LossyText>>(row, "default")?.map(|text| text.0),
         },
         (b'e', _) => {
-            TypeKind::Enum { labels: field::<Vec<Text>>(row, "labels")?.into_iter().map(|text| text.0).collect() }
+            TypeKind::Enum { labels: field::<Vec<LossyText>>(row, "labels")?.into_iter().map(|text| text.0).collect() }
         }
         (b'm', _) => TypeKind::Multirange,
         (b'p', _) => TypeKind::Pseudo,
@@ -151,16 +152,16 @@ fn kind(row: &Row) -> Result<TypeKind, Error> {
     })
 }
 
-/// A text or name. A database in `SQL_ASCII` may have any bytes in it, and one label that is not UTF-8 must not stop the stream:
-/// it is read as well as it can be, and no row's text will equal it.
-struct Text(String);
+/// A `text` or `name` value, decoded lossily. A `SQL_ASCII` database can contain any bytes, and an enum label that is
+/// not UTF-8 must not stop the stream. Such a label never equals a row's value.
+struct LossyText(String);
 
-impl<'a> FromSql<'a> for Text {
+impl<'a> FromSql<'a> for LossyText {
     fn from_sql(_: &Type, raw: &'a [u8]) -> Result<Self, Box<dyn StdError + Sync + Send>> {
         Ok(Self(String::from_utf8_lossy(raw).into_owned()))
     }
 
-    fn accepts(told: &Type) -> bool {
-        matches!(*told, Type::TEXT | Type::NAME)
+    fn accepts(sql_type: &Type) -> bool {
+        matches!(*sql_type, Type::TEXT | Type::NAME)
     }
 }

@@ -1,10 +1,10 @@
-//! The replication stream, for core's port, by one of two engines: [ours](native), or that of a [`library`].
+//! Implements core's [`Source`] port with one of two engines: walpost's [`native`] one, or the [`library`] fallback.
 //!
-//! A silent server is the session's affair: it knows the time.
+//! Neither engine detects a silent server. Core's session does that, because it tracks the time.
 
 mod library;
 mod native;
-mod target;
+mod slot_poller;
 
 use std::time::Duration;
 
@@ -17,15 +17,15 @@ use crate::client::error::{Error, Phase};
 use crate::client::identifier::{SlotName, quote_identifier};
 use crate::client::replication::within;
 
-/// How long a stream may take to end in good order.
+/// The time limit for closing a stream cleanly.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Who reads the stream.
+/// The implementation that reads the stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Engine {
-    /// Our own loop.
+    /// walpost's own implementation.
     Native,
-    /// That of `pgwire-replication`.
+    /// The `pgwire-replication` crate.
     Library,
 }
 
@@ -42,12 +42,12 @@ pub struct StreamSettings {
 }
 
 impl StreamSettings {
-    /// The server's own default: after so long without a word from us it gives us up.
+    /// PostgreSQL's default. The server drops the connection after this long without a message from the client.
     pub const DEFAULT_WAL_SENDER_TIMEOUT: Duration = Duration::from_secs(60);
 
-    /// Streams the publications from `start`, and tells the server at once that everything before `acknowledged` is settled.
+    /// Creates settings that stream the publications from `start`. The first status update confirms `acknowledged`.
     ///
-    /// `acknowledged` is the checkpoint that is durable, or the slot's own confirmed position: never beyond either.
+    /// `acknowledged` must be the durable checkpoint or the slot's confirmed position, and never a later position.
     #[must_use]
     pub fn new(slot: SlotName, publications: Vec<String>, start: Lsn, acknowledged: Lsn) -> Self {
         Self {
@@ -61,7 +61,7 @@ impl StreamSettings {
         }
     }
 
-    /// Sets `wal_sender_timeout` for this session. The session's own deadline on silence has to be longer than half of it.
+    /// Sets `wal_sender_timeout` for this stream. The relay's own timeout for a silent server must exceed half of it.
     #[must_use]
     pub fn with_wal_sender_timeout(mut self, timeout: Duration) -> Self {
         self.wal_sender_timeout = timeout;
@@ -88,51 +88,57 @@ impl StreamSettings {
         format!("{transaction_timeout}-c wal_sender_timeout={}", self.wal_sender_timeout.as_millis())
     }
 
-    /// The server folds and splits a name that is not quoted.
+    /// Quotes the names, because the server lowercases unquoted names and splits them at commas.
     fn quoted_publications(&self) -> impl Iterator<Item = String> {
         self.publications.iter().map(|name| quote_identifier(name))
     }
 }
 
-/// An open replication stream. Dropping it cuts the connection; [`finish_within`](Self::finish_within) ends it in good order.
-pub struct Stream(Running);
+/// An open replication stream. Dropping it aborts the connection; [`finish_within`](Self::finish_within) closes it
+/// cleanly.
+pub struct Stream(EngineStream);
 
-enum Running {
+enum EngineStream {
     Native(Box<native::Stream>),
     Library(Box<library::Stream>),
 }
 
 impl Stream {
-    /// Connects to this server and starts. The slot is held from then on.
+    /// Connects to the server and starts streaming, which acquires the slot.
     ///
-    /// The connection settings' connect timeout covers connecting, TLS, authentication and the server's consent.
+    /// The connect timeout covers connecting, TLS, authentication and START_REPLICATION.
     ///
-    /// The server does not look whether the publications exist: 14 to 17 end the stream at the first change, 18 sends nothing
-    /// and says so in its own log only. Ask [`crate::admin::inspect::publications`] first.
+    /// The server does not check that the publications exist. PostgreSQL 14 to 17 end the stream at the first change,
+    /// and 18 sends nothing and only reports it in the server log. Call [`crate::admin::inspect::publications`] first.
     ///
     /// # Errors
-    /// The server cannot be reached or refused; see [`Error::class`].
+    /// The server is unreachable or returned an error; see [`Error::class`].
     pub async fn connect(
         connection: &ConnectionSettings,
         endpoint: &Endpoint,
         settings: &StreamSettings,
     ) -> Result<Self, Error> {
         Ok(Self(match settings.engine {
-            Engine::Native => Running::Native(native::Stream::connect(connection, endpoint, settings).await?.into()),
-            Engine::Library => Running::Library(library::Stream::connect(connection, endpoint, settings).await?.into()),
+            Engine::Native => {
+                EngineStream::Native(native::Stream::connect(connection, endpoint, settings).await?.into())
+            }
+            Engine::Library => {
+                EngineStream::Library(library::Stream::connect(connection, endpoint, settings).await?.into())
+            }
         }))
     }
 
-    /// Ends the stream in good order: waits until the server has taken the last confirmation, then says goodbye.
+    /// Closes the stream cleanly, after waiting until the server has processed the last confirmation.
     ///
-    /// That the status has been written is not enough: a walsender that is sending meets our closed socket before it reads.
+    /// Writing the status update is not enough, because a walsender that is busy sending would notice the closed socket
+    /// before it reads the update.
     ///
     /// # Errors
-    /// It took longer than `timeout`, or the stream had ended before: what was confirmed last may be unknown to the server.
+    /// `timeout` expired, or the stream had already ended. The server may not have received the last confirmation.
     pub async fn finish_within(self, timeout: Duration) -> Result<(), Error> {
         match self.0 {
-            Running::Native(mut stream) => within(timeout, Phase::Streaming, stream.finish(timeout / 10)).await,
-            Running::Library(mut stream) => within(timeout, Phase::Streaming, stream.finish()).await,
+            EngineStream::Native(mut stream) => within(timeout, Phase::Streaming, stream.finish(timeout / 10)).await,
+            EngineStream::Library(mut stream) => within(timeout, Phase::Streaming, stream.finish()).await,
         }
     }
 }
@@ -142,22 +148,27 @@ impl Source for Stream {
 
     async fn next_frames(&mut self, into: &mut Vec<Frame>) -> Result<(), Error> {
         match &mut self.0 {
-            Running::Native(stream) => stream.next_frames(into).await,
-            Running::Library(stream) => stream.next_frames(into).await,
+            EngineStream::Native(stream) => stream.next_frames(into).await,
+            EngineStream::Library(stream) => stream.next_frames(into).await,
         }
     }
 
     fn confirm(&mut self, status: StatusUpdate) -> Result<(), Error> {
         match &mut self.0 {
-            Running::Native(stream) => stream.confirm(status),
-            Running::Library(stream) => stream.confirm(status),
+            EngineStream::Native(stream) => stream.confirm(status),
+            EngineStream::Library(stream) => stream.confirm(status),
         }
         Ok(())
     }
 
     async fn finish(self) {
         if let Err(error) = self.finish_within(FINISH_TIMEOUT).await {
-            tracing::warn!(code = "confirmation_unsent", %error, "the last confirmation may not have reached the server; it will send again what came after the one before");
+            tracing::warn!(
+                code = "confirmation_unsent",
+                %error,
+                "the last confirmation may not have reached the server, which would then resend the changes since the \
+                 previous confirmation"
+            );
         }
     }
 }

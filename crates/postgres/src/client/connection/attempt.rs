@@ -1,4 +1,4 @@
-//! One login to one server: gets the current password, and makes the second attempt of `sslmode=prefer` and `allow`.
+//! Logs in to one server with the current password, and makes the second attempt of `sslmode=prefer` and `allow`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

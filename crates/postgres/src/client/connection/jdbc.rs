@@ -1,7 +1,7 @@
 //! Translates a pgjdbc URL into libpq's parameters.
 
 use super::SettingsError;
-use super::parameters::{Given, Values, known_keyword};
+use super::parameters::{Parameter, Values, known_keyword};
 use super::url::{RAW_PASSWORD, decode, split_url};
 
 /// pgjdbc's names for libpq's parameters.
@@ -71,14 +71,14 @@ pub(super) fn split(rest: &str) -> Result<Values, SettingsError> {
             _ => {
                 let renamed = RENAMED.iter().find(|(java, _)| *java == name).map(|(_, keyword)| *keyword);
                 let keyword = renamed.map_or_else(|| known_keyword(name), Ok)?;
-                values.insert(keyword, Given { name: name.to_owned(), value });
+                values.insert(keyword, Parameter { name: name.to_owned(), value });
             }
         }
     }
     if uses_tls {
         // Unlike libpq, pgjdbc verifies the certificate and the host name under ssl=true.
         let value = if verifies { "verify-full" } else { "require" }.to_owned();
-        values.entry("sslmode").or_insert(Given { name: "ssl".to_owned(), value });
+        values.entry("sslmode").or_insert(Parameter { name: "ssl".to_owned(), value });
     }
     Ok(values)
 }

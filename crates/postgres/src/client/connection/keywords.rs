@@ -3,7 +3,7 @@
 //! Errors never quote a value, or an unknown word after a password, because it may be a part of the password.
 
 use super::SettingsError;
-use super::parameters::{Given, Values, known_keyword};
+use super::parameters::{Parameter, Values, known_keyword};
 
 const QUOTE_VALUES: &str = "expected keyword=value; put a value with spaces in single quotes";
 
@@ -27,7 +27,7 @@ pub(super) fn split(text: &str) -> Result<Values, SettingsError> {
         if !keyword.ends_with("password") && value.split_once(';').is_some_and(|(_, tail)| tail.contains('=')) {
             return Err(syntax("separate the parameters with spaces, not with semicolons"));
         }
-        values.insert(keyword, Given { name: name.to_owned(), value });
+        values.insert(keyword, Parameter { name: name.to_owned(), value });
         rest = after.trim_start();
         if rest.is_empty() {
             return Ok(values);

@@ -66,24 +66,28 @@ const KNOWN: &[(&str, Option<&str>)] = &[
 ];
 
 const NO_OAUTH: &str =
-    "walpost has no OAuth flow; if the server takes a token as password, use source.password_command";
+    "walpost has no OAuth flow; if the server accepts a token as the password, use source.password_command";
 
 /// Parameters with their accepted values, and the message for any other value.
 const RESTRICTED: &[(&str, &[&str], &str)] = &[
-    ("sslcertmode", &["disable", "allow"], "use disable or allow; walpost cannot require a certificate request"),
-    ("sslnegotiation", &["postgres", "direct"], "use postgres or direct"),
-    ("gssencmode", &["disable", "prefer"], "use disable or prefer; walpost encrypts with TLS only"),
+    ("sslcertmode", &["disable", "allow"], "walpost cannot require a certificate request; use disable or allow"),
+    ("sslnegotiation", &["postgres", "direct"], "the value is unknown; use postgres or direct"),
+    ("gssencmode", &["disable", "prefer"], "walpost encrypts with TLS only; use disable or prefer"),
     (
         "target_session_attrs",
         &["any", "read-write", "primary", "prefer-standby"],
-        "use any, read-write or primary; walpost always needs the primary",
+        "walpost always needs the primary; use any, read-write or primary",
     ),
-    ("load_balance_hosts", &["disable", "random"], "use disable or random"),
-    ("min_protocol_version", &["3.0"], "use 3.0, the protocol version that walpost speaks"),
-    ("requirepeer", &[], "remove it, and protect the socket's directory with file permissions"),
-    ("sslkeylogfile", &[], "remove it; walpost does not log TLS keys"),
-    ("scram_client_key", &[], "use a password"),
-    ("scram_server_key", &[], "use a password"),
+    ("load_balance_hosts", &["disable", "random"], "the value is unknown; use disable or random"),
+    ("min_protocol_version", &["3.0"], "walpost speaks only protocol version 3.0; use 3.0"),
+    (
+        "requirepeer",
+        &[],
+        "walpost cannot check the server's OS user; remove it, and protect the socket's directory with file permissions",
+    ),
+    ("sslkeylogfile", &[], "walpost does not log TLS keys; remove it"),
+    ("scram_client_key", &[], "walpost cannot log in with SCRAM keys; use a password"),
+    ("scram_server_key", &[], "walpost cannot log in with SCRAM keys; use a password"),
     ("oauth_issuer", &[], NO_OAUTH),
     ("oauth_client_id", &[], NO_OAUTH),
     ("oauth_client_secret", &[], NO_OAUTH),
@@ -91,16 +95,16 @@ const RESTRICTED: &[(&str, &[&str], &str)] = &[
 ];
 
 /// A value, and the name of the parameter or variable that supplied it.
-pub(super) struct Given {
+pub(super) struct Parameter {
     pub(super) name: String,
     pub(super) value: String,
 }
 
 /// Values by libpq keyword.
-pub(super) type Values = BTreeMap<&'static str, Given>;
+pub(super) type Values = BTreeMap<&'static str, Parameter>;
 
-impl Given {
-    pub(super) fn refused(&self, expected: &'static str) -> SettingsError {
+impl Parameter {
+    pub(super) fn invalid(&self, expected: &'static str) -> SettingsError {
         SettingsError::Value { name: self.name.clone(), value: self.value.clone(), expected }
     }
 
@@ -110,8 +114,8 @@ impl Given {
 }
 
 pub(super) fn from_variables(lookup: &impl Fn(&str) -> Option<String>) -> Values {
-    let given = |name: &str| Some(Given { name: name.to_owned(), value: lookup(name)? });
-    KNOWN.iter().filter_map(|(keyword, variable)| Some((*keyword, given((*variable)?)?))).collect()
+    let parameter = |name: &str| Some(Parameter { name: name.to_owned(), value: lookup(name)? });
+    KNOWN.iter().filter_map(|(keyword, variable)| Some((*keyword, parameter((*variable)?)?))).collect()
 }
 
 pub(super) fn known_keyword(name: &str) -> Result<&'static str, SettingsError> {
@@ -121,17 +125,18 @@ pub(super) fn known_keyword(name: &str) -> Result<&'static str, SettingsError> {
         .ok_or_else(|| SettingsError::UnknownParameter { name: name.to_owned(), nearest: nearest(name, keywords()) })
 }
 
-/// Refuses unsupported values. An environment variable may be meant for other programs, so it is dropped instead, and
-/// the result has a warning for it.
+/// Rejects unsupported values. An environment variable may be meant for other programs, so it is removed instead.
+/// Returns a warning for each removed variable.
 pub(super) fn check_support(values: &mut Values) -> Result<Vec<String>, SettingsError> {
     let mut warnings = Vec::new();
     for (name, accepted, reason) in RESTRICTED {
-        let is_refused = |given: &&Given| !given.value.is_empty() && !accepted.contains(&given.value.as_str());
-        let Some(given) = values.get(name).filter(is_refused) else { continue };
-        if !given.is_variable() {
+        let is_unsupported =
+            |parameter: &&Parameter| !parameter.value.is_empty() && !accepted.contains(&parameter.value.as_str());
+        let Some(parameter) = values.get(name).filter(is_unsupported) else { continue };
+        if !parameter.is_variable() {
             return Err(SettingsError::Unsupported { name, reason });
         }
-        warnings.push(format!("ignoring {}={:?}: {reason}", given.name, given.value));
+        warnings.push(format!("ignoring {}={:?}: {reason}", parameter.name, parameter.value));
         values.remove(name);
     }
     Ok(warnings)

@@ -6,8 +6,7 @@ use super::{Endpoint, Host, SettingsError};
 
 /// Reads the password for this server, database and role.
 ///
-/// A file that was not asked for by name (`is_explicit`) may be absent, or in a directory that this user cannot
-/// enter.
+/// Unless the file was configured explicitly (`is_explicit`), it may be missing or in an inaccessible directory.
 pub(super) fn password(
     path: &Path,
     is_explicit: bool,
@@ -28,15 +27,15 @@ pub(super) fn password(
     let port = endpoint.port.to_string();
     let host = match &endpoint.host {
         Host::Name(name) => name.clone(),
-        // libpq looks for "localhost" when the socket lies in its default folder, else for the folder.
-        Host::SocketFolder(folder) if is_default_folder(folder) => "localhost".to_owned(),
-        Host::SocketFolder(folder) => folder.display().to_string(),
+        // libpq matches "localhost" if the socket is in its default directory, and the directory path otherwise.
+        Host::SocketFolder(directory) if is_default_directory(directory) => "localhost".to_owned(),
+        Host::SocketFolder(directory) => directory.display().to_string(),
     };
     Ok(find(&String::from_utf8_lossy(&text), [&host, &port, database, user]))
 }
 
-fn is_default_folder(folder: &Path) -> bool {
-    folder == Path::new("/var/run/postgresql") || folder == Path::new("/tmp")
+fn is_default_directory(directory: &Path) -> bool {
+    directory == Path::new("/var/run/postgresql") || directory == Path::new("/tmp")
 }
 
 #[cfg(unix)]
@@ -50,12 +49,12 @@ fn is_open_to_others(_: &std::fs::Metadata) -> bool {
     false
 }
 
-/// The password of the first line whose first four fields match.
-fn find(text: &str, wanted: [&str; 4]) -> Option<String> {
+/// Returns the password from the first line whose first four fields match.
+fn find(text: &str, target: [&str; 4]) -> Option<String> {
     text.lines().filter(|line| !line.starts_with('#')).find_map(|line| {
         let fields = split(line);
-        let (password, keys) = fields.split_last().filter(|(_, keys)| keys.len() == wanted.len())?;
-        let is_match = keys.iter().zip(wanted).all(|(field, wanted)| field.is_wildcard || field.text == wanted);
+        let (password, keys) = fields.split_last().filter(|(_, keys)| keys.len() == target.len())?;
+        let is_match = keys.iter().zip(target).all(|(field, target)| field.is_wildcard || field.text == target);
         is_match.then(|| password.text.clone())
     })
 }
@@ -63,11 +62,11 @@ fn find(text: &str, wanted: [&str; 4]) -> Option<String> {
 #[derive(Default)]
 struct Field {
     text: String,
-    /// A single asterisk that was not escaped.
+    /// Whether the field is a single unescaped asterisk.
     is_wildcard: bool,
 }
 
-/// Splits at the first four colons that are not escaped; the rest is the password, in which only the backslash escapes.
+/// Splits a line at its first four unescaped colons. The rest is the password, in which only a backslash is special.
 fn split(line: &str) -> Vec<Field> {
     let mut fields = vec![Field::default()];
     let mut raw = String::new();
@@ -99,14 +98,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_matching_line_gives_the_password() {
+    fn uses_first_matching_line() {
         let text = "# comment\nbroken line\nother:5432:app:u:no\n*:*:app:u:one\n*:*:*:*:two\n";
-        for (wanted, password) in [
+        for (target, password) in [
             (["h", "5432", "app", "u"], Some("one")),
             (["h", "5432", "db", "u"], Some("two")),
             (["other", "5432", "app", "u"], Some("no")),
         ] {
-            assert_eq!(find(text, wanted).as_deref(), password, "{wanted:?}");
+            assert_eq!(find(text, target).as_deref(), password, "{target:?}");
         }
         assert_eq!(find("a:1:b:c:d", ["a", "2", "b", "c"]), None);
     }
@@ -121,10 +120,10 @@ mod tests {
 
     #[cfg(unix)]
     #[test]
-    fn a_file_that_others_can_read_is_refused_and_an_absent_default_is_not() {
+    fn rejects_open_permissions_and_ignores_missing_default() {
         use std::os::unix::fs::PermissionsExt;
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("pgpass");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("pgpass");
         let endpoint = Endpoint::new("h", 5432);
         assert!(matches!(password(&path, false, &endpoint, "a", "u"), Ok(None)));
         assert!(matches!(password(&path, true, &endpoint, "a", "u"), Err(SettingsError::PasswordFile { .. })));

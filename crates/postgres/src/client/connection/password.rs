@@ -41,7 +41,7 @@ impl fmt::Debug for Reload {
 }
 
 impl ConnectionSettings {
-    /// The password to use for a connection to `endpoint` now.
+    /// Returns the password to use for a new connection to `endpoint`.
     pub(super) async fn current_password(&self, endpoint: &Endpoint) -> Result<Option<Secret>, Error> {
         let Passwords { command, reload, fixed, passfile } = &self.passwords;
         if let Some(Secret(command)) = command {
@@ -58,7 +58,7 @@ impl ConnectionSettings {
             None => {}
         }
         let (None, Some(path)) = (fixed, passfile) else { return Ok(fixed.clone()) };
-        // As in libpq, an unusable file is no error, because the server may not ask for a password.
+        // As in libpq, an unusable file is not an error, because the server may not ask for a password.
         let password = passfile::password(path, false, endpoint, &self.database, &self.user).unwrap_or_else(|error| {
             warn_once("passfile_ignored", &format!("ignoring libpq's password file: {error}"));
             None
@@ -66,7 +66,7 @@ impl ConnectionSettings {
         Ok(password.map(Secret))
     }
 
-    /// A copy whose fixed password is the current one, for a client library that logs in by itself.
+    /// Returns a copy whose fixed password is the current one, for a client library that handles the login itself.
     pub(crate) async fn with_current_password(&self, endpoint: &Endpoint) -> Result<Self, Error> {
         let passwords = Passwords { fixed: self.current_password(endpoint).await?, ..Passwords::default() };
         Ok(Self { passwords, ..self.clone() })

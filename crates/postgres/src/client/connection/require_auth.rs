@@ -1,7 +1,7 @@
 //! libpq's `require_auth`: the authentication methods that the server may choose.
 
 use super::SettingsError;
-use super::parameters::Given;
+use super::parameters::Parameter;
 use crate::client::error::Error;
 
 /// Each method with the code of the server's first authentication request ("Message Formats" in the manual).
@@ -11,7 +11,7 @@ const METHODS: [(&str, Option<u32>); 7] = [
     ("md5", Some(5)),
     ("gss", Some(7)),
     ("sspi", Some(9)),
-    // SCRAM is the only SASL mechanism that walpost answers.
+    // SCRAM is the only SASL mechanism that walpost supports.
     ("scram-sha-256", Some(10)),
     ("oauth", None),
 ];
@@ -21,16 +21,18 @@ const METHODS: [(&str, Option<u32>); 7] = [
 pub(crate) struct RequireAuth(Vec<(&'static str, Option<u32>)>);
 
 impl RequireAuth {
-    pub(super) fn read(given: Option<&Given>) -> Result<Self, SettingsError> {
-        let Some(given) = given.filter(|given| !given.value.is_empty()) else { return Ok(Self::default()) };
-        let is_negated = given.value.starts_with('!');
-        let listed = given.value.split(',').map(|entry| {
+    pub(super) fn read(parameter: Option<&Parameter>) -> Result<Self, SettingsError> {
+        let Some(parameter) = parameter.filter(|parameter| !parameter.value.is_empty()) else {
+            return Ok(Self::default());
+        };
+        let is_negated = parameter.value.starts_with('!');
+        let listed = parameter.value.split(',').map(|entry| {
             let name = if is_negated { entry.strip_prefix('!')? } else { entry };
             METHODS.into_iter().find(|(method, _)| *method == name)
         });
         let listed: Vec<_> = listed.collect::<Option<_>>().ok_or_else(|| {
-            given
-                .refused("a list of password, md5, scram-sha-256, gss, sspi, oauth and none, with ! before all or none")
+            parameter
+                .invalid("a list of password, md5, scram-sha-256, gss, sspi, oauth and none, with ! before every entry or before no entry")
         })?;
         Ok(Self(METHODS.into_iter().filter(|method| listed.contains(method) == is_negated).collect()))
     }
@@ -41,7 +43,7 @@ impl RequireAuth {
 
     /// Checks the code of the server's first authentication request. Call it before the password is used.
     pub(crate) fn check(&self, code: u32) -> Result<(), Error> {
-        match self.0.iter().find(|(_, refused)| *refused == Some(code)) {
+        match self.0.iter().find(|(_, excluded)| *excluded == Some(code)) {
             Some((method, _)) => Err(Error::MethodNotAllowed { method }),
             None => Ok(()),
         }

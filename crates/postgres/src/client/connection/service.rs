@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use super::SettingsError;
-use super::parameters::{Given, Values, known_keyword};
+use super::parameters::{Parameter, Values, known_keyword};
 
-/// The parameters of a service, from the user's file or else from the one in `PGSYSCONFDIR`.
+/// Returns the parameters of a service, from the user's file or else from the one in `PGSYSCONFDIR`.
 pub(super) fn read(name: &str, lookup: &impl Fn(&str) -> Option<String>) -> Result<Values, SettingsError> {
     let failed = |reason| SettingsError::Service { name: name.to_owned(), reason };
     let inside = |variable, file| lookup(variable).map(|directory| Path::new(&directory).join(file));
@@ -25,9 +25,9 @@ pub(super) fn read(name: &str, lookup: &impl Fn(&str) -> Option<String>) -> Resu
             let pair = line.split_once('=').and_then(|(name, value)| Some((known_keyword(name).ok()?, value)));
             let (keyword, value) = pair
                 .ok_or_else(|| failed(format!("line {number} of {} is not a known keyword=value", path.display())))?;
-            values.entry(keyword).or_insert(Given { name: keyword.to_owned(), value: value.to_owned() });
+            values.entry(keyword).or_insert(Parameter { name: keyword.to_owned(), value: value.to_owned() });
         }
         return Ok(values);
     }
-    Err(failed("it is not defined; add it to ~/.pg_service.conf, or name its file in PGSERVICEFILE".to_owned()))
+    Err(failed("it is not defined; add it to ~/.pg_service.conf, or set PGSERVICEFILE to its file".to_owned()))
 }

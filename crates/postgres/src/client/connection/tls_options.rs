@@ -77,7 +77,7 @@ impl TlsOptions {
 }
 
 pub(super) fn read(values: &Values, home: Option<&Path>) -> Result<(TlsSettings, TlsOptions), SettingsError> {
-    let text = |keyword| values.get(keyword).map(|given| given.value.as_str()).filter(|text| !text.is_empty());
+    let text = |keyword| values.get(keyword).map(|parameter| parameter.value.as_str()).filter(|text| !text.is_empty());
     let path = |keyword| text(keyword).map(PathBuf::from);
     let options = TlsOptions {
         tries_plain_first: text("sslmode") == Some("allow"),
@@ -91,7 +91,7 @@ pub(super) fn read(values: &Values, home: Option<&Path>) -> Result<(TlsSettings,
         max_version: version(values, "ssl_max_protocol_version")?,
         directory: home.map(|home| home.join(".postgresql")),
     };
-    let mode = match values.get("sslmode").map(|given| (given.value.as_str(), given)) {
+    let mode = match values.get("sslmode").map(|parameter| (parameter.value.as_str(), parameter)) {
         None if options.uses_system_roots => TlsMode::VerifyFull,
         None if text("requiressl") == Some("1") || text("sslnegotiation") == Some("direct") => TlsMode::Require,
         None | Some(("allow" | "prefer", _)) => TlsMode::Prefer,
@@ -99,7 +99,9 @@ pub(super) fn read(values: &Values, home: Option<&Path>) -> Result<(TlsSettings,
         Some(("require", _)) => TlsMode::Require,
         Some(("verify-ca", _)) => TlsMode::VerifyCa,
         Some(("verify-full", _)) => TlsMode::VerifyFull,
-        Some((_, given)) => return Err(given.refused("disable, allow, prefer, require, verify-ca or verify-full")),
+        Some((_, parameter)) => {
+            return Err(parameter.invalid("disable, allow, prefer, require, verify-ca or verify-full"));
+        }
     };
     if options.uses_system_roots && mode != TlsMode::VerifyFull {
         return Err(SettingsError::Unsupported {
@@ -115,24 +117,24 @@ pub(super) fn read(values: &Values, home: Option<&Path>) -> Result<(TlsSettings,
             Some(pair.ok_or(SettingsError::HalfClientCertificate)?)
         }
     };
-    let channel_binding = match values.get("channel_binding").map(|given| (given.value.as_str(), given)) {
+    let channel_binding = match values.get("channel_binding").map(|parameter| (parameter.value.as_str(), parameter)) {
         None | Some(("prefer", _)) => ChannelBinding::Prefer,
         Some(("disable", _)) => ChannelBinding::Disable,
         Some(("require", _)) => ChannelBinding::Require,
-        Some((_, given)) => return Err(given.refused("disable, prefer or require")),
+        Some((_, parameter)) => return Err(parameter.invalid("disable, prefer or require")),
     };
     let root_certificate = path("sslrootcert").filter(|_| !options.uses_system_roots);
     Ok((TlsSettings { mode, root_certificate, client, channel_binding }, options))
 }
 
 fn version(values: &Values, keyword: &str) -> Result<Option<SslVersion>, SettingsError> {
-    let Some(given) = values.get(keyword) else { return Ok(None) };
-    Ok(match given.value.to_ascii_lowercase().as_str() {
+    let Some(parameter) = values.get(keyword) else { return Ok(None) };
+    Ok(match parameter.value.to_ascii_lowercase().as_str() {
         "" => None,
         "tlsv1" => Some(SslVersion::TLS1),
         "tlsv1.1" => Some(SslVersion::TLS1_1),
         "tlsv1.2" => Some(SslVersion::TLS1_2),
         "tlsv1.3" => Some(SslVersion::TLS1_3),
-        _ => return Err(given.refused("TLSv1, TLSv1.1, TLSv1.2 or TLSv1.3")),
+        _ => return Err(parameter.invalid("TLSv1, TLSv1.1, TLSv1.2 or TLSv1.3")),
     })
 }

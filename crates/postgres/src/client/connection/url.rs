@@ -1,6 +1,5 @@
-//! Reads a connection string, with libpq's service file, variables and defaults for the parameters that it omits.
-//!
-//! Written by hand because a list of hosts, and a socket folder as a host, are no URL to the `url` crate.
+//! Builds [`ConnectionSettings`] from a connection string. libpq's service file, environment variables and defaults
+//! supply the parameters that the string omits.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -8,11 +7,12 @@ use std::time::Duration;
 
 use percent_encoding::percent_decode_str;
 
-use super::parameters::{self, Given, Values, known_keyword};
+use super::parameters::{self, Parameter, Values, known_keyword};
 use super::require_auth::RequireAuth;
 use super::{ConnectionSettings, Endpoint, Keepalive, SettingsError, jdbc, keywords, passfile, service, tls_options};
 
-pub(super) const RAW_PASSWORD: &str = "a /, ? or @ in the user, password or database is written %2F, %3F or %40";
+pub(super) const RAW_PASSWORD: &str = "the URL contains an unencoded character; write a /, ? or @ in the user, password or \
+     database as %2F, %3F or %40";
 
 pub(super) fn read(url: &str, lookup: impl Fn(&str) -> Option<String>) -> Result<ConnectionSettings, SettingsError> {
     read_with_overrides(url, |_| None, lookup)
@@ -59,7 +59,8 @@ pub(super) fn split_url(rest: &str) -> Result<Values, SettingsError> {
     let (rest, query) = rest.split_once('?').map_or((rest, None), |(rest, query)| (rest, Some(query)));
     let (authority, database) = rest.split_once('/').map_or((rest, ""), |(authority, path)| (authority, path));
     let (user, hosts) = authority.rsplit_once('@').map_or(("", authority), |(user, hosts)| (user, hosts));
-    // A raw / in the password makes a port or a host of its head and a database of its tail. A database with an @ in its name writes it %40.
+    // An unencoded / in the password turns the text before it into a host or port, and the text after it into the
+    // database. Rejecting an @ here catches that, so a database name must encode its @ as %40.
     if database.contains('@') {
         return Err(SettingsError::Host { reason: RAW_PASSWORD });
     }
@@ -67,7 +68,7 @@ pub(super) fn split_url(rest: &str) -> Result<Values, SettingsError> {
 
     let mut set = |keyword: &'static str, value: String| {
         if !value.is_empty() {
-            values.insert(keyword, Given { name: keyword.to_owned(), value });
+            values.insert(keyword, Parameter { name: keyword.to_owned(), value });
         }
     };
     set("user", decode(user, "user")?);
@@ -89,20 +90,21 @@ pub(super) fn split_url(rest: &str) -> Result<Values, SettingsError> {
             (known_keyword(&name)?, value)
         };
         let value = decode(value, keyword)?;
-        values.insert(keyword, Given { name, value });
+        values.insert(keyword, Parameter { name, value });
         Ok(())
     })?;
     Ok(values)
 }
 
-/// The hosts and the ports of the authority, each joined by commas as libpq's parameters have them.
+/// Returns the authority's hosts and ports as two comma-separated lists, the form of libpq's parameters.
 fn split_hosts(hosts: &str) -> Result<(String, String), SettingsError> {
     let mut names = Vec::new();
     let mut ports = Vec::new();
     for host in hosts.split(',').filter(|_| !hosts.is_empty()) {
         let (name, port) = match host.strip_prefix('[') {
             Some(rest) => {
-                let (address, rest) = rest.split_once(']').ok_or(SettingsError::Host { reason: "a [ has no ]" })?;
+                let (address, rest) =
+                    rest.split_once(']').ok_or(SettingsError::Host { reason: "the [ has no closing ]" })?;
                 let port = match rest.strip_prefix(':') {
                     Some(port) => port,
                     None if rest.is_empty() => "",
@@ -113,7 +115,9 @@ fn split_hosts(hosts: &str) -> Result<(String, String), SettingsError> {
             None => host.split_once(':').unwrap_or((host, "")),
         };
         if port.contains(':') {
-            return Err(SettingsError::Host { reason: "an IPv6 address is written in [ ]" });
+            return Err(SettingsError::Host {
+                reason: "it contains more than one colon; enclose an IPv6 address in [ ]",
+            });
         }
         let name = decode(name, "host")?;
         names.push(name);
@@ -133,7 +137,9 @@ pub(super) fn decode(text: &str, part: &'static str) -> Result<String, SettingsE
 }
 
 fn build(values: &Values, lookup: impl Fn(&str) -> Option<String>) -> Result<ConnectionSettings, SettingsError> {
-    let text = |keyword| values.get(keyword).map(|given: &Given| given.value.clone()).filter(|text| !text.is_empty());
+    let text = |keyword| {
+        values.get(keyword).map(|parameter: &Parameter| parameter.value.clone()).filter(|text| !text.is_empty())
+    };
     let endpoints = endpoints(values)?;
     let user = text("user").or_else(|| lookup("USER")).ok_or(SettingsError::NoUser)?;
     let database = text("dbname").unwrap_or_else(|| user.clone());
@@ -161,12 +167,14 @@ fn build(values: &Values, lookup: impl Fn(&str) -> Option<String>) -> Result<Con
 }
 
 fn endpoints(values: &Values) -> Result<Vec<Endpoint>, SettingsError> {
-    let addresses = values.get("hostaddr").filter(|given| !given.value.is_empty());
-    let hosts = values.get("host").filter(|given| !given.value.is_empty()).or(addresses);
-    let hosts = hosts.map_or("", |given| given.value.as_str());
+    let addresses = values.get("hostaddr").filter(|parameter| !parameter.value.is_empty());
+    let hosts = values.get("host").filter(|parameter| !parameter.value.is_empty()).or(addresses);
+    let hosts = hosts.map_or("", |parameter| parameter.value.as_str());
     let hosts: Vec<&str> = hosts.split(',').map(|host| if host.is_empty() { "localhost" } else { host }).collect();
     let ports = match values.get("port") {
-        Some(given) => given.value.split(',').map(|port| parse_port(given, port)).collect::<Result<_, _>>()?,
+        Some(parameter) => {
+            parameter.value.split(',').map(|port| parse_port(parameter, port)).collect::<Result<_, _>>()?
+        }
         None => vec![ConnectionSettings::DEFAULT_PORT],
     };
     if ports.len() != 1 && ports.len() != hosts.len() {
@@ -174,28 +182,32 @@ fn endpoints(values: &Values) -> Result<Vec<Endpoint>, SettingsError> {
     }
     let mut endpoints: Vec<_> =
         hosts.iter().zip(ports.iter().cycle()).map(|(host, port)| Endpoint::new(*host, *port)).collect();
-    if let Some(given) = addresses {
-        let refused = || given.refused("one IP address for each host");
-        if given.value.split(',').count() != endpoints.len() {
-            return Err(refused());
+    if let Some(parameter) = addresses {
+        let invalid = || parameter.invalid("one IP address for each host");
+        if parameter.value.split(',').count() != endpoints.len() {
+            return Err(invalid());
         }
-        for (endpoint, text) in endpoints.iter_mut().zip(given.value.split(',')).filter(|(_, text)| !text.is_empty()) {
+        for (endpoint, text) in
+            endpoints.iter_mut().zip(parameter.value.split(',')).filter(|(_, text)| !text.is_empty())
+        {
             if matches!(endpoint.host, super::Host::SocketFolder(_)) {
                 *endpoint = Endpoint::new(text, endpoint.port);
             }
-            endpoint.address = Some(text.parse::<IpAddr>().map_err(|_| refused())?);
+            endpoint.address = Some(text.parse::<IpAddr>().map_err(|_| invalid())?);
         }
     }
     Ok(endpoints)
 }
 
-fn parse_port(given: &Given, port: &str) -> Result<u16, SettingsError> {
+fn parse_port(parameter: &Parameter, port: &str) -> Result<u16, SettingsError> {
     match port {
         "" => Ok(ConnectionSettings::DEFAULT_PORT),
-        // The value is not shown: it may be the head of a password whose / or ? was not encoded.
-        port => {
-            port.parse().ok().filter(|port| *port != 0).ok_or_else(|| SettingsError::Port { name: given.name.clone() })
-        }
+        // The error omits the value, which may be the start of a password with an unencoded / or ?.
+        port => port
+            .parse()
+            .ok()
+            .filter(|port| *port != 0)
+            .ok_or_else(|| SettingsError::Port { name: parameter.name.clone() }),
     }
 }
 
@@ -213,18 +225,20 @@ fn keepalive(values: &Values) -> Result<Keepalive, SettingsError> {
     })
 }
 
-/// Seconds, of which 0 means the default as in libpq.
+/// Parses a number of seconds. As in libpq, 0 selects the default.
 fn seconds(values: &Values, keyword: &'static str) -> Result<Option<Duration>, SettingsError> {
     let number = whole_number(values, keyword)?.filter(|seconds| *seconds != 0);
     Ok(number.map(|seconds| Duration::from_secs(u64::from(seconds))))
 }
 
 fn whole_number(values: &Values, keyword: &'static str) -> Result<Option<u32>, SettingsError> {
-    let given = values.get(keyword).filter(|given| !given.value.is_empty());
-    given.map(|given| given.value.parse().map_err(|_| given.refused("a whole number from 0"))).transpose()
+    let parameter = values.get(keyword).filter(|parameter| !parameter.value.is_empty());
+    parameter
+        .map(|parameter| parameter.value.parse().map_err(|_| parameter.invalid("a non-negative integer")))
+        .transpose()
 }
 
-/// The password file to read at each connection. A file that the user named must be usable now.
+/// Returns the password file to read at each connection. An explicitly configured file must be usable now.
 fn passfile_path(
     named: Option<String>,
     home: Option<&Path>,
@@ -254,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_url_is_taken_apart() {
+    fn parses_full_url() {
         let read = settings(
             "postgres://wal%20post:p%40ss%2Fw%3Ard@db.example:6432/my%2Fapp?sslmode=verify-full&sslrootcert=/ca.pem\
              &sslcert=/c.pem&sslkey=/k.pem&connect_timeout=3&application_name=relay&options=-c%20work_mem%3D8MB\
@@ -282,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn hosts_ports_sockets_and_addresses_are_read_as_by_libpq() {
+    fn parses_hosts_and_ports_like_libpq() {
         let cases: &[(&str, &[(&str, u16)])] = &[
             ("postgres://u@h/d", &[("h", 5432)]),
             ("postgresql://u@h:1/d", &[("h", 1)]),
@@ -302,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_fill_what_the_url_leaves_out_and_lose_where_it_speaks() {
+    fn variables_fill_gaps_and_url_takes_precedence() {
         let variables = |name: &str| {
             let value = match name {
                 "PGHOST" => "env.example",
@@ -328,12 +342,12 @@ mod tests {
     }
 
     #[test]
-    fn the_database_defaults_to_the_user() {
+    fn database_defaults_to_user() {
         assert_eq!(settings("postgres://u@h").database(), "u");
     }
 
     #[test]
-    fn what_cannot_be_understood_is_refused_by_its_part() {
+    fn errors_name_the_invalid_part() {
         for (url, part) in [
             ("mysql://h/d", "postgres://"),
             ("host=h", "postgres://"),
@@ -346,13 +360,13 @@ mod tests {
             ("postgres://u@h:99999/d", "port is not a number"),
             ("postgres://u@h:x/d", "port is not a number"),
             ("postgres://u@a,b/d?port=1,2,3", "3 ports are given for 2 hosts"),
-            ("postgres://u@[::1/d", "a [ has no ]"),
+            ("postgres://u@[::1/d", "the [ has no closing ]"),
             ("postgres://u@[::1]x/d", "only :port"),
             ("postgres://u@::1/d", "IPv6"),
             ("postgres://u@h/d?slmode=require", "did you mean \"sslmode\"?"),
             ("postgres://u@h/d?colour=red", "unknown parameter \"colour\""),
-            ("postgres://u@h/d?sslmode=maybe", "\"maybe\" is no value for sslmode"),
-            ("postgres://u@h/d?channel_binding=yes", "\"yes\" is no value for channel_binding"),
+            ("postgres://u@h/d?sslmode=maybe", "invalid value \"maybe\" for sslmode"),
+            ("postgres://u@h/d?channel_binding=yes", "invalid value \"yes\" for channel_binding"),
             ("postgres://u@h/d?gssencmode=require", "gssencmode is not supported"),
             ("postgres://u@h/d?sslcert=/c", "sslcert and sslkey"),
             ("postgres://u@h/d?sslrootcert=system&sslmode=require", "sslrootcert=system"),
@@ -365,13 +379,13 @@ mod tests {
     }
 
     #[test]
-    fn a_variable_that_cannot_be_understood_is_named() {
+    fn error_names_invalid_variable() {
         let error = read("postgres://u@h/d", |name| (name == "PGPORT").then(|| "high".to_owned())).unwrap_err();
         assert!(error.to_string().contains("PGPORT is not a number"), "{error}");
     }
 
     #[test]
-    fn no_form_of_the_settings_or_of_an_error_shows_the_password() {
+    fn debug_output_and_errors_hide_password() {
         let shown = format!("{:?}", settings("postgres://u:hunter2@h/d"));
         assert!(shown.contains("***") && !shown.contains("hunter2"), "{shown}");
         for url in [
@@ -387,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn require_with_a_root_certificate_verifies_the_authority_as_in_libpq() {
+    fn require_with_root_certificate_acts_as_verify_ca() {
         let tls = settings("postgres://u@h/d?sslmode=require&sslrootcert=/ca.pem").tls().clone();
         assert_eq!(tls.effective_mode(), TlsMode::VerifyCa);
         assert_eq!(settings("postgres://u@h/d?sslmode=require").tls().effective_mode(), TlsMode::Require);

@@ -1,47 +1,51 @@
-//! What follows from an error: whether it passes by itself, or who has to do what.
+//! Classifies errors as retryable or as needing an operator.
 //!
-//! It is the only place that reads SQLSTATEs. What it does not know counts as unforeseen: tried again, and reported.
+//! An unknown SQLSTATE is classified as [`Class::Unforeseen`], which is retried and reported.
 
 use super::{Error, Phase, ServerError};
 
-const CHECK_TLS: &str = "correct sslmode, sslrootcert, sslcert and sslkey of source.url, or the server's certificate";
-const USE_SCRAM: &str = "give the role a SCRAM password: SET password_encryption = 'scram-sha-256', then ALTER ROLE … PASSWORD …; and scram-sha-256 in pg_hba.conf";
-const ENABLE_BINDING: &str = "channel binding needs TLS with a certificate signed with SHA-256 or SHA-384 (not RSA-PSS or Ed25519), scram-sha-256 in pg_hba.conf, and source.engine = \"native\"; if all three are in place, the connection may be intercepted";
+const CHECK_TLS: &str = "correct sslmode, sslrootcert, sslcert and sslkey in source.url, or the server's certificate";
+const USE_SCRAM: &str = "give the role a SCRAM password (SET password_encryption = 'scram-sha-256', then \
+     ALTER ROLE … PASSWORD …), and use scram-sha-256 in pg_hba.conf";
+const ENABLE_BINDING: &str = "channel binding needs TLS with a certificate signed with SHA-256 or SHA-384 (not RSA-PSS \
+     or Ed25519), scram-sha-256 in pg_hba.conf, and source.engine = \"native\"; if all three are in place, the \
+     connection may be intercepted";
 const SET_PASSWORD: &str =
-    "put the password into source.password_file, source.url, PGPASSWORD, or the password file that PGPASSFILE names";
-const CHECK_LOGIN: &str = "check the user in source.url and its password (source.password_file and source.password_command take precedence over PGPASSWORD), and the pg_hba.conf line for this user, host and database";
+    "set the password in source.password_file, source.url, PGPASSWORD, or the password file that PGPASSFILE names";
+const CHECK_LOGIN: &str = "check the user in source.url and its password (source.password_file and \
+     source.password_command take precedence over PGPASSWORD), and the pg_hba.conf line for this user, host and database";
 const CHECK_COMMAND: &str = "run source.password_command by hand as walpost's user; it must print only the password";
 const CHECK_METHOD: &str = "change the method in pg_hba.conf, or allow it in require_auth or PGREQUIREAUTH";
 /// The remedies of all errors that prevent a login.
 const LOGIN_REMEDIES: [&str; 7] =
     [CHECK_TLS, USE_SCRAM, ENABLE_BINDING, SET_PASSWORD, CHECK_LOGIN, CHECK_COMMAND, CHECK_METHOD];
 
-/// What follows from an [`Error`].
+/// How the caller should handle an [`Error`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Class {
-    /// It passes by itself: try again.
+    /// The error is temporary. Retry.
     Transient,
-    /// The server is going down or coming up: close what is open at once, then try again.
+    /// The server is shutting down or starting up. Close all connections immediately, then retry.
     ShuttingDown,
-    /// Another session holds the slot: wait, it may be the other instance or our own session's ghost.
+    /// Another session holds the slot. Wait, because it may be another instance or this relay's own stale session.
     SlotBusy,
-    /// It stays until somebody does what the sentence says.
+    /// The error persists until an operator takes the step that the message describes.
     NeedsOperator(&'static str),
-    /// The server streams, and cannot decode or convert a transaction: it fails in the same way each time, and nothing behind it is ever sent. What
-    /// helps depends on where the stream stands, so whoever knows that says it.
+    /// The server cannot decode or convert a transaction. It fails the same way on every attempt and never sends
+    /// anything after that transaction. The remedy depends on the stream position, so the caller supplies it.
     Undecodable,
-    /// Nobody foresaw it: try again, and raise the alarm.
+    /// The error is unexpected. Retry and raise an alert.
     Unforeseen,
 }
 
 impl Class {
-    /// Whether trying again can help.
+    /// Returns whether a retry can help.
     #[must_use]
     pub fn is_retried(self) -> bool {
         !matches!(self, Self::NeedsOperator(_) | Self::Undecodable)
     }
 
-    /// Whether TLS or authentication failed. Such a failure can be temporary while credentials are rotated.
+    /// Returns whether TLS or authentication failed. Such a failure can be temporary while credentials are rotated.
     #[must_use]
     pub fn is_login_failure(self) -> bool {
         matches!(self, Self::NeedsOperator(remedy) if LOGIN_REMEDIES.contains(&remedy))
@@ -49,7 +53,7 @@ impl Class {
 }
 
 impl Error {
-    /// What follows from it.
+    /// Classifies the error as retryable or as needing an operator.
     #[must_use]
     pub fn class(&self) -> Class {
         match self {
@@ -68,10 +72,10 @@ impl Error {
     }
 }
 
-/// The verdict on an SQLSTATE (PostgreSQL's Appendix A), first by its five characters, then by its class.
+/// Classifies an SQLSTATE (Appendix A of PostgreSQL's manual) by its full code, or else by its two-character class.
 fn classify(phase: Phase, error: &ServerError) -> Class {
     let Some(sqlstate) = error.sqlstate.as_deref() else { return Class::Unforeseen };
-    if phase == Phase::Streaming && is_about_data(sqlstate, &error.message) {
+    if phase == Phase::Streaming && is_data_error(sqlstate, &error.message) {
         return Class::Undecodable;
     }
     match sqlstate {
@@ -82,41 +86,49 @@ fn classify(phase: Phase, error: &ServerError) -> Class {
         "55000" if error.message.contains("wal_level") => {
             Class::NeedsOperator("set wal_level = logical and restart PostgreSQL")
         }
-        // ALLOW_CONNECTIONS false, while somebody is at work on the database.
+        // The database has ALLOW_CONNECTIONS false, usually for maintenance.
         "55000" if phase == Phase::Connecting || error.message.contains("accepting connections") => Class::Transient,
         "55000" if phase == Phase::Query => {
-            Class::NeedsOperator("see the server's message; walpost check lists what is missing")
+            Class::NeedsOperator("see the server's message, and run walpost check to list what is missing")
         }
         "55000" => Class::NeedsOperator(
-            "the slot is invalidated: see pg_replication_slots, drop it with pg_drop_replication_slot, then run walpost init",
+            "the slot is invalidated: check pg_replication_slots, drop the slot with pg_drop_replication_slot, \
+             then run walpost init",
         ),
         "42704" if phase == Phase::Streaming => Class::NeedsOperator(
-            "the publication is missing where the stream stands, and the slot cannot be read past that moment: make the publication again if it is not there (walpost status tells, with the SQL), then run: walpost repair --fill --since TIME, a time before it went",
+            "the publication is missing at the stream's position, so the slot cannot be read any further: recreate \
+             the publication if it does not exist (walpost status prints the SQL), then, with a TIME before it was \
+             dropped, run: walpost repair --fill --since TIME",
         ),
         "42704" => Class::NeedsOperator("the slot or publication is missing: run walpost init"),
-        "42710" => Class::NeedsOperator("it exists already: run walpost init again, it takes what is there"),
-        "42501" => Class::NeedsOperator("the role lacks a privilege: walpost check names it with its GRANT"),
+        "42710" => Class::NeedsOperator("the object already exists: run walpost init again, which reuses it"),
+        "42501" => Class::NeedsOperator("the role lacks a privilege: run walpost check, which prints the GRANT"),
         "42P01" | "42703" | "3F000" => Class::NeedsOperator("a table or column is missing: run walpost init"),
         "3D000" => Class::NeedsOperator("the database does not exist: correct source.url"),
         "58P01" => Class::NeedsOperator("the WAL that the slot needs is gone: drop the slot and run walpost init"),
-        "0A000" => {
-            Class::NeedsOperator("this server cannot do it: walpost needs PostgreSQL 14 or later, and its primary")
-        }
-        "22023" => {
-            Class::NeedsOperator("a parameter is refused: correct the options of source.url and the publication")
-        }
+        "0A000" => Class::NeedsOperator(
+            "this server lacks a required feature: connect to a primary that runs PostgreSQL 14 or later",
+        ),
+        "22023" => Class::NeedsOperator(
+            "the server rejected a parameter: correct the options in source.url and the publication",
+        ),
         "08P01" if error.message.contains("startup parameter") => {
-            Class::NeedsOperator("a pooler stands in between: connect source.url to PostgreSQL itself")
+            Class::NeedsOperator("the connection goes through a pooler: point source.url directly at PostgreSQL")
         }
-        // idle_session_timeout, statement_timeout or cancel, serialization, deadlock, lock_timeout, read-only after a failover
+        // idle_session_timeout, statement_timeout or cancel, serialization failure, deadlock, lock_timeout, read-only
+        // after a failover
         "57P05" | "57014" | "40001" | "40P01" | "55P03" | "25006" => Class::Transient,
         _ => classify_by_class(sqlstate.get(..2).unwrap_or_default()),
     }
 }
 
-/// Whether it is what the data are: a row filter that fails (class 22), text that has no place in UTF8 (22P05, 22021), a row that is larger
-/// than a message may be (class 54), or a value whose text is larger than the server can make, for which it has no SQLSTATE (`palloc` in mcxt.c).
-fn is_about_data(sqlstate: &str, message: &str) -> bool {
+/// Returns whether the data itself causes the error:
+///
+/// - a row filter fails (class 22);
+/// - text cannot be converted to UTF8 (22P05, 22021);
+/// - a row exceeds the maximum message size (class 54);
+/// - a value's text exceeds the server's allocation limit, which has no SQLSTATE of its own (`palloc` in mcxt.c).
+fn is_data_error(sqlstate: &str, message: &str) -> bool {
     let is_too_large = sqlstate == "XX000" && message.starts_with("invalid memory alloc request size");
     sqlstate.starts_with("22") || sqlstate.starts_with("54") || is_too_large
 }
@@ -127,7 +139,7 @@ fn classify_by_class(class: &str) -> Class {
         "08" | "53" | "58" => Class::Transient,
         "28" => Class::NeedsOperator(CHECK_LOGIN),
         "42" => Class::NeedsOperator(
-            "the server does not take walpost's statement: walpost check says whether its version is too old",
+            "the server rejected walpost's statement: run walpost check to see whether the server is too old",
         ),
         _ => Class::Unforeseen,
     }
@@ -139,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_passes_by_itself_is_transient() {
+    fn temporary_errors_are_transient() {
         for sqlstate in
             ["08006", "08001", "53300", "53100", "57P05", "57014", "40001", "40P01", "55P03", "58030", "25006"]
         {
@@ -150,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_database_that_takes_no_connections_is_waited_for_and_is_no_lost_slot() {
+    fn database_refusing_connections_is_transient() {
         let closed = "database \"app\" is not currently accepting connections (SQLSTATE 55000)";
         for phase in [Phase::Connecting, Phase::Starting] {
             assert_eq!(server(phase, closed).class(), Class::Transient, "{phase:?}");
@@ -158,14 +170,14 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_goes_down_or_comes_up_is_told_apart() {
+    fn recognizes_server_shutdown_and_startup() {
         for sqlstate in ["57P01", "57P02", "57P03"] {
             assert_eq!(server(Phase::Query, &format!("m (SQLSTATE {sqlstate})")).class(), Class::ShuttingDown);
         }
     }
 
     #[test]
-    fn what_stays_until_somebody_acts_names_the_act() {
+    fn permanent_errors_name_a_remedy() {
         for (phase, text, part) in [
             (Phase::Starting, "replication slot \"s\" does not exist (SQLSTATE 42704)", "walpost init"),
             (Phase::Streaming, "publication \"p\" does not exist (SQLSTATE 42704)", "publication"),
@@ -191,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn data_that_the_server_cannot_send_end_a_stream_for_good_and_are_no_such_thing_elsewhere() {
+    fn data_errors_are_undecodable_only_while_streaming() {
         for text in [
             "division by zero (SQLSTATE 22012)",
             "character with byte sequence 0x81 in encoding \"WIN1252\" has no equivalent in encoding \"UTF8\" (SQLSTATE 22P05)",
@@ -211,12 +223,12 @@ mod tests {
     }
 
     #[test]
-    fn a_busy_slot_is_neither_transient_nor_an_operators_affair() {
+    fn busy_slot_has_its_own_class() {
         assert_eq!(server(Phase::Starting, "active for PID 7 (SQLSTATE 55006)").class(), Class::SlotBusy);
     }
 
     #[test]
-    fn the_unknown_is_tried_again_and_reported() {
+    fn unknown_errors_are_unforeseen_and_retried() {
         for text in ["m (SQLSTATE XX000)", "m (SQLSTATE P0001)", "no state at all"] {
             let class = server(Phase::Streaming, text).class();
             assert_eq!(class, Class::Unforeseen, "{text}");

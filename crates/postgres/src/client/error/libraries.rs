@@ -1,7 +1,8 @@
-//! What a socket and the two libraries that speak to PostgreSQL say, as errors of ours.
+//! Converts errors from sockets, OpenSSL, `tokio-postgres` and `pgwire-replication` into [`Error`].
 //!
-//! Neither library keeps TLS, the network and a missing password apart, so their texts are read for the words that tell.
-//! `pgwire-replication` keeps no more of a server's error than its text; no detail and no hint of it is made up.
+//! The two client libraries do not distinguish TLS failures, network failures and a missing password by type, so this
+//! module matches on their messages. `pgwire-replication` keeps only the text of a server error, so its errors have no
+//! detail or hint.
 
 use pgwire_replication::PgWireError;
 use walpost_core::diagnostics::failure::chain;
@@ -9,13 +10,13 @@ use walpost_core::diagnostics::failure::chain;
 use super::{Error, Phase, ServerError};
 
 impl Error {
-    /// From a socket, with or without TLS. What TLS finds wrong after the login is a line that is damaged, and no verdict on a certificate.
+    /// Converts a socket error. A TLS error after the login means a broken connection, not a rejected certificate.
     pub(crate) fn from_socket(error: std::io::Error, phase: Phase) -> Self {
-        Self::of_login(&error, phase).unwrap_or_else(|| Self::Connection { phase, source: Box::new(error) })
+        Self::login_failure(&error, phase).unwrap_or_else(|| Self::Connection { phase, source: Box::new(error) })
     }
 
-    /// The TLS or `require_auth` failure inside an I/O error of a login, if there is one.
-    fn of_login(error: &std::io::Error, phase: Phase) -> Option<Self> {
+    /// Extracts the TLS or `require_auth` failure from an I/O error during login, if there is one.
+    fn login_failure(error: &std::io::Error, phase: Phase) -> Option<Self> {
         let inner = error.get_ref().filter(|_| phase == Phase::Connecting)?;
         if let Some(Self::MethodNotAllowed { method }) = inner.downcast_ref() {
             return Some(Self::MethodNotAllowed { method });
@@ -23,14 +24,14 @@ impl Error {
         crate::client::tls::rejection(inner.downcast_ref()?).map(|reason| Self::Tls { reason })
     }
 
-    /// From `pgwire-replication`.
+    /// Converts an error from `pgwire-replication`.
     pub(crate) fn from_replication(error: PgWireError, phase: Phase) -> Self {
         match error {
             PgWireError::Io(source) if is_alert(&source.to_string()) => Self::Tls { reason: source.to_string() },
             PgWireError::Io(source) => Self::Connection { phase, source: Box::new(source) },
             PgWireError::Server(text) => Self::Server { phase, error: ServerError::from_text(&text) },
             PgWireError::Auth(reason) => Self::Authentication { reason },
-            // A handshake that the network cut is no verdict on a certificate.
+            // A network failure during the handshake does not mean that a certificate was rejected.
             PgWireError::Tls(reason) if is_network_text(&reason) => Self::Connection { phase, source: reason.into() },
             PgWireError::Tls(reason) => Self::Tls { reason },
             PgWireError::Internal(reason) | PgWireError::Task(reason) if reason.contains("already joined") => {
@@ -40,11 +41,11 @@ impl Error {
         }
     }
 
-    /// From the ordinary session's library.
+    /// Converts an error from `tokio-postgres`.
     pub(crate) fn from_sql(error: tokio_postgres::Error, phase: Phase) -> Self {
         if let Some(database) = error.as_db_error() {
             let sqlstate = database.code().code();
-            // Of a constraint that is violated it is what the row holds.
+            // The detail of a constraint violation contains row data.
             let detail = database.detail().filter(|_| !sqlstate.starts_with("23"));
             let error = ServerError {
                 sqlstate: Some(sqlstate.to_owned()),
@@ -55,7 +56,7 @@ impl Error {
             return Self::Server { phase, error };
         }
         let io = std::error::Error::source(&error).and_then(|source| source.downcast_ref());
-        if let Some(error) = io.and_then(|io| Self::of_login(io, phase)) {
+        if let Some(error) = io.and_then(|io| Self::login_failure(io, phase)) {
             return error;
         }
         let text = chain(&error);
@@ -74,14 +75,14 @@ impl Error {
 }
 
 impl ServerError {
-    /// Cuts the SQLSTATE from "message (SQLSTATE xxxxx)".
+    /// Parses "message (SQLSTATE xxxxx)".
     fn from_text(text: &str) -> Self {
-        let cut = text.rsplit_once("(SQLSTATE ").and_then(|(message, rest)| {
+        let parsed = text.rsplit_once("(SQLSTATE ").and_then(|(message, rest)| {
             let (sqlstate, _) = rest.split_once(')')?;
             let is_sqlstate = sqlstate.len() == 5 && sqlstate.bytes().all(|byte| byte.is_ascii_alphanumeric());
             is_sqlstate.then(|| (message.trim_end().to_owned(), sqlstate.to_owned()))
         });
-        let (message, sqlstate) = match cut {
+        let (message, sqlstate) = match parsed {
             Some((message, sqlstate)) => (message, Some(sqlstate)),
             None => (text.to_owned(), None),
         };
@@ -89,7 +90,7 @@ impl ServerError {
     }
 }
 
-/// Whether the cause is an I/O error other than a malformed message.
+/// Returns whether the cause is an I/O error other than a malformed message.
 fn has_network_cause(error: &dyn std::error::Error) -> bool {
     let mut cause = error.source();
     while let Some(inner) = cause {
@@ -102,8 +103,8 @@ fn has_network_cause(error: &dyn std::error::Error) -> bool {
     false
 }
 
-/// Whether the server ended the handshake with a verdict of its own, on our certificate above all. In TLS 1.3 it comes when the
-/// handshake is over for us, and so as an I/O error of the first read.
+/// Returns whether the server rejected the handshake with a TLS alert, usually about the client certificate. In TLS 1.3
+/// the alert arrives after the client has finished its handshake, so it appears as an I/O error on the first read.
 fn is_alert(reason: &str) -> bool {
     reason.contains("received fatal alert") && !reason.contains("InternalError")
 }
@@ -123,7 +124,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn the_sqlstate_is_cut_from_the_librarys_text() {
+    fn parses_sqlstate_from_library_message() {
         for (text, message, sqlstate) in [
             (
                 "replication slot \"s\" is active for PID 7 (SQLSTATE 55006)",
@@ -142,7 +143,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn every_error_of_the_replication_library_has_its_class() {
+    fn classifies_every_replication_library_error() {
         let io = std::sync::Arc::new(std::io::Error::from(std::io::ErrorKind::ConnectionReset));
         let alert = |text| PgWireError::Io(std::sync::Arc::new(std::io::Error::other(text)));
         for (error, is_retried) in [

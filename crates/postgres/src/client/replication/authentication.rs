@@ -1,7 +1,9 @@
-//! The login of a replication session: trust or a certificate, a password in the clear or by MD5, and SCRAM, bound to the TLS channel where it can be.
+//! Authenticates a replication session by trust, client certificate, cleartext password, MD5 or SCRAM. SCRAM uses
+//! channel binding where possible.
 //!
-//! `postgres-protocol` does the arithmetic, prepares the password (RFC 4013) and refuses a count of iterations that would never end. What is
-//! refused here: a server that leaves SCRAM before it has proved that it knows the password, and under `channel_binding=require` any other login, before the password is used.
+//! `postgres-protocol` does the cryptography, applies SASLprep (RFC 4013) and rejects excessive iteration counts. This
+//! module rejects a server that abandons SCRAM before proving that it knows the password. Under
+//! `channel_binding=require`, it also rejects every other method before using the password.
 
 use std::io;
 
@@ -18,7 +20,7 @@ use crate::client::tls::CertificateHash;
 
 const PHASE: Phase = Phase::Connecting;
 
-// What an Authentication message begins with.
+// The codes that start an Authentication message.
 const OK: u32 = 0;
 const CLEARTEXT_PASSWORD: u32 = 3;
 const MD5_PASSWORD: u32 = 5;
@@ -26,47 +28,47 @@ const SASL: u32 = 10;
 const SASL_CONTINUE: u32 = 11;
 const SASL_FINAL: u32 = 12;
 
-/// Answers the server until it has let us in.
+/// Responds to the server's authentication requests until the login succeeds.
 pub(super) async fn log_in(
     session: &mut Session,
     settings: &ConnectionSettings,
     password: Option<&str>,
     certificate: Option<CertificateHash>,
 ) -> Result<(), Error> {
-    let wanted = settings.tls().channel_binding;
+    let mode = settings.tls().channel_binding;
     let password = || password.map(str::as_bytes).ok_or(Error::NoPassword);
     let (code, data) = request(session).await?;
     settings.require_auth.check(code)?;
     match (code, data.first_chunk()) {
         (SASL, _) => {
-            let (mechanism, binding) = choose(&data, wanted, certificate)?;
+            let (mechanism, binding) = choose(&data, mode, certificate)?;
             scram(session, mechanism, ScramSha256::new(password()?, binding)).await?;
         }
-        _ if wanted == ChannelBinding::Require => return Err(Error::NoChannelBinding),
+        _ if mode == ChannelBinding::Require => return Err(Error::NoChannelBinding),
         (OK, _) => return Ok(()),
-        (CLEARTEXT_PASSWORD, _) => tell(session, password()?).await?,
+        (CLEARTEXT_PASSWORD, _) => send_password(session, password()?).await?,
         (MD5_PASSWORD, Some(salt)) => {
-            tell(session, md5_hash(settings.user().as_bytes(), password()?, *salt).as_bytes()).await?;
+            send_password(session, md5_hash(settings.user().as_bytes(), password()?, *salt).as_bytes()).await?;
         }
         _ => return Err(Error::Authentication { reason: format!("method {code}, such as GSSAPI or SSPI") }),
     }
     expect(session, OK).await.map(drop)
 }
 
-/// The best of the mechanisms that are offered, and what to say of the channel.
+/// Selects the strongest SASL mechanism that the server offers, and the channel binding to declare.
 fn choose(
     offered: &[u8],
-    wanted: ChannelBinding,
+    mode: ChannelBinding,
     certificate: Option<CertificateHash>,
 ) -> Result<(&'static str, sasl::ChannelBinding), Error> {
     let offers = |mechanism: &str| offered.split(|byte| *byte == 0).any(|name| name == mechanism.as_bytes());
-    match certificate.filter(|_| wanted != ChannelBinding::Disable) {
+    match certificate.filter(|_| mode != ChannelBinding::Disable) {
         Some(CertificateHash(hash)) if offers(SCRAM_SHA_256_PLUS) => {
             Ok((SCRAM_SHA_256_PLUS, sasl::ChannelBinding::tls_server_end_point(hash)))
         }
-        _ if wanted == ChannelBinding::Require => Err(Error::NoChannelBinding),
+        _ if mode == ChannelBinding::Require => Err(Error::NoChannelBinding),
         _ if !offers(SCRAM_SHA_256) => Err(Error::Authentication { reason: format!("SASL without {SCRAM_SHA_256}") }),
-        // That we could have bound it tells a server whose offer was cut short on its way (RFC 5802, section 6).
+        // Declaring support for channel binding lets the server detect a downgrade attack (RFC 5802, section 6).
         Some(_) => Ok((SCRAM_SHA_256, sasl::ChannelBinding::unrequested())),
         None => Ok((SCRAM_SHA_256, sasl::ChannelBinding::unsupported())),
     }
@@ -75,7 +77,7 @@ fn choose(
 async fn scram(session: &mut Session, mechanism: &str, mut scram: ScramSha256) -> Result<(), Error> {
     let failed = |error: io::Error| Error::Protocol {
         phase: PHASE,
-        reason: format!("it did not prove that it knows the password ({mechanism}: {error})"),
+        reason: format!("the server did not prove that it knows the password ({mechanism}: {error})"),
     };
     session.outgoing.send(PHASE, |into| frontend::sasl_initial_response(mechanism, scram.message(), into)).await?;
     scram.update(&expect(session, SASL_CONTINUE).await?).map_err(failed)?;
@@ -83,23 +85,24 @@ async fn scram(session: &mut Session, mechanism: &str, mut scram: ScramSha256) -
     scram.finish(&expect(session, SASL_FINAL).await?).map_err(failed)
 }
 
-async fn tell(session: &mut Session, password: &[u8]) -> Result<(), Error> {
+async fn send_password(session: &mut Session, password: &[u8]) -> Result<(), Error> {
     session.outgoing.send(PHASE, |into| frontend::password_message(password, into)).await
 }
 
 async fn expect(session: &mut Session, expected: u32) -> Result<Bytes, Error> {
     match request(session).await? {
         (code, data) if code == expected => Ok(data),
-        (code, _) => {
-            Err(Error::Protocol { phase: PHASE, reason: format!("step {code} of a login comes for step {expected}") })
-        }
+        (code, _) => Err(Error::Protocol {
+            phase: PHASE,
+            reason: format!("expected authentication message {expected}, got {code}"),
+        }),
     }
 }
 
 async fn request(session: &mut Session) -> Result<(u32, Bytes), Error> {
     let mut message = session.incoming.next(PHASE).await?;
     if message.tag != tag::AUTHENTICATION {
-        return Err(message.out_of_place(PHASE));
+        return Err(message.unexpected(PHASE));
     }
     let code = message.body.try_get_u32().map_err(|_| message.malformed(PHASE))?;
     Ok((code, message.body))
@@ -110,10 +113,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_channel_is_bound_where_both_can_and_the_server_is_told_where_only_we_could() {
+    fn chooses_mechanism_and_channel_binding_flag() {
         use ChannelBinding::{Disable, Prefer, Require};
         let (both, plain) = ("SCRAM-SHA-256-PLUS\0SCRAM-SHA-256\0\0", "SCRAM-SHA-256\0\0");
-        for (offered, wanted, has_tls, expected) in [
+        for (offered, mode, has_tls, expected) in [
             (both, Prefer, true, Some((SCRAM_SHA_256_PLUS, b'p'))),
             (both, Require, true, Some((SCRAM_SHA_256_PLUS, b'p'))),
             (both, Disable, true, Some((SCRAM_SHA_256, b'n'))),
@@ -123,10 +126,10 @@ mod tests {
             (both, Require, false, None),
             ("OAUTHBEARER\0\0", Prefer, true, None),
         ] {
-            let chosen = choose(offered.as_bytes(), wanted, has_tls.then(|| CertificateHash(vec![1])));
-            let said =
+            let chosen = choose(offered.as_bytes(), mode, has_tls.then(|| CertificateHash(vec![1])));
+            let actual =
                 chosen.ok().map(|(mechanism, binding)| (mechanism, ScramSha256::new(b"p", binding).message()[0]));
-            assert_eq!(said, expected, "{offered:?}, {wanted:?}, {has_tls}");
+            assert_eq!(actual, expected, "{offered:?}, {mode:?}, {has_tls}");
         }
     }
 }

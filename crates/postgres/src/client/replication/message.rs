@@ -1,6 +1,7 @@
 //! The messages that a walsender sends ("Message Formats" in PostgreSQL's manual).
 //!
-//! `postgres-protocol` writes ours. It does not read these: it knows no CopyBothResponse, and wants a buffer of its own for each.
+//! `postgres-protocol` encodes the messages that walpost sends. It is not used for decoding, because it lacks
+//! CopyBothResponse and needs a separate buffer for each message.
 
 use bytes::{Buf, Bytes};
 
@@ -22,38 +23,43 @@ pub(crate) mod tag {
     pub(crate) const ROW_DESCRIPTION: u8 = b'T';
 }
 
-/// The tag, and the length of all but the tag.
+/// The size of the tag and the length field. The length counts everything except the tag.
 pub(super) const HEADER: usize = 5;
 
-/// The server makes a message in one allocation, of less than a gibibyte (`MaxAllocSize`).
-const LONGEST: usize = (1 << 30) + HEADER;
-/// What libpq believes of a message that carries no data (`VALID_LONG_MESSAGE_TYPE`), and of any before the login.
-const LONGEST_WITHOUT_DATA: usize = 30_000;
+/// The server builds each message in one allocation, which is limited to 1 GiB (`MaxAllocSize`).
+const MAX_LENGTH: usize = (1 << 30) + HEADER;
+/// libpq's limit for message types that carry no data (`VALID_LONG_MESSAGE_TYPE`), and for all messages before login.
+const MAX_LENGTH_WITHOUT_DATA: usize = 30_000;
 
-/// A whole message. It has no `Debug`: it may carry a payload.
+/// A complete message. It does not implement `Debug`, because it may contain a payload.
 pub(crate) struct Message {
     pub(crate) tag: u8,
     pub(crate) body: Bytes,
 }
 
-/// The cells of a command's answer; NULL is an empty one.
+/// The columns of a command's result. NULL becomes an empty string.
 pub(crate) type Row = Vec<String>;
 
-/// How long the message is that these bytes begin with, its header included; `None` until the header is whole.
+/// Returns the length of the message at the start of `bytes`, including its header, or `None` if the header is
+/// incomplete.
 pub(super) fn length(bytes: &[u8], phase: Phase) -> Result<Option<usize>, Error> {
-    let Some([tag, told @ ..]) = bytes.first_chunk::<HEADER>() else { return Ok(None) };
-    let told = u32::from_be_bytes(*told);
-    let length = (told as usize).saturating_add(1);
+    let Some([tag, declared @ ..]) = bytes.first_chunk::<HEADER>() else { return Ok(None) };
+    let declared = u32::from_be_bytes(*declared);
+    let length = (declared as usize).saturating_add(1);
     let has_data = matches!(*tag, tag::COPY_DATA | tag::DATA_ROW | tag::ERROR_RESPONSE | tag::NOTICE_RESPONSE);
-    if (HEADER..=if has_data && phase != Phase::Connecting { LONGEST } else { LONGEST_WITHOUT_DATA }).contains(&length)
+    if (HEADER..=if has_data && phase != Phase::Connecting { MAX_LENGTH } else { MAX_LENGTH_WITHOUT_DATA })
+        .contains(&length)
     {
         return Ok(Some(length));
     }
-    Err(Error::Protocol { phase, reason: format!("no message {:?} is {told} bytes long", char::from(*tag)) })
+    Err(Error::Protocol {
+        phase,
+        reason: format!("message {:?} has an invalid length of {declared} bytes", char::from(*tag)),
+    })
 }
 
 impl Message {
-    /// The cells of a DataRow.
+    /// Parses the columns of a DataRow.
     pub(super) fn row(&self) -> Option<Row> {
         let mut rest = &self.body[..];
         let cells = rest.try_get_u16().ok()?;
@@ -64,24 +70,24 @@ impl Message {
         (0..cells).map(cell).collect()
     }
 
-    /// The fields of an ErrorResponse or a NoticeResponse. Before the login they are in the server's encoding.
+    /// Parses the fields of an ErrorResponse or NoticeResponse. Before login, they are in the server's encoding.
     pub(super) fn fields(&self) -> ServerError {
         let field = |code: u8| {
             let text = self.body.split(|byte| *byte == 0).find_map(|field| field.strip_prefix(&[code]))?;
             Some(String::from_utf8_lossy(text).into_owned())
         };
         let sqlstate = field(b'C');
-        // Of a data exception the detail is what the row holds.
+        // The detail of a data exception contains row data.
         let detail = field(b'D').filter(|_| !sqlstate.as_ref().is_some_and(|sqlstate| sqlstate.starts_with("22")));
         ServerError { sqlstate, message: field(b'M').unwrap_or_default(), detail, hint: field(b'H') }
     }
 
-    pub(crate) fn out_of_place(&self, phase: Phase) -> Error {
-        Error::Protocol { phase, reason: format!("a message {:?} has no place here", char::from(self.tag)) }
+    pub(crate) fn unexpected(&self, phase: Phase) -> Error {
+        Error::Protocol { phase, reason: format!("unexpected message {:?}", char::from(self.tag)) }
     }
 
     pub(super) fn malformed(&self, phase: Phase) -> Error {
-        Error::Protocol { phase, reason: format!("a message {:?} is cut short", char::from(self.tag)) }
+        Error::Protocol { phase, reason: format!("message {:?} is truncated", char::from(self.tag)) }
     }
 }
 
@@ -94,11 +100,11 @@ mod tests {
     }
 
     #[test]
-    fn a_length_is_believed_only_where_a_server_could_mean_it() {
+    fn rejects_implausible_lengths() {
         for (bytes, expected) in [
             (&b"d\0\0\0"[..], Some(None)),
             (b"c\0\0\0\x04", Some(Some(5))),
-            (b"d\x40\0\0\x04", Some(Some(LONGEST))),
+            (b"d\x40\0\0\x04", Some(Some(MAX_LENGTH))),
             (b"d\x40\0\0\x05", None),
             (b"d\0\0\0\x03", None),
             (b"d\xFF\xFF\xFF\xFF", None),
@@ -111,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_is_read_whole_or_not_at_all() {
+    fn rejects_truncated_row() {
         let whole = b"\0\x03\0\0\0\x02ab\xFF\xFF\xFF\xFF\0\0\0\x01c";
         assert_eq!(message(whole).row().unwrap(), ["ab", "", "c"]);
         for length in 0..whole.len() {
@@ -120,10 +126,10 @@ mod tests {
     }
 
     #[test]
-    fn an_error_keeps_its_fields_but_not_what_a_row_holds() {
-        let told = |body| message(body).fields().to_string();
-        assert_eq!(told(b"SERROR\0C55000\0Mlost\0Dwhy\0Hmend\0\0"), "lost (why) [SQLSTATE 55000]; hint: mend");
-        assert_eq!(told(b"C22P02\0Mno json\0DToken \"pearl\" is invalid.\0\0"), "no json [SQLSTATE 22P02]");
-        assert_eq!(told(b"Mung\xFCltig"), "ung\u{FFFD}ltig");
+    fn error_keeps_fields_but_omits_row_data() {
+        let shown = |body| message(body).fields().to_string();
+        assert_eq!(shown(b"SERROR\0C55000\0Mlost\0Dwhy\0Hmend\0\0"), "lost (why) [SQLSTATE 55000]; hint: mend");
+        assert_eq!(shown(b"C22P02\0Mno json\0DToken \"pearl\" is invalid.\0\0"), "no json [SQLSTATE 22P02]");
+        assert_eq!(shown(b"Mung\xFCltig"), "ung\u{FFFD}ltig");
     }
 }

@@ -1,7 +1,8 @@
-//! Cuts what a server sends into messages: many of one read, which share a block of memory.
+//! Splits the server's bytes into messages. All messages from one read share one block of memory.
 //!
-//! A record is a slice of its message, so a small one that waits for the broker keeps its whole block, with the rows of all other tables in it,
-//! and no limit of the session's counts those. Therefore blocks are counted while they live, and beyond [`MAX_SHARED`] each message is a copy.
+//! A record is a slice of its message, so one small record that waits for the broker keeps its whole block alive,
+//! including rows of other tables. The session's limits do not count that memory. The reader therefore counts the live
+//! blocks, and copies each message once they exceed [`MAX_SHARED`].
 
 use std::future::poll_fn;
 use std::io;
@@ -16,36 +17,36 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use super::message::{self, HEADER, Message, tag};
 use crate::client::error::{Error, Phase};
 
-/// How many bytes one read takes at most, but for a message that is longer.
+/// The maximum size of one read, unless a single message is longer.
 const BUFFER: usize = 128 << 10;
 
-/// How many bytes may be kept by blocks that messages share.
+/// The maximum total size of the live shared blocks.
 const MAX_SHARED: usize = 4 << 20;
 
-/// See the module's documentation.
-pub(crate) struct Reader<R> {
+/// Reads backend messages from a socket without copying each one.
+pub(crate) struct MessageReader<R> {
     socket: R,
-    /// What is read and in no block yet. Between two reads: the beginning of a message.
+    /// Bytes that are not in a block yet. Between reads, it holds the start of an incomplete message.
     buffer: Vec<u8>,
-    /// Whether the last read ended for want of room.
+    /// Whether the last read filled the buffer.
     was_full: bool,
-    /// Whole messages that are not taken yet.
+    /// Complete messages that have not been taken yet.
     block: Bytes,
-    /// Whether they leave as copies.
+    /// Whether the messages in `block` are returned as copies.
     is_copying: bool,
-    /// The bytes of all shared blocks that live.
+    /// The total size of the live shared blocks.
     shared: Arc<AtomicUsize>,
-    /// Why nothing more comes, while what came before is taken.
+    /// The error that ended the stream. It is returned after the messages that preceded it.
     ended: Option<io::Error>,
 }
 
-/// A block that is counted while it lives.
-struct Counted {
+/// A block that counts toward the shared total until it is dropped.
+struct CountedBlock {
     bytes: Box<[u8]>,
     shared: Arc<AtomicUsize>,
 }
 
-impl<R: AsyncRead + Unpin> Reader<R> {
+impl<R: AsyncRead + Unpin> MessageReader<R> {
     pub(super) fn new(socket: R) -> Self {
         Self {
             socket,
@@ -68,7 +69,8 @@ impl<R: AsyncRead + Unpin> Reader<R> {
         }
     }
 
-    /// The next message that is at hand. An ErrorResponse is an error; what a server may say at any time, and asks for nothing, is passed over.
+    /// Returns the next buffered message. An ErrorResponse becomes an error. NoticeResponse and ParameterStatus, which
+    /// may arrive at any time and need no reply, are skipped.
     pub(crate) fn take(&mut self, phase: Phase) -> Result<Option<Message>, Error> {
         while let Some(length) = message::length(&self.block, phase)? {
             let mut body = self.block.split_to(length);
@@ -77,7 +79,7 @@ impl<R: AsyncRead + Unpin> Reader<R> {
             let message = Message { tag, body: if self.is_copying { Bytes::copy_from_slice(&body) } else { body } };
             match tag {
                 tag::ERROR_RESPONSE => return Err(Error::Server { phase, error: message.fields() }),
-                tag::NOTICE_RESPONSE => tracing::debug!("PostgreSQL notes: {}", message.fields()),
+                tag::NOTICE_RESPONSE => tracing::debug!("PostgreSQL notice: {}", message.fields()),
                 tag::PARAMETER_STATUS => {}
                 _ => return Ok(Some(message)),
             }
@@ -85,14 +87,14 @@ impl<R: AsyncRead + Unpin> Reader<R> {
         Ok(None)
     }
 
-    /// Unless messages are at hand, waits for bytes, which need not make a whole one. Cancel-safe.
+    /// Waits for more bytes, unless messages are buffered. The bytes may not complete a message. Cancel-safe.
     pub(crate) async fn fill(&mut self, phase: Phase) -> Result<(), Error> {
         if self.block.is_empty() {
-            // Behind a server that is ahead no read ever waits, and nothing else on this thread would have its turn.
+            // While the server is ahead, no read ever waits, so yield to avoid starving the other tasks on this thread.
             if std::mem::take(&mut self.was_full) {
                 tokio::task::yield_now().await;
             }
-            self.make_room(phase)?;
+            self.reserve(phase)?;
             poll_fn(|context| self.poll_read(context)).await.map_err(|error| Error::from_socket(error, phase))?;
             self.was_full = self.buffer.len() == self.buffer.capacity();
             self.cut_block(phase);
@@ -100,16 +102,16 @@ impl<R: AsyncRead + Unpin> Reader<R> {
         Ok(())
     }
 
-    /// A long message gets a buffer of just its length, which becomes its block.
-    fn make_room(&mut self, phase: Phase) -> Result<(), Error> {
-        let wanted = message::length(&self.buffer, phase)?.unwrap_or(0).max(BUFFER);
-        self.buffer.try_reserve_exact(wanted.saturating_sub(self.buffer.len())).map_err(|_| Error::Protocol {
+    /// Reserves space for the next read. A long message gets a buffer of exactly its length, which becomes its block.
+    fn reserve(&mut self, phase: Phase) -> Result<(), Error> {
+        let needed = message::length(&self.buffer, phase)?.unwrap_or(0).max(BUFFER);
+        self.buffer.try_reserve_exact(needed.saturating_sub(self.buffer.len())).map_err(|_| Error::Protocol {
             phase,
-            reason: format!("there is no memory for a message of {wanted} bytes"),
+            reason: format!("cannot allocate memory for a message of {needed} bytes"),
         })
     }
 
-    /// Reads all that is there and has room: TLS gives it a few records at a time.
+    /// Reads until the socket has no more data or the buffer is full, because TLS returns only a few records per call.
     fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let before = self.buffer.len();
         while self.ended.is_none() && self.buffer.len() < self.buffer.capacity() {
@@ -126,13 +128,13 @@ impl<R: AsyncRead + Unpin> Reader<R> {
         self.ended.take().map_or(Poll::Pending, |error| Poll::Ready(Err(error)))
     }
 
-    /// Makes a block of the messages that are whole. A length that cannot be stays where it is, for the next read to refuse.
+    /// Moves the complete messages into a block. An invalid length stays in the buffer, and the next read rejects it.
     fn cut_block(&mut self, phase: Phase) {
         let mut rest = self.buffer.as_slice();
         while let Ok(Some(length)) = message::length(rest, phase)
-            && let Some(behind) = rest.get(length..)
+            && let Some(after) = rest.get(length..)
         {
-            rest = behind;
+            rest = after;
         }
         let whole = self.buffer.len() - rest.len();
         if whole > BUFFER {
@@ -141,18 +143,18 @@ impl<R: AsyncRead + Unpin> Reader<R> {
         } else if whole > 0 {
             let bytes = self.buffer.drain(..whole).as_slice().into();
             self.is_copying = self.shared.fetch_add(whole, Ordering::Relaxed) + whole > MAX_SHARED;
-            self.block = Bytes::from_owner(Counted { bytes, shared: Arc::clone(&self.shared) });
+            self.block = Bytes::from_owner(CountedBlock { bytes, shared: Arc::clone(&self.shared) });
         }
     }
 }
 
-impl AsRef<[u8]> for Counted {
+impl AsRef<[u8]> for CountedBlock {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
 }
 
-impl Drop for Counted {
+impl Drop for CountedBlock {
     fn drop(&mut self) {
         self.shared.fetch_sub(self.bytes.len(), Ordering::Relaxed);
     }
@@ -168,7 +170,7 @@ mod tests {
         [&b"d"[..], &u32::try_from(body.len() + 4).unwrap().to_be_bytes(), body].concat()
     }
 
-    async fn next(reader: &mut Reader<&[u8]>) -> Bytes {
+    async fn next(reader: &mut MessageReader<&[u8]>) -> Bytes {
         reader.next(Phase::Streaming).await.unwrap().body
     }
 
@@ -177,33 +179,33 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn messages_of_every_length_around_that_of_the_buffer_come_whole_wherever_they_begin() {
+    async fn reads_messages_near_buffer_size_at_any_offset() {
         for before in [0, 1, BUFFER - 2 * HEADER, BUFFER - HEADER - 1] {
             for length in (BUFFER - 3 * HEADER..BUFFER + HEADER).chain([3 * BUFFER]) {
                 let bodies = [vec![1; before], vec![2; length], vec![3; 1]];
                 let sent = bodies.each_ref().map(|body| copy_data(body)).concat();
-                let mut reader = Reader::new(&sent[..]);
+                let mut reader = MessageReader::new(&sent[..]);
                 for body in bodies {
-                    assert!(next(&mut reader).await == body, "{length} bytes behind {before}");
+                    assert!(next(&mut reader).await == body, "{length} bytes after {before}");
                 }
-                assert_eq!(reader.buffer.capacity(), BUFFER, "the room for a long message goes with it");
+                assert_eq!(reader.buffer.capacity(), BUFFER, "the buffer shrinks after a long message");
             }
         }
     }
 
     #[tokio::test]
-    async fn other_tasks_have_their_turn_though_no_read_ever_waits() {
+    async fn yields_to_other_tasks_when_reads_never_wait() {
         let sent = copy_data(&[7; BUFFER - HEADER]).repeat(2);
-        let (mut reader, other) = (Reader::new(&sent[..]), tokio::spawn(async {}));
+        let (mut reader, other) = (MessageReader::new(&sent[..]), tokio::spawn(async {}));
         next(&mut reader).await;
         next(&mut reader).await;
         assert!(other.is_finished());
     }
 
     #[tokio::test]
-    async fn a_few_messages_that_are_kept_keep_a_bounded_part_of_all_that_came_with_them() {
+    async fn retained_messages_pin_bounded_memory() {
         let sent = copy_data(&[7; 1024 - HEADER]).repeat(3 * MAX_SHARED / 1024);
-        let mut reader = Reader::new(&sent[..]);
+        let mut reader = MessageReader::new(&sent[..]);
         let mut kept = Vec::new();
         for number in 0..2 * MAX_SHARED / 1024 {
             let body = next(&mut reader).await;
@@ -215,7 +217,8 @@ mod tests {
         assert!(are_neighbours(&next(&mut reader).await, &next(&mut reader).await), "they share a block again");
     }
 
-    /// Mostly messages, of any content and with a length that may be a little off; now and then anything.
+    /// Generates mostly messages, with any content and sometimes a slightly wrong length, and occasionally random
+    /// bytes.
     fn any_piece() -> impl Strategy<Value = Vec<u8>> {
         let body = || prop::collection::vec(prop_oneof![any::<u8>(), 0..3_u8], 0..40);
         let message = (prop::sample::select(&b"dDENSRZ"[..]), body(), prop_oneof![9 => Just(4), 1 => 0..8_usize])
@@ -225,9 +228,9 @@ mod tests {
         prop_oneof![9 => message, 1 => body()]
     }
 
-    /// Every message, read in each way that there is, and how it ended.
-    async fn all_of(socket: impl AsyncRead + Unpin, phase: Phase) -> Vec<String> {
-        let (mut reader, mut all) = (Reader::new(socket), Vec::new());
+    /// Returns every message, parsed with each parser, followed by the error that ended the stream.
+    async fn read_all(socket: impl AsyncRead + Unpin, phase: Phase) -> Vec<String> {
+        let (mut reader, mut all) = (MessageReader::new(socket), Vec::new());
         loop {
             match reader.next(phase).await {
                 Ok(message) => all.push(format!("{} {:?} {}", message.tag, message.row(), message.fields())),
@@ -238,7 +241,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_come_to_the_same_in_reads_of_any_size_and_never_to_a_panic(
+        fn read_size_does_not_affect_result_for_any_input(
             pieces in prop::collection::vec(any_piece(), 0..12),
             read in 1..50_usize,
             phase in prop::sample::select(&[Phase::Connecting, Phase::Streaming][..]),
@@ -249,7 +252,7 @@ mod tests {
                 let (ours, mut theirs) = tokio::io::duplex(read);
                 let bytes = sent.clone();
                 tokio::spawn(async move { tokio::io::AsyncWriteExt::write_all(&mut theirs, &bytes).await });
-                (all_of(&sent[..], phase).await, all_of(ours, phase).await)
+                (read_all(&sent[..], phase).await, read_all(ours, phase).await)
             });
             prop_assert_eq!(at_once, bit_by_bit);
         }

@@ -1,4 +1,4 @@
-//! The way to a server: a socket file or TCP, and TLS over that as `sslmode` says.
+//! Opens a Unix-domain or TCP socket to a server, and negotiates TLS according to `sslmode`.
 
 use std::io;
 
@@ -8,26 +8,26 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
 
-use super::low_water::{Chatter, LowWater};
+use super::low_water::{KeepaliveStreak, LowWaterStream};
 use crate::client::connection::attempt::Attempt;
 use crate::client::connection::{ConnectionSettings, Endpoint, Host, Keepalive, TlsMode};
 use crate::client::error::{Error, Phase};
 use crate::client::tls;
 use crate::client::tls::CertificateHash;
 
-/// Linux doubles it, to what a socket has at first, and then lets it grow no more. Without a line to fill nothing is gained by a larger one, and
-/// a stream that rests wants its window closed.
+/// The receive buffer of a replication session on loopback. Linux doubles it to a socket's usual initial size and stops
+/// growing it. A larger buffer gains nothing without network latency, and a read pause needs the window to close.
 const LOOPBACK_BUFFER: usize = 64 << 10;
 
-/// Any of them.
+/// Any socket type, with or without TLS.
 pub(crate) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
 
-/// A socket, and what is known of it.
+/// A connected socket and its properties.
 pub(crate) struct Connected {
     pub(crate) socket: Box<dyn Socket>,
-    /// What a login can be bound to.
+    /// The hash for channel binding.
     pub(crate) certificate_hash: Option<CertificateHash>,
     /// A name in the server's certificate, if the certificate does not match the host.
     pub(crate) certificate_name: Option<String>,
@@ -40,18 +40,18 @@ impl Connected {
     }
 }
 
-/// Connects and negotiates TLS. A replication session passes `chatter`, which tunes the socket for streaming.
+/// Connects and negotiates TLS. A replication session passes `keepalives`, which tunes the socket for streaming.
 pub(crate) async fn connect(
     settings: &ConnectionSettings,
     endpoint: &Endpoint,
     attempt: &Attempt,
-    chatter: Option<Chatter>,
+    keepalives: Option<KeepaliveStreak>,
 ) -> Result<Connected, Error> {
     let host = match &endpoint.host {
         Host::Name(host) => host,
-        // There is no TLS over a socket file; libpq does not try either.
-        Host::SocketFolder(folder) => {
-            let file = folder.join(format!(".s.PGSQL.{}", endpoint.port));
+        // Like libpq, never use TLS over a Unix-domain socket.
+        Host::SocketFolder(directory) => {
+            let file = directory.join(format!(".s.PGSQL.{}", endpoint.port));
             return Ok(Connected::unencrypted(Box::new(UnixStream::connect(file).await.map_err(failed)?), false));
         }
     };
@@ -62,12 +62,12 @@ pub(crate) async fn connect(
     let mut tcp = tcp.map_err(failed)?;
     set_options(&tcp, settings.keepalive()).map_err(failed)?;
     let is_loopback = cfg!(target_os = "linux") && tcp.peer_addr().map_err(failed)?.ip().is_loopback();
-    if is_loopback && chatter.is_some() {
+    if is_loopback && keepalives.is_some() {
         SockRef::from(&tcp).set_recv_buffer_size(LOOPBACK_BUFFER).map_err(failed)?;
     }
     let uses_tls = attempt.requests_tls && offers_tls(&mut tcp).await?;
-    let socket: Box<dyn Socket> = match chatter {
-        Some(chatter) => Box::new(LowWater::new(tcp, chatter)),
+    let socket: Box<dyn Socket> = match keepalives {
+        Some(keepalives) => Box::new(LowWaterStream::new(tcp, keepalives)),
         None => Box::new(tcp),
     };
     if uses_tls {
@@ -78,7 +78,7 @@ pub(crate) async fn connect(
     }
     match settings.tls().mode {
         TlsMode::Disable | TlsMode::Prefer => Ok(Connected::unencrypted(socket, is_loopback)),
-        _ => Err(Error::Tls { reason: "the server does not offer it".to_owned() }),
+        _ => Err(Error::Tls { reason: "the server does not offer TLS".to_owned() }),
     }
 }
 
@@ -97,7 +97,8 @@ fn set_options(tcp: &TcpStream, keepalive: &Keepalive) -> io::Result<()> {
     Ok(())
 }
 
-/// Reads one byte and no more, so that nothing which came in the clear is later taken for encrypted (CVE-2021-23222).
+/// Sends an SSLRequest and reads exactly one byte, so that no plaintext is later mistaken for encrypted data
+/// (CVE-2021-23222).
 async fn offers_tls(tcp: &mut TcpStream) -> Result<bool, Error> {
     let mut request = BytesMut::new();
     frontend::ssl_request(&mut request);
@@ -105,8 +106,9 @@ async fn offers_tls(tcp: &mut TcpStream) -> Result<bool, Error> {
     match tcp.read_u8().await.map_err(failed)? {
         b'S' => Ok(true),
         b'N' => Ok(false),
-        // Also a postmaster that cannot fork. Its text is not shown, for anybody may have written it (CVE-2024-10977).
-        _ => Err(failed(io::Error::other("it answers the request for TLS with neither yes nor no"))),
+        // A postmaster that cannot fork sends an error here. Its text is not shown, because the server is not
+        // authenticated yet (CVE-2024-10977).
+        _ => Err(failed(io::Error::other("the server sent an invalid response to the TLS request"))),
     }
 }
 
@@ -121,7 +123,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn keepalive_and_user_timeout_are_those_of_the_url() {
+    async fn applies_keepalive_and_user_timeout_from_url() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let tcp = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let url = "postgres://u@h/d?keepalives_idle=7&keepalives_interval=2&keepalives_count=4&tcp_user_timeout=9000";

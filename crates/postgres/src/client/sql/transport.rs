@@ -1,4 +1,4 @@
-//! Logs tokio-postgres in over a socket that walpost opened, so that SQL and replication sessions follow the same rules.
+//! Runs tokio-postgres over a socket that walpost opened, so that SQL and replication sessions follow the same rules.
 
 use std::convert::Infallible;
 use std::future::{Ready, ready};

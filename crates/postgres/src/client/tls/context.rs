@@ -36,7 +36,7 @@ pub(super) fn build(files: &Files, options: &TlsOptions) -> Result<SslContext, E
         chain.try_for_each(|issuer| context.add_extra_chain_cert(issuer)).map_err(internal)?;
         let key = private_key(key, options)?;
         context.set_private_key(&key).and_then(|()| context.check_private_key()).map_err(|stack| Error::Tls {
-            reason: format!("[tls_key_mismatch] sslcert and sslkey do not fit: {}", reasons(&stack)),
+            reason: format!("[tls_key_mismatch] sslcert and sslkey do not match: {}", reasons(&stack)),
         })?;
     }
     Ok(context.build())
@@ -127,14 +127,14 @@ fn read(path: &Path) -> Result<Vec<u8>, Error> {
 fn certificates(path: &Path) -> Result<Vec<X509>, Error> {
     let certificates = X509::stack_from_pem(&read(path)?).map_err(|stack| Error::Tls {
         reason: format!(
-            "[tls_certificate_unreadable] {} holds no readable certificate: {}",
+            "[tls_certificate_unreadable] {} contains no readable certificate: {}",
             path.display(),
             reasons(&stack)
         ),
     })?;
     if certificates.is_empty() {
         return Err(Error::Tls {
-            reason: format!("[tls_certificate_unreadable] {} holds no certificate in PEM format", path.display()),
+            reason: format!("[tls_certificate_unreadable] {} contains no certificate in PEM format", path.display()),
         });
     }
     Ok(certificates)
@@ -156,7 +156,7 @@ fn private_key(path: &Path, options: &TlsOptions) -> Result<PKey<Private>, Error
         .or_else(|_| PKey::private_key_from_pkcs8_callback(&bytes, supply))
         .map_err(|_| Error::Tls {
             reason: format!(
-                "[tls_key_unreadable] {} holds no readable key; an encrypted key needs the right sslpassword",
+                "[tls_key_unreadable] {} contains no readable key; an encrypted key needs the right sslpassword",
                 path.display()
             ),
         })

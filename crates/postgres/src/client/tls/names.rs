@@ -7,7 +7,8 @@ use std::net::IpAddr;
 use openssl::nid::Nid;
 use openssl::x509::{GeneralNameRef, X509Ref};
 
-/// Whether the certificate is valid for `host`. The common name counts only if no alternative name has the host's type.
+/// Returns whether the certificate is valid for `host`. The common name counts only if no alternative name has the
+/// host's type.
 pub(super) fn matches(certificate: &X509Ref, host: &str) -> bool {
     let host_address = host.parse::<IpAddr>().ok();
     let mut uses_common_name = true;
@@ -23,13 +24,13 @@ pub(super) fn matches(certificate: &X509Ref, host: &str) -> bool {
     uses_common_name && common_name(certificate).is_some_and(|pattern| matches_pattern(&pattern, host))
 }
 
-/// The DNS names and IP addresses among the subject alternative names.
+/// Returns the DNS names and IP addresses among the subject alternative names.
 pub(super) fn alternative(certificate: &X509Ref) -> Vec<String> {
     let text = |name: &GeneralNameRef| name.dnsname().map(str::to_owned).or_else(|| Some(address(name)?.to_string()));
     certificate.subject_alt_names().iter().flatten().filter_map(text).collect()
 }
 
-/// The names to show in an error.
+/// Returns the names to show in an error.
 pub(super) fn all(certificate: &X509Ref) -> Vec<String> {
     let names = alternative(certificate);
     if names.is_empty() { common_name(certificate).into_iter().collect() } else { names }
@@ -46,7 +47,7 @@ fn address(name: &GeneralNameRef) -> Option<IpAddr> {
     <[u8; 4]>::try_from(bytes).map(IpAddr::from).or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
 }
 
-/// A leading `*` stands for exactly one label of a host name.
+/// A leading `*` matches exactly one label of a host name.
 fn matches_pattern(pattern: &str, host: &str) -> bool {
     let (pattern, host) = (pattern.trim_end_matches('.'), host.trim_end_matches('.'));
     match (pattern.strip_prefix("*."), host.split_once('.')) {
@@ -62,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wildcard_stands_for_one_label() {
+    fn wildcard_matches_one_label() {
         for (pattern, host, expected) in [
             ("db.example", "DB.example.", true),
             ("*.example", "db.example", true),

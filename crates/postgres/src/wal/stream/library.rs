@@ -1,20 +1,21 @@
-//! The engine of `pgwire-replication`, which stays for one release for those to fall back on whom ours fails.
+//! The engine based on `pgwire-replication`. It stays for one release, as a fallback in case the native engine fails.
 //!
-//! The library owns the socket in a task of its own. This module works round what it does not do:
+//! The library owns the socket in its own task. This module works around the library's limitations:
 //!
-//! | the library | here |
+//! | Limitation | Workaround |
 //! |---|---|
-//! | joins publication names unquoted, so the server folds and splits them | each name is quoted first |
-//! | its first status confirms the start position | the start may be ahead of what is confirmed: `acknowledged` is told apart |
-//! | its idle wake-up keeps the server from ever speaking on a quiet stream, so a dead one looks alike | the wake-up is set to an hour; the server pings every half `wal_sender_timeout` |
-//! | no deadline on connecting, TLS, authentication and the start | one deadline over all of it |
-//! | `stop` sends no last status | [`Stream::finish`] waits until the slot shows the last confirmation |
-//! | a peer that dies within a message hangs its task | dropping a stream aborts it |
-//! | takes Begin, Commit and logical messages apart | they are put together again, so that the session sees one form |
-//! | keeps up to 8192 events whatever they weigh | 64, so that at most 64 rows wait here besides those that the session has counted |
-//! | reads as soon as there is a byte, and the server sends each row by itself | while rows pour in, they [gather](pace) for a moment |
+//! | Joins publication names unquoted, so the server lowercases and splits them | Quote each name first |
+//! | The first status update confirms the start position, which may be too far | Pass `acknowledged` separately |
+//! | Idle wakeups suppress server keepalives, so a quiet stream looks dead | Set the wakeup interval to an hour |
+//! | No timeout for connecting, TLS, authentication and the start | Apply one timeout to all of them |
+//! | `stop` sends no final status update | [`Stream::finish`] waits until the slot shows the last confirmation |
+//! | Its task hangs if the peer dies in the middle of a message | Dropping the stream aborts the task |
+//! | Decodes Begin, Commit and logical messages | Encode them again, so that the session sees one format |
+//! | Buffers 8192 events of any size, which the session's limits do not count | Buffer only 64 |
+//! | Wakes for every row, because the server sends each one separately | [Coalesce reads](pace) at high rates |
 //!
-//! What the library cannot be asked for is [`StatusUpdate::reply_requested`]; the server's own pings take its place.
+//! The library cannot set [`StatusUpdate::reply_requested`]. The server's own keepalives, which it sends every half
+//! `wal_sender_timeout`, take its place.
 
 mod config;
 mod pace;
@@ -35,27 +36,27 @@ use walpost_core::protocol::lsn::Lsn;
 use walpost_core::time::Timestamp;
 
 use super::StreamSettings;
-use super::target::Target;
+use super::slot_poller::SlotPoller;
 use crate::client::connection::{ConnectionSettings, Endpoint};
 use crate::client::error::{Error, Phase};
 
-/// How many frames one call hands over at most, so that a caller gets back to its other work.
+/// The maximum number of frames per call, so that the caller can return to its other work.
 const MAX_BATCH_FRAMES: usize = 256;
-/// After how many bytes a call hands over what it has.
+/// A call returns once its frames reach this many bytes.
 const MAX_BATCH_BYTES: usize = 1 << 20;
 
 pub(super) struct Stream {
     client: ReplicationClient,
     metrics: Arc<ReplicationMetrics>,
-    target: Target,
-    /// How many events were taken from the library; it counts what it gave.
+    slot: SlotPoller,
+    /// The number of events received from the library, to compare with its count of forwarded events.
     taken: u64,
-    /// What the first status said.
+    /// The position in the first status update.
     first_confirmed: Lsn,
     confirmed: Lsn,
     translator: Translator,
     pace: Pace,
-    /// Why the stream ended, while frames that came before are handed over.
+    /// The error that ended the stream. It is returned after the frames that preceded it.
     ended: Option<Error>,
 }
 
@@ -67,11 +68,11 @@ impl Stream {
     ) -> Result<Self, Error> {
         let current = connection.with_current_password(endpoint).await?;
         let config = config(&current, endpoint, settings)?;
-        let refused = |error| Error::from_replication(error, Phase::Starting);
-        let mut client = ReplicationClient::connect(config).await.map_err(refused)?;
+        let failed = |error| Error::from_replication(error, Phase::Starting);
+        let mut client = ReplicationClient::connect(config).await.map_err(failed)?;
         let after = connection.connect_timeout();
         match tokio::time::timeout(after, client.wait_started()).await {
-            Ok(started) => started.map_err(refused)?,
+            Ok(started) => started.map_err(failed)?,
             Err(_) => {
                 client.abort();
                 return Err(Error::Deadline { phase: Phase::Starting, after });
@@ -80,7 +81,7 @@ impl Stream {
         Ok(Self {
             metrics: client.metrics(),
             client,
-            target: Target::new(connection, endpoint, settings),
+            slot: SlotPoller::new(connection, endpoint, settings),
             taken: 0,
             first_confirmed: settings.acknowledged,
             confirmed: settings.acknowledged,
@@ -90,11 +91,12 @@ impl Stream {
         })
     }
 
-    /// What the server sends is drained and dropped, and the slot is looked at by an SQL session, until it shows the position.
+    /// Discards incoming events and polls the slot over an SQL session until it shows the last confirmed position, then
+    /// shuts the stream down.
     pub(super) async fn finish(&mut self) -> Result<(), Error> {
         if self.confirmed > self.first_confirmed {
             tokio::select! {
-                taken = self.target.wait_until_confirmed(self.confirmed) => taken?,
+                result = self.slot.wait_until_confirmed(self.confirmed) => result?,
                 error = drain(&mut self.client) => return Err(error),
             }
         }
@@ -104,20 +106,20 @@ impl Stream {
         Ok(())
     }
 
-    /// Takes an event that is there already.
+    /// Returns an event that is already queued.
     ///
-    /// Looks only where the library has counted one in: on an empty queue it might be joining its dead task, and a read that
-    /// is dropped then takes the cause of death with it.
+    /// It polls only if the library's counter shows a queued event. On an empty queue, `recv` may be joining the
+    /// library's failed task, and dropping that future would lose the error.
     fn poll_event(&mut self) -> Poll<Result<ReplicationEvent, Error>> {
         if self.taken >= self.metrics.events_forwarded() {
             return Poll::Pending;
         }
         let mut context = Context::from_waker(Waker::noop());
         let polled = pin!(self.client.recv()).poll(&mut context);
-        polled.map(|event| self.counted(event))
+        polled.map(|event| self.count_event(event))
     }
 
-    fn counted(
+    fn count_event(
         &mut self,
         event: Result<Option<ReplicationEvent>, pgwire_replication::PgWireError>,
     ) -> Result<ReplicationEvent, Error> {
@@ -131,22 +133,22 @@ impl Stream {
         }
     }
 
-    /// Cancel-safe for frames. If a cancelled call coincides with the very moment in which the stream dies, the next call
-    /// answers [`Error::Ended`] in place of the cause, which the next connection then meets at its start.
+    /// Cancel-safe for frames. If the stream fails just as a call is cancelled, the next call returns [`Error::Ended`]
+    /// instead of the cause. The next connection then hits the same cause when it starts.
     pub(super) async fn next_frames(&mut self, into: &mut Vec<Frame>) -> Result<(), Error> {
         if let Some(error) = self.ended.take() {
             return Err(error);
         }
-        self.pace.gather();
+        self.pace.pause();
         let event = self.client.recv().await;
-        let (before, mut weight) = (into.len(), 0);
-        let mut event = self.counted(event)?;
+        let (before, mut bytes) = (into.len(), 0);
+        let mut event = self.count_event(event)?;
         loop {
             if let Some(frame) = self.translator.frame(event) {
-                weight += weight_of(&frame);
+                bytes += size_of_frame(&frame);
                 into.push(frame);
             }
-            if weight >= MAX_BATCH_BYTES || into.len() - before >= MAX_BATCH_FRAMES {
+            if bytes >= MAX_BATCH_BYTES || into.len() - before >= MAX_BATCH_FRAMES {
                 break;
             }
             match self.poll_event() {
@@ -158,13 +160,13 @@ impl Stream {
                 Poll::Pending => break,
             }
         }
-        // As many as the library keeps: there are more already.
-        let is_all = into.len() - before < BUFFERED_EVENTS;
-        self.pace.took(is_all, Instant::now());
+        // A batch as large as the library's buffer means that more events are already waiting.
+        let is_drained = into.len() - before < BUFFERED_EVENTS;
+        self.pace.record_batch(is_drained, Instant::now());
         Ok(())
     }
 
-    /// Where the stream has ended, the cause comes with the next frames.
+    /// Does nothing if the stream has ended; the next call of `next_frames` returns the cause.
     pub(super) fn confirm(&mut self, status: StatusUpdate) {
         if self.client.is_running() {
             self.confirmed = self.confirmed.max(status.confirmed);
@@ -174,13 +176,13 @@ impl Stream {
 }
 
 impl Drop for Stream {
-    /// The library would let its task go on until it notices; the slot has to be free at once.
+    /// Aborts the library's task to release the slot immediately. Otherwise the task would run until it noticed.
     fn drop(&mut self) {
         self.client.abort();
     }
 }
 
-/// Takes and drops what comes, until the stream ends.
+/// Discards events until the stream ends, and returns the reason.
 async fn drain(client: &mut ReplicationClient) -> Error {
     loop {
         match client.recv().await {
@@ -191,18 +193,18 @@ async fn drain(client: &mut ReplicationClient) -> Error {
     }
 }
 
-fn weight_of(frame: &Frame) -> usize {
+fn size_of_frame(frame: &Frame) -> usize {
     match frame {
         Frame::XLogData(data) => data.data.len(),
         Frame::Keepalive(_) => 0,
     }
 }
 
-/// Puts together again what the library takes apart.
+/// Encodes the messages that the library has decoded back into pgoutput frames.
 ///
-/// Lost on its way, and filled in as the server would have it: the flags of Commit (unused, always 0), and the header of
-/// Begin, Commit and logical messages (`0/0`, the commit's end, and the message's own LSN; the time of the last frame that
-/// had one).
+/// The library discards some fields, so they are reconstructed. Commit's flags are unused and always 0. The header LSN
+/// is `0/0` for Begin, the end LSN for Commit, and the message's own LSN for a logical message. The header time is that
+/// of the last frame that had one.
 #[derive(Default)]
 struct Translator {
     server_time: Timestamp,
@@ -246,12 +248,12 @@ impl Translator {
                 self.put_logical(transactional, lsn, &prefix, &content)?;
                 self.message_at(Lsn::new(lsn.as_u64()))
             }
-            // Only comes where a stop position was asked for.
+            // Only occurs if a stop position was configured.
             ReplicationEvent::StoppedAt { .. } => return None,
         })
     }
 
-    /// `None` for a content that is longer than the protocol's length can say, which no server sends.
+    /// Returns `None` if the content is too long for the protocol's length field, which a server never sends.
     fn put_logical(&mut self, transactional: bool, lsn: WireLsn, prefix: &str, content: &Bytes) -> Option<()> {
         let length = u32::try_from(content.len()).ok()?;
         self.scratch.put_u8(b'M');
@@ -277,12 +279,12 @@ mod tests {
     fn data_of(frame: Option<Frame>) -> XLogData {
         match frame {
             Some(Frame::XLogData(data)) => data,
-            other => panic!("no XLogData: {other:?}"),
+            other => panic!("expected XLogData, got {other:?}"),
         }
     }
 
     #[test]
-    fn begin_and_commit_are_put_together_as_the_server_sent_them() {
+    fn encodes_begin_and_commit_in_wire_format() {
         let mut translator = Translator::default();
         let begin = ReplicationEvent::Begin { final_lsn: WireLsn(0x0102), xid: 7, commit_time_micros: -1 };
         let begin = data_of(translator.frame(begin));
@@ -307,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_pass_unchanged_and_lend_their_time_to_what_has_none() {
+    fn rows_pass_unchanged_and_set_time_for_later_frames() {
         let mut translator = Translator::default();
         let data = Bytes::from_static(b"I...");
         let row = ReplicationEvent::XLogData {

@@ -1,6 +1,7 @@
-//! The engine that is ours: frames are read by whoever asks for them, all of one read at once, and nothing is read ahead.
+//! The native engine. It reads only when the caller asks for frames, and returns all frames from one read together.
 //!
-//! The server is told by a task of its own, which waits for no read: it hears from us while no frame is wanted, and while one is half here.
+//! A separate task sends the status updates, so the server keeps receiving them while the caller is not reading or a
+//! frame is incomplete.
 
 mod read_pause;
 
@@ -8,7 +9,7 @@ use std::time::{Duration, SystemTime};
 
 use bytes::BytesMut;
 use postgres_protocol::message::frontend;
-use read_pause::Rest;
+use read_pause::ReadPause;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
@@ -17,38 +18,39 @@ use walpost_core::protocol::lsn::Lsn;
 use walpost_core::time::Timestamp;
 
 use super::StreamSettings;
-use super::target::Target;
+use super::slot_poller::SlotPoller;
 use crate::client::connection::{ConnectionSettings, Endpoint};
 use crate::client::error::{Error, Phase};
 use crate::client::replication::message::tag;
-use crate::client::replication::{Chatter, Incoming, Outgoing, Session, within};
+use crate::client::replication::{Incoming, KeepaliveStreak, Outgoing, Session, within};
 
 const PHASE: Phase = Phase::Streaming;
 
-/// How often within `wal_sender_timeout` the server is asked for a sign of life. It pings only those who are silent; and while it decodes what
-/// it does not send it reads only twice in that time (`WalSndUpdateProgress`), so the question has to lie there by then.
+/// How many times per `wal_sender_timeout` the client requests a reply. The server pings only silent clients. While it
+/// decodes changes that it does not send, it reads only twice per timeout (`WalSndUpdateProgress`), so a request must
+/// already be waiting by then.
 const PINGS_PER_TIMEOUT: u32 = 4;
 
 pub(super) struct Stream {
     incoming: Incoming,
-    news: watch::Sender<News>,
-    teller: JoinHandle<Result<Outgoing, Error>>,
-    target: Target,
-    chatter: Chatter,
-    /// Where resting helps.
-    rest: Option<Rest>,
-    rests_until: Option<Instant>,
-    /// What the first status said.
+    pending: watch::Sender<PendingStatus>,
+    status_writer: JoinHandle<Result<Outgoing, Error>>,
+    slot: SlotPoller,
+    keepalives: KeepaliveStreak,
+    /// Set only on loopback, where read pauses help.
+    read_pause: Option<ReadPause>,
+    paused_until: Option<Instant>,
+    /// The position in the first status update.
     first_confirmed: Lsn,
-    /// Why the stream ended, while frames that came before are handed over.
+    /// The error that ended the stream. It is returned after the frames that preceded it.
     ended: Option<Error>,
 }
 
-/// What the server is to be told. Only the last counts.
+/// The status for the writer task to send. Only the latest value matters.
 #[derive(Clone, Copy)]
-struct News {
+struct PendingStatus {
     confirmed: Lsn,
-    /// How often a reply was requested so far.
+    /// The number of replies requested so far.
     requests: u64,
     is_last: bool,
 }
@@ -64,18 +66,20 @@ impl Stream {
             session.start_streaming(&command(settings)).await?;
             Ok(session)
         };
-        let Session { incoming, outgoing, is_loopback, chatter } =
+        let Session { incoming, outgoing, is_loopback, keepalives } =
             within(connection.connect_timeout(), Phase::Starting, start).await?;
-        let (news, to_tell) = watch::channel(News { confirmed: settings.acknowledged, requests: 0, is_last: false });
-        let teller = tokio::spawn(tell(outgoing, to_tell, settings.wal_sender_timeout / PINGS_PER_TIMEOUT));
+        let (pending, receiver) =
+            watch::channel(PendingStatus { confirmed: settings.acknowledged, requests: 0, is_last: false });
+        let status_writer =
+            tokio::spawn(write_status_updates(outgoing, receiver, settings.wal_sender_timeout / PINGS_PER_TIMEOUT));
         Ok(Self {
             incoming,
-            news,
-            teller,
-            target: Target::new(connection, endpoint, settings),
-            chatter,
-            rest: is_loopback.then(Rest::default),
-            rests_until: None,
+            pending,
+            status_writer,
+            slot: SlotPoller::new(connection, endpoint, settings),
+            keepalives,
+            read_pause: is_loopback.then(ReadPause::default),
+            paused_until: None,
             first_confirmed: settings.acknowledged,
             ended: None,
         })
@@ -85,17 +89,17 @@ impl Stream {
         if let Some(error) = self.ended.take() {
             return Err(error);
         }
-        if let Some(until) = self.rests_until {
+        if let Some(until) = self.paused_until {
             sleep_until(until).await;
-            self.rests_until = None;
+            self.paused_until = None;
         }
         let before = into.len();
         self.incoming.fill(PHASE).await?;
         self.ended = self.take_frames(into).err();
         let frames = into.get(before..).unwrap_or_default();
-        self.chatter.note(!frames.is_empty() && frames.iter().all(|frame| matches!(frame, Frame::Keepalive(_))));
-        let rest = self.rest.as_mut().and_then(|rest| rest.after(frames, wall_clock()));
-        self.rests_until = rest.map(|rest| Instant::now() + rest);
+        self.keepalives.record(!frames.is_empty() && frames.iter().all(|frame| matches!(frame, Frame::Keepalive(_))));
+        let pause = self.read_pause.as_mut().and_then(|pause| pause.after(frames, wall_clock()));
+        self.paused_until = pause.map(|pause| Instant::now() + pause);
         Ok(())
     }
 
@@ -106,46 +110,49 @@ impl Stream {
                     let frame = Frame::parse(message.body);
                     into.push(frame.map_err(|error| Error::Protocol { phase: PHASE, reason: error.to_string() })?);
                 }
-                // A server that shuts down says the second without the first (`WalSndDone`).
+                // A server that is shutting down sends CommandComplete without CopyDone (`WalSndDone`).
                 tag::COPY_DONE | tag::COMMAND_COMPLETE => return Err(Error::Ended),
-                _ => return Err(message.out_of_place(PHASE)),
+                _ => return Err(message.unexpected(PHASE)),
             }
         }
         Ok(())
     }
 
-    /// Where it cannot be written, the next read tells why, and in the server's own words if it had any.
+    /// Queues a status update. If writing it fails, the next read returns the cause, including any server error.
     pub(super) fn confirm(&mut self, status: StatusUpdate) {
-        self.news.send_modify(|news| {
-            news.confirmed = news.confirmed.max(status.confirmed);
-            news.requests += u64::from(status.reply_requested);
+        self.pending.send_modify(|pending| {
+            pending.confirmed = pending.confirmed.max(status.confirmed);
+            pending.requests += u64::from(status.reply_requested);
         });
     }
 
-    /// Where nothing was confirmed that the server did not know, nothing can go wrong.
-    pub(super) async fn finish(&mut self, patience: Duration) -> Result<(), Error> {
-        let confirmed = self.news.borrow().confirmed;
-        match timeout(patience, self.say_goodbye()).await {
+    /// Closes the stream, and falls back to polling the slot after `close_timeout`. It cannot fail if the confirmed
+    /// position has not advanced since the first status update.
+    pub(super) async fn finish(&mut self, close_timeout: Duration) -> Result<(), Error> {
+        let confirmed = self.pending.borrow().confirmed;
+        match timeout(close_timeout, self.close()).await {
             _ if confirmed == self.first_confirmed => Ok(()),
-            Ok(said) => said,
-            // In the midst of a transaction a walsender reads only once it cannot write (`WalSndWriteData`): no more is read, and the slot tells.
-            Err(_) => self.target.wait_until_confirmed(confirmed).await,
+            Ok(result) => result,
+            // During a transaction, a walsender reads only once its writes block (`WalSndWriteData`). Stop reading so
+            // that they do, and poll the slot.
+            Err(_) => self.slot.wait_until_confirmed(confirmed).await,
         }
     }
 
-    /// The server reads in order: once it has answered CopyDone it has taken the last status, and once it is ready again the slot is free.
-    async fn say_goodbye(&mut self) -> Result<(), Error> {
-        self.news.send_modify(|news| news.is_last = true);
-        let mut outgoing = (&mut self.teller).await.map_err(|_| Error::Ended)??;
+    /// Ends the COPY stream. The server reads messages in order, so its CopyDone proves that it has processed the last
+    /// status update. Its ReadyForQuery proves that it has released the slot.
+    async fn close(&mut self) -> Result<(), Error> {
+        self.pending.send_modify(|pending| pending.is_last = true);
+        let mut outgoing = (&mut self.status_writer).await.map_err(|_| Error::Ended)??;
         self.skip_to(tag::COPY_DONE).await?;
-        // The rest is courtesy.
+        // The remaining steps are optional, so their errors are ignored.
         if self.skip_to(tag::READY_FOR_QUERY).await.is_ok() {
-            let _ = outgoing.say(frontend::terminate).await;
+            let _ = outgoing.send_closing(frontend::terminate).await;
         }
         Ok(())
     }
 
-    /// Drops what comes before such a message. Who comes next is sent it again.
+    /// Discards messages up to and including the first one with this tag. The server resends them on the next stream.
     async fn skip_to(&mut self, tag: u8) -> Result<(), Error> {
         while self.incoming.next(PHASE).await?.tag != tag {}
         Ok(())
@@ -153,13 +160,13 @@ impl Stream {
 }
 
 impl Drop for Stream {
-    /// The socket is closed once the task has let go of its half.
+    /// The socket closes once the writer task has dropped its half.
     fn drop(&mut self) {
-        self.teller.abort();
+        self.status_writer.abort();
     }
 }
 
-/// The grammar of replication commands knows no escapes but the doubled quote (`repl_scanner.l`).
+/// Builds the START_REPLICATION command. Its grammar has no escapes other than a doubled quote (`repl_scanner.l`).
 fn command(settings: &StreamSettings) -> String {
     let StreamSettings { slot, start, .. } = settings;
     let publications = settings.quoted_publications().collect::<Vec<_>>().join(",").replace('\'', "''");
@@ -167,25 +174,25 @@ fn command(settings: &StreamSettings) -> String {
     format!("START_REPLICATION SLOT \"{slot}\" LOGICAL {start} ({options})")
 }
 
-/// Sends a status at once, whenever there is news, and as a ping; after the last, CopyDone.
-async fn tell(
+/// Sends a status update immediately, after each change, and every `ping_interval`. Sends CopyDone after the last one.
+async fn write_status_updates(
     mut outgoing: Outgoing,
-    mut news: watch::Receiver<News>,
-    between_pings: Duration,
+    mut pending: watch::Receiver<PendingStatus>,
+    ping_interval: Duration,
 ) -> Result<Outgoing, Error> {
-    let (mut requested, mut ping_at) = (0, Instant::now() + between_pings);
+    let (mut requested, mut ping_at) = (0, Instant::now() + ping_interval);
     loop {
-        let News { confirmed, requests, is_last } = *news.borrow_and_update();
+        let PendingStatus { confirmed, requests, is_last } = *pending.borrow_and_update();
         let reply_requested = requests > requested || Instant::now() >= ping_at;
         if reply_requested {
-            (requested, ping_at) = (requests, Instant::now() + between_pings);
+            (requested, ping_at) = (requests, Instant::now() + ping_interval);
         }
         outgoing.send(PHASE, |into| encode(StatusUpdate { confirmed, reply_requested }, into)).await?;
         if is_last {
-            outgoing.say(frontend::copy_done).await?;
+            outgoing.send_closing(frontend::copy_done).await?;
             return Ok(outgoing);
         }
-        if let Ok(Err(_)) = timeout_at(ping_at, news.changed()).await {
+        if let Ok(Err(_)) = timeout_at(ping_at, pending.changed()).await {
             return Err(Error::Ended);
         }
     }

@@ -16,7 +16,7 @@ const MAX_QUOTED_CHARACTERS: usize = 200;
 pub(super) async fn run(command: &str, limit: Duration) -> Result<String, String> {
     let (status, output, errors) = tokio::time::timeout(limit, capture(command))
         .await
-        .map_err(|_| format!("did not finish within {limit:?}, the limit that source.connect_timeout_ms leaves it"))?
+        .map_err(|_| format!("did not finish within {limit:?}, a limit derived from source.connect_timeout_ms"))?
         .map_err(|error| format!("failed: {error}"))?;
     let output = String::from_utf8(output).map_err(|_| "printed bytes that are not UTF-8")?;
     let password = output.trim_end_matches(['\r', '\n']);
@@ -34,7 +34,7 @@ pub(super) async fn run(command: &str, limit: Duration) -> Result<String, String
     }
 }
 
-/// The exit status, standard output and standard error of the command.
+/// Runs the command and returns its exit status, standard output and standard error.
 async fn capture(command: &str) -> io::Result<(ExitStatus, Vec<u8>, Vec<u8>)> {
     let ((stdout, stdout_end), (stderr, stderr_end)) = (io::pipe()?, io::pipe()?);
     let mut shell = Command::new("/bin/sh");
@@ -84,14 +84,14 @@ mod tests {
     const LIMIT: Duration = Duration::from_secs(60);
 
     #[tokio::test]
-    async fn the_output_is_the_password_without_its_line_break() {
+    async fn strips_trailing_line_break() {
         for (command, password) in [("echo 'a b '", "a b "), ("printf 'x\\r\\n'; echo note >&2", "x")] {
             assert_eq!(run(command, LIMIT).await.as_deref(), Ok(password));
         }
     }
 
     #[tokio::test]
-    async fn a_failure_names_the_status_and_never_the_output() {
+    async fn errors_include_status_but_not_output() {
         let error = run("echo hunter2; echo expired hunter2 >&2; exit 7", LIMIT).await.unwrap_err();
         assert!(error.contains('7') && error.contains("expired") && !error.contains("hunter2"), "{error}");
         for command in ["true", "echo hunter2; echo hunter2", "printf '\\377'", "yes hunter2", "a\0b"] {

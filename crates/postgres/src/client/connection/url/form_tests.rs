@@ -8,7 +8,7 @@ fn settings(text: &str) -> ConnectionSettings {
 }
 
 #[test]
-fn every_form_gives_the_settings_of_the_equivalent_url() {
+fn every_form_matches_equivalent_url() {
     for (text, url) in [
         ("host=h port=7 dbname=d user=u", "postgres://u@h:7/d"),
         (" host = a,b\nuser= u password='p \\'\\\\=' ", "postgres://u:p%20'%5C=@a,b"),
@@ -31,7 +31,7 @@ fn every_form_gives_the_settings_of_the_equivalent_url() {
 }
 
 #[test]
-fn malformed_strings_are_refused_without_the_password() {
+fn rejects_malformed_strings_without_leaking_password() {
     for text in [
         "",
         "hunter2",
@@ -59,7 +59,7 @@ fn malformed_strings_are_refused_without_the_password() {
 }
 
 #[test]
-fn an_unsupported_variable_is_ignored_with_a_warning() {
+fn ignores_unsupported_variable_with_warning() {
     for (variable, value) in [("PGGSSENCMODE", "require"), ("PGTARGETSESSIONATTRS", "standby"), ("PGSERVICE", "none")] {
         let read = read("user=u", |name| (name == variable).then(|| value.to_owned())).unwrap();
         assert!(matches!(&read.ignored[..], [warning] if warning.contains(variable)), "{read:?}");
@@ -67,7 +67,7 @@ fn an_unsupported_variable_is_ignored_with_a_warning() {
 }
 
 #[test]
-fn a_service_ranks_between_explicit_values_and_variables() {
+fn service_ranks_between_explicit_values_and_variables() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let text = "[other]\nuser=x\n[app]\n# note\nhost=h\nport=7\nuser=u\nsslmode=disable\n[next]\ndbname=x\n";
     std::fs::write(&file, text).unwrap();
@@ -82,7 +82,7 @@ fn a_service_ranks_between_explicit_values_and_variables() {
 }
 
 #[tokio::test]
-async fn the_password_file_is_read_for_each_host_and_an_unusable_one_is_skipped() {
+async fn reads_password_file_per_host_and_skips_unusable_file() {
     use std::os::unix::fs::PermissionsExt;
     let home = tempfile::tempdir().unwrap();
     let path = home.path().join(".pgpass");

@@ -1,6 +1,6 @@
-//! Our settings in the library's terms.
+//! Converts walpost's settings into the library's configuration.
 //!
-//! Its configuration prints the password with `Debug`; it is never logged and never leaves this crate.
+//! That configuration's `Debug` output includes the password, so it is never logged and never leaves this crate.
 
 use std::borrow::Cow;
 use std::net::IpAddr;
@@ -14,10 +14,10 @@ use crate::client::error::{Error, Phase};
 use crate::client::replication::server_options;
 use crate::wal::stream::StreamSettings;
 
-/// How long a confirmation may wait for the one before it. The session has them a second apart anyway; this one is what the
-/// last of them waits for when a stream ends.
+/// The minimum time between status updates. The session's confirmations are a second apart anyway, so this only delays
+/// the last one when a stream ends.
 const STATUS_INTERVAL: Duration = Duration::from_millis(100);
-/// How many events may wait in the library.
+/// The maximum number of events that the library buffers.
 pub(super) const BUFFERED_EVENTS: usize = 64;
 
 pub(super) fn config(
@@ -30,9 +30,9 @@ pub(super) fn config(
     }
     let host = match &endpoint.host {
         Host::Name(name) => name.as_str(),
-        Host::SocketFolder(folder) => folder.to_str().ok_or_else(|| Error::Protocol {
+        Host::SocketFolder(directory) => directory.to_str().ok_or_else(|| Error::Protocol {
             phase: Phase::Connecting,
-            reason: "the path of the socket folder is not UTF-8".to_owned(),
+            reason: "the path of the socket directory is not UTF-8".to_owned(),
         })?,
     };
     let address = endpoint.address.map(|address| address.to_string());
@@ -65,7 +65,8 @@ fn warn_about_unchecked_settings(settings: &ConnectionSettings) {
     }
 }
 
-/// The password as SCRAM hashes it (RFC 4013). The library leaves that out; like libpq, what cannot be prepared passes raw.
+/// Applies SASLprep (RFC 4013), which SCRAM needs and the library omits. As in libpq, a password that SASLprep rejects
+/// is used unchanged.
 fn prepared(password: &str) -> Cow<'_, str> {
     stringprep::saslprep(password).unwrap_or(Cow::Borrowed(password))
 }
@@ -89,7 +90,8 @@ fn tls(settings: &ConnectionSettings, endpoint: &Endpoint) -> TlsConfig {
             Roots::System => openssl_probe::probe().cert_file,
             Roots::Unset => None,
         },
-        // The library refuses verify-full for an address unless the name to verify is given: the address itself.
+        // The library rejects verify-full for an IP address unless it gets an explicit name to verify, so pass the
+        // host.
         sni_hostname: endpoint
             .certificate_name
             .clone()
@@ -121,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_password_is_prepared_as_the_server_prepared_it() {
+    fn applies_saslprep_to_password() {
         for (typed, hashed) in
             [("p", "p"), ("\u{aa}\u{a0}\u{ad}\u{2168}", "a IX"), ("\u{7}raw\u{aa}", "\u{7}raw\u{aa}")]
         {
@@ -130,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_is_verified_as_itself_and_a_socket_has_no_tls() {
+    fn verifies_ip_address_and_skips_tls_on_unix_socket() {
         let verified = TlsSettings { mode: TlsMode::VerifyFull, ..TlsSettings::default() };
         let settings = ConnectionSettings::new(Endpoint::new("h", 1), "u", "d").with_tls(verified);
         let tls_of = |endpoint| tls(&settings, &endpoint);

@@ -1,40 +1,41 @@
-//! Lets rows gather while they pour in, so that many are read at once.
+//! Coalesces the library engine's reads by pausing briefly while rows arrive at a high rate.
 //!
-//! The server sends each message by itself. A reader that waits for the next one is woken for every few of them, and on one
-//! machine that costs either side more than the rows do. So the thread, and not just the task, lies down for a moment: while
-//! it waited in the runtime for anything at all, the kernel would still wake it for every message. What else runs on the
-//! thread can wait so long. A row that comes alone is never waited for.
+//! The server sends each message separately, so the kernel wakes a waiting reader every few messages. When both run on
+//! one machine, those wakeups cost each side more than processing the rows. The pause blocks the whole thread, because
+//! the kernel would still wake a thread that waits in the runtime for every message. The thread's other tasks can
+//! tolerate the delay. An isolated row is never delayed.
 //!
-//! The better means would be the socket's low-water mark, and the library does not let us have the socket.
+//! A low-water mark on the socket would work better, but the library does not expose its socket.
 
 use std::time::{Duration, Instant};
 
-/// How long rows gather.
-const GATHER: Duration = Duration::from_micros(200);
-/// Rows pour in when the next are there so soon after the last.
-const POURING: Duration = Duration::from_millis(1);
+/// The length of a pause.
+const PAUSE: Duration = Duration::from_micros(200);
+/// The rate counts as high if batches arrive less than this far apart.
+const HIGH_RATE_INTERVAL: Duration = Duration::from_millis(1);
 
-/// See the module's documentation.
+/// Decides whether to pause before the next read.
 #[derive(Debug, Default)]
 pub(super) struct Pace {
-    took_at: Option<Instant>,
-    is_worth_it: bool,
+    last_batch_at: Option<Instant>,
+    should_pause: bool,
 }
 
 impl Pace {
-    /// Lies down if that is worth it, at most once a batch.
-    pub(super) fn gather(&mut self) {
-        if std::mem::take(&mut self.is_worth_it) {
-            // A timer of the runtime is no finer than a millisecond.
-            std::thread::sleep(GATHER);
+    /// Blocks the thread briefly if the last batch called for it, at most once per batch.
+    pub(super) fn pause(&mut self) {
+        if std::mem::take(&mut self.should_pause) {
+            // The runtime's timers have a resolution of one millisecond, which is too coarse.
+            std::thread::sleep(PAUSE);
         }
     }
 
-    /// Rows were taken: all that were there, or else there is nothing to wait for.
-    pub(super) fn took(&mut self, is_all: bool, now: Instant) {
-        let is_pouring = self.took_at.is_some_and(|before| now.saturating_duration_since(before) < POURING);
-        self.is_worth_it = is_pouring && is_all;
-        self.took_at = Some(now);
+    /// Records a batch. `is_drained` is false if more rows are already waiting, in which case a pause would not help.
+    pub(super) fn record_batch(&mut self, is_drained: bool, now: Instant) {
+        let is_high_rate =
+            self.last_batch_at.is_some_and(|before| now.saturating_duration_since(before) < HIGH_RATE_INTERVAL);
+        self.should_pause = is_high_rate && is_drained;
+        self.last_batch_at = Some(now);
     }
 }
 
@@ -43,20 +44,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rows_gather_only_while_they_pour_in_and_are_not_there_already() {
+    fn pauses_only_at_high_rate_with_empty_queue() {
         let mut pace = Pace::default();
         let start = Instant::now();
-        let mut took = |is_all, millis| {
-            pace.took(is_all, start + Duration::from_millis(millis));
-            let is_worth_it = pace.is_worth_it;
-            pace.gather();
-            assert!(!pace.is_worth_it, "once a batch");
-            is_worth_it
+        let mut record_batch = |is_drained, millis| {
+            pace.record_batch(is_drained, start + Duration::from_millis(millis));
+            let should_pause = pace.should_pause;
+            pace.pause();
+            assert!(!pace.should_pause, "at most one pause per batch");
+            should_pause
         };
-        assert!(!took(true, 0), "the first came alone");
-        assert!(took(true, 0));
-        assert!(!took(false, 0), "more are there already");
-        assert!(!took(true, 1), "these came alone");
-        assert!(took(true, 1));
+        assert!(!record_batch(true, 0), "the first batch is isolated");
+        assert!(record_batch(true, 0));
+        assert!(!record_batch(false, 0), "more rows are waiting");
+        assert!(!record_batch(true, 1), "this batch is isolated");
+        assert!(record_batch(true, 1));
     }
 }

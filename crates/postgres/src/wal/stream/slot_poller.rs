@@ -1,4 +1,4 @@
-//! Whether the server has taken a confirmation, asked beside the stream.
+//! Checks over a separate SQL session whether the server has processed a confirmation.
 
 use std::time::Duration;
 
@@ -11,30 +11,29 @@ use crate::client::error::Error;
 use crate::client::identifier::SlotName;
 use crate::client::sql::Session;
 
-/// How long to wait between two looks at the slot.
-const LOOK_AGAIN: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The slot, and how to look at it.
-pub(super) struct Target {
+/// Polls a slot's confirmed position.
+pub(super) struct SlotPoller {
     connection: ConnectionSettings,
     endpoint: Endpoint,
     slot: SlotName,
 }
 
-impl Target {
+impl SlotPoller {
     pub(super) fn new(connection: &ConnectionSettings, endpoint: &Endpoint, settings: &StreamSettings) -> Self {
         Self { connection: connection.clone(), endpoint: endpoint.clone(), slot: settings.slot.clone() }
     }
 
-    pub(super) async fn wait_until_confirmed(&self, wanted: Lsn) -> Result<(), Error> {
+    pub(super) async fn wait_until_confirmed(&self, position: Lsn) -> Result<(), Error> {
         let session = Session::connect_to(&self.connection, &self.endpoint, FINISH_TIMEOUT).await?;
         loop {
             let slot = inspect::slot_state(&session, &self.slot).await?;
-            if slot.and_then(|slot| slot.confirmed).is_none_or(|confirmed| confirmed >= wanted) {
+            if slot.and_then(|slot| slot.confirmed).is_none_or(|confirmed| confirmed >= position) {
                 return Ok(());
             }
-            // The server tells nobody when a slot has moved.
-            tokio::time::sleep(LOOK_AGAIN).await;
+            // PostgreSQL sends no notification when a slot advances.
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }
