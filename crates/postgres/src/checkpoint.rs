@@ -114,7 +114,8 @@ pub enum Error {
     },
     /// The `slot` store has no checkpoint of its own to replace or remove.
     #[error(
-        "[checkpoint_store_is_slot] the \"slot\" store has no checkpoint of its own: it only uses the slot's confirmed position"
+        "[checkpoint_store_is_slot] the \"slot\" store has no checkpoint of its own: it only uses the slot's \
+         confirmed position"
     )]
     SlotKeepsNothing,
     /// The process began to shut down during the write.

@@ -5,6 +5,7 @@ pub mod error;
 pub mod identifier;
 pub mod replication;
 pub(crate) mod server_time;
+pub(crate) mod socket;
 pub mod sql;
 pub(crate) mod text_file;
 pub(crate) mod tls;

@@ -7,6 +7,7 @@ pub(crate) mod attempt;
 mod jdbc;
 mod keywords;
 mod parameters;
+mod parse;
 mod passfile;
 mod password;
 pub(crate) mod require_auth;
@@ -194,7 +195,7 @@ impl ConnectionSettings {
     /// # Errors
     /// A part of the URL or a variable is invalid. The error never contains the password.
     pub fn from_url(url: &str, lookup: impl Fn(&str) -> Option<String>) -> Result<Self, SettingsError> {
-        url::read(url, lookup)
+        parse::read(url, lookup)
     }
 
     /// Like [`from_url`](Self::from_url), with values that take precedence over the service file and the environment.
@@ -207,14 +208,14 @@ impl ConnectionSettings {
         overrides: impl Fn(&str) -> Option<String>,
         lookup: impl Fn(&str) -> Option<String>,
     ) -> Result<Self, SettingsError> {
-        url::read_with_overrides(url, overrides, lookup)
+        parse::read_with_overrides(url, overrides, lookup)
     }
 
     /// Returns the value of a libpq parameter in the connection string itself, or `None` if the parameter is absent or
     /// the string is malformed.
     #[must_use]
     pub fn parameter_in(url: &str, keyword: &str) -> Option<String> {
-        url::split(url).ok()?.remove(keyword).map(|given| given.value)
+        parse::split(url).ok()?.remove(keyword).map(|given| given.value)
     }
 
     /// Appends a server to the host list.

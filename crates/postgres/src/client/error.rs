@@ -76,7 +76,8 @@ pub enum Error {
     },
     /// The server requires an authentication method that walpost does not support.
     #[error(
-        "[postgres_auth_unsupported] PostgreSQL requires an authentication method that walpost does not support: {reason}"
+        "[postgres_auth_unsupported] PostgreSQL requires an authentication method that walpost does not support: \
+         {reason}"
     )]
     Authentication {
         /// The method, or the client library's description of the failure.

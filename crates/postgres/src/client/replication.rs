@@ -7,20 +7,16 @@
 //! The sources are "Message Flow" and "Streaming Replication Protocol" in PostgreSQL's manual.
 
 mod authentication;
-mod low_water;
 pub(crate) mod message;
 pub(crate) mod reader;
-pub(crate) mod socket;
 
 use std::io;
 use std::time::Duration;
 
 use bytes::BytesMut;
-pub(crate) use low_water::KeepaliveStreak;
 use message::{Message, Row, tag};
 use postgres_protocol::message::frontend;
 use reader::MessageReader;
-use socket::{Connected, Socket};
 use tokio::io::{AsyncWriteExt, ReadHalf, WriteHalf};
 use walpost_core::position::{SystemIdentifier, Timeline};
 use walpost_core::wal::startup::{Switch, parse_history};
@@ -28,6 +24,7 @@ use walpost_core::wal::startup::{Switch, parse_history};
 use crate::client::connection::attempt::Attempt;
 use crate::client::connection::{ConnectionSettings, Endpoint, TEXT_FORMS, attempt};
 use crate::client::error::{Error, Phase};
+use crate::client::socket::{self, Connected, KeepaliveStreak, Socket};
 
 /// Disables the timeouts that would end a slow but healthy stream.
 const NO_TIMEOUTS: &str = "-c statement_timeout=0 -c lock_timeout=0";

@@ -14,15 +14,15 @@ use std::task::{Context, Poll};
 use openssl::error::ErrorStack;
 use openssl::hash::MessageDigest;
 use openssl::nid::Nid;
-use openssl::ssl::{self, Ssl, SslRef};
+use openssl::ssl::{Ssl, SslRef};
 use openssl::x509::X509VerifyResult;
 use tokio::io::{AsyncRead, AsyncWrite, BufReader, ReadBuf};
 use tokio_openssl::SslStream;
 
 use crate::client::connection::tls_options::{Files, Roots};
 use crate::client::connection::{ConnectionSettings, TlsMode, warn_once};
+use crate::client::error::libraries::openssl_reasons;
 use crate::client::error::{Error, Phase};
-use crate::client::replication::socket::Socket;
 
 /// Without a buffer, OpenSSL makes two system calls for each record.
 const READ_BUFFER_BYTES: usize = 32 << 10;
@@ -31,19 +31,19 @@ const READ_BUFFER_BYTES: usize = 32 << 10;
 pub(crate) struct CertificateHash(pub(crate) Vec<u8>);
 
 /// An encrypted connection.
-pub(crate) struct Stream {
-    inner: SslStream<BufReader<Box<dyn Socket>>>,
+pub(crate) struct Stream<S> {
+    inner: SslStream<BufReader<S>>,
     /// An error that followed data in the same read. The next read returns it.
     deferred: Option<io::Error>,
     has_written: bool,
 }
 
 /// Reads the certificate files, performs the handshake and verifies the server as `sslmode` requires.
-pub(crate) async fn handshake(
-    socket: Box<dyn Socket>,
+pub(crate) async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
+    socket: S,
     host: &str,
     settings: &ConnectionSettings,
-) -> Result<Stream, Error> {
+) -> Result<Stream<S>, Error> {
     let (tls, options) = (settings.tls().clone(), settings.tls_options.clone());
     // Parsing a trust store can take 100 ms, which must not stall a running stream.
     let built = tokio::task::spawn_blocking(move || {
@@ -99,24 +99,12 @@ fn check_peer(ssl: &SslRef, host: &str, files: &Files) -> Result<(), Error> {
     Ok(())
 }
 
-/// Returns why either side rejected the handshake, or `None` for failures that a retry can fix.
-pub(crate) fn rejection(error: &ssl::Error) -> Option<String> {
-    let reason = reasons(error.ssl_error()?);
-    let is_temporary = ["unexpected eof", "alert internal error"].iter().any(|text| reason.contains(text));
-    (!is_temporary && !reason.is_empty()).then_some(reason)
-}
-
-/// Returns OpenSSL's reasons without its codes and source locations.
-fn reasons(stack: &ErrorStack) -> String {
-    stack.errors().iter().filter_map(openssl::error::Error::reason).collect::<Vec<_>>().join(", ")
-}
-
 #[allow(clippy::needless_pass_by_value, reason = "it is an argument of map_err")]
 fn internal(stack: ErrorStack) -> Error {
-    Error::Tls { reason: reasons(&stack) }
+    Error::Tls { reason: openssl_reasons(&stack) }
 }
 
-impl Stream {
+impl<S> Stream<S> {
     /// Hashes the server's certificate with its signature's digest, or with SHA-256 in place of MD5 and SHA-1.
     /// Signatures that name no digest, such as Ed25519, have no channel binding.
     pub(crate) fn certificate_hash(&self) -> Option<CertificateHash> {
@@ -136,7 +124,7 @@ impl Stream {
     }
 }
 
-impl AsyncRead for Stream {
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Stream<S> {
     /// Decrypts all buffered records. OpenSSL returns one per call, and the walsender sends one per message.
     fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         if let Some(error) = self.deferred.take() {
@@ -154,7 +142,7 @@ impl AsyncRead for Stream {
     }
 }
 
-impl AsyncWrite for Stream {
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Stream<S> {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let result = std::task::ready!(Pin::new(&mut self.inner).poll_write(context, bytes));
         let is_first = !std::mem::replace(&mut self.has_written, true);

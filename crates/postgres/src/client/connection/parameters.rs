@@ -83,7 +83,8 @@ const RESTRICTED: &[(&str, &[&str], &str)] = &[
     (
         "requirepeer",
         &[],
-        "walpost cannot check the server's OS user; remove it, and protect the socket's directory with file permissions",
+        "walpost cannot check the server's OS user; remove it, and protect the socket's directory with file \
+         permissions",
     ),
     ("sslkeylogfile", &[], "walpost does not log TLS keys; remove it"),
     ("scram_client_key", &[], "walpost cannot log in with SCRAM keys; use a password"),

@@ -31,8 +31,10 @@ impl RequireAuth {
             METHODS.into_iter().find(|(method, _)| *method == name)
         });
         let listed: Vec<_> = listed.collect::<Option<_>>().ok_or_else(|| {
-            parameter
-                .invalid("a list of password, md5, scram-sha-256, gss, sspi, oauth and none, with ! before every entry or before no entry")
+            parameter.invalid(
+                "a list of password, md5, scram-sha-256, gss, sspi, oauth and none, with ! before every entry or \
+                 before no entry",
+            )
         })?;
         Ok(Self(METHODS.into_iter().filter(|method| listed.contains(method) == is_negated).collect()))
     }

@@ -109,13 +109,15 @@ mod tests {
                 io(std::io::ErrorKind::Other, unknown),
                 vec![Endpoint::new("db.nowhere", 5432)],
                 "cannot connect to PostgreSQL at db.nowhere:5432 (database \"app\", user \"walpost\"): cannot resolve \
-                 the host name (Name or service not known); correct the host in source.url, or check this machine's DNS",
+                 the host name (Name or service not known); correct the host in source.url, or check this \
+                 machine's DNS",
             ),
             (
                 Error::Deadline { phase: Phase::Connecting, after: Duration::from_secs(10) },
                 vec![Endpoint::new("10.0.0.1", 5432)],
-                "cannot connect to PostgreSQL at 10.0.0.1:5432 (database \"app\", user \"walpost\"): no response within \
-                 10s; check that it is running and that no firewall blocks it, or correct the host and port in source.url",
+                "cannot connect to PostgreSQL at 10.0.0.1:5432 (database \"app\", user \"walpost\"): no response \
+                 within 10s; check that it is running and that no firewall blocks it, or correct the host and port in \
+                 source.url",
             ),
         ];
         for (error, tried, expected) in cases {

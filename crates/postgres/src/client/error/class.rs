@@ -13,7 +13,8 @@ const ENABLE_BINDING: &str = "channel binding needs TLS with a certificate signe
 const SET_PASSWORD: &str =
     "set the password in source.password_file, source.url, PGPASSWORD, or the password file that PGPASSFILE names";
 const CHECK_LOGIN: &str = "check the user in source.url and its password (source.password_file and \
-     source.password_command take precedence over PGPASSWORD), and the pg_hba.conf line for this user, host and database";
+     source.password_command take precedence over PGPASSWORD), and the pg_hba.conf line for this user, host and \
+     database";
 const CHECK_COMMAND: &str = "run source.password_command by hand as walpost's user; it must print only the password";
 const CHECK_METHOD: &str = "change the method in pg_hba.conf, or allow it in require_auth or PGREQUIREAUTH";
 /// The remedies of all errors that prevent a login.

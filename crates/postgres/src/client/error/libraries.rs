@@ -4,6 +4,8 @@
 //! module matches on their messages. `pgwire-replication` keeps only the text of a server error, so its errors have no
 //! detail or hint.
 
+use openssl::error::ErrorStack;
+use openssl::ssl;
 use pgwire_replication::PgWireError;
 use walpost_core::diagnostics::failure::chain;
 
@@ -21,7 +23,7 @@ impl Error {
         if let Some(Self::MethodNotAllowed { method }) = inner.downcast_ref() {
             return Some(Self::MethodNotAllowed { method });
         }
-        crate::client::tls::rejection(inner.downcast_ref()?).map(|reason| Self::Tls { reason })
+        tls_rejection(inner.downcast_ref()?).map(|reason| Self::Tls { reason })
     }
 
     /// Converts an error from `pgwire-replication`.
@@ -88,6 +90,18 @@ impl ServerError {
         };
         Self { sqlstate, message, detail: None, hint: None }
     }
+}
+
+/// Returns why either side rejected the TLS handshake, or `None` for failures that a retry can fix.
+fn tls_rejection(error: &ssl::Error) -> Option<String> {
+    let reason = openssl_reasons(error.ssl_error()?);
+    let is_temporary = ["unexpected eof", "alert internal error"].iter().any(|text| reason.contains(text));
+    (!is_temporary && !reason.is_empty()).then_some(reason)
+}
+
+/// Returns OpenSSL's reasons without its codes and source locations.
+pub(crate) fn openssl_reasons(stack: &ErrorStack) -> String {
+    stack.errors().iter().filter_map(openssl::error::Error::reason).collect::<Vec<_>>().join(", ")
 }
 
 /// Returns whether the cause is an I/O error other than a malformed message.

@@ -15,8 +15,7 @@ use crate::client::connection::attempt::Attempt;
 use crate::client::connection::require_auth::RequireAuth;
 use crate::client::connection::{ConnectionSettings, Endpoint};
 use crate::client::error::{Error, Phase};
-use crate::client::replication::socket;
-use crate::client::replication::socket::{Connected, Socket};
+use crate::client::socket::{self, Connected, Socket};
 use crate::client::tls::CertificateHash;
 
 /// The tag, the length and the method code of an authentication request.

@@ -10,10 +10,11 @@ use openssl::x509::X509;
 use openssl::x509::store::{X509Lookup, X509StoreBuilderRef};
 use openssl::x509::verify::X509VerifyFlags;
 
-use super::{internal, reasons};
+use super::internal;
 use crate::client::connection::tls_options::{Files, Roots, TlsOptions};
 use crate::client::connection::{TlsMode, warn_once};
 use crate::client::error::Error;
+use crate::client::error::libraries::openssl_reasons;
 
 /// Mozilla's root certificates.
 static BUNDLED_ROOTS: LazyLock<Vec<X509>> = LazyLock::new(|| {
@@ -36,7 +37,7 @@ pub(super) fn build(files: &Files, options: &TlsOptions) -> Result<SslContext, E
         chain.try_for_each(|issuer| context.add_extra_chain_cert(issuer)).map_err(internal)?;
         let key = private_key(key, options)?;
         context.set_private_key(&key).and_then(|()| context.check_private_key()).map_err(|stack| Error::Tls {
-            reason: format!("[tls_key_mismatch] sslcert and sslkey do not match: {}", reasons(&stack)),
+            reason: format!("[tls_key_mismatch] sslcert and sslkey do not match: {}", openssl_reasons(&stack)),
         })?;
     }
     Ok(context.build())
@@ -129,7 +130,7 @@ fn certificates(path: &Path) -> Result<Vec<X509>, Error> {
         reason: format!(
             "[tls_certificate_unreadable] {} contains no readable certificate: {}",
             path.display(),
-            reasons(&stack)
+            openssl_reasons(&stack)
         ),
     })?;
     if certificates.is_empty() {

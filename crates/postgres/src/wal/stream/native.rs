@@ -22,7 +22,8 @@ use super::slot_poller::SlotPoller;
 use crate::client::connection::{ConnectionSettings, Endpoint};
 use crate::client::error::{Error, Phase};
 use crate::client::replication::message::tag;
-use crate::client::replication::{Incoming, KeepaliveStreak, Outgoing, Session, within};
+use crate::client::replication::{Incoming, Outgoing, Session, within};
+use crate::client::socket::KeepaliveStreak;
 
 const PHASE: Phase = Phase::Streaming;
 

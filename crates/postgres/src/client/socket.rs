@@ -1,14 +1,17 @@
 //! Opens a Unix-domain or TCP socket to a server, and negotiates TLS according to `sslmode`.
 
+mod low_water;
+
 use std::io;
 
 use bytes::BytesMut;
+pub(crate) use low_water::KeepaliveStreak;
+use low_water::LowWaterStream;
 use postgres_protocol::message::frontend;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
 
-use super::low_water::{KeepaliveStreak, LowWaterStream};
 use crate::client::connection::attempt::Attempt;
 use crate::client::connection::{ConnectionSettings, Endpoint, Host, Keepalive, TlsMode};
 use crate::client::error::{Error, Phase};
