@@ -4,6 +4,7 @@ pub mod failover;
 pub mod inspect;
 pub mod patroni;
 pub mod preflight;
+mod publication_sql;
 pub mod repair;
 pub mod setup;
 pub mod synchronous;

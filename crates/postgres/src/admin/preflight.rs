@@ -15,7 +15,7 @@ use walpost_core::table::TableName;
 use walpost_core::util::nearest::nearest;
 
 use crate::admin::inspect::{Inspection, OutboxSubject, Publication, PublishedTable, Role, Server, Subject};
-use crate::admin::setup::{made_anew, younger};
+use crate::admin::publication_sql;
 use crate::client::identifier::{quote_identifier, quote_table};
 
 /// Judges an inspection. The worst come first.
@@ -273,7 +273,8 @@ fn put_back(outbox: &TableName, publications: &[Publication]) -> String {
 fn no_publication(name: &str, known: &[String], read_by: Option<&Subject>) -> Finding {
     let sentence = format!("[publication_missing] the publication \"{name}\" does not exist");
     let tables = |subject: &'_ Subject| subject.outboxes.iter().map(|outbox| outbox.table.clone()).collect::<Vec<_>>();
-    let remedy = read_by.map_or("run: walpost init".to_owned(), |subject| younger(name, &tables(subject)));
+    let remedy =
+        read_by.map_or("run: walpost init".to_owned(), |subject| publication_sql::dropped_hint(name, &tables(subject)));
     let remedy = meant_or(name, known, "source.publication", &remedy);
     Finding::error("source.publication", sentence, remedy)
 }
@@ -305,7 +306,7 @@ fn publication(publication: &Publication, wanted: &Subject, found: &mut Vec<Find
     if publication.all_tables {
         let sentence = "[publication_all_tables] it is FOR ALL TABLES: the server sends every table's rows, and updates of tables without a replica identity fail";
         let tables: Vec<_> = wanted.outboxes.iter().map(|outbox| &outbox.table).collect();
-        let anew = made_anew(&publication.name, &tables);
+        let anew = publication_sql::recreate(&publication.name, &tables);
         found.push(Finding::error(
             &subject,
             sentence,

@@ -12,8 +12,8 @@ mod review;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+pub(crate) use plan::slot_sql;
 pub use plan::{added_tables, plan};
-pub(crate) use plan::{made_anew, slot_sql, younger};
 pub use review::{reference_table, review};
 use walpost_core::diagnostics::code;
 use walpost_core::table::TableName;

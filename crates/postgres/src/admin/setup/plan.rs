@@ -6,6 +6,7 @@ use walpost_core::wal::startup::{SlotKind, SlotState};
 
 use super::{Difference, Facts, Plan, SetupSettings, Step, StepKind};
 use crate::admin::inspect::Publication;
+use crate::admin::publication_sql::{self, table_list};
 use crate::admin::{failover, preflight};
 use crate::client::identifier::{SlotName, quote_identifier, quote_literal, quote_table};
 
@@ -86,7 +87,7 @@ fn publications(settings: &SetupSettings, facts: &Facts, plan: &mut Plan) {
             // Its log could not be read: a slot decodes with the catalogue as it was, without the publication.
             None if facts.slot.is_some() => plan.obstacles.push(format!(
                 "[publication_missing] the publication \"{name}\" does not exist and the slot \"{slot}\" does: the WAL of a slot cannot be read through a younger publication; name the publication that the slot was read with in source.publication, or {}",
-                younger(name, &settings.outboxes),
+                publication_sql::dropped_hint(name, &settings.outboxes),
                 slot = settings.slot
             )),
             None => create_publication(name, tables, plan),
@@ -118,7 +119,7 @@ fn lock_out_writers(settings: &SetupSettings, facts: &Facts, plan: &mut Plan) {
     let added = added_tables(settings, facts);
     if !added.is_empty() {
         plan.schema(
-            format!("{LIMIT_LOCK_WAIT}\nLOCK TABLE {} IN SHARE MODE", list(&added.iter().collect::<Vec<_>>())),
+            format!("{LIMIT_LOCK_WAIT}\nLOCK TABLE {} IN SHARE MODE", table_list(&added.iter().collect::<Vec<_>>())),
             "waits for open writers, so that no transaction is published in part; after a lock timeout, retry",
         );
     }
@@ -126,42 +127,16 @@ fn lock_out_writers(settings: &SetupSettings, facts: &Facts, plan: &mut Plan) {
 
 fn create_publication(name: &str, tables: &[&TableName], plan: &mut Plan) {
     plan.schema(
-        publication_sql(name, tables),
+        publication_sql::create(name, tables),
         "the inserts into the outboxes and nothing else; of partitioned ones under the root's name",
     );
 }
 
 fn add_tables(name: &str, tables: &[&TableName], plan: &mut Plan) {
     plan.schema(
-        format!("ALTER PUBLICATION {} ADD TABLE {}", quote_identifier(name), list(tables)),
+        format!("ALTER PUBLICATION {} ADD TABLE {}", quote_identifier(name), table_list(tables)),
         "outboxes that were added to the configuration; rows committed before this are not published",
     );
-}
-
-fn publication_sql(name: &str, tables: &[&TableName]) -> String {
-    let tables = if tables.is_empty() { String::new() } else { format!(" FOR TABLE {}", list(tables)) };
-    format!(
-        "CREATE PUBLICATION {}{tables} WITH (publish = 'insert', publish_via_partition_root = true)",
-        quote_identifier(name)
-    )
-}
-
-/// What to do where a slot was read through a publication that is gone. A slot decodes with the catalogue as it was, so it has to be made anew
-/// too, and what was committed meanwhile comes from the tables.
-pub(crate) fn younger(name: &str, tables: &[TableName]) -> String {
-    format!(
-        "make it again ({}), then, for the slot cannot be read past the moment when it went, run: walpost repair --fill --since TIME, a time before that moment; or, to accept the gap, walpost repair --recreate --accept-gap",
-        publication_sql(name, &tables.iter().collect::<Vec<_>>())
-    )
-}
-
-/// How a publication is made anew for these tables alone. In one transaction: the slot cannot be read through a moment without it.
-pub(crate) fn made_anew(name: &str, tables: &[&TableName]) -> String {
-    format!("BEGIN; DROP PUBLICATION {}; {}; COMMIT", quote_identifier(name), publication_sql(name, tables))
-}
-
-fn list(tables: &[&TableName]) -> String {
-    tables.iter().map(|table| quote_table(table)).collect::<Vec<_>>().join(", ")
 }
 
 /// What of an existing publication is not as `init` would have made it.
@@ -171,7 +146,7 @@ fn judge(publication: &Publication, settings: &SetupSettings, facts: &Facts, pla
     if publication.all_tables {
         plan.obstacles.push(format!(
             "[publication_all_tables] the publication \"{name}\" is FOR ALL TABLES; make it anew under the same name for the outboxes alone, in one transaction, for no row may be committed without it: {}",
-            made_anew(name, &settings.outboxes.iter().collect::<Vec<_>>())
+            publication_sql::recreate(name, &settings.outboxes.iter().collect::<Vec<_>>())
         ));
         return;
     }
@@ -202,7 +177,7 @@ fn judge(publication: &Publication, settings: &SetupSettings, facts: &Facts, pla
     if !strangers.is_empty() {
         plan.difference(
             format!("[publication_extra_tables] the publication \"{name}\" has tables that are no outbox; their rows are sent and ignored"),
-            Some(format!("ALTER PUBLICATION {quoted} DROP TABLE {}", list(&strangers))),
+            Some(format!("ALTER PUBLICATION {quoted} DROP TABLE {}", table_list(&strangers))),
         );
     }
 }

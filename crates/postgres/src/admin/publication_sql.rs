@@ -1,0 +1,36 @@
+//! Builds the publication statements that `init` runs and that preflight findings suggest.
+
+use walpost_core::table::TableName;
+
+use crate::client::identifier::{quote_identifier, quote_table};
+
+/// Returns the statement that creates an insert-only publication for `tables`.
+pub(super) fn create(name: &str, tables: &[&TableName]) -> String {
+    let tables = if tables.is_empty() { String::new() } else { format!(" FOR TABLE {}", table_list(tables)) };
+    format!(
+        "CREATE PUBLICATION {}{tables} WITH (publish = 'insert', publish_via_partition_root = true)",
+        quote_identifier(name)
+    )
+}
+
+/// Returns the statements that recreate a publication for only these tables. They run in one transaction, because a
+/// slot cannot decode WAL that was written while its publication did not exist.
+pub(super) fn recreate(name: &str, tables: &[&TableName]) -> String {
+    format!("BEGIN; DROP PUBLICATION {}; {}; COMMIT", quote_identifier(name), create(name, tables))
+}
+
+/// Returns the hint for a slot whose publication was dropped.
+///
+/// A slot decodes WAL with the catalog as it was at the time, so the slot must be recreated too. Rows that were
+/// committed in the meantime must be read from the tables.
+pub(super) fn dropped_hint(name: &str, tables: &[TableName]) -> String {
+    format!(
+        "make it again ({}), then, for the slot cannot be read past the moment when it went, run: walpost repair --fill --since TIME, a time before that moment; or, to accept the gap, walpost repair --recreate --accept-gap",
+        create(name, &tables.iter().collect::<Vec<_>>())
+    )
+}
+
+/// Returns the quoted table names, separated by commas.
+pub(super) fn table_list(tables: &[&TableName]) -> String {
+    tables.iter().map(|table| quote_table(table)).collect::<Vec<_>>().join(", ")
+}
