@@ -1,16 +1,16 @@
 -- The reference outbox table, with the columns that Debezium documents for its Outbox Event Router.
--- Applied by `walpost init --with-outbox`, under the name that the configuration gives, where that table does not exist.
+-- `walpost init --with-outbox` creates it under the configured name if that table does not exist.
 CREATE TABLE IF NOT EXISTS "public"."outbox" (
-    -- The event's id: consumers find repeats by it.
+    -- The event id. Consumers use it to detect duplicates.
     id            uuid         PRIMARY KEY DEFAULT gen_random_uuid(),
-    -- Chooses the topic.
+    -- Selects the topic.
     aggregatetype varchar(255) NOT NULL,
-    -- The record's key: events of one aggregate keep their order.
+    -- The record key. Events of one aggregate stay in order.
     aggregateid   varchar(255) NOT NULL,
-    -- What happened.
+    -- The event type.
     type          varchar(255) NOT NULL,
-    -- The record's value, byte for byte; NULL is a tombstone.
+    -- The record value, byte for byte. NULL is a tombstone.
     payload       jsonb,
-    -- For whoever prunes the table; not published.
+    -- For pruning old rows. It is not published.
     created_at    timestamptz  NOT NULL DEFAULT now()
 );

@@ -1,5 +1,5 @@
--- What a table of checkpoints lacks that was made before relays took slots over in the middle of a transaction.
--- Applied by `walpost init` where walpost.checkpoint exists without these columns.
+-- Adds the columns that a relay needs to take over a slot in the middle of a transaction.
+-- `walpost init` applies this when walpost.checkpoint exists without them.
 ALTER TABLE walpost.checkpoint
     ADD COLUMN IF NOT EXISTS settled_commit_lsn pg_lsn,
     ADD COLUMN IF NOT EXISTS settled_through    pg_lsn;

@@ -1,10 +1,13 @@
-//! Where rows are set aside that cannot be delivered, and those that wait behind one: the table `walpost.dead_letter` of the source database.
+//! Stores the dead-letter queue (DLQ) in the table `walpost.dead_letter` of the source database.
 //!
-//! Two hands write there. The relay, by [`DlqTable`], sets letters aside and ends them. An operator, by [`operator`], looks at
-//! them and marks them for the relay, which alone publishes: nobody else could keep the order of a key. Neither judges whether a row is bad; core does.
+//! The table holds rows that cannot be delivered, and rows that are parked behind one with the same key. It has two
+//! writers. The relay uses [`DlqTable`] to add entries and to record their outcome. An operator uses [`admin`] to
+//! inspect entries and mark them for replay or drop. Only the relay publishes, because only it can keep each key in
+//! order. `walpost_core` decides which rows to dead-letter.
 //!
-//! A letter is known by its row: cluster, timeline, commit and ordinal. A database that is restored to an older state has no letters of a later
-//! one, for they lie in it; one that is moved to another cluster brings its letters along, and none of them is mistaken for a row of the new log.
+//! An entry is identified by its row's cluster, timeline, commit LSN and ordinal. Restoring the database to an earlier
+//! state also removes later entries. Moving it to another cluster keeps the entries, and none of them can be mistaken
+//! for a row in the new cluster's WAL.
 
 pub mod admin;
 mod fetch;
@@ -21,7 +24,7 @@ use walpost_core::position::Identity;
 
 use crate::client::error::{Class, Error as SqlError, Phase};
 
-/// `undefined_table`; a schema that does not exist is told so as well.
+/// `undefined_table`, which the server also returns if the schema does not exist.
 const UNDEFINED_TABLE: &str = "42P01";
 
 /// `query_canceled`: `statement_timeout` expired, or `pg_cancel_backend` was called.
@@ -30,80 +33,84 @@ const QUERY_CANCELED: &str = "57014";
 /// A connection is closed after it has carried a row of this size, because `tokio-postgres` never shrinks its buffers.
 const LARGE_ROW: usize = 4 << 20;
 
-/// Why dead letters could not be read or written.
+/// An error from reading or writing the DLQ table.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The source database did not answer or refused.
+    /// The source database did not answer, or rejected a statement.
     #[error("{}", summary(.source))]
     Postgres {
-        /// Why.
+        /// The cause.
         #[source]
         source: SqlError,
     },
-    /// The rows that letters keep references to could not be read.
-    #[error("[dlq_source_row_unreadable] the rows that dead letters keep references to cannot be read")]
+    /// The outbox rows that dead letters reference cannot be read.
+    #[error("[dlq_source_row_unreadable] cannot read the outbox rows that dead letters reference")]
     Rows {
-        /// Why.
+        /// The cause.
         #[source]
         source: SqlError,
     },
-    /// Letters are written, and would be lost in a failover.
+    /// The entries are written, but a failover would lose them.
     #[error(
-        "[standby_lagging] a standby of synchronized_standby_slots does not have them yet; bring it back, or take its name out"
+        "[standby_lagging] a standby in synchronized_standby_slots has not received the dead letters yet; restore \
+         the standby, or remove its slot from that setting"
     )]
     StandbyLags,
-    /// Nobody has made the table.
+    /// The DLQ table does not exist.
     #[error("[dlq_table_missing] the table walpost.dead_letter does not exist")]
     NoTable,
     /// A row is larger than PostgreSQL can store.
     #[error(
-        "[dlq_entry_too_large] the insert {} of the transaction that commits at {} makes a dead letter of {bytes} bytes, more than PostgreSQL stores",
+        "[dlq_entry_too_large] cannot dead-letter insert {} of the transaction that commits at {}: the entry has \
+         {bytes} bytes, more than PostgreSQL can store",
         .identity.ordinal,
         .identity.commit_lsn
     )]
     TooLarge {
-        /// Which row.
+        /// The identity of the row.
         identity: Identity,
-        /// How large its letter is.
+        /// The size of the DLQ entry in bytes.
         bytes: usize,
     },
-    /// A row has a number that no transaction can reach.
-    #[error("[dlq_entry_too_large] the insert {ordinal} of a transaction is beyond what can be stored")]
+    /// A row's ordinal does not fit in `bigint`. No real transaction is that large.
+    #[error("[dlq_entry_too_large] cannot dead-letter insert {ordinal} of a transaction: its ordinal is too large")]
     Ordinal {
-        /// The number.
+        /// The ordinal.
         ordinal: u64,
     },
-    /// A letter of which somebody changed what says whose order it keeps.
+    /// The key of an entry is damaged, so the relay cannot determine which rows to park behind it.
     #[error(
-        "[dlq_key_damaged] nobody knows which key waits behind the dead letter {id}: its column {field} holds what no relay wrote"
+        "[dlq_key_damaged] cannot determine which key is parked behind dead letter {id}: its column {field} has an \
+         invalid value"
     )]
     Keyless {
-        /// Which letter.
+        /// The id of the entry.
         id: i64,
-        /// Which column.
+        /// The damaged column.
         field: &'static str,
     },
-    /// A stored value is not what it should be. What it is, is not told: it may be a part of the payload.
-    #[error("[dlq_entry_damaged] the column {field} of the dead letter {id} holds what no relay wrote")]
+    /// A stored value is invalid. The message omits the value, because it may be part of the payload.
+    #[error("[dlq_entry_damaged] the column {field} of dead letter {id} has an invalid value")]
     Value {
-        /// Which letter.
+        /// The id of the entry.
         id: i64,
-        /// Which column.
+        /// The damaged column.
         field: &'static str,
     },
 }
 
-/// Says whether the server was unreachable, too slow, or refused the statement.
+/// Returns a message that says whether the server was unreachable, timed out, or rejected the statement.
 fn summary(source: &SqlError) -> &'static str {
     match source.sqlstate() {
         Some(QUERY_CANCELED) => {
-            "[dlq_query_timeout] a query on walpost.dead_letter timed out or was canceled (pg_locks shows whether a session locks the table)"
+            "[dlq_query_timeout] a query on walpost.dead_letter timed out or was canceled (pg_locks shows whether \
+             a session locks the table)"
         }
         Some(_) if matches!(source, SqlError::Server { phase: Phase::Query, .. }) => {
             "[dlq_query_failed] a query on walpost.dead_letter failed"
         }
-        _ => "[dlq_unreachable] the dead letters in the source database cannot be reached",
+        _ => "[dlq_unreachable] cannot reach the DLQ in the source database",
     }
 }
 
@@ -114,7 +121,7 @@ impl From<SqlError> for Error {
 }
 
 impl Error {
-    /// What follows from it.
+    /// Classifies the error, which determines whether it is retried.
     #[must_use]
     pub fn class(&self) -> Class {
         match self {
@@ -122,29 +129,30 @@ impl Error {
             Self::StandbyLags => Class::Transient,
             Self::NoTable => Class::NeedsOperator("run: walpost init"),
             Self::TooLarge { .. } => Class::NeedsOperator(
-                "let the broker take the record (max.message.bytes of its topic, message.max.bytes of sink.kafka), or go on without its \
-                 transaction: move the slot behind it with pg_replication_slot_advance, then run: walpost checkpoint adopt-slot",
+                "raise the limits so that the broker accepts the record (the topic's max.message.bytes, and \
+                 message.max.bytes in sink.kafka); to skip its transaction instead, advance the slot past it with \
+                 pg_replication_slot_advance, then run: walpost checkpoint adopt-slot",
             ),
             Self::Ordinal { .. } => Class::Unforeseen,
             Self::Value { .. } | Self::Keyless { .. } => Class::NeedsOperator(
-                "somebody changed it by hand: put it right in walpost.dead_letter, or give the letter up with walpost dlq drop --id",
+                "undo the manual change in walpost.dead_letter, or drop the entry with: walpost dlq drop --id",
             ),
         }
     }
 
-    /// Whether it is about what lies in the table, and not about who keeps it.
+    /// Whether the error is caused by a damaged entry rather than by the database.
     #[must_use]
     pub fn is_about_content(&self) -> bool {
         matches!(self, Self::Value { .. } | Self::Keyless { .. })
     }
 
-    /// What an operator has to do, where somebody has to.
+    /// Returns the next step for an operator, if the error needs one.
     #[must_use]
     pub fn remedy(&self) -> Option<String> {
         match (self, self.class()) {
             (Self::Value { id, .. } | Self::Keyless { id, .. }, _) => Some(format!(
-                "somebody changed it by hand: put it right in walpost.dead_letter, or give the letter up, so that its row is never published, with: \
-                 walpost dlq drop --id {id} --yes"
+                "undo the manual change in walpost.dead_letter; to drop the entry instead, so that its row is never \
+                 published, run: walpost dlq drop --id {id} --yes"
             )),
             (_, Class::NeedsOperator(remedy)) => Some(remedy.to_owned()),
             _ => None,

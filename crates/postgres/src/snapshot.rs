@@ -1,26 +1,29 @@
-//! Rows that stand in a table, told as the log would have told them: what fills a gap that no log covers any more.
+//! Reads outbox tables as if they were a replication stream, to fill a gap whose WAL is gone.
 //!
-//! A new slot exports the snapshot that its log begins after ([`NewSlot`]), so what is visible there and what the slot will send
-//! are together everything, and nothing twice. [`Rows`] reads tables under that snapshot and is a [`Source`] like a stream: `Relation`
-//! and `Insert` messages in transactions, in front of which stands the same session as ever, with its limits and its order.
+//! A new slot exports the snapshot at which its stream starts ([`NewSlot`]), so every row is either visible in the
+//! snapshot or sent by the slot, and never both. [`Rows`] reads the tables under that snapshot and implements
+//! [`Source`]. It produces transactions of `Relation` and `Insert` messages, which the normal session processes with
+//! its usual limits and ordering.
 //!
-//! # The bytes of a value
+//! # Values
 //!
-//! They come by COPY in its text format, which writes what the type's output function gives (`CopyOneRowTo` in copyto.c), as pgoutput
-//! does (`logicalrep_write_tuple` in proto.c), under the same settings of the session; a cast to text would not: it writes
-//! `true` for `t` and cuts the blanks of a `char(n)`. COPY also needs no cursor: what is not read waits in the server.
+//! Values are read with COPY in text format, which calls each type's output function (`CopyOneRowTo` in copyto.c).
+//! pgoutput does the same (`logicalrep_write_tuple` in proto.c), with the same session settings. A cast to text would
+//! differ: it gives `true` instead of `t`, and trims the padding of a `char(n)`. COPY also needs no cursor, because
+//! unread rows wait on the server.
 //!
-//! # Their order, and who they are
+//! # Order and identity
 //!
-//! The time comes first: of the commit, where the server tracks it, else of a column. Within the same time, which is one transaction unless
-//! two committed in one microsecond, `cmin` is the number of the statement, and tells the order across tables too; for the rows of
-//! one statement `ctid` is where they lie, which is how they came unless one found room on an earlier page.
+//! Rows are sorted by time: the commit timestamp if the server tracks it, otherwise a column. Rows with the same time
+//! belong to one transaction, unless two transactions committed in the same microsecond. These rows are sorted by
+//! `cmin`, the statement number, which also orders them across tables. The rows of one statement are sorted by `ctid`,
+//! which is their insert order unless one found free space on an earlier page.
 //!
-//! Where a row stood in the log nobody knows any more. So rows of one time are told as one transaction, with that time for its commit LSN
-//! and on timeline 0, which no server has: a filled row is never taken for a streamed one, nor for one that an earlier fill has set aside, whose
-//! ordinals are left out.
+//! A row's original LSN is unknown. So rows with the same time form one transaction, whose commit LSN is that time and
+//! whose timeline is 0, which no server uses. A filled row is therefore never mistaken for a streamed one. Ordinals
+//! that an earlier fill has dead-lettered are skipped, so it is not mistaken for one of those rows either.
 //!
-//! What it refuses to do: judge whether rows were deleted. That is for [`repair`](crate::admin::repair).
+//! This module does not check whether rows were deleted. See [`repair`](crate::admin::repair) for that.
 
 mod reader;
 mod rows;
@@ -44,39 +47,40 @@ use crate::client::replication;
 #[doc(hidden)]
 pub use crate::compat::in_snapshot::*;
 
-/// How long the slot may take to be made: the server waits for every transaction that is running.
+/// The timeout for creating the slot. The server first waits for all running transactions.
 const SLOT_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// The replication session is idle for as long as rows are read, within the transaction that keeps its snapshot.
-const MAY_IDLE: &str = "-c idle_in_transaction_session_timeout=0 -c idle_session_timeout=0";
+/// Disables idle timeouts. While rows are read, the replication session idles in the transaction that holds the
+/// snapshot.
+const NO_IDLE_TIMEOUTS: &str = "-c idle_in_transaction_session_timeout=0 -c idle_session_timeout=0";
 
-/// A slot that was just made, and the session that keeps its snapshot: dropped, the snapshot can no longer be entered.
+/// A new slot and the session that holds its exported snapshot. After this is dropped, the snapshot cannot be imported.
 pub struct NewSlot {
     _session: replication::Session,
     /// The name of the snapshot.
     pub snapshot: String,
-    /// Where its log begins: everything that commits from here on is not in the snapshot.
+    /// The LSN at which the slot's stream starts. Transactions that commit from here on are not in the snapshot.
     pub consistent: Lsn,
 }
 
 impl NewSlot {
-    /// Makes a slot, for standbys too where that is asked for (PostgreSQL 17 and later), and exports its snapshot.
+    /// Creates a slot and exports its snapshot. `failover` creates a failover slot, which needs PostgreSQL 17 or later.
     ///
     /// # Errors
-    /// The server cannot be reached or refuses, or transactions that were running have not ended within five minutes.
+    /// The server cannot be reached or rejects the command, or running transactions do not end within five minutes.
     pub async fn create(
         connection: &ConnectionSettings,
         endpoint: &Endpoint,
         slot: &SlotName,
         failover: bool,
     ) -> Result<Self, Error> {
-        // The parentheses came with 15.
+        // The parenthesized syntax needs PostgreSQL 15.
         let options = if failover { "(SNAPSHOT 'export', FAILOVER true)" } else { "EXPORT_SNAPSHOT" };
         let command = format!("CREATE_REPLICATION_SLOT \"{slot}\" LOGICAL pgoutput {options}");
-        let mut session = replication::Session::connect(connection, endpoint, MAY_IDLE).await?;
+        let mut session = replication::Session::connect(connection, endpoint, NO_IDLE_TIMEOUTS).await?;
         session.command(crate::client::sql::NO_TRANSACTION_TIMEOUT, connection.connect_timeout()).await?;
         let row = session.command(&command, SLOT_TIMEOUT).await?;
-        let text = |place: usize| row.get(place).cloned().unwrap_or_default();
+        let text = |index: usize| row.get(index).cloned().unwrap_or_default();
         let (consistent, snapshot) = (text(1), text(2));
         let consistent =
             consistent.parse().map_err(|_| Error::Unexpected { what: "a new slot's position", value: consistent })?;
@@ -90,17 +94,18 @@ impl std::fmt::Debug for NewSlot {
     }
 }
 
-/// What tells when a row came.
+/// The source of a row's time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Time {
-    /// The commit of its transaction, as the server tracks it.
+    /// The commit timestamp of its transaction, from `track_commit_timestamp`.
     Commit,
-    /// This column.
+    /// The column with this name.
     Column(String),
 }
 
 impl Time {
-    /// Microseconds since 2000 as SQL, of the row `o`; NULL where it is not known.
+    /// Returns the SQL expression for the time of the row `o`, in microseconds since 2000. It is NULL if the time is
+    /// unknown.
     pub(crate) fn sql(&self) -> String {
         const SINCE_2000: &str = " * 1000000)::int8 - 946684800000000";
         match self {
@@ -113,20 +118,20 @@ impl Time {
     }
 }
 
-/// A table whose rows are read, as the log tells of it.
+/// A table to read, as its publication would describe it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Table {
-    /// Its name; of a partitioned one, the root's.
+    /// Its name. For a partitioned table, this is the root table.
     pub name: TableName,
     /// Its OID.
     pub id: u32,
-    /// Whether its rows lie in partitions.
+    /// Whether the table is partitioned.
     pub is_partitioned: bool,
     /// The columns that are published, in their order.
     pub columns: Vec<TableColumn>,
-    /// The publication's condition, where it publishes some rows only.
+    /// The publication's row filter, if any.
     pub filter: Option<String>,
-    /// What tells when a row came.
+    /// The source of each row's time.
     pub time: Time,
 }
 
@@ -142,25 +147,26 @@ pub struct TableColumn {
 }
 
 impl Table {
-    /// Where its published rows come from; the row is `o`. Of a table that others inherit from, only its own are told under its name.
+    /// Returns the FROM and WHERE clauses for the published rows, with the alias `o`. Inheritance children are
+    /// excluded, because their rows are published under their own names.
     pub(crate) fn source_clause(&self) -> String {
         let only = if self.is_partitioned { "" } else { "ONLY " };
         let filter = self.filter.as_ref().map(|filter| format!(" WHERE ({filter})")).unwrap_or_default();
         format!("FROM {only}{} AS o{filter}", quote_table(&self.name))
     }
 
-    /// Those of them that came since then.
+    /// Like [`Self::source_clause`], but only for rows whose time is `since` or later.
     pub(crate) fn source_since(&self, since: Timestamp) -> String {
         let joined = if self.filter.is_some() { "AND" } else { "WHERE" };
         format!("{} {joined} {} >= {}", self.source_clause(), self.time.sql(), since.postgres_micros())
     }
 
-    /// The order of its rows.
+    /// Returns the ORDER BY expressions.
     pub(crate) fn order(&self) -> [String; 4] {
         [self.time.sql(), "o.cmin::text::int8".to_owned(), "o.tableoid".to_owned(), "o.ctid".to_owned()]
     }
 
-    /// The statement that reads the rows. `serial` is a column that orders rows with the same time.
+    /// Returns the statement that reads the rows. `serial` is a column that orders rows with the same time.
     fn copy(&self, since: Timestamp, serial: Option<&str>) -> String {
         let mut order = Vec::from(self.order());
         if let Some(serial) = serial {
@@ -195,12 +201,12 @@ impl Table {
     }
 }
 
-/// The `Insert` message of a line of COPY whose first field is no column.
+/// Converts a line of COPY output to an `Insert` message, ignoring the first field.
 pub(crate) fn insert_of_line(relation: u32, line: &[u8]) -> Bytes {
     reader::insert(relation, line.strip_suffix(b"\n").unwrap_or(line))
 }
 
-/// The commit LSN of the rows of a time.
+/// Returns the synthetic commit LSN for rows with this time.
 #[must_use]
 pub fn place_of(time: Timestamp) -> Lsn {
     Lsn::new(u64::try_from(time.postgres_micros()).unwrap_or(0).max(1))
@@ -217,7 +223,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tables_and_columns_of_any_name_are_read_and_a_publications_condition_is_kept() {
+    fn copy_quotes_names_and_applies_row_filter() {
         let column = |name: &str| TableColumn { name: name.to_owned(), type_id: 25, type_modifier: -1 };
         let mut table = Table {
             name: TableName { schema: "My Schema".to_owned(), table: "a\"b".to_owned() },

@@ -1,10 +1,11 @@
-//! The slot on standbys: whether the server can carry it over, whether it does, and what is missing for nothing to be lost.
+//! Checks whether the slot would survive a failover without losing rows.
 //!
-//! From PostgreSQL 17 on a slot can be a failover slot: standbys that set `sync_replication_slots` keep a copy of it. The copy is worth
-//! something only if the standby has all that was published, and that is what `synchronized_standby_slots` on the primary is for: logical
-//! walsenders then send nothing that those standbys lack. ("Logical Replication Failover" in PostgreSQL's manual.)
+//! PostgreSQL 17 added failover slots, which standbys with `sync_replication_slots` keep a copy of. The copy is safe to
+//! use only if the standby has every row that was published. `synchronized_standby_slots` on the primary ensures this,
+//! because logical walsenders then send only WAL that those standbys have received. See "Logical Replication Failover"
+//! in the PostgreSQL manual.
 //!
-//! What it does not do: look at a standby.
+//! This module never connects to a standby.
 
 use std::time::{Duration, Instant};
 
@@ -17,24 +18,24 @@ use crate::client::identifier::SlotName;
 use crate::client::replication;
 use crate::client::sql::{Session, field};
 
-/// The first version that carries slots over.
+/// The first `server_version_num` that supports failover slots.
 pub const FIRST_VERSION: i32 = 170_000;
 
-/// What is there.
+/// The failover configuration of the server and the slot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failover {
     /// `server_version_num`.
     pub version: i32,
-    /// Whether the slot is carried over; `None` where there is no slot.
+    /// Whether the slot is a failover slot. `None` if the slot does not exist.
     pub is_carried: Option<bool>,
-    /// Standbys that stream from this server, or that it keeps log for.
+    /// The number of standbys that stream from this server or have a physical slot on it.
     pub standbys: i64,
-    /// `synchronized_standby_slots`; empty where there is none.
+    /// `synchronized_standby_slots`, or an empty string if it is not set.
     pub waits_for: String,
 }
 
-// A walsender without a logical slot feeds a standby, or a base backup, which is not streaming.
-const LOOK: &str = "
+// A walsender without a logical slot serves either a standby or a base backup. Only a standby is `streaming`.
+const FAILOVER_STATE: &str = "
 SELECT current_setting('server_version_num')::int AS version,
        (SELECT coalesce((to_jsonb(s) ->> 'failover')::bool, false) FROM pg_replication_slots s WHERE slot_name = $1) AS is_carried,
        greatest((SELECT count(*) FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT temporary),
@@ -42,39 +43,40 @@ SELECT current_setting('server_version_num')::int AS version,
                     SELECT FROM pg_replication_slots s WHERE s.active_pid = r.pid AND s.slot_type = 'logical'))) AS standbys,
        coalesce(current_setting('synchronized_standby_slots', true), '') AS waits_for";
 
-// As `StandbySlotsHaveCaughtup` in slot.c has it: a slot that is named and missing lags too.
+// As in `StandbySlotsHaveCaughtup` in slot.c, a listed slot that does not exist counts as lagging.
 const HAVE_CAUGHT_UP: &str = "
 SELECT coalesce(bool_and(coalesce(s.restart_lsn >= $1, false)), true)
 FROM regexp_matches(lower(current_setting('synchronized_standby_slots', true)), '[a-z0-9_]+', 'g') AS named
 LEFT JOIN pg_replication_slots s ON s.slot_name = named[1]";
 
-/// Between two looks at the slots of the standbys.
-const LOOK_AGAIN: Duration = Duration::from_millis(10);
+/// The interval between polls of the standbys' slots.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The end of all that is committed by now.
+/// Returns the current WAL flush position, which is the end of everything committed so far.
 pub(crate) async fn flushed(session: &Session) -> Result<PgLsn, Error> {
     field(&session.query_one("SELECT pg_current_wal_flush_lsn()", &[]).await?, 0)
 }
 
-/// Waits until the standbys of `synchronized_standby_slots` have the log up to here; answers whether they do within `limit`.
+/// Waits until the standbys in `synchronized_standby_slots` have received the WAL up to `flushed`. Returns false if
+/// that takes longer than `limit`.
 pub(crate) async fn wait_for_standbys(session: &Session, flushed: PgLsn, limit: Duration) -> Result<bool, Error> {
     let since = Instant::now();
     while since.elapsed() < limit {
         if field(&session.query_one(HAVE_CAUGHT_UP, &[&flushed]).await?, 0)? {
             return Ok(true);
         }
-        // The server tells nobody but its walsenders when a slot has moved.
-        tokio::time::sleep(LOOK_AGAIN).await;
+        // The server notifies only its walsenders when a slot advances, so we have to poll.
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Ok(false)
 }
 
-/// Looks at server and slot.
+/// Reads the failover configuration of the server and the slot.
 ///
 /// # Errors
 /// The session has ended.
 pub async fn look(session: &Session, slot: &SlotName) -> Result<Failover, Error> {
-    let row = session.query_one(LOOK, &[&slot.as_str()]).await?;
+    let row = session.query_one(FAILOVER_STATE, &[&slot.as_str()]).await?;
     Ok(Failover {
         version: field(&row, "version")?,
         is_carried: field(&row, "is_carried")?,
@@ -83,60 +85,64 @@ pub async fn look(session: &Session, slot: &SlotName) -> Result<Failover, Error>
     })
 }
 
-/// What is wrong with it. `is_wanted` is what the configuration says.
+/// Returns the problems with the failover configuration. `is_enabled` is the value of `source.failover`.
 #[must_use]
-pub fn findings(found: &Failover, is_wanted: bool) -> Vec<Finding> {
+pub fn findings(found: &Failover, is_enabled: bool) -> Vec<Finding> {
     let Failover { version, is_carried, standbys, waits_for } = found;
     let mut findings = Vec::new();
-    if !is_wanted {
+    if !is_enabled {
         if *version >= FIRST_VERSION && *standbys > 0 && *is_carried == Some(false) {
-            let sentence = "[slot_not_on_standbys] the server has standbys, and the slot is not carried over to them: after a failover it is missing";
+            let message = "[slot_not_on_standbys] the server has standbys, but the slot is not a failover slot, so \
+                           it will be missing after a failover";
             let remedy =
-                "set source.failover = true and run: walpost init; without it, after a failover run: walpost repair";
-            findings.push(Finding::note("source.failover", sentence, remedy));
+                "set source.failover = true and run: walpost init; otherwise, after a failover run: walpost repair";
+            findings.push(Finding::note("source.failover", message, remedy));
         }
         return findings;
     }
     if *version < FIRST_VERSION {
-        return vec![Finding::error("source.failover", too_old(*version), WITHOUT)];
+        return vec![Finding::error("source.failover", unsupported_message(*version), UNSUPPORTED_HINT)];
     }
     if *is_carried == Some(false) {
-        let sentence = "[slot_failover_off] the slot is not a failover slot";
+        let message = "[slot_failover_off] the slot is not a failover slot";
         findings.push(Finding::error(
             "source.failover",
-            sentence,
-            "stop the relay and run: walpost init, which changes it",
+            message,
+            "stop the relay and run: walpost init, which turns it into one",
         ));
     }
     if *standbys > 0 && waits_for.trim().is_empty() {
-        let sentence = "[standbys_not_synchronized] the server has standbys and does not wait for them: what is published may be lost with the primary, and its place in the WAL taken by other rows";
-        let remedy = "run ALTER SYSTEM SET synchronized_standby_slots = '…' with the physical slots of the standbys that may take over, and SELECT pg_reload_conf()";
-        findings.push(Finding::warning("synchronized_standby_slots", sentence, remedy));
+        let message = "[standbys_not_synchronized] logical replication does not wait for the standbys, so a \
+                       failover can lose rows that were already published and reuse their LSNs for other rows";
+        let remedy = "run ALTER SYSTEM SET synchronized_standby_slots = 'SLOT_NAMES' with the physical slots of \
+                      the standbys that can be promoted, then SELECT pg_reload_conf()";
+        findings.push(Finding::warning("synchronized_standby_slots", message, remedy));
     }
     findings
 }
 
-/// What to do where it cannot be had.
-pub(crate) const WITHOUT: &str =
+/// The hint for a server that does not support failover slots.
+pub(crate) const UNSUPPORTED_HINT: &str =
     "set source.failover = false; after a failover run: walpost repair, which fills the gap from the outbox tables";
 
-/// Why a slot is not carried over.
-pub(crate) fn too_old(version: i32) -> String {
+/// Returns the error message for a server that does not support failover slots.
+pub(crate) fn unsupported_message(version: i32) -> String {
     let (major, minor) = (version / 10_000, version % 10_000);
     format!(
-        "[failover_slots_unsupported] the server is PostgreSQL {major}.{minor}, and slots are carried over to standbys from 17 on"
+        "[failover_slots_unsupported] failover slots need PostgreSQL 17 or later, but the server is PostgreSQL \
+         {major}.{minor}"
     )
 }
 
-/// The command that makes a slot one that is carried over.
+/// Returns the replication command that turns a slot into a failover slot.
 pub(crate) fn command(slot: &SlotName) -> String {
     format!("ALTER_REPLICATION_SLOT \"{slot}\" (FAILOVER true)")
 }
 
-/// Makes a slot one that is carried over. SQL cannot; a replication session can.
+/// Turns a slot into a failover slot. This uses a replication connection, because there is no SQL function for it.
 ///
 /// # Errors
-/// Somebody reads the slot, or no replication session can be had.
+/// The slot is active, or the replication connection fails.
 pub async fn carry_over(settings: &ConnectionSettings, endpoint: &Endpoint, slot: &SlotName) -> Result<(), Error> {
     let mut session = replication::Session::connect(settings, endpoint, "").await?;
     session.command(&command(slot), settings.connect_timeout()).await.map(drop)
@@ -149,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_missing_for_a_failover_is_said_with_what_to_do() {
+    fn reports_failover_problems_with_remedies() {
         let found = |version, is_carried, standbys, waits_for: &str| Failover {
             version,
             is_carried,
@@ -166,12 +172,12 @@ mod tests {
             (found(160_011, Some(false), 1, ""), false, vec![]),
             (found(180_001, Some(false), 0, ""), false, vec![]),
         ];
-        for (found, is_wanted, expected) in cases {
-            let findings = findings(&found, is_wanted);
+        for (found, is_enabled, expected) in cases {
+            let findings = findings(&found, is_enabled);
             assert_eq!(findings.len(), expected.len(), "{found:?}");
-            for (finding, (severity, words)) in findings.iter().zip(expected) {
+            for (finding, (severity, part)) in findings.iter().zip(expected) {
                 assert_eq!(finding.severity, severity);
-                assert!(finding.sentence.contains(words) && !finding.remedy.is_empty(), "{finding}");
+                assert!(finding.sentence.contains(part) && !finding.remedy.is_empty(), "{finding}");
             }
         }
     }

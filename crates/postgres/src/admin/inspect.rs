@@ -1,7 +1,7 @@
-//! What start and preflight have to know of a server, read without judging it.
+//! Reads the facts about a server that startup and the preflight checks need.
 //!
-//! Columns that only newer versions have are read through `to_jsonb`, so one statement serves PostgreSQL 13 to 18. Needs no
-//! privilege beyond connecting: every catalogue read here is open to all.
+//! Columns that exist only in newer versions are read through `to_jsonb`, so the same queries work on PostgreSQL 13 to
+//! 18. The role needs only to connect, because every catalog used here is public.
 
 mod insert_path;
 mod locks;
@@ -30,7 +30,7 @@ use crate::client::identifier::SlotName;
 use crate::client::replication;
 use crate::client::sql::{Session, field};
 
-/// What is to be looked at.
+/// The objects to inspect.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Subject {
     /// The slot.
@@ -39,52 +39,53 @@ pub struct Subject {
     pub publications: Vec<String>,
     /// The outboxes.
     pub outboxes: Vec<OutboxSubject>,
-    /// Whether the checkpoint is kept in the source database.
+    /// Whether the checkpoint is stored in the source database.
     pub with_checkpoint_table: bool,
-    /// Whether rows may be set aside.
+    /// Whether the DLQ table is used.
     pub with_dead_letter_table: bool,
-    /// Whether dead letters keep references to their rows.
+    /// Whether dead letters store references to their rows instead of copies.
     pub with_references: bool,
 }
 
-/// An outbox and what its router needs.
+/// An outbox and the columns that its router needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OutboxSubject {
-    /// The table; of a partitioned one, its root.
+    /// The table. For a partitioned outbox, this is the root table.
     pub table: TableName,
-    /// The columns that must be there.
+    /// The required columns.
     pub columns: Vec<String>,
 }
 
-/// Everything that preflight judges.
+/// The input of the preflight checks.
 #[derive(Debug)]
 pub struct Inspection {
     /// The server.
     pub server: Server,
     /// The role that connects.
     pub role: Role,
-    /// The slot, if there is one of the name.
+    /// The slot, if it exists.
     pub slot: Option<SlotState>,
-    /// The slots of this database that could have been meant: those that decode with `pgoutput`.
+    /// The `pgoutput` slots of this database, for suggesting a similar name.
     pub slot_names: Vec<String>,
     /// Every publication of this database.
     pub publication_names: Vec<String>,
-    /// The table of checkpoints, if there is one.
+    /// The checkpoint table, if it exists.
     pub checkpoint_table: Option<OwnTable>,
-    /// The table of dead letters, if there is one.
+    /// The DLQ table, if it exists.
     pub dead_letter_table: Option<OwnTable>,
-    /// Those of the publications that exist.
+    /// The configured publications that exist.
     pub publications: Vec<Publication>,
     /// The outboxes, in the order of the subject.
     pub tables: Vec<InspectedTable>,
-    /// Why no replication session can be had, if none can.
+    /// The error from opening a replication connection, if that failed.
     pub replication_refused: Option<Error>,
 }
 
-/// Reads everything about the subject.
+/// Inspects the server, the role, and every object of the subject.
 ///
 /// # Errors
-/// The session has ended or a catalogue cannot be read. That no replication session can be had is a finding, no error.
+/// The session has ended, or a catalog cannot be read. A failed replication connection is not an error, and is returned
+/// in [`Inspection::replication_refused`].
 pub async fn inspect(session: &Session, settings: &ConnectionSettings, subject: &Subject) -> Result<Inspection, Error> {
     let (mut server, pid) = read_server(session).await?;
     let mut role = role(session).await?;
@@ -120,9 +121,9 @@ pub async fn inspect(session: &Session, settings: &ConnectionSettings, subject: 
     })
 }
 
-/// The names that a question is answered with.
-async fn names(session: &Session, question: &str) -> Result<Vec<String>, Error> {
-    let rows = session.query(question, &[]).await?;
+/// Runs a query and returns its `name` column.
+async fn names(session: &Session, query: &str) -> Result<Vec<String>, Error> {
+    let rows = session.query(query, &[]).await?;
     rows.iter().map(|row| field(row, "name")).collect()
 }
 

@@ -11,7 +11,7 @@ use crate::client::sql::{Session, field};
 const IS_PATRONI: &str = "
 SELECT EXISTS (SELECT FROM pg_stat_activity WHERE application_name IN ('Patroni', 'Patroni heartbeat', 'Patroni restapi'))";
 
-/// Whether Patroni is connected to this server.
+/// Returns whether Patroni is connected to this server.
 ///
 /// # Errors
 /// The session has ended.
@@ -19,15 +19,16 @@ pub async fn is_present(session: &Session) -> Result<bool, Error> {
     field(&session.query_one(IS_PATRONI, &[]).await?, 0)
 }
 
-/// The warning for a server that Patroni manages. Patroni's configuration is not visible through SQL, so the warning
+/// Returns a warning if Patroni manages the server. Patroni's configuration is not visible through SQL, so the warning
 /// remains after the slot is listed.
 ///
 /// # Errors
 /// The session has ended.
 pub async fn finding(session: &Session, slot: &SlotName) -> Result<Option<Finding>, Error> {
     let message = format!(
-        "[patroni_may_drop_slot] Patroni manages this server and drops the slot \"{slot}\" while it is inactive, for example during a restart, \
-         unless its configuration lists the slot under ignore_slots or slots; walpost cannot read that configuration"
+        "[patroni_may_drop_slot] Patroni manages this server and drops the slot \"{slot}\" while it is inactive, \
+         for example during a restart, unless its configuration lists the slot under ignore_slots or slots (walpost \
+         cannot read that configuration)"
     );
     let remedy = format!(
         "if patronictl show-config does not list the slot, run patronictl edit-config and add: \

@@ -25,7 +25,9 @@ pub(super) fn recreate(name: &str, tables: &[&TableName]) -> String {
 /// committed in the meantime must be read from the tables.
 pub(super) fn dropped_hint(name: &str, tables: &[TableName]) -> String {
     format!(
-        "make it again ({}), then, for the slot cannot be read past the moment when it went, run: walpost repair --fill --since TIME, a time before that moment; or, to accept the gap, walpost repair --recreate --accept-gap",
+        "recreate the publication ({}); the slot cannot be read past the drop, so then run: walpost repair --fill \
+         --since TIME, with a TIME before the drop; to accept the gap instead, run: walpost repair --recreate \
+         --accept-gap",
         create(name, &tables.iter().collect::<Vec<_>>())
     )
 }

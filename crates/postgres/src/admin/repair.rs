@@ -1,13 +1,14 @@
-//! What is needed to mend a slot: who may, what the tables still hold of a gap, and the slot made anew.
+//! Provides the queries for `walpost repair`: privileges, the rows of a gap, and dropping and creating the slot.
 //!
-//! A slot that is gone took its log along, but the rows may still stand in their tables. Whether they do is asked here, and no more than
-//! that: [`Outbox`] says what was found, and the command that asked judges.
+//! The WAL of a lost slot is gone, but its rows may still be in the outbox tables. This module only collects the facts,
+//! such as [`Outbox`]. The command decides what they mean.
 //!
-//! # What a commit's time tells
+//! # Commit timestamps
 //!
-//! `track_commit_timestamp` keeps the time of each commit from when it was switched on (a start of the server) until its transaction is
-//! frozen, so what is known is one run of transaction ids. A row of unknown time is therefore older than all of that run: if
-//! any time that is known lies before the gap, so does every unknown one ([`TracksCommits::reaches`]).
+//! With `track_commit_timestamp`, the server records the time of each commit from the restart that enabled the setting,
+//! and keeps it until the transaction is frozen. The known timestamps therefore cover one contiguous range of
+//! transaction ids, and a row without a timestamp is older than that whole range. If any known timestamp is before the
+//! gap, so is every unknown one ([`TracksCommits::reaches`]).
 
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
@@ -18,39 +19,39 @@ use crate::client::server_time::ServerTime;
 use crate::client::sql::{Session, field};
 use crate::snapshot::{Table, Time};
 
-/// What the server knows of the times of commits.
+/// Which commit timestamps the server has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TracksCommits {
-    /// Nothing: `track_commit_timestamp` is off.
+    /// None, because `track_commit_timestamp` is off.
     No,
-    /// It knows them from here on; `None` where none was found.
+    /// All from this time on. `None` if no timestamp was found.
     Since(Option<Timestamp>),
 }
 
 impl TracksCommits {
-    /// Whether the times of all commits since then are known.
+    /// Whether the timestamps of all commits since `since` are known.
     #[must_use]
     pub fn reaches(self, since: Timestamp) -> bool {
         matches!(self, Self::Since(Some(first)) if first <= since)
     }
 }
 
-/// An outbox, as far as its rows can be read.
+/// The facts that determine whether a gap can be filled from an outbox.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Outbox {
     /// Its OID.
     pub id: u32,
-    /// Whether its rows lie in partitions.
+    /// Whether the table is partitioned.
     pub is_partitioned: bool,
-    /// SELECT on it.
+    /// Whether the role has SELECT on the table.
     pub may_be_read: bool,
-    /// Row-level security would hide rows from this role.
+    /// Whether row-level security would hide rows from the role.
     pub hides_rows: bool,
-    /// Rows that were inserted, updated and deleted since the server's statistics were last reset, which a crash and a promotion do too.
+    /// The changes since the server's statistics were last reset. A crash or a promotion also resets them.
     pub changes: Changes,
 }
 
-/// See [`Outbox::changes`].
+/// Row counts from `pg_stat_user_tables`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Changes {
     /// Rows inserted.
@@ -61,18 +62,18 @@ pub struct Changes {
     pub deletes: i64,
 }
 
-/// The rows of an outbox around the beginning of a gap.
+/// The rows of an outbox before and after the start of a gap.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Tally {
-    /// How many came since then.
+    /// The number of rows since the start of the gap.
     pub rows: i64,
-    /// The times of the first and the last of them.
+    /// The times of the first and last of those rows.
     pub span: Option<(Timestamp, Timestamp)>,
-    /// The ids of the first and the last of them.
+    /// The event ids of the first and last of those rows.
     pub ids: Option<(String, String)>,
-    /// How many came before.
+    /// The number of rows before the gap.
     pub older: i64,
-    /// How many it is unknown of.
+    /// The number of rows whose time is unknown.
     pub unknown: i64,
 }
 
@@ -87,13 +88,13 @@ CROSS JOIN LATERAL (
     WHERE relid = c.oid OR relid IN (SELECT relid FROM pg_partition_tree(c.oid))) AS s
 WHERE n.nspname::text = $1 AND c.relname::text = $2 AND c.relkind IN ('r', 'p')";
 
-// The first of the run may have been rolled back or have written nothing; after the last start of the server one of the next will do.
-const FIRST_TRACKED: &str = "
+// The oldest tracked transaction may have rolled back or written nothing, so the next 10,000 are searched too.
+const OLDEST_COMMIT_TIME: &str = "
 SELECT min((extract(epoch FROM pg_xact_commit_timestamp(id::text::xid)) * 1000000)::int8 - 946684800000000)
 FROM pg_control_checkpoint(), generate_series(oldest_commit_ts_xid::text::int8, oldest_commit_ts_xid::text::int8 + 10000) AS id
 WHERE oldest_commit_ts_xid::text::int8 > 2 AND id < 4294967296";
 
-/// Whether an outbox can be read; `None` where there is no such table.
+/// Reads the privileges and statistics of an outbox. Returns `None` if the table does not exist.
 ///
 /// # Errors
 /// The session has ended.
@@ -113,7 +114,7 @@ pub async fn outbox(session: &Session, name: &TableName) -> Result<Option<Outbox
     }))
 }
 
-/// Whether the server knows when its transactions committed, and since when.
+/// Returns whether the server tracks commit timestamps, and since when.
 ///
 /// # Errors
 /// The session has ended.
@@ -122,12 +123,12 @@ pub async fn tracks_commits(session: &Session) -> Result<TracksCommits, Error> {
     if !field::<bool>(&row, 0)? {
         return Ok(TracksCommits::No);
     }
-    let row = session.query_one(FIRST_TRACKED, &[]).await?;
+    let row = session.query_one(OLDEST_COMMIT_TIME, &[]).await?;
     let first: Option<i64> = field(&row, 0)?;
     Ok(TracksCommits::Since(first.map(Timestamp::from_postgres_micros)))
 }
 
-/// Counts the rows of an outbox around a time. `id` is the column that tells which row it is.
+/// Counts the rows of an outbox before and after `since`. `id` is the event id column.
 ///
 /// # Errors
 /// The session has ended, or the table cannot be read.
@@ -197,7 +198,7 @@ pub async fn backdated_rows(
     Ok(earliest.map(|earliest| (count, Timestamp::from_postgres_micros(earliest))))
 }
 
-/// Whether the session's role has USAGE on a schema. False if the schema does not exist.
+/// Returns whether the session's role has USAGE on a schema. Returns false if the schema does not exist.
 ///
 /// # Errors
 /// The session has ended.
@@ -207,7 +208,7 @@ pub async fn may_use_schema(session: &Session, schema: &str) -> Result<bool, Err
     field(&session.query_one(query, &[&schema]).await?, 0)
 }
 
-/// The id of the row at one end; `None` where there is no such column.
+/// Returns the id of the first row since `since` in the given sort direction, or `None` if the column does not exist.
 async fn id_at(
     session: &Session,
     table: &Table,
@@ -224,7 +225,8 @@ async fn id_at(
     rows.first().map(|row| field::<Option<String>>(row, 0)).transpose().map(Option::flatten)
 }
 
-/// Keeps others from mending the same slot for as long as the session lives. Where another does already, answers its process.
+/// Takes a session-level advisory lock that prevents concurrent repairs of the slot. If another session holds the lock,
+/// the inner error contains its pid.
 ///
 /// # Errors
 /// The session has ended.
@@ -246,12 +248,12 @@ pub async fn lock(session: &Session, slot: &SlotName) -> Result<Result<(), Optio
 /// Drops the slot.
 ///
 /// # Errors
-/// Somebody reads it, or the session has ended.
+/// The slot is active, or the session has ended.
 pub async fn drop_slot(session: &Session, slot: &SlotName) -> Result<(), Error> {
     session.query("SELECT pg_drop_replication_slot($1)", &[&slot.as_str()]).await.map(drop)
 }
 
-/// The server's clock.
+/// Returns the server's current time.
 ///
 /// # Errors
 /// The server does not answer.
@@ -260,10 +262,10 @@ pub async fn now(session: &Session) -> Result<Timestamp, Error> {
     Ok(field::<ServerTime>(&row, "now")?.0)
 }
 
-/// Makes the slot.
+/// Creates the slot.
 ///
 /// # Errors
-/// The server refuses, or transactions that were running have not ended in time.
+/// The server rejects the statement, or running transactions do not end in time.
 pub async fn create_slot(session: &mut Session, slot: &SlotName, failover: bool) -> Result<(), Error> {
     crate::admin::setup::create_slot(session, &crate::admin::setup::slot_sql(slot, failover)).await
 }

@@ -1,10 +1,12 @@
-//! `walpost init`: what a relay needs in the source database, planned as SQL with reasons, shown, and then applied.
+//! Implements `walpost init`: plans the SQL that a relay needs in the source database, displays it, and applies it.
 //!
-//! Idempotent: what is there and fits is left alone. Nothing is narrowed, and nothing of somebody else's is changed: where a
-//! publication publishes more than is wanted, the statement that would change it is shown and not run.
+//! Setup is idempotent and leaves suitable existing objects alone. It never narrows a publication, because other
+//! subscribers may use it. If a publication publishes more than walpost needs, the plan only shows the statement that
+//! would change it.
 //!
-//! The order matters. A slot made before its publication would decode a past in which the publication does not exist, so
-//! publication and tables are committed first, then the slot is made, then the first checkpoint.
+//! The order matters. A slot that is older than its publication would decode WAL from a time when the publication did
+//! not exist. So the publication and tables are committed first, then the slot is created, and then the first
+//! checkpoint is written.
 
 mod plan;
 mod review;
@@ -25,71 +27,72 @@ use crate::client::error::Error;
 use crate::client::identifier::SlotName;
 use crate::client::sql::{Session, field};
 
-/// What is wanted.
+/// The objects that a relay needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SetupSettings {
     /// The slot.
     pub slot: SlotName,
-    /// The publications; the first is the one that is created, or given the tables that none of them has.
+    /// The publications. Outboxes that none of them contains are added to the first.
     pub publications: Vec<String>,
     /// The outboxes.
     pub outboxes: Vec<TableName>,
-    /// Create outboxes that do not exist as the reference table.
+    /// Whether to create missing outboxes with the columns of the reference table.
     pub with_outbox: bool,
-    /// Keep the checkpoint in the source database.
+    /// Whether the checkpoint is stored in the source database.
     pub with_checkpoint_table: bool,
-    /// Have a table for the rows that are set aside.
+    /// Whether to create the DLQ table.
     pub with_dead_letter_table: bool,
-    /// Make the slot one that PostgreSQL 17 and later carries over to standbys.
+    /// Whether the slot is a failover slot, which PostgreSQL 17 and later can synchronize to standbys.
     pub failover: bool,
 }
 
-/// What is there.
+/// The current state of the database.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Facts {
     /// `server_version_num`.
     pub version: i32,
-    /// The role that is to do it.
+    /// The role that will apply the plan.
     pub role: Role,
-    /// Those of the publications that exist.
+    /// The configured publications that exist.
     pub publications: Vec<Publication>,
     /// The outboxes, in the order of the settings.
     pub tables: Vec<InspectedTable>,
-    /// Schemas of the outboxes that do not exist.
+    /// The outbox schemas that do not exist.
     pub missing_schemas: Vec<String>,
     /// Whether `walpost.checkpoint` exists.
     pub has_checkpoint_table: bool,
-    /// Whether it exists in the form of an earlier walpost, without the columns of settled rows.
+    /// Whether `walpost.checkpoint` exists but lacks the columns `settled_commit_lsn` and `settled_through`.
     pub has_former_checkpoint_table: bool,
     /// Whether `walpost.dead_letter` exists, with its indexes.
     pub has_dead_letter_table: bool,
-    /// The slot, if there is one of the name.
+    /// The slot, if it exists.
     pub slot: Option<SlotState>,
-    /// Whether that one is carried over to standbys.
+    /// Whether the slot is a failover slot.
     pub is_carried: bool,
-    /// Why there is no room for another slot, with what to do about it, if there is none.
+    /// The message and hint to report if all replication slots are in use.
     pub no_room: Option<String>,
 }
 
 /// What a step does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StepKind {
-    /// Tables and publications: all in one transaction.
+    /// Creates or alters tables and publications. All of these steps run in one transaction.
     Schema,
-    /// The slot: by itself, after the rest is committed.
+    /// Creates the slot, after the schema steps have committed.
     Slot,
-    /// A change of the slot that SQL cannot make: a command of a replication session, which the caller runs ([`crate::admin::failover::carry_over`]).
+    /// Turns the slot into a failover slot. This needs a replication connection, so the caller runs it with
+    /// [`crate::admin::failover::carry_over`].
     Carry,
 }
 
 /// One statement of the plan.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Step {
-    /// When it runs.
+    /// The kind of step, which determines when it runs.
     pub kind: StepKind,
     /// The SQL, as it is shown and run.
     pub sql: String,
-    /// What it is for.
+    /// The purpose of the step, shown as an SQL comment.
     pub reason: String,
 }
 
@@ -100,62 +103,63 @@ impl Step {
     }
 }
 
-/// A difference that is shown and left alone.
+/// A difference from the recommended setup, which `init` reports but does not change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Difference {
-    /// What differs.
+    /// The description of the difference.
     pub sentence: String,
-    /// The statement that would level it, where one would.
+    /// The statement that would remove the difference, if there is one.
     pub sql: Option<String>,
 }
 
-/// What has to be done, what is left alone, and what stands in the way.
+/// The steps to run, the differences to report, and the errors that prevent setup.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// In the order in which they run.
+    /// The steps, in execution order.
     pub steps: Vec<Step>,
-    /// Shown, not applied.
+    /// The differences, which are only displayed.
     pub differences: Vec<Difference>,
-    /// Sentences with their remedies; with any of them, nothing is applied, and the SQL would not run whoever ran it.
+    /// Error messages, with hints, for problems that would make the SQL fail for any role. If there are any, the plan
+    /// must not be applied.
     pub obstacles: Vec<String>,
-    /// What the role lacks, with the remedies; with any of them, nothing is applied. Another role could run the SQL.
+    /// Error messages, with hints, for privileges that the role lacks. If there are any, the plan must not be applied,
+    /// but another role could run its SQL.
     pub lacks: Vec<String>,
 }
 
-/// How many rows stand in an outbox from before the slot.
+/// The rows that an outbox contained before the slot was created.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unpublished {
-    /// Which outbox.
+    /// The outbox.
     pub table: TableName,
-    /// How many; `None` where the role may not read the table.
+    /// The number of rows, or `None` if the role cannot read the table.
     pub rows: Option<i64>,
 }
 
-/// What was done.
+/// The result of applying a plan.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Applied {
-    /// The slot, as it now is.
+    /// The current state of the slot.
     pub slot: SlotState,
-    /// Rows that were committed before a new slot and are therefore not published. Empty where the slot was there.
+    /// The rows that were committed before the new slot and will not be published. Empty if the slot already existed.
     pub unpublished: Vec<Unpublished>,
 }
 
 impl std::fmt::Display for Unpublished {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.rows {
-            Some(1) => write!(
-                f,
-                "[rows_before_slot] 1 row that stands in {} from before the slot is not published",
-                self.table
-            ),
+            Some(1) => {
+                write!(f, "[rows_before_slot] 1 row in {} is older than the slot and will not be published", self.table)
+            }
             Some(rows) => write!(
                 f,
-                "[rows_before_slot] {rows} rows that stand in {} from before the slot are not published",
+                "[rows_before_slot] {rows} rows in {} are older than the slot and will not be published",
                 self.table
             ),
             None => write!(
                 f,
-                "[rows_before_slot] rows that stand in {} from before the slot are not published; they could not be counted without SELECT on it",
+                "[rows_before_slot] any rows in {} that are older than the slot will not be published (counting \
+                 them needs SELECT on the table)",
                 self.table
             ),
         }
@@ -163,7 +167,7 @@ impl std::fmt::Display for Unpublished {
 }
 
 impl std::fmt::Display for Plan {
-    /// As a script of SQL, whose comments say why, and what is left to the reader.
+    /// Formats the plan as an SQL script, with the reasons and differences as comments.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         // LOCK TABLE works only in a transaction block. It is the last of the schema steps.
         if self.steps.iter().any(Step::is_lock) {
@@ -173,19 +177,21 @@ impl std::fmt::Display for Plan {
             let sql = sql.trim_end().trim_end_matches(';');
             match kind {
                 StepKind::Schema | StepKind::Slot => writeln!(f, "-- {reason}\n{sql};\n")?,
-                StepKind::Carry => writeln!(f, "-- {reason}; by a session with replication=database:\n-- {sql};\n")?,
+                StepKind::Carry => {
+                    writeln!(f, "-- {reason} (needs a connection with replication=database):\n-- {sql};\n")?;
+                }
             }
             if step.is_lock() {
                 writeln!(f, "COMMIT;\n")?;
             }
         }
         if self.is_empty() {
-            writeln!(f, "-- everything is there already in the database")?;
+            writeln!(f, "-- the database is already set up")?;
         }
         for Difference { sentence, sql } in &self.differences {
             writeln!(f, "-- note: {sentence}")?;
             if let Some(sql) = sql {
-                writeln!(f, "-- not run; to change it: {sql};")?;
+                writeln!(f, "-- left unchanged; to change it, run: {sql};")?;
             }
         }
         Ok(())
@@ -211,7 +217,7 @@ pub async fn facts(session: &Session, settings: &SetupSettings) -> Result<Facts,
         tables,
         missing_schemas: missing_schemas(session, &settings.outboxes).await?,
         has_checkpoint_table: is_true(session, HAS_CHECKPOINT_TABLE).await?,
-        has_former_checkpoint_table: is_true(session, HAS_FORMER_CHECKPOINT_TABLE).await?,
+        has_former_checkpoint_table: is_true(session, HAS_OUTDATED_CHECKPOINT_TABLE).await?,
         has_dead_letter_table: is_true(session, HAS_DEAD_LETTER_TABLE).await?,
         slot: inspect::slot_state(session, &settings.slot).await?,
         is_carried: failover::look(session, &settings.slot).await?.is_carried == Some(true),
@@ -219,37 +225,37 @@ pub async fn facts(session: &Session, settings: &SetupSettings) -> Result<Facts,
 }
 
 async fn missing_schemas(session: &Session, tables: &[TableName]) -> Result<Vec<String>, Error> {
-    let wanted: BTreeSet<&str> = tables.iter().map(|table| table.schema.as_str()).collect();
-    let wanted: Vec<&str> = wanted.into_iter().collect();
+    let schemas: BTreeSet<&str> = tables.iter().map(|table| table.schema.as_str()).collect();
+    let schemas: Vec<&str> = schemas.into_iter().collect();
     let missing = "SELECT name FROM unnest($1::text[]) AS name \
                    WHERE name NOT IN (SELECT nspname::text FROM pg_namespace) ORDER BY name";
-    let rows = session.query(missing, &[&wanted]).await?;
+    let rows = session.query(missing, &[&schemas]).await?;
     rows.iter().map(|row| field(row, 0)).collect()
 }
 
 const HAS_CHECKPOINT_TABLE: &str = "SELECT to_regclass('walpost.checkpoint') IS NOT NULL";
 
-const HAS_FORMER_CHECKPOINT_TABLE: &str = "
+const HAS_OUTDATED_CHECKPOINT_TABLE: &str = "
 SELECT to_regclass('walpost.checkpoint') IS NOT NULL AND count(*) < 2 FROM pg_attribute
 WHERE attrelid = to_regclass('walpost.checkpoint') AND attname IN ('settled_commit_lsn', 'settled_through') AND NOT attisdropped";
 
 const HAS_DEAD_LETTER_TABLE: &str = "
 SELECT bool_and(to_regclass('walpost.dead_letter' || part) IS NOT NULL) FROM unnest(ARRAY['', '_open', '_marked', '_ended']) AS part";
 
-async fn is_true(session: &Session, question: &str) -> Result<bool, Error> {
-    let row = session.query_one(question, &[]).await?;
+async fn is_true(session: &Session, query: &str) -> Result<bool, Error> {
+    let row = session.query_one(query, &[]).await?;
     field(&row, 0)
 }
 
-/// How long the slot may take to be made: the server waits for every transaction that is running.
+/// The timeout for creating the slot. The server first waits for all running transactions.
 const SLOT_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Applies a plan. A plan with obstacles, or for which the role lacks something, is applied by nobody: the caller says so and ends.
+/// Applies a plan. The caller must first report any [`Plan::obstacles`] or [`Plan::lacks`] and stop.
 ///
 /// # Errors
-/// A statement was refused. The tables and publications are then all as before, or all done and the slot is missing; in
-/// either case `init` can be run again. SQLSTATE 55P03 means that a transaction is still writing to one of the
-/// [`added_tables`]: retry when it has ended.
+/// The server rejected a statement. The tables and publications are then either unchanged, or complete with only the
+/// slot missing. In both cases `init` can be run again. SQLSTATE 55P03 means that a transaction is still writing to one
+/// of the [`added_tables`]: retry when it has ended.
 pub async fn apply(session: &mut Session, plan: &Plan, settings: &SetupSettings) -> Result<Applied, Error> {
     let schema = plan.steps.iter().filter(|step| step.kind == StepKind::Schema);
     session.transact(schema.map(|step| (step.sql.as_str(), None))).await?;
@@ -265,12 +271,11 @@ pub async fn apply(session: &mut Session, plan: &Plan, settings: &SetupSettings)
         create_slot(session, &step.sql).await?;
     }
     let slot = inspect::slot_state(session, &settings.slot).await?;
-    let slot =
-        slot.ok_or_else(|| Error::Unexpected { what: "the slot that was just made", value: "absent".to_owned() })?;
+    let slot = slot.ok_or_else(|| Error::Unexpected { what: "the newly created slot", value: "absent".to_owned() })?;
     Ok(Applied { slot, unpublished })
 }
 
-/// Makes a slot by this statement, which may take its time.
+/// Runs a statement that creates a slot, with the longer [`SLOT_TIMEOUT`].
 pub(crate) async fn create_slot(session: &mut Session, sql: &str) -> Result<(), Error> {
     create_slot_within(session, sql, SLOT_TIMEOUT).await
 }
@@ -298,17 +303,17 @@ mod tests {
         }
     }
 
-    /// What a server that answers so many statements of ours makes of a table and a slot.
+    /// Applies a plan with two tables against a server that answers only the first `answered` statements.
     async fn outcome(answered: usize) -> Error {
         let step = |kind, sql: &str| Step { kind, sql: sql.to_owned(), reason: String::new() };
         let steps = vec![step(StepKind::Schema, "CREATE TABLE a ()"), step(StepKind::Schema, "CREATE TABLE b ()")];
         let mut session = scripted(vec![DONE.to_vec(); answered]).await;
         let plan = Plan { steps, ..Plan::default() };
-        apply(&mut session, &plan, &settings()).await.expect_err("nobody answered")
+        apply(&mut session, &plan, &settings()).await.expect_err("the server does not answer")
     }
 
     #[tokio::test]
-    async fn a_server_that_freezes_while_it_is_prepared_is_given_up_at_any_statement() {
+    async fn apply_times_out_at_any_statement() {
         // BEGIN, two tables, COMMIT.
         let (begin, first, second, commit) = tokio::join!(outcome(0), outcome(1), outcome(2), outcome(3));
         for error in [begin, first, second, commit] {
@@ -318,11 +323,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_slot_may_take_its_own_time_and_no_longer() {
+    async fn slot_creation_has_its_own_timeout() {
         let limit = Duration::from_millis(100);
         let mut session = scripted(vec![DONE.to_vec(); 2]).await;
-        let error = create_slot_within(&mut session, "SELECT 1", limit).await.expect_err("nobody answered");
-        // What any other statement may take is less.
+        let error = create_slot_within(&mut session, "SELECT 1", limit).await.expect_err("the server does not answer");
+        // The normal statement timeout is shorter.
         assert!(matches!(error, Error::Deadline { after, .. } if after > limit), "{error}");
     }
 }

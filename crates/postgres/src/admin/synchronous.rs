@@ -37,7 +37,7 @@ ORDER BY w.ordinality";
 
 const NAME_THE_STANDBYS: &str = "name the standbys explicitly in synchronous_standby_names and reload PostgreSQL";
 
-/// The relay's walsender, as far as it exists.
+/// The state of the relay's walsender.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Walsender {
@@ -60,8 +60,9 @@ impl fmt::Display for Conflict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "[synchronous_standby] synchronous_standby_names = {:?} makes walpost (application_name {:?}) a synchronous standby, so streaming \
-             is paused; while no real standby is connected, every commit waits; {NAME_THE_STANDBYS}",
+            "[synchronous_standby] synchronous_standby_names = {:?} makes walpost (application_name {:?}) a \
+             synchronous standby, so streaming is paused: while no real standby is connected, every commit waits; \
+             {NAME_THE_STANDBYS}",
             self.setting, self.name
         )
     }
@@ -140,7 +141,7 @@ impl Standbys {
         Conflict { setting: self.setting.clone(), name: self.name.clone(), others }
     }
 
-    /// The other eligible walsenders, each with its priority and position.
+    /// Returns the other eligible walsenders, each with its priority and position.
     fn others(&self, relay: Walsender) -> impl Iterator<Item = (&Sender, (usize, usize))> {
         let own = match relay {
             Walsender::Connected(pid) => Some(pid),
@@ -159,12 +160,12 @@ async fn setting_and_name(session: &Session) -> Result<(String, String), Error> 
     Ok((field(&row, "setting")?, field(&row, "name")?))
 }
 
-/// The warning for a setting that contains `*`.
+/// Returns a warning if the setting contains `*`.
 pub(crate) fn wildcard_finding(setting: &str) -> Option<Finding> {
     StandbyNames::parse(setting).has_wildcard().then(|| finding("*", NAME_THE_STANDBYS))
 }
 
-/// The warning for a setting that lists the relay's `application_name`.
+/// Returns a warning if the setting lists the relay's `application_name`.
 ///
 /// # Errors
 /// The session has ended.
@@ -176,8 +177,9 @@ pub async fn name_finding(session: &Session) -> Result<Option<Finding>, Error> {
 
 fn finding(entry: &str, remedy: &str) -> Finding {
     let message = format!(
-        "[synchronous_standby_match] the entry {entry} matches walpost, so PostgreSQL can use it as a synchronous standby; walpost then stops \
-         streaming, but until it has disconnected, commits wait for it and can return without reaching a real standby"
+        "[synchronous_standby_match] the entry {entry} matches walpost, so PostgreSQL can use it as a synchronous \
+         standby (walpost then stops streaming, but until it has disconnected, commits wait for it and can return \
+         without reaching a real standby)"
     );
     Finding::warning("synchronous_standby_names", message, remedy)
 }

@@ -1,13 +1,13 @@
-//! What a slot costs its server: the log that it keeps, and what keeps it from letting go. For those who watch; nothing is decided by it.
+//! Reads how much WAL a slot retains, and what holds it back. The results are for monitoring only.
 //!
-//! One statement, open to every role but for one column: without `pg_monitor` (or `pg_read_all_stats`) the server shows when the transactions
-//! of other roles began to nobody, and the oldest one that is seen may not be the oldest there is.
+//! Every role can run the query, but one column needs `pg_monitor` or `pg_read_all_stats`. Without these, the server
+//! hides when other roles' transactions started, so the oldest visible transaction may not be the oldest.
 //!
 //! # Sources
 //!
-//! `pg_replication_slots` in PostgreSQL's manual: `restart_lsn` is where decoding would have to begin again, and lies before the oldest
-//! transaction that was in progress, in whichever database; `safe_wal_size` is how much can be written before the slot is in danger, and NULL where
-//! `max_slot_wal_keep_size` is -1 or the slot is lost.
+//! See `pg_replication_slots` in the PostgreSQL manual. `restart_lsn` is where decoding would restart, which is before
+//! the oldest transaction that was in progress in any database. `safe_wal_size` is how much WAL can be written before
+//! the slot is in danger of being lost. It is NULL if `max_slot_wal_keep_size` is -1 or the slot is lost.
 
 use tokio_postgres::types::PgLsn;
 use walpost_core::protocol::lsn::Lsn;
@@ -16,7 +16,7 @@ use crate::client::error::Error;
 use crate::client::identifier::SlotName;
 use crate::client::sql::{Session, field};
 
-// Transactions without an id have written nothing, and hold nothing back.
+// A transaction without an id has written nothing, so it retains no WAL.
 const USAGE: &str = "
 SELECT CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END AS flushed,
        s.slot_name IS NOT NULL AS exists, CASE WHEN s.active THEN coalesce(s.active_pid, 0) END AS active_pid,
@@ -28,51 +28,51 @@ SELECT CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_curre
 FROM pg_settings l LEFT JOIN pg_replication_slots s ON s.slot_name = $1
 WHERE l.name = 'max_slot_wal_keep_size'";
 
-/// A server's log and what a slot keeps of it.
+/// The server's WAL position and the WAL that a slot retains.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Usage {
-    /// How far the log is on disk; on a standby, how far it is replayed.
+    /// The flushed LSN, or the replayed LSN on a standby.
     pub flushed: Lsn,
     /// `max_slot_wal_keep_size` in bytes, if there is a limit.
     pub limit: Option<u64>,
-    /// The age in seconds of the oldest transaction that has written something and goes on, or is prepared.
+    /// The age in seconds of the oldest transaction that is prepared, or is open and has written something.
     pub oldest_writer_s: Option<f64>,
-    /// The slot, if there is one of the name.
+    /// The slot, if it exists.
     pub slot: Option<SlotUsage>,
 }
 
-/// What a slot keeps.
+/// The state of a slot, from `pg_replication_slots`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SlotUsage {
-    /// The process that reads it.
+    /// The process that is reading the slot.
     pub active_pid: Option<u32>,
-    /// Where decoding would begin again.
+    /// `restart_lsn`: where decoding would restart.
     pub restart: Option<Lsn>,
-    /// How far it was confirmed.
+    /// `confirmed_flush_lsn`.
     pub confirmed: Option<Lsn>,
     /// `wal_status`: `reserved`, `extended`, `unreserved` or `lost`.
     pub wal_status: Option<String>,
-    /// How many bytes can be written before the slot may be lost; negative where it is too late.
+    /// How many bytes of WAL can be written before the slot may be lost. Negative if the limit is already exceeded.
     pub safe_bytes: Option<i64>,
-    /// How many transactions old `catalog_xmin` is: so far VACUUM is kept from the catalogues.
+    /// The age of `catalog_xmin` in transactions. VACUUM cannot remove catalog rows that were deleted since then.
     pub catalog_age: Option<i64>,
 }
 
 impl Usage {
-    /// The bytes of log that the slot keeps on the server's disk.
+    /// Returns the bytes of WAL that the slot retains on the server's disk.
     #[must_use]
     pub fn retained(&self) -> Option<u64> {
         Some(self.flushed.bytes_since(self.slot.as_ref()?.restart?))
     }
 
-    /// The bytes of log behind what was confirmed.
+    /// Returns the bytes of WAL after the confirmed LSN.
     #[must_use]
     pub fn unconfirmed(&self) -> Option<u64> {
         Some(self.flushed.bytes_since(self.slot.as_ref()?.confirmed?))
     }
 }
 
-/// What a slot costs now.
+/// Reads the current WAL usage of a slot.
 ///
 /// # Errors
 /// The session has ended, or the server did not answer in time.

@@ -1,14 +1,14 @@
-//! An operator's side of the dead letters: look at them, and mark them for the relay.
+//! Lets an operator inspect dead letters and mark them for replay or drop.
 //!
-//! Nothing is published or ended here: the relay alone does that, for it alone keeps the order of a key. A mark can be set on whatever has not
-//! ended; where the relay is quicker, its word counts.
+//! This module only records requests. The relay carries them out, because only it can keep each key in order. Any open
+//! entry can be marked. If the relay sends or drops an entry first, the mark has no effect.
 
 mod selection;
 mod summary;
 
 use std::time::Duration;
 
-use selection::{FITS, Parameters, SELECTED};
+use selection::{MATCHES_FILTER, Parameters, SELECTED};
 pub use summary::{Summary, summary};
 use tokio_postgres::Row;
 use tokio_postgres::types::{PgLsn, ToSql};
@@ -18,20 +18,20 @@ use walpost_core::protocol::lsn::Lsn;
 use walpost_core::table::TableName;
 
 use super::row::{COLUMNS, field};
-use super::text::{self, Repertoire};
+use super::text::{self, Charset};
 use super::{Error, row};
 use crate::client::connection::ConnectionSettings;
 use crate::client::sql::Session;
 
-/// For a page of letters, or a count of all: somebody waits at a terminal, perhaps for a server that is gone without a word.
-const LOOK_TIMEOUT: Duration = Duration::from_secs(30);
-/// Long enough to mark everything that a relay may set aside.
+/// The timeout for listing or counting entries. An operator is waiting, and the server may have silently gone down.
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
+/// Long enough to mark the largest DLQ that a relay can create.
 const MARK_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// `deadlock_detected`.
 const DEADLOCK: &str = "40P01";
 
-/// How often it is tried to mark letters that others mark or end at the same moment.
+/// How many times marking is attempted if it deadlocks with a concurrent update.
 const MARK_TRIES: u32 = 5;
 
 /// The columns of [`Listed`].
@@ -43,13 +43,13 @@ const LISTED: &str = "letter.id, letter.state, letter.cause, letter.reason, lett
 const LIST: &str = "
 SELECT {listed} FROM walpost.dead_letter AS letter WHERE {fits} AND letter.id > $15::bigint ORDER BY letter.id LIMIT $14::bigint";
 
-// The limit is a parameter of every filter; here it would be a count of one row.
+// Every filter query takes the limit as $14. The count must mention that parameter, but ignores it.
 const COUNT: &str = "SELECT count(*) FROM walpost.dead_letter AS letter WHERE {fits} AND ($14::bigint IS NULL OR true)";
 
 const SHOW: &str =
     "SELECT {listed}, {columns} FROM walpost.dead_letter AS letter WHERE letter.relay = $1 AND letter.id = $2";
 
-// What lies there only because of its key keeps nobody waiting unless something else stands in front of it, and neither does what is to be sent.
+// An entry that is only parked, or is marked for replay, blocks later entries only if it is blocked itself.
 const PREVIEW: &str = "{selected}, placed AS (
     SELECT *, queue IS NOT NULL AND NOT is_selected AND state <> 'drop' AS is_other, state = 'waiting' AS waits,
         id > max(id) FILTER (WHERE is_selected) OVER (PARTITION BY queue) AS is_behind,
@@ -67,7 +67,7 @@ const PREVIEW: &str = "{selected}, placed AS (
 )
 SELECT * FROM counted WHERE letters > 0 ORDER BY first";
 
-// One that nobody marked and that is told to wait does not follow what stands in front of it.
+// Unmarking a parked entry that was never marked also sets `marked_at`, which disables its automatic replay.
 //
 // `NOT IN` does not match the partial indexes, so the primary key finds the rows whatever the statistics say.
 const MARK: &str = "{selected}, done AS (
@@ -78,12 +78,12 @@ const MARK: &str = "{selected}, done AS (
 )
 SELECT count(*) FROM done";
 
-/// The dead letters of one relay, as an operator sees them.
+/// An operator's view of one relay's DLQ.
 #[derive(Debug)]
 pub struct DlqAdmin {
     session: Session,
     relay: String,
-    repertoire: Repertoire,
+    charset: Charset,
 }
 
 impl DlqAdmin {
@@ -92,79 +92,81 @@ impl DlqAdmin {
     /// # Errors
     /// The database cannot be reached.
     pub async fn connect(connection: &ConnectionSettings, relay: impl Into<String>) -> Result<Self, Error> {
-        let session = Session::connect(connection, LOOK_TIMEOUT).await?;
+        let session = Session::connect(connection, READ_TIMEOUT).await?;
         session.execute_batch("SET synchronous_commit = on; SET default_transaction_read_only = off").await?;
         let row = session.query_one("SELECT current_setting('server_encoding') AS server_encoding", &[]).await?;
-        let repertoire = Repertoire::of(field(&row, "server_encoding")?);
-        Ok(Self { session, relay: relay.into(), repertoire })
+        let charset = Charset::of(field(&row, "server_encoding")?);
+        Ok(Self { session, relay: relay.into(), charset })
     }
 
-    /// The letters that fit, in order, from behind this number on.
+    /// Returns the entries that match the filter and have an id greater than `after`, in id order.
     ///
     /// # Errors
     /// The table cannot be read.
-    pub async fn list(&self, filter: &Filter, behind: i64) -> Result<Vec<Listed>, Error> {
-        let parameters = Parameters::new(filter, &self.relay, self.repertoire);
+    pub async fn list(&self, filter: &Filter, after: i64) -> Result<Vec<Listed>, Error> {
+        let parameters = Parameters::new(filter, &self.relay, self.charset);
         let mut all = parameters.of_filter().to_vec();
-        all.push(&behind);
+        all.push(&after);
         self.session.query(&sql(LIST), &all).await?.iter().map(listed).collect()
     }
 
-    /// How many letters fit, with those beyond the limit.
+    /// Counts the entries that match the filter, ignoring its limit.
     ///
     /// # Errors
     /// The table cannot be read.
     pub async fn count(&self, filter: &Filter) -> Result<i64, Error> {
-        let parameters = Parameters::new(filter, &self.relay, self.repertoire);
+        let parameters = Parameters::new(filter, &self.relay, self.charset);
         field(&self.session.query_one(&sql(COUNT), &parameters.of_filter()).await?, "count")
     }
 
-    /// All of one letter, if there is one of this number.
+    /// Returns the full entry with this id, if it exists.
     ///
     /// # Errors
-    /// The table cannot be read, or it holds what no relay wrote.
+    /// The table cannot be read, or the entry is damaged.
     pub async fn show(&self, id: i64) -> Result<Option<(Listed, DeadLetter)>, Error> {
         let rows = self.session.query(&sql(SHOW), &[&self.relay, &id]).await?;
         let shown = |row: &Row| Ok((listed(row)?, row::read(row)?.1));
         rows.first().map(shown).transpose()
     }
 
-    /// What marking would do, key by key.
+    /// Returns the effect that marking the selection would have on each key.
     ///
     /// # Errors
     /// The table cannot be read.
     pub async fn preview(&self, selection: &Selection) -> Result<Vec<Affected>, Error> {
-        let parameters = Parameters::new(&selection.filter, &self.relay, self.repertoire);
+        let parameters = Parameters::new(&selection.filter, &self.relay, self.charset);
         let mut all = parameters.of_filter().to_vec();
         all.push(&selection.with_those_behind);
         let rows = self.session.query(&sql(PREVIEW), &all).await?;
         rows.iter().map(affected).collect()
     }
 
-    /// Marks letters; answers how many were not marked so before. `by` says who asks, beside the role of the session.
+    /// Marks entries and returns how many changed. `by` identifies the requester, and is stored after the session's
+    /// role.
     ///
     /// # Errors
     /// The table cannot be written.
     pub async fn mark(&self, selection: &Selection, mark: Mark, by: &str) -> Result<i64, Error> {
-        let parameters = Parameters::new(&selection.filter, &self.relay, self.repertoire);
-        let by = text::write(format!(" ({by})").as_bytes(), self.repertoire);
+        let parameters = Parameters::new(&selection.filter, &self.relay, self.charset);
+        let by = text::write(format!(" ({by})").as_bytes(), self.charset);
         let (state, accepts_changed) = (mark.state().word(), mark == Mark::ReplayChanged);
         let mut all = parameters.of_filter().to_vec();
         all.extend([&selection.with_those_behind as &(dyn ToSql + Sync), &state, &by, &accepts_changed]);
         let (statement, mut tries) = (sql(MARK), 1);
         loop {
             match self.session.query_one_within(MARK_TIMEOUT, &statement, &all).await {
-                // A relay that ends some of the letters locks them in an order of its own. What failed has marked none.
+                // The relay locks entries in a different order when it records outcomes. The failed statement has
+                // marked nothing.
                 Err(error) if error.sqlstate() == Some(DEADLOCK) && tries < MARK_TRIES => tries += 1,
-                answer => return field(&answer?, "count"),
+                result => return field(&result?, "count"),
             }
         }
     }
 }
 
-/// Puts the parts of a statement together.
+/// Expands the placeholders in a statement.
 fn sql(statement: &str) -> String {
-    let mut sql = statement.replace("{selected}", SELECTED).replace("{fits}", FITS);
+    let mut sql = statement.replace("{selected}", SELECTED).replace("{fits}", MATCHES_FILTER);
     sql = sql.replace("{listed}", LISTED).replace("{columns}", COLUMNS);
     for column in ["commit_time", "first_at", "last_at", "marked_at", "ended_at"] {
         let text = format!(
@@ -185,24 +187,24 @@ fn listed(row: &Row) -> Result<Listed, Error> {
         id: field(row, "id")?,
         state: field(row, "state")?,
         cause: field(row, "cause")?,
-        reason: plain(row, "reason")?,
+        reason: unescaped(row, "reason")?,
         attempts: field(row, "attempts")?,
         outbox: outbox(row)?,
-        event_id: plain(row, "event_id")?,
-        route: plain(row, "route")?,
-        key: plain(row, "key")?,
-        topic: plain(row, "topic")?,
+        event_id: unescaped(row, "event_id")?,
+        route: unescaped(row, "route")?,
+        key: unescaped(row, "key")?,
+        topic: unescaped(row, "topic")?,
         timeline: field(row, "timeline")?,
         commit_lsn: Lsn::new(field::<PgLsn>(row, "commit_lsn")?.into()),
         ordinal: field(row, "ordinal")?,
         commit_time: field(row, "commit_time_text")?,
         first_at: field(row, "first_at_text")?,
         last_at: field(row, "last_at_text")?,
-        marked_by: plain(row, "marked_by")?,
+        marked_by: unescaped(row, "marked_by")?,
         marked_at: field(row, "marked_at_text")?,
         ended_at: field(row, "ended_at_text")?,
         bytes: field(row, "bytes")?,
-        // A clock that was set back makes letters of the future.
+        // The age is negative if the clock was set back.
         age: Duration::try_from_secs_f64(age).unwrap_or_default(),
     })
 }
@@ -210,7 +212,7 @@ fn listed(row: &Row) -> Result<Listed, Error> {
 fn affected(row: &Row) -> Result<Affected, Error> {
     Ok(Affected {
         outbox: outbox(row)?,
-        key: plain(row, "key")?,
+        key: unescaped(row, "key")?,
         first: field(row, "first")?,
         letters: field(row, "letters")?,
         in_front: field(row, "in_front")?,
@@ -220,9 +222,9 @@ fn affected(row: &Row) -> Result<Affected, Error> {
     })
 }
 
-/// A text as it was before it was written; as it stands there where that is none.
-fn plain(row: &Row, column: &str) -> Result<Option<String>, Error> {
+/// Returns the unescaped text of a column, or the stored text if that does not unescape to valid UTF-8.
+fn unescaped(row: &Row, column: &str) -> Result<Option<String>, Error> {
     let Some(stored) = field::<Option<&str>>(row, column)? else { return Ok(None) };
-    let plain = text::read(stored).and_then(|bytes| String::from_utf8(bytes).ok());
-    Ok(Some(plain.unwrap_or_else(|| stored.to_owned())))
+    let unescaped = text::read(stored).and_then(|bytes| String::from_utf8(bytes).ok());
+    Ok(Some(unescaped.unwrap_or_else(|| stored.to_owned())))
 }

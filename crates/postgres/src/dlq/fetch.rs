@@ -1,11 +1,11 @@
-//! The row that a letter keeps a reference to, as it stands in its table.
+//! Reads the outbox row that a dead letter references.
 //!
-//! It is told as the log told it: the same columns in the same order, each as its type writes it (see [`crate::snapshot`] for why that takes COPY),
-//! so that a row which nobody changed has the very bytes that it had. Nothing is judged here but whether there is such a row: whether it
-//! is the same is for its hash to say.
+//! The row is encoded as pgoutput would send it: the same columns in the same order, each formatted by its type's
+//! output function. ([`crate::snapshot`] explains why this needs COPY.) An unchanged row therefore has exactly its
+//! original bytes. This module checks only that the row exists. The stored hash shows whether it has changed.
 //!
-//! What the server refuses for this row, a table that is gone, a column, a privilege, is a reason why it cannot be sent, and no failure: other letters
-//! of other tables can.
+//! A missing table, column or privilege is returned as the reason why this entry cannot be replayed. It is not an
+//! [`Error`], because entries of other tables can still be replayed.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -24,43 +24,43 @@ use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
 use crate::client::sql::Session;
 use crate::snapshot;
 
-/// How long a row may take to come.
+/// The timeout for reading a row.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The classes of what PostgreSQL says of a statement that will never be right for this row: data exceptions, and syntax, names and access.
+/// The SQLSTATE classes that a retry cannot fix: data exception, and syntax error or access rule violation.
 const REFUSALS: [&str; 2] = ["22", "42"];
 
 /// `insufficient_privilege`.
 const INSUFFICIENT_PRIVILEGE: &str = "42501";
 
-/// See the module's documentation. Connects when it is first used.
+/// Reads the outbox rows of dead letters from their tables. Connects on first use.
 #[derive(Debug)]
 pub struct RowReader {
     connection: ConnectionSettings,
-    /// Away while it works: where the work fails or is given up, it is closed.
+    /// Taken out during a query, so that the session is closed if the query fails or is canceled.
     session: Option<Session>,
 }
 
-/// The row of a letter, or why there is none that could be sent.
+/// The `Insert` message of a dead letter's row, or the reason why the row cannot be replayed.
 pub type Fetched = Result<Bytes, String>;
 
 impl RowReader {
-    /// A reader of this database.
+    /// Creates a reader for this database.
     #[must_use]
     pub fn new(connection: ConnectionSettings) -> Self {
         Self { connection, session: None }
     }
 
-    /// The `Insert` message of the row that a letter keeps a reference to.
+    /// Returns the `Insert` message of the row that a dead letter references.
     ///
     /// # Errors
     /// The database cannot be reached or did not answer in time.
-    pub async fn fetch(&mut self, letter: &DeadLetter) -> Result<Fetched, Error> {
-        let Some(wanted) = Wanted::of(letter) else {
-            return Ok(Err("[dlq_key_damaged] the key that its letter keeps cannot be read".to_owned()));
+    pub async fn fetch(&mut self, entry: &DeadLetter) -> Result<Fetched, Error> {
+        let Some(query) = RowQuery::referenced(entry) else {
+            return Ok(Err("[dlq_key_damaged] cannot read the row key that is stored in the dead letter".to_owned()));
         };
-        let answer = self.rows_with_retry(&wanted.statement).await;
-        wanted.judge(answer, letter)
+        let result = self.rows_with_retry(&query.statement).await;
+        query.interpret(result, entry)
     }
 
     /// Reads the current version of a row whose dead letter stores a full copy. `None` means that the row was deleted.
@@ -69,17 +69,17 @@ impl RowReader {
     ///
     /// # Errors
     /// The database cannot be reached or did not answer in time.
-    pub async fn fetch_current(&mut self, letter: &DeadLetter, id_column: &str) -> Result<Option<Fetched>, Error> {
-        let table = &letter.table;
-        let Some(wanted) = Wanted::current(letter, id_column) else {
+    pub async fn fetch_current(&mut self, entry: &DeadLetter, id_column: &str) -> Result<Option<Fetched>, Error> {
+        let table = &entry.table;
+        let Some(query) = RowQuery::current(entry, id_column) else {
             return Ok(Some(Err(format!(
                 "[dlq_source_row_ambiguous] {table} has no primary key, and the row has no value in \"{id_column}\""
             ))));
         };
-        match self.rows_with_retry(&wanted.statement).await {
+        match self.rows_with_retry(&query.statement).await {
             Ok(lines) => Ok(match lines.as_slice() {
                 [] => None,
-                [line] => Some(Ok(snapshot::insert_of_line(wanted.relation, line))),
+                [line] => Some(Ok(snapshot::insert_of_line(query.relation, line))),
                 _ => {
                     Some(Err(format!("[dlq_source_row_ambiguous] {table} has several rows with this \"{id_column}\"")))
                 }
@@ -98,7 +98,7 @@ impl RowReader {
         let was_open = self.session.is_some();
         match self.rows(statement).await {
             Err(SqlError::Connection { .. } | SqlError::Ended) if was_open => self.rows(statement).await,
-            answer => answer,
+            result => result,
         }
     }
 
@@ -120,7 +120,7 @@ impl RowReader {
         rows
     }
 
-    /// Rows that row-level security would hide are an error and no silence.
+    /// Connects with `row_security` off, so that a row-level security policy causes an error instead of hiding rows.
     async fn open(&self) -> Result<Session, SqlError> {
         let session = Session::connect(&self.connection, STATEMENT_TIMEOUT).await?;
         session.execute_batch("SET row_security = off; SET default_transaction_read_only = on").await?;
@@ -142,23 +142,24 @@ fn is_refusal(error: &SqlError) -> bool {
     error.sqlstate().is_some_and(|state| REFUSALS.iter().any(|class| state.starts_with(class)))
 }
 
-/// What is asked for.
-struct Wanted {
+/// The query that reads the outbox row of a dead letter.
+struct RowQuery {
     relation: u32,
     statement: String,
 }
 
-impl Wanted {
-    fn of(letter: &DeadLetter) -> Option<Self> {
-        let (relation, insert) = (Message::parse(&letter.row.relation), Message::parse(&letter.row.insert));
+impl RowQuery {
+    /// Returns the query for a row of which the dead letter stores only the key.
+    fn referenced(entry: &DeadLetter) -> Option<Self> {
+        let (relation, insert) = (Message::parse(&entry.row.relation), Message::parse(&entry.row.insert));
         let (Ok(Message::Relation(relation)), Ok(Message::Insert(insert))) = (relation, insert) else { return None };
-        let statement = statement(&letter.table, &relation, &insert)?;
+        let statement = statement(&entry.table, &relation, &insert)?;
         Some(Self { relation: relation.id, statement })
     }
 
-    /// The query for a row of which the dead letter stores every column.
-    fn current(letter: &DeadLetter, id_column: &str) -> Option<Self> {
-        let (relation, insert) = (Message::parse(&letter.row.relation), Message::parse(&letter.row.insert));
+    /// Returns the query for a row of which the dead letter stores every column.
+    fn current(entry: &DeadLetter, id_column: &str) -> Option<Self> {
+        let (relation, insert) = (Message::parse(&entry.row.relation), Message::parse(&entry.row.insert));
         let (Ok(Message::Relation(relation)), Ok(Message::Insert(mut insert))) = (relation, insert) else {
             return None;
         };
@@ -170,31 +171,34 @@ impl Wanted {
                 *cell = Cell::Unchanged;
             }
         }
-        Some(Self { relation: relation.id, statement: statement(&letter.table, &relation, &insert)? })
+        Some(Self { relation: relation.id, statement: statement(&entry.table, &relation, &insert)? })
     }
 
-    fn judge(&self, answer: Result<Vec<Bytes>, SqlError>, letter: &DeadLetter) -> Result<Fetched, Error> {
-        let table = &letter.table;
-        Ok(match answer {
+    fn interpret(&self, result: Result<Vec<Bytes>, SqlError>, entry: &DeadLetter) -> Result<Fetched, Error> {
+        let table = &entry.table;
+        Ok(match result {
             Err(error) if is_refusal(&error) => Err(format!(
-                "[dlq_source_row_unreadable] its letter keeps a reference to its row, which cannot be read from {table}: {}",
+                "[dlq_source_row_unreadable] cannot read the referenced row from {table}: {}",
                 walpost_core::diagnostics::failure::chain(&error)
             )),
             Err(error) => return Err(Error::Rows { source: error }),
             Ok(lines) => match lines.as_slice() {
                 [line] => Ok(snapshot::insert_of_line(self.relation, line)),
                 [] => Err(format!(
-                    "[dlq_source_row_missing] its letter keeps a reference to its row, which is not in {table} any more; write it there again as it was, or give the letter up with: walpost dlq drop"
+                    "[dlq_source_row_missing] the referenced row is no longer in {table}; insert the original row \
+                     again, or drop the dead letter with: walpost dlq drop"
                 )),
                 _ => Err(format!(
-                    "[dlq_source_row_ambiguous] its letter keeps a reference to its row, and {table} has more than one row of its key; leave one of them, or give the letter up with: walpost dlq drop"
+                    "[dlq_source_row_ambiguous] {table} has more than one row with the referenced key; delete all \
+                     but one, or drop the dead letter with: walpost dlq drop"
                 )),
             },
         })
     }
 }
 
-/// The first column is empty, so that a line without columns differs from one with an empty one.
+/// Builds the COPY statement. It selects an empty first field, so that a row without columns differs from a row with
+/// one empty column.
 fn statement(table: &TableName, relation: &Relation<'_>, insert: &Insert<'_>) -> Option<String> {
     let mut columns = String::from("''");
     let mut conditions = Vec::new();
@@ -222,7 +226,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_row_is_asked_for_by_its_key_whatever_the_names_and_nothing_without_one() {
+    fn selects_by_quoted_key_and_requires_one() {
         let columns = ["id", "O'x", "a\"b"].map(|name| Column { flags: 0, name, type_id: 25, type_modifier: -1 });
         let relation = Relation {
             id: 7,
@@ -232,18 +236,18 @@ mod tests {
             columns: columns.into_iter().collect(),
         };
         let table = TableName { schema: "My Schema".to_owned(), table: "t".to_owned() };
-        let asked = |cells: [Cell<'_>; 3]| {
+        let query_for = |cells: [Cell<'_>; 3]| {
             let insert = Insert { relation: 7, new: Tuple { cells: cells.into_iter().collect() } };
             statement(&table, &relation, &insert)
         };
         assert_eq!(
-            asked([Cell::Text(b"it's"), Cell::Text(br"a\b"), Cell::Unchanged]).as_deref(),
+            query_for([Cell::Text(b"it's"), Cell::Text(br"a\b"), Cell::Unchanged]).as_deref(),
             Some(
                 r#"COPY (SELECT '', o."id", o."O'x", o."a""b" FROM "My Schema"."t" AS o WHERE o."id" = 'it''s' AND o."O'x" =  E'a\\b' LIMIT 2) TO STDOUT"#
             )
         );
-        assert_eq!(asked([Cell::Unchanged; 3]), None);
-        assert_eq!(asked([Cell::Text(b"\xff"), Cell::Unchanged, Cell::Unchanged]), None);
-        assert_eq!(asked([Cell::Null, Cell::Unchanged, Cell::Unchanged]), None);
+        assert_eq!(query_for([Cell::Unchanged; 3]), None);
+        assert_eq!(query_for([Cell::Text(b"\xff"), Cell::Unchanged, Cell::Unchanged]), None);
+        assert_eq!(query_for([Cell::Null, Cell::Unchanged, Cell::Unchanged]), None);
     }
 }

@@ -1,7 +1,8 @@
-//! The headers of a record as JSON that a person can read in `psql`, and that keeps order, repeats, nulls and bytes.
+//! Encodes record headers as JSON that is readable in `psql` and preserves order, duplicates, nulls and binary values.
 //!
-//! `[["id", "0b7e…"], ["trace", null], ["blob", {"bytea": "\\x00ff"}]]`: a list of pairs, for an object has neither order nor repeats. A value
-//! that is no text stands in the form that SQL casts to `bytea`. The column is of type `json`, not `jsonb`, which refuses the escape of NUL and texts above 256 MB.
+//! The format is a list of pairs, because a JSON object has neither order nor duplicate keys:
+//! `[["id", "0b7e…"], ["trace", null], ["blob", {"bytea": "\\x00ff"}]]`. A value that is not text uses the `bytea` hex
+//! format. The column has type `json`, because `jsonb` rejects escaped NUL characters and strings over 256 MB.
 
 use std::fmt::Write;
 
@@ -9,18 +10,18 @@ use bytes::Bytes;
 use serde_json::Value;
 use walpost_core::record::{Header, Headers};
 
-use super::text::Repertoire;
+use super::text::Charset;
 
 /// The key that marks a value as bytes.
 const BYTES: &str = "bytea";
 
 /// Writes headers as JSON.
-pub(super) fn write(headers: &Headers, repertoire: Repertoire) -> String {
+pub(super) fn write(headers: &Headers, charset: Charset) -> String {
     let pair = |header: &Header| Value::Array(vec![header.name.as_ref().into(), value(header.value.as_deref())]);
     let json = Value::Array(headers.iter().map(pair).collect()).to_string();
-    match repertoire {
-        Repertoire::Unicode => json,
-        Repertoire::Ascii => ascii(&json),
+    match charset {
+        Charset::Unicode => json,
+        Charset::Ascii => ascii(&json),
     }
 }
 
@@ -32,7 +33,7 @@ fn value(bytes: Option<&[u8]>) -> Value {
     }
 }
 
-/// The same JSON with every character outside of ASCII, which only strings have, as an escape.
+/// Escapes every non-ASCII character. In JSON, these occur only inside strings.
 fn ascii(json: &str) -> String {
     let mut text = String::with_capacity(json.len());
     for character in json.chars() {
@@ -48,7 +49,7 @@ fn ascii(json: &str) -> String {
     text
 }
 
-/// Bytes in the text form of `bytea`.
+/// Formats bytes in the `bytea` hex format.
 pub(super) fn hex(bytes: &[u8]) -> String {
     bytes.iter().fold(String::from("\\x"), |mut text, byte| {
         // Writing to a `String` cannot fail.
@@ -64,7 +65,7 @@ fn from_hex(text: &str) -> Option<Vec<u8>> {
     rest.is_empty().then(|| pairs.iter().map(byte).collect())?
 }
 
-/// Reads what [`write`] wrote; `None` of anything else.
+/// Parses the output of [`write`]. Returns `None` for any other input.
 pub(super) fn read(json: &str) -> Option<Headers> {
     let Value::Array(pairs) = serde_json::from_str(json).ok()? else { return None };
     pairs.iter().map(header).collect()
@@ -93,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_come_back_in_order_with_repeats_nulls_and_bytes() {
+    fn round_trips_order_duplicates_nulls_and_bytes() {
         let headers = headers(&[
             ("id", Some(b"7")),
             ("größe", Some("✓ \"𝄞\"".as_bytes())),
@@ -104,16 +105,16 @@ mod tests {
             ("bytes", Some(b"\xff\x00")),
         ]);
         let unicode = r#"[["id","7"],["größe","✓ \"𝄞\""],["id","8"],["none",null],["empty",""],["nul",{"bytea":"\\x6100"}],["bytes",{"bytea":"\\xff00"}]]"#;
-        assert_eq!(write(&headers, Repertoire::Unicode), unicode);
-        assert!(write(&headers, Repertoire::Ascii).contains(r#"["gr\u00f6\u00dfe","\u2713 \"\ud834\udd1e\""]"#));
-        for repertoire in [Repertoire::Unicode, Repertoire::Ascii] {
-            assert_eq!(read(&write(&headers, repertoire)), Some(headers.clone()));
+        assert_eq!(write(&headers, Charset::Unicode), unicode);
+        assert!(write(&headers, Charset::Ascii).contains(r#"["gr\u00f6\u00dfe","\u2713 \"\ud834\udd1e\""]"#));
+        for charset in [Charset::Unicode, Charset::Ascii] {
+            assert_eq!(read(&write(&headers, charset)), Some(headers.clone()));
         }
-        assert_eq!(write(&Headers::new(), Repertoire::Unicode), "[]");
+        assert_eq!(write(&Headers::new(), Charset::Unicode), "[]");
     }
 
     #[test]
-    fn what_was_never_written_is_not_read() {
+    fn rejects_malformed_json() {
         for json in ["", "{}", "[1]", r#"[["a"]]"#, r#"[["a",1]]"#, r#"[[1,"a"]]"#, r#"[["a",{"bytea":"\\x0"}]]"#] {
             assert_eq!(read(json), None, "{json}");
         }

@@ -1,8 +1,9 @@
-//! Whose order the letters keep that lie in the table.
+//! Determines the parked keys from the open entries of the DLQ table.
 //!
-//! It is said twice, by the parts of the key and by their hash, so that a letter of which somebody changed one of them by hand is known for it. Where
-//! another letter of the queue still tells its key, the damaged one keeps that key's order. Where none does, nobody knows which events have to wait, and
-//! there is no going on: unless the letter is to be given up, for what is never sent keeps no order.
+//! Each entry stores its key twice, as separate columns and as a hash, so a manual change to either is detected. If
+//! another entry with the same hash is intact, the damaged entry counts towards that key. Otherwise the relay cannot
+//! know which rows to park, and must stop. The exception is an entry that is marked for drop, because an entry that is
+//! never sent has no order to keep.
 
 use std::collections::BTreeMap;
 
@@ -11,39 +12,39 @@ use walpost_core::position::Place;
 
 use super::Error;
 
-/// Letters that agree in whose order they keep, or in how that is damaged.
+/// The open entries that have the same key columns and the same hash.
 #[derive(Debug)]
-pub(super) struct Share {
-    /// The hash, as it is stored.
+pub(super) struct KeyEntries {
+    /// The stored hash.
     pub(super) queue: Option<Vec<u8>>,
-    /// The key, where its parts can be read and belong to the hash; or the column that is damaged.
+    /// The key, if its columns are valid and match the hash. Otherwise the name of the damaged column.
     pub(super) key: Result<Option<ParkingKey>, &'static str>,
-    /// The first of the letters that are not to be given up.
-    pub(super) kept: Option<i64>,
-    /// How many they are.
-    pub(super) letters: u64,
-    /// What none of them comes before.
+    /// The id of the first entry that is not marked for drop.
+    pub(super) first_kept: Option<i64>,
+    /// The number of entries.
+    pub(super) entries: u64,
+    /// A lower bound for the WAL positions of the entries.
     pub(super) first: Place,
 }
 
-/// The keys that are parked.
+/// Returns the parked keys.
 ///
 /// # Errors
-/// A letter keeps the order of nobody knows which key.
-pub(super) fn keys(shares: Vec<Share>) -> Result<Vec<Parked>, Error> {
+/// An entry's key is damaged and cannot be recovered from another entry.
+pub(super) fn keys(all: Vec<KeyEntries>) -> Result<Vec<Parked>, Error> {
     let mut parked: BTreeMap<Option<Vec<u8>>, Parked> = BTreeMap::new();
     let mut damaged = Vec::new();
-    for Share { queue, key, kept, letters, first } in shares {
+    for KeyEntries { queue, key, first_kept, entries, first } in all {
         match key {
-            Ok(Some(key)) => drop(parked.insert(queue, Parked { key, letters, first })),
+            Ok(Some(key)) => drop(parked.insert(queue, Parked { key, letters: entries, first })),
             Ok(None) => {}
-            Err(field) => damaged.push((queue, field, kept, letters, first)),
+            Err(field) => damaged.push((queue, field, first_kept, entries, first)),
         }
     }
-    for (queue, field, kept, letters, first) in damaged {
-        match (parked.get_mut(&queue), kept) {
+    for (queue, field, first_kept, entries, first) in damaged {
+        match (parked.get_mut(&queue), first_kept) {
             (Some(parked), _) => {
-                parked.letters += letters;
+                parked.letters += entries;
                 parked.first = parked.first.earlier(first);
             }
             (None, Some(id)) => return Err(Error::Keyless { id, field }),
@@ -71,30 +72,36 @@ mod tests {
         Place { commit_lsn: Lsn::new(1), ordinal, commit_time: Timestamp::default(), is_filled: false }
     }
 
-    fn share(queue: u8, key: Result<Option<ParkingKey>, &'static str>, kept: Option<i64>, ordinal: u64) -> Share {
-        Share { queue: Some(vec![queue]), key, kept, letters: 2, first: place(ordinal) }
+    fn key_entries(
+        queue: u8,
+        key: Result<Option<ParkingKey>, &'static str>,
+        first_kept: Option<i64>,
+        ordinal: u64,
+    ) -> KeyEntries {
+        KeyEntries { queue: Some(vec![queue]), key, first_kept, entries: 2, first: place(ordinal) }
     }
 
-    fn keys_of(shares: Vec<Share>) -> Vec<(ParkingKey, u64, Place)> {
-        keys(shares).unwrap().into_iter().map(|parked| (parked.key, parked.letters, parked.first)).collect()
+    fn keys_of(all: Vec<KeyEntries>) -> Vec<(ParkingKey, u64, Place)> {
+        keys(all).unwrap().into_iter().map(|parked| (parked.key, parked.letters, parked.first)).collect()
     }
 
     #[test]
-    fn a_damaged_letter_keeps_the_order_of_the_key_that_others_of_its_queue_tell() {
+    fn damaged_entry_takes_key_from_same_queue() {
         let found = keys_of(vec![
-            share(1, Err("key"), Some(1), 3),
-            share(1, Ok(Some(key("a"))), Some(2), 5),
-            share(2, Ok(Some(key("b"))), None, 4),
-            share(2, Err("route"), Some(7), 9),
+            key_entries(1, Err("key"), Some(1), 3),
+            key_entries(1, Ok(Some(key("a"))), Some(2), 5),
+            key_entries(2, Ok(Some(key("b"))), None, 4),
+            key_entries(2, Err("route"), Some(7), 9),
         ]);
         assert_eq!(found, [(key("a"), 4, place(3)), (key("b"), 4, place(4))]);
     }
 
     #[test]
-    fn a_letter_whose_key_nobody_knows_is_named_unless_it_is_to_be_given_up() {
-        let error = keys(vec![share(1, Ok(Some(key("a"))), Some(1), 1), share(2, Err("key"), Some(4), 2)]).unwrap_err();
+    fn unknown_key_is_an_error_unless_entry_is_dropped() {
+        let error = keys(vec![key_entries(1, Ok(Some(key("a"))), Some(1), 1), key_entries(2, Err("key"), Some(4), 2)])
+            .unwrap_err();
         assert!(matches!(error, Error::Keyless { id: 4, field: "key" }), "{error}");
-        let found = keys_of(vec![share(1, Ok(Some(key("a"))), Some(1), 1), share(2, Err("key"), None, 2)]);
+        let found = keys_of(vec![key_entries(1, Ok(Some(key("a"))), Some(1), 1), key_entries(2, Err("key"), None, 2)]);
         assert_eq!(found, [(key("a"), 2, place(1))]);
     }
 }

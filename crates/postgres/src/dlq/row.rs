@@ -1,8 +1,8 @@
-//! A letter as the columns of its row, and back.
+//! Converts between dead letters and rows of `walpost.dead_letter`.
 //!
-//! The row that pgoutput told is kept whole, for the letter is routed anew when it is sent. The payload nearly always is one of its
-//! columns, byte for byte; then the column's number is kept and not the bytes, so that a row of 200 MB is stored once. Where a converter
-//! made it, it is stored.
+//! The pgoutput messages are stored in full, because a replay routes the row again. The payload almost always equals
+//! one of the row's columns. In that case only the column index is stored, so a 200 MB row is stored once. A payload
+//! that a converter produced is stored separately.
 
 use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
@@ -15,33 +15,34 @@ use walpost_core::protocol::pgoutput::Message;
 use walpost_core::record::Record;
 use walpost_core::table::TableName;
 
-use super::text::Repertoire;
+use super::text::Charset;
 use super::{Error, headers, text};
 use crate::client::server_time::ServerTime;
 use crate::client::sql;
 
-/// The words of the column `cause`.
+/// The values of the column `cause`.
 pub(super) const ROW: &str = "row";
 pub(super) const ROUTE: &str = "route";
 pub(super) const PARKED: &str = "parked";
 
-/// What does not belong together: one of them was changed, and nobody can tell which.
-const QUEUE: &str = "key, route, outbox_schema, outbox_table or queue";
+/// The columns to report if the key does not match its hash. Any one of them may have been changed.
+const KEY_COLUMNS: &str = "key, route, outbox_schema, outbox_table or queue";
 
-/// What one statement may carry. PostgreSQL takes messages and values of up to 1 GiB; what is not counted here fits between the two.
+/// The maximum size of an entry. PostgreSQL limits messages and values to 1 GiB, which leaves room for the columns that
+/// are not counted.
 const MAX_BYTES: usize = 1_000_000_000;
 
-/// What one statement carries where no letter alone is larger.
+/// The maximum size of a batch, unless it has only one entry.
 const BATCH_BYTES: usize = 8 << 20;
-const BATCH_LETTERS: usize = 500;
+const BATCH_ENTRIES: usize = 500;
 
-/// The columns that [`read`] needs, of the table by the name `letter`.
+/// The columns that [`read`] needs. The query must alias the table as `entry`.
 pub(super) const COLUMNS: &str = "letter.id, letter.timeline, letter.commit_lsn, letter.ordinal, letter.commit_time, letter.outbox_schema, \
      letter.outbox_table, letter.event_id, letter.route, letter.key, letter.queue, letter.cause, letter.reason, letter.topic, letter.partition, \
      letter.record_key, letter.headers::text AS headers, letter.timestamp_ms, letter.payload, letter.payload_column, \
      letter.relation_message, letter.insert_message, letter.row_sha256";
 
-/// Letters as arrays, one a column: what one INSERT takes.
+/// The parameters of one INSERT, with one array per column.
 #[derive(Default)]
 pub(super) struct Batch<'a> {
     identities: Vec<Identity>,
@@ -71,19 +72,19 @@ pub(super) struct Batch<'a> {
 }
 
 impl<'a> Batch<'a> {
-    /// Cuts letters into batches, in order.
+    /// Splits entries into batches, keeping their order.
     ///
     /// # Errors
-    /// A letter is larger than PostgreSQL can store.
-    pub(super) fn cut(letters: &'a [DeadLetter], repertoire: Repertoire) -> Result<Vec<Self>, Error> {
+    /// An entry is larger than PostgreSQL can store.
+    pub(super) fn split(entries: &'a [DeadLetter], charset: Charset) -> Result<Vec<Self>, Error> {
         let mut batches = vec![Self::default()];
-        for letter in letters {
-            let written = Written::new(letter, repertoire)?;
+        for entry in entries {
+            let encoded = EncodedEntry::new(entry, charset)?;
             match batches.last_mut() {
-                Some(batch) if batch.has_room_for(&written) => batch.push(written),
+                Some(batch) if batch.has_room_for(&encoded) => batch.push(encoded),
                 _ => {
                     let mut batch = Self::default();
-                    batch.push(written);
+                    batch.push(encoded);
                     batches.push(batch);
                 }
             }
@@ -91,23 +92,23 @@ impl<'a> Batch<'a> {
         Ok(batches)
     }
 
-    /// One statement cannot change a row twice, so a letter that repeats one of the batch begins the next.
-    fn has_room_for(&self, written: &Written<'_>) -> bool {
-        let fits = self.bytes.saturating_add(written.bytes) <= BATCH_BYTES && self.identities.len() < BATCH_LETTERS;
-        self.identities.is_empty() || (fits && !self.identities.contains(&written.letter.identity))
+    /// Whether the entry fits in this batch. A duplicate does not, because one statement cannot change a row twice.
+    fn has_room_for(&self, encoded: &EncodedEntry<'_>) -> bool {
+        let fits = self.bytes.saturating_add(encoded.bytes) <= BATCH_BYTES && self.identities.len() < BATCH_ENTRIES;
+        self.identities.is_empty() || (fits && !self.identities.contains(&encoded.entry.identity))
     }
 
-    fn push(&mut self, written: Written<'a>) {
-        let Written { letter, bytes, ordinal, event_id, route, key, queue, cause, reason, record } = written;
-        let Recorded { topic, partition, record_key, headers, timestamp, payload, payload_column } = record;
-        self.identities.push(letter.identity);
+    fn push(&mut self, encoded: EncodedEntry<'a>) {
+        let EncodedEntry { entry, bytes, ordinal, event_id, route, key, queue, cause, reason, record } = encoded;
+        let EncodedRecord { topic, partition, record_key, headers, timestamp, payload, payload_column } = record;
+        self.identities.push(entry.identity);
         self.bytes = self.bytes.saturating_add(bytes);
-        self.timelines.push(i64::from(letter.identity.timeline.0));
-        self.commit_lsns.push(letter.identity.commit_lsn.get().into());
+        self.timelines.push(i64::from(entry.identity.timeline.0));
+        self.commit_lsns.push(entry.identity.commit_lsn.get().into());
         self.ordinals.push(ordinal);
-        self.commit_times.push(ServerTime(letter.commit_time));
-        self.schemas.push(&letter.table.schema);
-        self.tables.push(&letter.table.table);
+        self.commit_times.push(ServerTime(entry.commit_time));
+        self.schemas.push(&entry.table.schema);
+        self.tables.push(&entry.table.table);
         self.event_ids.push(event_id);
         self.routes.push(route);
         self.keys.push(key);
@@ -121,12 +122,12 @@ impl<'a> Batch<'a> {
         self.timestamps.push(timestamp);
         self.payloads.push(payload);
         self.payload_columns.push(payload_column);
-        self.relations.push(&letter.row.relation);
-        self.inserts.push(&letter.row.insert);
-        self.hashes.push(letter.row.reference.as_ref().map(|reference| &reference.sha256[..]));
+        self.relations.push(&entry.row.relation);
+        self.inserts.push(&entry.row.insert);
+        self.hashes.push(entry.row.reference.as_ref().map(|reference| &reference.sha256[..]));
     }
 
-    /// In the order of the parameters of `SET_ASIDE`, behind the relay's name.
+    /// Returns the parameters of `INSERT_ENTRIES` from `$3` on.
     pub(super) fn parameters(&self) -> [&(dyn ToSql + Sync); 22] {
         [
             &self.timelines,
@@ -155,9 +156,9 @@ impl<'a> Batch<'a> {
     }
 }
 
-/// A letter in the types of its columns.
-struct Written<'a> {
-    letter: &'a DeadLetter,
+/// A dead letter, converted to its column types.
+struct EncodedEntry<'a> {
+    entry: &'a DeadLetter,
     bytes: usize,
     ordinal: i64,
     event_id: Option<String>,
@@ -166,12 +167,12 @@ struct Written<'a> {
     queue: Option<Vec<u8>>,
     cause: &'static str,
     reason: Option<String>,
-    record: Recorded<'a>,
+    record: EncodedRecord<'a>,
 }
 
-/// A letter's record in the types of its columns; all of them NULL where there is none.
+/// A dead letter's Kafka record, converted to its column types. All are NULL if there is no record.
 #[derive(Default)]
-struct Recorded<'a> {
+struct EncodedRecord<'a> {
     topic: Option<String>,
     partition: Option<i32>,
     record_key: Option<&'a [u8]>,
@@ -181,69 +182,70 @@ struct Recorded<'a> {
     payload_column: Option<i32>,
 }
 
-impl<'a> Written<'a> {
-    fn new(letter: &'a DeadLetter, repertoire: Repertoire) -> Result<Self, Error> {
-        let text = |bytes: &[u8]| text::write(bytes, repertoire);
-        let parking = letter.parking_key.as_ref();
-        let (cause, reason) = match &letter.cause {
+impl<'a> EncodedEntry<'a> {
+    fn new(entry: &'a DeadLetter, charset: Charset) -> Result<Self, Error> {
+        let text = |bytes: &[u8]| text::write(bytes, charset);
+        let parking = entry.parking_key.as_ref();
+        let (cause, reason) = match &entry.cause {
             Cause::Row(reason) => (ROW, Some(reason)),
             Cause::Route(reason) => (ROUTE, Some(reason)),
             Cause::Parked => (PARKED, None),
         };
-        let ordinal = letter.identity.ordinal;
-        let mut written = Self {
-            letter,
+        let ordinal = entry.identity.ordinal;
+        let mut encoded = Self {
+            entry,
             bytes: 0,
             ordinal: i64::try_from(ordinal).map_err(|_| Error::Ordinal { ordinal })?,
-            event_id: letter.event_id.as_ref().map(|id| text(id.as_bytes())),
+            event_id: entry.event_id.as_ref().map(|id| text(id.as_bytes())),
             route: parking.and_then(|parking| parking.route.as_deref().map(text)),
             key: parking.map(|parking| text(&parking.key)),
             queue: parking.map(queue),
             cause,
             reason: reason.map(|reason| text(reason.as_bytes())),
-            record: letter.record.as_ref().map(|record| recorded(record, letter, repertoire)).unwrap_or_default(),
+            record: entry.record.as_ref().map(|record| encode_record(record, entry, charset)).unwrap_or_default(),
         };
-        written.bytes = written.length();
-        if written.bytes > MAX_BYTES {
-            return Err(Error::TooLarge { identity: letter.identity, bytes: written.bytes });
+        encoded.bytes = encoded.length();
+        if encoded.bytes > MAX_BYTES {
+            return Err(Error::TooLarge { identity: entry.identity, bytes: encoded.bytes });
         }
-        Ok(written)
+        Ok(encoded)
     }
 
     fn length(&self) -> usize {
         let texts = [&self.event_id, &self.route, &self.key, &self.reason, &self.record.topic, &self.record.headers];
         let texts = texts.into_iter().flatten().map(String::len);
         let slices = [self.record.record_key, self.record.payload].into_iter().flatten().map(<[u8]>::len);
-        let row = [self.letter.row.relation.len(), self.letter.row.insert.len()];
+        let row = [self.entry.row.relation.len(), self.entry.row.insert.len()];
         texts.chain(slices).chain(row).fold(self.queue.as_ref().map_or(0, Vec::len), usize::saturating_add)
     }
 }
 
-fn recorded<'a>(record: &'a Record, letter: &DeadLetter, repertoire: Repertoire) -> Recorded<'a> {
+fn encode_record<'a>(record: &'a Record, entry: &DeadLetter, charset: Charset) -> EncodedRecord<'a> {
     let payload = record.value.as_deref();
-    let payload_column = match &letter.row.reference {
+    let payload_column = match &entry.row.reference {
         Some(reference) => reference.payload_column.and_then(|column| i32::try_from(column).ok()),
-        None => payload.and_then(|payload| column_of(payload, &letter.row)),
+        None => payload.and_then(|payload| column_of(payload, &entry.row)),
     };
-    Recorded {
-        topic: Some(text::write(record.topic.as_bytes(), repertoire)),
+    EncodedRecord {
+        topic: Some(text::write(record.topic.as_bytes(), charset)),
         partition: record.partition,
         record_key: record.key.as_deref(),
-        headers: Some(headers::write(&record.headers, repertoire)),
+        headers: Some(headers::write(&record.headers, charset)),
         timestamp: Some(record.timestamp_ms),
         payload: payload.filter(|_| payload_column.is_none()),
         payload_column,
     }
 }
 
-/// The column of the row that has exactly these bytes.
+/// Returns the index of the row's column that equals the payload.
 fn column_of(payload: &[u8], row: &Row) -> Option<i32> {
     let Ok(Message::Insert(insert)) = &Message::parse(&row.insert) else { return None };
     let column = insert.new.cells.iter().position(|cell| cell.bytes() == Some(payload))?;
     i32::try_from(column).ok()
 }
 
-/// What the column `queue` is the hash of: the parts of the key, each with its length, so that no two keys have the same.
+/// Returns the bytes whose hash is stored in the column `queue`. Each part of the key has a length prefix, so different
+/// keys never produce the same bytes.
 pub(super) fn queue(parking: &ParkingKey) -> Vec<u8> {
     let mut bytes = Vec::new();
     let mut put = |part: Option<&[u8]>| {
@@ -259,7 +261,7 @@ pub(super) fn queue(parking: &ParkingKey) -> Vec<u8> {
     bytes
 }
 
-/// Which row a letter is of.
+/// Reads the identity of an entry's outbox row.
 pub(super) fn identity(row: &SqlRow) -> Result<Identity, Error> {
     let columns = Columns { row, id: field(row, "id")? };
     Ok(Identity {
@@ -269,7 +271,7 @@ pub(super) fn identity(row: &SqlRow) -> Result<Identity, Error> {
     })
 }
 
-/// Where a row stands in the log.
+/// Reads the WAL position of an entry's outbox row.
 pub(super) fn place(row: &SqlRow) -> Result<Place, Error> {
     let columns = Columns { row, id: field(row, "id")? };
     Ok(Place {
@@ -283,31 +285,31 @@ pub(super) fn place(row: &SqlRow) -> Result<Place, Error> {
 /// Reads the [`COLUMNS`].
 ///
 /// # Errors
-/// They hold what no relay wrote.
+/// A column has an invalid value.
 pub(super) fn read(row: &SqlRow) -> Result<(DeadLetterId, DeadLetter), Error> {
     let id: i64 = field(row, "id")?;
     let columns = Columns { row, id };
     let identity = identity(row)?;
-    let told = Row {
+    let outbox_row = Row {
         relation: columns.bytes("relation_message")?,
         insert: columns.bytes("insert_message")?,
         reference: columns.reference()?,
     };
-    let letter = DeadLetter {
+    let entry = DeadLetter {
         identity,
         commit_time: field::<ServerTime>(row, "commit_time")?.0,
         table: TableName { schema: field(row, "outbox_schema")?, table: field(row, "outbox_table")? },
         parking_key: parking_key(row, id)?,
         event_id: columns.string("event_id")?,
         cause: columns.cause()?,
-        record: columns.record(identity, &told)?,
-        row: told,
+        record: columns.record(identity, &outbox_row)?,
+        row: outbox_row,
     };
-    Ok((DeadLetterId(id), letter))
+    Ok((DeadLetterId(id), entry))
 }
 
-/// What is needed to end a letter of which a column holds what no relay wrote: no record, and of the row no more than its bytes.
-pub(super) fn remains(row: &SqlRow) -> Result<DeadLetter, Error> {
+/// Reads enough of a damaged entry to record its outcome. The result has no record, and only the raw bytes of the row.
+pub(super) fn read_damaged(row: &SqlRow) -> Result<DeadLetter, Error> {
     let id: i64 = field(row, "id")?;
     let columns = Columns { row, id };
     let unknown = || Identity { timeline: Timeline(0), commit_lsn: Lsn::new(0), ordinal: 0 };
@@ -327,7 +329,7 @@ pub(super) fn remains(row: &SqlRow) -> Result<DeadLetter, Error> {
     })
 }
 
-/// Whose order a letter keeps.
+/// Reads the parking key of an entry and checks it against the stored hash.
 pub(super) fn parking_key(row: &SqlRow, id: i64) -> Result<Option<ParkingKey>, Error> {
     let columns = Columns { row, id };
     let table = TableName { schema: field(row, "outbox_schema")?, table: field(row, "outbox_table")? };
@@ -336,39 +338,39 @@ pub(super) fn parking_key(row: &SqlRow, id: i64) -> Result<Option<ParkingKey>, E
     let hash = parking.as_ref().map(|parking| Sha256::digest(queue(parking)));
     let stored: Option<&[u8]> = field(row, "queue")?;
     if hash.as_deref() != stored {
-        return Err(columns.odd(QUEUE));
+        return Err(columns.invalid(KEY_COLUMNS));
     }
     Ok(parking)
 }
 
-/// The columns of one letter.
+/// Reads the columns of one entry.
 struct Columns<'a> {
     row: &'a SqlRow,
     id: i64,
 }
 
 impl Columns<'_> {
-    fn odd(&self, field: &'static str) -> Error {
+    fn invalid(&self, field: &'static str) -> Error {
         Error::Value { id: self.id, field }
     }
 
-    /// A number of a signed column that is never negative.
+    /// Reads a signed column that must not be negative.
     fn number<T: TryFrom<i64>>(&self, column: &'static str) -> Result<T, Error> {
         let number: i64 = field(self.row, column)?;
-        T::try_from(number).map_err(|_| self.odd(column))
+        T::try_from(number).map_err(|_| self.invalid(column))
     }
 
     fn bytes(&self, column: &'static str) -> Result<Bytes, Error> {
         Ok(Bytes::copy_from_slice(field(self.row, column)?))
     }
 
-    /// What [`text::write`] wrote.
+    /// Reads a column that [`text::write`] escaped.
     fn text(&self, column: &'static str) -> Result<Option<Bytes>, Error> {
         let Some(text) = field::<Option<&str>>(self.row, column)? else { return Ok(None) };
-        text::read(text).map(|bytes| Some(Bytes::from(bytes))).ok_or_else(|| self.odd(column))
+        text::read(text).map(|bytes| Some(Bytes::from(bytes))).ok_or_else(|| self.invalid(column))
     }
 
-    /// The same, of what was text before too.
+    /// Like [`Self::text`], for a value that was a string before it was escaped.
     fn string(&self, column: &'static str) -> Result<Option<String>, Error> {
         Ok(self.text(column)?.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
     }
@@ -379,24 +381,24 @@ impl Columns<'_> {
             ROW => Ok(Cause::Row(reason)),
             ROUTE => Ok(Cause::Route(reason)),
             PARKED => Ok(Cause::Parked),
-            _ => Err(self.odd("cause")),
+            _ => Err(self.invalid("cause")),
         }
     }
 
-    fn record(&self, identity: Identity, told: &Row) -> Result<Option<Record>, Error> {
+    fn record(&self, identity: Identity, outbox_row: &Row) -> Result<Option<Record>, Error> {
         let Some(topic) = self.string("topic")? else { return Ok(None) };
         let key: Option<&[u8]> = field(self.row, "record_key")?;
         let json: Option<&str> = field(self.row, "headers")?;
         let json = json.unwrap_or_default();
         let timestamp: Option<i64> = field(self.row, "timestamp_ms")?;
-        let timestamp_ms = timestamp.ok_or_else(|| self.odd("timestamp_ms"))?;
+        let timestamp_ms = timestamp.ok_or_else(|| self.invalid("timestamp_ms"))?;
         let committed = field::<ServerTime>(self.row, "commit_time")?.0;
         Ok(Some(Record {
             identity,
             topic: topic.into(),
             key: key.map(Bytes::copy_from_slice),
-            value: self.payload(told)?,
-            headers: headers::read(json).ok_or_else(|| self.odd("headers"))?,
+            value: self.payload(outbox_row)?,
+            headers: headers::read(json).ok_or_else(|| self.invalid("headers"))?,
             timestamp_ms,
             is_dated_by_row: timestamp_ms != committed.unix_millis(),
             partition: field(self.row, "partition")?,
@@ -405,28 +407,28 @@ impl Columns<'_> {
 
     fn reference(&self) -> Result<Option<Reference>, Error> {
         let Some(hash) = field::<Option<&[u8]>>(self.row, "row_sha256")? else { return Ok(None) };
-        let sha256 = hash.try_into().map_err(|_| self.odd("row_sha256"))?;
+        let sha256 = hash.try_into().map_err(|_| self.invalid("row_sha256"))?;
         let column: Option<i32> = field(self.row, "payload_column")?;
-        let payload_column = column.map(usize::try_from).transpose().map_err(|_| self.odd("payload_column"))?;
+        let payload_column = column.map(usize::try_from).transpose().map_err(|_| self.invalid("payload_column"))?;
         Ok(Some(Reference { sha256, payload_column }))
     }
 
-    fn payload(&self, told: &Row) -> Result<Option<Bytes>, Error> {
-        if told.reference.is_some() {
+    fn payload(&self, outbox_row: &Row) -> Result<Option<Bytes>, Error> {
+        if outbox_row.reference.is_some() {
             return Ok(None);
         }
         let Some(column) = field::<Option<i32>>(self.row, "payload_column")? else {
             return Ok(field::<Option<&[u8]>>(self.row, "payload")?.map(Bytes::copy_from_slice));
         };
         let value = usize::try_from(column).ok().and_then(|column| {
-            let Ok(Message::Insert(insert)) = &Message::parse(&told.insert) else { return None };
-            insert.new.cells.get(column)?.slice_of(&told.insert)
+            let Ok(Message::Insert(insert)) = &Message::parse(&outbox_row.insert) else { return None };
+            insert.new.cells.get(column)?.slice_of(&outbox_row.insert)
         });
-        value.map(Some).ok_or_else(|| self.odd("payload_column"))
+        value.map(Some).ok_or_else(|| self.invalid("payload_column"))
     }
 }
 
-/// A column of a row.
+/// Reads a column of a row.
 pub(super) fn field<'a, T: FromSql<'a>>(row: &'a SqlRow, column: &str) -> Result<T, Error> {
     Ok(sql::field(row, column)?)
 }
@@ -435,7 +437,7 @@ pub(super) fn field<'a, T: FromSql<'a>>(row: &'a SqlRow, column: &str) -> Result
 mod tests {
     use super::*;
 
-    fn letter(ordinal: u64, insert: Bytes) -> DeadLetter {
+    fn entry(ordinal: u64, insert: Bytes) -> DeadLetter {
         DeadLetter {
             identity: Identity { timeline: Timeline(1), commit_lsn: Lsn::new(1), ordinal },
             commit_time: walpost_core::time::Timestamp::default(),
@@ -448,28 +450,27 @@ mod tests {
         }
     }
 
-    /// How many letters each batch has.
-    fn cut(letters: &[DeadLetter]) -> Vec<usize> {
-        let batches = Batch::cut(letters, Repertoire::Unicode).unwrap();
+    /// Returns the number of entries in each batch.
+    fn split(entries: &[DeadLetter]) -> Vec<usize> {
+        let batches = Batch::split(entries, Charset::Unicode).unwrap();
         batches.iter().map(|batch| batch.identities.len()).collect()
     }
 
     #[test]
-    fn letters_are_cut_into_batches_by_count_by_bytes_and_where_one_repeats() {
-        let small =
-            |ordinals: &[u64]| ordinals.iter().map(|ordinal| letter(*ordinal, Bytes::new())).collect::<Vec<_>>();
+    fn splits_batches_by_count_size_and_duplicates() {
+        let small = |ordinals: &[u64]| ordinals.iter().map(|ordinal| entry(*ordinal, Bytes::new())).collect::<Vec<_>>();
         let half = Bytes::from(vec![0; BATCH_BYTES / 2]);
         let larger = Bytes::from(vec![0; BATCH_BYTES + 1]);
-        assert_eq!(cut(&small(&(0..1100).collect::<Vec<_>>())), [500, 500, 100]);
-        assert_eq!(cut(&small(&[0, 1, 0, 0, 2])), [2, 1, 2]);
-        assert_eq!(cut(&[letter(0, half.clone()), letter(1, half.clone()), letter(2, half.clone())]), [2, 1]);
-        assert_eq!(cut(&[letter(0, larger.clone()), letter(1, half), letter(2, larger)]), [1, 1, 1]);
+        assert_eq!(split(&small(&(0..1100).collect::<Vec<_>>())), [500, 500, 100]);
+        assert_eq!(split(&small(&[0, 1, 0, 0, 2])), [2, 1, 2]);
+        assert_eq!(split(&[entry(0, half.clone()), entry(1, half.clone()), entry(2, half.clone())]), [2, 1]);
+        assert_eq!(split(&[entry(0, larger.clone()), entry(1, half), entry(2, larger)]), [1, 1, 1]);
     }
 
     #[test]
-    fn a_letter_that_no_statement_could_carry_is_refused_with_its_size() {
-        let Err(error) = Batch::cut(&[letter(3, Bytes::from(vec![0; MAX_BYTES + 1]))], Repertoire::Unicode) else {
-            panic!("it was taken")
+    fn rejects_oversized_entry_with_its_size() {
+        let Err(error) = Batch::split(&[entry(3, Bytes::from(vec![0; MAX_BYTES + 1]))], Charset::Unicode) else {
+            panic!("the entry was accepted")
         };
         assert!(error.to_string().contains("1000000001 bytes") && error.remedy().is_some(), "{error}");
     }

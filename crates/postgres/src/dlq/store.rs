@@ -1,7 +1,7 @@
-//! The relay's side of the dead letters, by a session of its own that never blocks the stream.
+//! Implements the relay's access to the DLQ table, on a separate session that never blocks the stream.
 //!
-//! The session has a statement timeout, commits synchronously whatever the role's default is, and is opened again by the next
-//! call when it was lost, did not answer, or its call was given up in the middle.
+//! The session has a statement timeout and commits synchronously, regardless of the role's default. If the connection
+//! is lost, a statement times out or a call is canceled, the next call reconnects.
 //!
 //! Dead letters come in bursts, so the planner's statistics often say that no row is open when thousands are. The
 //! statements leave the planner no quadratic plan:
@@ -20,9 +20,9 @@ use walpost_core::dlq::admin::FOLLOWS;
 use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId, Inventory, Marked, Request};
 use walpost_core::port::DeadLetters;
 
-use super::parked::{self, Share};
+use super::parked::{self, KeyEntries};
 use super::row::{Batch, COLUMNS, field};
-use super::text::{self, Repertoire};
+use super::text::{self, Charset};
 use super::{Error, LARGE_ROW, row};
 use crate::admin::failover;
 use crate::client::connection::ConnectionSettings;
@@ -30,33 +30,33 @@ use crate::client::error::Error as SqlError;
 use crate::client::server_time::ServerTime;
 use crate::client::sql::Session;
 
-/// How long a statement may take: a letter is as large as its row.
+/// The statement timeout. It is generous, because an entry is as large as its row.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How long standbys are waited for before it is said that they lag.
+/// How long to wait for standbys before reporting that they lag.
 const STANDBY_LIMIT: Duration = Duration::from_secs(5);
 
-/// What [`DeadLetters::marked`] answers at once weighs no more than this, unless it is one letter.
-const ANSWER_BYTES: i64 = 16 << 20;
+/// The size limit for one result of [`DeadLetters::marked`]. The first entry is returned even if it is larger.
+const MAX_MARKED_BYTES: i64 = 16 << 20;
 
-/// How often ended letters are looked through, unless there are more than one statement deletes.
+/// The interval between purges. If a purge deletes a full batch, the next one is not delayed.
 const PURGE_INTERVAL: Duration = Duration::from_secs(60);
 const PURGE_BATCH: i64 = 500;
 
-const REPERTOIRE: &str = "SELECT current_setting('server_encoding') AS server_encoding";
+const SERVER_ENCODING: &str = "SELECT current_setting('server_encoding') AS server_encoding";
 
-/// How many letters are marked at once, of all queues together, because they follow others. More are marked when those have ended, so that it takes
-/// no longer to end the first letter of a long queue than of a short one.
-const FOLLOW_AT_ONCE: i64 = 1000;
+/// How many parked entries are marked for automatic replay at once, across all queues. More are marked when these have
+/// been sent, so concluding the first entry of a long queue is as fast as for a short one.
+const RELEASE_BATCH: i64 = 1000;
 
-// The identity of a cluster is unsigned and shown as signed. Rows are numbered in the order of the parameters (ORDER BY comes before the defaults
-// of an INSERT … SELECT). A letter that is there keeps its place, its state and its cause: the row comes again after a crash, and by then its own letter
-// is what parks its key.
+// The system identifier is unsigned, but PostgreSQL returns it as signed. Ids follow the order of the parameters,
+// because INSERT … SELECT evaluates defaults after ORDER BY. An existing entry keeps its id, state and cause: after a
+// crash the row is delivered again, and its key is then parked by its own entry.
 //
-// One that lies down only because of its key is marked at once where the last of its queue is to be sent, or none is there any more, unless one with a
-// cause of its own lies down in front of it here. The pair of queue and number has the index find the last; the primary key would lead through all
-// that lies behind it.
-const SET_ASIDE: &str = "
+// A parked entry is marked for replay at once if its queue is empty or the queue's last entry is marked for replay,
+// unless an earlier entry of this batch is a new failure with the same key. Comparing `(queue, id)` lets the index find
+// the last entry, whereas the primary key would scan all later entries.
+const INSERT_ENTRIES: &str = "
 WITH given AS (
     SELECT letter.*, sha256(queue_text) AS queue,
         (SELECT system_identifier::numeric + CASE WHEN system_identifier < 0 THEN 18446744073709551616 ELSE 0 END FROM pg_control_system()) AS cluster
@@ -89,8 +89,8 @@ ON CONFLICT (relay, system_identifier, timeline, commit_lsn, ordinal) DO UPDATE
 SET attempts = stored.attempts + 1, last_at = now() WHERE stored.state IN ('waiting', 'replay', 'drop')
 RETURNING id, timeline, commit_lsn, ordinal, attempts = 1 AS is_new";
 
-// What comes before every letter of a key is told in each respect by itself: two clusters count their logs each for itself. A number that no relay
-// wrote is taken for the first of its transaction: that parks too much at worst.
+// The earliest commit time and the earliest LSN of a key are computed separately, because LSNs of different clusters
+// are not comparable. A negative ordinal is treated as 0, which at worst parks too many rows.
 const PARKED_KEYS: &str = "
 SELECT queue, outbox_schema, outbox_table, route, key, min(id) AS id, min(id) FILTER (WHERE state <> 'drop') AS kept, count(*) AS letters,
        min(commit_time) AS commit_time, (array_agg(commit_lsn ORDER BY commit_lsn, ordinal))[1] AS commit_lsn,
@@ -104,22 +104,24 @@ SELECT count(*) AS letters, count(*) FILTER (WHERE cause <> 'parked') AS roots,
        coalesce(sum(octet_length(insert_message)::bigint) FILTER (WHERE cause = 'parked'), 0)::bigint AS parked_bytes
 FROM walpost.dead_letter WHERE relay = $1 AND state IN ('waiting', 'replay', 'drop')";
 
-/// From the head of one queue the index leads to the head of the next, so that a long queue costs no more than a short one. Where nothing is
-/// marked, the first probe is the only one. Of a queue whose head may go, those behind it may up to the first that is not marked; each queue has its
-/// share of what is answered.
+/// Builds the query for the marked entries that are ready to be processed.
+///
+/// The query skips through the index from the head of one queue to the head of the next, so a long queue costs no more
+/// than a short one. If nothing is marked, it stops after the first probe. From each queue whose head is marked, it
+/// takes the entries up to the first unmarked one. The queues share the limit equally.
 macro_rules! marked {
-    ($in_the_way:literal) => {
+    ($blocking_states:literal) => {
         concat!(
             "WITH RECURSIVE head AS (
                 (SELECT queue, id, state FROM walpost.dead_letter WHERE relay = $1 AND state IN (",
-            $in_the_way,
+            $blocking_states,
             ") AND queue IS NOT NULL
                  AND EXISTS (SELECT FROM walpost.dead_letter WHERE relay = $1 AND state IN ('replay', 'drop'))
                  ORDER BY queue, id LIMIT 1)
                 UNION ALL
                 SELECT next.queue, next.id, next.state FROM head CROSS JOIN LATERAL (
                     SELECT queue, id, state FROM walpost.dead_letter WHERE relay = $1 AND state IN (",
-            $in_the_way,
+            $blocking_states,
             ") AND queue > head.queue ORDER BY queue, id LIMIT 1) AS next
             ), ready AS (
                 SELECT queue, id FROM head WHERE state IN ('replay', 'drop') ORDER BY id LIMIT $2::bigint
@@ -127,7 +129,7 @@ macro_rules! marked {
                 SELECT run.id FROM ready CROSS JOIN LATERAL (
                     SELECT id, bool_and(state <> 'waiting') OVER (ORDER BY id) AS goes FROM (
                         SELECT id, state FROM walpost.dead_letter AS letter WHERE relay = $1 AND state IN (",
-            $in_the_way,
+            $blocking_states,
             ") AND letter.queue BETWEEN ready.queue AND ready.queue ORDER BY queue, id
                         LIMIT greatest(1, $2::bigint / (SELECT count(*) FROM ready))) AS first) AS run WHERE goes
                 UNION ALL
@@ -147,8 +149,8 @@ macro_rules! marked {
 const MARKED: &str = marked!("'waiting', 'replay', 'drop'");
 const MARKED_OVERTAKING: &str = marked!("'replay', 'drop'");
 
-// A letter that waited for another and failed by itself has become a cause. The second of two equal calls, the answer of whose first was lost, changes
-// nothing. One that comes back loses the mark that was acted upon, and none that was set since: what an operator asked for last is still to be done.
+// A parked entry whose replay fails becomes a failed entry. Repeating the call after a lost response changes nothing. A
+// failed replay clears only the mark that the relay acted on, so a newer request from an operator stays pending.
 const CONCLUDE: &str = "
 UPDATE walpost.dead_letter AS letter SET last_at = now(),
     state = CASE WHEN ended.state <> 'waiting' OR letter.state = 'replay' AND (ended.is_any_mark OR letter.marked_at IS NOT DISTINCT FROM ended.marked_at)
@@ -162,9 +164,11 @@ FROM unnest($2::bigint[], $3::text[], $4::text[], $5::bool[], $6::timestamptz[])
 WHERE letter.relay = $1 AND letter.id = ended.id AND letter.id = ANY ($2) AND letter.state NOT IN ('sent', 'dropped')
 AND (ended.state <> 'waiting' OR letter.state <> 'waiting')";
 
-/// Marks what lies at the head of queues only because of its key: nothing of that stands in front of it any more. It goes on to the next letter that has
-/// a cause of its own, that is to be dropped, or whose mark an operator took back; what was ever marked by one has the time of that.
-macro_rules! follow {
+/// Builds the statement that marks parked entries for replay once nothing blocks them.
+///
+/// In each queue it stops at the first entry that is waiting after its own failure, is marked for drop, or was unmarked
+/// by an operator. An entry that an operator has marked or unmarked has a `marked_at`.
+macro_rules! release {
     ($queues:literal) => {
         concat!(
             "WITH RECURSIVE ",
@@ -185,13 +189,14 @@ macro_rules! follow {
     };
 }
 
-/// Behind letters that have just ended.
-const FOLLOW_ENDED: &str = follow!(
+/// Releases the entries that are parked behind the entries just sent or dropped.
+const RELEASE_AFTER_CONCLUDED: &str = release!(
     "one AS (SELECT DISTINCT queue FROM walpost.dead_letter WHERE relay = $1 AND id = ANY ($4::bigint[]) AND queue IS NOT NULL)"
 );
 
-/// Wherever it is due: behind a letter that somebody deleted, or that a relay ended which knew nothing of this.
-const FOLLOW_ANY: &str = follow!(
+/// Releases parked entries in all queues. This covers a blocking entry that was deleted manually, or was concluded by a
+/// relay version without automatic replay.
+const RELEASE_ALL: &str = release!(
     "head AS (
         (SELECT queue, id, state, cause, marked_at FROM walpost.dead_letter WHERE relay = $1 AND state IN ('waiting', 'replay', 'drop')
          AND queue IS NOT NULL ORDER BY queue, id LIMIT 1)
@@ -208,7 +213,7 @@ DELETE FROM walpost.dead_letter WHERE id = ANY (ARRAY(
     ORDER BY ended_at LIMIT $3::bigint))
 RETURNING id";
 
-/// The dead letters of one relay.
+/// The DLQ of one relay, stored in `walpost.dead_letter`.
 #[derive(Debug)]
 pub struct DlqTable {
     connection: ConnectionSettings,
@@ -216,19 +221,20 @@ pub struct DlqTable {
     keep_ended: Duration,
     is_for_standbys: bool,
     session: Option<Session>,
-    /// No letter lies behind this place of the log, as that session found.
-    written: Option<PgLsn>,
-    repertoire: Option<Repertoire>,
+    /// The WAL flush position after the last new entry, as seen by the current session.
+    written_lsn: Option<PgLsn>,
+    charset: Option<Charset>,
     purged: Option<Instant>,
-    /// When the letters were marked that were told of and have not ended.
-    told: BTreeMap<DeadLetterId, Option<ServerTime>>,
+    /// The `marked_at` of each entry that [`DeadLetters::marked`] has returned and that is not concluded yet.
+    mark_times: BTreeMap<DeadLetterId, Option<ServerTime>>,
 }
 
 /// A statement and its parameters.
 type Statement<'a> = (&'a str, Vec<&'a (dyn ToSql + Sync)>);
 
 impl DlqTable {
-    /// The letters of this relay. Connects when it is first used. Letters that were sent or dropped are deleted after `keep_ended`.
+    /// Creates the store for a relay. It connects on first use, and deletes sent and dropped entries after
+    /// `keep_ended`.
     #[must_use]
     pub fn new(connection: ConnectionSettings, relay: impl Into<String>, keep_ended: Duration) -> Self {
         Self {
@@ -237,45 +243,48 @@ impl DlqTable {
             keep_ended,
             is_for_standbys: false,
             session: None,
-            written: None,
-            repertoire: None,
+            written_lsn: None,
+            charset: None,
             purged: None,
-            told: BTreeMap::new(),
+            mark_times: BTreeMap::new(),
         }
     }
 
-    /// Whether a letter counts as durable only once the standbys have it that the stream waits for. Their slot follows ours: without the letter, its row
-    /// would be neither an event nor a letter after a failover.
+    /// Sets whether an entry is durable only once the standbys in `synchronized_standby_slots` have it. Their copy of
+    /// the slot follows ours, so after a failover the row would otherwise be neither published nor in the DLQ.
     #[must_use]
     pub fn for_standbys(self, is_for_standbys: bool) -> Self {
         Self { is_for_standbys, ..self }
     }
 
-    /// For letters that were there already it waits where it did before: a standby that always lags would never reach a place that moves.
+    /// Waits until the standbys have the entries. Without new entries it waits for the same LSN as before, because a
+    /// standby with constant lag would never reach a moving target.
     async fn wait_for_standbys(&mut self, has_new: bool) -> Result<(), Error> {
-        // By the session that wrote: another might be one of the standby, promoted without what was written.
+        // Use the session that wrote the entries. A new one might reach a standby that was promoted without them.
         let session = self.session.take().ok_or(SqlError::Ended)?;
-        let written = match self.written.filter(|_| !has_new) {
-            Some(written) => written,
-            None => *self.written.insert(failover::flushed(&session).await?),
+        let written_lsn = match self.written_lsn.filter(|_| !has_new) {
+            Some(written_lsn) => written_lsn,
+            None => *self.written_lsn.insert(failover::flushed(&session).await?),
         };
-        let has_arrived = failover::wait_for_standbys(&session, written, STANDBY_LIMIT).await?;
+        let has_arrived = failover::wait_for_standbys(&session, written_lsn, STANDBY_LIMIT).await?;
         self.session = Some(session);
         if has_arrived { Ok(()) } else { Err(Error::StandbyLags) }
     }
 
-    /// Runs statements, all or none, and answers their rows. Once more on a session that turns out to be dead: each of them may run twice.
-    async fn perform(&mut self, statements: &[Statement<'_>]) -> Result<Vec<Row>, Error> {
+    /// Runs statements atomically and returns their rows. Retries once if an idle connection turns out to be closed, so
+    /// the statements must be idempotent.
+    async fn execute(&mut self, statements: &[Statement<'_>]) -> Result<Vec<Row>, Error> {
         let was_open = self.session.is_some();
         match self.attempt(statements).await {
             Err(Error::Postgres { source: SqlError::Connection { .. } | SqlError::Ended }) if was_open => {
                 self.attempt(statements).await
             }
-            answer => answer,
+            result => result,
         }
     }
 
-    /// The session is away while it works: where the work fails or is given up, it is closed, and the server rolls back.
+    /// Takes the session out of `self` while it runs. If the call fails or is canceled, the session is closed and the
+    /// server rolls back.
     async fn attempt(&mut self, statements: &[Statement<'_>]) -> Result<Vec<Row>, Error> {
         let session = self.take_session().await?;
         let rows = match statements {
@@ -290,7 +299,7 @@ impl DlqTable {
         match self.session.take().filter(|session| !session.is_closed()) {
             Some(session) => Ok(session),
             None => {
-                self.written = None;
+                self.written_lsn = None;
                 let session = Session::connect(&self.connection, STATEMENT_TIMEOUT).await?;
                 session.execute_batch("SET synchronous_commit = on; SET default_transaction_read_only = off").await?;
                 Ok(session)
@@ -299,40 +308,41 @@ impl DlqTable {
     }
 
     /// Closes the connection if one of these rows has enlarged its buffers. The next call reconnects.
-    fn release_buffers<'a>(&mut self, mut letters: impl Iterator<Item = &'a DeadLetter>) {
-        if letters.any(|letter| letter.row.insert.len() >= LARGE_ROW) {
+    fn release_buffers<'a>(&mut self, mut entries: impl Iterator<Item = &'a DeadLetter>) {
+        if entries.any(|entry| entry.row.insert.len() >= LARGE_ROW) {
             self.session = None;
         }
     }
 
-    /// Which characters the database takes; it never changes.
-    async fn repertoire(&mut self) -> Result<Repertoire, Error> {
-        if let Some(repertoire) = self.repertoire {
-            return Ok(repertoire);
+    /// Returns the characters that the database can store. The result is cached, because the encoding never changes.
+    async fn charset(&mut self) -> Result<Charset, Error> {
+        if let Some(charset) = self.charset {
+            return Ok(charset);
         }
-        let rows = self.perform(&[(REPERTOIRE, Vec::new())]).await?;
+        let rows = self.execute(&[(SERVER_ENCODING, Vec::new())]).await?;
         let row = rows.first().ok_or(SqlError::Ended)?;
-        Ok(*self.repertoire.insert(Repertoire::of(field(row, "server_encoding")?)))
+        Ok(*self.charset.insert(Charset::of(field(row, "server_encoding")?)))
     }
 
-    /// Deletes some of the letters that ended long ago.
+    /// Deletes a batch of sent and dropped entries that are older than `keep_ended`.
     ///
-    /// A row whose letter is gone, and that comes again after all, is a new one: a relay would have to be away for as long as letters are kept, from the
-    /// second on in which it ended one. That is a repeat, and no loss.
+    /// If the row of a purged entry is delivered again, it is treated as new. For that, the relay would have to stop
+    /// right after concluding the entry and stay down for the whole retention period. The result is a duplicate, not a
+    /// loss.
     async fn purge(&mut self) {
         if self.purged.is_some_and(|at| at.elapsed() < PURGE_INTERVAL) {
             return;
         }
         self.purged = Some(Instant::now());
         let (relay, seconds) = (self.relay.clone(), self.keep_ended.as_secs_f64());
-        match self.perform(&[(PURGE, vec![&relay, &seconds, &PURGE_BATCH])]).await {
+        match self.execute(&[(PURGE, vec![&relay, &seconds, &PURGE_BATCH])]).await {
             Ok(rows) if i64::try_from(rows.len()).is_ok_and(|count| count >= PURGE_BATCH) => self.purged = None,
             Ok(_) => {}
             Err(error) => {
                 tracing::warn!(
                     code = "dlq_cleanup_failed",
                     reason = chain(&error),
-                    "dead letters that ended long ago could not be deleted"
+                    "cannot delete expired dead letters"
                 );
             }
         }
@@ -355,11 +365,11 @@ impl DeadLetters for DlqTable {
     async fn inventory(&mut self) -> Result<Inventory, Error> {
         let relay = self.relay.clone();
         let mut inventory = Inventory::default();
-        let rows = self.perform(&[(PARKED_KEYS, vec![&relay])]).await?;
-        inventory.parked = parked::keys(rows.iter().map(share).collect::<Result<_, _>>()?)?;
-        // Only once it is known whose order each of them keeps.
-        self.perform(&[(FOLLOW_ANY, vec![&relay, &FOLLOWS, &FOLLOW_AT_ONCE])]).await?;
-        if let Some(row) = self.perform(&[(TOTALS, vec![&relay])]).await?.first() {
+        let rows = self.execute(&[(PARKED_KEYS, vec![&relay])]).await?;
+        inventory.parked = parked::keys(rows.iter().map(key_entries).collect::<Result<_, _>>()?)?;
+        // Release parked entries only after every entry's key has been validated.
+        self.execute(&[(RELEASE_ALL, vec![&relay, &FOLLOWS, &RELEASE_BATCH])]).await?;
+        if let Some(row) = self.execute(&[(TOTALS, vec![&relay])]).await?.first() {
             inventory.letters = count(row, "letters")?;
             inventory.roots = count(row, "roots")?;
             inventory.parked_bytes = count(row, "parked_bytes")?;
@@ -368,20 +378,20 @@ impl DeadLetters for DlqTable {
         Ok(inventory)
     }
 
-    async fn set_aside(&mut self, letters: &[DeadLetter]) -> Result<Vec<bool>, Error> {
-        if letters.is_empty() {
+    async fn set_aside(&mut self, entries: &[DeadLetter]) -> Result<Vec<bool>, Error> {
+        if entries.is_empty() {
             return Ok(Vec::new());
         }
         let relay = self.relay.clone();
-        let batches = Batch::cut(letters, self.repertoire().await?)?;
+        let batches = Batch::split(entries, self.charset().await?)?;
         let mut statements: Vec<Statement<'_>> = Vec::new();
         for batch in &batches {
             let mut parameters: Vec<&(dyn ToSql + Sync)> = vec![&relay, &FOLLOWS];
             parameters.extend(batch.parameters());
-            statements.push((SET_ASIDE, parameters));
+            statements.push((INSERT_ENTRIES, parameters));
         }
         let mut new = BTreeSet::new();
-        for row in self.perform(&statements).await? {
+        for row in self.execute(&statements).await? {
             if field(&row, "is_new")? {
                 new.insert(row::identity(&row)?);
             }
@@ -389,48 +399,48 @@ impl DeadLetters for DlqTable {
         if self.is_for_standbys {
             self.wait_for_standbys(!new.is_empty()).await?;
         }
-        self.release_buffers(letters.iter());
-        // The same row twice is one letter.
-        Ok(letters.iter().map(|letter| new.remove(&letter.identity)).collect())
+        self.release_buffers(entries.iter());
+        // If a row occurs twice, only the first occurrence is new.
+        Ok(entries.iter().map(|entry| new.remove(&entry.identity)).collect())
     }
 
     async fn marked(&mut self, limit: usize, is_overtaking: bool) -> Result<Vec<Marked>, Error> {
         let relay = self.relay.clone();
         let limit = i64::try_from(limit).unwrap_or(i64::MAX);
         let statement = if is_overtaking { MARKED_OVERTAKING } else { MARKED }.replace("{columns}", COLUMNS);
-        let rows = self.perform(&[(&statement, vec![&relay, &limit, &ANSWER_BYTES])]).await?;
+        let rows = self.execute(&[(&statement, vec![&relay, &limit, &MAX_MARKED_BYTES])]).await?;
         self.purge().await;
         let marked = read_marked(&rows, is_overtaking)?;
         self.release_buffers(marked.iter().map(|marked| &marked.letter));
         for row in &rows {
-            self.told.insert(DeadLetterId(field(row, "id")?), field(row, "marked_at")?);
+            self.mark_times.insert(DeadLetterId(field(row, "id")?), field(row, "marked_at")?);
         }
         Ok(marked)
     }
 
-    async fn conclude(&mut self, ends: &[(DeadLetterId, Conclusion)]) -> Result<(), Error> {
-        if ends.is_empty() {
+    async fn conclude(&mut self, outcomes: &[(DeadLetterId, Conclusion)]) -> Result<(), Error> {
+        if outcomes.is_empty() {
             return Ok(());
         }
         let relay = self.relay.clone();
-        let repertoire = self.repertoire().await?;
-        let ids: Vec<i64> = ends.iter().map(|(id, _)| id.0).collect();
-        let states: Vec<&str> = ends.iter().map(|(_, end)| state_of(end)).collect();
-        let reason = |end: &Conclusion| match end {
-            Conclusion::Returned(reason) => Some(text::write(reason.as_bytes(), repertoire)),
+        let charset = self.charset().await?;
+        let ids: Vec<i64> = outcomes.iter().map(|(id, _)| id.0).collect();
+        let states: Vec<&str> = outcomes.iter().map(|(_, outcome)| state_of(outcome)).collect();
+        let reason = |outcome: &Conclusion| match outcome {
+            Conclusion::Returned(reason) => Some(text::write(reason.as_bytes(), charset)),
             Conclusion::Sent | Conclusion::Dropped => None,
         };
-        let reasons: Vec<Option<String>> = ends.iter().map(|(_, end)| reason(end)).collect();
-        let are_any: Vec<bool> = ends.iter().map(|(id, _)| !self.told.contains_key(id)).collect();
+        let reasons: Vec<Option<String>> = outcomes.iter().map(|(_, outcome)| reason(outcome)).collect();
+        let clears_any_mark: Vec<bool> = outcomes.iter().map(|(id, _)| !self.mark_times.contains_key(id)).collect();
         let marked_at: Vec<Option<ServerTime>> =
-            ends.iter().map(|(id, _)| self.told.get(id).copied().flatten()).collect();
-        let ended: Vec<i64> = ends.iter().filter(|(_, end)| end.is_final()).map(|(id, _)| id.0).collect();
-        let conclude: Statement<'_> = (CONCLUDE, vec![&relay, &ids, &states, &reasons, &are_any, &marked_at]);
-        // A statement of its own sees how they ended.
-        let follow: Statement<'_> = (FOLLOW_ENDED, vec![&relay, &FOLLOWS, &FOLLOW_AT_ONCE, &ended]);
-        self.perform(if ended.is_empty() { vec![conclude] } else { vec![conclude, follow] }.as_slice()).await?;
-        for (id, _) in ends {
-            self.told.remove(id);
+            outcomes.iter().map(|(id, _)| self.mark_times.get(id).copied().flatten()).collect();
+        let ended: Vec<i64> = outcomes.iter().filter(|(_, outcome)| outcome.is_final()).map(|(id, _)| id.0).collect();
+        let conclude: Statement<'_> = (CONCLUDE, vec![&relay, &ids, &states, &reasons, &clears_any_mark, &marked_at]);
+        // This must be a separate statement, so that it sees the new states.
+        let release: Statement<'_> = (RELEASE_AFTER_CONCLUDED, vec![&relay, &FOLLOWS, &RELEASE_BATCH, &ended]);
+        self.execute(if ended.is_empty() { vec![conclude] } else { vec![conclude, release] }.as_slice()).await?;
+        for (id, _) in outcomes {
+            self.mark_times.remove(id);
         }
         self.purge().await;
         Ok(())
@@ -441,31 +451,31 @@ impl DeadLetters for DlqTable {
     }
 }
 
-fn state_of(end: &Conclusion) -> &'static str {
-    match end {
+fn state_of(outcome: &Conclusion) -> &'static str {
+    match outcome {
         Conclusion::Sent => "sent",
         Conclusion::Dropped => "dropped",
         Conclusion::Returned(_) => "waiting",
     }
 }
 
-/// Letters that agree in whose order they keep.
-fn share(row: &Row) -> Result<Share, Error> {
+/// Reads a row of [`PARKED_KEYS`].
+fn key_entries(row: &Row) -> Result<KeyEntries, Error> {
     let key = match row::parking_key(row, field(row, "id")?) {
         Ok(key) => Ok(key),
         Err(Error::Value { field, .. }) => Err(field),
         Err(error) => return Err(error),
     };
-    Ok(Share {
+    Ok(KeyEntries {
         queue: field::<Option<&[u8]>>(row, "queue")?.map(<[u8]>::to_vec),
         key,
-        kept: field(row, "kept")?,
-        letters: count(row, "letters")?,
+        first_kept: field(row, "kept")?,
+        entries: count(row, "letters")?,
         first: row::place(row)?,
     })
 }
 
-/// Marked letters, in order. Behind one that cannot be read none of its key goes, where order is kept.
+/// Reads marked entries in order. Unless overtaking is allowed, a damaged entry blocks later entries with the same key.
 fn read_marked(rows: &[Row], is_overtaking: bool) -> Result<Vec<Marked>, Error> {
     let mut damaged: BTreeSet<&[u8]> = BTreeSet::new();
     let mut all = Vec::with_capacity(rows.len());
@@ -483,12 +493,12 @@ fn read_marked(rows: &[Row], is_overtaking: bool) -> Result<Vec<Marked>, Error> 
     Ok(all)
 }
 
-/// One that somebody damaged cannot be sent, and says so; to be given up it needs no more than what is left of it.
+/// Reads a marked entry. A damaged entry carries the reason why it cannot be replayed, but can still be dropped.
 fn marked(row: &Row) -> Result<Marked, Error> {
     let id = DeadLetterId(field(row, "id")?);
-    let (letter, fetched) = match row::read(row) {
-        Ok((_, letter)) => (letter, None),
-        Err(Error::Value { field, .. }) => (row::remains(row)?, Some(Err(damaged(id, field)))),
+    let (entry, fetched) = match row::read(row) {
+        Ok((_, entry)) => (entry, None),
+        Err(Error::Value { field, .. }) => (row::read_damaged(row)?, Some(Err(damaged_message(id, field)))),
         Err(error) => return Err(error),
     };
     let request = match field(row, "state")? {
@@ -497,17 +507,18 @@ fn marked(row: &Row) -> Result<Marked, Error> {
         "drop" => Request::Drop,
         _ => return Err(Error::Value { id: id.0, field: "state" }),
     };
-    Ok(Marked { id, request, letter, fetched })
+    Ok(Marked { id, request, letter: entry, fetched })
 }
 
-fn damaged(id: DeadLetterId, column: &str) -> String {
+fn damaged_message(id: DeadLetterId, column: &str) -> String {
     format!(
-        "[dlq_entry_damaged] the column {column} of its letter holds what no relay wrote: put it right in walpost.dead_letter and have it sent again, or give it up with: walpost dlq drop --id {}",
+        "[dlq_entry_damaged] the column {column} of the dead letter has an invalid value; correct it in \
+         walpost.dead_letter and replay the entry, or drop it with: walpost dlq drop --id {}",
         id.0
     )
 }
 
-/// A number that is never negative.
+/// Reads a count, which is never negative.
 fn count(row: &Row, column: &'static str) -> Result<u64, Error> {
     let number: i64 = field(row, column)?;
     Ok(u64::try_from(number).unwrap_or_default())

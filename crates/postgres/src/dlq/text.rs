@@ -1,37 +1,37 @@
-//! Bytes as text that any database takes and that comes back exactly.
+//! Escapes bytes as text that any database can store and that converts back exactly.
 //!
-//! What pgoutput sends is the database's own text in UTF-8; but a database in SQL_ASCII holds whatever bytes it was given, and a topic or a
-//! reason may have characters that a database in another encoding has no place for. A letter that could not be written for such a reason would
-//! hold the stream for good. So a backslash is doubled, and a byte that the text cannot hold is written as `\xHH`: nearly every text stands
-//! there as it is, and none is mistaken for another.
+//! pgoutput normally sends UTF-8, but a SQL_ASCII database can hold any bytes, and a topic or reason can contain
+//! characters that the database encoding lacks. An entry that could not be written for such a reason would block the
+//! stream permanently. So a backslash is doubled, and a byte that cannot be stored is written as `\xHH`. Almost all
+//! text stays unchanged, and different inputs never produce the same text.
 
 use std::fmt::Write;
 
-/// Which characters a database takes.
+/// The characters that a database can store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Repertoire {
-    /// All of Unicode but NUL.
+pub(super) enum Charset {
+    /// All of Unicode except NUL.
     Unicode,
-    /// Of the others some, and which is the server's affair: those of ASCII alone are safe.
+    /// Only ASCII is safe. Which other characters work depends on the encoding.
     Ascii,
 }
 
-impl Repertoire {
-    /// By the database's `server_encoding`.
+impl Charset {
+    /// Returns the character set for a `server_encoding`.
     pub(super) fn of(server_encoding: &str) -> Self {
         if server_encoding == "UTF8" { Self::Unicode } else { Self::Ascii }
     }
 }
 
-/// Writes bytes as text.
-pub(super) fn write(bytes: &[u8], repertoire: Repertoire) -> String {
+/// Escapes bytes as text.
+pub(super) fn write(bytes: &[u8], charset: Charset) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         for character in chunk.valid().chars() {
             match character {
                 '\\' => text.push_str("\\\\"),
                 '\0' => escape(&mut text, &[0]),
-                other if other.is_ascii() || repertoire == Repertoire::Unicode => text.push(other),
+                other if other.is_ascii() || charset == Charset::Unicode => text.push(other),
                 other => escape(&mut text, other.encode_utf8(&mut [0; 4]).as_bytes()),
             }
         }
@@ -47,16 +47,16 @@ fn escape(text: &mut String, bytes: &[u8]) {
     }
 }
 
-/// Reads what [`write`] wrote; `None` of anything else.
+/// Reverses [`write`]. Returns `None` if the text has an invalid escape.
 pub(super) fn read(text: &str) -> Option<Vec<u8>> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text;
     while let Some((plain, escaped)) = rest.split_once('\\') {
         bytes.extend_from_slice(plain.as_bytes());
         rest = match escaped.strip_prefix('\\') {
-            Some(behind) => {
+            Some(after) => {
                 bytes.push(b'\\');
-                behind
+                after
             }
             None => {
                 let digits = escaped.strip_prefix('x')?;
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_come_back_from_their_text_whatever_they_are() {
+    fn round_trips_any_bytes() {
         let cases: &[(&[u8], &str, &str)] = &[
             (b"", "", ""),
             (b"order-7", "order-7", "order-7"),
@@ -86,8 +86,8 @@ mod tests {
             (b"\xc3", r"\xc3", r"\xc3"),
         ];
         for (bytes, unicode, ascii) in cases {
-            for (repertoire, expected) in [(Repertoire::Unicode, unicode), (Repertoire::Ascii, ascii)] {
-                let text = write(bytes, repertoire);
+            for (charset, expected) in [(Charset::Unicode, unicode), (Charset::Ascii, ascii)] {
+                let text = write(bytes, charset);
                 assert_eq!(text, *expected);
                 assert_eq!(read(&text).as_deref(), Some(*bytes), "{text}");
             }
@@ -95,18 +95,18 @@ mod tests {
     }
 
     #[test]
-    fn what_was_never_written_is_not_read() {
+    fn rejects_invalid_escapes() {
         for text in [r"\", r"a\n", r"\x", r"\x1", r"\xg0", r"\x0ä"] {
             assert_eq!(read(text), None, "{text}");
         }
     }
 
     #[test]
-    fn only_a_database_in_utf8_takes_every_character() {
-        for (encoding, repertoire) in
-            [("UTF8", Repertoire::Unicode), ("LATIN1", Repertoire::Ascii), ("SQL_ASCII", Repertoire::Ascii)]
+    fn only_utf8_stores_every_character() {
+        for (encoding, charset) in
+            [("UTF8", Charset::Unicode), ("LATIN1", Charset::Ascii), ("SQL_ASCII", Charset::Ascii)]
         {
-            assert_eq!(Repertoire::of(encoding), repertoire);
+            assert_eq!(Charset::of(encoding), charset);
         }
     }
 }

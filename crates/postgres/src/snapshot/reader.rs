@@ -1,4 +1,4 @@
-//! One table under a snapshot, and its rows out of COPY's text format.
+//! Reads one table under a snapshot, and parses the text format of COPY.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -17,38 +17,39 @@ use crate::client::error::{Error, Phase};
 use crate::client::identifier::quote_literal;
 use crate::client::sql::{Session, field};
 
-/// How long a statement but COPY may take, and COPY to get hold of its table.
+/// The timeout for statements other than COPY, and for COPY to lock its table.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How long the next row may be on its way, once the first is there: it is sorted, and nothing has to be awaited any more. Until then a server
-/// that sorts cannot be told from one that hangs, unless it is asked by another session.
-const SILENCE: Duration = Duration::from_secs(60);
+/// The timeout for each row after the first. By then the server has sorted the rows and has nothing to wait for. The
+/// first row has no timeout, because only another session could distinguish a long sort from a hung server.
+const ROW_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A row, its cells as COPY wrote them.
+/// A row, with its cells still in the text format of COPY.
 pub(super) struct Row {
     pub(super) time: Timestamp,
     pub(super) statement: u32,
     pub(super) cells: Bytes,
 }
 
-/// One table's rows in their order.
-pub(super) struct Reader {
+/// Reads the rows of one table in order.
+pub(super) struct TableReader {
     pub(super) id: u32,
     pub(super) relation: Bytes,
-    pub(super) is_told: bool,
+    pub(super) is_relation_sent: bool,
     pub(super) is_by_commit: bool,
     rows: Pin<Box<CopyOutStream>>,
     pub(super) head: Option<Row>,
     is_done: bool,
     has_begun: bool,
-    /// Since when the next row has been waited for. While a broker keeps us waiting, nobody asks for it.
+    /// When the wait for the next row began. Time in which the caller does not ask, such as a broker outage, is not
+    /// counted.
     waits_since: Option<Instant>,
-    silence: Duration,
-    /// Keeps the transaction.
+    row_timeout: Duration,
+    /// Keeps the transaction open.
     _session: Session,
 }
 
-impl Reader {
+impl TableReader {
     pub(super) async fn open(
         connection: &ConnectionSettings,
         endpoint: &Endpoint,
@@ -57,7 +58,8 @@ impl Reader {
         since: Timestamp,
     ) -> Result<Self, Error> {
         let mut session = Session::connect_to(connection, endpoint, STATEMENT_TIMEOUT).await?;
-        // Rows that row-level security would hide are an error and no silence. COPY waits for the broker, and is not slow by itself.
+        // With `row_security` off, a policy causes an error instead of hiding rows. COPY has no statement timeout,
+        // because it runs only as fast as the broker accepts records.
         session
             .execute_batch(&format!(
                 "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET TRANSACTION SNAPSHOT {}; \
@@ -75,37 +77,37 @@ impl Reader {
         Ok(Self {
             id: table.id,
             relation: table.relation(),
-            is_told: false,
+            is_relation_sent: false,
             is_by_commit: table.time == Time::Commit,
             rows: Box::pin(rows),
             head: None,
             is_done: false,
             has_begun: false,
             waits_since: None,
-            silence: SILENCE,
+            row_timeout: ROW_TIMEOUT,
             _session: session,
         })
     }
 
-    /// Waits for the next row, unless it is there. Cancel-safe.
+    /// Reads the next row into `head`, unless it already holds one. Cancel-safe.
     pub(super) async fn fill(&mut self) -> Result<(), Error> {
         if self.head.is_some() || self.is_done {
             return Ok(());
         }
         match self.line().await? {
             None => self.is_done = true,
-            Some(line) => self.head = Some(row_of(line)?),
+            Some(line) => self.head = Some(parse_row(line)?),
         }
         Ok(())
     }
 
-    /// The next line. Whoever stops waiting and comes back goes on waiting.
+    /// Returns the next line. Canceling the call does not reset the timeout.
     async fn line(&mut self) -> Result<Option<Bytes>, Error> {
         let next = poll_fn(|context| self.rows.as_mut().poll_next(context));
         let line = if self.has_begun {
             let since = *self.waits_since.get_or_insert_with(Instant::now);
-            let late = Error::Deadline { phase: Phase::Query, after: self.silence };
-            timeout_at(since + self.silence, next).await.map_err(|_| late)?
+            let late = Error::Deadline { phase: Phase::Query, after: self.row_timeout };
+            timeout_at(since + self.row_timeout, next).await.map_err(|_| late)?
         } else {
             next.await
         };
@@ -128,16 +130,16 @@ ORDER BY a.attnum LIMIT 1";
     session.query(SERIAL, &[&table.id]).await?.first().map(|row| field(row, 0)).transpose()
 }
 
-/// Takes time and statement off the line of a row: one message of COPY is one line.
-fn row_of(mut line: Bytes) -> Result<Row, Error> {
-    let broken = || Error::Protocol { phase: Phase::Query, reason: "a line of COPY is no row".to_owned() };
+/// Splits the time and the statement number off a line. Each COPY message is one line.
+fn parse_row(mut line: Bytes) -> Result<Row, Error> {
+    let broken = || Error::Protocol { phase: Phase::Query, reason: "COPY returned a malformed row".to_owned() };
     if line.last() == Some(&b'\n') {
         line.truncate(line.len() - 1);
     }
     let number = |line: &mut Bytes| {
         let end = line.iter().position(|byte| *byte == b'\t').unwrap_or(line.len());
         let field = line.split_to(end);
-        // The tab in front of the next field stays, so that a row without columns differs from one with an empty one.
+        // The tab before the next field stays, so that a row without columns differs from a row with one empty column.
         std::str::from_utf8(&field).ok().and_then(|text| text.parse::<i64>().ok())
     };
     let time = number(&mut line).ok_or_else(broken)?;
@@ -149,14 +151,14 @@ fn row_of(mut line: Bytes) -> Result<Row, Error> {
     Ok(Row { time: Timestamp::from_postgres_micros(time), statement, cells: line })
 }
 
-/// The message of a row whose fields each follow a tab.
+/// Builds the `Insert` message from COPY fields, each of which is preceded by a tab.
 pub(super) fn insert(relation: u32, fields: &[u8]) -> Bytes {
     let texts: Vec<Option<Vec<u8>>> = fields.split(|byte| *byte == b'\t').skip(1).map(unescaped).collect();
     let cells = texts.iter().map(|text| text.as_ref().map_or(Cell::Null, |text| Cell::Text(text))).collect();
     encoded(&Message::Insert(Insert { relation, new: Tuple { cells } }))
 }
 
-/// A field of COPY's text format as its type wrote it; `None` for NULL ("File Formats" of COPY in PostgreSQL's manual).
+/// Unescapes a COPY field. Returns `None` for NULL. See "File Formats" under COPY in the PostgreSQL manual.
 fn unescaped(field: &[u8]) -> Option<Vec<u8>> {
     if field == br"\N" {
         return None;
@@ -186,21 +188,21 @@ mod tests {
     use super::*;
     use crate::client::sql::tests::{DONE, frozen_server, scripted};
 
-    /// A message of the server.
+    /// Encodes a backend message.
     fn message(tag: u8, body: &[u8]) -> Vec<u8> {
         let length = u32::try_from(body.len() + 4).unwrap().to_be_bytes();
         [&[tag], &length[..], body].concat()
     }
 
-    /// The answers up to a row of COPY: to the transaction, to the statement as it is prepared, and as it runs.
+    /// Returns the server's responses up to the first row: to BEGIN, to preparing the COPY, and to executing it.
     fn up_to_a_row() -> Vec<Vec<u8>> {
         let prepared = [message(b'1', b""), message(b't', &[0, 0]), message(b'n', b""), message(b'Z', b"T")].concat();
         let copies = [message(b'2', b""), message(b'H', &[0, 0, 0]), message(b'd', b"17\t3\ta\n")].concat();
         vec![DONE.to_vec(), prepared, copies]
     }
 
-    async fn open(answers: Vec<Vec<u8>>) -> Result<Reader, Error> {
-        let settings = frozen_server(answers).await;
+    async fn open(responses: Vec<Vec<u8>>) -> Result<TableReader, Error> {
+        let settings = frozen_server(responses).await;
         let table = Table {
             name: walpost_core::table::TableName { schema: "public".to_owned(), table: "outbox".to_owned() },
             id: 1,
@@ -209,46 +211,46 @@ mod tests {
             filter: None,
             time: super::super::Time::Commit,
         };
-        Reader::open(&settings, &settings.endpoints()[0], "1-1", &table, Timestamp::from_postgres_micros(0)).await
+        TableReader::open(&settings, &settings.endpoints()[0], "1-1", &table, Timestamp::from_postgres_micros(0)).await
     }
 
     #[tokio::test]
-    async fn a_server_that_freezes_before_it_copies_is_given_up() {
+    async fn times_out_before_copy_starts() {
         let mut session = scripted(Vec::new()).await;
-        let error = session.copy_out("COPY t TO STDOUT").await.err().expect("nobody answered");
+        let error = session.copy_out("COPY t TO STDOUT").await.err().expect("the server does not answer");
         assert!(matches!(error, Error::Deadline { .. }), "{error}");
     }
 
     #[tokio::test]
-    async fn a_server_that_freezes_between_two_rows_is_given_up_however_often_the_wait_is_broken_off() {
+    async fn row_timeout_survives_cancellation() {
         let mut reader = open(up_to_a_row()).await.unwrap();
-        reader.silence = Duration::from_millis(200);
+        reader.row_timeout = Duration::from_millis(200);
         reader.fill().await.unwrap();
         assert_eq!(reader.head.take().map(|row| row.statement), Some(3));
         let error = loop {
             match tokio::time::timeout(Duration::from_millis(50), reader.fill()).await {
-                Ok(filled) => break filled.expect_err("nothing came"),
-                Err(_) => assert!(reader.head.is_none(), "nothing came"),
+                Ok(filled) => break filled.expect_err("the server sends no more rows"),
+                Err(_) => assert!(reader.head.is_none(), "the server sends no more rows"),
             }
         };
         assert!(matches!(error, Error::Deadline { .. }), "{error}");
     }
 
     #[tokio::test]
-    async fn the_time_in_which_nobody_asks_for_a_row_is_not_the_servers_silence() {
+    async fn row_timeout_excludes_time_between_reads() {
         let mut reader = open(up_to_a_row()).await.unwrap();
-        reader.silence = Duration::from_millis(100);
+        reader.row_timeout = Duration::from_millis(100);
         reader.fill().await.unwrap();
         reader.head = None;
-        // As long as a broker is away.
-        tokio::time::sleep(2 * reader.silence).await;
+        // Simulates a broker outage.
+        tokio::time::sleep(2 * reader.row_timeout).await;
         let since = Instant::now();
-        reader.fill().await.expect_err("nothing came");
-        assert!(since.elapsed() >= reader.silence);
+        reader.fill().await.expect_err("the server sends no more rows");
+        assert!(since.elapsed() >= reader.row_timeout);
     }
 
     #[test]
-    fn a_field_of_copy_is_what_the_type_wrote() {
+    fn unescapes_copy_fields() {
         for (field, text) in [
             ("", Some("")),
             ("plain", Some("plain")),
@@ -263,8 +265,8 @@ mod tests {
     }
 
     #[test]
-    fn a_line_of_copy_is_a_time_a_statement_and_the_row() {
-        let line = |text: &'static str| row_of(Bytes::from_static(text.as_bytes()));
+    fn parses_time_statement_and_cells() {
+        let line = |text: &'static str| parse_row(Bytes::from_static(text.as_bytes()));
         let row = line("17\t3\ta\\tb\t\\N\t\n").unwrap();
         assert_eq!((row.time.postgres_micros(), row.statement), (17, 3));
         let message = insert(9, &row.cells);

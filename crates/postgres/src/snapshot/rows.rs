@@ -1,4 +1,4 @@
-//! Tables as a source: each read in its order, all merged into one.
+//! Merges the sorted rows of several tables into one [`Source`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
@@ -14,51 +14,55 @@ use walpost_core::protocol::lsn::Lsn;
 use walpost_core::protocol::pgoutput::{Begin, Commit, Message, Relation};
 use walpost_core::time::Timestamp;
 
-use super::reader::{Reader, Row, insert};
+use super::reader::{Row, TableReader, insert};
 use super::{Table, encoded, place_of};
 use crate::client::connection::{ConnectionSettings, Endpoint};
 use crate::client::error::Error;
 
-/// How much is handed over at once.
+/// The size at which a batch of frames is returned.
 const MAX_BATCH_BYTES: usize = 256 << 10;
 
-/// The rows that are passed over because letters tell of them, and which were met, over all readings of one snapshot.
+/// The rows that a fill skips because they already have dead letters. It records matches across all reads of a
+/// snapshot.
 #[derive(Debug, Default)]
 pub struct SkippedRows {
     rows: DeadLetteredRows,
-    /// Of each, where it stands among the rows of the tables, and where it stood in the log; nothing of one that an update has moved.
-    met: Mutex<BTreeMap<Identity, Option<(Place, Place)>>>,
+    /// The position of each matched row in the fill and in the WAL. `None` if an update has moved the row in the fill's
+    /// order.
+    matched: Mutex<BTreeMap<Identity, Option<(Place, Place)>>>,
 }
 
 impl SkippedRows {
-    /// Those of these letters, none of them met yet.
+    /// Creates the set for these dead-lettered rows, with no matches yet.
     #[must_use]
     pub fn new(rows: DeadLetteredRows) -> Self {
-        Self { rows, met: Mutex::default() }
+        Self { rows, matched: Mutex::default() }
     }
 
-    /// How many rows were passed over.
+    /// Returns the number of rows skipped so far.
     #[must_use]
     pub fn count(&self) -> usize {
-        self.met.lock().unwrap_or_else(PoisonError::into_inner).len()
+        self.matched.lock().unwrap_or_else(PoisonError::into_inner).len()
     }
 
-    /// Tells where the first letters of these keys stand among the rows of the tables, as far as they were met: a place in the log says nothing there.
-    /// What comes before was published before, and must not come again behind the letters.
+    /// Translates the position of each parked key's first dead letter from the WAL to the fill, if its row was matched.
+    ///
+    /// WAL positions mean nothing in a fill. Rows before that position were already published, and must not be parked
+    /// behind the dead letters and published again.
     pub fn place(&self, parked: &mut [Parked]) {
-        let met = self.met.lock().unwrap_or_else(PoisonError::into_inner);
-        let in_log = |place: &Place| (place.commit_lsn, place.ordinal);
+        let matched = self.matched.lock().unwrap_or_else(PoisonError::into_inner);
+        let wal_position = |place: &Place| (place.commit_lsn, place.ordinal);
         let places: BTreeMap<_, _> =
-            met.values().flatten().rev().map(|(read, logged)| (in_log(logged), *read)).collect();
+            matched.values().flatten().rev().map(|(read, logged)| (wal_position(logged), *read)).collect();
         for Parked { key, first, .. } in parked {
             let Some(logged) = self.rows.first_of(key) else { continue };
-            // No row of a fill is before a place in the log: behind a letter that was not met, all wait.
-            *first = places.get(&in_log(&logged)).copied().unwrap_or(Place { is_filled: false, ..logged });
+            // No filled row precedes a WAL position, so all rows are parked behind a dead letter that was not matched.
+            *first = places.get(&wal_position(&logged)).copied().unwrap_or(Place { is_filled: false, ..logged });
         }
     }
 
-    /// Whether the row of this message is one, which then is met.
-    fn meets(&self, identity: Identity, time: Timestamp, reader: &Reader, insert: &[u8]) -> bool {
+    /// Returns whether this row has a dead letter, and records the match.
+    fn record_match(&self, identity: Identity, time: Timestamp, reader: &TableReader, insert: &[u8]) -> bool {
         if self.rows.is_empty() {
             return false;
         }
@@ -69,37 +73,39 @@ impl SkippedRows {
             _ => None,
         };
         let Some(logged) = logged else { return false };
-        // A column may tell any time, and the order is that of its times all the same.
+        // Only a commit timestamp reveals an update. A time column can hold any value, and still defines the order.
         let has_moved = reader.is_by_commit && time > logged.commit_time;
         let places = (!has_moved).then_some((Place::of(identity, time), logged));
-        self.met.lock().unwrap_or_else(PoisonError::into_inner).insert(identity, places);
+        self.matched.lock().unwrap_or_else(PoisonError::into_inner).insert(identity, places);
         true
     }
 }
 
-/// The rows of tables since a time, in one order. See the documentation of the module above.
+/// A [`Source`] that yields the rows of several tables since a given time, merged in time and statement order.
 pub struct Rows {
-    readers: Vec<Reader>,
-    /// The transaction that is open: its time, and the ordinal of its next row.
+    readers: Vec<TableReader>,
+    /// The time of the open transaction, and the ordinal of its next row.
     open: Option<(Timestamp, u64)>,
-    /// Rows that are passed over.
+    /// The identities of rows to skip.
     skipped: BTreeSet<Identity>,
-    /// And those of which letters tell.
-    lettered: Arc<SkippedRows>,
-    has_told_of_strangers: bool,
-    /// The end of the last transaction that was handed over.
+    /// The rows to skip because they have dead letters.
+    dead_lettered: Arc<SkippedRows>,
+    is_placeholder_relation_sent: bool,
+    /// The end LSN of the last transaction that was returned.
     end: Lsn,
-    /// Tells it, once there are no more.
+    /// Receives `end` when there are no more rows.
     exhausted: Option<oneshot::Sender<Lsn>>,
 }
 
 impl Rows {
-    /// Opens the tables under a snapshot, a session each. `skipped` and `lettered` are passed over; their places count.
+    /// Opens the tables under a snapshot, with one session per table. Rows in `skipped` and `dead_lettered` are
+    /// skipped, but still use up their ordinals.
     ///
-    /// The answer tells where the last transaction ends, once that was handed over. It fails where the rows are dropped before.
+    /// The receiver gets the end LSN of the last transaction, once that transaction has been returned. It fails if the
+    /// `Rows` is dropped before then.
     ///
     /// # Errors
-    /// A session cannot be had, or may not read its table, or the snapshot is gone.
+    /// A connection fails, the role cannot read a table, or the snapshot no longer exists.
     pub async fn open(
         connection: &ConnectionSettings,
         endpoint: &Endpoint,
@@ -107,50 +113,51 @@ impl Rows {
         tables: &[Table],
         since: Timestamp,
         skipped: BTreeSet<Identity>,
-        lettered: Arc<SkippedRows>,
+        dead_lettered: Arc<SkippedRows>,
     ) -> Result<(Self, oneshot::Receiver<Lsn>), Error> {
         let mut readers = Vec::new();
         for table in tables {
-            readers.push(Reader::open(connection, endpoint, snapshot, table, since).await?);
+            readers.push(TableReader::open(connection, endpoint, snapshot, table, since).await?);
         }
         let (exhausted, is_exhausted) = oneshot::channel();
         let rows = Self {
             readers,
             open: None,
             skipped,
-            lettered,
-            has_told_of_strangers: false,
+            dead_lettered,
+            is_placeholder_relation_sent: false,
             end: Lsn::INVALID,
             exhausted: Some(exhausted),
         };
         Ok((rows, is_exhausted))
     }
 
-    /// Reads all for nothing but to meet the rows of letters.
+    /// Reads all rows only to match them with dead letters.
     ///
     /// # Errors
     /// A table cannot be read.
     pub async fn match_dead_letters(mut self) -> Result<(), Error> {
         let mut frames = Vec::new();
-        while let Some(place) = self.next_reader().await? {
-            self.tell(place, &mut frames);
+        while let Some(index) = self.next_reader().await? {
+            self.push_row(index, &mut frames);
             frames.clear();
         }
         Ok(())
     }
 
-    /// The reader whose row comes next, when all of them were waited for.
+    /// Waits until every table has a row or is exhausted, and returns the index of the reader with the earliest row.
     async fn next_reader(&mut self) -> Result<Option<usize>, Error> {
         for reader in &mut self.readers {
             reader.fill().await?;
         }
-        let heads = self.readers.iter().enumerate().filter_map(|(place, reader)| Some((reader.head.as_ref()?, place)));
-        Ok(heads.min_by_key(|(head, place)| (head.time, head.statement, *place)).map(|(_, place)| place))
+        let heads = self.readers.iter().enumerate().filter_map(|(index, reader)| Some((reader.head.as_ref()?, index)));
+        Ok(heads.min_by_key(|(head, index)| (head.time, head.statement, *index)).map(|(_, index)| index))
     }
 
-    /// Hands over a row, and what has to stand in front of it.
-    fn tell(&mut self, place: usize, into: &mut Vec<Frame>) -> usize {
-        let Some(reader) = self.readers.get_mut(place) else { return 0 };
+    /// Appends a reader's next row, after any `Commit`, `Begin` and `Relation` messages that it needs. Returns its
+    /// size.
+    fn push_row(&mut self, index: usize, into: &mut Vec<Frame>) -> usize {
+        let Some(reader) = self.readers.get_mut(index) else { return 0 };
         let Some(Row { time, cells, .. }) = reader.head.take() else { return 0 };
         let ordinal = match self.open {
             Some((open, ordinal)) if open == time => ordinal,
@@ -161,32 +168,32 @@ impl Rows {
             }
         };
         let mut identity = Identity { timeline: NO_TIMELINE, commit_lsn: place_of(time), ordinal };
-        while self.lettered.rows.is_reserved(identity) {
-            self.tell_of_stranger(time, into);
+        while self.dead_lettered.rows.is_reserved(identity) {
+            self.push_placeholder(time, into);
             identity.ordinal += 1;
         }
         self.open = Some((time, identity.ordinal + 1));
         if self.skipped.contains(&identity) {
-            self.tell_of_stranger(time, into);
+            self.push_placeholder(time, into);
             return 0;
         }
-        let Some(reader) = self.readers.get_mut(place) else { return 0 };
+        let Some(reader) = self.readers.get_mut(index) else { return 0 };
         let insert = insert(reader.id, &cells);
-        if self.lettered.meets(identity, time, reader, &insert) {
-            self.tell_of_stranger(time, into);
+        if self.dead_lettered.record_match(identity, time, reader, &insert) {
+            self.push_placeholder(time, into);
             return 0;
         }
-        if !std::mem::replace(&mut reader.is_told, true) {
+        if !std::mem::replace(&mut reader.is_relation_sent, true) {
             into.push(frame(time, reader.relation.clone()));
         }
-        let weight = insert.len();
+        let bytes = insert.len();
         into.push(frame(time, insert));
-        weight
+        bytes
     }
 
-    /// An insert into a table that nobody configured, in the place of a row that is passed over: those after it keep their ordinals.
-    fn tell_of_stranger(&mut self, time: Timestamp, into: &mut Vec<Frame>) {
-        if !std::mem::replace(&mut self.has_told_of_strangers, true) {
+    /// Replaces a skipped row with an insert into an unconfigured table, so that later rows keep their ordinals.
+    fn push_placeholder(&mut self, time: Timestamp, into: &mut Vec<Frame>) {
+        if !std::mem::replace(&mut self.is_placeholder_relation_sent, true) {
             let relation =
                 Relation { id: 0, namespace: "", name: "", replica_identity: b'd', columns: [].into_iter().collect() };
             into.push(frame(time, encoded(&Message::Relation(relation))));
@@ -205,12 +212,12 @@ impl Rows {
 impl Source for Rows {
     type Error = Error;
 
-    /// Cancel-safe: what was taken from a table is kept here until it is appended.
+    /// Cancel-safe: a row that was read from a table stays in its reader until it is appended.
     async fn next_frames(&mut self, into: &mut Vec<Frame>) -> Result<(), Error> {
-        let mut weight = 0;
-        while weight < MAX_BATCH_BYTES {
+        let mut bytes = 0;
+        while bytes < MAX_BATCH_BYTES {
             match self.next_reader().await? {
-                Some(place) => weight += self.tell(place, into) + size_of::<Frame>(),
+                Some(index) => bytes += self.push_row(index, into) + size_of::<Frame>(),
                 None => {
                     self.close(into);
                     break;
@@ -219,7 +226,7 @@ impl Source for Rows {
         }
         if into.is_empty() {
             if let Some(exhausted) = self.exhausted.take() {
-                // Nobody is left to be told.
+                // The receiver may have been dropped.
                 let _ = exhausted.send(self.end);
             }
             pending::<()>().await;
@@ -227,7 +234,7 @@ impl Source for Rows {
         Ok(())
     }
 
-    /// There is no log behind these rows that could be forgotten.
+    /// Does nothing, because a snapshot has no WAL to release.
     fn confirm(&mut self, _: StatusUpdate) -> Result<(), Error> {
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Reads what lies between an INSERT into an outbox and the WAL: its partitions, rules, triggers and storage.
+//! Reads what can affect an INSERT on its way to the WAL: the outbox's partitions, rules, triggers and storage.
 //!
 //! These queries take no lock on the outbox, so a running relay can repeat them during a migration. That is why they
 //! follow `pg_inherits` instead of calling `pg_partition_tree`, which locks every partition.
@@ -23,7 +23,7 @@ pub struct InsertPath {
 }
 
 impl InsertPath {
-    /// The partitions of the outbox, at any depth.
+    /// Returns the partitions of the outbox, at any depth.
     pub fn partitions(&self) -> impl Iterator<Item = &TableName> {
         self.targets.iter().filter(|target| target.link == Link::Partition).map(|target| &target.name)
     }

@@ -1,4 +1,4 @@
-//! The publications, and what they publish.
+//! Reads publications and the tables that they publish.
 
 use tokio_postgres::Row;
 use walpost_core::table::TableName;
@@ -32,21 +32,21 @@ pub struct Publication {
 }
 
 impl Publication {
-    /// Whether the table was added by name, or comes by its schema.
+    /// Whether the publication contains the table, by name, by schema or through FOR ALL TABLES.
     pub(crate) fn has(&self, table: &TableName) -> bool {
         self.all_tables || self.members.contains(table) || self.tables.iter().any(|published| published.name == *table)
     }
 
-    /// The statement that has it publish inserts besides what it publishes.
-    pub(crate) fn inserting(&self) -> String {
+    /// Returns the statement that adds inserts to the published operations.
+    pub(crate) fn publish_inserts_sql(&self) -> String {
         let others = [(self.updates, ", update"), (self.deletes, ", delete"), (self.truncates, ", truncate")];
         let others: String =
             others.into_iter().filter_map(|(is_published, name)| is_published.then_some(name)).collect();
         format!("ALTER PUBLICATION {} SET (publish = 'insert{others}')", quote_identifier(&self.name))
     }
 
-    /// The statement that has it publish rows of partitions under their root's name.
-    pub(crate) fn naming_roots(&self) -> String {
+    /// Returns the statement that publishes the rows of partitions under the name of their root table.
+    pub(crate) fn publish_via_root_sql(&self) -> String {
         format!("ALTER PUBLICATION {} SET (publish_via_partition_root = true)", quote_identifier(&self.name))
     }
 }
@@ -56,40 +56,42 @@ impl Publication {
 pub struct PublishedTable {
     /// Its name.
     pub name: TableName,
-    /// The columns; `None` before PostgreSQL 15, which publishes them all.
+    /// The published columns. `None` before PostgreSQL 15, which publishes all columns.
     pub columns: Option<Vec<String>>,
     /// The row filter.
     pub row_filter: Option<String>,
-    /// By what in the catalogue.
+    /// The catalog rows that publish the table.
     pub entry: Entry,
 }
 
-/// By what a table is published. Whoever takes a table out and puts it back, or makes table or publication anew, leaves another; whoever alters the
-/// publication leaves one of another writer.
+/// The catalog rows that publish a table.
+///
+/// Removing and adding the table again, or recreating the table or the publication, changes the OIDs. Altering the
+/// publication changes `writer`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Entry {
-    /// The publication.
+    /// The OID of the publication.
     pub publication: u32,
-    /// The transaction that wrote the publication's row of the catalogue (`xmin`), which stands there when it is frozen, and when the
-    /// catalogue is rewritten, too.
+    /// The `xmin` of the `pg_publication` row. Freezing the row or rewriting the catalog does not change it.
     pub writer: i64,
-    /// Everything else in that row.
+    /// The columns of the `pg_publication` row, as JSON.
     pub settings: String,
-    /// The table.
+    /// The OID of the table.
     pub relation: Option<u32>,
-    /// What puts the table into the publication: that it, or a table whose partition it is, was added by name or with its schema. None where
-    /// the publication is FOR ALL TABLES.
+    /// The OIDs of the catalog rows that add the table or a partition ancestor to the publication, by name or by
+    /// schema. Empty if the publication is FOR ALL TABLES.
     pub members: Vec<u32>,
     /// The row filter and the column list.
     pub restriction: Option<String>,
 }
 
-/// An outbox of which the slot's log may lack rows.
+/// An outbox that may not have been published for all of the WAL that the slot retains.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LateMember {
     /// The table.
     pub table: TableName,
-    /// Whether it was added to its publication after the log begins; else the publication was altered.
+    /// True if the table was added to the publication after the start of that WAL, false if the publication was
+    /// altered.
     pub is_added: bool,
 }
 
@@ -118,8 +120,9 @@ LEFT JOIN pg_publication_rel r ON r.prpubid = $2 AND r.prrelid = c.oid
 LEFT JOIN LATERAL (SELECT array_agg(DISTINCT member ORDER BY member) AS members FROM MEMBERS_OF($2, c.oid)) m ON true
 WHERE pubname::text = $1 ORDER BY 1, 2";
 
-// What puts a table into a publication depends on both, whether it is of pg_publication_rel or of pg_publication_namespace, which came with 15; a
-// dependency is written together with what it is of, and never again.
+// A membership row depends on both the publication and its table or schema, so pg_depend covers pg_publication_rel as
+// well as pg_publication_namespace, which exists only from PostgreSQL 15. A dependency is written together with its
+// membership row and is never updated.
 const MEMBERS_OF: &str = "
 (SELECT m.objid AS member, m.xmin AS writer FROM pg_depend m JOIN pg_depend o ON o.classid = m.classid AND o.objid = m.objid
  JOIN (SELECT $relation AS oid UNION SELECT relid FROM pg_partition_ancestors($relation)) a
@@ -127,8 +130,8 @@ const MEMBERS_OF: &str = "
    OR o.refclassid = 'pg_namespace'::regclass AND o.refobjid = (SELECT relnamespace FROM pg_class WHERE oid = a.oid)
  WHERE m.refclassid = 'pg_publication'::regclass AND m.refobjid = $publication) members_of";
 
-// A row of the catalogue whose transaction is not older than those that the slot can still read was not there for all of its log. Of one that
-// is older than half of all transactions, the age is below zero.
+// A catalog row that is not older than the slot's catalog_xmin did not exist for all of the slot's WAL. `age` is
+// negative for a transaction that is older than half of the transaction id space.
 const LATE_MEMBERS: &str = "
 SELECT t.schemaname::text AS schema, t.tablename::text AS name, bool_and(coalesce(m.is_added, false)) AS is_added
 FROM pg_replication_slots s, pg_publication p JOIN pg_publication_tables t ON t.pubname = p.pubname
@@ -137,13 +140,13 @@ LEFT JOIN LATERAL (SELECT bool_and(age(writer) BETWEEN 0 AND age(s.catalog_xmin)
 WHERE s.slot_name = $1 AND p.pubname::text = ANY ($2) AND p.pubinsert GROUP BY 1, 2
 HAVING bool_and(coalesce(m.is_added, false) OR age(p.xmin) BETWEEN 0 AND age(s.catalog_xmin)) ORDER BY 1, 2";
 
-/// The statement with [`MEMBERS_OF`] in the place of its name.
+/// Replaces the `MEMBERS_OF(…)` call in a statement with the subquery [`MEMBERS_OF`].
 fn with_members(statement: &str, publication: &str) -> String {
     let members = MEMBERS_OF.replace("$publication", publication).replace("$relation", "c.oid");
     statement.replace(&format!("MEMBERS_OF({publication}, c.oid)"), &members)
 }
 
-/// The publications of these names that exist.
+/// Reads the publications with these names, and omits those that do not exist.
 ///
 /// # Errors
 /// The session has ended.
@@ -155,8 +158,9 @@ pub async fn publications(session: &Session, names: &[String]) -> Result<Vec<Pub
     Ok(publications)
 }
 
-/// The tables that were added to these publications, or whose publications were altered, after the log that the slot keeps begins, as far as the
-/// catalogue tells: of what was committed into them before, the stream brings nothing that was not published then.
+/// Returns the tables that were added to these publications, or whose publication was altered, after the start of the
+/// WAL that the slot retains, as far as the catalog shows. The stream omits rows that were not published at the time of
+/// their commit.
 ///
 /// # Errors
 /// The session has ended.
@@ -215,7 +219,7 @@ fn table_name(row: &Row) -> Result<TableName, Error> {
     Ok(TableName { schema: field(row, "schema")?, table: field(row, "name")? })
 }
 
-/// Every publication of this database.
+/// Returns the names of the publications in this database.
 pub(super) async fn publication_names(session: &Session) -> Result<Vec<String>, Error> {
     names(session, PUBLICATION_NAMES).await
 }

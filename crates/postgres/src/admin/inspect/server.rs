@@ -1,4 +1,4 @@
-//! The server, its settings, and the role that we came as.
+//! Reads the server's settings and the attributes of the connected role.
 
 use walpost_core::position::{SystemIdentifier, Timeline};
 use walpost_core::protocol::lsn::Lsn;
@@ -17,11 +17,11 @@ pub struct Server {
     pub version: i32,
     /// `wal_level`.
     pub wal_level: String,
-    /// The cluster.
+    /// The system identifier of the cluster.
     pub system: SystemIdentifier,
-    /// The timeline that it writes; on a standby, that of its last checkpoint.
+    /// The current timeline. On a standby, this is the timeline of its last checkpoint.
     pub timeline: Timeline,
-    /// How far its log is on disk; on a standby, how far it has replayed.
+    /// The flushed LSN, or the replayed LSN on a standby.
     pub flushed: Lsn,
     /// Whether it is a standby.
     pub in_recovery: bool,
@@ -31,24 +31,24 @@ pub struct Server {
     pub encoding: String,
     /// `max_replication_slots`.
     pub max_slots: i64,
-    /// The slots that there are, with a word on each that nobody reads.
+    /// The names of all slots, for display. Inactive slots come first and are labeled.
     pub slots: Vec<String>,
     /// `max_wal_senders`.
     pub max_senders: i64,
-    /// How many walsenders run.
+    /// The number of running walsenders.
     pub senders: i64,
     /// `max_slot_wal_keep_size` in MB; -1 is no limit.
     pub max_slot_wal_keep_mb: i64,
     /// `wal_sender_timeout` in milliseconds as configured; 0 is none.
     pub wal_sender_timeout_ms: i64,
-    /// `synchronous_commit`, as a session gets it by default.
+    /// The default `synchronous_commit` of a session.
     pub synchronous_commit: String,
     /// `synchronous_standby_names`.
     pub synchronous_standbys: String,
     /// `fsync`.
     pub fsync: bool,
-    /// Whether the session's start-up options reached the server and it is still the same server process that answers. A
-    /// pooler in between breaks one of the two.
+    /// Whether the session's startup options reached the server, and the same backend still answers. A connection
+    /// pooler breaks one of the two.
     pub is_direct: bool,
 }
 
@@ -59,7 +59,7 @@ pub struct Role {
     pub name: String,
     /// SUPERUSER.
     pub is_superuser: bool,
-    /// REPLICATION, or a superuser, or a managed service's role for it.
+    /// Whether the role has REPLICATION, is a superuser, or has a managed service's replication role.
     pub may_replicate: bool,
     /// CREATE on the database.
     pub may_create: bool,
@@ -73,7 +73,7 @@ SELECT current_setting('server_version_num')::int AS version,
        current_database()::text AS database,
        current_setting('server_encoding') AS encoding,
        current_setting('max_replication_slots')::int8 AS max_slots,
-       ARRAY(SELECT slot_name::text || CASE WHEN active THEN '' ELSE ' (nobody reads it)' END
+       ARRAY(SELECT slot_name::text || CASE WHEN active THEN '' ELSE ' (inactive)' END
              FROM pg_replication_slots ORDER BY active, slot_name) AS slots,
        current_setting('max_wal_senders')::int8 AS max_senders,
        (SELECT count(*) FROM pg_stat_replication) AS senders,
@@ -104,13 +104,19 @@ SELECT r.rolname::text AS name, r.rolsuper AS is_superuser,
 FROM pg_roles r WHERE r.rolname = current_user";
 
 impl Server {
-    /// Why there is no room for another slot, if there is none, and what to do about it.
+    /// Returns an error message and a hint if all replication slots are in use.
     #[must_use]
     pub fn no_room_for_a_slot(&self) -> Option<(String, &'static str)> {
         let is_full = i64::try_from(self.slots.len()).is_ok_and(|slots| slots >= self.max_slots);
         is_full.then(|| {
-            let sentence = format!("[slots_exhausted] all {} replication slots are taken: {}", self.max_slots, self.slots.join(", "));
-            (sentence, "raise max_replication_slots and restart PostgreSQL, or drop a slot that nobody needs: SELECT pg_drop_replication_slot('…')")
+            let message = format!(
+                "[slots_exhausted] all {} replication slots are in use: {}",
+                self.max_slots,
+                self.slots.join(", ")
+            );
+            let hint = "raise max_replication_slots and restart PostgreSQL, or drop an unused slot with: SELECT \
+                        pg_drop_replication_slot('SLOT_NAME')";
+            (message, hint)
         })
     }
 }
@@ -123,13 +129,14 @@ async fn identity(session: &Session) -> Result<Option<(SystemIdentifier, Timelin
         Err(error) if error.sqlstate().is_some() && !session.is_closed() => return Ok(None),
         Err(error) => return Err(error),
     };
-    // The catalogue shows the unsigned numbers as signed ones.
+    // PostgreSQL returns these unsigned numbers as signed ones.
     let system = field::<Option<i64>>(&row, "system")?.map(|system| SystemIdentifier(system.cast_unsigned()));
     let timeline = field::<Option<i32>>(&row, "timeline")?.map(|timeline| Timeline(timeline.cast_unsigned()));
     Ok(system.zip(timeline))
 }
 
-/// The server, and the process that answered. The system identifier and the timeline are 0 if SQL cannot read them.
+/// Reads the server's settings and the pid of the backend that answered. The system identifier and the timeline are 0
+/// if SQL cannot read them.
 pub(crate) async fn read_server(session: &Session) -> Result<(Server, i32), Error> {
     let row = session.query_one(SERVER, &[]).await?;
     let (system, timeline) = identity(session).await?.unwrap_or((SystemIdentifier(0), UNKNOWN_TIMELINE));
@@ -156,10 +163,10 @@ pub(crate) async fn read_server(session: &Session) -> Result<(Server, i32), Erro
     Ok((server, field(&row, "pid")?))
 }
 
-/// What the comparison at start needs of the server. Asks for the timeline's history only where there is one.
+/// Reads the server state for the startup comparison. Requests the timeline history only if there is one.
 ///
 /// # Errors
-/// The session has ended, or a replication session is needed and cannot be had.
+/// The session has ended, or a replication connection is needed and fails.
 pub async fn server_state(session: &Session, settings: &ConnectionSettings) -> Result<ServerState, Error> {
     let (mut server, _) = read_server(session).await?;
     if server.timeline == UNKNOWN_TIMELINE {
@@ -180,7 +187,7 @@ pub async fn server_state(session: &Session, settings: &ConnectionSettings) -> R
     })
 }
 
-/// The encoding of the session's database.
+/// Returns the encoding of the session's database.
 ///
 /// # Errors
 /// The session has ended.
@@ -189,7 +196,7 @@ pub async fn encoding(session: &Session) -> Result<String, Error> {
     field(&row, "encoding")
 }
 
-/// The server's `server_version_num`.
+/// Returns the server's `server_version_num`.
 ///
 /// # Errors
 /// The session has ended.
@@ -220,7 +227,7 @@ pub async fn verified_role(session: &Session, settings: &ConnectionSettings) -> 
     Ok(role)
 }
 
-/// The role that the session came as.
+/// Reads the attributes of the session's role.
 ///
 /// # Errors
 /// The session has ended.

@@ -1,4 +1,4 @@
-//! The slot, and those that could have been meant.
+//! Reads the state of a slot and the names of other slots.
 
 use tokio_postgres::Row;
 use walpost_core::wal::startup::{SlotKind, SlotState};
@@ -21,7 +21,7 @@ const SLOT_NAMES: &str = "
 SELECT slot_name::text AS name FROM pg_replication_slots
 WHERE plugin = 'pgoutput' AND database = current_database() AND NOT temporary ORDER BY 1 LIMIT 10000";
 
-/// The slot of this name, if there is one.
+/// Reads the state of the slot. Returns `None` if it does not exist.
 ///
 /// # Errors
 /// The session has ended.
@@ -46,7 +46,7 @@ fn slot_from(row: &Row) -> Result<SlotState, Error> {
     })
 }
 
-/// The slots of this database that decode with `pgoutput`.
+/// Returns the names of this database's `pgoutput` slots.
 pub(super) async fn slot_names(session: &Session) -> Result<Vec<String>, Error> {
     names(session, SLOT_NAMES).await
 }

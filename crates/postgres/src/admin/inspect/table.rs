@@ -1,4 +1,4 @@
-//! The tables: outboxes, and walpost's own.
+//! Reads the outbox tables and walpost's own tables from the catalog.
 
 use tokio_postgres::Row;
 use walpost_core::table::TableName;
@@ -11,37 +11,38 @@ use crate::client::identifier::quote_table;
 use crate::client::sql::{Session, field};
 use crate::wal::describe::describe;
 
-/// An outbox as it was found.
+/// The result of looking up an outbox.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InspectedTable {
-    /// What was looked for.
+    /// The configured outbox.
     pub subject: OutboxSubject,
     /// The table, if it exists.
     pub found: Option<Table>,
-    /// The name that is nearest, where it does not.
+    /// The most similar table name, if the table does not exist.
     pub nearest: Option<String>,
 }
 
-/// A table of the catalogue.
+/// A table as the catalog describes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Table {
     /// `r` ordinary, `p` partitioned, `v` view, `m` materialized view, `f` foreign.
     pub kind: char,
-    /// Unlogged or temporary: nothing of it reaches the log.
+    /// Whether the table is unlogged or temporary, so that its rows never reach the WAL.
     pub is_unlogged: bool,
-    /// The root, where this is a partition.
+    /// The root table, if this table is a partition.
     pub root: Option<TableName>,
-    /// The tables that inherit from it (`INHERITS`) and are no partitions, at any depth: what is inserted into them comes under their names.
+    /// The inheritance children (`INHERITS`, not partitions) at any depth. Their rows are published under their own
+    /// names.
     pub heirs: Vec<TableName>,
     /// Whether the role may act as its owner.
     pub is_owned: bool,
     /// Whether the role may read it.
     pub is_readable: bool,
-    /// The columns by which the log tells its rows apart: those of its replica identity, unless that is the whole row.
+    /// The replica identity columns. Empty if there are none, or with REPLICA IDENTITY FULL.
     pub identity: Vec<String>,
     /// Its columns in order.
     pub columns: Vec<TableColumn>,
-    /// What a router is told of it, beside what the stream tells.
+    /// The details that a router needs in addition to the stream's `Relation` message.
     pub description: Description,
 }
 
@@ -52,16 +53,16 @@ pub struct TableColumn {
     pub name: String,
     /// Its type as SQL names it.
     pub type_name: String,
-    /// Whether it is generated: not published before PostgreSQL 18.
+    /// Whether it is a generated column. PostgreSQL cannot publish those before version 18.
     pub is_generated: bool,
 }
 
-/// A table of walpost's own, as the role sees it.
+/// The role's privileges on one of walpost's own tables.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OwnTable {
-    /// USAGE on its schema.
+    /// Whether the role has USAGE on the schema.
     pub is_reachable: bool,
-    /// The privileges on it that a relay needs.
+    /// Whether the role has all table privileges that a relay needs.
     pub is_writable: bool,
 }
 
@@ -77,7 +78,7 @@ FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 LEFT JOIN pg_class r ON r.oid = pg_partition_root(c.oid) LEFT JOIN pg_namespace rn ON rn.oid = r.relnamespace
 WHERE n.nspname::text = $1 AND c.relname::text = $2 AND c.relkind IN ('r', 'p', 'v', 'm', 'f')";
 
-const HEIRS: &str = "
+const INHERITANCE_CHILDREN: &str = "
 WITH RECURSIVE heir(oid) AS (
     SELECT inhrelid FROM pg_inherits WHERE inhparent = $1
     UNION
@@ -107,13 +108,13 @@ SELECT has_schema_privilege(n.oid, 'USAGE') AS is_reachable,
 FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 WHERE n.nspname = 'walpost' AND c.relname::text = $1";
 
-/// What a relay does with its checkpoint.
+/// The privileges that a relay needs on the checkpoint table.
 const CHECKPOINT_PRIVILEGES: &[&str] = &["SELECT", "INSERT", "UPDATE"];
 
-/// What a relay does with its dead letters: those that ended long ago it deletes.
+/// The privileges that a relay needs on the DLQ table. It uses DELETE to purge expired entries.
 const DEAD_LETTER_PRIVILEGES: &[&str] = &["SELECT", "INSERT", "UPDATE", "DELETE"];
 
-/// A table and, where it does not exist, the nearest name that does.
+/// Reads an outbox table. If it does not exist, finds the most similar table name.
 ///
 /// # Errors
 /// The session has ended.
@@ -131,7 +132,7 @@ pub async fn inspect_table(session: &Session, subject: &OutboxSubject) -> Result
     Ok(InspectedTable { subject: subject.clone(), found, nearest })
 }
 
-/// Those of the outboxes of which there is no table.
+/// Returns the outboxes whose tables do not exist.
 ///
 /// # Errors
 /// The session has ended.
@@ -142,7 +143,7 @@ pub async fn missing_tables(session: &Session, outboxes: &[OutboxSubject]) -> Re
     rows.iter().map(|row| Ok(TableName { schema: field(row, "schema")?, table: field(row, "name")? })).collect()
 }
 
-/// How many rows stand in a table. Needs SELECT on it.
+/// Counts the rows of a table. Needs SELECT on it.
 ///
 /// # Errors
 /// The table cannot be read.
@@ -156,8 +157,8 @@ async fn table_from(session: &Session, row: &Row) -> Result<Table, Error> {
     let oid: u32 = field(row, "oid")?;
     let kind: String = field(row, "kind")?;
     let root: (Option<String>, Option<String>) = (field(row, "root_schema")?, field(row, "root_name")?);
-    let heirs = session.query(HEIRS, &[&oid]).await?;
-    let heir = |row: &Row| Ok(TableName { schema: field(row, "schema")?, table: field(row, "name")? });
+    let children = session.query(INHERITANCE_CHILDREN, &[&oid]).await?;
+    let child = |row: &Row| Ok(TableName { schema: field(row, "schema")?, table: field(row, "name")? });
     let columns = session.query(COLUMNS, &[&oid]).await?;
     let column = |row: &Row| {
         Ok(TableColumn {
@@ -170,7 +171,7 @@ async fn table_from(session: &Session, row: &Row) -> Result<Table, Error> {
         kind: kind.chars().next().unwrap_or('?'),
         is_unlogged: field(row, "is_unlogged")?,
         root: root.0.zip(root.1).map(|(schema, table)| TableName { schema, table }),
-        heirs: heirs.iter().map(heir).collect::<Result<_, Error>>()?,
+        heirs: children.iter().map(child).collect::<Result<_, Error>>()?,
         is_readable: field(row, "is_readable")?,
         identity: field(row, "identity")?,
         is_owned: field(row, "is_owned")?,
@@ -184,12 +185,12 @@ async fn nearest_table(session: &Session, name: &str) -> Result<Option<String>, 
     Ok(nearest(name, names.iter().map(String::as_str)).map(str::to_owned))
 }
 
-/// The table of checkpoints, if there is one.
+/// Returns the role's privileges on the checkpoint table, or `None` if it does not exist.
 pub(super) async fn checkpoint_table(session: &Session) -> Result<Option<OwnTable>, Error> {
     own_table(session, "checkpoint", CHECKPOINT_PRIVILEGES).await
 }
 
-/// The table of dead letters, if there is one.
+/// Returns the role's privileges on the DLQ table, or `None` if it does not exist.
 pub(super) async fn dead_letter_table(session: &Session) -> Result<Option<OwnTable>, Error> {
     own_table(session, "dead_letter", DEAD_LETTER_PRIVILEGES).await
 }

@@ -19,7 +19,7 @@ pub struct Bypass {
 }
 
 impl Bypass {
-    /// Whether a relay must not run with it.
+    /// Whether this bypass prevents the relay from running.
     #[must_use]
     pub fn is_error(&self) -> bool {
         self.finding.severity == Severity::Error
@@ -57,7 +57,7 @@ pub fn bypasses(paths: &[InsertPath], publications: &[Publication]) -> Vec<Bypas
         if let Some(ancestor) = path.ancestors.iter().rfind(|name| is_published(name) || is_outbox(name)) {
             report.error(
                 PUBLISHED_AS_ANCESTOR,
-                format!("it is a partition of {ancestor}, and its rows are published under that name"),
+                format!("the table is a partition of {ancestor}, and its rows are published under that name"),
                 format!("configure {ancestor} as the outbox instead of its partition"),
             );
         }
@@ -114,13 +114,13 @@ impl Report<'_> {
         };
         self.error(
             NOT_A_TABLE,
-            format!("it is {kind}, and PostgreSQL can publish only local tables"),
+            format!("the outbox is {kind}, and PostgreSQL can publish only local tables"),
             "set outbox.table to the table that stores the rows".to_owned(),
         );
     }
 
     fn storage(&mut self, target: &Target) {
-        let (table, quoted, outbox) = (described(target), quote_table(&target.name), quote_table(self.outbox));
+        let (table, quoted, outbox) = (describe_target(target), quote_table(&target.name), quote_table(self.outbox));
         // A partitioned table stores no rows, so the persistence of one in the middle of the tree does not matter.
         if target.is_unlogged && (target.link == Link::Outbox || target.kind == 'r') {
             self.error(
@@ -140,8 +140,10 @@ impl Report<'_> {
             self.warning(
                 "outbox_partition_detaching",
                 format!("{table} is being detached, and rows inserted directly into it will not be published"),
-                "insert into the outbox instead; if the detach was interrupted, finish it with DETACH PARTITION … FINALIZE"
-                    .to_owned(),
+                format!(
+                    "insert into the outbox instead; if the detach was interrupted, finish it by running ALTER TABLE \
+                     on the parent with DETACH PARTITION {quoted} FINALIZE"
+                ),
             );
         }
         if let Some(method) = target.access_method.as_ref().filter(|_| target.kind == 'r') {
@@ -157,7 +159,7 @@ impl Report<'_> {
     }
 
     fn diversions(&mut self, target: &Target) {
-        let (table, quoted) = (described(target), quote_table(&target.name));
+        let (table, quoted) = (describe_target(target), quote_table(&target.name));
         for name in &target.rules {
             let rule = quote_identifier(name);
             let drop = format!("run DROP RULE {rule} ON {quoted}");
@@ -191,7 +193,7 @@ impl Report<'_> {
 
 const FILL: &str = "to publish rows that a relay has missed, run: walpost repair --fill --since TIME";
 
-fn described(target: &Target) -> String {
+fn describe_target(target: &Target) -> String {
     match target.link {
         Link::Outbox => "the table".to_owned(),
         Link::Partition | Link::Child => format!("the partition {}", target.name),

@@ -1,9 +1,10 @@
-//! Whether the outboxes were published all the while between two looks at the catalogue.
+//! Detects whether each outbox stayed published between two reads of the catalog.
 //!
-//! The catalogue shows what is so now. What was so in between shows only in that it was written again: a table that is put back has another entry,
-//! and a publication that is altered another writer. Where something else is to be seen of it too, such as another owner or another row filter, that explains it. Where
-//! all looks as before, it was altered and put back, or set to what it was: what was committed meanwhile may have been passed over. Whether all
-//! was done in one transaction, so that no row could be committed in between, the catalogue does not tell.
+//! The catalog shows only the current state, but rewritten rows reveal past changes. A table that was removed and added
+//! again has a new membership row, and an altered publication has a new `xmin`. A visible difference, such as a new
+//! owner or row filter, explains such a rewrite. If everything looks the same, the change was either reverted or had no
+//! effect, and rows committed in between may have been skipped. The catalog does not show whether the change and its
+//! reversal were in one transaction, in which case no row was skipped.
 
 use std::collections::BTreeMap;
 
@@ -11,21 +12,22 @@ use walpost_core::table::TableName;
 
 use crate::admin::inspect::{Entry, Publication, Subject};
 
-/// By what in the catalogue each outbox is published.
+/// The catalog entries that publish each outbox.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Coverage(BTreeMap<TableName, Vec<Entry>>);
 
-/// What became of how an outbox is published.
+/// How the publication of an outbox has changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Change {
-    /// The publication was altered, or what it publishes of the table, and that is to be seen: of rows it need not have passed over any.
+    /// The publication, or the table's row filter or column list, visibly changed. Rows were not necessarily skipped.
     Altered,
-    /// All is as before, and was not in between: it was taken out and put back, or table or publication were made anew.
+    /// Publishing may have been interrupted: the table was removed, a change was reverted, or the table or publication
+    /// was recreated.
     Broken,
 }
 
 impl Coverage {
-    /// Of the outboxes of the subject.
+    /// Returns the coverage of the subject's outboxes.
     #[must_use]
     pub fn of(publications: &[Publication], subject: &Subject) -> Self {
         let entries = |table: &TableName| {
@@ -36,13 +38,13 @@ impl Coverage {
         Self(subject.outboxes.iter().map(|outbox| (outbox.table.clone(), entries(&outbox.table))).collect())
     }
 
-    /// The outboxes by their OIDs.
+    /// Returns the outboxes by OID.
     #[must_use]
     pub fn relations(&self) -> BTreeMap<u32, TableName> {
         self.0.iter().filter_map(|(table, entries)| Some((entries.first()?.relation?, table.clone()))).collect()
     }
 
-    /// The outboxes that are published by nothing of what they were published by before as it was then.
+    /// Returns the outboxes that no longer have any of their earlier catalog entries unchanged.
     #[must_use]
     pub fn changes_since<'a>(&self, before: &'a Self) -> Vec<(&'a TableName, Change)> {
         let now = |table| self.0.get(table).map(Vec::as_slice).unwrap_or_default();
@@ -51,24 +53,24 @@ impl Coverage {
     }
 }
 
-/// While one entry stands as it stood, no row is passed over, whatever becomes of others.
+/// Returns the mildest change among the entries. One unchanged entry guarantees that no row was skipped.
 fn change(then: &[Entry], now: &[Entry]) -> Option<Change> {
     let pairs = then.iter().flat_map(|then| now.iter().map(move |now| (then, now)));
-    pairs.map(|(then, now)| of_entry(then, now)).min().unwrap_or(Some(Change::Broken))
+    pairs.map(|(then, now)| entry_change(then, now)).min().unwrap_or(Some(Change::Broken))
 }
 
-fn of_entry(then: &Entry, now: &Entry) -> Option<Change> {
+fn entry_change(then: &Entry, now: &Entry) -> Option<Change> {
     if then.publication != now.publication || then.relation != now.relation {
         return Some(Change::Broken);
     }
     let is_still_member = then.members == now.members || then.members.iter().any(|member| now.members.contains(member));
-    let publication = explained(then.writer != now.writer, then.settings != now.settings);
-    let membership = explained(!is_still_member, then.restriction != now.restriction);
+    let publication = classify(then.writer != now.writer, then.settings != now.settings);
+    let membership = classify(!is_still_member, then.restriction != now.restriction);
     publication.max(membership)
 }
 
-fn explained(was_written: bool, is_seen: bool) -> Option<Change> {
-    match (was_written, is_seen) {
+fn classify(was_rewritten: bool, is_visible: bool) -> Option<Change> {
+    match (was_rewritten, is_visible) {
         (false, false) => None,
         (_, true) => Some(Change::Altered),
         (true, false) => Some(Change::Broken),

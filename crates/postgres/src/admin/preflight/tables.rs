@@ -1,4 +1,4 @@
-//! Whether each outbox exists, has what its router needs, and is published whole.
+//! Checks that each outbox exists, has the columns that its router needs, and is fully published.
 
 use walpost_core::table::TableName;
 use walpost_core::util::nearest::nearest;
@@ -6,24 +6,26 @@ use walpost_core::util::nearest::nearest;
 use super::{Finding, quote_identifier, quote_table};
 use crate::admin::inspect::{InspectedTable, Inspection, OutboxSubject, Publication, PublishedTable, Subject, Table};
 
-/// The tables whose rows are passed over because they only inherit from an outbox: pgoutput names a row's own table, and the parent for partitions alone.
+/// Reports inheritance children of an outbox, whose rows are skipped. pgoutput sends a row under the name of its own
+/// table, and uses the parent's name only for partitions.
 #[must_use]
 pub fn heirs(tables: &[InspectedTable]) -> Vec<Finding> {
     let is_outbox = |name: &&TableName| tables.iter().any(|outbox| outbox.subject.table == **name);
     let finding = |inspected: &InspectedTable| {
-        let heirs = &inspected.found.as_ref()?.heirs;
-        let names: Vec<String> = heirs.iter().filter(|heir| !is_outbox(heir)).map(TableName::to_string).collect();
-        let those = match names.as_slice() {
+        let children = &inspected.found.as_ref()?.heirs;
+        let names: Vec<String> = children.iter().filter(|child| !is_outbox(child)).map(TableName::to_string).collect();
+        let problem = match names.as_slice() {
             [] => return None,
-            [name] => format!("{name} inherits from it, and what is inserted there comes under that name"),
+            [name] => format!("{name} inherits from the outbox, and its rows are sent under its own name"),
             names => {
-                format!("{} inherit from it, and what is inserted there comes under these names", names.join(", "))
+                format!("{} inherit from the outbox, and their rows are sent under their own names", names.join(", "))
             }
         };
         Some(Finding::warning(
             subject_of(&inspected.subject.table),
-            format!("[outbox_inheritance_child] {those}: such rows are passed over"),
-            "insert into the outbox itself, name each of these tables as an outbox of its own, or have partitions (PARTITION BY) instead of INHERITS",
+            format!("[outbox_inheritance_child] {problem}, so walpost skips them"),
+            "insert into the outbox itself, configure each child table as an outbox of its own, or use PARTITION BY \
+             instead of INHERITS",
         ))
     };
     tables.iter().filter_map(finding).collect()
@@ -47,39 +49,42 @@ pub(super) fn tables(inspection: &Inspection, with_references: bool, found: &mut
     }
 }
 
-/// Why a dead letter could keep no reference to a row of a table, if so.
+/// Reports a table whose rows a dead letter cannot reference, because its key is missing or not published.
 #[must_use]
 pub fn unreferable(inspected: &InspectedTable, publications: &[Publication]) -> Option<Finding> {
-    const KEEP: &str = "or write keep = \"row\" under [dead_letter]";
+    const KEEP: &str = "or set keep = \"row\" under [dead_letter]";
     let (name, table) = (&inspected.subject.table, inspected.found.as_ref()?);
     let quoted = quote_table(name);
     if table.identity.is_empty() {
         let remedy = format!(
-            "give it a primary key and run ALTER TABLE {quoted} REPLICA IDENTITY DEFAULT, or ALTER TABLE {quoted} REPLICA IDENTITY USING INDEX with a unique one, {KEEP}"
+            "add a primary key and run ALTER TABLE {quoted} REPLICA IDENTITY DEFAULT, or run ALTER TABLE {quoted} \
+             REPLICA IDENTITY USING INDEX with a unique index, {KEEP}"
         );
-        let sentence = "[outbox_key_missing] the WAL does not tell its rows apart by a key, so a dead letter can keep no reference to one";
-        return Some(Finding::error(subject_of(name), sentence, remedy));
+        let message =
+            "[outbox_key_missing] the table has no replica identity key, so dead letters cannot reference its rows";
+        return Some(Finding::error(subject_of(name), message, remedy));
     }
     let published = publications.iter().flat_map(|publication| &publication.tables).filter(|table| table.name == *name);
-    let withheld = published
+    let omitted = published
         .filter_map(|published| published.columns.as_ref())
         .find_map(|columns| table.identity.iter().find(|column| !columns.contains(column)))?;
     Some(Finding::error(
         subject_of(name),
         format!(
-            "[outbox_key_not_published] its publication has a column list without \"{withheld}\" of its key, so a dead letter can keep no reference to a row"
+            "[outbox_key_not_published] the publication's column list omits the key column \"{omitted}\", so dead \
+             letters cannot reference the table's rows"
         ),
-        format!("add the table anew without a column list, or with this column in it, {KEEP}"),
+        format!("add the table to the publication again, with this column or without a column list, {KEEP}"),
     ))
 }
 
 fn unreadable(subject: &OutboxSubject, table: &Table, role: &str, found: &mut Vec<Finding>) {
     if !table.is_readable {
-        let sentence = format!(
-            "[outbox_select_denied] the role \"{role}\" may not read it, and dead letters keep references to its rows"
+        let message = format!(
+            "[outbox_select_denied] the role \"{role}\" cannot read the table, but dead letters reference its rows"
         );
         let grant = format!("run GRANT SELECT ON {} TO {}", quote_table(&subject.table), quote_identifier(role));
-        found.push(Finding::error(subject_of(&subject.table), sentence, grant));
+        found.push(Finding::error(subject_of(&subject.table), message, grant));
     }
 }
 
@@ -92,7 +97,7 @@ fn missing(inspected: &InspectedTable) -> Finding {
     let hint = inspected
         .nearest
         .as_ref()
-        .map(|name| format!("did you mean {name}? Then correct outbox.table; otherwise, "))
+        .map(|name| format!("if you meant {name}, correct outbox.table; otherwise, "))
         .unwrap_or_default();
     let remedy = format!("{hint}to create the reference table, run: walpost init --with-outbox");
     Finding::error(subject_of(table), "[outbox_table_missing] the table does not exist", remedy)
@@ -101,50 +106,51 @@ fn missing(inspected: &InspectedTable) -> Finding {
 fn shape(subject: &OutboxSubject, table: &Table, found: &mut Vec<Finding>) {
     let name = subject_of(&subject.table);
     if !matches!(table.kind, 'r' | 'p') {
-        let sentence = "[outbox_not_a_table] it is a view or foreign table, whose rows never reach the WAL";
-        found.push(Finding::error(&name, sentence, "name the table that is written to"));
+        let message = "[outbox_not_a_table] the outbox is a view or foreign table, whose rows never reach the WAL";
+        found.push(Finding::error(&name, message, "set outbox.table to the table that stores the rows"));
     }
     if table.is_unlogged {
         let remedy = format!("run ALTER TABLE {} SET LOGGED", quote_table(&subject.table));
         found.push(Finding::error(
             &name,
-            "[outbox_unlogged] it is unlogged or temporary, so its rows never reach the WAL",
+            "[outbox_unlogged] the table is unlogged or temporary, so its rows never reach the WAL",
             remedy,
         ));
     }
     if let Some(root) = &table.root {
-        let sentence =
-            format!("[outbox_published_as_ancestor] it is a partition of {root}, under whose name its rows come");
-        found.push(Finding::error(&name, sentence, format!("set outbox.table to \"{root}\"")));
+        let message = format!(
+            "[outbox_published_as_ancestor] the table is a partition of {root}, so its rows are sent under that name"
+        );
+        found.push(Finding::error(&name, message, format!("set outbox.table to \"{root}\"")));
     }
 }
 
 fn columns(subject: &OutboxSubject, table: &Table, found: &mut Vec<Finding>) {
-    for wanted in &subject.columns {
-        let column = table.columns.iter().find(|column| column.name == *wanted);
+    for required in &subject.columns {
+        let column = table.columns.iter().find(|column| column.name == *required);
         match column {
             None => {
                 let known = table.columns.iter().map(|column| column.name.as_str());
-                let remedy = match nearest(wanted, known) {
+                let remedy = match nearest(required, known) {
                     Some(name) => format!(
-                        "did you mean \"{name}\"? Then name that one in the router's option; otherwise add the column \"{wanted}\" to {}",
+                        "if you meant \"{name}\", correct the router option; otherwise add the column \"{required}\" to {}",
                         subject.table
                     ),
                     None => format!(
-                        "add the column \"{wanted}\" to {}, or name another one in the router's option",
+                        "add the column \"{required}\" to {}, or set the router option to another column",
                         subject.table
                     ),
                 };
                 found.push(Finding::error(
                     subject_of(&subject.table),
-                    format!("[column_missing] it has no column \"{wanted}\", which the router needs"),
+                    format!("[column_missing] the table has no column \"{required}\", which the router needs"),
                     remedy,
                 ));
             }
             Some(column) if column.is_generated => found.push(Finding::error(
                 subject_of(&subject.table),
                 format!(
-                    "[column_generated] the column \"{wanted}\" is generated, and generated columns are not published"
+                    "[column_generated] the column \"{required}\" is generated, and generated columns are not published"
                 ),
                 "write the value into an ordinary column",
             )),
@@ -164,11 +170,12 @@ fn published(inspection: &Inspection, subject: &OutboxSubject, table: &Table, fo
         found.extend(unpublished(inspection, subject, table));
     }
     for (publication, published) in published {
-        narrowed(publication, published, table, inspection, subject, found);
+        restrictions(publication, published, table, inspection, subject, found);
     }
 }
 
-/// Nothing to say where no publication exists: that has been said.
+/// Reports an outbox that no publication contains. Returns `None` if no publication exists, which is reported
+/// elsewhere.
 fn unpublished(inspection: &Inspection, subject: &OutboxSubject, table: &Table) -> Option<Finding> {
     let publication = inspection.publications.first()?;
     let is_by_leaf = |publication: &&Publication| {
@@ -178,13 +185,15 @@ fn unpublished(inspection: &Inspection, subject: &OutboxSubject, table: &Table) 
     Some(match by_leaf {
         Some(by_leaf) => Finding::error(
             subject_of(&subject.table),
-            "[publication_by_partition] it is partitioned and its publication names the rows by partition, so none would be recognised",
-            format!("run {}", by_leaf.naming_roots()),
+            "[publication_by_partition] the table is partitioned, and its publication sends rows under the names \
+             of the partitions, so walpost would skip them",
+            format!("run {}", by_leaf.publish_via_root_sql()),
         ),
         None => Finding::error(
             subject_of(&subject.table),
             format!(
-                "[outbox_not_published] the publication \"{}\" does not contain it, so no row would come",
+                "[outbox_not_published] the publication \"{}\" does not contain the table, so walpost would receive \
+                 none of its rows",
                 publication.name
             ),
             format!(
@@ -196,7 +205,8 @@ fn unpublished(inspection: &Inspection, subject: &OutboxSubject, table: &Table) 
     })
 }
 
-/// The row filters on outboxes. One that is meant is no fault: several relays can share an outbox by them.
+/// Reports the row filters on outboxes as notes. A filter may be intended, because several relays can use filters to
+/// share an outbox.
 #[must_use]
 pub fn filters(publications: &[Publication], subject: &Subject) -> Vec<Finding> {
     let published =
@@ -212,12 +222,17 @@ fn filter(publication: &Publication, published: &PublishedTable) -> Option<Findi
     let filter = published.row_filter.as_ref()?;
     Some(Finding::note(
         subject_of(&published.name),
-        format!("[publication_row_filter] the publication \"{}\" has a row filter on it: {filter}", publication.name),
-        "rows that do not pass it are not published by this relay; if that is not meant, add the table anew without WHERE",
+        format!(
+            "[publication_row_filter] the publication \"{}\" has a row filter on the table: {filter}",
+            publication.name
+        ),
+        "this relay publishes only matching rows, so if the filter is unintended, add the table to the publication \
+         again without WHERE",
     ))
 }
 
-fn narrowed(
+/// Reports a row filter, and a column list that omits a column that the router needs.
+fn restrictions(
     publication: &Publication,
     published: &PublishedTable,
     table: &Table,
@@ -228,30 +243,30 @@ fn narrowed(
     let name = subject_of(&subject.table);
     found.extend(filter(publication, published));
     let Some(columns) = &published.columns else { return };
-    let withheld: Vec<&str> = subject
+    let omitted: Vec<&str> = subject
         .columns
         .iter()
         .map(String::as_str)
-        // What the table itself does not have has been said.
-        .filter(|wanted| table.columns.iter().any(|column| column.name == **wanted))
-        .filter(|wanted| !columns.iter().any(|name| name == wanted))
+        // Columns that the table itself lacks are reported elsewhere.
+        .filter(|required| table.columns.iter().any(|column| column.name == **required))
+        .filter(|required| !columns.iter().any(|name| name == required))
         .collect();
-    if !withheld.is_empty() {
+    if !omitted.is_empty() {
         found.push(Finding::error(
             &name,
             format!(
                 "[publication_column_list] the publication \"{}\" has a column list without {}",
                 publication.name,
-                withheld.join(", ")
+                omitted.join(", ")
             ),
-            "add the table anew without a column list, or with these columns in it",
+            "add the table to the publication again, with these columns or without a column list",
         ));
     }
     if (150_000..150_002).contains(&inspection.server.version) && !columns.is_empty() {
         found.push(Finding::note(
             &name,
-            "[column_list_bug] PostgreSQL 15.0 and 15.1 decode column lists wrongly in some cases",
-            "upgrade to the latest 15, and use no column list until then",
+            "[column_list_bug] PostgreSQL 15.0 and 15.1 decode column lists incorrectly in some cases",
+            "upgrade to the latest minor release of PostgreSQL 15, and avoid column lists until then",
         ));
     }
 }

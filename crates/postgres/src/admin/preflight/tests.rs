@@ -34,8 +34,8 @@ fn entry() -> Entry {
     Entry { publication: 1, writer: 700, settings, relation: Some(2), members: vec![3], restriction: None }
 }
 
-/// A server on which nothing is to be found.
-fn sound() -> Inspection {
+/// Returns an inspection that has no findings.
+fn healthy() -> Inspection {
     Inspection {
         server: Server {
             version: 150_018,
@@ -103,28 +103,28 @@ fn table(inspection: &mut Inspection) -> &mut Table {
 }
 
 #[test]
-fn a_sound_server_has_no_findings() {
-    assert_eq!(findings(&sound(), &subject()), []);
+fn healthy_server_has_no_findings() {
+    assert_eq!(findings(&healthy(), &subject()), []);
 }
 
-/// What is wrong, and the finding's severity, with words of its sentence and of its remedy.
+/// A change to the inspection, the expected severity, and parts of the expected message and remedy.
 type Case = (fn(&mut Inspection), Severity, &'static str, &'static str);
 
 #[track_caller]
 fn assert_found(cases: &[Case]) {
-    for (change, severity, sentence, remedy) in cases {
-        let mut inspection = sound();
+    for (change, severity, message, remedy) in cases {
+        let mut inspection = healthy();
         change(&mut inspection);
         let found = findings(&inspection, &subject());
-        let [finding] = found.as_slice() else { panic!("{sentence}: {found:?}") };
+        let [finding] = found.as_slice() else { panic!("{message}: {found:?}") };
         assert_eq!(finding.severity, *severity, "{finding}");
-        assert!(finding.sentence.contains(sentence), "{finding}");
+        assert!(finding.sentence.contains(message), "{finding}");
         assert!(finding.remedy.contains(remedy), "{finding}");
     }
 }
 
 #[test]
-fn each_fault_of_server_and_role_is_found_and_its_remedy_named() {
+fn reports_server_and_role_problems_with_remedies() {
     use Severity::{Error, Note, Warning};
     assert_found(&[
         (|i| i.server.version = 130_011, Error, "PostgreSQL 13.11", "14 or later"),
@@ -162,13 +162,13 @@ fn each_fault_of_server_and_role_is_found_and_its_remedy_named() {
 }
 
 #[test]
-fn each_fault_of_publications_and_tables_is_found_and_its_remedy_named() {
+fn reports_publication_and_table_problems_with_remedies() {
     use Severity::{Error, Note, Warning};
     assert_found(&[
         (|i| i.publications.clear(), Error, "[publication_missing]", "walpost init"),
         (|i| i.publications[0].all_tables = true, Error, "FOR ALL TABLES", "DROP PUBLICATION \"walpost\""),
         (|i| i.publications[0].inserts = false, Error, "[publication_without_inserts]", "publish = 'insert'"),
-        (|i| i.publications[0].updates = true, Warning, "publishes update besides", "publish = 'insert'"),
+        (|i| i.publications[0].updates = true, Warning, "also publishes update,", "publish = 'insert'"),
         (|i| i.publications[0].tables.clear(), Error, "[outbox_not_published]", "ADD TABLE \"public\".\"outbox\""),
         (|i| i.publications[0].tables[0].row_filter = Some("(id > 1)".into()), Note, "(id > 1)", "without WHERE"),
         (
@@ -178,7 +178,7 @@ fn each_fault_of_publications_and_tables_is_found_and_its_remedy_named() {
             "without a column list",
         ),
         (|i| i.server.version = 150_001, Note, "15.0 and 15.1", "upgrade"),
-        (|i| table(i).kind = 'v', Error, "[outbox_not_a_table]", "written to"),
+        (|i| table(i).kind = 'v', Error, "[outbox_not_a_table]", "stores the rows"),
         (|i| table(i).is_unlogged = true, Error, "unlogged", "SET LOGGED"),
         (
             |i| table(i).root = Some(TableName { schema: "public".into(), table: "events".into() }),
@@ -189,7 +189,7 @@ fn each_fault_of_publications_and_tables_is_found_and_its_remedy_named() {
         (
             |i| table(i).heirs = vec![TableName { schema: "public".into(), table: "urgent".into() }],
             Warning,
-            "public.urgent inherits from it",
+            "public.urgent inherits from the outbox",
             "an outbox of its own",
         ),
         (|i| table(i).columns[1].is_generated = true, Error, "[column_generated]", "ordinary column"),
@@ -197,42 +197,42 @@ fn each_fault_of_publications_and_tables_is_found_and_its_remedy_named() {
 }
 
 #[test]
-fn a_table_that_is_gone_is_not_said_to_be_added_and_before_a_first_start_there_is_no_gap() {
-    let mut publications = sound().publications;
+fn missing_table_is_a_gap_only_after_first_start() {
+    let mut publications = healthy().publications;
     publications[0].tables.clear();
     let gone = gap(&publications, &[outbox()], &subject()).expect("a gap").to_string();
     assert!(gone.contains("[outbox_table_missing]") && gone.contains("outbox.table"), "{gone}");
     assert!(gone.contains("repair --fill") && !gone.contains("adds it"), "{gone}");
-    let told = |publications: &[Publication], missing: &[TableName]| {
-        let finding = unprepared(publications, missing, &subject()).expect("nothing is prepared").to_string();
-        assert!(!finding.contains("repair") && !finding.contains("any more"), "{finding}");
+    let message = |publications: &[Publication], missing: &[TableName]| {
+        let finding = unprepared(publications, missing, &subject()).expect("the database is not set up").to_string();
+        assert!(!finding.contains("repair") && !finding.contains("no longer"), "{finding}");
         finding
     };
-    assert!(told(&[], &[]).contains("run: walpost init"));
-    assert!(told(&[], &[outbox()]).contains("walpost init --with-outbox"));
-    assert!(told(&publications, &[]).contains("walpost init, which adds it"));
-    assert_eq!(unprepared(&sound().publications, &[], &subject()), None);
+    assert!(message(&[], &[]).contains("run: walpost init"));
+    assert!(message(&[], &[outbox()]).contains("walpost init --with-outbox"));
+    assert!(message(&publications, &[]).contains("walpost init, which adds it"));
+    assert_eq!(unprepared(&healthy().publications, &[], &subject()), None);
 }
 
 #[test]
-fn a_table_that_inherits_from_an_outbox_and_is_one_itself_is_not_warned_of() {
-    let mut inspection = sound();
+fn does_not_warn_about_child_table_that_is_an_outbox() {
+    let mut inspection = healthy();
     let named = |name: &str| TableName { schema: "public".to_owned(), table: name.to_owned() };
     table(&mut inspection).heirs = vec![named("slow"), named("urgent")];
-    let heir = InspectedTable {
+    let child = InspectedTable {
         subject: OutboxSubject { table: named("slow"), columns: Vec::new() },
         found: None,
         nearest: None,
     };
-    inspection.tables.push(heir);
+    inspection.tables.push(child);
     let found = heirs(&inspection.tables);
     let [finding] = found.as_slice() else { panic!("{found:?}") };
     assert!(finding.sentence.contains("public.urgent") && !finding.sentence.contains("slow"), "{finding}");
 }
 
 #[test]
-fn a_partitioned_outbox_must_be_published_by_its_root() {
-    let mut inspection = sound();
+fn partitioned_outbox_must_be_published_via_root() {
+    let mut inspection = healthy();
     table(&mut inspection).kind = 'p';
     inspection.publications[0].via_root = false;
     inspection.publications[0].tables[0].name.table = "outbox_2026".to_owned();
@@ -242,8 +242,8 @@ fn a_partitioned_outbox_must_be_published_by_its_root() {
 }
 
 #[test]
-fn a_table_that_is_missing_is_named_with_the_nearest_that_is_not() {
-    let mut inspection = sound();
+fn missing_table_suggests_similar_name() {
+    let mut inspection = healthy();
     inspection.tables[0].found = None;
     inspection.tables[0].nearest = Some("public.outbox2".to_owned());
     let found = findings(&inspection, &subject());
@@ -252,8 +252,8 @@ fn a_table_that_is_missing_is_named_with_the_nearest_that_is_not() {
 }
 
 #[test]
-fn a_refused_replication_session_brings_its_own_remedy() {
-    let mut inspection = sound();
+fn refused_replication_connection_uses_its_own_remedy() {
+    let mut inspection = healthy();
     let error = ServerError {
         sqlstate: Some("28000".to_owned()),
         message: "no pg_hba.conf entry".to_owned(),
@@ -266,8 +266,8 @@ fn a_refused_replication_session_brings_its_own_remedy() {
 }
 
 #[test]
-fn all_findings_come_at_once_and_the_worst_first() {
-    let mut inspection = sound();
+fn sorts_findings_by_severity() {
+    let mut inspection = healthy();
     inspection.server.synchronous_commit = "off".to_owned();
     inspection.server.max_slot_wal_keep_mb = -1;
     inspection.server.wal_level = "minimal".to_owned();
@@ -277,8 +277,8 @@ fn all_findings_come_at_once_and_the_worst_first() {
 }
 
 #[test]
-fn a_full_server_is_no_fault_for_the_slot_and_walsender_that_are_ours() {
-    let mut inspection = sound();
+fn own_slot_and_walsender_do_not_exhaust_limits() {
+    let mut inspection = healthy();
     inspection.server.max_slots = 1;
     inspection.server.senders = 10;
     inspection.slot = Some(walpost_core::wal::startup::SlotState {
@@ -296,7 +296,7 @@ fn a_full_server_is_no_fault_for_the_slot_and_walsender_that_are_ours() {
 }
 
 #[test]
-fn a_start_that_would_pass_over_rows_is_refused() {
+fn reports_gap_if_rows_would_be_skipped() {
     type Change = fn(&mut Vec<Publication>);
     let cases: [(Change, Option<&str>); 6] = [
         (|_| {}, None),
@@ -307,7 +307,7 @@ fn a_start_that_would_pass_over_rows_is_refused() {
         (|found| found[0].tables[0].name.table = "outbox_p1".to_owned(), Some("[outbox_not_published]")),
     ];
     for (change, expected) in cases {
-        let mut publications = sound().publications;
+        let mut publications = healthy().publications;
         change(&mut publications);
         let gap = gap(&publications, &[], &subject()).map(|finding| finding.to_string());
         match expected {
@@ -318,7 +318,7 @@ fn a_start_that_would_pass_over_rows_is_refused() {
 }
 
 #[test]
-fn how_to_put_back_an_outbox_depends_on_what_keeps_it_out() {
+fn gap_remedy_depends_on_the_cause() {
     type Change = fn(&mut Publication);
     let cases: [(Change, &str); 4] = [
         (|found| found.inserts = false, "ALTER PUBLICATION \"walpost\" SET (publish = 'insert');"),
@@ -342,7 +342,7 @@ fn how_to_put_back_an_outbox_depends_on_what_keeps_it_out() {
         ),
     ];
     for (change, remedy) in cases {
-        let mut publications = sound().publications;
+        let mut publications = healthy().publications;
         change(&mut publications[0]);
         let gap = gap(&publications, &[], &subject()).expect("a gap");
         assert!(gap.remedy.contains(remedy) && gap.remedy.contains("walpost repair --fill --since TIME"), "{gap}");
@@ -350,8 +350,8 @@ fn how_to_put_back_an_outbox_depends_on_what_keeps_it_out() {
 }
 
 #[test]
-fn a_row_filter_on_an_outbox_is_noted_and_one_on_another_table_is_not() {
-    let mut publications = sound().publications;
+fn notes_row_filters_only_on_outboxes() {
+    let mut publications = healthy().publications;
     assert_eq!(filters(&publications, &subject()), []);
     let filtered = PublishedTable { row_filter: Some("(id > 1)".to_owned()), ..publications[0].tables[0].clone() };
     let other = TableName { schema: "public".to_owned(), table: "other".to_owned() };
@@ -361,18 +361,18 @@ fn a_row_filter_on_an_outbox_is_noted_and_one_on_another_table_is_not() {
     assert_eq!((finding.severity, finding.subject.as_str()), (Severity::Note, "outbox public.outbox"));
 }
 
-/// What is done between two looks, and what is seen of it.
-type Deed = (&'static str, fn(&mut Publication), Option<Change>);
+/// A name, an edit between two reads of the catalog, and the change that should be detected.
+type Edit = (&'static str, fn(&mut Publication), Option<Change>);
 
-const DEEDS: [Deed; 14] = [
+const EDITS: [Edit; 14] = [
     ("nothing", |_| {}, None),
-    ("the table put back", |found| found.tables[0].entry.members = vec![9], Some(Change::Broken)),
+    ("the table removed and added again", |found| found.tables[0].entry.members = vec![9], Some(Change::Broken)),
     ("the table added with its schema too", |found| found.tables[0].entry.members = vec![3, 9], None),
-    ("the table made anew", |found| found.tables[0].entry.relation = Some(9), Some(Change::Broken)),
-    ("the publication made anew", |found| found.tables[0].entry.publication = 9, Some(Change::Broken)),
-    ("the table taken out", |found| found.tables.clear(), Some(Change::Broken)),
+    ("the table recreated", |found| found.tables[0].entry.relation = Some(9), Some(Change::Broken)),
+    ("the publication recreated", |found| found.tables[0].entry.publication = 9, Some(Change::Broken)),
+    ("the table removed", |found| found.tables.clear(), Some(Change::Broken)),
     ("inserts no longer published", |found| found.inserts = false, Some(Change::Broken)),
-    ("the publication altered and put back", |found| found.tables[0].entry.writer = 701, Some(Change::Broken)),
+    ("the publication altered and reverted", |found| found.tables[0].entry.writer = 701, Some(Change::Broken)),
     (
         "another owner",
         |found| {
@@ -390,12 +390,12 @@ const DEEDS: [Deed; 14] = [
         Some(Change::Altered),
     ),
     (
-        "only the part that the row filter was on",
+        "only the row filter changed",
         |found| found.tables[0].entry.restriction = Some("(id > 1)".to_owned()),
         Some(Change::Altered),
     ),
     (
-        "a row filter, and the publication altered and put back",
+        "a row filter, and the publication altered and reverted",
         |found| {
             found.tables[0].entry.writer = 701;
             found.tables[0].entry.members = vec![9];
@@ -404,7 +404,7 @@ const DEEDS: [Deed; 14] = [
         Some(Change::Broken),
     ),
     (
-        "another owner, and the table put back",
+        "another owner, and the table removed and added again",
         |found| {
             found.tables[0].entry.writer = 701;
             found.tables[0].entry.settings = "{\"pubowner\": 11}".to_owned();
@@ -416,32 +416,32 @@ const DEEDS: [Deed; 14] = [
 ];
 
 #[test]
-fn an_outbox_that_was_out_of_its_publication_for_a_moment_is_known_by_what_was_written_again() {
+fn detects_interrupted_publication_from_rewritten_catalog_rows() {
     let second = || {
-        let mut second = sound().publications.remove(0);
+        let mut second = healthy().publications.remove(0);
         second.name = "second".to_owned();
         second.tables[0].entry.publication = 2;
         second
     };
-    for (name, deed, expected) in DEEDS {
-        let before = Coverage::of(&sound().publications, &subject());
-        let mut publications = sound().publications;
-        deed(&mut publications[0]);
+    for (name, edit, expected) in EDITS {
+        let before = Coverage::of(&healthy().publications, &subject());
+        let mut publications = healthy().publications;
+        edit(&mut publications[0]);
         let now = Coverage::of(&publications, &subject());
         let changes: Vec<_> = now.changes_since(&before).into_iter().map(|(_, change)| change).collect();
         assert_eq!(changes, Vec::from_iter(expected), "{name}");
-        assert_eq!(now.changes_since(&now), [], "{name}: told once");
-        // While another publication carries it, no row is passed over.
-        let before = Coverage::of(&[sound().publications.remove(0), second()], &subject());
+        assert_eq!(now.changes_since(&now), [], "{name}: reported once");
+        // No row is skipped while another publication covers the table.
+        let before = Coverage::of(&[healthy().publications.remove(0), second()], &subject());
         publications.push(second());
         assert_eq!(Coverage::of(&publications, &subject()).changes_since(&before), [], "{name}");
-        // What was not published before is not missed.
+        // An outbox that was not published before has no change.
         assert_eq!(now.changes_since(&Coverage::of(&[], &subject())), []);
     }
 }
 
 #[test]
-fn a_publication_that_is_gone_under_a_slot_is_made_again_together_with_the_slot() {
+fn dropped_publication_remedy_also_repairs_slot() {
     let missing = gap(&[], &[], &subject()).expect("a gap");
     for part in [
         "CREATE PUBLICATION \"walpost\" FOR TABLE \"public\".\"outbox\"",
@@ -453,9 +453,9 @@ fn a_publication_that_is_gone_under_a_slot_is_made_again_together_with_the_slot(
 }
 
 #[test]
-fn a_checkpoint_that_the_role_may_not_write_is_found_where_it_is_kept_there() {
+fn checks_checkpoint_privileges_only_if_table_is_used() {
     for (is_reachable, is_writable) in [(false, true), (true, false), (false, false)] {
-        let mut inspection = sound();
+        let mut inspection = healthy();
         inspection.checkpoint_table = Some(OwnTable { is_reachable, is_writable });
         let found = findings(&inspection, &subject());
         assert_eq!(found.len(), 1, "{found:?}");
@@ -466,14 +466,14 @@ fn a_checkpoint_that_the_role_may_not_write_is_found_where_it_is_kept_there() {
 }
 
 #[test]
-fn a_table_of_dead_letters_that_is_missing_or_cannot_be_written_is_found_where_rows_may_be_set_aside() {
+fn checks_dlq_table_only_if_it_is_used() {
     let table = |is_reachable, is_writable| Some(OwnTable { is_reachable, is_writable });
     for (dead_letter_table, remedy) in [
         (None, "walpost init"),
         (table(false, true), "GRANT USAGE ON SCHEMA walpost TO \"relay\""),
         (table(true, false), "ON walpost.dead_letter TO \"relay\""),
     ] {
-        let inspection = Inspection { dead_letter_table, ..sound() };
+        let inspection = Inspection { dead_letter_table, ..healthy() };
         let found = findings(&inspection, &subject());
         assert_eq!(found.len(), 1, "{found:?}");
         assert_eq!((found[0].severity, found[0].subject.as_str()), (Severity::Error, "walpost.dead_letter"));
@@ -483,34 +483,34 @@ fn a_table_of_dead_letters_that_is_missing_or_cannot_be_written_is_found_where_r
 }
 
 #[test]
-fn a_publication_that_does_not_exist_is_told_with_the_one_that_is_near() {
+fn missing_publication_suggests_similar_name() {
     for (known, remedy) in [
         (vec![], "run: walpost init"),
         (vec!["dbz_publication"], "run: walpost init"),
         (
             vec!["dbz_publication", "walpots"],
-            "did you mean \"walpots\"? Then correct source.publication; otherwise run: walpost init",
+            "if you meant \"walpots\", correct source.publication; otherwise run: walpost init",
         ),
     ] {
         let known = known.into_iter().map(str::to_owned).collect();
-        let inspection = Inspection { publications: Vec::new(), publication_names: known, ..sound() };
+        let inspection = Inspection { publications: Vec::new(), publication_names: known, ..healthy() };
         let found = findings(&inspection, &subject());
         assert_eq!((found.len(), found[0].remedy.as_str()), (1, remedy), "{found:?}");
     }
 }
 
 #[test]
-fn a_missing_column_is_told_with_the_one_that_is_near_and_is_not_also_withheld() {
-    for (there, remedy) in [
+fn missing_column_is_reported_once_with_suggestion() {
+    for (existing, remedy) in [
         (
             "payloads",
-            "did you mean \"payloads\"? Then name that one in the router's option; otherwise add the column \"payload\" to public.outbox",
+            "if you meant \"payloads\", correct the router option; otherwise add the column \"payload\" to public.outbox",
         ),
-        ("body", "add the column \"payload\" to public.outbox, or name another one in the router's option"),
+        ("body", "add the column \"payload\" to public.outbox, or set the router option to another column"),
     ] {
-        let mut inspection = sound();
-        table(&mut inspection).columns[1].name = there.to_owned();
-        for columns in [vec!["id", "payload"], vec!["id", there]] {
+        let mut inspection = healthy();
+        table(&mut inspection).columns[1].name = existing.to_owned();
+        for columns in [vec!["id", "payload"], vec!["id", existing]] {
             inspection.publications[0].tables[0].columns = Some(columns.into_iter().map(str::to_owned).collect());
             let found = findings(&inspection, &subject());
             let [finding] = found.as_slice() else { panic!("{found:?}") };
@@ -524,8 +524,8 @@ fn a_missing_column_is_told_with_the_one_that_is_near_and_is_not_also_withheld()
 }
 
 #[test]
-fn a_table_whose_rows_nobody_could_find_again_is_refused_where_letters_keep_references() {
-    let whole = Subject { with_references: false, ..subject() };
+fn references_need_a_published_key_and_select_privilege() {
+    let without_references = Subject { with_references: false, ..subject() };
     type Case = (fn(&mut Inspection), &'static str, &'static str);
     let cases: [Case; 3] = [
         (|inspection| table(inspection).identity.clear(), "[outbox_key_missing]", "REPLICA IDENTITY DEFAULT"),
@@ -540,12 +540,12 @@ fn a_table_whose_rows_nobody_could_find_again_is_refused_where_letters_keep_refe
             "GRANT SELECT ON \"public\".\"outbox\" TO \"relay\"",
         ),
     ];
-    for (change, sentence, remedy) in cases {
-        let mut inspection = sound();
+    for (change, code, remedy) in cases {
+        let mut inspection = healthy();
         change(&mut inspection);
-        assert_eq!(findings(&inspection, &whole), []);
+        assert_eq!(findings(&inspection, &without_references), []);
         let found = findings(&inspection, &subject());
         let [finding] = found.as_slice() else { panic!("{found:?}") };
-        assert!(finding.to_string().contains(sentence) && finding.to_string().contains(remedy), "{finding}");
+        assert!(finding.to_string().contains(code) && finding.to_string().contains(remedy), "{finding}");
     }
 }

@@ -1,4 +1,4 @@
-//! From what is wanted and what is there to what has to be done. Pure.
+//! Computes the setup plan from the settings and the state of the database, without any I/O.
 
 use walpost_core::position::Checkpoint;
 use walpost_core::table::TableName;
@@ -21,13 +21,13 @@ const OUTBOX_NAME: &str = "\"public\".\"outbox\"";
 /// `deadlock_timeout`, so that this transaction gives up before the server aborts one of the application's.
 pub(super) const LIMIT_LOCK_WAIT: &str = "SET LOCAL lock_timeout = '500ms';";
 
-/// Plans what is missing. `checkpoint` is what the relay's store holds, if anything.
+/// Plans the creation of missing objects. `checkpoint` is the relay's stored checkpoint, if any.
 #[must_use]
 pub fn plan(settings: &SetupSettings, facts: &Facts, checkpoint: Option<&Checkpoint>) -> Plan {
     let mut plan = Plan::default();
     outboxes(settings, facts, &mut plan);
-    for heirs in preflight::heirs(&facts.tables) {
-        plan.difference(heirs.without_severity(), None);
+    for finding in preflight::heirs(&facts.tables) {
+        plan.difference(finding.without_severity(), None);
     }
     publications(settings, facts, &mut plan);
     checkpoint_table(settings, facts, &mut plan);
@@ -39,7 +39,7 @@ pub fn plan(settings: &SetupSettings, facts: &Facts, checkpoint: Option<&Checkpo
 }
 
 impl Plan {
-    /// Whether everything is there already.
+    /// Whether the database is already set up.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.steps.is_empty() && self.obstacles.is_empty() && self.lacks.is_empty()
@@ -49,8 +49,8 @@ impl Plan {
         self.steps.push(Step { kind: StepKind::Schema, sql, reason: reason.into() });
     }
 
-    fn difference(&mut self, sentence: String, sql: Option<String>) {
-        self.differences.push(Difference { sentence, sql });
+    fn difference(&mut self, message: String, sql: Option<String>) {
+        self.differences.push(Difference { sentence: message, sql });
     }
 }
 
@@ -59,18 +59,20 @@ fn outboxes(settings: &SetupSettings, facts: &Facts, plan: &mut Plan) {
         let table = &inspected.subject.table;
         if settings.with_outbox && facts.missing_schemas.contains(&table.schema) {
             plan.obstacles.push(format!(
-                "[outbox_schema_missing] the schema of the outbox table {table} does not exist; correct outbox.table, or run CREATE SCHEMA {} and walpost init --with-outbox again",
+                "[outbox_schema_missing] the schema of the outbox table {table} does not exist; correct \
+                 outbox.table, or run CREATE SCHEMA {} and then walpost init --with-outbox again",
                 quote_identifier(&table.schema)
             ));
         } else if settings.with_outbox {
             plan.schema(
                 OUTBOX_TABLE.replace(OUTBOX_NAME, &quote_table(table)),
-                format!("the reference outbox table {table}"),
+                format!("creates the reference outbox table {table}"),
             );
         } else {
-            let hint = inspected.nearest.as_ref().map(|name| format!(" (there is {name})")).unwrap_or_default();
+            let hint = inspected.nearest.as_ref().map(|name| format!(" (did you mean {name}?)")).unwrap_or_default();
             plan.obstacles.push(format!(
-                "[outbox_table_missing] the outbox table {table} does not exist{hint}; correct outbox.table, or run: walpost init --with-outbox"
+                "[outbox_table_missing] the outbox table {table} does not exist{hint}; correct outbox.table, or \
+                 run: walpost init --with-outbox"
             ));
         }
     }
@@ -78,15 +80,17 @@ fn outboxes(settings: &SetupSettings, facts: &Facts, plan: &mut Plan) {
 
 fn publications(settings: &SetupSettings, facts: &Facts, plan: &mut Plan) {
     for publication in &facts.publications {
-        judge(publication, settings, facts, plan);
+        check_publication(publication, settings, facts, plan);
     }
     let missing: Vec<&TableName> = unpublished(settings, facts).collect();
     for (index, name) in settings.publications.iter().enumerate() {
         let tables = if index == 0 { missing.as_slice() } else { &[] };
         match facts.publications.iter().find(|publication| publication.name == *name) {
-            // Its log could not be read: a slot decodes with the catalogue as it was, without the publication.
+            // A slot decodes WAL with the catalog as it was at the time, so it would not find a new publication.
             None if facts.slot.is_some() => plan.obstacles.push(format!(
-                "[publication_missing] the publication \"{name}\" does not exist and the slot \"{slot}\" does: the WAL of a slot cannot be read through a younger publication; name the publication that the slot was read with in source.publication, or {}",
+                "[publication_missing] the publication \"{name}\" does not exist, but the slot \"{slot}\" does: a \
+                 slot cannot decode WAL that is older than the publication; set source.publication to the \
+                 publication that was used with this slot, or {}",
                 publication_sql::dropped_hint(name, &settings.outboxes),
                 slot = settings.slot
             )),
@@ -101,7 +105,7 @@ fn unpublished<'a>(settings: &'a SetupSettings, facts: &'a Facts) -> impl Iterat
     settings.outboxes.iter().filter(|table| !facts.publications.iter().any(|found| found.has(table)))
 }
 
-/// The existing tables that the plan adds to the publication of an existing slot.
+/// Returns the existing tables that the plan adds to the publication of an existing slot.
 #[must_use]
 pub fn added_tables(settings: &SetupSettings, facts: &Facts) -> Vec<TableName> {
     let exists = |table: &&TableName| {
@@ -128,24 +132,25 @@ fn lock_out_writers(settings: &SetupSettings, facts: &Facts, plan: &mut Plan) {
 fn create_publication(name: &str, tables: &[&TableName], plan: &mut Plan) {
     plan.schema(
         publication_sql::create(name, tables),
-        "the inserts into the outboxes and nothing else; of partitioned ones under the root's name",
+        "publishes only inserts into the outboxes, using the root table's name for partitions",
     );
 }
 
 fn add_tables(name: &str, tables: &[&TableName], plan: &mut Plan) {
     plan.schema(
         format!("ALTER PUBLICATION {} ADD TABLE {}", quote_identifier(name), table_list(tables)),
-        "outboxes that were added to the configuration; rows committed before this are not published",
+        "publishes the newly configured outboxes; rows committed before this are not published",
     );
 }
 
-/// What of an existing publication is not as `init` would have made it.
-fn judge(publication: &Publication, settings: &SetupSettings, facts: &Facts, plan: &mut Plan) {
+/// Reports how an existing publication differs from the one that `init` would create.
+fn check_publication(publication: &Publication, settings: &SetupSettings, facts: &Facts, plan: &mut Plan) {
     let Publication { name, .. } = publication;
     let quoted = quote_identifier(name);
     if publication.all_tables {
         plan.obstacles.push(format!(
-            "[publication_all_tables] the publication \"{name}\" is FOR ALL TABLES; make it anew under the same name for the outboxes alone, in one transaction, for no row may be committed without it: {}",
+            "[publication_all_tables] the publication \"{name}\" is FOR ALL TABLES; recreate it under the same name \
+             for the outboxes only, in one transaction so that no row commits without it: {}",
             publication_sql::recreate(name, &settings.outboxes.iter().collect::<Vec<_>>())
         ));
         return;
@@ -153,11 +158,14 @@ fn judge(publication: &Publication, settings: &SetupSettings, facts: &Facts, pla
     if !publication.inserts {
         plan.obstacles.push(format!(
             "[publication_without_inserts] the publication \"{name}\" does not publish inserts; run {}",
-            publication.inserting()
+            publication.publish_inserts_sql()
         ));
     } else if publication.updates || publication.deletes || publication.truncates {
         plan.difference(
-            format!("[publication_extra_operations] the publication \"{name}\" publishes more than inserts, which costs the server and is ignored"),
+            format!(
+                "[publication_extra_operations] the publication \"{name}\" publishes more than inserts, which adds \
+                 server load although walpost uses only inserts"
+            ),
             Some(format!("ALTER PUBLICATION {quoted} SET (publish = 'insert')")),
         );
     }
@@ -168,39 +176,42 @@ fn judge(publication: &Publication, settings: &SetupSettings, facts: &Facts, pla
     };
     if !publication.via_root && settings.outboxes.iter().any(is_partitioned) {
         plan.difference(
-            format!("[publication_by_partition] the publication \"{name}\" names rows by partition, and an outbox is partitioned: its rows would not be recognised"),
-            Some(publication.naming_roots()),
+            format!(
+                "[publication_by_partition] the publication \"{name}\" sends rows under the names of the \
+                 partitions, so walpost would skip the rows of a partitioned outbox"
+            ),
+            Some(publication.publish_via_root_sql()),
         );
     }
-    let strangers: Vec<&TableName> =
+    let extra_tables: Vec<&TableName> =
         publication.members.iter().filter(|member| !settings.outboxes.contains(member)).collect();
-    if !strangers.is_empty() {
+    if !extra_tables.is_empty() {
         plan.difference(
-            format!("[publication_extra_tables] the publication \"{name}\" has tables that are no outbox; their rows are sent and ignored"),
-            Some(format!("ALTER PUBLICATION {quoted} DROP TABLE {}", table_list(&strangers))),
+            format!(
+                "[publication_extra_tables] the publication \"{name}\" contains tables that are not outboxes, so \
+                 the server sends rows that walpost ignores"
+            ),
+            Some(format!("ALTER PUBLICATION {quoted} DROP TABLE {}", table_list(&extra_tables))),
         );
     }
 }
 
 fn checkpoint_table(settings: &SetupSettings, facts: &Facts, plan: &mut Plan) {
     if settings.with_checkpoint_table && !facts.has_checkpoint_table {
-        plan.schema(CHECKPOINT_TABLE.to_owned(), "where the relay keeps how far it got");
+        plan.schema(CHECKPOINT_TABLE.to_owned(), "creates the checkpoint table");
     }
     if settings.with_checkpoint_table && facts.has_former_checkpoint_table {
-        plan.schema(
-            SETTLED_ROWS.to_owned(),
-            "what the table of an earlier walpost lacks; relays that run go on meanwhile",
-        );
+        plan.schema(SETTLED_ROWS.to_owned(), "upgrades the checkpoint table; running relays are not interrupted");
     }
 }
 
 fn dead_letter_table(settings: &SetupSettings, facts: &Facts, plan: &mut Plan) {
     if settings.with_dead_letter_table && !facts.has_dead_letter_table {
-        plan.schema(DEAD_LETTER_TABLE.to_owned(), "where the relay sets aside the rows that cannot be delivered");
+        plan.schema(DEAD_LETTER_TABLE.to_owned(), "creates the DLQ table for rows that cannot be delivered");
     }
 }
 
-/// Makes the slot, for standbys too where that is asked for.
+/// Returns the statement that creates the slot, optionally as a failover slot.
 pub(crate) fn slot_sql(slot: &SlotName, failover: bool) -> String {
     let arguments = if failover { ", false, false, true" } else { "" };
     format!(
@@ -209,18 +220,25 @@ pub(crate) fn slot_sql(slot: &SlotName, failover: bool) -> String {
     )
 }
 
-/// What a checkpoint without the slot `name` means. One of another slot is the progress of whoever reads that: while it is there, nothing is missing, and
-/// to forget the checkpoint would lose what that slot still holds.
-fn without_its_slot(checkpoint: &Checkpoint, name: &str) -> String {
+/// Returns the error message for a checkpoint that exists although the slot `name` does not.
+///
+/// If the checkpoint belongs to another slot, no rows are missing while that slot exists. Forgetting the checkpoint
+/// would then lose the rows that the other slot still retains.
+fn missing_slot_message(checkpoint: &Checkpoint, name: &str) -> String {
     const FORGET: &str = "run: walpost checkpoint forget, then walpost init";
     let Checkpoint { slot, database, system, position, .. } = checkpoint;
     if slot == name {
         return format!(
-            "[slot_missing] the checkpoint stands at {position} and the slot \"{name}\" does not exist: rows since then may be missing; to see the ways out, of which one fills the gap from the table, run: walpost repair; to accept that they are not published, {FORGET}"
+            "[slot_missing] the checkpoint is at {position}, but the slot \"{name}\" does not exist: rows committed \
+             since then may be unpublished; to see the recovery options, including filling the gap from the outbox \
+             table, run: walpost repair; to skip those rows, {FORGET}"
         );
     }
     format!(
-        "[checkpoint_of_other_relay] the checkpoint stands at {position} of the slot \"{slot}\", in database \"{database}\" of the cluster with system identifier {}, and the slot \"{name}\" does not exist: a new one begins now, behind the rows that \"{slot}\" still has to give; to go on with that one, write slot = \"{slot}\" under [source]; once nothing of it is to be published any more, {FORGET}",
+        "[checkpoint_of_other_relay] the slot \"{name}\" does not exist, and the checkpoint is at {position} of the \
+         slot \"{slot}\" (database \"{database}\", system identifier {}): a new slot would skip the rows that are \
+         still pending in \"{slot}\"; to keep using that slot, set slot = \"{slot}\" under [source]; if none of its \
+         rows need to be published, {FORGET}",
         system.0
     )
 }
@@ -228,80 +246,90 @@ fn without_its_slot(checkpoint: &Checkpoint, name: &str) -> String {
 fn slot(settings: &SetupSettings, facts: &Facts, checkpoint: Option<&Checkpoint>, plan: &mut Plan) {
     let name = &settings.slot;
     if settings.failover && facts.version < failover::FIRST_VERSION {
-        plan.obstacles.push(format!("{}; {}", failover::too_old(facts.version), failover::WITHOUT));
+        plan.obstacles.push(format!(
+            "{}; {}",
+            failover::unsupported_message(facts.version),
+            failover::UNSUPPORTED_HINT
+        ));
     }
     match &facts.slot {
         None => {
             if let Some(checkpoint) = checkpoint.filter(|checkpoint| checkpoint.has_begun()) {
-                plan.obstacles.push(without_its_slot(checkpoint, name.as_str()));
+                plan.obstacles.push(missing_slot_message(checkpoint, name.as_str()));
                 return;
             }
             if let Some(no_room) = &facts.no_room {
-                plan.obstacles.push(format!("[slots_exhausted] the slot \"{name}\" cannot be made: {no_room}"));
+                plan.obstacles.push(format!("[slots_exhausted] cannot create the slot \"{name}\": {no_room}"));
                 return;
             }
             let failover = settings.failover && facts.version >= failover::FIRST_VERSION;
             plan.steps.push(Step {
                 kind: StepKind::Slot,
                 sql: slot_sql(name, failover),
-                reason: "keeps the WAL from now on; the server waits for the transactions that are running".to_owned(),
+                reason: "creates the slot, which retains WAL from now on; waits for running transactions".to_owned(),
             });
         }
         Some(slot) => {
-            let is_ours =
+            let is_compatible =
                 slot.kind == SlotKind::Logical && !slot.temporary && slot.plugin.as_deref() == Some("pgoutput");
-            if !is_ours || slot.lost.is_some() {
+            if !is_compatible || slot.lost.is_some() {
                 let repair =
-                    if is_ours { "to publish the missed rows, run: walpost repair; to give them up, " } else { "" };
+                    if is_compatible { "to publish the missed rows, run: walpost repair; to skip them, " } else { "" };
                 plan.obstacles.push(format!(
-                    "[slot_unusable] the slot \"{name}\" exists and cannot be read by walpost{}; {repair}name another in source.slot, or run: SELECT pg_drop_replication_slot('{name}')",
+                    "[slot_unusable] the slot \"{name}\" exists, but walpost cannot read it{}; {repair}set \
+                     source.slot to another name, or run: SELECT pg_drop_replication_slot('{name}')",
                     slot.lost.as_ref().map(|reason| format!(" ({reason})")).unwrap_or_default()
                 ));
             } else if settings.failover && facts.version >= failover::FIRST_VERSION && !facts.is_carried {
-                carry(name, slot, plan);
+                enable_failover(name, slot, plan);
             }
         }
     }
 }
 
-/// A slot that is there becomes one that is carried over, once nobody reads it.
-fn carry(name: &SlotName, slot: &SlotState, plan: &mut Plan) {
+/// Plans to turn an existing slot into a failover slot, which is possible only while it is inactive.
+fn enable_failover(name: &SlotName, slot: &SlotState, plan: &mut Plan) {
     match slot.active_pid {
         Some(pid) => plan.obstacles.push(format!(
-            "[slot_failover_off] the slot \"{name}\" is not a failover slot, and while process {pid} reads it, it cannot be made one; stop the relay and run walpost init again"
+            "[slot_failover_off] cannot turn the slot \"{name}\" into a failover slot: process {pid} is reading it; \
+             stop the relay and run walpost init again"
         )),
         None => plan.steps.push(Step {
             kind: StepKind::Carry,
             sql: failover::command(name),
-            reason: "the slot becomes one that standbys have too".to_owned(),
+            reason: "turns the slot into a failover slot".to_owned(),
         }),
     }
 }
 
-/// What the role lacks for the plan, said before the server refuses half of it.
+/// Reports the privileges that the role lacks, so that the server does not reject the plan halfway through.
 fn privileges(settings: &SetupSettings, facts: &Facts, plan: &mut Plan) {
     let Facts { role, .. } = facts;
     let (name, quoted) = (&role.name, quote_identifier(&role.name));
     let creates = |step: &Step| step.kind == StepKind::Schema && !step.sql.starts_with("ALTER") && !step.is_lock();
     if !role.may_create && plan.steps.iter().any(creates) {
         plan.lacks.push(format!(
-            "[role_lacks_create] the role \"{name}\" may not create in this database; run GRANT CREATE ON DATABASE … TO {quoted}, or let a role that may create run walpost init, or the SQL that walpost init --dry-run prints"
+            "[role_lacks_create] the role \"{name}\" lacks the CREATE privilege on this database; run GRANT CREATE \
+             ON DATABASE … TO {quoted}, or use a role with that privilege to run walpost init or the SQL from \
+             walpost init --dry-run"
         ));
     }
-    for table in unpublished(settings, facts).filter(|table| is_foreign(facts, table)) {
+    for table in unpublished(settings, facts).filter(|table| has_other_owner(facts, table)) {
         plan.lacks.push(format!(
-            "[role_not_table_owner] the role \"{name}\" does not own {table} and cannot publish it; let its owner run walpost init, or the SQL that walpost init --dry-run prints"
+            "[role_not_table_owner] the role \"{name}\" does not own {table}, so it cannot publish the table; use \
+             the table's owner to run walpost init or the SQL from walpost init --dry-run"
         ));
     }
     if !role.may_replicate && plan.steps.iter().any(|step| step.kind == StepKind::Slot) {
         plan.lacks.push(format!(
-            "[role_lacks_replication] the role \"{name}\" may not replicate; run ALTER ROLE {quoted} REPLICATION"
+            "[role_lacks_replication] the role \"{name}\" lacks the REPLICATION attribute; run ALTER ROLE {quoted} \
+             REPLICATION"
         ));
     }
 }
 
-/// Whether the table is there and somebody else's.
-fn is_foreign(facts: &Facts, table: &TableName) -> bool {
+/// Whether the table exists and the role does not own it.
+fn has_other_owner(facts: &Facts, table: &TableName) -> bool {
     let inspected = facts.tables.iter().find(|inspected| inspected.subject.table == *table);
     inspected.and_then(|inspected| inspected.found.as_ref()).is_some_and(|found| !found.is_owned)
 }

@@ -45,10 +45,11 @@ fn published_by_partition(table: &InspectedTable, subject: &Subject, publication
         Finding::error(
             format!("outbox {name}"),
             format!(
-                "[publication_by_partition] it is partitioned, and the publication \"{}\" publishes rows under the names of the partitions",
+                "[publication_by_partition] the table is partitioned, and the publication \"{}\" publishes rows \
+                 under the names of the partitions",
                 publication.name
             ),
-            format!("run {}", publication.naming_roots()),
+            format!("run {}", publication.publish_via_root_sql()),
         )
     })
 }
@@ -96,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_reference_table_has_the_columns_of_its_migration() {
+    fn reference_table_matches_its_migration() {
         let migration = include_str!("../../../../../migrations/0002_outbox.sql");
         let definitions = migration.lines().filter(|line| line.starts_with(' ') && !line.trim().starts_with("--"));
         let names: Vec<&str> = definitions.filter_map(|line| line.split_whitespace().next()).collect();

@@ -1,13 +1,13 @@
-//! Which letters are meant, as SQL asks for them.
+//! Translates DLQ filters and selections into SQL conditions and parameters.
 
 use tokio_postgres::types::ToSql;
 use walpost_core::dlq::admin::{Filter, TimeBound};
 
-use super::super::text::{self, Repertoire};
+use super::super::text::{self, Charset};
 use crate::client::server_time::ServerTime;
 
 /// The conditions of a [`Filter`]; the order of the parameters is that of `Parameters`.
-pub(super) const FITS: &str = "letter.relay = $1 AND ($2::bigint[] IS NULL OR letter.id = ANY ($2))
+pub(super) const MATCHES_FILTER: &str = "letter.relay = $1 AND ($2::bigint[] IS NULL OR letter.id = ANY ($2))
     AND ($3::text IS NULL OR letter.outbox_schema = $3) AND ($4::text IS NULL OR letter.outbox_table = $4)
     AND ($5::text IS NULL OR letter.topic = $5) AND ($6::text IS NULL OR letter.key = $6)
     AND ($7::text IS NULL OR strpos(lower(letter.reason), lower($7)) > 0)
@@ -39,7 +39,7 @@ WITH flagged AS (
     FROM flagged
 )";
 
-/// A filter in the types of its parameters.
+/// A filter, converted to SQL parameters.
 pub(super) struct Parameters<'a> {
     relay: &'a str,
     ids: Option<&'a [i64]>,
@@ -56,26 +56,26 @@ pub(super) struct Parameters<'a> {
 }
 
 impl<'a> Parameters<'a> {
-    pub(super) fn new(filter: &'a Filter, relay: &'a str, repertoire: Repertoire) -> Self {
-        let text = |text: &Option<String>| text.as_ref().map(|text| text::write(text.as_bytes(), repertoire));
+    pub(super) fn new(filter: &'a Filter, relay: &'a str, charset: Charset) -> Self {
+        let text = |text: &Option<String>| text.as_ref().map(|text| text::write(text.as_bytes(), charset));
         let outbox = filter.outbox.as_ref();
         Self {
             relay,
-            ids: given(filter.ids.as_slice()),
+            ids: non_empty(filter.ids.as_slice()),
             schema: outbox.map(|outbox| outbox.schema.as_str()),
             table: outbox.map(|outbox| outbox.table.as_str()),
             topic: text(&filter.topic),
             key: text(&filter.key),
             reason: text(&filter.reason),
-            causes: given(&filter.causes).map(|causes| causes.iter().map(|cause| cause.word()).collect()),
-            states: given(&filter.states).map(|states| states.iter().map(|state| state.word()).collect()),
-            since: point(filter.since),
-            until: point(filter.until),
+            causes: non_empty(&filter.causes).map(|causes| causes.iter().map(|cause| cause.word()).collect()),
+            states: non_empty(&filter.states).map(|states| states.iter().map(|state| state.word()).collect()),
+            since: time_parameters(filter.since),
+            until: time_parameters(filter.until),
             limit: filter.limit.map(i64::from),
         }
     }
 
-    /// In the order of [`FITS`].
+    /// Returns the parameters in the order that [`MATCHES_FILTER`] expects.
     pub(super) fn of_filter(&self) -> [&(dyn ToSql + Sync); 14] {
         [
             &self.relay,
@@ -96,12 +96,12 @@ impl<'a> Parameters<'a> {
     }
 }
 
-/// A list, unless it is empty and says nothing.
-fn given<T>(list: &[T]) -> Option<&[T]> {
+/// Returns `None` for an empty list, which does not restrict the filter.
+fn non_empty<T>(list: &[T]) -> Option<&[T]> {
     Some(list).filter(|list| !list.is_empty())
 }
 
-fn point(when: Option<TimeBound>) -> (Option<ServerTime>, Option<f64>) {
+fn time_parameters(when: Option<TimeBound>) -> (Option<ServerTime>, Option<f64>) {
     match when {
         None => (None, None),
         Some(TimeBound::At(time)) => (Some(ServerTime(time)), None),

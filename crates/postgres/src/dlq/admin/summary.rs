@@ -1,4 +1,4 @@
-//! What lies there, in a few numbers.
+//! Computes totals over the open entries of a DLQ.
 
 use std::time::Duration;
 
@@ -6,34 +6,34 @@ use super::super::row::field;
 use super::Error;
 use crate::client::sql::Session;
 
-// Of a queue, what waits and what goes: all that has not ended.
+// An entry is open until it is sent or dropped.
 const SUMMARY: &str = "
 SELECT count(*) AS letters, count(*) FILTER (WHERE cause <> 'parked') AS roots, count(DISTINCT queue) AS keys,
        coalesce(sum(octet_length(insert_message)::bigint) FILTER (WHERE cause = 'parked'), 0)::bigint AS parked_bytes,
        count(*) FILTER (WHERE state <> 'waiting') AS marked, extract(epoch FROM now() - min(first_at))::float8 AS age
 FROM walpost.dead_letter WHERE relay = $1 AND state IN ('waiting', 'replay', 'drop')";
 
-/// The letters of a relay that were neither sent nor dropped.
+/// Totals over a relay's open dead letters, which are those that have not been sent or dropped.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Summary {
-    /// How many.
+    /// The number of open entries.
     pub letters: i64,
-    /// Those of them that lie there for a reason of their own: what `dead_letter.flood_limit` counts.
+    /// The entries that failed, as opposed to being parked. `dead_letter.flood_limit` limits this number.
     pub roots: i64,
-    /// The keys of which they keep the order.
+    /// The number of distinct keys.
     pub keys: i64,
-    /// What those hold that wait for another one: what `dead_letter.parked_bytes` counts.
+    /// The size of the parked rows. `dead_letter.parked_bytes` limits this number.
     pub parked_bytes: i64,
-    /// Those that are to be sent or dropped, and were not yet.
+    /// The entries with a pending replay or drop.
     pub marked: i64,
-    /// How long ago the first was set aside.
+    /// The age of the oldest entry.
     pub oldest: Option<Duration>,
 }
 
-/// Counts what lies there.
+/// Returns the totals over a relay's open dead letters.
 ///
 /// # Errors
-/// The table is not there or cannot be read, the session has ended, or the server did not answer in time.
+/// The table is missing or cannot be read, the session has ended, or the server did not answer in time.
 pub async fn summary(session: &Session, relay: &str) -> Result<Summary, Error> {
     let row = session.query_one(SUMMARY, &[&relay]).await?;
     let age: Option<f64> = field(&row, "age")?;
@@ -43,7 +43,7 @@ pub async fn summary(session: &Session, relay: &str) -> Result<Summary, Error> {
         keys: field(&row, "keys")?,
         parked_bytes: field(&row, "parked_bytes")?,
         marked: field(&row, "marked")?,
-        // A clock that was set back makes letters of the future.
+        // The age is negative if the clock was set back.
         oldest: age.map(|age| Duration::try_from_secs_f64(age).unwrap_or_default()),
     })
 }

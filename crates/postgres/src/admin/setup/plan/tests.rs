@@ -39,7 +39,7 @@ fn inspected(table: TableName, kind: Option<char>) -> InspectedTable {
     InspectedTable { subject: OutboxSubject { table, columns: Vec::new() }, found, nearest: None }
 }
 
-fn nothing_but_tables() -> Facts {
+fn only_outboxes() -> Facts {
     Facts {
         version: 150_018,
         role: Role { name: "relay".to_owned(), is_superuser: false, may_replicate: true, may_create: true },
@@ -83,7 +83,7 @@ fn slot() -> SlotState {
     }
 }
 
-fn everything() -> Facts {
+fn fully_set_up() -> Facts {
     Facts {
         publications: vec![publication(settings().outboxes)],
         missing_schemas: Vec::new(),
@@ -91,7 +91,7 @@ fn everything() -> Facts {
         has_former_checkpoint_table: false,
         has_dead_letter_table: true,
         slot: Some(slot()),
-        ..nothing_but_tables()
+        ..only_outboxes()
     }
 }
 
@@ -114,8 +114,8 @@ fn statements(plan: &Plan) -> Vec<&str> {
 }
 
 #[test]
-fn a_fresh_database_gets_publication_then_tables_then_slot() {
-    let plan = plan(&settings(), &nothing_but_tables(), None);
+fn creates_publication_then_tables_then_slot() {
+    let plan = plan(&settings(), &only_outboxes(), None);
     assert_eq!(
         statements(&plan),
         [
@@ -130,16 +130,16 @@ fn a_fresh_database_gets_publication_then_tables_then_slot() {
 }
 
 #[test]
-fn what_is_there_is_left_alone() {
+fn leaves_existing_objects_alone() {
     for checkpoint in [None, Some(&checkpoint())] {
-        let plan = plan(&settings(), &everything(), checkpoint);
+        let plan = plan(&settings(), &fully_set_up(), checkpoint);
         assert!(plan.is_empty() && plan.differences.is_empty(), "{plan:?}");
     }
 }
 
 #[test]
-fn an_outbox_that_was_added_is_added_to_the_publication() {
-    let facts = Facts { publications: vec![publication(vec![table("outbox")])], ..everything() };
+fn adds_new_outbox_to_publication() {
+    let facts = Facts { publications: vec![publication(vec![table("outbox")])], ..fully_set_up() };
     assert_eq!(
         statements(&plan(&settings(), &facts, None)),
         [
@@ -150,9 +150,9 @@ fn an_outbox_that_was_added_is_added_to_the_publication() {
 }
 
 #[test]
-fn a_missing_outbox_is_an_obstacle_unless_it_is_to_be_created_and_then_it_comes_first() {
+fn missing_outbox_is_refused_or_created_first() {
     let tables = vec![inspected(table("Order.Outbox"), None), inspected(table("outbox"), Some('r'))];
-    let facts = Facts { tables, ..nothing_but_tables() };
+    let facts = Facts { tables, ..only_outboxes() };
     let refused = plan(&settings(), &facts, None);
     assert!(refused.obstacles[0].contains("--with-outbox"), "{refused:?}");
     let created = plan(&SetupSettings { with_outbox: true, ..settings() }, &facts, None);
@@ -162,8 +162,8 @@ fn a_missing_outbox_is_an_obstacle_unless_it_is_to_be_created_and_then_it_comes_
 }
 
 #[test]
-fn a_publication_younger_than_the_slot_is_never_made_for_its_log_could_not_be_read_through_it() {
-    let facts = Facts { publications: Vec::new(), ..everything() };
+fn never_creates_publication_for_existing_slot() {
+    let facts = Facts { publications: Vec::new(), ..fully_set_up() };
     let plan = plan(&settings(), &facts, Some(&checkpoint()));
     assert_eq!(statements(&plan), [""; 0]);
     let [obstacle] = plan.obstacles.as_slice() else { panic!("{:?}", plan.obstacles) };
@@ -174,22 +174,22 @@ fn a_publication_younger_than_the_slot_is_never_made_for_its_log_could_not_be_re
 }
 
 #[test]
-fn a_publication_for_all_tables_or_without_inserts_is_refused() {
+fn refuses_publication_for_all_tables_or_without_inserts() {
     let all = Publication { all_tables: true, ..publication(Vec::new()) };
     let without = Publication { inserts: false, ..publication(settings().outboxes) };
     for (publication, part) in [(all, "FOR ALL TABLES"), (without, "[publication_without_inserts]")] {
-        let facts = Facts { publications: vec![publication], ..everything() };
+        let facts = Facts { publications: vec![publication], ..fully_set_up() };
         let plan = plan(&settings(), &facts, None);
         assert!(plan.obstacles[0].contains(part) && plan.steps.is_empty(), "{plan:?}");
     }
 }
 
 #[test]
-fn what_a_publication_has_too_much_is_shown_and_never_taken_away() {
+fn reports_wide_publication_without_changing_it() {
     let mut members = settings().outboxes;
     members.push(table("customers"));
     let wide = Publication { updates: true, via_root: false, ..publication(members) };
-    let mut facts = Facts { publications: vec![wide], ..everything() };
+    let mut facts = Facts { publications: vec![wide], ..fully_set_up() };
     facts.tables[1] = inspected(table("outbox"), Some('p'));
     let plan = plan(&settings(), &facts, None);
     let shown: Vec<_> = plan.differences.iter().filter_map(|difference| difference.sql.as_deref()).collect();
@@ -201,72 +201,75 @@ fn what_a_publication_has_too_much_is_shown_and_never_taken_away() {
             "ALTER PUBLICATION \"Wal.Post\" DROP TABLE \"public\".\"customers\"",
         ]
     );
-    assert!(plan.is_empty(), "nothing of it is applied");
+    assert!(plan.is_empty(), "differences are not applied");
 }
 
 #[test]
-fn a_missing_slot_is_not_made_anew_while_there_is_a_checkpoint() {
-    let facts = Facts { slot: None, ..everything() };
+fn does_not_recreate_slot_while_checkpoint_exists() {
+    let facts = Facts { slot: None, ..fully_set_up() };
     let plan = plan(&settings(), &facts, Some(&checkpoint()));
     assert!(plan.steps.is_empty());
-    let [told] = plan.obstacles.as_slice() else { panic!("{plan:?}") };
-    for words in ["0/AB", "run: walpost repair", "walpost checkpoint forget, then walpost init"] {
-        assert!(told.contains(words), "{words} in {told}");
+    let [message] = plan.obstacles.as_slice() else { panic!("{plan:?}") };
+    for part in ["0/AB", "run: walpost repair", "walpost checkpoint forget, then walpost init"] {
+        assert!(message.contains(part), "{part} in {message}");
     }
 }
 
 #[test]
-fn a_checkpoint_of_another_slot_is_told_with_whose_it_is_and_not_to_be_forgotten_while_that_holds_rows() {
-    let facts = Facts { slot: None, ..everything() };
+fn names_the_other_slot_of_a_checkpoint() {
+    let facts = Facts { slot: None, ..fully_set_up() };
     let theirs = Checkpoint { slot: "former".to_owned(), system: SystemIdentifier(u64::MAX), ..checkpoint() };
     let plan = plan(&settings(), &facts, Some(&theirs));
     assert!(plan.steps.is_empty(), "{plan:?}");
-    let [told] = plan.obstacles.as_slice() else { panic!("{plan:?}") };
-    let words =
-        ["0/AB of the slot \"former\"", "\"app\"", "18446744073709551615", "write slot = \"former\" under [source]"];
-    for words in words {
-        assert!(told.contains(words), "{words} in {told}");
+    let [message] = plan.obstacles.as_slice() else { panic!("{plan:?}") };
+    let parts =
+        ["0/AB of the slot \"former\"", "\"app\"", "18446744073709551615", "set slot = \"former\" under [source]"];
+    for part in parts {
+        assert!(message.contains(part), "{part} in {message}");
     }
-    assert!(told.contains("once nothing of it is to be published any more, run: walpost checkpoint forget"), "{told}");
+    assert!(message.contains("if none of its rows need to be published, run: walpost checkpoint forget"), "{message}");
 }
 
 #[test]
-fn a_slot_that_cannot_be_read_is_an_obstacle() {
-    for odd in [
+fn refuses_unusable_slot() {
+    for unusable in [
         SlotState { kind: SlotKind::Physical, plugin: None, ..slot() },
         SlotState { temporary: true, ..slot() },
         SlotState { plugin: Some("wal2json".to_owned()), ..slot() },
         SlotState { lost: Some("wal_removed".to_owned()), ..slot() },
     ] {
-        let facts = Facts { slot: Some(odd), ..everything() };
+        let facts = Facts { slot: Some(unusable), ..fully_set_up() };
         let plan = plan(&settings(), &facts, None);
         assert!(plan.obstacles[0].contains("pg_drop_replication_slot('walpost')"), "{plan:?}");
     }
 }
 
 #[test]
-fn a_failover_slot_is_made_or_an_existing_one_becomes_one_where_the_server_knows_it() {
+fn creates_or_enables_failover_slot_if_supported() {
     let settings = SetupSettings { failover: true, ..settings() };
     let planned = |facts: Facts| plan(&settings, &facts, None);
-    let old = planned(Facts { version: 160_004, ..everything() });
-    assert!(old.obstacles.iter().any(|sentence| sentence.contains("16.4") && sentence.contains("walpost repair")));
-    let anew = planned(Facts { version: 170_000, ..nothing_but_tables() });
-    assert!(statements(&anew).last().unwrap().ends_with("('walpost', 'pgoutput', false, false, true)"));
-    let changed = planned(Facts { version: 180_001, ..everything() });
+    let old = planned(Facts { version: 160_004, ..fully_set_up() });
+    assert!(old.obstacles.iter().any(|message| message.contains("16.4") && message.contains("walpost repair")));
+    let created = planned(Facts { version: 170_000, ..only_outboxes() });
+    assert!(statements(&created).last().unwrap().ends_with("('walpost', 'pgoutput', false, false, true)"));
+    let changed = planned(Facts { version: 180_001, ..fully_set_up() });
     assert_eq!(statements(&changed), ["ALTER_REPLICATION_SLOT \"walpost\" (FAILOVER true)"]);
-    assert!(changed.to_string().lines().all(|line| line.is_empty() || line.starts_with("--")), "it is no SQL");
-    assert!(planned(Facts { version: 180_001, is_carried: true, ..everything() }).is_empty());
+    assert!(
+        changed.to_string().lines().all(|line| line.is_empty() || line.starts_with("--")),
+        "a replication command is shown only as a comment"
+    );
+    assert!(planned(Facts { version: 180_001, is_carried: true, ..fully_set_up() }).is_empty());
     let read = SlotState { active_pid: Some(7), ..slot() };
-    let read = planned(Facts { version: 180_001, slot: Some(read), ..everything() });
+    let read = planned(Facts { version: 180_001, slot: Some(read), ..fully_set_up() });
     assert!(read.steps.is_empty() && read.obstacles[0].contains("process 7"), "{read:?}");
 }
 
 #[test]
-fn several_publications_share_the_outboxes_and_the_first_takes_what_none_has() {
+fn adds_unpublished_outboxes_to_first_publication() {
     let mut settings = settings();
     settings.publications = vec!["a".to_owned(), "b".to_owned()];
     let b = Publication { name: "b".to_owned(), ..publication(vec![table("outbox")]) };
-    let facts = Facts { publications: vec![b], slot: None, ..everything() };
+    let facts = Facts { publications: vec![b], slot: None, ..fully_set_up() };
     assert_eq!(
         statements(&plan(&settings, &facts, None))[..1],
         ["CREATE PUBLICATION \"a\" FOR TABLE \"public\".\"Order.Outbox\" \
@@ -275,9 +278,9 @@ fn several_publications_share_the_outboxes_and_the_first_takes_what_none_has() {
 }
 
 #[test]
-fn what_the_role_lacks_is_said_beforehand_and_only_where_it_is_needed() {
+fn reports_only_missing_privileges_that_the_plan_needs() {
     let role = Role { name: "relay".to_owned(), is_superuser: false, may_replicate: false, may_create: false };
-    let strangers = |mut facts: Facts| {
+    let unprivileged = |mut facts: Facts| {
         facts
             .tables
             .iter_mut()
@@ -285,7 +288,7 @@ fn what_the_role_lacks_is_said_beforehand_and_only_where_it_is_needed() {
             .for_each(|table| table.is_owned = false);
         Facts { role: role.clone(), ..facts }
     };
-    let lacks = plan(&settings(), &strangers(nothing_but_tables()), None).lacks;
+    let lacks = plan(&settings(), &unprivileged(only_outboxes()), None).lacks;
     let parts = [
         "GRANT CREATE ON DATABASE",
         "does not own public.\"Order.Outbox\"",
@@ -293,15 +296,15 @@ fn what_the_role_lacks_is_said_beforehand_and_only_where_it_is_needed() {
         "REPLICATION",
     ];
     assert_eq!(lacks.len(), parts.len(), "{lacks:?}");
-    for (sentence, part) in lacks.iter().zip(parts) {
-        assert!(sentence.contains(part), "{sentence}");
+    for (message, part) in lacks.iter().zip(parts) {
+        assert!(message.contains(part), "{message}");
     }
-    assert_eq!(plan(&settings(), &strangers(everything()), None).lacks, [""; 0]);
+    assert_eq!(plan(&settings(), &unprivileged(fully_set_up()), None).lacks, [""; 0]);
 }
 
 #[test]
-fn a_checkpoint_table_of_an_earlier_walpost_gets_what_it_lacks() {
-    let facts = Facts { has_checkpoint_table: true, has_former_checkpoint_table: true, ..nothing_but_tables() };
+fn upgrades_outdated_checkpoint_table() {
+    let facts = Facts { has_checkpoint_table: true, has_former_checkpoint_table: true, ..only_outboxes() };
     for (with_checkpoint_table, count) in [(true, 1), (false, 0)] {
         let settings = SetupSettings { with_checkpoint_table, ..settings() };
         let plan = plan(&settings, &facts, None);
@@ -312,18 +315,18 @@ fn a_checkpoint_table_of_an_earlier_walpost_gets_what_it_lacks() {
 }
 
 #[test]
-fn a_table_for_dead_letters_is_made_only_where_rows_may_be_set_aside() {
+fn creates_dlq_table_only_when_enabled() {
     for (with_dead_letter_table, has_dead_letter_table, expected) in
         [(true, false, &[DEAD_LETTER_TABLE][..]), (true, true, &[]), (false, false, &[])]
     {
         let settings = SetupSettings { with_dead_letter_table, ..settings() };
-        let facts = Facts { has_dead_letter_table, ..everything() };
+        let facts = Facts { has_dead_letter_table, ..fully_set_up() };
         assert_eq!(statements(&plan(&settings, &facts, Some(&checkpoint()))), expected);
     }
 }
 
 #[test]
-fn what_is_run_in_a_database_of_any_encoding_is_ascii() {
+fn migrations_are_ascii() {
     for sql in [CHECKPOINT_TABLE, SETTLED_ROWS, OUTBOX_TABLE, DEAD_LETTER_TABLE] {
         assert!(sql.is_ascii(), "{sql}");
     }
