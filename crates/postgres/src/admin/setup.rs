@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 pub(crate) use plan::slot_sql;
-pub use plan::{added_tables, plan};
+pub use plan::{added_tables, plan, plan_for_database};
 pub use review::{reference_table, review};
 use walpost_core::diagnostics::code;
 use walpost_core::table::TableName;

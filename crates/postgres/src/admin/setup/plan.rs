@@ -24,6 +24,21 @@ pub(super) const LIMIT_LOCK_WAIT: &str = "SET LOCAL lock_timeout = '500ms';";
 /// Plans the creation of missing objects. `checkpoint` is the relay's stored checkpoint, if any.
 #[must_use]
 pub fn plan(settings: &SetupSettings, facts: &Facts, checkpoint: Option<&Checkpoint>) -> Plan {
+    build(settings, facts, checkpoint, None)
+}
+
+/// Like [`plan`], but the suggested `GRANT` names the database, which [`Facts`] does not include.
+#[must_use]
+pub fn plan_for_database(
+    settings: &SetupSettings,
+    facts: &Facts,
+    checkpoint: Option<&Checkpoint>,
+    database: &str,
+) -> Plan {
+    build(settings, facts, checkpoint, Some(database))
+}
+
+fn build(settings: &SetupSettings, facts: &Facts, checkpoint: Option<&Checkpoint>, database: Option<&str>) -> Plan {
     let mut plan = Plan::default();
     outboxes(settings, facts, &mut plan);
     for finding in preflight::heirs(&facts.tables) {
@@ -34,7 +49,7 @@ pub fn plan(settings: &SetupSettings, facts: &Facts, checkpoint: Option<&Checkpo
     dead_letter_table(settings, facts, &mut plan);
     lock_out_writers(settings, facts, &mut plan);
     slot(settings, facts, checkpoint, &mut plan);
-    privileges(settings, facts, &mut plan);
+    privileges(settings, facts, database, &mut plan);
     plan
 }
 
@@ -303,14 +318,15 @@ fn enable_failover(name: &SlotName, slot: &SlotState, plan: &mut Plan) {
 }
 
 /// Reports the privileges that the role lacks, so that the server does not reject the plan halfway through.
-fn privileges(settings: &SetupSettings, facts: &Facts, plan: &mut Plan) {
+fn privileges(settings: &SetupSettings, facts: &Facts, database: Option<&str>, plan: &mut Plan) {
     let Facts { role, .. } = facts;
     let (name, quoted) = (&role.name, quote_identifier(&role.name));
     let creates = |step: &Step| step.kind == StepKind::Schema && !step.sql.starts_with("ALTER") && !step.is_lock();
     if !role.may_create && plan.steps.iter().any(creates) {
+        let database = database.map_or_else(|| "…".to_owned(), quote_identifier);
         plan.lacks.push(format!(
             "[role_lacks_create] the role \"{name}\" lacks the CREATE privilege on this database; run GRANT CREATE \
-             ON DATABASE … TO {quoted}, or use a role with that privilege to run walpost init or the SQL from \
+             ON DATABASE {database} TO {quoted}, or use a role with that privilege to run walpost init or the SQL from \
              walpost init --dry-run"
         ));
     }

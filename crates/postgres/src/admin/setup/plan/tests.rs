@@ -303,6 +303,15 @@ fn reports_only_missing_privileges_that_the_plan_needs() {
 }
 
 #[test]
+fn grant_hint_quotes_the_database() {
+    let mut facts = only_outboxes();
+    facts.role.may_create = false;
+    let lacks = plan_for_database(&settings(), &facts, None, "My App").lacks;
+    let [message] = lacks.as_slice() else { panic!("{lacks:?}") };
+    assert!(message.contains("GRANT CREATE ON DATABASE \"My App\" TO \"relay\""), "{message}");
+}
+
+#[test]
 fn upgrades_outdated_checkpoint_table() {
     let facts = Facts { has_checkpoint_table: true, has_former_checkpoint_table: true, ..only_outboxes() };
     for (with_checkpoint_table, count) in [(true, 1), (false, 0)] {
