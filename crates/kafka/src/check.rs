@@ -1,7 +1,7 @@
-//! A look at brokers and topics before anything is sent: all that is wrong, or weaker than the promises need, at once.
+//! Checks brokers and topics before anything is sent, and reports all errors and weak settings at once.
 //!
-//! It creates nothing and writes nothing. It cannot see whether writing is allowed: brokers tell that only to a client
-//! that writes.
+//! The check creates and writes nothing. It cannot verify write access, because brokers report a missing Write ACL only
+//! to a client that writes.
 
 use std::time::{Duration, Instant};
 
@@ -17,71 +17,71 @@ use crate::client::{Client, refusal_of_settings, topic_configs};
 use crate::producer::is_legal_topic;
 use crate::settings::Settings;
 
-/// How long the brokers may take for all answers together.
+/// The time limit for the whole check.
 const LIMIT: Duration = Duration::from_secs(15);
 
-/// How long brokers that refuse every connection are asked again.
+/// How long to retry when every broker refuses connections.
 const LIMIT_WHEN_DOWN: Duration = Duration::from_secs(3);
 
-/// A retention, or an age of records, that an outage of ordinary length may exceed: a day.
+/// One day. An ordinary outage may exceed a shorter retention or timestamp limit.
 const SHORT_RETENTION_MS: u64 = 86_400_000;
 
-/// By how much two clocks may well differ: a minute.
+/// The clock skew to allow for: one minute.
 const SKEW_MS: u64 = 60_000;
 
-/// Looks at the brokers and at each of the topics, in at most about 15 s. `topics` are those that are known beforehand;
-/// there need not be any.
+/// Checks the brokers and each topic, in at most about 15 s. `topics` lists the topics that are known in advance, and
+/// may be empty.
 pub async fn check(settings: &Settings, topics: &[String]) -> Vec<Finding> {
     let mut findings: Vec<Finding> = settings
         .warnings()
         .iter()
         .map(|warning| {
-            let (sentence, remedy) = warning.rsplit_once("; ").unwrap_or((warning, ""));
-            Finding::new(Severity::Warning, "sink settings", sentence, remedy)
+            let (message, remedy) = warning.rsplit_once("; ").unwrap_or((warning, ""));
+            Finding::new(Severity::Warning, "sink settings", message, remedy)
         })
         .collect();
     let deadline = Instant::now() + LIMIT;
-    let asked = settings.clone();
+    let requested = settings.clone();
     let names = topics.to_vec();
-    let looked = tokio::task::spawn_blocking(move || look(&asked, &names, deadline)).await;
-    let Ok((more, existing)) = looked else {
+    let checked = tokio::task::spawn_blocking(move || check_brokers(&requested, &names, deadline)).await;
+    let Ok((more, existing)) = checked else {
         findings.push(Finding::new(
             Severity::Error,
             "brokers",
-            "[unexpected] looking at them failed unexpectedly",
+            "[unexpected] the check failed unexpectedly",
             "try again",
         ));
         return findings;
     };
     findings.extend(more);
-    findings.extend(look_at_configs(settings, &existing, deadline).await);
+    findings.extend(check_configs(settings, &existing, deadline).await);
     findings
 }
 
-/// Reachability and topics. Answers also the topics that are there.
-fn look(settings: &Settings, topics: &[String], deadline: Instant) -> (Vec<Finding>, Vec<String>) {
+/// Checks that the brokers are reachable and the topics exist. Returns the findings and the existing topics.
+fn check_brokers(settings: &Settings, topics: &[String], deadline: Instant) -> (Vec<Finding>, Vec<String>) {
     // A metadata request would otherwise create the topics that it names.
     let read_only = settings.with("allow.auto.create.topics", "false");
     let client = match Client::new(&read_only, Context::default()) {
         Ok(client) => client,
         Err(error) => {
-            let remedy = "correct the settings of the sink";
+            let remedy = "correct the [sink.kafka] settings";
             let finding = Finding::new(Severity::Error, "sink settings", refusal_of_settings(&error), remedy);
             return (vec![finding], Vec::new());
         }
     };
-    let Some(cluster) = cluster_of(&client, deadline) else {
+    let Some(cluster) = cluster_id(&client, deadline) else {
         return (vec![unreachable(settings, client.context())], Vec::new());
     };
     let mut findings = vec![Finding::new(
         Severity::Note,
         "brokers",
-        format!("[kafka_reachable] {} answers, of the cluster {cluster}", settings.servers()),
-        "nothing has to be done",
+        format!("[kafka_reachable] connected to {} (cluster id {cluster})", settings.servers()),
+        "no action is needed",
     )];
     let mut existing = Vec::new();
     for topic in topics {
-        match look_at_topic(&client, settings, topic, deadline) {
+        match check_topic(&client, settings, topic, deadline) {
             Ok(more) => {
                 existing.push(topic.clone());
                 findings.extend(more);
@@ -92,8 +92,8 @@ fn look(settings: &Settings, topics: &[String], deadline: Instant) -> (Vec<Findi
     (findings, existing)
 }
 
-/// The cluster's id, or nothing as soon as it is plain that no broker will tell it.
-fn cluster_of(client: &Client, deadline: Instant) -> Option<String> {
+/// Returns the cluster id, or `None` as soon as it is clear that no broker will answer.
+fn cluster_id(client: &Client, deadline: Instant) -> Option<String> {
     let context = client.context();
     let down_until = Instant::now() + LIMIT_WHEN_DOWN;
     while Instant::now() < deadline {
@@ -109,69 +109,66 @@ fn cluster_of(client: &Client, deadline: Instant) -> Option<String> {
 
 fn unreachable(settings: &Settings, context: &Context) -> Finding {
     let servers = settings.servers();
-    if let Some(verdict) = context.verdict() {
-        return Finding::new(Severity::Error, "brokers", verdict.reason, format!("look at what {servers} asks for"));
+    if let Some(failure) = context.verdict() {
+        let remedy = format!("check which security settings {servers} requires");
+        return Finding::new(Severity::Error, "brokers", failure.reason, remedy);
     }
     let why = context.last_error().map_or_else(String::new, |error| format!(": {error}"));
     Finding::new(
         Severity::Error,
         "brokers",
-        format!("[kafka_unreachable] none of {servers} answers{why}"),
+        format!("[kafka_unreachable] cannot connect to Kafka at {servers}{why}"),
         "start Kafka, or correct bootstrap.servers and security.protocol",
     )
 }
 
-/// What is to be said about a topic that is there, or why it is closed to us.
-fn look_at_topic(
-    client: &Client,
-    settings: &Settings,
-    topic: &str,
-    deadline: Instant,
-) -> Result<Vec<Finding>, Finding> {
+/// Returns the findings for an existing topic, or the reason why the topic is unusable.
+fn check_topic(client: &Client, settings: &Settings, topic: &str, deadline: Instant) -> Result<Vec<Finding>, Finding> {
     let subject = subject_of(topic);
     if !is_legal_topic(topic) {
         return Err(Finding::new(
             Severity::Error,
             &subject,
-            "[topic_name_invalid] no topic can have this name",
-            "use 1 to 249 of the characters a-z, A-Z, 0-9, dot, underscore and hyphen",
+            "[topic_name_invalid] the name is not a valid Kafka topic name",
+            "use 1 to 249 characters from a-z, A-Z, 0-9, dot, underscore and hyphen",
         ));
     }
-    let metadata = client.client().fetch_metadata(Some(topic), left(deadline)).map_err(|error| {
-        let remedy = "look at the brokers' health and try again";
+    let metadata = client.client().fetch_metadata(Some(topic), remaining(deadline)).map_err(|error| {
+        let remedy = "check the brokers' health and try again";
         Finding::new(
             Severity::Error,
             &subject,
-            format!("[topic_unreadable] the brokers do not say whether it exists: {error}"),
+            format!("[topic_unreadable] cannot fetch the topic's metadata: {error}"),
             remedy,
         )
     })?;
     match metadata.topics().iter().find(|found| found.name() == topic) {
         Some(found) => match found.error() {
-            None => Ok(replication_of(&subject, found).into_iter().collect()),
-            Some(error) => Err(closed(settings, &subject, topic, error)),
+            None => Ok(check_replication(&subject, found).into_iter().collect()),
+            Some(error) => Err(topic_error(settings, &subject, topic, error)),
         },
         None => Err(missing(settings, &subject, topic)),
     }
 }
 
-fn closed(settings: &Settings, subject: &str, topic: &str, error: RDKafkaRespErr) -> Finding {
+fn topic_error(settings: &Settings, subject: &str, topic: &str, error: RDKafkaRespErr) -> Finding {
     match Code::from(error) {
         Code::UnknownTopicOrPartition | Code::UnknownTopic => missing(settings, subject, topic),
         Code::TopicAuthorizationFailed => Finding::new(
             Severity::Error,
             subject,
-            "[topic_not_authorized] the user may not see it",
+            "[topic_not_authorized] the principal is not authorized to describe the topic",
             format!(
-                "kafka-acls.sh --bootstrap-server <broker> --add --allow-principal <principal> --producer --topic {topic}"
+                "kafka-acls.sh --bootstrap-server <broker> --add --allow-principal <principal> --producer \
+                 --topic {topic}"
             ),
         ),
         code => {
-            let remedy = "look at the brokers' health and try again";
+            let remedy = "check the brokers' health and try again";
             Finding::new(
                 Severity::Error,
                 subject,
-                format!("[topic_unwritable] it cannot be written to: {code}"),
+                format!("[topic_unwritable] the topic is not writable: {code}"),
                 remedy,
             )
         }
@@ -182,66 +179,68 @@ fn missing(settings: &Settings, subject: &str, topic: &str) -> Finding {
     let (severity, message) = if settings.creates_topics() {
         (
             Severity::Warning,
-            "[topic_missing] it does not exist; the first record creates it if the broker has auto.create.topics.enable",
+            "[topic_missing] the topic does not exist, but the first record creates it if the broker has \
+             auto.create.topics.enable on",
         )
     } else {
-        (Severity::Error, "[topic_missing] it does not exist, and walpost creates none")
+        (Severity::Error, "[topic_missing] the topic does not exist, and walpost does not create it")
     };
     Finding::new(
         severity,
         subject,
         message,
         format!(
-            "kafka-topics.sh --bootstrap-server <broker> --create --topic {topic} --partitions <n> --replication-factor 3"
+            "kafka-topics.sh --bootstrap-server <broker> --create --topic {topic} --partitions <n> \
+             --replication-factor 3"
         ),
     )
 }
 
-fn replication_of(subject: &str, topic: &MetadataTopic) -> Option<Finding> {
+fn check_replication(subject: &str, topic: &MetadataTopic) -> Option<Finding> {
     let fewest = topic.partitions().iter().map(|partition| partition.replicas().len()).min()?;
     (fewest < 2).then(|| {
         Finding::new(
             Severity::Warning,
             subject,
-            "[topic_single_replica] it has a single replica, and what the broker loses with its disk is lost",
+            "[topic_single_replica] the topic has a single replica: one disk failure loses its records",
             "raise its replication factor with kafka-reassign-partitions.sh",
         )
     })
 }
 
-/// What the topics' own settings weaken. That they cannot be read is only a note.
-async fn look_at_configs(settings: &Settings, topics: &[String], deadline: Instant) -> Vec<Finding> {
+/// Checks the topics' configuration. An unreadable configuration is only a note.
+async fn check_configs(settings: &Settings, topics: &[String], deadline: Instant) -> Vec<Finding> {
     if topics.is_empty() {
         return Vec::new();
     }
-    let Some(described) = topic_configs::describe(settings, topics, left(deadline)).await else {
-        return vec![unread("topics")];
+    let Some(described) = topic_configs::describe(settings, topics, remaining(deadline)).await else {
+        return vec![config_unreadable("topics")];
     };
-    described.iter().flat_map(|config| weaknesses_of(settings, config)).collect()
+    described.iter().flat_map(|config| check_resource(settings, config)).collect()
 }
 
-fn weaknesses_of(settings: &Settings, config: &ConfigResource) -> Vec<Finding> {
+fn check_resource(settings: &Settings, config: &ConfigResource) -> Vec<Finding> {
     let OwnedResourceSpecifier::Topic(topic) = &config.specifier else {
         return Vec::new();
     };
     if config.entries.is_empty() {
-        return vec![unread(&subject_of(topic))];
+        return vec![config_unreadable(&subject_of(topic))];
     }
-    weaknesses(settings, topic, &|name| value_of(config, name))
+    check_topic_config(settings, topic, &|name| value_of(config, name))
 }
 
-fn unread(subject: &str) -> Finding {
-    let remedy = "allow the user DescribeConfigs on it with kafka-acls.sh to have them looked at";
+fn config_unreadable(subject: &str) -> Finding {
+    let remedy = "to enable this check, grant the principal DescribeConfigs on the topic with kafka-acls.sh";
     Finding::new(
         Severity::Note,
         subject,
-        "[topic_settings_unreadable] its settings cannot be read, so they were not looked at",
+        "[topic_settings_unreadable] cannot read the topic configuration, so it was not checked",
         remedy,
     )
 }
 
-/// What a topic's settings, looked up by name, weaken.
-fn weaknesses(settings: &Settings, topic: &str, value: &dyn Fn(&str) -> Option<String>) -> Vec<Finding> {
+/// Returns the findings for one topic's configuration. `value` looks up a setting by name.
+fn check_topic_config(settings: &Settings, topic: &str, value: &dyn Fn(&str) -> Option<String>) -> Vec<Finding> {
     let subject = subject_of(topic);
     let alter = |change: &str| {
         format!("kafka-configs.sh --alter --entity-type topics --entity-name {topic} --add-config {change}")
@@ -249,91 +248,103 @@ fn weaknesses(settings: &Settings, topic: &str, value: &dyn Fn(&str) -> Option<S
     let number = |text: &str| text.parse::<u64>().ok();
     let mut findings = Vec::new();
     if value("min.insync.replicas").as_deref() == Some("1") {
-        let sentence = "[topic_min_insync_one] min.insync.replicas is 1: a record counts as durable on one broker, and is lost with it";
-        findings.push(Finding::new(Severity::Warning, &subject, sentence, alter("min.insync.replicas=2")));
+        let message = "[topic_min_insync_one] min.insync.replicas is 1: a record can be acknowledged while only one \
+                       broker has it, and is lost if that broker fails";
+        findings.push(Finding::new(Severity::Warning, &subject, message, alter("min.insync.replicas=2")));
     }
     if value("unclean.leader.election.enable").as_deref() == Some("true") {
-        let sentence = "[topic_unclean_election] unclean leader election is on: a broker that missed records may become the leader and drop them";
+        let message = "[topic_unclean_election] unclean leader election is on: an out-of-sync replica may become the \
+                       leader and lose records";
         findings.push(Finding::new(
             Severity::Warning,
             &subject,
-            sentence,
+            message,
             alter("unclean.leader.election.enable=false"),
         ));
     }
     let largest = value("max.message.bytes").as_deref().and_then(number);
-    let ours = number(settings.message_max_bytes());
-    if let (Some(largest), Some(ours)) = (largest, ours)
-        && largest < ours
+    let accepted = number(settings.message_max_bytes());
+    if let (Some(largest), Some(accepted)) = (largest, accepted)
+        && largest < accepted
     {
-        let sentence = format!(
-            "[topic_size_limit] max.message.bytes is {largest}: larger records are refused, though the producer takes {ours}"
+        let message = format!(
+            "[topic_size_limit] max.message.bytes is {largest}: the topic rejects larger records, but the producer \
+             accepts up to {accepted} bytes"
         );
-        findings.push(Finding::new(Severity::Warning, &subject, sentence, alter(&format!("max.message.bytes={ours}"))));
+        findings.push(Finding::new(
+            Severity::Warning,
+            &subject,
+            message,
+            alter(&format!("max.message.bytes={accepted}")),
+        ));
     }
-    // The client makes no batch larger than either.
-    let batch = number(settings.batch_size()).zip(ours).map(|(batch, ours)| batch.min(ours));
+    // Both batch.size and message.max.bytes limit the size of a batch.
+    let batch = number(settings.batch_size()).zip(accepted).map(|(batch, accepted)| batch.min(accepted));
     if let (Some(largest), Some(batch)) = (largest, batch)
         && largest < batch
     {
-        let sentence = format!(
-            "[topic_batch_limit] max.message.bytes is {largest}, and the producer makes batches of up to {batch} bytes: one that is larger after its compression is refused as a \
-             whole and sent again in parts, which is slow"
+        let message = format!(
+            "[topic_batch_limit] max.message.bytes is {largest}, but the producer builds batches of up to {batch} \
+             bytes: a batch that exceeds the limit after compression is rejected and resent in parts, which is slow"
         );
         let remedy = format!(
-            "{}, or set \"batch.size\" of [sink.kafka] to {largest} or less",
+            "{}, or set \"batch.size\" under [sink.kafka] to {largest} or less",
             alter(&format!("max.message.bytes={batch}"))
         );
-        findings.push(Finding::new(Severity::Warning, &subject, sentence, remedy));
+        findings.push(Finding::new(Severity::Warning, &subject, message, remedy));
     }
     if value("cleanup.policy").is_some_and(|policy| policy.contains("compact")) {
-        let sentence =
-            "[topic_compacted] it is compacted: records without a key are refused, and older ones of a key disappear";
-        findings.push(Finding::new(Severity::Note, &subject, sentence, "give every event a key"));
+        let message = "[topic_compacted] the topic is compacted: it rejects records without a key, and removes older \
+                       records with the same key";
+        findings.push(Finding::new(Severity::Note, &subject, message, "give every event a key"));
     }
     if value("message.timestamp.type").as_deref() == Some("LogAppendTime") {
-        let sentence = "[topic_log_append_time] the broker replaces every record's timestamp by its own clock";
-        findings.push(Finding::new(Severity::Note, &subject, sentence, alter("message.timestamp.type=CreateTime")));
+        let message = "[topic_log_append_time] the broker replaces every record's timestamp with its own time";
+        findings.push(Finding::new(Severity::Note, &subject, message, alter("message.timestamp.type=CreateTime")));
     } else {
-        findings.extend(clock_rules(&subject, value, &alter));
+        findings.extend(check_timestamp_limits(&subject, value, &alter));
     }
     if let Some(retention) = value("retention.ms").as_deref().and_then(number)
         && retention < SHORT_RETENTION_MS
     {
-        let sentence = format!(
-            "[topic_short_retention] retention.ms is {retention} and counts from a record's own timestamp: events that are older when they \
-             arrive, as after an outage, may be deleted before anybody reads them"
+        let message = format!(
+            "[topic_short_retention] retention.ms is {retention} and counts from the record's timestamp: events that \
+             arrive late, such as after an outage, may be deleted before consumers read them"
         );
-        findings.push(Finding::new(Severity::Note, &subject, sentence, alter("retention.ms=604800000")));
+        findings.push(Finding::new(Severity::Note, &subject, message, alter("retention.ms=604800000")));
     }
     findings
 }
 
-/// What a topic refuses for its timestamp, which is that of the commit unless a column is configured.
-fn clock_rules(subject: &str, value: &dyn Fn(&str) -> Option<String>, alter: &dyn Fn(&str) -> String) -> Vec<Finding> {
+/// Checks the topic's timestamp limits. A record's timestamp is the commit time unless a column is configured.
+fn check_timestamp_limits(
+    subject: &str,
+    value: &dyn Fn(&str) -> Option<String>,
+    alter: &dyn Fn(&str) -> String,
+) -> Vec<Finding> {
     let rules = [
         (
             "message.timestamp.before.max.ms",
             SHORT_RETENTION_MS,
             "9223372036854775807",
-            "events that were committed longer ago, as after an outage, are refused, and the stream is held",
+            "the topic rejects events with an older commit time, such as after an outage, and the stream is held",
         ),
         (
             "message.timestamp.after.max.ms",
             SKEW_MS,
             "3600000",
-            "where the clock of the database is ahead of the broker's by more, its events are refused, and the stream is held",
+            "if the database clock is further ahead of the broker's, the topic rejects events and the stream is held",
         ),
     ];
     rules
         .into_iter()
-        .filter_map(|(name, least, usual, what)| {
-            let limit = value(name)?.parse::<u64>().ok().filter(|limit| *limit < least)?;
+        .filter_map(|(name, minimum, usual, effect)| {
+            let limit = value(name)?.parse::<u64>().ok().filter(|limit| *limit < minimum)?;
             let remedy = alter(&format!("{name}={usual}"));
             Some(Finding::new(
                 Severity::Warning,
                 subject,
-                format!("[topic_timestamp_limit] {name} is {limit}: {what}"),
+                format!("[topic_timestamp_limit] {name} is {limit}: {effect}"),
                 remedy,
             ))
         })
@@ -344,8 +355,8 @@ fn subject_of(topic: &str) -> String {
     format!("topic \"{topic}\"")
 }
 
-fn left(deadline: Instant) -> Duration {
-    // Zero would mean something else to librdkafka.
+fn remaining(deadline: Instant) -> Duration {
+    // librdkafka treats a zero timeout specially.
     deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(100))
 }
 
@@ -355,14 +366,14 @@ mod tests {
     use crate::settings::Limits;
 
     #[test]
-    fn what_a_topics_settings_weaken_is_found_with_its_remedy() {
+    fn reports_weak_topic_settings_with_a_remedy() {
         let settings = Settings::from_properties(
             [("bootstrap.servers", "127.0.0.1:9092")],
             Limits { records: 1000, bytes: 1 << 20 },
         )
         .unwrap();
         let found = |name: &'static str, value: &'static str| {
-            weaknesses(&settings, "orders", &|asked| (asked == name).then(|| value.to_owned()))
+            check_topic_config(&settings, "orders", &|requested| (requested == name).then(|| value.to_owned()))
         };
         for (name, value, severity) in [
             ("min.insync.replicas", "1", Severity::Warning),
@@ -396,17 +407,17 @@ mod tests {
         ] {
             assert!(found(name, value).is_empty(), "{name}={value}");
         }
-        // Then no timestamp is refused.
-        let by_its_clock = |asked: &str| match asked {
+        // With LogAppendTime, the broker rejects no timestamp.
+        let log_append_time = |requested: &str| match requested {
             "message.timestamp.type" => Some("LogAppendTime".to_owned()),
             "message.timestamp.before.max.ms" => Some("1".to_owned()),
             _ => None,
         };
-        assert_eq!(weaknesses(&settings, "orders", &by_its_clock).len(), 1);
+        assert_eq!(check_topic_config(&settings, "orders", &log_append_time).len(), 1);
     }
 
     #[test]
-    fn a_topic_that_takes_no_whole_batch_is_found_whatever_its_records_may_be() {
+    fn warns_if_a_full_batch_exceeds_the_topic_limit() {
         for (batch, message, largest, is_found) in [
             ("1000000", "1048576", "1000000", false),
             ("1000000", "500000", "999999", false),
@@ -418,11 +429,12 @@ mod tests {
             let given =
                 [("bootstrap.servers", "127.0.0.1:9092"), ("batch.size", batch), ("message.max.bytes", message)];
             let settings = Settings::from_properties(given, Limits { records: 1000, bytes: 1 << 20 }).unwrap();
-            let findings =
-                weaknesses(&settings, "orders", &|asked| (asked == "max.message.bytes").then(|| largest.to_owned()));
-            let of_batch = findings.iter().find(|finding| finding.sentence.contains("[topic_batch_limit]"));
-            assert_eq!(of_batch.is_some(), is_found, "{batch} {message} {largest}: {findings:?}");
-            assert!(of_batch.is_none_or(|finding| finding.remedy.contains("\"batch.size\"")), "{findings:?}");
+            let findings = check_topic_config(&settings, "orders", &|requested| {
+                (requested == "max.message.bytes").then(|| largest.to_owned())
+            });
+            let batch_finding = findings.iter().find(|finding| finding.sentence.contains("[topic_batch_limit]"));
+            assert_eq!(batch_finding.is_some(), is_found, "{batch} {message} {largest}: {findings:?}");
+            assert!(batch_finding.is_none_or(|finding| finding.remedy.contains("\"batch.size\"")), "{findings:?}");
         }
     }
 }

@@ -1,7 +1,8 @@
-//! A producer of librdkafka's, with a thread that hands its events to the [`Context`].
+//! A librdkafka producer with a thread that dispatches its events to the [`Context`].
 //!
-//! rdkafka's `ThreadedProducer` is the same but for the waiting: its thread polls for 100 ms at a time and spins through the last of them,
-//! which is all the processor time of an idle relay, and whoever drops it waits for that. This one sleeps until there is an event.
+//! rdkafka's `ThreadedProducer` does the same, but it polls for 100 ms at a time and spins through the last
+//! millisecond. That would be all the CPU time of an idle relay, and dropping the producer would wait for the poll.
+//! This thread sleeps until there is an event.
 
 pub(crate) mod bootstrap;
 pub(crate) mod classify;
@@ -27,13 +28,13 @@ use crate::client::raw::Handle;
 use crate::client::reload::FileVersions;
 use crate::settings::Settings;
 
-/// Clones are the same client. Dropping the last one blocks until its threads have ended.
+/// A shared handle to one client. Dropping the last clone blocks until the client's threads have exited.
 #[derive(Clone)]
-pub(crate) struct Client(Arc<Served>);
+pub(crate) struct Client(Arc<Inner>);
 
-struct Served {
+struct Inner {
     handle: Arc<Handle>,
-    is_ending: Arc<AtomicBool>,
+    is_stopping: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
     file_versions: FileVersions,
 }
@@ -42,18 +43,18 @@ impl Client {
     pub(crate) fn new(settings: &Settings, context: Context) -> Result<Self, KafkaError> {
         // Read before librdkafka reads the files, so that a change in between is not missed.
         let file_versions = FileVersions::read(settings);
-        // A client with the password from the start must not replace one that works.
+        // Fail if a secret file is unreadable, so that a client with the startup password never replaces a working one.
         settings.with_current_secrets().map_err(KafkaError::ClientCreation)?;
-        let (bell, rung) = sync_channel(1);
-        let handle = Arc::new(Handle::new(settings.client_config().create_with_context(context)?, bell));
-        let is_ending = Arc::<AtomicBool>::default();
+        let (wakeup, wakeups) = sync_channel(1);
+        let handle = Arc::new(Handle::new(settings.client_config().create_with_context(context)?, wakeup));
+        let is_stopping = Arc::<AtomicBool>::default();
         let thread = thread::Builder::new().name("kafka-events".to_owned()).spawn({
-            let (handle, is_ending) = (Arc::clone(&handle), Arc::clone(&is_ending));
-            move || serve(&handle, &rung, &is_ending)
+            let (handle, is_stopping) = (Arc::clone(&handle), Arc::clone(&is_stopping));
+            move || poll_events(&handle, &wakeups, &is_stopping)
         });
         let thread =
-            thread.map_err(|error| KafkaError::ClientCreation(format!("no thread can be started: {error}")))?;
-        Ok(Self(Arc::new(Served { handle, is_ending, thread: Some(thread), file_versions })))
+            thread.map_err(|error| KafkaError::ClientCreation(format!("cannot start the event thread: {error}")))?;
+        Ok(Self(Arc::new(Inner { handle, is_stopping, thread: Some(thread), file_versions })))
     }
 
     /// The versions of the TLS and password files that this client has loaded.
@@ -66,11 +67,11 @@ impl Client {
     }
 }
 
-fn serve(handle: &Handle, rung: &Receiver<()>, is_ending: &AtomicBool) {
-    while !is_ending.load(Ordering::SeqCst) {
+fn poll_events(handle: &Handle, wakeups: &Receiver<()>, is_stopping: &AtomicBool) {
+    while !is_stopping.load(Ordering::SeqCst) {
         if handle.has_events() {
             handle.producer().poll(Duration::ZERO);
-        } else if rung.recv().is_err() {
+        } else if wakeups.recv().is_err() {
             return;
         }
     }
@@ -84,29 +85,29 @@ impl Deref for Client {
     }
 }
 
-impl Drop for Served {
+impl Drop for Inner {
     fn drop(&mut self) {
-        self.is_ending.store(true, Ordering::SeqCst);
-        // Neither fails unless the thread has ended.
-        let _ = self.handle.bell().send(());
+        self.is_stopping.store(true, Ordering::SeqCst);
+        // Both calls fail only if the thread has already exited.
+        let _ = self.handle.wakeup().send(());
         let _ = self.thread.take().map(JoinHandle::join);
     }
 }
 
-/// The sentence for settings that librdkafka refuses as a whole. The error's own text may hold a property's value.
+/// Returns the message for a failed client creation. The error's own text may contain a property's value.
 pub(crate) fn refusal_of_settings(error: &KafkaError) -> String {
     match error {
         KafkaError::ClientConfig(_, _, name, _) => {
-            format!("[kafka_settings_refused] librdkafka refuses the value of {name}; correct it")
+            format!("[kafka_settings_refused] librdkafka rejects the value of {name}; correct it under [sink.kafka]")
         }
         KafkaError::ClientCreation(reason) => {
-            format!("[kafka_settings_refused] librdkafka refuses the settings of the sink: {reason}")
+            format!("[kafka_settings_refused] librdkafka rejects the [sink.kafka] settings: {reason}")
         }
-        error => format!("[kafka_settings_refused] the Kafka client cannot be made: {error}"),
+        error => format!("[kafka_settings_refused] cannot create the Kafka client: {error}"),
     }
 }
 
-/// Does something that blocks where it is in nobody's way.
+/// Runs blocking work on Tokio's blocking pool, or on this thread if there is no runtime.
 pub(crate) fn run_in_background(work: impl FnOnce() + Send + 'static) {
     match tokio::runtime::Handle::try_current() {
         Ok(runtime) => drop(runtime.spawn_blocking(work)),

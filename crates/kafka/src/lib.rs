@@ -1,9 +1,14 @@
-//! The sink edge: Kafka, by way of librdkafka.
+//! The Kafka adapter, built on librdkafka.
 //!
-//! [`Producer`] implements [`walpost_core::port::Sink`], [`Transactional`] also [`walpost_core::port::TransactionalSink`], with
-//! [`CheckpointTopic`] beside it; [`DlqTopic`] implements [`walpost_core::port::DeadLetters`]; [`Settings`] says what an operator may choose about it, and
-//! [`check`] looks at the brokers and topics before anything is sent. What an error of Kafka means is decided in one place,
-//! in the classes of [`walpost_core::diagnostics::failure::Class`], and nobody outside this crate sees an error of Kafka.
+//! - [`Producer`] implements [`walpost_core::port::Sink`].
+//! - [`Transactional`] also implements [`walpost_core::port::TransactionalSink`].
+//! - [`CheckpointTopic`] implements [`walpost_core::port::Checkpoints`].
+//! - [`DlqTopic`] implements [`walpost_core::port::DeadLetters`].
+//! - [`Settings`] validates the client properties.
+//! - [`check`] inspects brokers and topics before anything is sent.
+//!
+//! One module maps Kafka errors to a [`walpost_core::diagnostics::failure::Class`]. No Kafka error type leaves this
+//! crate.
 
 mod check;
 mod checkpoint;

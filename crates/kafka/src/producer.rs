@@ -1,11 +1,12 @@
-//! The sink: records go into librdkafka's queue, and one report comes back for each.
+//! The Kafka sink. Records go into librdkafka's queue, and each gets one delivery report.
 //!
-//! Not rdkafka's `FutureProducer`, whose sends overtake each other when the queue is full. A record's ticket travels as its opaque
-//! pointer, so nothing is allocated for it.
+//! This does not use rdkafka's `FutureProducer`, whose sends overtake each other when the queue is full. A record's
+//! ticket travels as its opaque pointer, so it needs no allocation.
 //!
-//! Order before speed: the client is gapless, so a record that the broker refuses takes with it all that stand after it,
-//! and after the first failed report nothing more is accepted until [`reset`](walpost_core::port::Sink::reset). What
-//! librdkafka can survive by itself (brokers going away, leaders moving) it retries for ever and in order.
+//! Order takes priority over speed. With `enable.gapless.guarantee`, a record that the broker rejects fails all later
+//! records too. After the first failed report, the producer accepts nothing until
+//! [`reset`](walpost_core::port::Sink::reset). librdkafka retries transient errors (unreachable brokers, leader
+//! changes) indefinitely and in order.
 
 pub(crate) mod batching;
 pub(crate) mod by_topic;
@@ -18,7 +19,7 @@ mod size_limit;
 
 use std::time::Duration;
 
-use cause::Cause;
+use cause::PurgeCause;
 use rdkafka::producer::{Producer as _, PurgeConfig};
 use rdkafka::types::RDKafkaErrorCode as Code;
 pub(crate) use record::is_legal_topic;
@@ -34,57 +35,57 @@ use crate::client::context::Context;
 use crate::client::inbox::Report;
 use crate::client::reload::Reload;
 use crate::client::{Client, raw, refusal_of_settings};
-use crate::producer::batching::Linger;
+use crate::producer::batching::Batcher;
 use crate::producer::by_topic::ByTopic;
-use crate::producer::first_write::{Admission, First, Opening};
-use crate::producer::probe::Pulse;
+use crate::producer::first_write::{Admission, Barrier, First};
+use crate::producer::probe::Probe;
 use crate::settings::Settings;
 
-/// How long a reset waits for answers to what is on the wire already. Each that comes is a record that is not repeated.
-const GRACE: Duration = Duration::from_secs(2);
+/// How long a reset waits for responses to requests already sent. Each response avoids duplicates.
+const RESET_GRACE: Duration = Duration::from_secs(2);
 
-/// How long a reset may take altogether.
+/// The time limit for a whole reset.
 const RESET_LIMIT: Duration = Duration::from_secs(30);
 
-/// How long to wait for reports before purging again: a request that the broker answers late goes back into the queue.
-const PURGE_AGAIN: Duration = Duration::from_secs(1);
+/// How long to wait for reports before purging again. A late response can put its records back in the queue.
+const PURGE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long a report may wait for others. Taken one by one, each would cost a wake-up, and that is more than the record did.
-const GATHER: Duration = Duration::from_millis(1);
+/// How long to coalesce reports. One wakeup per report would cost more than producing the record did.
+const COALESCE: Duration = Duration::from_millis(1);
 
-/// How long the flush of a wave lasts at most. By then its records have lingered as long as they may anyway.
-const FLUSH: Duration = Duration::from_millis(20);
+/// The time limit for flushing a batch. By then `linger.ms` has expired anyway.
+const FLUSH_LIMIT: Duration = Duration::from_millis(20);
 
-/// How long closing may take beyond the time that it was given, for the threads of the client to end.
-const LAST_BREATH: Duration = Duration::from_secs(5);
+/// Extra time for the client's threads to exit, beyond the timeout passed to `close`.
+const CLOSE_GRACE: Duration = Duration::from_secs(5);
 
-/// A Kafka producer that acknowledges record by record.
+/// A Kafka producer that reports the delivery of each record.
 ///
-/// Close it with [`close`](Self::close): dropping it gives up what is on its way and blocks for up to a second.
+/// Shut it down with [`close`](Self::close). Dropping it abandons in-flight records and blocks for up to a second.
 pub struct Producer {
     settings: Settings,
     pub(crate) client: Client,
-    /// Of this client, which they keep alive.
+    /// Topic handles of the current client. They keep that client alive.
     topics: Box<ByTopic<raw::Topic>>,
-    /// Records that the client accepted and whose reports were not taken out of the inbox yet.
+    /// The number of accepted records whose reports have not been collected from the inbox.
     pub(crate) outstanding: usize,
-    /// Reports that were taken out of the inbox and not handed over yet.
+    /// Collected reports that have not been returned to the caller.
     pub(crate) reports: Vec<Report>,
-    /// When the reports in the inbox are worth taking; `None` while it may be empty.
-    ripe_at: Option<Instant>,
-    linger: Box<Linger>,
-    /// Whether the client has taken a record since the last wave left.
+    /// When to collect the reports in the inbox. `None` while the inbox may be empty.
+    collect_at: Option<Instant>,
+    batcher: Box<Batcher>,
+    /// Whether the client has accepted a record since the last flush.
     is_unflushed: bool,
-    pulse: Box<Pulse>,
-    opening: Box<Opening>,
+    probe: Box<Probe>,
+    barrier: Box<Barrier>,
     reload: Box<Reload>,
     size_limit: Box<size_limit::SizeLimit>,
-    /// The record that was accepted last and its timestamp: of one that is sent alone, its own.
+    /// The ticket and timestamp of the last accepted record, for the error message of a record that is sent alone.
     last: Option<(Ticket, i64)>,
-    /// Whether everything was called back because no broker will have us.
-    is_recalled: bool,
-    /// Whether that was said while there was nothing to call back.
-    is_told: bool,
+    /// Whether all records have been purged after a fatal login error or a changed TLS file.
+    is_purged: bool,
+    /// Whether `next_deliveries` has already returned early to signal a fatal error with no records outstanding.
+    is_fatal_signaled: bool,
 }
 
 impl std::fmt::Debug for Producer {
@@ -97,16 +98,16 @@ impl std::fmt::Debug for Producer {
 }
 
 impl Producer {
-    /// Makes a producer. It connects by itself, in the background, so a broker that is away is no error here.
+    /// Creates a producer. It connects in the background, so an unreachable broker is not an error here.
     ///
     /// # Errors
-    /// librdkafka refuses the settings as a whole, or cannot read a file that they name; the class is `Configuration`.
+    /// Returns a `Configuration` failure if librdkafka rejects the settings or cannot read a file that they name.
     pub fn new(settings: Settings) -> Result<Self, Failure> {
         let client = connect(&settings, Context::default())?;
         Ok(Self {
-            opening: Box::new(Opening::new(&settings)),
-            linger: Box::new(Linger::new(settings.queued_records())),
-            pulse: Box::new(Pulse::new(settings.servers())),
+            barrier: Box::new(Barrier::new(&settings)),
+            batcher: Box::new(Batcher::new(settings.queued_records())),
+            probe: Box::new(Probe::new(settings.servers())),
             reload: Box::new(Reload::new(&settings)),
             size_limit: Box::default(),
             settings,
@@ -114,62 +115,62 @@ impl Producer {
             topics: Box::default(),
             outstanding: 0,
             reports: Vec::new(),
-            ripe_at: None,
+            collect_at: None,
             is_unflushed: false,
             last: None,
-            is_recalled: false,
-            is_told: false,
+            is_purged: false,
+            is_fatal_signaled: false,
         })
     }
 
-    /// Sends what is still queued, for at most `timeout`, and ends. What was not acknowledged by then comes back as
-    /// withdrawn. Answers every report that was not handed over before.
+    /// Flushes queued records for at most `timeout` and shuts down. Returns every report not returned before. Records
+    /// that are still unacknowledged are reported as withdrawn.
     pub async fn close(mut self, timeout: Duration) -> Vec<Delivery> {
-        // Whoever asks for it about topics would keep the client.
-        self.opening.renew();
+        // A running partition count lookup would keep the client alive.
+        self.barrier.reset();
         self.reload.cancel();
         let flushing = self.client.clone();
         let deadline = Instant::now() + timeout;
         let flush = tokio::task::spawn_blocking(move || flushing.raw().flush(timeout));
-        if !matches!(timeout_at(deadline + LAST_BREATH, flush).await, Ok(Ok(true))) {
+        if !matches!(timeout_at(deadline + CLOSE_GRACE, flush).await, Ok(Ok(true))) {
             warn!(
                 code = "stop_incomplete",
-                "not everything could be delivered before the end; what is missing is sent after the next start"
+                "some records were not delivered before shutdown; they will be sent after the next start"
             );
         }
-        let purged = self.purge(PurgeConfig::default().queue().inflight(), deadline + LAST_BREATH).await;
+        let purged = self.purge(PurgeConfig::default().queue().inflight(), deadline + CLOSE_GRACE).await;
         if let Err(failure) = purged {
             warn!(code = "kafka_close_failed", "{failure}");
         }
-        self.collect_until(deadline + LAST_BREATH).await;
+        self.collect_until(deadline + CLOSE_GRACE).await;
         let mut deliveries = Vec::new();
-        self.hand_over(&mut deliveries);
+        self.drain_reports(&mut deliveries);
         drop(self.topics);
         let client = self.client;
         let ended = tokio::task::spawn_blocking(move || drop(client));
-        if timeout_at(deadline + 2 * LAST_BREATH, ended).await.is_err() {
-            warn!(code = "kafka_close_failed", "the Kafka client does not end; it is left behind");
+        if timeout_at(deadline + 2 * CLOSE_GRACE, ended).await.is_err() {
+            warn!(code = "kafka_close_failed", "the Kafka client did not shut down in time; abandoning it");
         }
         deliveries
     }
 
-    /// Takes all reports that have come out of the inbox.
+    /// Moves all reports from the inbox to `reports`.
     fn collect(&mut self) {
         let known = self.reports.len();
         let count = self.client.context().inbox().take(&mut self.reports);
         let fresh = self.reports.get(known..).unwrap_or_default();
-        fresh.iter().for_each(|report| self.linger.reported(report.ticket));
-        self.opening.reported(fresh);
-        self.tend_opening();
+        fresh.iter().for_each(|report| self.batcher.on_report(report.ticket));
+        self.barrier.on_reports(fresh);
+        self.tick_barrier();
         self.outstanding = self.outstanding.saturating_sub(count);
     }
 
-    fn tend_opening(&mut self) {
-        self.opening.tend(Instant::now());
-        self.opening.ask(&self.client);
+    fn tick_barrier(&mut self) {
+        self.barrier.tick(Instant::now());
+        self.barrier.start_lookups(&self.client);
     }
 
-    /// Takes reports until none is outstanding or the deadline passes.
+    /// Collects reports until no record is outstanding or the deadline passes.
     pub(crate) async fn collect_until(&mut self, deadline: Instant) {
         self.flush_wave();
         self.collect();
@@ -179,34 +180,34 @@ impl Producer {
                 biased;
                 () = inbox.arrived() => self.collect(),
                 () = sleep_until(deadline) => return,
-                never = self.pulse.beat(&self.client, true) => match never {},
+                never = self.probe.run(&self.client, true) => match never {},
             }
         }
     }
 
-    /// Waits for something that takes an answer of the brokers and is no record.
+    /// Awaits a broker response other than a delivery report, and keeps the broker probe running meanwhile.
     pub(crate) async fn wait_for<T>(&mut self, answer: impl Future<Output = T>) -> T {
-        self.pulse.begins_to_wait();
+        self.probe.on_wait_start();
         tokio::select! {
             answer = answer => answer,
-            never = self.pulse.beat(&self.client, true) => match never {},
+            never = self.probe.run(&self.client, true) => match never {},
         }
     }
 
-    /// Turns the reports that were taken into deliveries.
-    fn hand_over(&mut self, into: &mut Vec<Delivery>) {
+    /// Converts the collected reports to deliveries.
+    fn drain_reports(&mut self, into: &mut Vec<Delivery>) {
         if self.reports.iter().any(|report| report.outcome.is_ok()) {
-            self.pulse.heard();
+            self.probe.on_answer();
         }
         let mut cause = None;
         let (client, last, size_limit) = (&self.client, self.last, &self.size_limit);
         into.extend(self.reports.drain(..).map(|report| {
-            let outcome = report.outcome.map_err(|loss| {
+            let outcome = report.outcome.map_err(|error| {
                 let timestamp_ms = last.filter(|(ticket, _)| *ticket == report.ticket).map(|(_, ms)| ms);
-                let record = Undelivered { timestamp_ms, ..loss.record() };
-                match loss.code {
+                let record = Undelivered { timestamp_ms, ..error.record() };
+                match error.code {
                     Code::PurgeQueue | Code::PurgeInflight | Code::Fatal => {
-                        cause.get_or_insert_with(|| Cause::of(client)).failure(client, loss.code, &record)
+                        cause.get_or_insert_with(|| PurgeCause::of(client)).failure(client, error.code, &record)
                     }
                     Code::MessageSizeTooLarge => {
                         crate::client::classify::too_large_for_topic(&record, size_limit.of(record.topic))
@@ -218,28 +219,28 @@ impl Producer {
         }));
     }
 
-    /// Calls records back from the client. It answers once every thread of the client has given up what it held.
-    async fn purge(&self, what: PurgeConfig, deadline: Instant) -> Result<(), Failure> {
+    /// Purges records from the client. Returns once every client thread has released its records.
+    async fn purge(&self, config: PurgeConfig, deadline: Instant) -> Result<(), Failure> {
         let client = self.client.clone();
-        let purge = tokio::task::spawn_blocking(move || client.purge(what));
+        let purge = tokio::task::spawn_blocking(move || client.purge(config));
         match timeout_at(deadline, purge).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_)) | Err(_) => Err(Failure::new(
                 Class::Sink,
-                "[kafka_reset_failed] the Kafka client does not give back the records that it holds; it is tried again",
+                "[kafka_reset_failed] cannot purge the Kafka client's pending records; retrying",
             )),
         }
     }
 
-    /// Calls everything back when no broker will have us, for nothing would ever be reported then.
-    fn recall(&mut self) {
-        if !self.is_recalled && self.outstanding > 0 && self.client.context().verdict().is_some() {
+    /// Purges all records after a fatal login error, because they would otherwise never be reported.
+    fn purge_if_fatal(&mut self) {
+        if !self.is_purged && self.outstanding > 0 && self.client.context().verdict().is_some() {
             self.withdraw_all();
         }
     }
 
     fn withdraw_all(&mut self) {
-        self.is_recalled = true;
+        self.is_purged = true;
         let client = self.client.clone();
         tokio::task::spawn_blocking(move || client.purge(PurgeConfig::default().queue().inflight()));
     }
@@ -251,7 +252,7 @@ impl Producer {
     fn reload_files(&mut self) {
         let is_transactional = self.settings.is_transactional();
         let is_in_use = self.outstanding > 0 || is_transactional;
-        if self.is_recalled || (is_in_use && self.pulse.away().is_none()) {
+        if self.is_purged || (is_in_use && self.probe.outage().is_none()) {
             return;
         }
         let Some(fresh) = self.reload.poll(&self.settings, &self.client) else { return };
@@ -273,29 +274,29 @@ impl Producer {
         self.replace_client(fresh);
     }
 
-    /// The old client must have no outstanding records.
+    /// Switches to `fresh`. The old client must have no outstanding records.
     fn replace_client(&mut self, fresh: Client) {
         let old = std::mem::replace(&mut self.client, fresh);
         *self.topics = ByTopic::default();
-        self.is_recalled = false;
-        self.is_told = false;
-        self.pulse.renew();
-        self.opening.renew();
+        self.is_purged = false;
+        self.is_fatal_signaled = false;
+        self.probe.reset();
+        self.barrier.reset();
         self.reload.cancel();
         tokio::task::spawn_blocking(move || drop(old));
     }
 
-    /// Hands a record to the client.
+    /// Enqueues a record in the client, without waiting for the previous batch.
     pub(crate) fn enqueue(&mut self, ticket: Ticket, record: &Record) -> Result<(), Refusal> {
         if self.client.context().is_shut() {
             return Err(self.shut_reason(&undelivered(record)).into());
         }
         let opaque = opaque_of(ticket, record)?;
-        let topic = self.topics.number_of(&record.topic, |_| topic_of(&self.client, record))?;
+        let topic = self.topics.index_of(&record.topic, |_| topic_of(&self.client, record))?;
         if self.outstanding == 0 {
-            self.opening.tend(Instant::now());
+            self.barrier.tick(Instant::now());
         }
-        let (partition, first) = match self.opening.admit(record) {
+        let (partition, first) = match self.barrier.admit(record) {
             Admission::Go(partition) => (partition, None),
             Admission::First(first) => (first.partition(), Some(first)),
             Admission::Wait => return Err(Refusal::Full),
@@ -303,70 +304,71 @@ impl Producer {
         let chosen = partition.and_then(|partition| i32::try_from(partition).ok()).or(record.partition);
         let topic = self.topics.get_mut(topic).ok_or(Code::UnknownTopic);
         let Err(code) = topic.and_then(|topic| topic.produce(record, chosen, opaque)) else {
-            self.taken(ticket, record, first);
+            self.on_accepted(ticket, record, first);
             return Ok(());
         };
-        let is_ours = partition.is_some() && record.partition.is_none();
-        if is_ours && code == Code::UnknownPartition {
-            // The topic has fewer than it had. Told of none, the client chooses.
-            self.opening.forget(&record.topic);
+        let is_chosen_here = partition.is_some() && record.partition.is_none();
+        if is_chosen_here && code == Code::UnknownPartition {
+            // The topic now has fewer partitions. Forget the count and let the client choose the partition.
+            self.barrier.forget(&record.topic);
             return self.enqueue(ticket, record);
         }
         Err(self.refusal(code, record))
     }
 
-    /// Whoever waits for reports offers nothing more for now: what has gathered leaves.
+    /// Flushes the current batch. Called before waiting for reports, when the caller has no more records for now.
     pub(crate) fn flush_wave(&mut self) {
         if std::mem::take(&mut self.is_unflushed)
             && !self.settings.is_linger_fixed()
-            && self.linger.leaves(Instant::now())
+            && self.batcher.end_batch(Instant::now())
         {
             let client = self.client.clone();
-            tokio::task::spawn_blocking(move || client.raw().flush(FLUSH));
+            tokio::task::spawn_blocking(move || client.raw().flush(FLUSH_LIMIT));
         }
     }
 
-    /// The client has accepted a record.
-    fn taken(&mut self, ticket: Ticket, record: &Record, first: Option<First>) {
+    /// Records that the client has accepted a record.
+    fn on_accepted(&mut self, ticket: Ticket, record: &Record, first: Option<First>) {
         if self.outstanding == 0 {
-            self.pulse.begins_to_wait();
+            self.probe.on_wait_start();
         }
         self.outstanding += 1;
         self.is_unflushed = true;
         self.last = Some((ticket, record.timestamp_ms));
         if let Some(first) = first {
-            self.opening.sent(ticket, first);
+            self.barrier.on_sent(ticket, first);
         }
-        self.opening.ask(&self.client);
-        self.pulse.publishes_to(&record.topic);
+        self.barrier.start_lookups(&self.client);
+        self.probe.set_topic(&record.topic);
     }
 
-    /// The client has not accepted a record.
+    /// Converts the error of a failed produce call.
     fn refusal(&mut self, code: Code, record: &Record) -> Refusal {
-        let about = undelivered(record);
+        let details = undelivered(record);
         match code {
             Code::QueueFull => Refusal::Full,
             Code::MessageSizeTooLarge => {
-                crate::client::classify::too_large_for_producer(&about, self.settings.message_max_bytes()).into()
+                crate::client::classify::too_large_for_producer(&details, self.settings.message_max_bytes()).into()
             }
-            Code::Fatal => Cause::of(&self.client).failure(&self.client, Code::Fatal, &about).into(),
+            Code::Fatal => PurgeCause::of(&self.client).failure(&self.client, Code::Fatal, &details).into(),
             code => {
                 if matches!(code, Code::UnknownTopic | Code::UnknownTopicOrPartition) {
-                    // When it is back, it is another.
-                    self.opening.forget(&record.topic);
+                    // If the topic reappears, it is a new topic.
+                    self.barrier.forget(&record.topic);
                 }
-                self.client.context().failure(code, &about).into()
+                self.client.context().failure(code, &details).into()
             }
         }
     }
 
-    /// Why nothing is accepted now.
+    /// Returns the reason why the client no longer accepts records.
     fn shut_reason(&self, record: &Undelivered<'_>) -> Failure {
         self.client.context().verdict().unwrap_or_else(|| {
             Failure::new(
                 Class::Withdrawn,
                 format!(
-                    "[record_withdrawn] topic \"{}\": nothing is accepted after a record that failed; it is owed again",
+                    "[record_withdrawn] cannot send a record to topic \"{}\": an earlier record failed; the record \
+                     will be sent again",
                     record.topic
                 ),
             )
@@ -375,40 +377,40 @@ impl Producer {
 }
 
 impl Sink for Producer {
-    /// Accepts a record, unless it has to wait for the [wave](crate::producer::batching) in front of it.
+    /// Accepts a record, unless it has to wait for the previous [batch](crate::producer::batching).
     fn publish(&mut self, ticket: Ticket, record: &Record) -> Result<(), Refusal> {
-        if !self.linger.admits(Instant::now) {
+        if !self.batcher.admits(Instant::now) {
             return Err(Refusal::Full);
         }
-        self.enqueue(ticket, record).map(|()| self.linger.taken(ticket))
+        self.enqueue(ticket, record).map(|()| self.batcher.on_accepted(ticket))
     }
 
     async fn next_deliveries(&mut self, into: &mut Vec<Delivery>) {
         self.flush_wave();
         loop {
-            if let Some(ripe_at) = self.ripe_at {
-                sleep_until(ripe_at).await;
-                self.ripe_at = None;
+            if let Some(collect_at) = self.collect_at {
+                sleep_until(collect_at).await;
+                self.collect_at = None;
                 self.collect();
             }
             if !self.reports.is_empty() {
                 self.size_limit.refresh(&self.settings, &self.reports).await;
-                return self.hand_over(into);
+                return self.drain_reports(into);
             }
-            self.recall();
-            if self.outstanding == 0 && !self.is_told && self.verdict().is_some() {
-                self.is_told = true;
+            self.purge_if_fatal();
+            if self.outstanding == 0 && !self.is_fatal_signaled && self.verdict().is_some() {
+                self.is_fatal_signaled = true;
                 return;
             }
             let inbox = self.client.context().inbox();
             tokio::select! {
-                () = inbox.arrived() => match self.linger.pauses_until() {
+                () = inbox.arrived() => match self.batcher.pauses_until() {
                     None if self.outstanding == 1 => self.collect(),
-                    pause => self.ripe_at = pause.max(Some(Instant::now() + GATHER)),
+                    pause => self.collect_at = pause.max(Some(Instant::now() + COALESCE)),
                 },
-                () = self.opening.recount_is_due() => self.tend_opening(),
+                () = self.barrier.refresh_due() => self.tick_barrier(),
                 () = self.reload.tick() => self.reload_files(),
-                never = self.pulse.beat(&self.client, self.outstanding > 0) => match never {},
+                never = self.probe.run(&self.client, self.outstanding > 0) => match never {},
             }
         }
     }
@@ -418,26 +420,25 @@ impl Sink for Producer {
     }
 
     fn away(&self) -> Option<&str> {
-        self.pulse.away()
+        self.probe.outage()
     }
 
-    /// Gives everything back and makes a new client from the same settings, in at most 30 s.
+    /// Withdraws all records and creates a new client with the same settings, in at most 30 s.
     ///
-    /// What is queued is called back first; what is on the wire gets two seconds to be answered. A request that a broker
-    /// received and did not answer in that time may still be written there: its records are reported as withdrawn and
-    /// appear twice once they are sent again, which at-least-once allows, and their first appearances keep their order.
+    /// Queued records are purged first, and requests already sent get two seconds to complete. The broker may still
+    /// write a request that it did not answer in that time. Those records are reported as withdrawn and become
+    /// duplicates when they are sent again. At-least-once delivery allows that, and their first occurrences stay in
+    /// order.
     async fn reset(&mut self) -> Result<(), Failure> {
         let deadline = Instant::now() + RESET_LIMIT;
         self.purge(PurgeConfig::default().queue(), deadline).await?;
-        self.collect_until(Instant::now() + GRACE).await;
+        self.collect_until(Instant::now() + RESET_GRACE).await;
         while self.outstanding > 0 {
             self.purge(PurgeConfig::default().queue().inflight(), deadline).await?;
-            self.collect_until(deadline.min(Instant::now() + PURGE_AGAIN)).await;
+            self.collect_until(deadline.min(Instant::now() + PURGE_INTERVAL)).await;
             if self.outstanding > 0 && Instant::now() >= deadline {
-                let reason = format!(
-                    "[kafka_reset_failed] the Kafka client still holds {} records; it is tried again",
-                    self.outstanding
-                );
+                let reason =
+                    format!("[kafka_reset_failed] the Kafka client still holds {} records; retrying", self.outstanding);
                 return Err(Failure::new(Class::Sink, reason));
             }
         }
@@ -447,13 +448,13 @@ impl Sink for Producer {
         let Ok(Ok(fresh)) = fresh else {
             return Err(Failure::new(
                 Class::Sink,
-                "[kafka_reset_failed] the Kafka client cannot be made anew in time; it is tried again",
+                "[kafka_reset_failed] timed out recreating the Kafka client; retrying",
             ));
         };
         // These settings have worked before, so the likely cause is a TLS file that is being replaced.
         let fresh = fresh.map_err(|failure| Failure::new(Class::Sink, format!("{failure}; retrying")))?;
         self.replace_client(fresh);
-        debug!("the Kafka client was made anew");
+        debug!("recreated the Kafka client");
         Ok(())
     }
 }
@@ -473,12 +474,12 @@ mod tests {
     use crate::Limits;
 
     #[tokio::test]
-    async fn a_wave_does_not_linger() {
+    async fn flushed_batch_does_not_wait_for_linger_ms() {
         let cluster = MockCluster::new(1).unwrap();
         cluster.create_topic("orders", 1, 1).unwrap();
         let given = [("bootstrap.servers", &*cluster.bootstrap_servers()), ("linger.ms", "600000")];
         let settings = Settings::from_properties(given, Limits { records: 10, bytes: 16 << 20 }).unwrap();
-        let mut producer = Producer::new(settings.in_waves()).unwrap();
+        let mut producer = Producer::new(settings.with_batching()).unwrap();
         let record = Record {
             identity: Identity { timeline: Timeline(1), commit_lsn: Lsn::new(1), ordinal: 0 },
             topic: "orders".into(),
@@ -492,9 +493,9 @@ mod tests {
         producer.publish(Ticket(0), &record).unwrap();
         assert!(producer.is_unflushed);
         let (deadline, mut reported) = (Instant::now() + Duration::from_secs(60), Vec::new());
-        while timeout_at(Instant::now() + 5 * FLUSH, producer.next_deliveries(&mut reported)).await.is_err() {
-            assert!(Instant::now() < deadline, "the record lingers");
-            // The flush was over before the client was ready.
+        while timeout_at(Instant::now() + 5 * FLUSH_LIMIT, producer.next_deliveries(&mut reported)).await.is_err() {
+            assert!(Instant::now() < deadline, "the record was not flushed");
+            // The flush ended before the client was ready.
             producer.is_unflushed = true;
         }
         assert_eq!(reported[0].outcome, Ok(()));

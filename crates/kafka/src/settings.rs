@@ -1,7 +1,6 @@
-//! The producer's properties: what stands where the operator says nothing, and what the rest of this edge asks of them.
+//! The producer's properties: their defaults, and accessors for the rest of this crate.
 //!
-//! The names are librdkafka's own and pass through. What is refused, and with which sentence, is the subject of [`refusal`];
-//! nothing here judges a value.
+//! Properties have librdkafka's names and are passed through unchanged. [`refusal`] validates them.
 
 pub(crate) mod properties;
 mod refusal;
@@ -16,17 +15,16 @@ use std::time::Duration;
 use rdkafka::config::{ClientConfig, RDKafkaLogLevel};
 pub use refusal::SettingError;
 
-/// How much may be on its way to the broker at once. The producer's queue is made so large that it is never the narrower
-/// of the two.
+/// The relay's limits on in-flight records. The producer's queue is sized so that it never fills first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Records accepted and not yet reported.
+    /// The maximum number of records that are accepted but not yet reported.
     pub records: usize,
-    /// Their bytes.
+    /// The maximum total size of those records, in bytes.
     pub bytes: usize,
 }
 
-/// The producer's settings, checked.
+/// The validated producer settings.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Settings {
     properties: BTreeMap<String, String>,
@@ -36,7 +34,7 @@ pub struct Settings {
     is_linger_fixed: bool,
 }
 
-/// Values that stand where the operator says nothing: what the promises rest on, then what is only wise.
+/// Default properties. The delivery guarantees depend on the first five.
 const DEFAULTS: &[(&str, &str)] = &[
     ("enable.idempotence", "true"),
     ("enable.gapless.guarantee", "true"),
@@ -44,85 +42,86 @@ const DEFAULTS: &[(&str, &str)] = &[
     ("delivery.timeout.ms", "0"),
     ("max.in.flight.requests.per.connection", "5"),
     ("client.id", "walpost"),
-    // A topic that appears by accident is worse than a relay that waits and names it.
+    // A relay that waits and names the missing topic is better than a topic created by accident.
     ("allow.auto.create.topics", "false"),
-    // What Kafka's Java client, and so Debezium, does with keys. librdkafka's own default hashes differently, and the
-    // order per key would break across a migration.
+    // Matches Kafka's Java client, and therefore Debezium. librdkafka's default hashes keys differently, which would
+    // break per-key order across a migration.
     ("partitioner", "murmur2_random"),
-    // Not waited for as long as waves are flushed (see `linger`): it is the time that one may take to be handed over.
+    // Batches are flushed explicitly (see `producer::batching`), so this only limits the time to enqueue one.
     ("linger.ms", "20"),
     ("compression.type", "lz4"),
     ("batch.size", "1000000"),
     ("batch.num.messages", "10000"),
-    // Kafka's Java client: max.request.size.
+    // The Java client's default for max.request.size.
     ("message.max.bytes", "1048576"),
     ("socket.keepalive.enable", "true"),
-    // librdkafka's 10 s would be added to every outage.
+    // librdkafka's default of 10 s would prolong every outage.
     ("reconnect.backoff.max.ms", "2000"),
-    // Kafka's Java client does the same. A broker hangs up after ten idle minutes, and that would look like an outage.
+    // Matches the Java client. Brokers close a connection after ten idle minutes, which would look like an outage.
     ("connections.max.idle.ms", "540000"),
-    // How long a topic that the broker does not know is waited for before its records come back as failed. Only the
-    // moments between a topic's creation and its arrival in the metadata of every broker have to be bridged.
+    // How long records wait for an unknown topic before they fail. This only has to cover the time between a topic's
+    // creation and its appearance in every broker's metadata.
     ("topic.metadata.propagation.max.ms", "5000"),
 ];
 
 const TIMEOUT: &str = "transaction.timeout.ms";
 
-/// librdkafka's own default, which is the Java client's too.
+/// The default of both librdkafka and the Java client.
 const TRANSACTION_TIMEOUT: &str = "60000";
 
-/// librdkafka's own default.
+/// librdkafka's default.
 const METADATA_REFRESH: Duration = Duration::from_mins(5);
 
 const MESSAGES: &str = "queue.buffering.max.messages";
 const KILOBYTES: &str = "queue.buffering.max.kbytes";
 
 impl Settings {
-    /// Checks the properties and adds what walpost needs. `limits` are the relay's own limits on what is in flight.
+    /// Validates the properties and adds walpost's defaults. `limits` are the relay's own in-flight limits.
     ///
     /// # Errors
-    /// Every property that is unknown, invalid, or breaks a promise, all at once.
+    /// Returns one error for each property that is unknown, invalid, or breaks a delivery guarantee.
     pub fn from_properties<'a>(
         given: impl IntoIterator<Item = (&'a str, &'a str)>,
         limits: Limits,
     ) -> Result<Self, Vec<SettingError>> {
-        let (mut properties, mut faults) = refusal::sift(given);
-        let warnings = refusal::warnings_about(&properties);
+        let (mut properties, mut errors) = refusal::validate(given);
+        let warnings = refusal::warnings(&properties);
         let is_linger_fixed = properties.contains_key("linger.ms");
-        complete(&mut properties, limits);
-        faults.extend(refusal::queue_fault(&properties));
-        if faults.is_empty() {
+        add_defaults(&mut properties, limits);
+        errors.extend(refusal::queue_size_error(&properties));
+        if errors.is_empty() {
             Ok(Self { properties, secret_files: BTreeMap::new(), warnings, is_linger_fixed })
         } else {
-            Err(faults)
+            Err(errors)
         }
     }
 
-    /// What is allowed and still worth a warning, each in one sentence.
+    /// Returns a warning for each property that is allowed but risky.
     #[must_use]
     pub fn warnings(&self) -> &[String] {
         &self.warnings
     }
 
-    /// The brokers that are asked first.
+    /// Returns `bootstrap.servers`.
     #[must_use]
     pub fn servers(&self) -> &str {
         self.get("bootstrap.servers")
     }
 
-    /// The same for a producer whose records become visible together.
+    /// Returns these settings for a transactional producer with this `transactional.id`.
     ///
-    /// A record is given up a little before its transaction would be: the broker aborts a transaction that grows too old, by a
-    /// higher epoch, and librdkafka cannot tell that from a second producer under the same id. Nothing is lost by giving up, for the whole
-    /// transaction is sent again. (Without a limit on records the wait for a broker that is away would always end in that confusion.)
+    /// Records time out shortly before their transaction would. The broker aborts an expired transaction by bumping the
+    /// epoch, and librdkafka cannot distinguish that from being fenced by another producer with the same id. Without a
+    /// record timeout, every long broker outage would end in that ambiguity. A timeout loses nothing, because the whole
+    /// transaction is sent again.
     ///
     /// # Errors
-    /// `transaction.timeout.ms` is below what one request may take.
+    /// `transaction.timeout.ms` is shorter than one request may take.
     pub fn in_transactions(&self, id: &str) -> Result<Self, SettingError> {
         let mut properties = self.properties.clone();
         let timeout = properties.entry(TIMEOUT.to_owned()).or_insert_with(|| TRANSACTION_TIMEOUT.to_owned());
-        if let Some(fault) = refusal::transaction_timeout_fault(timeout) {
-            return Err(fault);
+        if let Some(error) = refusal::transaction_timeout_error(timeout) {
+            return Err(error);
         }
         let millis: u64 = timeout.parse().unwrap_or(0);
         properties.insert("delivery.timeout.ms".to_owned(), (millis - millis / 10).to_string());
@@ -130,14 +129,14 @@ impl Settings {
         Ok(Self { properties, ..self.clone() })
     }
 
-    /// How old the broker lets a transaction become.
+    /// Returns the time after which the broker aborts an open transaction.
     #[must_use]
     pub fn transaction_timeout(&self) -> Duration {
-        let typed = self.properties.get(TIMEOUT).map_or(TRANSACTION_TIMEOUT, String::as_str);
-        Duration::from_millis(typed.parse().unwrap_or(0))
+        let value = self.properties.get(TIMEOUT).map_or(TRANSACTION_TIMEOUT, String::as_str);
+        Duration::from_millis(value.parse().unwrap_or(0))
     }
 
-    /// A copy with one property set, unchecked.
+    /// Returns a copy with one property set, without validation.
     pub(crate) fn with(&self, name: &str, value: &str) -> Self {
         let mut changed = self.clone();
         changed.properties.insert(name.to_owned(), value.to_owned());
@@ -149,41 +148,41 @@ impl Settings {
         refusal::is_true(self.get("allow.auto.create.topics"))
     }
 
-    /// Whether records become visible together.
+    /// Whether the producer uses transactions.
     pub(crate) fn is_transactional(&self) -> bool {
         self.properties.contains_key("transactional.id")
     }
 
-    /// Has records leave in waves, whatever `linger.ms` is.
+    /// Enables explicit batch flushing even if `linger.ms` is set.
     #[cfg(test)]
-    pub(crate) fn in_waves(self) -> Self {
+    pub(crate) fn with_batching(self) -> Self {
         Self { is_linger_fixed: false, ..self }
     }
 
-    /// Whether the operator has said how long records wait for company.
+    /// Whether the operator has set `linger.ms`.
     pub(crate) fn is_linger_fixed(&self) -> bool {
         self.is_linger_fixed
     }
 
-    /// How many records the client's queue takes.
+    /// Returns the capacity of the client's queue, in records.
     pub(crate) fn queued_records(&self) -> usize {
         number(&self.properties, MESSAGES)
     }
 
-    /// How keys become partitions.
+    /// Returns the name of the partitioner.
     pub(crate) fn partitioner(&self) -> &str {
         self.get("partitioner")
     }
 
-    /// How often the client asks what has become of the topics that it knows; `None` where it never does.
+    /// Returns how often the client refreshes topic metadata, or `None` if it never does.
     pub(crate) fn metadata_refresh(&self) -> Option<Duration> {
-        match self.properties.get("topic.metadata.refresh.interval.ms").map(|typed| typed.trim().parse::<u64>()) {
+        match self.properties.get("topic.metadata.refresh.interval.ms").map(|value| value.trim().parse::<u64>()) {
             None => Some(METADATA_REFRESH),
-            Some(typed) => typed.ok().filter(|millis| *millis > 0).map(Duration::from_millis),
+            Some(value) => value.ok().filter(|millis| *millis > 0).map(Duration::from_millis),
         }
     }
 
-    /// What brokers know of the client: its id, and the user where it names one.
+    /// Describes the client as brokers see it: the SASL user, if any, and the client id.
     pub(crate) fn client(&self) -> String {
         match self.get("sasl.username") {
             "" => self.get("client.id").to_owned(),
@@ -191,27 +190,27 @@ impl Settings {
         }
     }
 
-    /// The largest record, in bytes, that the producer takes.
+    /// Returns the size of the largest record that the producer accepts, in bytes.
     pub(crate) fn message_max_bytes(&self) -> &str {
         self.get("message.max.bytes")
     }
 
-    /// The largest batch of records, in bytes, that the producer makes, where a record may be as large.
+    /// Returns the maximum size of a record batch, in bytes. `message.max.bytes` also limits it.
     pub(crate) fn batch_size(&self) -> &str {
         self.get("batch.size")
     }
 
-    /// As librdkafka wants it.
+    /// Returns the configuration for librdkafka.
     pub(crate) fn client_config(&self) -> ClientConfig {
         let mut config = ClientConfig::new();
         config.extend(self.with_current_secrets().unwrap_or_else(|_| self.clone()).properties);
-        // rdkafka would otherwise ask the `log` crate, which knows nothing of a `tracing` subscriber.
+        // Otherwise rdkafka takes the level from the `log` crate, which is unaware of the `tracing` subscriber.
         let is_debugging = self.properties.contains_key("debug");
         config.set_log_level(if is_debugging { RDKafkaLogLevel::Debug } else { RDKafkaLogLevel::Info });
         config
     }
 
-    /// Every property, those that walpost adds among them.
+    /// Returns all properties, including the defaults.
     pub(crate) fn properties(&self) -> impl Iterator<Item = (&str, &str)> {
         self.properties.iter().map(|(name, value)| (name.as_str(), value.as_str()))
     }
@@ -221,7 +220,7 @@ impl Settings {
     }
 }
 
-/// Shows every property but the secret ones, of which only the name is shown.
+/// Shows all properties, with secret values redacted.
 impl fmt::Debug for Settings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let shown = |(name, value): (&'_ String, &'_ String)| {
@@ -232,22 +231,22 @@ impl fmt::Debug for Settings {
     }
 }
 
-/// Adds the defaults, and a queue that holds what the relay lets be in flight.
-fn complete(properties: &mut BTreeMap<String, String>, limits: Limits) {
+/// Adds the defaults and sizes the queue for the relay's in-flight limits.
+fn add_defaults(properties: &mut BTreeMap<String, String>, limits: Limits) {
     for (name, value) in DEFAULTS {
         properties.entry((*name).to_owned()).or_insert_with(|| (*value).to_owned());
     }
     security::add_default_ca(properties, |name| std::env::var_os(name).is_some_and(|value| !value.is_empty()));
     // Both queue limits are 32-bit and signed in librdkafka.
     let largest = i32::MAX.unsigned_abs() as usize;
-    // A record may be larger than the whole budget: it is then admitted when nothing else is in flight.
+    // A record may exceed the byte limit. The relay then sends it when nothing else is in flight.
     let kilobytes = limits.bytes.max(number(properties, "message.max.bytes")).div_ceil(1024);
     for (name, needed) in [(MESSAGES, limits.records), (KILOBYTES, kilobytes)] {
         properties.entry(name.to_owned()).or_insert_with(|| needed.clamp(1, largest).to_string());
     }
 }
 
-/// The value as a number; 0 where it is none, which librdkafka has then refused already.
+/// Returns the property as a number, or 0 if it is not one. librdkafka has already rejected such a value.
 fn number(properties: &BTreeMap<String, String>, name: &str) -> usize {
     properties.get(name).and_then(|value| value.parse().ok()).unwrap_or(0)
 }
@@ -263,12 +262,12 @@ mod tests {
         Settings::from_properties(given.iter().copied().chain([SERVERS]), LIMITS).unwrap()
     }
 
-    fn faults(given: &[(&str, &str)]) -> Vec<SettingError> {
+    fn errors(given: &[(&str, &str)]) -> Vec<SettingError> {
         Settings::from_properties(given.iter().copied().chain([SERVERS]), LIMITS).unwrap_err()
     }
 
     #[test]
-    fn bootstrap_servers_suffice_and_the_promises_are_kept() {
+    fn defaults_need_only_bootstrap_servers() {
         let settings = settings(&[]);
         for (name, value) in [
             ("bootstrap.servers", "127.0.0.1:9092"),
@@ -292,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_operator_sets_replaces_the_default_under_any_of_its_names() {
+    fn property_overrides_default_under_any_alias() {
         let settings = settings(&[
             ("queue.buffering.max.ms", "30"),
             ("compression.codec", "zstd"),
@@ -316,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn in_transactions_a_record_is_given_up_before_its_transaction_is() {
+    fn transactional_records_time_out_before_their_transaction() {
         for (given, timeout, delivery) in
             [(&[] as &[_], 60_000, "54000"), (&[("transaction.timeout.ms", "2000")], 2000, "1800")]
         {
@@ -326,13 +325,13 @@ mod tests {
             assert_eq!(settings.get("transactional.id"), "walpost-orders");
             assert!(settings.client_config().create_native_config().is_ok());
         }
-        let fault = settings(&[("transaction.timeout.ms", "1999")]).in_transactions("walpost-orders").unwrap_err();
-        assert_eq!(fault.name, "transaction.timeout.ms");
-        assert!(fault.reason.contains("at least 2000"), "{fault}");
+        let error = settings(&[("transaction.timeout.ms", "1999")]).in_transactions("walpost-orders").unwrap_err();
+        assert_eq!(error.name, "transaction.timeout.ms");
+        assert!(error.reason.contains("at least 2000"), "{error}");
     }
 
     #[test]
-    fn a_client_is_known_by_its_user_where_it_has_one() {
+    fn client_description_includes_sasl_user() {
         let user = [("security.protocol", "sasl_ssl"), ("sasl.username", "app"), ("client.id", "desk")];
         for (given, client) in [(&user[..], "app by desk"), (&user[2..], "desk")] {
             assert_eq!(settings(given).client(), client);
@@ -340,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_is_never_shown() {
+    fn debug_output_hides_secrets() {
         let shown = format!(
             "{:?}",
             settings(&[
@@ -360,17 +359,17 @@ mod tests {
     }
 
     #[test]
-    fn the_queue_holds_the_largest_record_and_never_limits_before_the_relay_does() {
+    fn queue_fits_largest_record_and_relay_limits() {
         let large = settings(&[("message.max.bytes", "100000000")]);
         assert_eq!(large.get(KILOBYTES), "97657");
         let limits = Limits { records: usize::MAX, bytes: usize::MAX };
-        let boundless = Settings::from_properties([SERVERS], limits).unwrap();
-        assert_eq!(boundless.get(MESSAGES), "2147483647");
-        assert!(boundless.client_config().create_native_config().is_ok());
+        let unlimited = Settings::from_properties([SERVERS], limits).unwrap();
+        assert_eq!(unlimited.get(MESSAGES), "2147483647");
+        assert!(unlimited.client_config().create_native_config().is_ok());
         let none = Settings::from_properties([SERVERS], Limits { records: 0, bytes: 0 }).unwrap();
         assert_eq!((none.get(MESSAGES), none.get(KILOBYTES)), ("1", "1024"));
 
-        let small = faults(&[(KILOBYTES, "10")]);
+        let small = errors(&[(KILOBYTES, "10")]);
         assert!(small[0].reason.contains("at least 1024"), "{}", small[0]);
     }
 }

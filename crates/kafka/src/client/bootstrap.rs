@@ -1,12 +1,13 @@
-//! Tells a client of `bootstrap.servers` again when nothing is heard, for it may know of no broker any more.
+//! Adds `bootstrap.servers` to a client again while no broker answers, because the client may have forgotten them.
 //!
-//! A broker that its controller has fenced (after a pause of more than `broker.session.timeout.ms`, or on its way down) leaves itself out of the metadata,
-//! and where all are fenced it names none. librdkafka 2.16 then forgets every broker, those of the bootstrap too
-//! (`rd_kafka_metadata_decommission_unavailable_brokers`), and the same answer may stop the timer that was to bring these back
-//! (`rd_kafka_handle_Metadata`). Such a client never connects again. A new one would, but it would repeat what the old one had sent and not heard of.
+//! The controller fences a broker that pauses for longer than `broker.session.timeout.ms` or is shutting down. A fenced
+//! broker omits itself from metadata responses, so the broker list is empty if all are fenced. librdkafka 2.16 then
+//! forgets every broker, including the bootstrap servers (`rd_kafka_metadata_decommission_unavailable_brokers`). The
+//! same response may stop the re-bootstrap timer (`rd_kafka_handle_Metadata`), and then the client never reconnects. A
+//! new client would connect, but it would duplicate the old client's unacknowledged records.
 //!
-//! The re-bootstrap fixes of 2.16 do not cover this race: the stopped timer leaves `rk_rebootstrap_in_progress` set.
-//! To reproduce it, answer some metadata requests with one topic and no broker; the client hangs after a few dozen.
+//! The re-bootstrap fixes of 2.16 do not cover this race: the stopped timer leaves `rk_rebootstrap_in_progress` set. To
+//! reproduce it, answer some metadata requests with one topic and no broker; the client hangs after a few dozen.
 
 use std::ffi::CString;
 use std::time::Duration;
@@ -16,11 +17,11 @@ use tracing::debug;
 
 use crate::client::Client;
 
-/// How long nothing may be heard at first, and at most. The wait grows, for the client keeps every list that it is given.
+/// The bounds of the wait before adding the servers again. The wait doubles, because the client keeps every list.
 const FIRST_WAIT: Duration = Duration::from_secs(5);
 const LONGEST_WAIT: Duration = Duration::from_secs(30);
 
-/// The servers, and when to tell of them.
+/// The bootstrap servers, and when to add them again.
 #[derive(Debug)]
 pub(crate) struct Bootstrap {
     servers: CString,
@@ -30,17 +31,17 @@ pub(crate) struct Bootstrap {
 
 impl Bootstrap {
     pub(crate) fn new(servers: &str) -> Self {
-        // With a NUL in them there would be no client.
+        // Client creation has already failed if the list contains a NUL.
         let servers = CString::new(servers).unwrap_or_default();
         Self { servers, wait: FIRST_WAIT, due_at: Instant::now() + FIRST_WAIT }
     }
 
-    /// Silence counts from now on.
+    /// Restarts the timer with the shortest wait.
     pub(crate) fn postpone(&mut self) {
         (self.wait, self.due_at) = (FIRST_WAIT, Instant::now() + FIRST_WAIT);
     }
 
-    /// A client that has a connection makes no use of it.
+    /// Adds the servers to the client if the timer has expired. A connected client does not use them.
     pub(crate) fn repeat_if_due(&mut self, client: &Client) {
         let now = Instant::now();
         if now < self.due_at {
@@ -48,7 +49,7 @@ impl Bootstrap {
         }
         self.wait = (2 * self.wait).min(LONGEST_WAIT);
         self.due_at = now + self.wait;
-        debug!("nothing is heard of Kafka; the client is told of bootstrap.servers again");
+        debug!("no broker answers; adding bootstrap.servers to the client again");
         client.raw().add_brokers(&self.servers);
     }
 }

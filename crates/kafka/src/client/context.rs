@@ -1,7 +1,7 @@
-//! What librdkafka calls back: delivery reports, log lines, and news about its connections.
+//! The librdkafka callbacks: delivery reports, log lines and connection errors.
 //!
-//! The callbacks run on the client's own thread. They put down what happened and decide nothing about records. Of the
-//! many lines that librdkafka writes while a broker is away, the first is a warning and the rest are for debugging.
+//! The callbacks run on the client's event thread. They record what happened and make no decisions about records.
+//! librdkafka logs many lines while a broker is unreachable. The first becomes a warning and the rest are debug lines.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -17,140 +17,150 @@ use walpost_core::diagnostics::failure::{Class, Failure};
 
 use crate::client::classify;
 use crate::client::classify::Undelivered;
-use crate::client::inbox::{Inbox, Loss, Report, Tag};
+use crate::client::inbox::{DeliveryError, Inbox, Report, Tag};
 use crate::client::token::Token;
 
-/// The callbacks' side of one client.
+/// The state that one client's callbacks share with its producer.
 #[derive(Debug, Default)]
 pub(crate) struct Context {
     inbox: Inbox,
-    /// A record failed, or the brokers will not have us: nothing more may be accepted.
+    /// A record failed or every broker rejected the login, so the client accepts no more records.
     is_shut: AtomicBool,
-    /// The last news was good, so a delivery need not look closer.
-    is_well: AtomicBool,
-    link: Mutex<Link>,
+    /// The last event was a success, so the delivery callback can skip the lock.
+    is_healthy: AtomicBool,
+    connectivity: Mutex<Connectivity>,
 }
 
-/// What is known about the connections.
+/// The state of the connections to the brokers.
 #[derive(Debug, Default)]
-struct Link {
-    /// A broker has answered, so that the settings are right.
-    is_let_in: bool,
-    /// A broker has taken a record, so that the user may produce.
+struct Connectivity {
+    /// A broker has answered, which proves that the connection settings are correct.
+    has_connected: bool,
+    /// A broker has acknowledged a record, which proves that the principal may produce.
     has_delivered: bool,
-    is_away: bool,
+    is_unreachable: bool,
     is_all_down: bool,
-    /// What a broker, or TLS, said last when it would not have us.
+    /// The last SASL or TLS error.
     rejection: Option<String>,
-    /// How often that was. Once can be a broker that was just going down.
+    /// The number of SASL and TLS errors. A single one may come from a broker that was shutting down.
     rejections: u32,
     /// The last error, because rdkafka reports every one twice.
     last: Option<(Code, String)>,
-    /// The last error that says more than that brokers are down.
+    /// The last error other than "all brokers are down".
     cause: Option<String>,
-    /// Why the transaction can only be aborted, as the client says it first: its records are withdrawn then, and their reports do not tell.
-    abortion: Option<String>,
+    /// The first logged reason why the transaction must be aborted. The reports of its purged records omit the reason.
+    abort_reason: Option<String>,
 }
 
 impl Context {
-    /// For the client that follows this one's. What was good before is not taken for a fault of the settings.
+    /// Returns the context for a replacement client. It remembers that the settings have worked, so that later errors
+    /// are not reported as configuration errors.
     pub(crate) fn successor(&self) -> Self {
-        let Link { is_let_in, has_delivered, .. } = *self.link();
-        Self { link: Mutex::new(Link { is_let_in, has_delivered, ..Link::default() }), ..Self::default() }
+        let Connectivity { has_connected, has_delivered, .. } = *self.connectivity();
+        Self {
+            connectivity: Mutex::new(Connectivity { has_connected, has_delivered, ..Connectivity::default() }),
+            ..Self::default()
+        }
     }
 
     pub(crate) fn inbox(&self) -> &Inbox {
         &self.inbox
     }
 
-    /// Whether a record failed, so that no other may be accepted after it.
+    /// Whether the client rejects all further records, as it does after a record has failed.
     pub(crate) fn is_shut(&self) -> bool {
         self.is_shut.load(Ordering::Relaxed)
     }
 
-    /// Makes the client refuse every record, so that the caller has to reset the producer.
+    /// Makes the client reject every record, so that the caller has to reset the producer.
     pub(crate) fn shut(&self) {
         self.is_shut.store(true, Ordering::Relaxed);
     }
 
-    /// Why no broker will have us, if none does and none ever did: the settings are wrong, and waiting would not help.
+    /// Returns a configuration error if every broker rejects the login and none has ever accepted it.
     pub(crate) fn verdict(&self) -> Option<Failure> {
-        self.link().verdict()
+        self.connectivity().fatal_login_error()
     }
 
-    /// Whether a broker has taken a record of this user.
+    /// Whether a broker has acknowledged a record from this principal.
     pub(crate) fn has_delivered(&self) -> bool {
-        self.link().has_delivered
+        self.connectivity().has_delivered
     }
 
-    /// What becomes of a record after this error.
+    /// Classifies a record's error, taking into account whether the principal has delivered before.
     pub(crate) fn failure(&self, code: Code, record: &Undelivered<'_>) -> Failure {
-        let judge = if self.has_delivered() { classify::failure_of_known_user } else { classify::failure };
-        judge(code, record)
+        let to_failure = if self.has_delivered() { classify::failure_of_known_user } else { classify::failure };
+        to_failure(code, record)
     }
 
-    /// Whether every broker that is known was lost or never found.
+    /// Whether every known broker is unreachable.
     pub(crate) fn is_all_down(&self) -> bool {
-        self.link().is_all_down
+        self.connectivity().is_all_down
     }
 
-    /// What was last heard of the connections, if it was bad.
+    /// Returns the last connection error since a broker last answered.
     pub(crate) fn last_error(&self) -> Option<String> {
-        let link = self.link();
-        link.rejection.clone().or_else(|| link.cause.clone())
+        let connectivity = self.connectivity();
+        connectivity.rejection.clone().or_else(|| connectivity.cause.clone())
     }
 
-    /// Why the transaction can only be aborted, if the client said so.
+    /// Returns the reason why the transaction must be aborted, if librdkafka has logged one.
     pub(crate) fn abortion(&self) -> Option<String> {
-        self.link().abortion.clone()
+        self.connectivity().abort_reason.clone()
     }
 
-    fn link(&self) -> std::sync::MutexGuard<'_, Link> {
-        self.link.lock().unwrap_or_else(PoisonError::into_inner)
+    fn connectivity(&self) -> std::sync::MutexGuard<'_, Connectivity> {
+        self.connectivity.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A broker has done what it was asked for.
+    /// Records a successful response from a broker, which ends any outage.
     pub(crate) fn on_answer(&self) {
-        let mut link = self.link();
-        let was_away = link.is_away || link.rejection.is_some();
-        let abortion = link.abortion.take();
-        *link = Link { is_let_in: true, has_delivered: link.has_delivered, abortion, ..Link::default() };
-        // Of the first delivery it has to be learnt that it is one.
-        self.is_well.store(link.has_delivered, Ordering::Relaxed);
-        drop(link);
-        if was_away {
-            info!(code = "kafka_recovered", "Kafka answers again");
+        let mut connectivity = self.connectivity();
+        let was_unreachable = connectivity.is_unreachable || connectivity.rejection.is_some();
+        let abort_reason = connectivity.abort_reason.take();
+        *connectivity = Connectivity {
+            has_connected: true,
+            has_delivered: connectivity.has_delivered,
+            abort_reason,
+            ..Connectivity::default()
+        };
+        // The first delivery must take the slow path, which sets `has_delivered`.
+        self.is_healthy.store(connectivity.has_delivered, Ordering::Relaxed);
+        drop(connectivity);
+        if was_unreachable {
+            info!(code = "kafka_recovered", "Kafka is reachable again");
         }
     }
 
-    /// No broker has answered in time. An outage that is told already is not told again.
-    pub(crate) fn on_silence(&self, reason: &str) {
-        let mut link = self.link();
-        self.is_well.store(false, Ordering::Relaxed);
-        let is_known = std::mem::replace(&mut link.is_away, true) || link.rejection.is_some();
-        drop(link);
+    /// Records that no broker answered in time. Logs each outage once.
+    pub(crate) fn on_timeout(&self, reason: &str) {
+        let mut connectivity = self.connectivity();
+        self.is_healthy.store(false, Ordering::Relaxed);
+        let is_known = std::mem::replace(&mut connectivity.is_unreachable, true) || connectivity.rejection.is_some();
+        drop(connectivity);
         if !is_known {
-            warn!(code = "kafka_unreachable", "Kafka is away, records wait: {reason}");
+            warn!(code = "kafka_unreachable", "Kafka is unreachable, so records are waiting: {reason}");
         }
     }
 }
 
-impl Link {
-    fn verdict(&self) -> Option<Failure> {
-        let is_final = self.rejections > 1 && self.is_all_down && !self.is_let_in;
+impl Connectivity {
+    fn fatal_login_error(&self) -> Option<Failure> {
+        let is_final = self.rejections > 1 && self.is_all_down && !self.has_connected;
         let rejection = self.rejection.as_ref().filter(|_| is_final)?;
         Some(Failure::new(
             Class::Configuration,
             format!(
-                "[kafka_login_failed] no broker lets walpost in: {rejection}; correct security.protocol, sasl.* or ssl.* of the sink"
+                "[kafka_login_failed] cannot log in to any broker: {rejection}; correct security.protocol, sasl.* or \
+                 ssl.* under [sink.kafka]"
             ),
         ))
     }
 
-    /// Takes in an error and answers how much it is worth telling.
-    fn on_error(&mut self, code: Code, reason: &str) -> News {
+    /// Records an error and returns how to log it.
+    fn on_error(&mut self, code: Code, reason: &str) -> ErrorKind {
         if self.last.take_if(|(last, text)| *last == code && text == reason).is_some() {
-            return News::Stale;
+            return ErrorKind::Duplicate;
         }
         self.last = Some((code, reason.to_owned()));
         if code != Code::AllBrokersDown {
@@ -159,35 +169,39 @@ impl Link {
         match code {
             Code::BrokerTransportFailure | Code::Resolve | Code::OperationTimedOut | Code::AllBrokersDown => {
                 self.is_all_down |= code == Code::AllBrokersDown;
-                let is_known = std::mem::replace(&mut self.is_away, true) || self.rejection.is_some();
-                if is_known { News::Known } else { News::Away }
+                let is_known = std::mem::replace(&mut self.is_unreachable, true) || self.rejection.is_some();
+                if is_known { ErrorKind::Known } else { ErrorKind::Unreachable }
             }
             code if is_rejection(code) => {
-                // librdkafka appends how long it took, and how often it was so before.
+                // librdkafka appends the elapsed time and a repeat count.
                 let reason = reason.rsplit_once(" (after ").map_or(reason, |(reason, _)| reason);
                 let is_known = self.rejection.as_deref() == Some(reason);
                 self.rejection = Some(reason.to_owned());
                 self.rejections += 1;
-                if is_known { News::Known } else { News::Rejected }
+                if is_known { ErrorKind::Known } else { ErrorKind::Rejected }
             }
-            // The client gives up after a failed record, which is reported as such.
-            Code::Fatal | Code::GaplessGuarantee => News::Known,
-            _ => News::Other,
+            // The client stops after a failed record, and that record's own report carries the error.
+            Code::Fatal | Code::GaplessGuarantee => ErrorKind::Known,
+            _ => ErrorKind::Other,
         }
     }
 }
 
-/// Whether a broker that was reached, or TLS, will not have us.
+/// Whether the code reports a SASL or TLS failure on a broker that was reached.
 pub(crate) fn is_rejection(code: Code) -> bool {
     matches!(code, Code::Authentication | Code::SSL | Code::UnsupportedSASLMechanism | Code::IllegalSASLState)
 }
 
-/// How much an error is worth telling.
+/// Decides how a client error is logged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum News {
-    Stale,
+enum ErrorKind {
+    /// rdkafka's second report of the same error. Not logged.
+    Duplicate,
+    /// Part of a problem that is already logged.
     Known,
-    Away,
+    /// The start of an outage.
+    Unreachable,
+    /// A new SASL or TLS failure.
     Rejected,
     Other,
 }
@@ -201,15 +215,15 @@ impl ProducerContext for Context {
         let partition = message.partition();
         let outcome = match result {
             Ok(_) => {
-                if !self.is_well.load(Ordering::Relaxed) {
-                    self.link().has_delivered = true;
+                if !self.is_healthy.load(Ordering::Relaxed) {
+                    self.connectivity().has_delivered = true;
                     self.on_answer();
                 }
                 Ok(())
             }
             Err((error, _)) => {
                 self.is_shut.store(true, Ordering::Relaxed);
-                Err(Box::new(Loss {
+                Err(Box::new(DeliveryError {
                     code: error.rdkafka_error_code().unwrap_or(Code::Unknown),
                     topic: message.topic().to_owned(),
                     size: message.key_len() + message.payload_len(),
@@ -222,7 +236,7 @@ impl ProducerContext for Context {
     }
 }
 
-/// What the client logs without the name of its thread in front.
+/// Strips librdkafka's thread name from a log line.
 fn without_thread(text: &str) -> &str {
     text.strip_prefix("[thrd:").and_then(|text| text.split_once("]: ")).map_or(text, |(_, text)| text)
 }
@@ -230,22 +244,23 @@ fn without_thread(text: &str) -> &str {
 impl ClientContext for Context {
     fn log(&self, level: RDKafkaLogLevel, facility: &str, text: &str) {
         if matches!(facility, "ADDPARTS" | "TXNERR") {
-            self.link().abortion.get_or_insert_with(|| without_thread(text).to_owned());
+            self.connectivity().abort_reason.get_or_insert_with(|| without_thread(text).to_owned());
         }
-        // This comes as no error. Nor does it that all brokers are down, as long as one of several has a connection that is about to time out.
+        // librdkafka raises no error for a request timeout. It does not raise "all brokers are down" either, as long as
+        // one broker has a connection that has yet to time out.
         if facility == "REQTMOUT" && matches!(level, RDKafkaLogLevel::Warning) {
-            self.on_silence(without_thread(text));
+            self.on_timeout(without_thread(text));
         }
-        // Failed connections come as errors too, and those are told once. What is said about settings concerns either
-        // what walpost sets itself or what it has judged already.
-        let is_told_elsewhere = matches!(facility, "FAIL" | "ERROR" | "FATAL" | "REQTMOUT" | "CONFWARN");
+        // Failed connections also reach the error callback, which logs them once. Configuration warnings concern
+        // properties that walpost sets itself or has already validated.
+        let is_logged_elsewhere = matches!(facility, "FAIL" | "ERROR" | "FATAL" | "REQTMOUT" | "CONFWARN");
         match level {
             RDKafkaLogLevel::Emerg
             | RDKafkaLogLevel::Alert
             | RDKafkaLogLevel::Critical
             | RDKafkaLogLevel::Error
             | RDKafkaLogLevel::Warning
-                if is_told_elsewhere =>
+                if is_logged_elsewhere =>
             {
                 debug!(target: "librdkafka", facility, "{text}");
             }
@@ -262,24 +277,26 @@ impl ClientContext for Context {
 
     fn error(&self, error: KafkaError, reason: &str) {
         let code = error.rdkafka_error_code().unwrap_or(Code::Unknown);
-        let (news, is_condemned) = {
-            let mut link = self.link();
-            self.is_well.store(false, Ordering::Relaxed);
-            (link.on_error(code, reason), link.verdict().is_some())
+        let (kind, is_fatal) = {
+            let mut connectivity = self.connectivity();
+            self.is_healthy.store(false, Ordering::Relaxed);
+            (connectivity.on_error(code, reason), connectivity.fatal_login_error().is_some())
         };
-        match news {
-            News::Stale => {}
-            News::Known => debug!(?code, "{reason}"),
+        match kind {
+            ErrorKind::Duplicate => {}
+            ErrorKind::Known => debug!(?code, "{reason}"),
             // The text of this code only counts brokers, and not reliably.
-            News::Away if code == Code::AllBrokersDown => {
-                warn!(code = "kafka_unreachable", "Kafka is away, records wait");
+            ErrorKind::Unreachable if code == Code::AllBrokersDown => {
+                warn!(code = "kafka_unreachable", "Kafka is unreachable, so records are waiting");
             }
             // In these three events the field `code` is librdkafka's error code, so ours starts the message.
-            News::Away => warn!(?code, "[kafka_unreachable] Kafka is away, records wait: {reason}"),
-            News::Rejected => error!(?code, "[kafka_login_failed] a broker does not let walpost in: {reason}"),
-            News::Other => warn!(?code, "[kafka_client_error] {reason}"),
+            ErrorKind::Unreachable => {
+                warn!(?code, "[kafka_unreachable] Kafka is unreachable, so records are waiting: {reason}");
+            }
+            ErrorKind::Rejected => error!(?code, "[kafka_login_failed] cannot log in to a broker: {reason}"),
+            ErrorKind::Other => warn!(?code, "[kafka_client_error] {reason}"),
         }
-        if is_condemned {
+        if is_fatal {
             self.is_shut.store(true, Ordering::Relaxed);
             self.inbox.wake();
         }
@@ -290,50 +307,60 @@ impl ClientContext for Context {
 mod tests {
     use super::*;
 
-    fn after(errors: &[(Code, &str)]) -> (Link, Vec<News>) {
-        let mut link = Link::default();
-        let news = errors.iter().map(|(code, reason)| link.on_error(*code, reason)).collect();
-        (link, news)
+    fn after(errors: &[(Code, &str)]) -> (Connectivity, Vec<ErrorKind>) {
+        let mut connectivity = Connectivity::default();
+        let kind = errors.iter().map(|(code, reason)| connectivity.on_error(*code, reason)).collect();
+        (connectivity, kind)
     }
 
     #[test]
-    fn an_outage_is_told_once_and_every_error_only_once() {
+    fn logs_each_outage_and_error_once() {
         let refused = (Code::BrokerTransportFailure, "Connection refused");
         let down = (Code::AllBrokersDown, "1/1 brokers are down");
-        let (link, news) = after(&[refused, refused, down, down, refused, refused]);
-        assert_eq!(news, [News::Away, News::Stale, News::Known, News::Stale, News::Known, News::Stale]);
-        assert_eq!(link.verdict(), None);
+        let (connectivity, kind) = after(&[refused, refused, down, down, refused, refused]);
+        assert_eq!(
+            kind,
+            [
+                ErrorKind::Unreachable,
+                ErrorKind::Duplicate,
+                ErrorKind::Known,
+                ErrorKind::Duplicate,
+                ErrorKind::Known,
+                ErrorKind::Duplicate
+            ]
+        );
+        assert_eq!(connectivity.fatal_login_error(), None);
     }
 
     #[test]
-    fn a_wrong_password_is_a_verdict_only_when_no_broker_takes_it_twice() {
+    fn wrong_password_is_fatal_only_after_two_rejections_with_all_brokers_down() {
         let first = (Code::Authentication, "invalid credentials (after 3ms in state AUTH_REQ)");
         let again = (Code::Authentication, "invalid credentials (after 4ms in state AUTH_REQ, 1 suppressed)");
         let down = (Code::AllBrokersDown, "1/1 brokers are down");
         for errors in [&[first, first, again, again] as &[_], &[first, first, down, down]] {
-            assert_eq!(after(errors).0.verdict(), None);
+            assert_eq!(after(errors).0.fatal_login_error(), None);
         }
         for errors in [[first, down, again], [down, first, again], [first, again, down]] {
-            let verdict = after(&errors).0.verdict().unwrap();
-            assert_eq!(verdict.class, Class::Configuration);
-            assert!(verdict.reason.contains("invalid credentials;"), "{verdict}");
+            let failure = after(&errors).0.fatal_login_error().unwrap();
+            assert_eq!(failure.class, Class::Configuration);
+            assert!(failure.reason.contains("invalid credentials;"), "{failure}");
         }
-        assert_eq!(after(&[first, down, again]).1, [News::Rejected, News::Known, News::Known]);
+        assert_eq!(after(&[first, down, again]).1, [ErrorKind::Rejected, ErrorKind::Known, ErrorKind::Known]);
     }
 
     #[test]
-    fn silence_is_told_once_and_an_answer_ends_it_without_a_delivery() {
+    fn timeout_starts_an_outage_and_any_answer_ends_it() {
         let context = Context::default();
-        context.on_silence("no broker has answered within 2 s");
-        assert!(context.link().is_away);
-        assert_eq!(context.link().on_error(Code::AllBrokersDown, "1/1 brokers are down"), News::Known);
+        context.on_timeout("no broker has answered within 2 s");
+        assert!(context.connectivity().is_unreachable);
+        assert_eq!(context.connectivity().on_error(Code::AllBrokersDown, "1/1 brokers are down"), ErrorKind::Known);
         context.on_answer();
-        assert!(!context.link().is_away);
+        assert!(!context.connectivity().is_unreachable);
         assert_eq!(context.last_error(), None);
     }
 
     #[test]
-    fn a_password_that_worked_before_is_waited_for() {
+    fn rejected_password_is_not_fatal_if_it_worked_before() {
         let before = Context::default();
         before.on_answer();
         let context = before.successor();
@@ -350,13 +377,13 @@ mod tests {
     }
 
     #[test]
-    fn a_request_that_times_out_is_an_outage_until_a_broker_answers() {
+    fn request_timeout_is_an_outage_until_a_broker_answers() {
         let context = Context::default();
         context.log(RDKafkaLogLevel::Warning, "METADATAUPDATE", "[thrd:main]: new leader-1 not found in cache");
-        assert!(!context.link().is_away);
+        assert!(!context.connectivity().is_unreachable);
         context.log(RDKafkaLogLevel::Warning, "REQTMOUT", "[thrd:k:1/1]: k:1/1: Timed out 1 in-flight requests");
-        assert!(context.link().is_away);
+        assert!(context.connectivity().is_unreachable);
         context.on_answer();
-        assert!(!context.link().is_away);
+        assert!(!context.connectivity().is_unreachable);
     }
 }

@@ -1,6 +1,6 @@
-//! Delivery reports on their way from the client's thread to the relay's.
+//! Passes delivery reports from the client's event thread to the relay.
 //!
-//! A report costs no allocation unless the record failed, and wakes the relay only if it had taken all earlier ones.
+//! A report allocates only if the record failed, and wakes the relay only if the inbox was empty.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -11,10 +11,10 @@ use walpost_core::port::Ticket;
 use crate::client::classify::Undelivered;
 use crate::client::token::Token;
 
-/// What the client carries for a record and gives back with its report.
+/// The data that travels with a record through librdkafka and returns with its delivery report.
 ///
-/// Into the record itself the client writes the partition that its partitioner chose, so that there a partition that the row
-/// asked for cannot be told from one that it did not. Nor does it know where a timestamp comes from.
+/// librdkafka overwrites a message's partition with the partitioner's choice, so the message does not show whether the
+/// row requested one. librdkafka does not know where the timestamp came from either.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Tag {
     pub(crate) ticket: Ticket,
@@ -23,10 +23,10 @@ pub(crate) struct Tag {
 }
 
 impl Tag {
-    /// The last ticket that fits.
+    /// The highest ticket that fits in a tag.
     pub(crate) const LAST: Ticket = Ticket((Token::MAX / 4) as u64);
 
-    /// As a number that fits into a [`Token`]; `None` once tickets have outgrown it.
+    /// Packs the tag into a number that fits in a [`Token`]. Returns `None` if the ticket is too large.
     pub(crate) fn to_opaque(self) -> Option<usize> {
         let ticket = usize::try_from(self.ticket.0).ok().filter(|_| self.ticket <= Self::LAST)?;
         Some(ticket << 2 | usize::from(self.is_dated_by_row) << 1 | usize::from(self.asks_for_partition))
@@ -41,41 +41,41 @@ impl Tag {
     }
 }
 
-/// What librdkafka said about one record.
+/// The delivery report for one record.
 #[derive(Debug)]
 pub(crate) struct Report {
     pub(crate) ticket: Ticket,
-    /// Where it lies, or was to lie; below zero where nobody came to decide that.
+    /// The record's partition, or a negative number if none was chosen.
     pub(crate) partition: i32,
-    pub(crate) outcome: Result<(), Box<Loss>>,
+    pub(crate) outcome: Result<(), Box<DeliveryError>>,
 }
 
-/// Why a record was not delivered, with what the reason needs of the record.
+/// Why a record was not delivered, with the facts that the error message needs.
 #[derive(Debug)]
-pub(crate) struct Loss {
+pub(crate) struct DeliveryError {
     pub(crate) code: RDKafkaErrorCode,
     pub(crate) topic: String,
     pub(crate) size: usize,
-    /// The partition that the row asked for, if it did.
+    /// The partition that the row requested, if any.
     pub(crate) partition: Option<i32>,
-    /// Whether the row brought its timestamp along.
+    /// Whether the timestamp comes from a column of the row.
     pub(crate) is_dated_by_row: bool,
 }
 
-impl Loss {
+impl DeliveryError {
     pub(crate) fn record(&self) -> Undelivered<'_> {
         Undelivered {
             topic: &self.topic,
             size: self.size,
             partition: self.partition,
-            // The client does not tell it of a record that failed (`rd_kafka_message_timestamp`).
+            // librdkafka does not return the timestamp of a failed record (`rd_kafka_message_timestamp`).
             timestamp_ms: None,
             is_dated_by_row: self.is_dated_by_row,
         }
     }
 }
 
-/// The reports that nobody has taken yet, in the order in which they came.
+/// Delivery reports that the producer has not collected yet, in arrival order.
 #[derive(Debug, Default)]
 pub(crate) struct Inbox {
     reports: Mutex<Vec<Report>>,
@@ -83,7 +83,7 @@ pub(crate) struct Inbox {
 }
 
 impl Inbox {
-    /// Puts a report in. Called by the client's thread.
+    /// Adds a report. The client's event thread calls this.
     pub(crate) fn put(&self, report: Report) {
         let mut reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
         reports.push(report);
@@ -94,17 +94,17 @@ impl Inbox {
         }
     }
 
-    /// Wakes whoever waits, though no report came.
+    /// Wakes the waiting task without a report.
     pub(crate) fn wake(&self) {
         self.arrived.notify_one();
     }
 
-    /// Moves all reports after those in `into`, and answers how many they were.
+    /// Appends all reports to `into` and returns how many there were.
     pub(crate) fn take(&self, into: &mut Vec<Report>) -> usize {
         let mut reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
         let count = reports.len();
         if into.is_empty() {
-            // The two buffers change places again and again, so neither is ever allocated anew.
+            // Swapping reuses both buffers, so neither is reallocated.
             std::mem::swap(&mut *reports, into);
         } else {
             into.append(&mut reports);
@@ -112,7 +112,7 @@ impl Inbox {
         count
     }
 
-    /// Waits until something was put in, or [`wake`](Self::wake) was called, since the last wait. Cancel-safe.
+    /// Waits until a report has arrived or [`wake`](Self::wake) was called since the last wait. Cancel-safe.
     pub(crate) async fn arrived(&self) {
         self.arrived.notified().await;
     }
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tag_comes_back_as_it_was_given_or_is_refused() {
+    fn tag_round_trips_up_to_the_last_ticket() {
         let tag = |ticket, asks_for_partition, is_dated_by_row| Tag {
             ticket: Ticket(ticket),
             asks_for_partition,
@@ -151,8 +151,8 @@ mod tests {
     #[tokio::test]
     async fn reports_come_out_once_and_in_order() {
         let inbox = Arc::new(Inbox::default());
-        let putter = Arc::clone(&inbox);
-        let thread = std::thread::spawn(move || (0..10_000).for_each(|ticket| putter.put(report(ticket))));
+        let sender = Arc::clone(&inbox);
+        let thread = std::thread::spawn(move || (0..10_000).for_each(|ticket| sender.put(report(ticket))));
         let mut taken = Vec::new();
         while taken.len() < 10_000 {
             inbox.arrived().await;
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_wait_that_was_given_up_loses_no_report() {
+    async fn cancelled_wait_loses_no_report() {
         let inbox = Inbox::default();
         {
             let wait = inbox.arrived();

@@ -1,5 +1,7 @@
-//! The calls of librdkafka of which rdkafka has no safe form, or none that will do. All `unsafe` of this crate stands here, and
-//! `cargo xtask sanitize` runs it under AddressSanitizer.
+//! The librdkafka calls for which rdkafka has no suitable safe wrapper.
+//!
+//! This module and `token` contain all the crate's `unsafe` code. `cargo xtask sanitize` runs it under
+//! AddressSanitizer.
 
 #![allow(unsafe_code, reason = "calls into C")]
 
@@ -20,41 +22,43 @@ use walpost_core::record::{Header, Record};
 use crate::client::context::Context;
 use crate::client::token::Token;
 
-/// A value of so many bytes is lent to the client. A shorter one is copied, into memory that the client allocates for the record anyway.
-const LENT_FROM: usize = 1024;
+/// Values of at least this many bytes are passed to librdkafka without a copy. Shorter ones are copied into memory that
+/// librdkafka allocates for the message anyway.
+const ZERO_COPY_MIN_BYTES: usize = 1024;
 
-/// A client, and the queue of what it has to tell.
+/// A client and its event queue.
 pub(crate) struct Handle {
     producer: BaseProducer<Context>,
     events: *mut c::rd_kafka_queue_t,
-    bell: Arc<SyncSender<()>>,
+    wakeup: Arc<SyncSender<()>>,
 }
 
-/// A topic as its client knows it. By its name the client would look for it with every record: under a lock, in a list of all topics.
+/// A cached topic handle. Producing by name would search the list of all topics, under a lock, for every record.
 pub(crate) struct Topic {
     topic: NonNull<c::rd_kafka_topic_t>,
     handle: Arc<Handle>,
 }
 
-// SAFETY: librdkafka's queues and topics have locks of their own, and any thread may use and destroy them.
+// SAFETY: librdkafka's queues and topics have their own locks, and any thread may use and destroy them.
 unsafe impl Send for Handle {}
 unsafe impl Sync for Handle {}
 unsafe impl Send for Topic {}
 unsafe impl Sync for Topic {}
 
 impl Handle {
-    /// The bell is rung whenever an event comes and there was none.
-    pub(crate) fn new(producer: BaseProducer<Context>, bell: SyncSender<()>) -> Self {
-        unsafe extern "C" fn ring(_: *mut c::rd_kafka_t, bell: *mut c_void) {
-            // SAFETY: it is the pointer from below. A bell that is full has been rung.
-            let _ = unsafe { &*bell.cast::<SyncSender<()>>() }.try_send(());
+    /// Wraps a producer. `wakeup` receives a message whenever the event queue becomes non-empty.
+    pub(crate) fn new(producer: BaseProducer<Context>, wakeup: SyncSender<()>) -> Self {
+        unsafe extern "C" fn on_event(_: *mut c::rd_kafka_t, wakeup: *mut c_void) {
+            // SAFETY: this is the pointer registered below. A full channel already holds a wakeup.
+            let _ = unsafe { &*wakeup.cast::<SyncSender<()>>() }.try_send(());
         }
-        let bell = Arc::new(bell);
-        // SAFETY: client and bell live until `drop` has taken the callback away, which calls nothing of librdkafka's.
+        let wakeup = Arc::new(wakeup);
+        // SAFETY: the client and `wakeup` live until `drop` has removed the callback. The callback calls no librdkafka
+        // function.
         unsafe {
             let events = c::rd_kafka_queue_get_main(producer.client().native_ptr());
-            c::rd_kafka_queue_cb_event_enable(events, Some(ring), Arc::as_ptr(&bell).cast_mut().cast());
-            Self { producer, events, bell }
+            c::rd_kafka_queue_cb_event_enable(events, Some(on_event), Arc::as_ptr(&wakeup).cast_mut().cast());
+            Self { producer, events, wakeup }
         }
     }
 
@@ -62,18 +66,18 @@ impl Handle {
         &self.producer
     }
 
-    pub(crate) fn bell(&self) -> &SyncSender<()> {
-        &self.bell
+    pub(crate) fn wakeup(&self) -> &SyncSender<()> {
+        &self.wakeup
     }
 
     pub(crate) fn has_events(&self) -> bool {
-        // SAFETY: the queue is ours until `drop`.
+        // SAFETY: this handle owns its reference to the queue until `drop`.
         unsafe { c::rd_kafka_queue_length(self.events) > 0 }
     }
 
-    /// Tells the client of brokers. Looks up no name and waits for none of them.
+    /// Adds brokers to the client, without resolving names or waiting for a connection.
     pub(crate) fn add_brokers(&self, servers: &CStr) {
-        // SAFETY: the function takes the client's lock, and copies the text, which ends with a NUL.
+        // SAFETY: the function takes the client's lock and copies the string, which is NUL-terminated.
         unsafe { c::rd_kafka_brokers_add(self.native(), servers.as_ptr()) };
     }
 
@@ -102,15 +106,16 @@ impl Handle {
         }
     }
 
-    /// Has all that is queued sent without lingering, and blocks until it is reported or the time is over; answers whether it is.
+    /// Sends all queued records without lingering. Blocks until all are reported or `limit` passes, and returns whether
+    /// all were reported.
     ///
-    /// rdkafka's own flush looks only every 100 ms, and lets records linger in between.
+    /// rdkafka's own flush checks only every 100 ms, and lets records linger in between.
     pub(crate) fn flush(&self, limit: Duration) -> bool {
-        // SAFETY: any thread may flush. Nothing is called back, for rdkafka has reports come as events.
+        // SAFETY: any thread may flush. No callback runs, because rdkafka configures delivery reports as events.
         outcome(unsafe { c::rd_kafka_flush(self.native(), millis(limit)) }).is_ok()
     }
 
-    /// Valid as long as `self` is borrowed.
+    /// Returns the native client, which is valid as long as `self` is borrowed.
     fn native(&self) -> *mut c::rd_kafka_t {
         self.producer.client().native_ptr()
     }
@@ -118,7 +123,8 @@ impl Handle {
 
 impl Drop for Handle {
     fn drop(&mut self) {
-        // SAFETY: the callback is called and taken away under the same lock, so none runs afterwards. The client goes after its queue.
+        // SAFETY: librdkafka invokes and removes the callback under the same lock, so it cannot run afterwards. The
+        // client is destroyed after its queue.
         unsafe {
             c::rd_kafka_queue_cb_event_enable(self.events, None, ptr::null_mut());
             c::rd_kafka_queue_destroy(self.events);
@@ -129,23 +135,25 @@ impl Drop for Handle {
 impl Topic {
     pub(crate) fn new(handle: &Arc<Handle>, name: &str) -> Result<Self, Code> {
         let name = CString::new(name).map_err(|_| Code::InvalidTopic)?;
-        // SAFETY: the name is copied; without settings the topic has those of the client.
+        // SAFETY: the name is copied. With a null configuration, the topic uses the client's.
         let topic = unsafe { c::rd_kafka_topic_new(handle.native(), name.as_ptr(), ptr::null_mut()) };
-        // SAFETY: it reads a variable of this thread.
+        // SAFETY: the function reads a thread-local variable.
         let topic = NonNull::new(topic).ok_or_else(|| Code::from(unsafe { c::rd_kafka_last_error() }))?;
         Ok(Self { topic, handle: Arc::clone(handle) })
     }
 
-    /// Queues a record for this partition, or for one of the client's choice. Its report brings the number back, which is at most [`Token::MAX`].
+    /// Queues a record for `partition`, or for one that the client chooses. The delivery report returns `number`, which
+    /// must be at most [`Token::MAX`].
     ///
-    /// A timestamp of 0 becomes 1 ms, because librdkafka takes 0 for "now", and a repeat has to carry the same timestamp.
+    /// A timestamp of 0 becomes 1 ms, because librdkafka treats 0 as "now" and a duplicate must carry the same
+    /// timestamp.
     pub(crate) fn produce(&self, record: &Record, partition: Option<i32>, number: usize) -> Result<(), Code> {
-        let lent = record.value.as_ref().filter(|value| value.len() >= LENT_FROM).cloned();
-        let flags = if lent.is_some() { 0 } else { c::RD_KAFKA_MSG_F_COPY };
-        let (value, key) = (parts(lent.as_ref().or(record.value.as_ref())), parts(record.key.as_ref()));
-        let (headers, token) = (headers(&record.headers), Token { number, lent }.into_ptr());
-        // SAFETY: each argument has the type that `RD_KAFKA_V_*` of rdkafka.h gives it. The key is copied; so is the value, or else the
-        // token keeps it until the report.
+        let retained = record.value.as_ref().filter(|value| value.len() >= ZERO_COPY_MIN_BYTES).cloned();
+        let flags = if retained.is_some() { 0 } else { c::RD_KAFKA_MSG_F_COPY };
+        let (value, key) = (parts(retained.as_ref().or(record.value.as_ref())), parts(record.key.as_ref()));
+        let (headers, token) = (headers(&record.headers), Token { number, retained }.into_ptr());
+        // SAFETY: each argument has the type that its `RD_KAFKA_V_*` macro in rdkafka.h gives it. The key is copied.
+        // The value is either copied or kept alive by the token until the delivery report.
         #[rustfmt::skip]
         let queued = outcome(unsafe {
             c::rd_kafka_producev(
@@ -161,7 +169,7 @@ impl Topic {
                 RD_KAFKA_VTYPE_END,
             )
         });
-        // SAFETY: of a record that it refuses the client keeps nothing, and reports nothing.
+        // SAFETY: if the client rejects a record, it keeps none of these pointers and sends no delivery report.
         queued.inspect_err(|_| unsafe {
             drop(Token::from_ptr(token));
             if !headers.is_null() {
@@ -173,17 +181,18 @@ impl Topic {
 
 impl Drop for Topic {
     fn drop(&mut self) {
-        // SAFETY: it is our one reference, and the client still lives. Records that are on their way have references of their own.
+        // SAFETY: this releases our only reference, and the client is still alive. In-flight records hold their own
+        // references.
         unsafe { c::rd_kafka_topic_destroy(self.topic.as_ptr()) };
     }
 }
 
-/// A list of just their number, which the caller owns; null for none.
+/// Returns a native header list of exactly the needed size, which the caller owns, or null if there are no headers.
 fn headers(headers: &[Header]) -> *mut c::rd_kafka_headers_t {
     if headers.is_empty() {
         return ptr::null_mut();
     }
-    // SAFETY: names and values are copied, by their lengths. Neither call can fail.
+    // SAFETY: names and values are copied using explicit lengths. Neither call can fail.
     unsafe {
         let list = c::rd_kafka_headers_new(headers.len());
         for Header { name, value } in headers {
@@ -194,7 +203,7 @@ fn headers(headers: &[Header]) -> *mut c::rd_kafka_headers_t {
     }
 }
 
-/// None is null; empty bytes are not.
+/// Returns a pointer and a length. The pointer is null for `None`, but not for empty bytes.
 fn parts(bytes: Option<&Bytes>) -> (*const c_void, usize) {
     bytes.map_or((ptr::null(), 0), |bytes| (bytes.as_ptr().cast(), bytes.len()))
 }

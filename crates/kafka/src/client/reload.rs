@@ -91,8 +91,8 @@ impl Reload {
                 |error| {
                     warn!(
                         code = "kafka_tls_files_unusable",
-                        "cannot load the changed Kafka TLS or password files: {}; the previous ones stay in use until the files \
-                         are corrected",
+                        "cannot load the changed Kafka TLS or password files: {}; the previous ones stay in use until \
+                         the files are corrected",
                         refusal_of_settings(&error)
                     );
                     Outcome::Unusable(versions)
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_changed_file_withdraws_records_that_are_stuck() {
+    async fn changed_file_withdraws_stuck_records() {
         let cluster = MockCluster::new(1).unwrap();
         cluster.create_topic("orders", 1, 1).unwrap();
         cluster.broker_down(-1).unwrap();
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_replaced_transactional_client_accepts_nothing_before_a_reset() {
+    async fn replaced_transactional_client_rejects_records_until_reset() {
         let cluster = MockCluster::new(1).unwrap();
         cluster.broker_down(-1).unwrap();
         let (settings, path) = settings_with_file(&cluster.bootstrap_servers(), "transactional");

@@ -7,10 +7,12 @@ use std::ptr;
 
 use bytes::Bytes;
 use rdkafka::util::IntoOpaque;
-/// What the client keeps for a record until its report, in one pointer: an odd one is the number itself, an even one a box.
+
+/// A record's opaque pointer. An odd pointer encodes `number` directly, and an even one is a `Box<Token>`.
 pub(crate) struct Token {
     pub(crate) number: usize,
-    pub(super) lent: Option<Bytes>,
+    /// Keeps the record's value alive if librdkafka has not copied it.
+    pub(super) retained: Option<Bytes>,
 }
 
 impl Token {
@@ -19,7 +21,7 @@ impl Token {
 
 impl IntoOpaque for Token {
     fn into_ptr(self) -> *mut c_void {
-        match self.lent {
+        match self.retained {
             None => ptr::without_provenance_mut(self.number << 1 | 1),
             Some(_) => Box::into_raw(Box::new(self)).cast(),
         }
@@ -27,8 +29,8 @@ impl IntoOpaque for Token {
 
     unsafe fn from_ptr(pointer: *mut c_void) -> Self {
         match pointer.addr() & 1 {
-            1 => Self { number: pointer.addr() >> 1, lent: None },
-            // SAFETY: the caller has it from `into_ptr`, and gives it back once.
+            1 => Self { number: pointer.addr() >> 1, retained: None },
+            // SAFETY: the caller got the pointer from `into_ptr` and passes it back only once.
             _ => *unsafe { Box::from_raw(pointer.cast()) },
         }
     }

@@ -8,8 +8,8 @@ use rdkafka::config::FromClientConfig as _;
 
 use crate::settings::Settings;
 
-/// The configuration of each topic, or `None` if the request fails. A topic that the principal may not describe has no
-/// entries, because rdkafka drops the error of a single resource.
+/// Returns the configuration of each topic, or `None` if the request fails. A topic that the principal may not describe
+/// has no entries, because rdkafka drops the error of a single resource.
 pub(crate) async fn describe(settings: &Settings, topics: &[String], timeout: Duration) -> Option<Vec<ConfigResource>> {
     let admin = AdminClient::<DefaultClientContext>::from_config(&settings.client_config()).ok()?;
     let resources: Vec<ResourceSpecifier<'_>> = topics.iter().map(|topic| ResourceSpecifier::Topic(topic)).collect();

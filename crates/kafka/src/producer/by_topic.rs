@@ -1,56 +1,56 @@
-//! What is kept for each topic, and looked for with each record.
+//! A per-topic map that is fast enough to query for every record.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// How many topics are found by the address of their name alone. The router gives the same name for the same value.
+/// The number of slots in the cache that is keyed by a name's address. The router reuses one `Arc` for each topic.
 pub(crate) const RECENT: usize = 64;
 
-/// Values by the name of their topic, numbered in the order in which they came.
+/// Values by topic name, indexed in insertion order.
 #[derive(Debug)]
 pub(crate) struct ByTopic<T> {
     values: Vec<T>,
-    numbers: HashMap<Arc<str>, usize>,
+    indexes: HashMap<Arc<str>, usize>,
     recent: Vec<Option<(Arc<str>, usize)>>,
 }
 
 impl<T> Default for ByTopic<T> {
     fn default() -> Self {
-        Self { values: Vec::new(), numbers: HashMap::new(), recent: vec![None; RECENT] }
+        Self { values: Vec::new(), indexes: HashMap::new(), recent: vec![None; RECENT] }
     }
 }
 
 impl<T> ByTopic<T> {
-    pub(crate) fn get_mut(&mut self, number: usize) -> Option<&mut T> {
-        self.values.get_mut(number)
+    pub(crate) fn get_mut(&mut self, index: usize) -> Option<&mut T> {
+        self.values.get_mut(index)
     }
 
     pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut T> {
         self.values.iter_mut()
     }
 
-    /// The number of a topic. For a new one the value is made, which is told its number.
-    pub(crate) fn number_of<E>(
+    /// Returns the index of a topic. For a new topic, `make` receives the index and creates the value.
+    pub(crate) fn index_of<E>(
         &mut self,
         topic: &Arc<str>,
         make: impl FnOnce(usize) -> Result<T, E>,
     ) -> Result<usize, E> {
-        // Allocations stand at multiples of 16 mostly.
-        let place = Arc::as_ptr(topic).cast::<u8>().addr() / 16 % RECENT;
-        if let Some(Some((known, number))) = self.recent.get(place)
+        // Most allocations are aligned to 16 bytes.
+        let slot = Arc::as_ptr(topic).cast::<u8>().addr() / 16 % RECENT;
+        if let Some(Some((known, index))) = self.recent.get(slot)
             && Arc::ptr_eq(known, topic)
         {
-            return Ok(*number);
+            return Ok(*index);
         }
-        let number = self.numbers.get(topic).copied().unwrap_or(self.values.len());
-        if number == self.values.len() {
-            self.values.push(make(number)?);
-            self.numbers.insert(Arc::clone(topic), number);
+        let index = self.indexes.get(topic).copied().unwrap_or(self.values.len());
+        if index == self.values.len() {
+            self.values.push(make(index)?);
+            self.indexes.insert(Arc::clone(topic), index);
         }
-        if let Some(recent) = self.recent.get_mut(place) {
-            *recent = Some((Arc::clone(topic), number));
+        if let Some(recent) = self.recent.get_mut(slot) {
+            *recent = Some((Arc::clone(topic), index));
         }
-        Ok(number)
+        Ok(index)
     }
 }
 
@@ -59,19 +59,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_is_made_once_for_a_name_wherever_that_lies_and_one_that_fails_takes_no_number() {
-        let name = |number: usize| Arc::<str>::from(format!("topic-{number}"));
+    fn creates_one_value_per_name_and_none_on_failure() {
+        let name = |index: usize| Arc::<str>::from(format!("topic-{index}"));
         let names: Vec<_> = (0..3 * RECENT).map(name).collect();
         let mut topics = ByTopic::default();
-        for (number, topic) in names.iter().enumerate() {
-            assert_eq!(topics.number_of(topic, Err), Err(number));
-            assert_eq!(topics.number_of(topic, Ok::<_, ()>), Ok(number));
+        for (index, topic) in names.iter().enumerate() {
+            assert_eq!(topics.index_of(topic, Err), Err(index));
+            assert_eq!(topics.index_of(topic, Ok::<_, ()>), Ok(index));
         }
-        for (number, topic) in names.iter().enumerate() {
-            for topic in [topic, topic, &name(number)] {
-                assert_eq!(topics.number_of(topic, Err), Ok(number));
+        for (index, topic) in names.iter().enumerate() {
+            for topic in [topic, topic, &name(index)] {
+                assert_eq!(topics.index_of(topic, Err), Ok(index));
             }
-            assert_eq!(topics.get_mut(number).copied(), Some(number));
+            assert_eq!(topics.get_mut(index).copied(), Some(index));
         }
     }
 }

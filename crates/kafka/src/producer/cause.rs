@@ -1,4 +1,4 @@
-//! Why librdkafka gave records back that nobody asked for: their own reports say only that they were purged.
+//! Finds out why librdkafka purged records. Their delivery reports say only that they were purged.
 
 use rdkafka::producer::Producer as _;
 use rdkafka::types::RDKafkaErrorCode as Code;
@@ -7,20 +7,20 @@ use walpost_core::diagnostics::failure::Failure;
 use crate::client::classify::Undelivered;
 use crate::client::{Client, classify};
 
-/// See the module's documentation.
-pub(super) enum Cause {
-    /// Another record failed, or the relay called them back.
+/// The underlying reason for a purge.
+pub(super) enum PurgeCause {
+    /// Another record failed, or the relay withdrew the records.
     Other,
-    /// No broker will have us.
-    Verdict(Failure),
-    /// The client is in a state that it cannot leave.
+    /// Every broker rejects the login.
+    LoginFailed(Failure),
+    /// The client has raised a fatal error.
     Fatal(Code),
 }
 
-impl Cause {
+impl PurgeCause {
     pub(super) fn of(client: &Client) -> Self {
-        if let Some(verdict) = client.context().verdict() {
-            return Self::Verdict(verdict);
+        if let Some(failure) = client.context().verdict() {
+            return Self::LoginFailed(failure);
         }
         match client.client().fatal_error() {
             Some((code, _)) if code != Code::GaplessGuarantee => Self::Fatal(code),
@@ -31,7 +31,7 @@ impl Cause {
     pub(super) fn failure(&self, client: &Client, code: Code, record: &Undelivered<'_>) -> Failure {
         match self {
             Self::Other => classify::failure(code, record),
-            Self::Verdict(failure) => failure.clone(),
+            Self::LoginFailed(failure) => failure.clone(),
             Self::Fatal(fatal) => client.context().failure(*fatal, record),
         }
     }

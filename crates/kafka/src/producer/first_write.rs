@@ -1,23 +1,30 @@
-//! Partitions to which this client has not written yet: nothing follows its first record there before that is acknowledged.
+//! The first-write barrier: a client's first record for a partition must be acknowledged before any other follows.
 //!
-//! A broker knows the order of a producer's batches by their numbers, for each partition. Of a producer that it does not know there, or knows no more,
-//! it takes a batch of any number for the first (KIP-360; `ProducerAppendInfo.checkSequence`). So where the very first batch is refused, one behind it
-//! that is on its way already may be taken. If the refusal is for good, a row has overtaken the one in front of it. If it is for the moment, as with too few
-//! replicas in step, librdkafka even takes the first for delivered, since what stands behind it was (`rd_kafka_dr_implicit_ack`), and it is lost.
-//! Once the broker has taken one batch it holds every later one against it. That lasts as long as the client: librdkafka asks for another producer id only after a
-//! failure that ends this client here too, and of one whose epoch it raised itself a broker that knew the old one takes number 0 alone.
+//! A broker orders a producer's batches by per-partition sequence numbers. If it has no state for the producer on a
+//! partition, it accepts any sequence number as the first (KIP-360; `ProducerAppendInfo.checkSequence`). So if it
+//! rejects the first batch, it may accept a later one that is already in flight:
 //!
-//! It costs one round trip for each partition, and a few comparisons for each record once they are open.
+//! - After a permanent error, a row has overtaken an earlier row.
+//! - After a transient error, such as too few in-sync replicas, the first batch is lost. librdkafka reports it as
+//!   delivered because a later batch was (`rd_kafka_dr_implicit_ack`).
 //!
-//! Where a record goes is decided here, so that a topic that grows has no partition that librdkafka knows before we do. How many there are is asked
-//! for with the first record, and again as often as librdkafka asks, also while nothing is published: that is when partitions are added to topics whose order
-//! matters. Until it is known, one record of the topic is on its way at a time: to brokers
-//! that are away or a topic that does not exist too, of which librdkafka then says what it always says.
+//! Once the broker has accepted one batch, it checks every later one, and the partition is *open*. It stays open for
+//! the client's lifetime. librdkafka requests a new producer id only after a failure that makes walpost replace the
+//! client. If librdkafka bumps the epoch itself, a broker that knew the old epoch accepts only sequence number 0.
 //!
-//! Not for transactions. There a refusal for good takes all with it, and against the other kind brokers guard by themselves, since 3.6 (KIP-890).
+//! The barrier costs one round trip per partition, and then a few comparisons per record.
 //!
-//! Not seen is that a topic was deleted and made again while nothing was published to it, and that brokers were told to forget producers sooner than
-//! after [`FORGET`].
+//! The barrier chooses each record's partition, so librdkafka cannot use a newly added partition that the barrier does
+//! not know. It fetches a topic's partition count with the first record and then at librdkafka's metadata refresh
+//! interval. It also does so while idle, because that is when operators add partitions to topics whose order matters.
+//! Until the count is known, one record per topic is in flight at a time. That includes unreachable brokers and missing
+//! topics, for which librdkafka then reports its usual errors.
+//!
+//! Transactions need no barrier. A permanent error aborts the whole transaction, and brokers guard against the
+//! transient case since Kafka 3.6 (KIP-890).
+//!
+//! The barrier does not detect a topic that was deleted and recreated while nothing was published to it, or brokers
+//! that expire producer ids sooner than [`RESET_INTERVAL`].
 
 mod counts;
 mod topic;
@@ -27,7 +34,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use counts::Counts;
+use counts::PartitionCounts;
 use tokio::time::{Instant, sleep_until};
 use topic::Topic;
 use walpost_core::port::Ticket;
@@ -39,21 +46,22 @@ use crate::producer::by_topic::ByTopic;
 use crate::producer::partitioner::Partitioner;
 use crate::settings::Settings;
 
-/// After how long every partition counts as new. Brokers forget a producer that was silent for `producer.id.expiration.ms`, a day by default.
-const FORGET: Duration = Duration::from_hours(6);
+/// How often all partitions count as new again. Brokers forget a producer that has been idle for
+/// `producer.id.expiration.ms`, one day by default.
+const RESET_INTERVAL: Duration = Duration::from_hours(6);
 
-/// What becomes of a record that is offered.
+/// The barrier's decision for one record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Admission {
-    /// It may go to this partition, or wherever the client likes.
+    /// Send the record to this partition, or to one that the client chooses.
     Go(Option<usize>),
-    /// It may go, as the first.
+    /// Send the record as a first write.
     First(First),
-    /// A first record is awaited.
+    /// Hold the record until a first write is acknowledged.
     Wait,
 }
 
-/// The first record for a partition; where it cannot be told which, for all of a topic.
+/// A first write to a partition, or to a whole topic if the partition is unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct First {
     topic: usize,
@@ -66,96 +74,97 @@ impl First {
     }
 }
 
-/// See the module's documentation.
+/// Tracks which partitions the current client has written to, and holds back records for the others.
 #[derive(Debug)]
-pub(crate) struct Opening {
-    /// `None` where nothing is awaited.
+pub(crate) struct Barrier {
+    /// `None` if the barrier is disabled.
     partitioner: Option<Partitioner>,
-    recount: Option<Duration>,
+    refresh_interval: Option<Duration>,
     topics: ByTopic<Topic>,
-    /// First records that are on their way.
+    /// First writes that are in flight.
     firsts: HashMap<Ticket, First>,
-    counts: Counts,
-    recount_at: Option<Instant>,
-    forget_at: Instant,
+    counts: PartitionCounts,
+    refresh_at: Option<Instant>,
+    reset_at: Instant,
 }
 
-impl Opening {
+impl Barrier {
     pub(crate) fn new(settings: &Settings) -> Self {
         let partitioner = (!settings.is_transactional()).then(|| Partitioner::of(settings));
         Self::of(partitioner, settings.metadata_refresh())
     }
 
-    fn of(partitioner: Option<Partitioner>, recount: Option<Duration>) -> Self {
+    fn of(partitioner: Option<Partitioner>, refresh_interval: Option<Duration>) -> Self {
         let now = Instant::now();
         Self {
             partitioner,
-            recount,
+            refresh_interval,
             topics: ByTopic::default(),
             firsts: HashMap::new(),
-            counts: Counts::default(),
-            recount_at: recount.map(|recount| now + recount),
-            forget_at: now + FORGET,
+            counts: PartitionCounts::default(),
+            refresh_at: refresh_interval.map(|refresh_interval| now + refresh_interval),
+            reset_at: now + RESET_INTERVAL,
         }
     }
 
-    /// There is another client, which has written nothing yet.
-    pub(crate) fn renew(&mut self) {
-        *self = Self::of(self.partitioner, self.recount);
+    /// Closes all partitions, as for a new client.
+    pub(crate) fn reset(&mut self) {
+        *self = Self::of(self.partitioner, self.refresh_interval);
     }
 
-    /// Takes note of the time: whenever reports are taken, before a record is offered that has none on its way in front of it, and when a recount is due.
-    pub(crate) fn tend(&mut self, now: Instant) {
-        if now >= self.forget_at && self.firsts.is_empty() {
-            self.renew();
+    /// Runs the timers. Call it when reports are collected, before offering a record while none is in flight, and when
+    /// a refresh is due.
+    pub(crate) fn tick(&mut self, now: Instant) {
+        if now >= self.reset_at && self.firsts.is_empty() {
+            self.reset();
         }
-        if let Some((at, recount)) = self.recount_at.zip(self.recount)
+        if let Some((at, refresh_interval)) = self.refresh_at.zip(self.refresh_interval)
             && now >= at
         {
-            self.recount_at = Some(now + recount);
-            self.take_answers();
+            self.refresh_at = Some(now + refresh_interval);
+            self.apply_counts();
             let known = self.topics.values_mut().filter(|topic| topic.count().is_some());
-            known.filter_map(Topic::question).for_each(|question| self.counts.note(question));
+            known.filter_map(Topic::lookup).for_each(|lookup| self.counts.enqueue(lookup));
         }
     }
 
-    /// Waits until the numbers of partitions are to be asked for again. Cancel-safe.
-    pub(crate) async fn recount_is_due(&self) {
-        match self.recount_at {
+    /// Waits until it is time to refresh the partition counts. Cancel-safe.
+    pub(crate) async fn refresh_due(&self) {
+        match self.refresh_at {
             Some(at) => sleep_until(at).await,
             None => std::future::pending().await,
         }
     }
 
-    /// What becomes of a record that is offered now.
+    /// Decides whether a record may be sent now, and to which partition.
     pub(crate) fn admit(&mut self, record: &Record) -> Admission {
         let Some(partitioner) = self.partitioner else { return Admission::Go(None) };
-        self.take_answers();
-        let number = self.number_of(&record.topic);
-        let Some(topic) = self.topics.get_mut(number) else { return Admission::Go(None) };
+        self.apply_counts();
+        let index = self.index_of(&record.topic);
+        let Some(topic) = self.topics.get_mut(index) else { return Admission::Go(None) };
         let partition = match (record.partition, &record.key, topic.count()) {
-            // Below zero there is none, as beyond the last one.
-            (Some(asked), ..) => Some(usize::try_from(asked).unwrap_or(usize::MAX)),
+            // Treat a negative partition like one beyond the last.
+            (Some(requested), ..) => Some(usize::try_from(requested).unwrap_or(usize::MAX)),
             (None, Some(key), Some(count)) => partitioner.partition(key, count),
             (None, ..) => None,
         };
         topic.admit(partition)
     }
 
-    /// The client has taken a record that was admitted as the first.
-    pub(crate) fn sent(&mut self, ticket: Ticket, first: First) {
+    /// Records that the client has accepted a first write.
+    pub(crate) fn on_sent(&mut self, ticket: Ticket, first: First) {
         let Some(topic) = self.topics.get_mut(first.topic) else { return };
-        topic.sent(first.partition);
+        topic.on_sent(first.partition);
         if first.partition.is_none()
-            && let Some(question) = topic.question()
+            && let Some(lookup) = topic.lookup()
         {
-            self.counts.note(question);
+            self.counts.enqueue(lookup);
         }
         self.firsts.insert(ticket, first);
     }
 
-    /// Brokers have reported.
-    pub(crate) fn reported(&mut self, reports: &[Report]) {
+    /// Opens the partitions whose first writes were acknowledged.
+    pub(crate) fn on_reports(&mut self, reports: &[Report]) {
         if self.firsts.is_empty() {
             return;
         }
@@ -163,36 +172,36 @@ impl Opening {
             let Some(first) = self.firsts.remove(&report.ticket) else { continue };
             let partition = usize::try_from(report.partition).ok().filter(|_| report.outcome.is_ok());
             if let Some(topic) = self.topics.get_mut(first.topic) {
-                topic.reported(first.partition, partition);
+                topic.on_report(first.partition, partition);
             }
         }
     }
 
-    /// The client knows a topic otherwise than we do, or no more.
+    /// Discards a topic's state, because the client's metadata disagrees with it or no longer has the topic.
     pub(crate) fn forget(&mut self, topic: &Arc<str>) {
-        let number = self.number_of(topic);
-        if let Some(topic) = self.topics.get_mut(number) {
+        let index = self.index_of(topic);
+        if let Some(topic) = self.topics.get_mut(index) {
             topic.forget();
         }
     }
 
-    /// Asks what is not known.
-    pub(crate) fn ask(&mut self, client: &Client) {
-        self.counts.ask(client);
+    /// Starts the queued partition count lookups.
+    pub(crate) fn start_lookups(&mut self, client: &Client) {
+        self.counts.start_lookups(client);
     }
 
-    fn take_answers(&mut self) {
-        while let Some((number, count)) = self.counts.next() {
-            if let Some(topic) = self.topics.get_mut(number) {
-                topic.answered(count);
+    fn apply_counts(&mut self) {
+        while let Some((index, count)) = self.counts.next() {
+            if let Some(topic) = self.topics.get_mut(index) {
+                topic.on_count(count);
             }
         }
     }
 
-    fn number_of(&mut self, topic: &Arc<str>) -> usize {
-        let make = |number| Ok::<_, Infallible>(Topic::new(number, Arc::clone(topic)));
-        let Ok(number) = self.topics.number_of(topic, make);
-        number
+    fn index_of(&mut self, topic: &Arc<str>) -> usize {
+        let make = |index| Ok::<_, Infallible>(Topic::new(index, Arc::clone(topic)));
+        let Ok(index) = self.topics.index_of(topic, make);
+        index
     }
 }
 

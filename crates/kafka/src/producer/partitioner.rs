@@ -1,20 +1,21 @@
-//! The partition of a record with a key, reckoned as librdkafka does it.
+//! Computes a keyed record's partition as librdkafka does.
 //!
-//! walpost has to know it before librdkafka does (see [`opening`](crate::producer::first_write)), and so hands it over with the record: of two reckonings with two
-//! opinions of how many partitions a topic has, one would be wrong. Where a record without a key goes is librdkafka's affair.
+//! The [first-write barrier](crate::producer::first_write) needs the partition in advance. The producer then passes it
+//! to librdkafka explicitly, because the two might disagree about the partition count. librdkafka still chooses the
+//! partition for records without a key.
 
 use crate::settings::Settings;
 
-/// How keys become partitions: librdkafka's `partitioner`.
+/// The values of librdkafka's `partitioner` property.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Partitioner {
-    /// `murmur2` and `murmur2_random`, which differ in records without a key only.
+    /// `murmur2` and `murmur2_random`, which differ only for records without a key.
     Murmur2,
-    /// `consistent`, and `consistent_random`, to which an empty key is none.
+    /// `consistent` and `consistent_random`. The latter treats an empty key as no key.
     Crc32 { is_empty_a_key: bool },
     /// `fnv1a` and `fnv1a_random`.
     Fnv1a,
-    /// `random`: keys mean nothing.
+    /// `random`, which ignores keys.
     Random,
 }
 
@@ -25,12 +26,12 @@ impl Partitioner {
             "consistent" => Self::Crc32 { is_empty_a_key: true },
             "consistent_random" => Self::Crc32 { is_empty_a_key: false },
             "fnv1a" | "fnv1a_random" => Self::Fnv1a,
-            // The settings were shown to librdkafka, which knows no other.
+            // librdkafka has validated the property, and accepts no other name.
             _ => Self::Random,
         }
     }
 
-    /// The partition of a key among so many; nothing where any will do.
+    /// Returns the key's partition among `count` partitions, or `None` if any partition will do.
     pub(crate) fn partition(self, key: &[u8], count: usize) -> Option<usize> {
         let hash = match self {
             Self::Murmur2 => murmur2(key) & 0x7fff_ffff,
@@ -38,7 +39,7 @@ impl Partitioner {
             Self::Fnv1a => fnv1a(key).cast_signed().unsigned_abs(),
             Self::Crc32 { .. } | Self::Random => return None,
         };
-        // C divides what is unsigned by what is not, and both as unsigned.
+        // C converts the signed partition count to unsigned for this division.
         usize::try_from(hash).ok()?.checked_rem(count)
     }
 }
@@ -47,7 +48,7 @@ impl Partitioner {
 fn murmur2(bytes: &[u8]) -> u32 {
     const M: u32 = 0x5bd1_e995;
     const SEED: u32 = 0x9747_b28c;
-    // Java counts bytes in 32 bits, and no key is longer.
+    // Java array lengths have 32 bits, and no key is longer.
     let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
     let (words, rest) = bytes.as_chunks::<4>();
     let mut hash = words.iter().fold(SEED ^ length, |hash, word| {
@@ -62,13 +63,13 @@ fn murmur2(bytes: &[u8]) -> u32 {
     hash ^ (hash >> 15)
 }
 
-/// The checksum of zlib, bit by bit: nobody is expected to choose it where a partitioner of Java's clients is the default.
+/// zlib's CRC-32, computed bit by bit. Speed matters little, because the default partitioner is murmur2.
 fn crc32(bytes: &[u8]) -> u32 {
     let step = |crc: u32| if crc & 1 == 1 { crc >> 1 ^ 0xedb8_8320 } else { crc >> 1 };
     !bytes.iter().fold(u32::MAX, |crc, byte| (0..8).fold(crc ^ u32::from(*byte), |crc, _| step(crc)))
 }
 
-/// The hash of Fowler, Noll and Vo. librdkafka takes its absolute value, as Sarama does.
+/// The Fowler-Noll-Vo hash. librdkafka takes its absolute value, as Sarama does.
 fn fnv1a(bytes: &[u8]) -> u32 {
     bytes.iter().fold(0x811c_9dc5, |hash, byte| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193))
 }
@@ -79,7 +80,7 @@ mod tests {
 
     /// From the tests of Kafka's own client (`UtilsTest.testMurmur2`).
     #[test]
-    fn murmur2_is_that_of_the_java_client() {
+    fn murmur2_matches_java_client() {
         let cases: [(&[u8], i32); 7] = [
             (b"21", -973_932_308),
             (b"foobar", -790_332_482),
@@ -94,9 +95,9 @@ mod tests {
         }
     }
 
-    /// The check value of the algorithm, and those of librdkafka's own tests.
+    /// The standard CRC-32 check value, and FNV-1a vectors from librdkafka's tests.
     #[test]
-    fn the_other_hashes_are_those_of_librdkafka() {
+    fn crc32_and_fnv1a_match_librdkafka() {
         assert_eq!(crc32(b"123456789"), 0xcbf4_3926);
         let hashed = |key: &[u8]| fnv1a(key).cast_signed().unsigned_abs();
         for (key, hash) in
@@ -107,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_has_a_partition_where_it_means_anything_and_there_is_one() {
+    fn partition_needs_a_hashed_key_and_a_nonzero_count() {
         for partitioner in [Partitioner::Murmur2, Partitioner::Crc32 { is_empty_a_key: false }, Partitioner::Fnv1a] {
             assert!(partitioner.partition(b"a", 3).is_some_and(|partition| partition < 3), "{partitioner:?}");
             assert_eq!(partitioner.partition(b"a", 0), None, "{partitioner:?}");

@@ -1,4 +1,4 @@
-//! A record in the client's terms, and what keeps it from being handed over at all.
+//! Converts a record for the client, and rejects records that can never be sent.
 
 use rdkafka::types::RDKafkaErrorCode as Code;
 use walpost_core::diagnostics::failure::{Class, Failure};
@@ -26,21 +26,24 @@ pub(super) fn topic_of(client: &Client, record: &Record) -> Result<raw::Topic, F
     topic.map_err(|code| classify::failure(code, &undelivered(record)))
 }
 
-/// What the client carries for a record. A negative timestamp is the row's fault, as it is for Kafka's Java client.
+/// Returns the record's packed [`Tag`]. A negative timestamp is a row error, as it is in Kafka's Java client.
 pub(super) fn opaque_of(ticket: Ticket, record: &Record) -> Result<usize, Failure> {
     if record.timestamp_ms < 0 {
         return Err(classify::before_1970(&undelivered(record)));
     }
-    // On a 32-bit machine tickets could outgrow a pointer; it would take half a billion records in one process.
+    // On a 32-bit machine, tickets overflow the pointer after half a billion records in one process.
     Tag { ticket, asks_for_partition: record.partition.is_some(), is_dated_by_row: record.is_dated_by_row }
         .to_opaque()
         .ok_or_else(|| {
-            Failure::new(Class::Configuration, "[unexpected] the numbers of tickets are used up; start walpost again")
+            Failure::new(
+                Class::Configuration,
+                "[unexpected] the producer has run out of ticket numbers; restart walpost",
+            )
         })
 }
 
-/// Kafka's own rule (`org.apache.kafka.common.internals.Topic.validate`). A name that breaks it would poison the metadata
-/// request that it shares with others.
+/// Applies Kafka's rule for topic names (`org.apache.kafka.common.internals.Topic.validate`). An invalid name would
+/// break the metadata request that it shares with other topics.
 pub(crate) fn is_legal_topic(name: &str) -> bool {
     let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
     (1..=249).contains(&name.len()) && name != "." && name != ".." && name.bytes().all(is_legal)
@@ -51,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_topic_name_follows_kafkas_rule() {
+    fn validates_topic_names_like_kafka() {
         let longest = "a".repeat(249);
         for name in ["orders", "a", "A.b_c-9", "...", longest.as_str()] {
             assert!(is_legal_topic(name), "{name}");

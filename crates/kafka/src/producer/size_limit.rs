@@ -34,19 +34,19 @@ struct Lookup {
 impl SizeLimit {
     /// Looks up the limit of the first topic that rejected one of these records for its size. Cancel-safe.
     pub(super) async fn refresh(&mut self, settings: &Settings, reports: &[Report]) {
-        let mut losses = reports.iter().filter_map(|report| report.outcome.as_ref().err());
-        let Some(loss) = losses.find(|loss| loss.code == Code::MessageSizeTooLarge) else { return };
+        let mut errors = reports.iter().filter_map(|report| report.outcome.as_ref().err());
+        let Some(error) = errors.find(|error| error.code == Code::MessageSizeTooLarge) else { return };
         let is_current =
-            |last: &Lookup| Instant::now() < last.expires_at && (last.topic == loss.topic || last.limit.is_none());
+            |last: &Lookup| Instant::now() < last.expires_at && (last.topic == error.topic || last.limit.is_none());
         if self.last.as_ref().is_some_and(is_current) {
             return;
         }
-        let start = || tokio::spawn(look_up(settings.clone(), loss.topic.clone()));
+        let start = || tokio::spawn(look_up(settings.clone(), error.topic.clone()));
         self.last = self.running.get_or_insert_with(start).await.ok();
         self.running = None;
     }
 
-    /// The topic's `max.message.bytes`, if it has just been looked up.
+    /// Returns the topic's `max.message.bytes`, if it has just been looked up.
     pub(super) fn of(&self, topic: &str) -> Option<&str> {
         self.last.as_ref().filter(|last| last.topic == topic && Instant::now() < last.expires_at)?.limit.as_deref()
     }

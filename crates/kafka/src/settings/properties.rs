@@ -1,10 +1,9 @@
-//! The names of librdkafka's properties: which a producer knows, which are other names for the same thing, which belong
-//! to a consumer, and what people who come from Kafka's Java client are likely to type.
+//! Tables of property names: producer properties, aliases, consumer-only properties, and those of Kafka's Java client.
 //!
-//! librdkafka itself is the judge of names and values. These tables only serve to say something useful about a wrong one,
-//! so a property that a later librdkafka adds works without a change here.
+//! librdkafka itself validates names and values. These tables only improve the error messages, so a property that a
+//! later librdkafka adds works without a change here.
 
-/// Properties of a producer, without other names for the same thing.
+/// Producer properties, without their aliases.
 pub(crate) const PRODUCER: &[&str] = &[
     "acks",
     "allow.auto.create.topics",
@@ -104,7 +103,7 @@ pub(crate) const PRODUCER: &[&str] = &[
     "transactional.id",
 ];
 
-/// Other names that librdkafka has for a property, and the one that is used here.
+/// librdkafka's aliases, each with the canonical name that this crate uses.
 const ALIASES: &[(&str, &str)] = &[
     ("compression.codec", "compression.type"),
     ("max.in.flight", "max.in.flight.requests.per.connection"),
@@ -118,7 +117,7 @@ const ALIASES: &[(&str, &str)] = &[
     ("sasl.oauthbearer.client.credentials.client.secret", "sasl.oauthbearer.client.secret"),
 ];
 
-/// Properties that mean something to a consumer only: librdkafka would take them from a producer and ignore them.
+/// Consumer-only properties. librdkafka would accept them for a producer and ignore them.
 pub(crate) const CONSUMER: &[&str] = &[
     "auto.commit.enable",
     "auto.commit.interval.ms",
@@ -153,7 +152,7 @@ pub(crate) const CONSUMER: &[&str] = &[
     "session.timeout.ms",
 ];
 
-/// Properties that walpost sets, or whose value is an address in memory.
+/// Properties that walpost sets itself, or whose value is a pointer.
 const RESERVED: &[&str] = &[
     "default_topic_conf",
     "enabled_events",
@@ -172,27 +171,27 @@ const RESERVED: &[&str] = &[
 
 /// Properties of Kafka's Java client, and what to do here instead.
 const JAVA: &[(&str, &str)] = &[
-    ("buffer.memory", "leave it out: the queue follows from walpost's limits on what is in flight"),
-    ("interceptor.classes", "leave it out: there are no Java classes here"),
-    ("key.serializer", "leave it out: walpost sends bytes as they are"),
-    ("max.block.ms", "leave it out: walpost never blocks on a full queue"),
+    ("buffer.memory", "remove it, because walpost sizes the queue from its own in-flight limits"),
+    ("interceptor.classes", "remove it, because walpost cannot load Java classes"),
+    ("key.serializer", "remove it, because walpost sends bytes unchanged"),
+    ("max.block.ms", "remove it, because walpost never blocks on a full queue"),
     ("max.request.size", "set message.max.bytes instead"),
-    (
-        "partitioner.class",
-        "set partitioner instead; murmur2_random, the default, is what the Java client does with keys",
-    ),
+    ("partitioner.class", "set partitioner instead (the default, murmur2_random, hashes keys like the Java client)"),
     ("partitioner.ignore.keys", "set partitioner = \"random\" instead"),
     ("sasl.jaas.config", "set sasl.username and sasl.password instead"),
-    ("sasl.login.callback.handler.class", "leave it out: there are no Java classes here"),
-    ("ssl.keystore.type", "leave it out: ssl.keystore.location takes PKCS#12, ssl.certificate.location takes PEM"),
+    ("sasl.login.callback.handler.class", "remove it, because walpost cannot load Java classes"),
+    (
+        "ssl.keystore.type",
+        "remove it, because ssl.keystore.location takes PKCS#12 and ssl.certificate.location takes PEM",
+    ),
     ("ssl.truststore.certificates", "set ssl.ca.pem instead"),
     ("ssl.truststore.location", "set ssl.ca.location to a PEM file instead"),
-    ("ssl.truststore.password", "leave it out: ssl.ca.location takes a PEM file, which needs none"),
-    ("ssl.truststore.type", "leave it out: ssl.ca.location takes a PEM file"),
-    ("value.serializer", "leave it out: walpost sends bytes as they are"),
+    ("ssl.truststore.password", "remove it, because ssl.ca.location takes a PEM file, which needs no password"),
+    ("ssl.truststore.type", "remove it, because ssl.ca.location takes a PEM file"),
+    ("value.serializer", "remove it, because walpost sends bytes unchanged"),
 ];
 
-/// The one name that is used for a property that has several.
+/// Returns the canonical name of a property that may be an alias.
 pub(crate) fn canonical(name: &str) -> &str {
     ALIASES.iter().find(|(alias, _)| *alias == name).map_or(name, |(_, canonical)| canonical)
 }
@@ -202,12 +201,12 @@ pub(crate) fn is_reserved(name: &str) -> bool {
     RESERVED.contains(&name) || name.ends_with("_cb") || name.starts_with("test.") || name.starts_with("internal.")
 }
 
-/// What to do instead of setting this property of Kafka's Java client.
-pub(crate) fn instead_of_java(name: &str) -> Option<&'static str> {
+/// Returns the advice for a property of Kafka's Java client, or `None` for any other name.
+pub(crate) fn java_advice(name: &str) -> Option<&'static str> {
     JAVA.iter().find(|(java, _)| *java == name).map(|(_, instead)| *instead)
 }
 
-/// Whether this property says how brokers are reached, which means the same to every kind of client.
+/// Whether this property controls how to connect to brokers, and so applies to every kind of client.
 pub(crate) fn is_about_connecting(name: &str) -> bool {
     const PREFIXES: &[&str] = &[
         "bootstrap.",
@@ -232,7 +231,7 @@ pub(crate) fn is_secret(name: &str) -> bool {
         "sasl.oauthbearer.config",
         "sasl.oauthbearer.extensions",
     ];
-    // Names nobody knows are judged too: a password under a mistyped name is still a password.
+    // Match unknown names too, because a password under a mistyped name is still a password.
     SECRET.contains(&name)
         || name.contains("passw")
         || name.contains("passphrase")
@@ -240,7 +239,7 @@ pub(crate) fn is_secret(name: &str) -> bool {
         || name.contains("key.pem")
 }
 
-/// The known name that is nearest to this one, if any is near enough to be what was meant.
+/// Returns the most similar producer property, if one is close enough to suggest.
 pub(crate) fn nearest(name: &str) -> Option<&'static str> {
     walpost_core::util::nearest::nearest(name, PRODUCER.iter().copied())
 }
@@ -254,7 +253,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_name_in_the_tables_is_known_to_librdkafka() {
+    fn librdkafka_knows_every_listed_name() {
         let is_known = |name: &str| {
             let mut config = ClientConfig::new();
             config.set(name, "no such value");
@@ -271,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_about_connecting_is_known_by_its_name() {
+    fn recognizes_connection_properties() {
         for name in ["bootstrap.servers", "sasl.password", "ssl.ca.location", "client.id", "security.protocol"] {
             assert!(is_about_connecting(name), "{name}");
         }
@@ -281,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mistyped_name_finds_the_one_that_was_meant() {
+    fn suggests_nearest_name_for_a_typo() {
         for (typed, meant) in [
             ("bootstrap.server", Some("bootstrap.servers")),
             ("lingerms", Some("linger.ms")),
@@ -296,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn secrets_are_known_by_their_names() {
+    fn recognizes_secret_properties() {
         for secret in [
             "sasl.password",
             "ssl.key.password",

@@ -12,7 +12,7 @@ impl Settings {
         self
     }
 
-    /// The settings with the files' current contents.
+    /// Returns the settings with the files' current contents.
     ///
     /// # Errors
     /// A file is unreadable or empty, as it may be during a rotation.

@@ -26,7 +26,7 @@ pub(super) fn add_default_ca(properties: &mut BTreeMap<String, String>, has_vari
 }
 
 impl Settings {
-    /// The paths that librdkafka reads when it creates a client.
+    /// Returns the paths that are read when a client is created.
     pub(crate) fn files(&self) -> impl Iterator<Item = &str> {
         let is_file = |name: &str| name.starts_with("ssl.") && name.ends_with(".location");
         let tls_files = self.properties().filter(move |(name, value)| is_file(name) && *value != PROBE);
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_system_ca_is_probed_only_if_nothing_else_names_one() {
+    fn probes_system_ca_only_if_none_is_configured() {
         for (protocol, property, variable, expected) in [
             ("ssl", None, "", Some("probe")),
             ("SASL_SSL", None, "", Some("probe")),
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn every_tls_path_is_watched_and_probe_is_not_a_path() {
+    fn watches_every_tls_path_except_probe() {
         let settings = settings(&[
             ("security.protocol", "ssl"),
             (CA_LOCATION, "probe"),
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn only_mechanisms_that_can_log_in_are_accepted() {
+    fn accepts_only_supported_sasl_mechanisms() {
         let unsecured = ("enable.sasl.oauthbearer.unsecure.jwt", "true");
         for (given, is_accepted) in [
             (&[(MECHANISM, "PLAIN")] as &[_], true),

@@ -43,7 +43,7 @@ mod tests {
     use crate::{Limits, Settings};
 
     #[test]
-    fn a_protocol_prefix_is_accepted_if_it_matches_security_protocol() {
+    fn accepts_prefix_that_matches_security_protocol() {
         for (servers, protocol, expected) in [
             ("PLAINTEXT://a:9092, plaintext://b:9092/,c:9092", "plaintext", Some("a:9092,b:9092,c:9092")),
             ("SSL://a:9093", "SSL", Some("a:9093")),

@@ -1,4 +1,4 @@
-//! What the tests stand on: a cluster, and a sink in front of it.
+//! Shared fixtures: a mock cluster and a harness that drives a sink.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -16,14 +16,14 @@ use walpost_kafka::{Limits, Settings, Transactional};
 
 pub(crate) type Cluster = MockCluster<'static, DefaultProducerContext>;
 
-/// Longer than anything may take on a busy machine that is in order.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+/// Longer than any step takes on a busy but healthy machine.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) const LIMITS: Limits = Limits { records: 10_000, bytes: 16 << 20 };
 
-/// Where relays keep their checkpoints.
+/// The checkpoint topic.
 pub(crate) const CHECKPOINTS: &str = "checkpoints";
 
-/// One broker with these topics, each of one partition.
+/// Starts one broker with these topics, each with one partition.
 pub(crate) fn cluster(topics: &[&str]) -> Cluster {
     let cluster = MockCluster::new(1).unwrap();
     for topic in topics {
@@ -69,24 +69,24 @@ pub(crate) fn checkpoint(position: u64) -> Checkpoint {
     }
 }
 
-/// Makes a sink of transactions ready for records.
+/// Opens a transactional sink, so that it accepts records.
 pub(crate) async fn open(mut sink: Transactional) -> Transactional {
-    timeout(PATIENCE, sink.open()).await.unwrap().unwrap();
+    timeout(TIMEOUT, sink.open()).await.unwrap().unwrap();
     sink
 }
 
-/// A sink, and what it has reported that no test has asked for yet.
-pub(crate) struct Line<S> {
+/// A sink, and the deliveries that the test has not consumed yet.
+pub(crate) struct Harness<S> {
     pub(crate) sink: S,
     pub(crate) done: Vec<Delivery>,
 }
 
-impl<S: Sink> Line<S> {
+impl<S: Sink> Harness<S> {
     pub(crate) fn new(sink: S) -> Self {
         Self { sink, done: Vec::new() }
     }
 
-    /// Offers a record until it is taken, as a relay does.
+    /// Offers a record until the sink accepts it, as the relay does.
     pub(crate) async fn offer(&mut self, ticket: u64, record: &Record) {
         while let Err(refusal) = self.sink.publish(Ticket(ticket), record) {
             assert_eq!(refusal, Refusal::Full);
@@ -103,7 +103,7 @@ impl<S: Sink> Line<S> {
 
     /// Waits for reports.
     pub(crate) async fn wait(&mut self) {
-        timeout(PATIENCE, self.sink.next_deliveries(&mut self.done)).await.unwrap();
+        timeout(TIMEOUT, self.sink.next_deliveries(&mut self.done)).await.unwrap();
     }
 
     /// Waits for this many deliveries.
@@ -116,6 +116,6 @@ impl<S: Sink> Line<S> {
     }
 
     pub(crate) async fn reset(&mut self) {
-        timeout(PATIENCE, self.sink.reset()).await.unwrap().unwrap();
+        timeout(TIMEOUT, self.sink.reset()).await.unwrap().unwrap();
     }
 }

@@ -1,4 +1,4 @@
-//! The producer: what is delivered, in which order, and what is said of the rest.
+//! The producer: delivery, order and error reporting.
 
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
@@ -20,16 +20,16 @@ use walpost_core::port::{Delivery, Refusal, Sink, Ticket};
 use walpost_core::record::{Header, Headers, Record};
 use walpost_kafka::{Producer, Settings, check};
 
-use crate::cluster::{Cluster, LIMITS, Line, PATIENCE, cluster, record, settings};
+use crate::cluster::{Cluster, Harness, LIMITS, TIMEOUT, cluster, record, settings};
 
-pub(crate) fn producer(cluster: &Cluster, more: &[(&str, &str)]) -> Line<Producer> {
-    Line::new(Producer::new(settings(cluster, more)).unwrap())
+pub(crate) fn producer(cluster: &Cluster, more: &[(&str, &str)]) -> Harness<Producer> {
+    Harness::new(Producer::new(settings(cluster, more)).unwrap())
 }
 
-/// Ends a producer, and answers what no test has asked for.
-async fn close(producer: Line<Producer>, limit: Duration) -> Vec<Delivery> {
-    let Line { sink, mut done } = producer;
-    done.extend(timeout(PATIENCE, sink.close(limit)).await.unwrap());
+/// Closes a producer and returns the deliveries that the test has not consumed.
+async fn close(producer: Harness<Producer>, limit: Duration) -> Vec<Delivery> {
+    let Harness { sink, mut done } = producer;
+    done.extend(timeout(TIMEOUT, sink.close(limit)).await.unwrap());
     done
 }
 
@@ -46,7 +46,7 @@ pub(crate) fn classes(deliveries: &[Delivery]) -> BTreeMap<u64, Option<Class>> {
     all
 }
 
-/// What a consumer reads from partitions, until `count` records have come.
+/// Consumes exactly `count` records from these partitions.
 pub(crate) fn consume<T>(
     cluster: &Cluster,
     topic: &str,
@@ -66,7 +66,7 @@ pub(crate) fn consume<T>(
     consumer.assign(&assigned).unwrap();
     let mut records = Vec::new();
     while records.len() < count {
-        let message = consumer.poll(PATIENCE).expect("a record is missing").unwrap();
+        let message = consumer.poll(TIMEOUT).expect("a record is missing").unwrap();
         records.push(read(&message));
     }
     assert!(consumer.poll(Duration::from_millis(200)).is_none(), "there are more records than were sent");
@@ -80,26 +80,26 @@ pub(crate) fn values(cluster: &Cluster, topic: &str, count: usize) -> Vec<u64> {
 }
 
 #[tokio::test]
-async fn records_are_delivered_in_order_and_reported_once() {
+async fn delivers_in_order_and_reports_once() {
     let cluster = cluster(&["orders"]);
     let mut producer = producer(&cluster, &[]);
     producer.publish("orders", 0..20_000).await;
     assert_eq!(delivered(&producer.deliveries(20_000).await), (0..20_000).collect::<Vec<_>>());
-    assert!(close(producer, PATIENCE).await.is_empty());
+    assert!(close(producer, TIMEOUT).await.is_empty());
     assert_eq!(values(&cluster, "orders", 20_000), (0..20_000).collect::<Vec<_>>());
 }
 
 #[tokio::test]
-async fn closing_delivers_what_is_queued() {
+async fn close_flushes_queued_records() {
     let cluster = cluster(&["orders"]);
     let mut producer = producer(&cluster, &[("linger.ms", "1000")]);
     producer.publish("orders", 0..100).await;
-    let done = close(producer, PATIENCE).await;
+    let done = close(producer, TIMEOUT).await;
     assert_eq!(delivered(&done), (0..100).collect::<Vec<_>>());
 }
 
 #[tokio::test]
-async fn closing_without_a_broker_gives_everything_back_in_time() {
+async fn close_without_a_broker_withdraws_records_in_time() {
     let cluster = cluster(&["orders"]);
     let mut producer = producer(&cluster, &[]);
     producer.publish("orders", 0..10).await;
@@ -112,7 +112,7 @@ async fn closing_without_a_broker_gives_everything_back_in_time() {
 }
 
 #[tokio::test]
-async fn bytes_headers_keys_and_tombstones_arrive_as_they_are() {
+async fn keys_values_headers_and_tombstones_arrive_unchanged() {
     let cluster = cluster(&["orders"]);
     let mut producer = producer(&cluster, &[]);
     let header = |name: &str, value: Option<&'static [u8]>| Header {
@@ -159,13 +159,13 @@ async fn bytes_headers_keys_and_tombstones_arrive_as_they_are() {
         partition: None,
     });
     for (read, sent) in read.iter().zip(sent) {
-        // librdkafka would take the timestamp 0 for "now".
+        // librdkafka would treat a timestamp of 0 as "now".
         assert_eq!(*read, Record { partition: None, timestamp_ms: sent.timestamp_ms.max(1), ..sent });
     }
 }
 
 #[tokio::test]
-async fn a_full_queue_refuses_a_record_and_takes_it_later() {
+async fn full_queue_rejects_a_record_and_accepts_it_later() {
     let cluster = cluster(&["orders"]);
     let mut producer = producer(&cluster, &[("queue.buffering.max.messages", "10"), ("linger.ms", "200")]);
     producer.publish("orders", 0..10).await;
@@ -181,7 +181,7 @@ async fn a_full_queue_refuses_a_record_and_takes_it_later() {
 }
 
 #[tokio::test]
-async fn a_record_that_can_never_be_sent_is_refused_at_once_and_nothing_else_suffers() {
+async fn unsendable_record_is_rejected_without_affecting_others() {
     let cluster = cluster(&["orders"]);
     let mut producer = producer(&cluster, &[("message.max.bytes", "2000")]);
     let good = record("orders", "x");
@@ -205,7 +205,7 @@ async fn a_record_that_can_never_be_sent_is_refused_at_once_and_nothing_else_suf
 }
 
 #[tokio::test]
-async fn a_partition_that_is_not_there_is_the_rows_fault() {
+async fn missing_partition_is_a_row_error() {
     let cluster = cluster(&["orders"]);
     let mut producer = producer(&cluster, &[]);
     producer.sink.publish(Ticket(1), &Record { partition: Some(7), ..record("orders", "x") }).unwrap();
@@ -216,19 +216,19 @@ async fn a_partition_that_is_not_there_is_the_rows_fault() {
 }
 
 #[tokio::test]
-async fn errors_of_the_broker_come_back_in_their_class_and_a_reset_cures_them() {
+async fn classifies_broker_errors_and_recovers_after_reset() {
     use RDKafkaRespErr::*;
     let cluster = cluster(&["orders"]);
     let mut producer = producer(&cluster, &[]);
     for (ticket, (error, class)) in (0..).zip([
-        // Before a record was taken.
+        // Before the first delivery.
         (RD_KAFKA_RESP_ERR_CLUSTER_AUTHORIZATION_FAILED, Class::Configuration),
         (RD_KAFKA_RESP_ERR_MSG_SIZE_TOO_LARGE, Class::Row),
         (RD_KAFKA_RESP_ERR_RECORD_LIST_TOO_LARGE, Class::Row),
         (RD_KAFKA_RESP_ERR_INVALID_RECORD, Class::Row),
         (RD_KAFKA_RESP_ERR_POLICY_VIOLATION, Class::Sink),
         (RD_KAFKA_RESP_ERR_UNSUPPORTED_FOR_MESSAGE_FORMAT, Class::Configuration),
-        // Nobody configured it.
+        // The timestamp is the commit time, not a column.
         (RD_KAFKA_RESP_ERR_INVALID_TIMESTAMP, Class::Route),
         (RD_KAFKA_RESP_ERR_TOPIC_EXCEPTION, Class::Row),
         (RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED, Class::Route),
@@ -252,7 +252,7 @@ async fn errors_of_the_broker_come_back_in_their_class_and_a_reset_cures_them() 
 }
 
 #[tokio::test]
-async fn a_timestamp_is_the_rows_fault_only_where_the_row_chose_it() {
+async fn rejected_timestamp_is_a_row_error_only_if_it_comes_from_a_column() {
     let cluster = cluster(&["orders"]);
     let mut producer = producer(&cluster, &[]);
     for (is_dated_by_row, class) in [(true, Class::Row), (false, Class::Route)] {
@@ -262,15 +262,15 @@ async fn a_timestamp_is_the_rows_fault_only_where_the_row_chose_it() {
         let failure = done[0].outcome.as_ref().unwrap_err();
         assert_eq!(failure.class, class, "{failure}");
         let command = "--entity-name orders --add-config message.timestamp.before.max.ms=";
-        for words in ["2023-11-14T22:13:20.000000Z", command] {
-            assert!(failure.reason.contains(words), "{words} in {failure}");
+        for fragment in ["2023-11-14T22:13:20.000000Z", command] {
+            assert!(failure.reason.contains(fragment), "{fragment} in {failure}");
         }
         producer.reset().await;
     }
 }
 
 #[tokio::test]
-async fn errors_that_pass_are_survived_in_order_without_a_failure() {
+async fn retries_transient_errors_in_order() {
     use RDKafkaRespErr::*;
     let cluster = cluster(&["orders"]);
     let mut producer = producer(&cluster, &[]);
@@ -290,7 +290,7 @@ async fn errors_that_pass_are_survived_in_order_without_a_failure() {
 }
 
 #[tokio::test]
-async fn nothing_overtakes_a_record_that_failed_and_a_reset_reports_every_ticket_once() {
+async fn no_record_overtakes_a_failed_one_and_reset_reports_each_ticket_once() {
     let cluster = cluster(&["orders"]);
     let mut producer = producer(&cluster, &[("batch.num.messages", "10"), ("max.in.flight", "1")]);
     producer.publish("orders", 0..10).await;
@@ -298,7 +298,7 @@ async fn nothing_overtakes_a_record_that_failed_and_a_reset_reports_every_ticket
 
     cluster.request_errors(RDKafkaApiKey::Produce, &[RDKafkaRespErr::RD_KAFKA_RESP_ERR_MSG_SIZE_TOO_LARGE]);
     let mut next = 10;
-    // From the first report on nothing is accepted any more. It may come while there is more to send.
+    // The producer accepts nothing after the first failed report, which may arrive before all records are sent.
     let refused = loop {
         match producer.sink.publish(Ticket(next), &record("orders", &next.to_string())) {
             Ok(()) => next += 1,
@@ -325,7 +325,7 @@ async fn nothing_overtakes_a_record_that_failed_and_a_reset_reports_every_ticket
 }
 
 #[tokio::test]
-async fn a_reset_in_the_middle_of_an_outage_gives_everything_back() {
+async fn reset_during_an_outage_withdraws_all_records() {
     let cluster = cluster(&["orders"]);
     let mut producer = producer(&cluster, &[]);
     producer.publish("orders", 0..10).await;
@@ -343,7 +343,7 @@ async fn a_reset_in_the_middle_of_an_outage_gives_everything_back() {
 }
 
 #[tokio::test]
-async fn a_reset_with_nothing_out_is_quick_and_harmless() {
+async fn idle_reset_is_quick_and_harmless() {
     let cluster = cluster(&["orders"]);
     let mut producer = producer(&cluster, &[]);
     for _ in 0..2 {
@@ -354,13 +354,13 @@ async fn a_reset_with_nothing_out_is_quick_and_harmless() {
 }
 
 #[tokio::test]
-async fn an_outage_delays_records_and_keeps_their_order() {
+async fn outage_delays_records_and_keeps_their_order() {
     let cluster = cluster(&["orders"]);
     let mut producer = producer(&cluster, &[]);
     producer.publish("orders", 0..100).await;
     cluster.broker_down(-1).unwrap();
     producer.publish("orders", 100..200).await;
-    // Long enough for several attempts to connect; nothing is given up meanwhile.
+    // Long enough for several connection attempts. No record may fail in this time.
     let outage = tokio::time::sleep(Duration::from_millis(1500));
     tokio::pin!(outage);
     loop {
@@ -369,42 +369,42 @@ async fn an_outage_delays_records_and_keeps_their_order() {
             () = producer.sink.next_deliveries(&mut producer.done) => {}
         }
     }
-    assert!(producer.done.len() < 200, "the broker was not away");
+    assert!(producer.done.len() < 200, "the broker was still reachable");
     cluster.broker_up(-1).unwrap();
     assert_eq!(delivered(&producer.deliveries(200).await), (0..200).collect::<Vec<_>>());
     assert_eq!(values(&cluster, "orders", 200), (0..200).collect::<Vec<_>>());
 }
 
-/// Waits until the producer thinks so, of which it hears while it waits for deliveries that there are none of.
-async fn wait_until_away(producer: &mut Line<Producer>, is_away: bool) {
+/// Polls the idle producer, which runs its probe, until it reports the expected reachability.
+async fn wait_for_reachability(producer: &mut Harness<Producer>, is_unreachable: bool) {
     let wait = async {
-        while producer.sink.away().is_some() != is_away {
+        while producer.sink.away().is_some() != is_unreachable {
             let mut none = Vec::new();
             let _ = timeout(Duration::from_millis(50), producer.sink.next_deliveries(&mut none)).await;
             assert_eq!(none, []);
         }
     };
-    timeout(PATIENCE, wait).await.unwrap();
+    timeout(TIMEOUT, wait).await.unwrap();
 }
 
 #[tokio::test]
-async fn brokers_that_are_away_are_noticed_with_nothing_on_its_way_and_so_is_their_return() {
+async fn idle_producer_detects_outage_and_recovery() {
     let cluster = cluster(&["orders"]);
-    // Who has published nothing, and who has.
+    // Once before the producer has published anything, and once after.
     for records in [0, 1] {
         let mut producer = producer(&cluster, &[]);
         producer.publish("orders", 0..records).await;
         producer.deliveries(usize::try_from(records).unwrap()).await;
         assert_eq!(producer.sink.away(), None);
         cluster.broker_down(-1).unwrap();
-        wait_until_away(&mut producer, true).await;
+        wait_for_reachability(&mut producer, true).await;
         cluster.broker_up(-1).unwrap();
-        wait_until_away(&mut producer, false).await;
+        wait_for_reachability(&mut producer, false).await;
     }
 }
 
 #[tokio::test]
-async fn a_missing_topic_is_a_closed_route_until_it_is_there() {
+async fn missing_topic_is_a_route_error_until_it_exists() {
     let cluster = cluster(&["orders"]);
     cluster.topic_error("lost", RDKafkaRespErr::RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART).unwrap();
     let mut producer = producer(&cluster, &[("topic.metadata.propagation.max.ms", "500")]);
@@ -420,11 +420,11 @@ async fn a_missing_topic_is_a_closed_route_until_it_is_there() {
 }
 
 #[tokio::test]
-async fn waiting_for_deliveries_can_be_given_up_at_any_time() {
+async fn next_deliveries_is_cancel_safe() {
     let cluster = cluster(&["orders"]);
     let mut producer = producer(&cluster, &[]);
     producer.publish("orders", 0..5000).await;
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     while producer.done.len() < 5000 {
         assert!(tokio::time::Instant::now() < deadline);
         let _ = timeout(Duration::from_micros(50), producer.sink.next_deliveries(&mut producer.done)).await;
@@ -433,7 +433,7 @@ async fn waiting_for_deliveries_can_be_given_up_at_any_time() {
 }
 
 #[tokio::test]
-async fn settings_that_make_no_client_are_a_fault_of_the_configuration() {
+async fn failed_client_creation_is_a_configuration_error() {
     let settings = Settings::from_properties(
         [("bootstrap.servers", "127.0.0.1:9"), ("security.protocol", "ssl"), ("ssl.ca.location", "/nowhere/ca.pem")],
         LIMITS,
@@ -443,14 +443,14 @@ async fn settings_that_make_no_client_are_a_fault_of_the_configuration() {
     assert!(failure.reason.contains("ssl.ca.location"), "{failure}");
 }
 
-/// Answers every connection in a way that no client of TLS accepts.
+/// Starts a server whose response fails every TLS handshake.
 fn server_without_tls() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     std::thread::spawn(move || {
         for connection in listener.incoming() {
             let mut connection = connection.unwrap();
-            // The client may be gone already.
+            // The client may have disconnected already.
             let _ = connection.read(&mut [0; 16]).and_then(|_| connection.write(b"HTTP/1.1 400 Bad Request\r\n\r\n"));
         }
     });
@@ -458,11 +458,11 @@ fn server_without_tls() -> String {
 }
 
 #[tokio::test]
-async fn brokers_that_never_let_us_in_end_the_wait_and_a_check_says_why() {
+async fn failed_tls_handshake_is_fatal_and_check_reports_it() {
     let server = server_without_tls();
     let given = [("bootstrap.servers", server.as_str()), ("security.protocol", "ssl")];
     let settings = Settings::from_properties(given, LIMITS).unwrap();
-    let mut producer = Line::new(Producer::new(settings.clone()).unwrap());
+    let mut producer = Harness::new(Producer::new(settings.clone()).unwrap());
     producer.publish("orders", 0..1).await;
     let done = producer.deliveries(1).await;
     assert_eq!(classes(&done), BTreeMap::from([(0, Some(Class::Configuration))]));
@@ -475,7 +475,7 @@ async fn brokers_that_never_let_us_in_end_the_wait_and_a_check_says_why() {
 }
 
 #[tokio::test]
-async fn a_check_names_missing_topics_illegal_names_and_single_replicas() {
+async fn check_reports_missing_topics_invalid_names_and_single_replicas() {
     let cluster = cluster(&["orders"]);
     cluster.topic_error("lost", RDKafkaRespErr::RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART).unwrap();
     let topics = ["orders", "lost", "a b"].map(str::to_owned);
@@ -491,7 +491,7 @@ async fn a_check_names_missing_topics_illegal_names_and_single_replicas() {
 }
 
 #[tokio::test]
-async fn a_check_says_in_time_that_no_broker_answers() {
+async fn check_reports_unreachable_brokers_in_time() {
     let settings = Settings::from_properties([("bootstrap.servers", "127.0.0.1:9")], LIMITS).unwrap();
     let findings = timeout(Duration::from_secs(30), check(&settings, &["orders".to_owned()])).await.unwrap();
     assert_eq!(findings.len(), 1, "{findings:?}");
@@ -500,7 +500,7 @@ async fn a_check_says_in_time_that_no_broker_answers() {
 }
 
 #[tokio::test]
-async fn a_compacted_topic_is_read_to_its_end_and_of_each_key_the_last_value_counts() {
+async fn read_topic_returns_the_last_value_of_each_key() {
     let cluster = cluster(&["offsets"]);
     let mut producer = producer(&cluster, &[]);
     for (ticket, (key, value)) in

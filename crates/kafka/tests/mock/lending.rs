@@ -1,4 +1,4 @@
-//! A long value is not copied: the client keeps it for just as long as its record, whatever becomes of that.
+//! Large values are not copied. The client keeps a value alive exactly as long as its record, whatever the outcome.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,18 +9,18 @@ use rdkafka::types::{RDKafkaApiKey, RDKafkaRespErr};
 use walpost_core::port::{Refusal, Sink as _, Ticket};
 use walpost_core::record::{Header, Record};
 
-use crate::cluster::{PATIENCE, cluster, record};
+use crate::cluster::{TIMEOUT, cluster, record};
 use crate::delivery::{classes, consume, delivered, producer};
 
-/// Whoever has its value is counted by the `Arc`.
+/// Returns a record that shares `value`, so that the `Arc`'s count shows who still holds it.
 fn record_of(value: &Arc<[u8]>) -> Record {
     let headers = [Header { name: Arc::from("id"), value: Some(Bytes::from_static(b"7")) }].into_iter().collect();
     Record { value: Some(Bytes::from_owner(Arc::clone(value))), headers, partition: Some(0), ..record("orders", "") }
 }
 
 #[tokio::test]
-async fn values_of_any_length_arrive_though_nobody_else_keeps_them() {
-    // Uncompressed, what is longer than 64 KiB goes to the socket from where it lies.
+async fn values_of_any_length_arrive_after_the_caller_drops_them() {
+    // Without compression, a value over 64 KiB is written to the socket directly from its buffer.
     for compression in ["none", "lz4"] {
         let cluster = cluster(&["orders"]);
         let mut producer = producer(&cluster, &[("compression.type", compression)]);
@@ -34,7 +34,7 @@ async fn values_of_any_length_arrive_though_nobody_else_keeps_them() {
 }
 
 #[tokio::test]
-async fn a_value_is_let_go_when_its_record_is_delivered_or_refused() {
+async fn releases_value_after_delivery_or_rejection() {
     let cluster = cluster(&["orders"]);
     let mut producer = producer(&cluster, &[]);
     let (value, too_large) = (Arc::from([7; 2000]), Arc::from(vec![7; 2 << 20]));
@@ -43,12 +43,12 @@ async fn a_value_is_let_go_when_its_record_is_delivered_or_refused() {
     for refused in [record_of(&too_large), Record { partition: Some(9), ..record_of(&value) }] {
         assert!(matches!(producer.sink.publish(Ticket(1), &refused), Err(Refusal::Failed(_))));
     }
-    producer.sink.close(PATIENCE).await;
+    producer.sink.close(TIMEOUT).await;
     assert_eq!((Arc::strong_count(&value), Arc::strong_count(&too_large)), (1, 1));
 }
 
 #[tokio::test]
-async fn a_value_is_kept_through_an_outage_and_let_go_with_its_client() {
+async fn keeps_value_during_an_outage_and_releases_it_with_the_client() {
     let cluster = cluster(&["orders"]);
     cluster.broker_down(-1).unwrap();
     for is_closed in [true, false] {
@@ -61,22 +61,22 @@ async fn a_value_is_kept_through_an_outage_and_let_go_with_its_client() {
         } else {
             drop(producer);
         }
-        let let_go = async {
+        let released = async {
             while Arc::strong_count(&value) > 1 {
-                // A question about the topic keeps the client for a while, and tells nobody of its end.
+                // A partition count lookup keeps the client alive for a while, and does not signal when it ends.
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         };
-        tokio::time::timeout(PATIENCE, let_go).await.unwrap();
+        tokio::time::timeout(TIMEOUT, released).await.unwrap();
     }
 }
 
-/// It takes AddressSanitizer to see a value read after its report.
+/// Only AddressSanitizer can detect a value that is read after its delivery report.
 #[tokio::test]
-async fn values_in_a_request_that_is_repeated_refused_or_given_up_are_each_reported_once() {
-    let for_now = RDKafkaRespErr::RD_KAFKA_RESP_ERR_NOT_ENOUGH_REPLICAS;
-    let for_good = RDKafkaRespErr::RD_KAFKA_RESP_ERR_INVALID_RECORD;
-    for error in [Some(for_now), Some(for_good), None] {
+async fn retried_rejected_and_purged_values_are_each_reported_once() {
+    let transient = RDKafkaRespErr::RD_KAFKA_RESP_ERR_NOT_ENOUGH_REPLICAS;
+    let permanent = RDKafkaRespErr::RD_KAFKA_RESP_ERR_INVALID_RECORD;
+    for error in [Some(transient), Some(permanent), None] {
         let cluster = cluster(&["orders"]);
         let mut producer = producer(&cluster, &[("compression.type", "none")]);
         let long = || record_of(&Arc::from(vec![7; 200_000]));
@@ -84,14 +84,14 @@ async fn values_in_a_request_that_is_repeated_refused_or_given_up_are_each_repor
         producer.deliveries(1).await;
         match error {
             Some(error) => cluster.request_errors(RDKafkaApiKey::Produce, &[error]),
-            None => cluster.broker_round_trip_time(1, PATIENCE).unwrap(),
+            None => cluster.broker_round_trip_time(1, TIMEOUT).unwrap(),
         }
-        let taken = (1..20).take_while(|ticket| producer.sink.publish(Ticket(*ticket), &long()).is_ok()).count();
+        let accepted = (1..20).take_while(|ticket| producer.sink.publish(Ticket(*ticket), &long()).is_ok()).count();
         if error.is_none() {
             tokio::time::timeout(Duration::from_millis(100), producer.wait()).await.unwrap_err();
             producer.reset().await;
         }
-        let classes = classes(&producer.deliveries(taken).await);
-        assert_eq!(classes[&1].is_none(), error == Some(for_now), "{error:?}");
+        let classes = classes(&producer.deliveries(accepted).await);
+        assert_eq!(classes[&1].is_none(), error == Some(transient), "{error:?}");
     }
 }

@@ -1,4 +1,4 @@
-//! Dead letters in a topic.
+//! The DLQ topic.
 
 use std::time::Duration;
 
@@ -12,12 +12,12 @@ use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 use walpost_kafka::{DlqAdmin, DlqError, DlqTopic, Settings, Transactional};
 
-use crate::cluster::{self, CHECKPOINTS, Cluster, PATIENCE, checkpoint, identity, open};
+use crate::cluster::{self, CHECKPOINTS, Cluster, TIMEOUT, checkpoint, identity, open};
 
-const LETTERS: &str = "letters";
+const DLQ_TOPIC: &str = "letters";
 
 fn cluster() -> Cluster {
-    cluster::cluster(&[LETTERS, CHECKPOINTS])
+    cluster::cluster(&[DLQ_TOPIC, CHECKPOINTS])
 }
 
 fn settings(cluster: &Cluster) -> Settings {
@@ -25,16 +25,16 @@ fn settings(cluster: &Cluster) -> Settings {
 }
 
 fn store(cluster: &Cluster) -> DlqTopic {
-    DlqTopic::new(settings(cluster), "relay", LETTERS, Duration::from_secs(3600))
+    DlqTopic::new(settings(cluster), "relay", DLQ_TOPIC, Duration::from_secs(3600))
 }
 
 async fn opened(cluster: &Cluster) -> Transactional {
     let settings = settings(cluster);
     let sink = Transactional::new(&settings, "relay", CHECKPOINTS).unwrap();
-    open(sink.with_dlq(&settings, LETTERS)).await
+    open(sink.with_dlq(&settings, DLQ_TOPIC)).await
 }
 
-fn letter(ordinal: u64) -> DeadLetter {
+fn dead_letter(ordinal: u64) -> DeadLetter {
     let table = TableName { schema: "public".to_owned(), table: "outbox".to_owned() };
     DeadLetter {
         identity: identity(ordinal),
@@ -49,35 +49,35 @@ fn letter(ordinal: u64) -> DeadLetter {
 }
 
 #[tokio::test]
-async fn a_topic_that_is_missing_or_forbidden_is_told_with_the_command_that_mends_it() {
+async fn missing_or_forbidden_topic_error_includes_the_command_to_fix_it() {
     let cluster = cluster();
     cluster.topic_error("absent", RDKafkaRespErr::RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART).unwrap();
     cluster.topic_error("closed", RDKafkaRespErr::RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED).unwrap();
-    for (topic, words) in [
+    for (topic, fragments) in [
         ("absent", &["walpost init", "kafka-topics.sh", "cleanup.policy=compact", "max.message.bytes"] as &[&str]),
         ("closed", &["kafka-acls.sh", "--topic closed"]),
     ] {
-        let mut store = DlqTopic::new(settings(&cluster), "relay", topic, PATIENCE);
+        let mut store = DlqTopic::new(settings(&cluster), "relay", topic, TIMEOUT);
         let errors = [
             store.inventory().await.unwrap_err(),
-            store.set_aside(&[letter(0)]).await.unwrap_err(),
+            store.set_aside(&[dead_letter(0)]).await.unwrap_err(),
             store.marked(10, false).await.unwrap_err(),
             DlqAdmin::open(&settings(&cluster), "relay", topic).await.unwrap_err(),
         ];
         let findings = store.check().await;
         assert_eq!(findings.len(), 1, "{findings:?}");
-        for word in words {
+        for fragment in fragments {
             for error in &errors {
                 let remedy = error.remedy().unwrap();
-                assert!(remedy.contains(word), "{word} in {remedy}");
+                assert!(remedy.contains(fragment), "{fragment} in {remedy}");
             }
-            assert!(findings[0].remedy.contains(word), "{word} in {findings:?}");
+            assert!(findings[0].remedy.contains(fragment), "{fragment} in {findings:?}");
         }
     }
 }
 
 #[tokio::test]
-async fn what_the_topic_does_not_take_is_still_owed_and_the_next_call_writes_it() {
+async fn failed_write_stores_nothing_and_can_be_retried() {
     let cluster = cluster();
     let mut store = store(&cluster);
     for (error, is_final) in [
@@ -86,66 +86,67 @@ async fn what_the_topic_does_not_take_is_still_owed_and_the_next_call_writes_it(
         (RDKafkaRespErr::RD_KAFKA_RESP_ERR_NETWORK_EXCEPTION, false),
     ] {
         cluster.request_errors(RDKafkaApiKey::Produce, &[error]);
-        let failed = timeout(PATIENCE, store.set_aside(&[letter(0)])).await.unwrap().unwrap_err();
+        let failed = timeout(TIMEOUT, store.set_aside(&[dead_letter(0)])).await.unwrap().unwrap_err();
         assert!(matches!(failed, DlqError::Write(_)), "{failed:?}");
         assert_eq!(failed.remedy().is_some(), is_final, "{failed}");
         assert!(!is_final || failed.to_string().contains("walpost check"), "{failed}");
     }
     assert_eq!(store.inventory().await.unwrap().letters, 0);
-    let both = [letter(0), letter(1)];
-    assert_eq!(timeout(PATIENCE, store.set_aside(&both)).await.unwrap().unwrap(), [true, true]);
-    assert_eq!(timeout(PATIENCE, store.set_aside(&both)).await.unwrap().unwrap(), [false, false]);
+    let both = [dead_letter(0), dead_letter(1)];
+    assert_eq!(timeout(TIMEOUT, store.set_aside(&both)).await.unwrap().unwrap(), [true, true]);
+    assert_eq!(timeout(TIMEOUT, store.set_aside(&both)).await.unwrap().unwrap(), [false, false]);
     assert_eq!(store.inventory().await.unwrap().letters, 2);
 }
 
 #[tokio::test]
-async fn a_mark_says_who_asked_for_it_by_client_and_person() {
+async fn mark_records_the_client_and_the_user() {
     use walpost_core::dlq::admin::{Filter, Mark, Selection};
     let cluster = cluster();
-    store(&cluster).set_aside(&[letter(0)]).await.unwrap();
-    let mut desk = DlqAdmin::open(&settings(&cluster), "relay", LETTERS).await.unwrap();
+    store(&cluster).set_aside(&[dead_letter(0)]).await.unwrap();
+    let mut admin = DlqAdmin::open(&settings(&cluster), "relay", DLQ_TOPIC).await.unwrap();
     let all = Selection { filter: Filter::default(), with_those_behind: false };
-    assert_eq!(desk.mark(&all, Mark::Drop, "alice@box").await.unwrap(), 1);
-    let desk = DlqAdmin::open(&settings(&cluster), "relay", LETTERS).await.unwrap();
-    let listed = desk.list(&Filter::default(), -1);
+    assert_eq!(admin.mark(&all, Mark::Drop, "alice@box").await.unwrap(), 1);
+    let admin = DlqAdmin::open(&settings(&cluster), "relay", DLQ_TOPIC).await.unwrap();
+    let listed = admin.list(&Filter::default(), -1);
     assert_eq!(listed[0].marked_by.as_deref(), Some("desk (alice@box)"));
 }
 
 #[tokio::test]
-async fn a_letter_that_fails_is_told_by_the_commit_alone_and_the_next_group_is_a_new_one() {
+async fn failed_dead_letter_fails_the_commit_and_the_next_transaction_starts_clean() {
     let cluster = cluster();
     let mut sink = opened(&cluster).await;
     cluster.request_errors(RDKafkaApiKey::Produce, &[RDKafkaRespErr::RD_KAFKA_RESP_ERR_INVALID_RECORD]);
-    sink.set_aside(&letter(0)).unwrap();
-    // Its report has come, and nobody is told of it.
+    sink.set_aside(&dead_letter(0)).unwrap();
+    // The delivery report arrives, but the sink does not pass it on.
     let mut deliveries = Vec::new();
     assert!(timeout(Duration::from_secs(2), sink.next_deliveries(&mut deliveries)).await.is_err());
     assert!(deliveries.is_empty(), "{deliveries:?}");
-    let refused = sink.set_aside(&letter(1)).unwrap_err();
+    let refused = sink.set_aside(&dead_letter(1)).unwrap_err();
     let Refusal::Failed(refused) = refused else { panic!("{refused:?}") };
-    let failure = timeout(PATIENCE, sink.commit(&checkpoint(1))).await.unwrap().unwrap_err();
+    let failure = timeout(TIMEOUT, sink.commit(&checkpoint(1))).await.unwrap().unwrap_err();
     for failure in [refused, failure] {
-        assert_eq!(failure.class, Class::Sink, "it is sent again: {failure}");
-        for word in ["[dlq_write_failed]", "topic \"letters\"", "walpost check"] {
-            assert!(failure.reason.contains(word), "{word} in {failure}");
+        assert_eq!(failure.class, Class::Sink, "the failure must be retryable: {failure}");
+        for fragment in ["[dlq_write_failed]", "topic \"letters\"", "walpost check"] {
+            assert!(failure.reason.contains(fragment), "{fragment} in {failure}");
         }
     }
-    timeout(PATIENCE, sink.reset()).await.unwrap().unwrap();
-    assert!(matches!(sink.set_aside(&letter(0)), Err(Refusal::Failed(failure)) if failure.class == Class::Withdrawn));
-    timeout(PATIENCE, sink.open()).await.unwrap().unwrap();
-    assert!(sink.set_aside(&letter(0)).unwrap(), "what was given up was never there");
-    timeout(PATIENCE, sink.commit(&checkpoint(1))).await.unwrap().unwrap();
-    let mut store = sink.dlq_topic(&settings(&cluster), PATIENCE).unwrap();
+    timeout(TIMEOUT, sink.reset()).await.unwrap().unwrap();
+    assert!(
+        matches!(sink.set_aside(&dead_letter(0)), Err(Refusal::Failed(failure)) if failure.class == Class::Withdrawn)
+    );
+    timeout(TIMEOUT, sink.open()).await.unwrap().unwrap();
+    assert!(sink.set_aside(&dead_letter(0)).unwrap(), "the aborted entry must not count as stored");
+    timeout(TIMEOUT, sink.commit(&checkpoint(1))).await.unwrap().unwrap();
+    let mut store = sink.dlq_topic(&settings(&cluster), TIMEOUT).unwrap();
     assert!(store.inventory().await.unwrap().letters >= 1);
-    assert!(!sink.set_aside(&letter(0)).unwrap(), "it lies there, as the store has read");
+    assert!(!sink.set_aside(&dead_letter(0)).unwrap(), "the store has read the entry, so it is not new");
 }
 
 #[tokio::test]
-async fn a_sink_without_a_topic_of_letters_refuses_them() {
+async fn sink_without_a_dlq_topic_rejects_dead_letters() {
     let cluster = cluster();
     let mut sink = open(Transactional::new(&settings(&cluster), "relay", CHECKPOINTS).unwrap()).await;
-    assert!(
-        matches!(sink.set_aside(&letter(0)), Err(Refusal::Failed(failure)) if failure.class == Class::Configuration)
-    );
-    assert!(sink.dlq_topic(&settings(&cluster), PATIENCE).is_none());
+    let refused = sink.set_aside(&dead_letter(0));
+    assert!(matches!(refused, Err(Refusal::Failed(failure)) if failure.class == Class::Configuration));
+    assert!(sink.dlq_topic(&settings(&cluster), TIMEOUT).is_none());
 }

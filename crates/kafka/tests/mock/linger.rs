@@ -1,4 +1,4 @@
-//! Records leave in waves, unless the operator has set `linger.ms`.
+//! The producer flushes records in batches, unless the operator has set `linger.ms`.
 
 use std::time::Duration;
 
@@ -7,70 +7,71 @@ use walpost_core::port::{Refusal, Sink as _, Ticket};
 use walpost_core::record::Record;
 use walpost_kafka::Producer;
 
-use crate::cluster::{Cluster, Line, PATIENCE, cluster, record, settings};
+use crate::cluster::{Cluster, Harness, TIMEOUT, cluster, record, settings};
 use crate::delivery::{delivered, producer};
 
-/// Offers a record for a healthy topic behind a wave to one without a leader, as a session does. Answers how long it waited, and whether it was refused meanwhile.
-async fn behind_a_wave_that_is_stuck(more: &[(&str, &str)]) -> (Duration, bool) {
+/// Sends a batch to a leaderless partition, then offers a record for a healthy topic, as the session does. Returns how
+/// long that record waited, and whether it was refused in the meantime.
+async fn publish_after_stuck_batch(more: &[(&str, &str)]) -> (Duration, bool) {
     let cluster = Cluster::new(2).unwrap();
-    let mut line = Line::new(Producer::new(settings(&cluster, more)).unwrap());
+    let mut harness = Harness::new(Producer::new(settings(&cluster, more)).unwrap());
     let to = |topic| Record { partition: Some(0), ..record(topic, "") };
     for (ticket, topic, leader) in [(0, "stuck", 1), (1, "healthy", 2)] {
         cluster.create_topic(topic, 1, 2).unwrap();
         cluster.partition_leader(topic, 0, Some(leader)).unwrap();
-        line.offer(ticket, &to(topic)).await;
-        line.deliveries(1).await;
+        harness.offer(ticket, &to(topic)).await;
+        harness.deliveries(1).await;
     }
     cluster.broker_down(1).unwrap();
     for ticket in 2..12 {
-        line.offer(ticket, &to("stuck")).await;
+        harness.offer(ticket, &to("stuck")).await;
     }
     let (since, mut was_refused) = (Instant::now(), false);
     loop {
-        timeout(Duration::from_millis(5), line.wait()).await.unwrap_err();
-        let Err(refusal) = line.sink.publish(Ticket(12), &to("healthy")) else { break };
-        assert!(refusal == Refusal::Full && since.elapsed() < PATIENCE, "{refusal}");
+        timeout(Duration::from_millis(5), harness.wait()).await.unwrap_err();
+        let Err(refusal) = harness.sink.publish(Ticket(12), &to("healthy")) else { break };
+        assert!(refusal == Refusal::Full && since.elapsed() < TIMEOUT, "{refusal}");
         was_refused = true;
     }
     let waited = since.elapsed();
-    assert_eq!(delivered(&line.deliveries(1).await), [12]);
-    assert_eq!(line.sink.publish(Ticket(13), &to("healthy")), Ok(()), "the same wave is not waited for twice");
+    assert_eq!(delivered(&harness.deliveries(1).await), [12]);
+    assert_eq!(harness.sink.publish(Ticket(13), &to("healthy")), Ok(()), "a stuck batch delays others only once");
     (waited, was_refused)
 }
 
 #[tokio::test]
-async fn a_partition_without_a_leader_delays_the_others_once_and_does_not_stop_them() {
-    let (waited, _) = behind_a_wave_that_is_stuck(&[]).await;
+async fn leaderless_partition_delays_other_partitions_only_once() {
+    let (waited, _) = publish_after_stuck_batch(&[]).await;
     assert!(waited >= Duration::from_millis(250), "{waited:?}");
 }
 
 #[tokio::test]
-async fn with_a_linger_of_the_operators_no_wave_is_waited_for() {
-    let (_, was_refused) = behind_a_wave_that_is_stuck(&[("linger.ms", "5")]).await;
+async fn explicit_linger_ms_disables_waiting_for_batches() {
+    let (_, was_refused) = publish_after_stuck_batch(&[("linger.ms", "5")]).await;
     assert!(!was_refused);
 }
 
 #[tokio::test]
-async fn the_waves_of_a_backlog_are_held_apart_though_the_broker_answers_at_once() {
-    const WAVE: usize = 1_500;
+async fn pauses_between_backlog_batches_even_if_the_broker_is_fast() {
+    const BATCH: usize = 1_500;
     let cluster = cluster(&["orders"]);
-    let mut line = producer(&cluster, &[]);
+    let mut harness = producer(&cluster, &[]);
     let event = Record { partition: Some(0), ..record("orders", "") };
-    line.offer(0, &event).await;
-    line.deliveries(1).await;
+    harness.offer(0, &event).await;
+    harness.deliveries(1).await;
     let (mut tickets, mut waits) = ((1..).map(Ticket), Vec::new());
     for _ in 0..9 {
-        tickets.by_ref().take(WAVE).for_each(|ticket| line.sink.publish(ticket, &event).unwrap());
+        tickets.by_ref().take(BATCH).for_each(|ticket| harness.sink.publish(ticket, &event).unwrap());
         let since = Instant::now();
-        // Whoever begins to wait sends the wave off.
+        // Starting to wait flushes the batch.
         tokio::select! {
             biased;
-            () = line.wait() => {}
+            () = harness.wait() => {}
             () = std::future::ready(()) => {}
         }
-        // It is turned away, unless this thread was kept waiting until the wave is overdue.
-        let is_taken = line.sink.publish(tickets.next().unwrap(), &event).is_ok();
-        line.deliveries(WAVE + usize::from(is_taken)).await;
+        // The record is refused, unless this thread was descheduled until the batch became overdue.
+        let is_accepted = harness.sink.publish(tickets.next().unwrap(), &event).is_ok();
+        harness.deliveries(BATCH + usize::from(is_accepted)).await;
         waits.push(since.elapsed());
     }
     waits.sort_unstable();

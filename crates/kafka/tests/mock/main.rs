@@ -1,9 +1,9 @@
-//! The sink against librdkafka's own mock cluster, which answers with the errors that it is told to.
+//! Tests the sink against librdkafka's mock cluster, which can inject error responses.
 //!
-//! The mock checks no sequence numbers, hides nothing that was aborted, fences nobody, and knows neither TLS nor access rules; what it cannot show is tested
-//! against a real Kafka.
+//! The mock does not check sequence numbers, hide aborted records or fence producers, and it has no TLS or ACLs. The
+//! integration tests cover those against a real Kafka.
 
-#![allow(clippy::unwrap_used, clippy::panic, reason = "helpers of tests; a panic is how they fail")]
+#![allow(clippy::unwrap_used, clippy::panic, reason = "test helpers fail by panicking")]
 
 mod bootstrap;
 mod cluster;

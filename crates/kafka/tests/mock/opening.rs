@@ -1,4 +1,4 @@
-//! The first records of a new client: nothing overtakes them, and nothing takes their place.
+//! The first-write barrier: a new client's first records are neither overtaken nor lost.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,16 +12,16 @@ use walpost_core::diagnostics::failure::Class;
 use walpost_core::port::{Refusal, Sink, Ticket};
 use walpost_core::record::Record;
 
-use crate::cluster::{PATIENCE, cluster, record};
+use crate::cluster::{TIMEOUT, cluster, record};
 use crate::delivery::{classes, consume, delivered, producer, values};
 
-/// A batch for each record, and several on their way at once.
-const SINGLY: [(&str, &str); 2] = [("batch.num.messages", "1"), ("linger.ms", "0")];
+/// One batch per record, with several batches in flight.
+const UNBATCHED: [(&str, &str); 2] = [("batch.num.messages", "1"), ("linger.ms", "0")];
 
 #[tokio::test]
-async fn a_first_record_that_is_refused_for_the_moment_is_not_taken_for_delivered() {
+async fn transient_error_does_not_lose_the_first_record() {
     let cluster = cluster(&["orders"]);
-    let mut producer = producer(&cluster, &SINGLY);
+    let mut producer = producer(&cluster, &UNBATCHED);
     cluster.request_errors(RDKafkaApiKey::Produce, &[RDKafkaRespErr::RD_KAFKA_RESP_ERR_NOT_ENOUGH_REPLICAS]);
     producer.publish("orders", 0..20).await;
     assert_eq!(delivered(&producer.deliveries(20).await), (0..20).collect::<Vec<_>>());
@@ -29,9 +29,9 @@ async fn a_first_record_that_is_refused_for_the_moment_is_not_taken_for_delivere
 }
 
 #[tokio::test]
-async fn nothing_of_its_partition_goes_while_a_first_record_is_on_its_way() {
+async fn first_record_in_flight_blocks_only_its_own_topic() {
     let cluster = cluster(&["orders", "parcels"]);
-    let mut producer = producer(&cluster, &SINGLY);
+    let mut producer = producer(&cluster, &UNBATCHED);
     for round in 0..3 {
         cluster.request_errors(RDKafkaApiKey::Produce, &[RDKafkaRespErr::RD_KAFKA_RESP_ERR_MSG_SIZE_TOO_LARGE]);
         producer.publish("orders", 0..1).await;
@@ -41,13 +41,13 @@ async fn nothing_of_its_partition_goes_while_a_first_record_is_on_its_way() {
     }
     producer.publish("orders", 3..4).await;
     assert_eq!(producer.sink.publish(Ticket(4), &record("orders", "4")), Err(Refusal::Full));
-    assert_eq!(producer.sink.publish(Ticket(9), &record("parcels", "9")), Ok(()), "it is no concern of another topic");
+    assert_eq!(producer.sink.publish(Ticket(9), &record("parcels", "9")), Ok(()), "other topics are not blocked");
     producer.publish("orders", 4..6).await;
     producer.deliveries(4).await;
     assert_eq!(values(&cluster, "orders", 3), [3, 4, 5]);
 }
 
-/// Where a producer of librdkafka's own puts these keys.
+/// Returns the partition that a plain librdkafka producer chooses for each key.
 fn partitions_of_librdkafka(servers: &str, partitioner: &str, keys: &[String]) -> BTreeMap<String, i32> {
     #[derive(Default)]
     struct Reports(std::sync::Mutex<BTreeMap<String, i32>>);
@@ -66,12 +66,12 @@ fn partitions_of_librdkafka(servers: &str, partitioner: &str, keys: &[String]) -
     for key in keys {
         assert!(producer.send(BaseRecord::<_, [u8], _>::to("reference").key(key.as_bytes())).is_ok());
     }
-    producer.flush(PATIENCE).unwrap();
+    producer.flush(TIMEOUT).unwrap();
     producer.context().0.lock().unwrap().clone()
 }
 
 #[tokio::test]
-async fn keys_go_to_the_partitions_to_which_librdkafka_would_send_them() {
+async fn partitions_keys_like_librdkafka() {
     let keys: Vec<String> =
         (0..60).map(|number| "key".repeat(number % 5) + &number.to_string()).chain([String::new()]).collect();
     for partitioner in ["murmur2_random", "murmur2", "consistent", "fnv1a", "fnv1a_random"] {
@@ -82,7 +82,7 @@ async fn keys_go_to_the_partitions_to_which_librdkafka_would_send_them() {
         let reference = partitions_of_librdkafka(&cluster.bootstrap_servers(), partitioner, &keys);
         let mut producer = producer(&cluster, &[("partitioner", partitioner), ("linger.ms", "0")]);
         let topic: Arc<str> = Arc::from("orders");
-        // The first time partitions are opened, the second time all are open.
+        // The first round opens the partitions. In the second, all are open.
         for round in 0..2 {
             for (ticket, key) in (0..).zip(&keys) {
                 let key = Some(Bytes::copy_from_slice(key.as_bytes()));

@@ -10,11 +10,11 @@ use walpost_core::diagnostics::finding::Severity;
 use walpost_core::port::Sink as _;
 use walpost_kafka::{Producer, check};
 
-use crate::cluster::{Line, PATIENCE, cluster, settings};
+use crate::cluster::{Harness, TIMEOUT, cluster, settings};
 use crate::delivery::{delivered, producer};
 
-async fn drive_briefly(line: &mut Line<Producer>) {
-    let _ = timeout(Duration::from_millis(50), line.wait()).await;
+async fn drive_briefly(harness: &mut Harness<Producer>) {
+    let _ = timeout(Duration::from_millis(50), harness.wait()).await;
 }
 
 #[tokio::test]
@@ -27,47 +27,47 @@ async fn check_creates_no_topic_even_if_the_producer_may() {
     assert_eq!(about_topic.map(|finding| finding.severity).collect::<Vec<_>>(), [Severity::Warning], "{findings:?}");
     let consumer: BaseConsumer =
         ClientConfig::new().set("bootstrap.servers", cluster.bootstrap_servers()).create().unwrap();
-    let metadata = consumer.fetch_metadata(None, PATIENCE).unwrap();
+    let metadata = consumer.fetch_metadata(None, TIMEOUT).unwrap();
     assert_eq!(metadata.topics().iter().map(|topic| topic.name()).collect::<Vec<_>>(), ["orders"]);
 }
 
 #[tokio::test]
-async fn an_outage_with_a_pending_record_is_reported_with_the_address() {
+async fn outage_with_a_pending_record_names_the_address() {
     let cluster = cluster(&["orders"]);
-    let mut line = producer(&cluster, &[]);
-    line.publish("orders", 0..1).await;
-    line.deliveries(1).await;
+    let mut harness = producer(&cluster, &[]);
+    harness.publish("orders", 0..1).await;
+    harness.deliveries(1).await;
     cluster.broker_down(-1).unwrap();
-    line.publish("orders", 1..2).await;
+    harness.publish("orders", 1..2).await;
 
-    let deadline = Instant::now() + PATIENCE;
-    while line.sink.away().is_none() {
+    let deadline = Instant::now() + TIMEOUT;
+    while harness.sink.away().is_none() {
         assert!(Instant::now() < deadline, "the outage is not reported");
-        drive_briefly(&mut line).await;
+        drive_briefly(&mut harness).await;
     }
-    let reason = line.sink.away().unwrap();
+    let reason = harness.sink.away().unwrap();
     assert!(reason.contains("Kafka") && reason.contains(&cluster.bootstrap_servers()), "{reason}");
     cluster.broker_up(-1).unwrap();
-    assert_eq!(delivered(&line.deliveries(1).await), [1]);
-    assert_eq!(line.sink.away(), None);
+    assert_eq!(delivered(&harness.deliveries(1).await), [1]);
+    assert_eq!(harness.sink.away(), None);
 }
 
 #[tokio::test]
-async fn a_broker_that_answers_but_delays_a_record_is_not_unreachable() {
+async fn slow_delivery_is_not_reported_as_unreachable() {
     let cluster = cluster(&["orders"]);
-    let mut line = producer(&cluster, &[]);
+    let mut harness = producer(&cluster, &[]);
     cluster.request_errors(RDKafkaApiKey::Produce, &[RDKafkaRespErr::RD_KAFKA_RESP_ERR_NOT_ENOUGH_REPLICAS; 1000]);
-    line.publish("orders", 0..1).await;
+    harness.publish("orders", 0..1).await;
 
     // Long enough for a probe to start and time out.
     let until = Instant::now() + Duration::from_secs(5);
     while Instant::now() < until {
-        drive_briefly(&mut line).await;
+        drive_briefly(&mut harness).await;
     }
-    let deadline = Instant::now() + PATIENCE;
-    while line.sink.away().is_some() {
-        assert!(Instant::now() < deadline, "{:?}", line.sink.away());
-        drive_briefly(&mut line).await;
+    let deadline = Instant::now() + TIMEOUT;
+    while harness.sink.away().is_some() {
+        assert!(Instant::now() < deadline, "{:?}", harness.sink.away());
+        drive_briefly(&mut harness).await;
     }
-    assert_eq!(line.done, []);
+    assert_eq!(harness.done, []);
 }

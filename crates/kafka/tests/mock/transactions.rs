@@ -11,7 +11,7 @@ use walpost_core::position::{Checkpoint, Epoch};
 use walpost_core::record::Record;
 use walpost_kafka::{CheckpointError, CheckpointTopic, Settings, Transactional};
 
-use crate::cluster::{self, CHECKPOINTS, Cluster, PATIENCE, checkpoint, open};
+use crate::cluster::{self, CHECKPOINTS, Cluster, TIMEOUT, checkpoint, open};
 
 fn cluster() -> Cluster {
     cluster::cluster(&["orders", CHECKPOINTS])
@@ -21,12 +21,12 @@ fn settings(cluster: &Cluster) -> Settings {
     cluster::settings(cluster, &[("transaction.timeout.ms", "3000")])
 }
 
-fn shut(cluster: &Cluster) -> Transactional {
+fn unopened(cluster: &Cluster) -> Transactional {
     Transactional::new(&settings(cluster), "relay", CHECKPOINTS).unwrap()
 }
 
 async fn opened(cluster: &Cluster) -> Transactional {
-    open(shut(cluster)).await
+    open(unopened(cluster)).await
 }
 
 fn store(cluster: &Cluster) -> CheckpointTopic {
@@ -46,7 +46,7 @@ fn publish(sink: &mut Transactional, tickets: std::ops::Range<u64>) {
 async fn deliveries(sink: &mut Transactional, count: usize) -> BTreeMap<u64, Option<Class>> {
     let mut deliveries = Vec::new();
     while deliveries.len() < count {
-        timeout(PATIENCE, sink.next_deliveries(&mut deliveries)).await.unwrap();
+        timeout(TIMEOUT, sink.next_deliveries(&mut deliveries)).await.unwrap();
     }
     deliveries.into_iter().map(|done| (done.ticket.0, done.outcome.err().map(|failure| failure.class))).collect()
 }
@@ -56,35 +56,35 @@ async fn stored(cluster: &Cluster) -> Option<u64> {
 }
 
 #[tokio::test]
-async fn a_group_is_committed_with_its_checkpoint_and_the_next_may_follow_at_once() {
+async fn commits_consecutive_transactions_with_their_checkpoints() {
     let cluster = cluster();
     let mut sink = opened(&cluster).await;
-    for group in 0..3 {
-        publish(&mut sink, group * 100..(group + 1) * 100);
-        let expected: BTreeMap<_, _> = (group * 100..(group + 1) * 100).map(|ticket| (ticket, None)).collect();
-        assert_eq!(deliveries(&mut sink, 100).await, expected, "and of the checkpoint's record there is no report");
-        timeout(PATIENCE, sink.commit(&checkpoint(group + 10))).await.unwrap().unwrap();
-        assert_eq!(stored(&cluster).await, Some(group + 10));
+    for round in 0..3 {
+        publish(&mut sink, round * 100..(round + 1) * 100);
+        let expected: BTreeMap<_, _> = (round * 100..(round + 1) * 100).map(|ticket| (ticket, None)).collect();
+        assert_eq!(deliveries(&mut sink, 100).await, expected, "the checkpoint record must not be reported");
+        timeout(TIMEOUT, sink.commit(&checkpoint(round + 10))).await.unwrap().unwrap();
+        assert_eq!(stored(&cluster).await, Some(round + 10));
     }
-    // Idle: the checkpoint alone.
+    // An idle relay commits only the checkpoint.
     sink.commit(&checkpoint(99)).await.unwrap();
     assert_eq!(stored(&cluster).await, Some(99));
     assert!(sink.close(Duration::from_secs(2)).await.is_empty());
 }
 
 #[tokio::test]
-async fn a_commit_waits_for_records_that_are_not_acknowledged_and_their_reports_come_out_after_it() {
+async fn commit_waits_for_unacknowledged_records_and_keeps_their_reports() {
     let cluster = cluster();
     let mut sink = opened(&cluster).await;
     publish(&mut sink, 0..500);
-    timeout(PATIENCE, sink.commit(&checkpoint(1))).await.unwrap().unwrap();
+    timeout(TIMEOUT, sink.commit(&checkpoint(1))).await.unwrap().unwrap();
     assert_eq!(deliveries(&mut sink, 500).await.len(), 500);
 }
 
 #[tokio::test]
-async fn nothing_is_accepted_before_the_sink_is_opened_and_after_a_reset() {
+async fn rejects_records_before_open_and_after_reset() {
     let cluster = cluster();
-    let mut sink = shut(&cluster);
+    let mut sink = unopened(&cluster);
     let is_withdrawn = |sink: &mut Transactional| {
         let refused = sink.publish(Ticket(1), &record(1));
         matches!(refused, Err(Refusal::Failed(failure)) if failure.class == Class::Withdrawn)
@@ -93,7 +93,7 @@ async fn nothing_is_accepted_before_the_sink_is_opened_and_after_a_reset() {
     assert_eq!(sink.commit(&checkpoint(1)).await.unwrap_err().class, Class::Withdrawn);
     sink.open().await.unwrap();
     publish(&mut sink, 0..10);
-    timeout(PATIENCE, sink.reset()).await.unwrap().unwrap();
+    timeout(TIMEOUT, sink.reset()).await.unwrap().unwrap();
     assert_eq!(deliveries(&mut sink, 10).await.len(), 10, "a reset reports every ticket");
     assert!(is_withdrawn(&mut sink));
     sink.open().await.unwrap();
@@ -103,67 +103,67 @@ async fn nothing_is_accepted_before_the_sink_is_opened_and_after_a_reset() {
 }
 
 #[tokio::test]
-async fn a_record_that_fails_fails_its_group_and_opening_again_cures_it() {
+async fn failed_record_fails_the_transaction_and_reopening_recovers() {
     let cluster = cluster();
     let mut sink = opened(&cluster).await;
     sink.commit(&checkpoint(1)).await.unwrap();
     cluster.request_errors(RDKafkaApiKey::Produce, &[RDKafkaRespErr::RD_KAFKA_RESP_ERR_MSG_SIZE_TOO_LARGE]);
     publish(&mut sink, 0..1);
     assert_eq!(deliveries(&mut sink, 1).await, BTreeMap::from([(0, Some(Class::Row))]));
-    let failure = timeout(PATIENCE, sink.commit(&checkpoint(2))).await.unwrap().unwrap_err();
+    let failure = timeout(TIMEOUT, sink.commit(&checkpoint(2))).await.unwrap().unwrap_err();
     assert!(!sink.is_fenced(), "{failure}");
-    timeout(PATIENCE, sink.reset()).await.unwrap().unwrap();
+    timeout(TIMEOUT, sink.reset()).await.unwrap().unwrap();
     assert_eq!(stored(&cluster).await, Some(1));
-    timeout(PATIENCE, sink.open()).await.unwrap().unwrap();
+    timeout(TIMEOUT, sink.open()).await.unwrap().unwrap();
     publish(&mut sink, 0..1);
     sink.commit(&checkpoint(2)).await.unwrap();
     assert_eq!(stored(&cluster).await, Some(2));
 }
 
 #[tokio::test]
-async fn what_a_coordinator_says_while_it_moves_is_waited_out() {
+async fn retries_while_the_coordinator_moves() {
     use RDKafkaRespErr::*;
     let cluster = cluster();
-    let mut sink = shut(&cluster);
+    let mut sink = unopened(&cluster);
     cluster.request_errors(
         RDKafkaApiKey::InitProducerId,
         &[RD_KAFKA_RESP_ERR_NOT_COORDINATOR, RD_KAFKA_RESP_ERR_CONCURRENT_TRANSACTIONS],
     );
-    timeout(PATIENCE, sink.open()).await.unwrap().unwrap();
+    timeout(TIMEOUT, sink.open()).await.unwrap().unwrap();
     publish(&mut sink, 0..10);
     cluster.request_errors(
         RDKafkaApiKey::EndTxn,
         &[RD_KAFKA_RESP_ERR_COORDINATOR_LOAD_IN_PROGRESS, RD_KAFKA_RESP_ERR__TRANSPORT],
     );
-    timeout(PATIENCE, sink.commit(&checkpoint(1))).await.unwrap().unwrap();
+    timeout(TIMEOUT, sink.commit(&checkpoint(1))).await.unwrap().unwrap();
 }
 
 #[tokio::test]
-async fn a_fence_is_told_from_other_failures_and_says_what_it_may_be() {
+async fn fencing_is_reported_as_its_own_error() {
     use RDKafkaRespErr::*;
     let cluster = cluster();
     let mut sink = opened(&cluster).await;
     cluster.request_errors(RDKafkaApiKey::EndTxn, &[RD_KAFKA_RESP_ERR_PRODUCER_FENCED]);
     publish(&mut sink, 0..1);
-    let failure = timeout(PATIENCE, sink.commit(&checkpoint(1))).await.unwrap().unwrap_err();
+    let failure = timeout(TIMEOUT, sink.commit(&checkpoint(1))).await.unwrap().unwrap_err();
     assert!(sink.is_fenced());
     assert_eq!(failure.class, Class::Configuration);
     assert!(failure.reason.contains("[transaction_fenced]"), "{failure}");
     let refused = sink.publish(Ticket(9), &record(9));
-    assert!(matches!(&refused, Err(Refusal::Failed(said)) if *said == failure), "{refused:?}");
-    // It does not come back by itself, and may be told to.
-    timeout(PATIENCE, sink.reset()).await.unwrap().unwrap();
+    assert!(matches!(&refused, Err(Refusal::Failed(reported)) if *reported == failure), "{refused:?}");
+    // A reset does not clear the fence. Only opening the sink again does.
+    timeout(TIMEOUT, sink.reset()).await.unwrap().unwrap();
     assert!(sink.publish(Ticket(9), &record(9)).is_err());
-    timeout(PATIENCE, sink.open()).await.unwrap().unwrap();
+    timeout(TIMEOUT, sink.open()).await.unwrap().unwrap();
     assert!(!sink.is_fenced());
     sink.commit(&checkpoint(1)).await.unwrap();
 }
 
 #[tokio::test]
-async fn what_only_an_operator_can_change_is_said_with_the_command() {
+async fn configuration_errors_include_the_remedy() {
     use RDKafkaRespErr::*;
     let cluster = cluster();
-    for (error, words) in [
+    for (error, expected) in [
         (
             RD_KAFKA_RESP_ERR_TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
             &["kafka-acls.sh", "--transactional-id walpost-relay"] as &[&str],
@@ -174,36 +174,36 @@ async fn what_only_an_operator_can_change_is_said_with_the_command() {
             &["transaction.timeout.ms = 3000", "transaction.max.timeout.ms"],
         ),
     ] {
-        let mut sink = shut(&cluster);
+        let mut sink = unopened(&cluster);
         cluster.request_errors(RDKafkaApiKey::InitProducerId, &[error]);
-        let failure = timeout(PATIENCE, sink.open()).await.unwrap().unwrap_err();
+        let failure = timeout(TIMEOUT, sink.open()).await.unwrap().unwrap_err();
         assert_eq!(failure.class, Class::Configuration, "{failure}");
-        for word in words {
-            assert!(failure.reason.contains(word), "{word} in {failure}");
+        for fragment in expected {
+            assert!(failure.reason.contains(fragment), "{fragment} in {failure}");
         }
     }
 }
 
 #[tokio::test]
-async fn a_commit_without_an_answer_fails_in_time_and_does_not_claim_that_nothing_happened() {
+async fn unanswered_commit_times_out_as_a_sink_error() {
     let cluster = cluster();
     let mut sink = opened(&cluster).await;
     publish(&mut sink, 0..1);
     deliveries(&mut sink, 1).await;
     cluster.broker_down(-1).unwrap();
-    // The record of the checkpoint waits for the broker; it is given up before its transaction is.
+    // The checkpoint record waits for the broker, and times out before its transaction does.
     let failure = timeout(Duration::from_secs(15), sink.commit(&checkpoint(1))).await.unwrap().unwrap_err();
     assert_eq!(failure.class, Class::Sink, "{failure}");
     cluster.broker_up(-1).unwrap();
-    timeout(PATIENCE, sink.reset()).await.unwrap().unwrap();
-    timeout(PATIENCE, sink.open()).await.unwrap().unwrap();
+    timeout(TIMEOUT, sink.reset()).await.unwrap().unwrap();
+    timeout(TIMEOUT, sink.open()).await.unwrap().unwrap();
     publish(&mut sink, 0..1);
-    timeout(PATIENCE, sink.commit(&checkpoint(1))).await.unwrap().unwrap();
+    timeout(TIMEOUT, sink.commit(&checkpoint(1))).await.unwrap().unwrap();
     assert_eq!(stored(&cluster).await, Some(1));
 }
 
 #[tokio::test]
-async fn a_checkpoint_is_claimed_saved_forward_only_replaced_and_forgotten() {
+async fn checkpoint_is_claimed_saved_forward_only_replaced_and_forgotten() {
     let cluster = cluster();
     let mut first = store(&cluster);
     assert_eq!(first.load().await.unwrap(), None);
@@ -214,12 +214,12 @@ async fn a_checkpoint_is_claimed_saved_forward_only_replaced_and_forgotten() {
     assert_eq!(first.load().await.unwrap(), Some(Checkpoint { epoch: Epoch(1), ..checkpoint(20) }));
 
     let mut second = store(&cluster);
-    assert_eq!(second.claim(&checkpoint(15)).await.unwrap(), Epoch(2), "and it is not behind what was saved");
+    assert_eq!(second.claim(&checkpoint(15)).await.unwrap(), Epoch(2), "a new claim increments the epoch");
     assert_eq!(stored(&cluster).await, Some(20));
     assert_eq!(second.replace(&checkpoint(5)).await.unwrap(), Epoch(3));
     assert_eq!(stored(&cluster).await, Some(5));
     let other = CheckpointTopic::new(settings(&cluster), "other", CHECKPOINTS).load().await.unwrap();
-    assert_eq!(other, None, "a record belongs to one relay");
+    assert_eq!(other, None, "a checkpoint belongs to one relay");
 
     assert!(second.forget().await.unwrap());
     assert!(!second.forget().await.unwrap());
@@ -227,7 +227,7 @@ async fn a_checkpoint_is_claimed_saved_forward_only_replaced_and_forgotten() {
 }
 
 #[test]
-fn a_claim_belongs_to_one_slot_of_one_server() {
+fn claim_keeps_stored_position_only_for_the_same_slot() {
     let stored = Checkpoint { epoch: Epoch(4), ..checkpoint(30) };
     let offered = checkpoint(20);
     assert_eq!(offered.claimed(None), Checkpoint { epoch: Epoch(1), ..offered.clone() });
@@ -237,11 +237,11 @@ fn a_claim_belongs_to_one_slot_of_one_server() {
 }
 
 #[tokio::test]
-async fn a_topic_that_is_missing_is_told_with_the_command_that_makes_it() {
+async fn missing_or_forbidden_topic_error_includes_the_command_to_fix_it() {
     let cluster = cluster();
     cluster.topic_error("absent", RDKafkaRespErr::RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART).unwrap();
     cluster.topic_error("closed", RDKafkaRespErr::RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED).unwrap();
-    for (topic, words) in [
+    for (topic, expected) in [
         ("absent", &["walpost init", "kafka-topics.sh", "cleanup.policy=compact"] as &[&str]),
         ("closed", &["kafka-acls.sh", "--topic closed"]),
     ] {
@@ -250,15 +250,15 @@ async fn a_topic_that_is_missing_is_told_with_the_command_that_makes_it() {
         let remedy = error.remedy().unwrap();
         let findings = store.check().await;
         assert_eq!(findings.len(), 1, "{findings:?}");
-        for word in words {
-            assert!(remedy.contains(word), "{word} in {remedy}");
-            assert!(findings[0].remedy.contains(word), "{word} in {findings:?}");
+        for fragment in expected {
+            assert!(remedy.contains(fragment), "{fragment} in {remedy}");
+            assert!(findings[0].remedy.contains(fragment), "{fragment} in {findings:?}");
         }
     }
 }
 
-/// Fails one commit of a sink that has committed before, and answers why. The next group goes through, and readers of committed records see nothing of
-/// the first.
+/// Makes the second commit of a sink fail and returns the failure. Asserts that the failed checkpoint is not visible
+/// and that the next transaction commits.
 async fn failed_commit(
     cluster: &Cluster,
     sink: &mut Transactional,
@@ -269,23 +269,23 @@ async fn failed_commit(
     publish(sink, 0..1);
     assert_eq!(deliveries(sink, 1).await, BTreeMap::from([(0, None)]));
     fail();
-    let failure = timeout(PATIENCE, sink.commit(&checkpoint(2))).await.unwrap().unwrap_err();
+    let failure = timeout(TIMEOUT, sink.commit(&checkpoint(2))).await.unwrap().unwrap_err();
     assert!(!sink.is_fenced(), "{failure}");
     heal();
-    timeout(PATIENCE, sink.reset()).await.unwrap().unwrap();
+    timeout(TIMEOUT, sink.reset()).await.unwrap().unwrap();
     assert_eq!(stored(cluster).await, Some(1));
-    timeout(PATIENCE, sink.open()).await.unwrap().unwrap();
+    timeout(TIMEOUT, sink.open()).await.unwrap().unwrap();
     publish(sink, 0..1);
     assert_eq!(deliveries(sink, 1).await, BTreeMap::from([(0, None)]));
-    timeout(PATIENCE, sink.commit(&checkpoint(2))).await.unwrap().unwrap();
+    timeout(TIMEOUT, sink.commit(&checkpoint(2))).await.unwrap().unwrap();
     assert_eq!(stored(cluster).await, Some(2));
     failure
 }
 
 #[tokio::test]
-async fn what_the_topic_of_checkpoints_refuses_under_way_fails_the_group_and_no_more() {
+async fn rejected_checkpoint_write_fails_only_that_transaction() {
     use RDKafkaRespErr::*;
-    for (api, error, words) in [
+    for (api, error, expected) in [
         (RDKafkaApiKey::Produce, RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED, "TopicAuthorizationFailed"),
         (RDKafkaApiKey::Produce, RD_KAFKA_RESP_ERR_MSG_SIZE_TOO_LARGE, "MessageSizeTooLarge"),
         (RDKafkaApiKey::Produce, RD_KAFKA_RESP_ERR_POLICY_VIOLATION, "PolicyViolation"),
@@ -298,28 +298,28 @@ async fn what_the_topic_of_checkpoints_refuses_under_way_fails_the_group_and_no_
         let fail = || cluster.request_errors(api, &[error]);
         let failure = failed_commit(&cluster, &mut sink, fail, || ()).await;
         assert!(matches!(failure.class, Class::Sink | Class::Withdrawn), "{error:?}: {failure}");
-        for word in [CHECKPOINTS, words] {
-            assert!(failure.reason.contains(word), "{word} in {failure}");
+        for fragment in [CHECKPOINTS, expected] {
+            assert!(failure.reason.contains(fragment), "{fragment} in {failure}");
         }
     }
 }
 
 #[tokio::test]
-async fn a_topic_of_checkpoints_that_is_closed_under_way_is_named_and_waited_for() {
+async fn checkpoint_topic_that_becomes_unavailable_is_named_and_retried() {
     use RDKafkaRespErr::*;
     for error in [RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED, RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART] {
         let cluster = cluster();
-        // So that the client sees it at once, as it would after some minutes.
+        // Refresh metadata often, so that the client notices at once instead of after minutes.
         let often = [("transaction.timeout.ms", "3000"), ("topic.metadata.refresh.interval.ms", "100")];
         let settings = cluster::settings(&cluster, &often);
         let mut sink = open(Transactional::new(&settings, "relay", CHECKPOINTS).unwrap()).await;
-        let say = |error| cluster.topic_error(CHECKPOINTS, error).unwrap();
+        let set_error = |error| cluster.topic_error(CHECKPOINTS, error).unwrap();
         let fail = || {
-            say(error);
+            set_error(error);
             cluster.request_errors(RDKafkaApiKey::Produce, &[error; 20]);
         };
         let heal = || {
-            say(RD_KAFKA_RESP_ERR_NO_ERROR);
+            set_error(RD_KAFKA_RESP_ERR_NO_ERROR);
             cluster.clear_request_errors(RDKafkaApiKey::Produce);
         };
         let failure = failed_commit(&cluster, &mut sink, fail, heal).await;
@@ -329,24 +329,24 @@ async fn a_topic_of_checkpoints_that_is_closed_under_way_is_named_and_waited_for
 }
 
 #[tokio::test]
-async fn too_few_replicas_of_the_topic_of_checkpoints_are_waited_out() {
+async fn retries_when_the_checkpoint_topic_has_too_few_replicas() {
     use RDKafkaRespErr::*;
     let cluster = cluster();
     let mut sink = opened(&cluster).await;
     publish(&mut sink, 0..1);
     deliveries(&mut sink, 1).await;
-    let away = [RD_KAFKA_RESP_ERR_NOT_ENOUGH_REPLICAS, RD_KAFKA_RESP_ERR_NOT_ENOUGH_REPLICAS_AFTER_APPEND];
-    cluster.request_errors(RDKafkaApiKey::Produce, &away);
-    timeout(PATIENCE, sink.commit(&checkpoint(1))).await.unwrap().unwrap();
+    let errors = [RD_KAFKA_RESP_ERR_NOT_ENOUGH_REPLICAS, RD_KAFKA_RESP_ERR_NOT_ENOUGH_REPLICAS_AFTER_APPEND];
+    cluster.request_errors(RDKafkaApiKey::Produce, &errors);
+    timeout(TIMEOUT, sink.commit(&checkpoint(1))).await.unwrap().unwrap();
     assert_eq!(stored(&cluster).await, Some(1));
 }
 
 #[tokio::test]
-async fn a_topic_of_checkpoints_that_never_took_one_is_a_fault_of_the_configuration() {
+async fn forbidden_first_checkpoint_write_is_a_configuration_error() {
     let cluster = cluster();
     let mut sink = opened(&cluster).await;
     cluster.request_errors(RDKafkaApiKey::Produce, &[RDKafkaRespErr::RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED]);
-    let failure = timeout(PATIENCE, sink.commit(&checkpoint(1))).await.unwrap().unwrap_err();
+    let failure = timeout(TIMEOUT, sink.commit(&checkpoint(1))).await.unwrap().unwrap_err();
     assert_eq!(failure.class, Class::Configuration, "{failure}");
     assert!(failure.reason.contains("walpost check"), "{failure}");
 }

@@ -1,4 +1,4 @@
-//! How many partitions topics have, asked one after the other and beside everything else.
+//! Looks up the partition counts of topics in the background, one topic at a time.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, TryRecvError, channel};
@@ -9,57 +9,64 @@ use tracing::info;
 
 use crate::client::Client;
 
-/// How long brokers may take to answer. Who is not answered asks again with another record, or where a number is known, at the next recount.
-const ANSWER_TIME: Duration = Duration::from_secs(2);
+/// The time limit for one lookup. A failed lookup is retried with the next record, or at the next refresh if a count is
+/// already known.
+const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A topic by its number, and how many partitions it has, if brokers say so.
+/// A topic's index, and its partition count if the lookup succeeded.
 pub(super) type Answer = (usize, Option<usize>);
 
-/// How many partitions a topic has, of which so many are known.
+/// A request for a topic's partition count. `known` is the previous count.
 #[derive(Debug)]
-pub(super) struct Question {
-    pub(super) number: usize,
+pub(super) struct Lookup {
+    pub(super) index: usize,
     pub(super) topic: Arc<str>,
     pub(super) known: Option<usize>,
 }
 
-/// See the module's documentation.
+/// The queue of lookups and the channel for their results.
 #[derive(Debug, Default)]
-pub(super) struct Counts {
-    questions: Vec<Question>,
-    /// Where the answers come, while somebody asks.
+pub(super) struct PartitionCounts {
+    lookups: Vec<Lookup>,
+    /// `Some` while a background task is running.
     answers: Option<Receiver<Answer>>,
 }
 
-impl Counts {
-    /// Puts a question down.
-    pub(super) fn note(&mut self, question: Question) {
-        self.questions.push(question);
+impl PartitionCounts {
+    /// Queues a lookup.
+    pub(super) fn enqueue(&mut self, lookup: Lookup) {
+        self.lookups.push(lookup);
     }
 
-    /// Has the questions asked that were put down, once those before them are answered.
-    pub(super) fn ask(&mut self, client: &Client) {
-        if self.questions.is_empty() || self.answers.is_some() {
+    /// Starts the queued lookups, unless earlier ones are still running.
+    pub(super) fn start_lookups(&mut self, client: &Client) {
+        if self.lookups.is_empty() || self.answers.is_some() {
             return;
         }
         let (sender, receiver) = channel();
         self.answers = Some(receiver);
-        let (client, questions) = (client.clone(), std::mem::take(&mut self.questions));
+        let (client, lookups) = (client.clone(), std::mem::take(&mut self.lookups));
         tokio::task::spawn_blocking(move || {
-            for Question { number, topic, known } in questions {
-                let count = count_of(&client, &topic);
-                if sender.send((number, count)).is_err() {
+            for Lookup { index, topic, known } in lookups {
+                let count = fetch_count(&client, &topic);
+                if sender.send((index, count)).is_err() {
                     return;
                 }
-                // Only now, for it holds of the next record.
+                // Log after sending, so that the message is already true for the next record.
                 if let Some((before, partitions)) = known.zip(count).filter(|(known, count)| known != count) {
-                    info!(code = "topic_partitions_changed", %topic, before, partitions, "keys are spread over another number of partitions from now on");
+                    info!(
+                        code = "topic_partitions_changed",
+                        %topic,
+                        before,
+                        partitions,
+                        "the topic's partition count has changed, so keys now map to different partitions"
+                    );
                 }
             }
         });
     }
 
-    /// The next answer that has come.
+    /// Returns the next result, if one has arrived.
     pub(super) fn next(&mut self) -> Option<Answer> {
         match self.answers.as_ref()?.try_recv() {
             Ok(answer) => Some(answer),
@@ -72,13 +79,13 @@ impl Counts {
     }
 
     #[cfg(test)]
-    pub(super) fn take_questions(&mut self) -> Vec<usize> {
-        self.questions.drain(..).map(|question| question.number).collect()
+    pub(super) fn take_lookups(&mut self) -> Vec<usize> {
+        self.lookups.drain(..).map(|lookup| lookup.index).collect()
     }
 }
 
-fn count_of(client: &Client, topic: &str) -> Option<usize> {
-    let metadata = client.client().fetch_metadata(Some(topic), ANSWER_TIME).ok()?;
+fn fetch_count(client: &Client, topic: &str) -> Option<usize> {
+    let metadata = client.client().fetch_metadata(Some(topic), TIMEOUT).ok()?;
     let found = metadata.topics().iter().find(|found| found.name() == topic && found.error().is_none())?;
     Some(found.partitions().len()).filter(|count| *count > 0)
 }

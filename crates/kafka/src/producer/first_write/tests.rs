@@ -5,34 +5,34 @@ use walpost_core::protocol::lsn::Lsn;
 use walpost_core::record::Headers;
 
 use super::*;
-use crate::client::inbox::Loss;
+use crate::client::inbox::DeliveryError;
 use crate::producer::by_topic::RECENT;
 
-/// A key, and its partition among five and among eight.
+/// A key, and its partition among five and among eight partitions.
 const KEY: (&str, usize, usize) = ("order-1", 1, 6);
 
-const MINUTES: Duration = Duration::from_mins(5);
+const REFRESH_INTERVAL: Duration = Duration::from_mins(5);
 
-/// One topic of which nothing is known yet.
-struct Scene {
-    opening: Opening,
+/// A barrier with one topic, initially unknown.
+struct Fixture {
+    barrier: Barrier,
     topic: Arc<str>,
     next: u64,
 }
 
-impl Scene {
+impl Fixture {
     fn new() -> Self {
-        let opening = Opening::of(Some(Partitioner::Murmur2), Some(MINUTES));
-        Self { opening, topic: Arc::from("orders"), next: 0 }
+        let barrier = Barrier::of(Some(Partitioner::Murmur2), Some(REFRESH_INTERVAL));
+        Self { barrier, topic: Arc::from("orders"), next: 0 }
     }
 
-    /// One that was written to once, in partition 0, and that has so many partitions.
-    fn of_partitions(count: usize) -> Self {
-        let mut scene = Self::new();
-        let first = scene.send(&scene.at(0));
-        scene.acknowledge(first, 0);
-        scene.answer(Some(count));
-        scene
+    /// Returns a topic with `count` partitions, of which partition 0 is open.
+    fn with_partitions(count: usize) -> Self {
+        let mut fixture = Self::new();
+        let first = fixture.send(&fixture.at(0));
+        fixture.acknowledge(first, 0);
+        fixture.answer(Some(count));
+        fixture
     }
 
     fn record(&self, key: Option<&'static str>, partition: Option<i32>) -> Record {
@@ -52,10 +52,10 @@ impl Scene {
         self.record(None, Some(partition))
     }
 
-    /// What becomes of a record that asks for this partition: `go`, `first`, `first anywhere` or `wait`.
-    fn fate(&mut self, partition: i32) -> &'static str {
+    /// Returns the decision for a record that requests this partition: `go`, `first`, `first anywhere` or `wait`.
+    fn decision(&mut self, partition: i32) -> &'static str {
         let record = self.at(partition);
-        match self.opening.admit(&record) {
+        match self.barrier.admit(&record) {
             Admission::Go(_) => "go",
             Admission::First(First { partition: None, .. }) => "first anywhere",
             Admission::First(_) => "first",
@@ -63,188 +63,196 @@ impl Scene {
         }
     }
 
-    /// Hands over what has to be a first record.
+    /// Sends a record that must be admitted as a first write.
     #[track_caller]
     fn send(&mut self, record: &Record) -> Ticket {
-        let admission = self.opening.admit(record);
+        let admission = self.barrier.admit(record);
         let Admission::First(first) = admission else { panic!("{admission:?}") };
         self.next += 1;
-        self.opening.sent(Ticket(self.next), first);
+        self.barrier.on_sent(Ticket(self.next), first);
         Ticket(self.next)
     }
 
     fn acknowledge(&mut self, ticket: Ticket, partition: i32) {
-        self.opening.reported(&[Report { ticket, partition, outcome: Ok(()) }]);
+        self.barrier.on_reports(&[Report { ticket, partition, outcome: Ok(()) }]);
     }
 
-    fn refuse(&mut self, ticket: Ticket, partition: i32) {
-        let loss = Loss {
+    fn reject(&mut self, ticket: Ticket, partition: i32) {
+        let error = DeliveryError {
             code: Code::MessageSizeTooLarge,
             topic: "orders".to_owned(),
             size: 1,
             partition: None,
             is_dated_by_row: false,
         };
-        self.opening.reported(&[Report { ticket, partition, outcome: Err(Box::new(loss)) }]);
+        self.barrier.on_reports(&[Report { ticket, partition, outcome: Err(Box::new(error)) }]);
     }
 
-    /// Answers the question that has to have been put down.
+    /// Completes the lookup that must be queued.
     #[track_caller]
     fn answer(&mut self, count: Option<usize>) {
-        assert_eq!(self.opening.counts.take_questions(), [0]);
-        self.opening.topics.get_mut(0).unwrap().answered(count);
+        assert_eq!(self.barrier.counts.take_lookups(), [0]);
+        self.barrier.topics.get_mut(0).unwrap().on_count(count);
     }
 
     #[track_caller]
-    fn assert_nothing_is_asked(&mut self) {
-        assert!(self.opening.counts.take_questions().is_empty());
+    fn assert_no_lookup(&mut self) {
+        assert!(self.barrier.counts.take_lookups().is_empty());
     }
 }
 
 #[test]
-fn behind_the_first_record_of_a_partition_nothing_goes_before_it_is_acknowledged() {
-    let mut scene = Scene::of_partitions(3);
-    assert_eq!(scene.fate(0), "go");
-    let second = scene.send(&scene.at(1));
-    let third = scene.send(&scene.at(2));
-    assert_eq!([0, 1, 2].map(|partition| scene.fate(partition)), ["go", "wait", "wait"]);
-    scene.acknowledge(third, 2);
-    assert_eq!([0, 1, 2].map(|partition| scene.fate(partition)), ["go", "wait", "go"]);
-    scene.acknowledge(second, 1);
-    assert_eq!([0, 1, 2].map(|partition| scene.fate(partition)), ["go", "go", "go"]);
-    scene.opening.renew();
-    assert_eq!([0, 1, 2].map(|partition| scene.fate(partition)), ["first anywhere"; 3], "another client");
+fn holds_partition_until_its_first_record_is_acknowledged() {
+    let mut fixture = Fixture::with_partitions(3);
+    assert_eq!(fixture.decision(0), "go");
+    let second = fixture.send(&fixture.at(1));
+    let third = fixture.send(&fixture.at(2));
+    assert_eq!([0, 1, 2].map(|partition| fixture.decision(partition)), ["go", "wait", "wait"]);
+    fixture.acknowledge(third, 2);
+    assert_eq!([0, 1, 2].map(|partition| fixture.decision(partition)), ["go", "wait", "go"]);
+    fixture.acknowledge(second, 1);
+    assert_eq!([0, 1, 2].map(|partition| fixture.decision(partition)), ["go", "go", "go"]);
+    fixture.barrier.reset();
+    assert_eq!(
+        [0, 1, 2].map(|partition| fixture.decision(partition)),
+        ["first anywhere"; 3],
+        "a new client starts over"
+    );
 }
 
 #[test]
-fn before_it_is_known_how_many_partitions_there_are_one_record_of_a_topic_goes_at_a_time() {
-    let mut scene = Scene::new();
-    let first = scene.send(&scene.at(0));
-    assert_eq!(scene.fate(1), "wait", "the client may find that the first has no place");
-    scene.acknowledge(first, 0);
-    let second = scene.send(&scene.at(0));
-    scene.answer(Some(3));
-    assert_eq!([0, 1].map(|partition| scene.fate(partition)), ["go", "wait"], "it may be anywhere");
-    scene.acknowledge(second, 1);
-    assert_eq!([0, 1, 2].map(|partition| scene.fate(partition)), ["go", "go", "first"]);
+fn sends_one_record_at_a_time_until_the_partition_count_is_known() {
+    let mut fixture = Fixture::new();
+    let first = fixture.send(&fixture.at(0));
+    assert_eq!(fixture.decision(1), "wait", "the first record's partition may not exist");
+    fixture.acknowledge(first, 0);
+    let second = fixture.send(&fixture.at(0));
+    fixture.answer(Some(3));
+    assert_eq!(
+        [0, 1].map(|partition| fixture.decision(partition)),
+        ["go", "wait"],
+        "the record in flight may land in any partition"
+    );
+    fixture.acknowledge(second, 1);
+    assert_eq!([0, 1, 2].map(|partition| fixture.decision(partition)), ["go", "go", "first"]);
 }
 
 #[test]
-fn a_first_record_that_was_lost_opens_nothing() {
-    let mut scene = Scene::of_partitions(2);
-    let lost = scene.send(&scene.at(1));
-    scene.refuse(lost, 1);
-    assert_eq!([0, 1].map(|partition| scene.fate(partition)), ["go", "first"]);
-    let mut scene = Scene::new();
-    let lost = scene.send(&scene.at(7));
-    scene.refuse(lost, 7);
-    scene.answer(Some(2));
-    assert_eq!([0, 1].map(|partition| scene.fate(partition)), ["first", "first"]);
+fn failed_first_record_opens_no_partition() {
+    let mut fixture = Fixture::with_partitions(2);
+    let failed = fixture.send(&fixture.at(1));
+    fixture.reject(failed, 1);
+    assert_eq!([0, 1].map(|partition| fixture.decision(partition)), ["go", "first"]);
+    let mut fixture = Fixture::new();
+    let failed = fixture.send(&fixture.at(7));
+    fixture.reject(failed, 7);
+    fixture.answer(Some(2));
+    assert_eq!([0, 1].map(|partition| fixture.decision(partition)), ["first", "first"]);
 }
 
 #[test]
-fn the_number_of_partitions_is_asked_for_with_a_first_record_until_it_is_known_and_then_now_and_then() {
-    let mut scene = Scene::new();
+fn looks_up_partition_count_until_known_and_then_periodically() {
+    let mut fixture = Fixture::new();
     for _ in 0..2 {
-        let first = scene.send(&scene.at(0));
-        scene.fate(0);
-        scene.answer(None);
-        scene.acknowledge(first, 0);
+        let first = fixture.send(&fixture.at(0));
+        fixture.decision(0);
+        fixture.answer(None);
+        fixture.acknowledge(first, 0);
     }
-    let first = scene.send(&scene.at(0));
-    scene.answer(Some(1));
-    scene.acknowledge(first, 0);
-    scene.fate(0);
-    scene.assert_nothing_is_asked();
+    let first = fixture.send(&fixture.at(0));
+    fixture.answer(Some(1));
+    fixture.acknowledge(first, 0);
+    fixture.decision(0);
+    fixture.assert_no_lookup();
     for round in 1..3 {
-        scene.opening.tend(Instant::now() + MINUTES * 2 * round);
-        scene.answer(None);
-        assert_eq!(scene.fate(0), "go");
+        fixture.barrier.tick(Instant::now() + REFRESH_INTERVAL * 2 * round);
+        fixture.answer(None);
+        assert_eq!(fixture.decision(0), "go");
     }
 }
 
 #[test]
-fn a_topic_that_has_grown_has_new_partitions_and_one_that_has_shrunk_is_a_new_topic() {
-    let mut scene = Scene::of_partitions(1);
-    // The client may know already that there is one.
-    assert_eq!(scene.fate(1), "first anywhere");
-    let beyond = scene.send(&scene.at(1));
-    assert_eq!([0, 1].map(|partition| scene.fate(partition)), ["go", "wait"]);
-    scene.answer(Some(3));
-    scene.acknowledge(beyond, 1);
-    assert_eq!([0, 1, 2].map(|partition| scene.fate(partition)), ["go", "go", "first"]);
-    scene.opening.tend(Instant::now() + MINUTES * 2);
-    assert_eq!(scene.fate(0), "go");
-    scene.answer(Some(2));
-    assert_eq!([0, 1].map(|partition| scene.fate(partition)), ["first anywhere"; 2]);
+fn added_partitions_start_closed_and_a_shrunken_topic_is_new() {
+    let mut fixture = Fixture::with_partitions(1);
+    // The client may already know that partition 1 exists.
+    assert_eq!(fixture.decision(1), "first anywhere");
+    let beyond = fixture.send(&fixture.at(1));
+    assert_eq!([0, 1].map(|partition| fixture.decision(partition)), ["go", "wait"]);
+    fixture.answer(Some(3));
+    fixture.acknowledge(beyond, 1);
+    assert_eq!([0, 1, 2].map(|partition| fixture.decision(partition)), ["go", "go", "first"]);
+    fixture.barrier.tick(Instant::now() + REFRESH_INTERVAL * 2);
+    assert_eq!(fixture.decision(0), "go");
+    fixture.answer(Some(2));
+    assert_eq!([0, 1].map(|partition| fixture.decision(partition)), ["first anywhere"; 2]);
 }
 
 #[test]
-fn a_key_goes_to_its_partition_of_those_that_are_known() {
-    let mut scene = Scene::of_partitions(5);
+fn partitions_keys_by_the_known_count() {
+    let mut fixture = Fixture::with_partitions(5);
     let of = |count| Partitioner::Murmur2.partition(KEY.0.as_bytes(), count);
     assert_eq!((of(5), of(8)), (Some(KEY.1), Some(KEY.2)));
-    let keyed = scene.record(Some(KEY.0), None);
-    let first = scene.send(&keyed);
-    assert_eq!(scene.opening.firsts[&first].partition, of(5));
-    scene.acknowledge(first, i32::try_from(of(5).unwrap()).unwrap());
-    assert_eq!(scene.opening.admit(&keyed), Admission::Go(of(5)));
-    scene.opening.tend(Instant::now() + MINUTES * 2);
-    scene.opening.admit(&keyed);
-    scene.answer(Some(8));
-    let first = scene.send(&keyed);
-    assert_eq!(scene.opening.firsts[&first].partition, of(8));
+    let keyed = fixture.record(Some(KEY.0), None);
+    let first = fixture.send(&keyed);
+    assert_eq!(fixture.barrier.firsts[&first].partition, of(5));
+    fixture.acknowledge(first, i32::try_from(of(5).unwrap()).unwrap());
+    assert_eq!(fixture.barrier.admit(&keyed), Admission::Go(of(5)));
+    fixture.barrier.tick(Instant::now() + REFRESH_INTERVAL * 2);
+    fixture.barrier.admit(&keyed);
+    fixture.answer(Some(8));
+    let first = fixture.send(&keyed);
+    assert_eq!(fixture.barrier.firsts[&first].partition, of(8));
 }
 
 #[test]
-fn records_without_a_key_open_one_partition_each_and_go_where_the_client_likes_once_all_are() {
-    let mut scene = Scene::of_partitions(3);
-    let keyless = scene.record(None, None);
-    let firsts = [scene.send(&keyless), scene.send(&keyless)];
-    assert_eq!(firsts.map(|first| scene.opening.firsts[&first].partition), [Some(1), Some(2)]);
-    assert_eq!(scene.opening.admit(&keyless), Admission::Go(Some(0)));
-    scene.acknowledge(firsts[0], 1);
-    scene.acknowledge(firsts[1], 2);
-    assert_eq!(scene.opening.admit(&keyless), Admission::Go(None));
+fn keyless_records_open_each_partition_and_then_leave_the_choice_to_the_client() {
+    let mut fixture = Fixture::with_partitions(3);
+    let keyless = fixture.record(None, None);
+    let firsts = [fixture.send(&keyless), fixture.send(&keyless)];
+    assert_eq!(firsts.map(|first| fixture.barrier.firsts[&first].partition), [Some(1), Some(2)]);
+    assert_eq!(fixture.barrier.admit(&keyless), Admission::Go(Some(0)));
+    fixture.acknowledge(firsts[0], 1);
+    fixture.acknowledge(firsts[1], 2);
+    assert_eq!(fixture.barrier.admit(&keyless), Admission::Go(None));
 }
 
 #[test]
-fn a_topic_that_the_client_lost_is_opened_anew_behind_what_is_on_its_way() {
-    let mut scene = Scene::of_partitions(2);
-    let first = scene.send(&scene.at(1));
-    let topic = Arc::clone(&scene.topic);
-    scene.opening.forget(&topic);
-    assert_eq!([0, 1].map(|partition| scene.fate(partition)), ["wait"; 2]);
-    scene.acknowledge(first, 1);
-    assert_eq!([0, 1].map(|partition| scene.fate(partition)), ["first anywhere"; 2]);
+fn forgotten_topic_waits_for_first_writes_in_flight() {
+    let mut fixture = Fixture::with_partitions(2);
+    let first = fixture.send(&fixture.at(1));
+    let topic = Arc::clone(&fixture.topic);
+    fixture.barrier.forget(&topic);
+    assert_eq!([0, 1].map(|partition| fixture.decision(partition)), ["wait"; 2]);
+    fixture.acknowledge(first, 1);
+    assert_eq!([0, 1].map(|partition| fixture.decision(partition)), ["first anywhere"; 2]);
 }
 
 #[test]
-fn after_hours_every_partition_is_new_to_brokers_once_no_first_record_is_on_its_way() {
-    let mut scene = Scene::of_partitions(2);
-    let first = scene.send(&scene.at(1));
-    let later = Instant::now() + FORGET;
-    scene.opening.tend(later);
-    assert_eq!(scene.fate(0), "go");
-    scene.acknowledge(first, 1);
-    scene.opening.tend(later);
-    assert_eq!(scene.fate(0), "first anywhere");
+fn periodic_reset_waits_for_first_writes_in_flight() {
+    let mut fixture = Fixture::with_partitions(2);
+    let first = fixture.send(&fixture.at(1));
+    let later = Instant::now() + RESET_INTERVAL;
+    fixture.barrier.tick(later);
+    assert_eq!(fixture.decision(0), "go");
+    fixture.acknowledge(first, 1);
+    fixture.barrier.tick(later);
+    assert_eq!(fixture.decision(0), "first anywhere");
 }
 
 #[test]
-fn a_topic_is_known_by_its_name_wherever_that_stands() {
-    let mut opening = Opening::of(Some(Partitioner::Murmur2), None);
+fn finds_topic_by_name_at_any_address() {
+    let mut barrier = Barrier::of(Some(Partitioner::Murmur2), None);
     let names: Vec<String> = (0..3 * RECENT).map(|number| format!("topic-{number}")).collect();
     for _ in 0..2 {
-        // The second time at other addresses.
-        let found: Vec<usize> = names.iter().map(|name| opening.number_of(&Arc::from(name.as_str()))).collect();
+        // The second round allocates the names again.
+        let found: Vec<usize> = names.iter().map(|name| barrier.index_of(&Arc::from(name.as_str()))).collect();
         assert_eq!(found, (0..names.len()).collect::<Vec<_>>());
     }
 }
 
 #[test]
-fn in_transactions_nothing_is_awaited() {
-    let mut scene = Scene::new();
-    scene.opening = Opening::of(None, None);
-    assert_eq!([0, 0].map(|partition| scene.fate(partition)), ["go", "go"]);
+fn barrier_is_disabled_for_transactions() {
+    let mut fixture = Fixture::new();
+    fixture.barrier = Barrier::of(None, None);
+    assert_eq!([0, 0].map(|partition| fixture.decision(partition)), ["go", "go"]);
 }

@@ -1,135 +1,136 @@
-//! What is open of one topic.
+//! The first-write barrier's state for one topic.
 
 use std::sync::Arc;
 
-use super::counts::Question;
+use super::counts::Lookup;
 use super::{Admission, First};
 
-/// See the module's documentation.
+/// Tracks which of a topic's partitions are open.
 #[derive(Debug)]
 pub(super) struct Topic {
-    number: usize,
+    index: usize,
     name: Arc<str>,
-    /// How many partitions it has; 0 before that is known.
+    /// The partition count, or 0 while it is unknown.
     count: usize,
-    /// Those of which anything is known.
+    /// The state of each known partition.
     partitions: Vec<Partition>,
     is_all_open: bool,
-    /// First records on their way, and whether one of them may have gone to any partition.
+    /// The number of first writes in flight.
     firsts: usize,
-    is_one_anywhere: bool,
-    /// Whether its number of partitions is being asked for.
-    is_asked_about: bool,
+    /// Whether one of them was sent without a partition, and so may land in any.
+    has_unassigned_first: bool,
+    /// Whether a partition count lookup is queued or running.
+    is_lookup_pending: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Partition {
     Closed,
-    FirstOut,
+    FirstInFlight,
     Open,
 }
 
 impl Topic {
-    pub(super) fn new(number: usize, name: Arc<str>) -> Self {
+    pub(super) fn new(index: usize, name: Arc<str>) -> Self {
         Self {
-            number,
+            index,
             name,
             count: 0,
             partitions: Vec::new(),
             is_all_open: false,
             firsts: 0,
-            is_one_anywhere: false,
-            is_asked_about: false,
+            has_unassigned_first: false,
+            is_lookup_pending: false,
         }
     }
 
-    /// How many partitions it has, once that is known.
+    /// Returns the partition count, if known.
     pub(super) fn count(&self) -> Option<usize> {
         (self.count > 0).then_some(self.count)
     }
 
-    /// The question for the number of its partitions, unless one is out.
-    pub(super) fn question(&mut self) -> Option<Question> {
-        let was_asked = std::mem::replace(&mut self.is_asked_about, true);
-        (!was_asked).then(|| Question { number: self.number, topic: Arc::clone(&self.name), known: self.count() })
+    /// Returns a lookup for the partition count, unless one is already pending.
+    pub(super) fn lookup(&mut self) -> Option<Lookup> {
+        let was_pending = std::mem::replace(&mut self.is_lookup_pending, true);
+        (!was_pending).then(|| Lookup { index: self.index, topic: Arc::clone(&self.name), known: self.count() })
     }
 
-    /// The answer to that.
-    pub(super) fn answered(&mut self, count: Option<usize>) {
-        self.is_asked_about = false;
+    /// Applies the result of a lookup.
+    pub(super) fn on_count(&mut self, count: Option<usize>) {
+        self.is_lookup_pending = false;
         match count {
             Some(count) if count >= self.partitions.len() => {
                 self.count = count;
                 self.partitions.resize(count, Partition::Closed);
-                self.look();
+                self.update_all_open();
             }
-            // It has become another topic.
+            // A topic cannot shrink, so it was recreated.
             Some(_) => self.forget(),
             None => {}
         }
     }
 
-    /// What becomes of a record for this partition, or for any.
+    /// Decides on a record for this partition, or for any partition if it is `None`.
     pub(super) fn admit(&self, partition: Option<usize>) -> Admission {
         if self.count == 0 {
-            return self.admit_anywhere();
+            return self.admit_unassigned();
         }
         let Some(partition) = partition else { return self.admit_to_any() };
         match self.partitions.get(partition) {
             Some(Partition::Open) => Admission::Go(Some(partition)),
-            Some(Partition::Closed) if !self.is_one_anywhere => self.first(Some(partition)),
-            Some(Partition::Closed | Partition::FirstOut) => Admission::Wait,
-            // If there is one by now, only the client knows.
-            None => self.admit_anywhere(),
+            Some(Partition::Closed) if !self.has_unassigned_first => self.first(Some(partition)),
+            Some(Partition::Closed | Partition::FirstInFlight) => Admission::Wait,
+            // Only the client knows whether this partition exists by now.
+            None => self.admit_unassigned(),
         }
     }
 
-    fn admit_anywhere(&self) -> Admission {
+    fn admit_unassigned(&self) -> Admission {
         if self.firsts == 0 { self.first(None) } else { Admission::Wait }
     }
 
-    /// Where any partition will do, one that is closed is opened with it.
+    /// Decides on a record that may go to any partition, and uses it to open a closed one.
     fn admit_to_any(&self) -> Admission {
         if self.is_all_open {
             return Admission::Go(None);
         }
         let find = |state| self.partitions.iter().position(|partition| *partition == state);
         match find(Partition::Closed) {
-            Some(partition) if !self.is_one_anywhere => self.first(Some(partition)),
+            Some(partition) if !self.has_unassigned_first => self.first(Some(partition)),
             _ => find(Partition::Open).map_or(Admission::Wait, |partition| Admission::Go(Some(partition))),
         }
     }
 
     fn first(&self, partition: Option<usize>) -> Admission {
-        Admission::First(First { topic: self.number, partition })
+        Admission::First(First { topic: self.index, partition })
     }
 
-    /// A first record is on its way.
-    pub(super) fn sent(&mut self, partition: Option<usize>) {
+    /// Records that a first write is in flight.
+    pub(super) fn on_sent(&mut self, partition: Option<usize>) {
         self.firsts += 1;
         match partition {
-            Some(partition) => self.set(partition, Partition::FirstOut),
-            None => self.is_one_anywhere = true,
+            Some(partition) => self.set(partition, Partition::FirstInFlight),
+            None => self.has_unassigned_first = true,
         }
     }
 
-    /// A first record has come to its end, and if it was acknowledged, in this partition.
-    pub(super) fn reported(&mut self, sent_to: Option<usize>, acknowledged_in: Option<usize>) {
+    /// Applies the report of a first write. `acknowledged_in` is its partition, if it was delivered.
+    pub(super) fn on_report(&mut self, sent_to: Option<usize>, acknowledged_in: Option<usize>) {
         self.firsts = self.firsts.saturating_sub(1);
         match sent_to {
             Some(partition) => self.set(partition, Partition::Closed),
-            None => self.is_one_anywhere = false,
+            None => self.has_unassigned_first = false,
         }
         if let Some(partition) = acknowledged_in {
             self.set(partition, Partition::Open);
         }
     }
 
-    /// Nothing of it is open, and how many partitions it has is not known.
+    /// Closes all partitions and forgets the partition count.
     pub(super) fn forget(&mut self) {
         self.count = 0;
         self.partitions.clear();
-        self.look();
+        self.update_all_open();
     }
 
     fn set(&mut self, partition: usize, state: Partition) {
@@ -139,10 +140,10 @@ impl Topic {
         if let Some(known) = self.partitions.get_mut(partition) {
             *known = state;
         }
-        self.look();
+        self.update_all_open();
     }
 
-    fn look(&mut self) {
+    fn update_all_open(&mut self) {
         self.is_all_open = self.partitions.iter().all(|partition| *partition == Partition::Open);
     }
 }
