@@ -1,19 +1,20 @@
 //! The producer's properties: their defaults, and accessors for the rest of this crate.
 //!
-//! Properties have librdkafka's names and are passed through unchanged. [`refusal`] validates them.
+//! Properties have librdkafka's names and are passed through unchanged. [`validation`] validates them.
 
+mod error;
 pub(crate) mod properties;
-mod refusal;
 mod secret_files;
 mod security;
 mod servers;
+mod validation;
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
+pub use error::SettingError;
 use rdkafka::config::{ClientConfig, RDKafkaLogLevel};
-pub use refusal::SettingError;
 
 /// The relay's limits on in-flight records. The producer's queue is sized so that it never fills first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -84,11 +85,11 @@ impl Settings {
         given: impl IntoIterator<Item = (&'a str, &'a str)>,
         limits: Limits,
     ) -> Result<Self, Vec<SettingError>> {
-        let (mut properties, mut errors) = refusal::validate(given);
-        let warnings = refusal::warnings(&properties);
+        let (mut properties, mut errors) = validation::validate(given);
+        let warnings = validation::warnings(&properties);
         let is_linger_fixed = properties.contains_key("linger.ms");
         add_defaults(&mut properties, limits);
-        errors.extend(refusal::queue_size_error(&properties));
+        errors.extend(validation::queue_size_error(&properties));
         if errors.is_empty() {
             Ok(Self { properties, secret_files: BTreeMap::new(), warnings, is_linger_fixed })
         } else {
@@ -120,7 +121,7 @@ impl Settings {
     pub fn in_transactions(&self, id: &str) -> Result<Self, SettingError> {
         let mut properties = self.properties.clone();
         let timeout = properties.entry(TIMEOUT.to_owned()).or_insert_with(|| TRANSACTION_TIMEOUT.to_owned());
-        if let Some(error) = refusal::transaction_timeout_error(timeout) {
+        if let Some(error) = validation::transaction_timeout_error(timeout) {
             return Err(error);
         }
         let millis: u64 = timeout.parse().unwrap_or(0);
@@ -145,7 +146,7 @@ impl Settings {
 
     /// Whether the producer asks the broker to create missing topics.
     pub(crate) fn creates_topics(&self) -> bool {
-        refusal::is_true(self.get("allow.auto.create.topics"))
+        validation::is_true(self.get("allow.auto.create.topics"))
     }
 
     /// Whether the producer uses transactions.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::refusal::is_true;
+use super::validation::is_true;
 use super::{SettingError, Settings};
 
 const CA_LOCATION: &str = "ssl.ca.location";

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::refusal::SettingError;
+use super::error::SettingError;
 
 const PROTOCOLS: [&str; 4] = ["plaintext", "ssl", "sasl_plaintext", "sasl_ssl"];
 

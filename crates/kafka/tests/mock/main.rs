@@ -5,12 +5,12 @@
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "test helpers fail by panicking")]
 
+mod batching;
 mod bootstrap;
 mod cluster;
 mod delivery;
-mod lending;
-mod letters;
-mod linger;
-mod opening;
+mod dlq;
+mod first_write;
 mod probe;
 mod transactions;
+mod zero_copy;

@@ -10,18 +10,9 @@ use rdkafka::config::ClientConfig;
 use rdkafka::error::KafkaError;
 use rdkafka::types::RDKafkaConfRes;
 
+use super::error::SettingError;
 use super::{KILOBYTES, TIMEOUT, TRANSACTION_TIMEOUT, number};
 use crate::settings::properties;
-
-/// A rejected property.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{name}: {reason}")]
-pub struct SettingError {
-    /// The property's name, as written in the configuration.
-    pub name: String,
-    /// The problem and its remedy. Never contains a secret value.
-    pub reason: String,
-}
 
 /// A property that a delivery guarantee depends on, with the values that it allows and the reason.
 struct Requirement {
