@@ -62,7 +62,7 @@ pub async fn check(settings: &Settings, topics: &[String]) -> Vec<Finding> {
 fn check_brokers(settings: &Settings, topics: &[String], deadline: Instant) -> (Vec<Finding>, Vec<String>) {
     // A metadata request would otherwise create the topics that it names.
     let read_only = settings.with("allow.auto.create.topics", "false");
-    let client = match Client::new(&read_only, Context::default()) {
+    let client = match Client::new(&read_only, Context::new(settings)) {
         Ok(client) => client,
         Err(error) => {
             let remedy = "correct the [sink.kafka] settings";
@@ -159,8 +159,8 @@ fn topic_error(settings: &Settings, subject: &str, topic: &str, error: RDKafkaRe
             subject,
             "[topic_not_authorized] the principal is not authorized to describe the topic",
             format!(
-                "kafka-acls.sh --bootstrap-server <broker> --add --allow-principal <principal> --producer \
-                 --topic {topic}"
+                "kafka-acls.sh --bootstrap-server {} --add --allow-principal <principal> --producer --topic {topic}",
+                settings.servers_argument()
             ),
         ),
         code => {
@@ -190,8 +190,8 @@ fn missing(settings: &Settings, subject: &str, topic: &str) -> Finding {
         subject,
         message,
         format!(
-            "kafka-topics.sh --bootstrap-server <broker> --create --topic {topic} --partitions <n> \
-             --replication-factor 3"
+            "kafka-topics.sh --bootstrap-server {} --create --topic {topic} --partitions <n> --replication-factor 3",
+            settings.servers_argument()
         ),
     )
 }
@@ -242,9 +242,7 @@ fn config_unreadable(subject: &str) -> Finding {
 /// Returns the findings for one topic's configuration. `value` looks up a setting by name.
 fn check_topic_config(settings: &Settings, topic: &str, value: &dyn Fn(&str) -> Option<String>) -> Vec<Finding> {
     let subject = subject_of(topic);
-    let alter = |change: &str| {
-        format!("kafka-configs.sh --alter --entity-type topics --entity-name {topic} --add-config {change}")
-    };
+    let alter = |change: &str| alter_command(settings, topic, change);
     let number = |text: &str| text.parse::<u64>().ok();
     let mut findings = Vec::new();
     if value("min.insync.replicas").as_deref() == Some("1") {
@@ -349,6 +347,14 @@ fn check_timestamp_limits(
             ))
         })
         .collect()
+}
+
+fn alter_command(settings: &Settings, topic: &str, change: &str) -> String {
+    format!(
+        "kafka-configs.sh --bootstrap-server {} --alter --entity-type topics --entity-name {topic} \
+         --add-config {change}",
+        settings.servers_argument()
+    )
 }
 
 fn subject_of(topic: &str) -> String {

@@ -103,7 +103,7 @@ impl Producer {
     /// # Errors
     /// Returns a `Configuration` failure if librdkafka rejects the settings or cannot read a file that they name.
     pub fn new(settings: Settings) -> Result<Self, Failure> {
-        let client = connect(&settings, Context::default())?;
+        let client = connect(&settings, Context::new(&settings))?;
         Ok(Self {
             barrier: Box::new(Barrier::new(&settings)),
             batcher: Box::new(Batcher::new(settings.queued_records())),
@@ -210,7 +210,7 @@ impl Producer {
                         cause.get_or_insert_with(|| PurgeCause::of(client)).failure(client, error.code, &record)
                     }
                     Code::MessageSizeTooLarge => {
-                        crate::client::classify::too_large_for_topic(&record, size_limit.of(record.topic))
+                        client.context().too_large_for_topic(&record, size_limit.of(record.topic))
                     }
                     code => client.context().failure(code, &record),
                 }

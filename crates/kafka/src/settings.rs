@@ -109,6 +109,12 @@ impl Settings {
         self.get("bootstrap.servers")
     }
 
+    /// Returns `bootstrap.servers` without whitespace, so that it is a single word in a shell command.
+    pub(crate) fn servers_argument(&self) -> String {
+        let servers = self.servers().split([',', ' ', '\t', '\n']).filter(|server| !server.is_empty());
+        servers.collect::<Vec<_>>().join(",")
+    }
+
     /// Returns these settings for a transactional producer with this `transactional.id`.
     ///
     /// Records time out shortly before their transaction would. The broker aborts an expired transaction by bumping the
@@ -337,6 +343,12 @@ mod tests {
         for (given, client) in [(&user[..], "app by desk"), (&user[2..], "desk")] {
             assert_eq!(settings(given).client(), client);
         }
+    }
+
+    #[test]
+    fn servers_argument_is_one_word() {
+        let settings = Settings::from_properties([("bootstrap.servers", " a:9092, b:9092")], LIMITS).unwrap();
+        assert_eq!(settings.servers_argument(), "a:9092,b:9092");
     }
 
     #[test]

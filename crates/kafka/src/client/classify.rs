@@ -107,6 +107,12 @@ pub(crate) fn failure_of_known_user(code: Code, record: &Undelivered<'_>) -> Fai
     )
 }
 
+/// Fills in the `<broker>` placeholder of the commands that this module suggests.
+pub(crate) fn with_servers(failure: &Failure, servers: &str) -> Failure {
+    let reason = failure.reason.replace("--bootstrap-server <broker>", &format!("--bootstrap-server {servers}"));
+    Failure::new(failure.class, reason)
+}
+
 /// Whether the code reports a missing ACL on the cluster or the transactional id. Kafka allows idempotent writes to any
 /// principal that may write to some topic, so revoking the last topic ACL also causes a cluster-level error.
 pub(crate) fn is_lost_right(code: Code) -> bool {

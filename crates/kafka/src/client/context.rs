@@ -19,10 +19,13 @@ use crate::client::classify;
 use crate::client::classify::Undelivered;
 use crate::client::inbox::{DeliveryError, Inbox, Report, Tag};
 use crate::client::token::Token;
+use crate::settings::Settings;
 
 /// The state that one client's callbacks share with its producer.
 #[derive(Debug, Default)]
 pub(crate) struct Context {
+    /// `bootstrap.servers`, for messages.
+    servers: String,
     inbox: Inbox,
     /// A record failed or every broker rejected the login, so the client accepts no more records.
     is_shut: AtomicBool,
@@ -53,11 +56,16 @@ struct Connectivity {
 }
 
 impl Context {
+    pub(crate) fn new(settings: &Settings) -> Self {
+        Self { servers: settings.servers_argument(), ..Self::default() }
+    }
+
     /// Returns the context for a replacement client. It remembers that the settings have worked, so that later errors
     /// are not reported as configuration errors.
     pub(crate) fn successor(&self) -> Self {
         let Connectivity { has_connected, has_delivered, .. } = *self.connectivity();
         Self {
+            servers: self.servers.clone(),
             connectivity: Mutex::new(Connectivity { has_connected, has_delivered, ..Connectivity::default() }),
             ..Self::default()
         }
@@ -90,7 +98,12 @@ impl Context {
     /// Classifies a record's error, taking into account whether the principal has delivered before.
     pub(crate) fn failure(&self, code: Code, record: &Undelivered<'_>) -> Failure {
         let to_failure = if self.has_delivered() { classify::failure_of_known_user } else { classify::failure };
-        to_failure(code, record)
+        classify::with_servers(&to_failure(code, record), &self.servers)
+    }
+
+    /// Returns the failure for a record that exceeds the topic's size limit. `limit` is that limit, if known.
+    pub(crate) fn too_large_for_topic(&self, record: &Undelivered<'_>, limit: Option<&str>) -> Failure {
+        classify::with_servers(&classify::too_large_for_topic(record, limit), &self.servers)
     }
 
     /// Whether every known broker is unreachable.
@@ -132,6 +145,10 @@ impl Context {
         }
     }
 
+    fn outage_message(&self) -> String {
+        format!("Kafka at {} is unreachable, so records are waiting", self.servers)
+    }
+
     /// Records that no broker answered in time. Logs each outage once.
     pub(crate) fn on_timeout(&self, reason: &str) {
         let mut connectivity = self.connectivity();
@@ -139,7 +156,7 @@ impl Context {
         let is_known = std::mem::replace(&mut connectivity.is_unreachable, true) || connectivity.rejection.is_some();
         drop(connectivity);
         if !is_known {
-            warn!(code = "kafka_unreachable", "Kafka is unreachable, so records are waiting: {reason}");
+            warn!(code = "kafka_unreachable", "{}: {reason}", self.outage_message());
         }
     }
 }
@@ -287,11 +304,11 @@ impl ClientContext for Context {
             ErrorKind::Known => debug!(?code, "{reason}"),
             // The text of this code only counts brokers, and not reliably.
             ErrorKind::Unreachable if code == Code::AllBrokersDown => {
-                warn!(code = "kafka_unreachable", "Kafka is unreachable, so records are waiting");
+                warn!(code = "kafka_unreachable", "{}", self.outage_message());
             }
             // In these three events the field `code` is librdkafka's error code, so ours starts the message.
             ErrorKind::Unreachable => {
-                warn!(?code, "[kafka_unreachable] Kafka is unreachable, so records are waiting: {reason}");
+                warn!(?code, "[kafka_unreachable] {}: {reason}", self.outage_message());
             }
             ErrorKind::Rejected => error!(?code, "[kafka_login_failed] cannot log in to a broker: {reason}"),
             ErrorKind::Other => warn!(?code, "[kafka_client_error] {reason}"),

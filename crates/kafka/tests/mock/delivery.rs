@@ -243,7 +243,7 @@ async fn classifies_broker_errors_and_recovers_after_reset() {
         let done = producer.deliveries(1).await;
         let failure = done[0].outcome.as_ref().unwrap_err();
         assert_eq!(failure.class, class, "{failure}");
-        assert!(failure.reason.contains("\"orders\""), "{failure}");
+        assert!(failure.reason.contains("\"orders\"") && !failure.reason.contains("<broker>"), "{failure}");
         producer.reset().await;
         producer.publish("orders", ticket..ticket + 1).await;
         assert_eq!(delivered(&producer.deliveries(1).await), [ticket], "{error:?}");
@@ -412,7 +412,8 @@ async fn missing_topic_is_a_route_error_until_it_exists() {
     let done = producer.deliveries(1).await;
     let failure = done[0].outcome.as_ref().unwrap_err();
     assert_eq!(failure.class, Class::Route, "{failure}");
-    assert!(failure.reason.contains("--create --topic lost"), "{failure}");
+    let command = format!("--bootstrap-server {} --create --topic lost", cluster.bootstrap_servers());
+    assert!(failure.reason.contains(&command), "{failure}");
     cluster.topic_error("lost", RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR).unwrap();
     producer.reset().await;
     producer.publish("lost", 0..3).await;
