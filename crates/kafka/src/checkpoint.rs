@@ -1,11 +1,13 @@
-//! Checkpoints on a compacted topic of their own: one record for each relay, its name the key, in the transaction that carries the events.
+//! Stores checkpoints in a dedicated compacted topic. Each relay has one record, keyed by its name and written in the
+//! Kafka transaction that carries the events.
 //!
-//! What is read is what was committed. While a transaction of an earlier relay hangs, nothing behind it can be read; so a relay opens its
-//! [`Transactional`] sink first, which ends that transaction, and reads then. For it the sink also writes; the writer here is for whoever has no
-//! sink open, such as a command of an operator. It fences a relay that still runs.
+//! The store reads only committed records, so it cannot read past a transaction that an earlier relay left open. A
+//! relay therefore opens its [`Transactional`] sink first, which ends that transaction, and then reads the checkpoint.
+//! That sink also writes the relay's checkpoints. The writer in this module serves callers that have no open sink, such
+//! as operator commands, and it fences a running relay.
 //!
-//! Nor can anything be read behind the open transaction of another relay, where they share the topic: until that [is over](CheckpointTopic::settle),
-//! what is read may be an older checkpoint than the last, or none.
+//! When relays share the topic, another relay's open transaction blocks reads in the same way. Until that transaction
+//! [ends](CheckpointTopic::await_open_transactions), a read may return an outdated checkpoint or none.
 
 use std::time::Duration;
 
@@ -23,19 +25,22 @@ use crate::settings::Settings;
 use crate::transaction::checkpoint_format::Fault;
 use crate::transaction::{Transactional, checkpoint_format};
 
-/// How long a writer waits for the transactions of others before it reads what it goes on from.
+/// How long a writer waits for other producers' open transactions before it reads the stored checkpoint.
 const SETTLE_LIMIT: Duration = Duration::from_secs(70);
 
-/// How long a writer may take to go.
+/// How long the writer may take to close.
 const CLOSE: Duration = Duration::from_secs(2);
 
-/// A relay that has been away reads what others wrote meanwhile and was not compacted. Only segments that are closed are, and at ten checkpoints a second
-/// the broker's default of 1 GiB would be weeks of them; the markers of their transactions stay for `delete.retention.ms`.
+/// Small segments and a short `delete.retention.ms` keep the topic quick to read.
+///
+/// A relay that was down must read all the uncompacted records that other relays wrote in the meantime. Kafka compacts
+/// only closed segments, and at ten checkpoints a second the default 1 GiB segment would hold weeks of them.
+/// Transaction markers remain for `delete.retention.ms`.
 const PURPOSE: Purpose = Purpose {
     things: "checkpoints",
     thing: "a checkpoint",
     key: "checkpoint.topic",
-    where_deleted: "and a relay that was idle starts without one",
+    where_deleted: "so an idle relay restarts without its checkpoint",
     config: &[
         ("cleanup.policy", "compact"),
         ("segment.bytes", "16777216"),
@@ -45,96 +50,97 @@ const PURPOSE: Purpose = Purpose {
     largest_record: None,
 };
 
-/// Why a checkpoint could not be read or written.
+/// An error in reading or writing a checkpoint.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CheckpointError {
     /// The topic cannot be read.
-    #[error("[checkpoint_unreadable] the checkpoint cannot be read")]
+    #[error("[checkpoint_unreadable] cannot read the checkpoint")]
     Read(#[source] ReadError),
-    /// The transaction that carries it failed.
-    #[error("[checkpoint_write_failed] the checkpoint could not be written: {0}")]
+    /// The Kafka transaction that carries the checkpoint failed.
+    #[error("[checkpoint_write_failed] cannot write the checkpoint: {0}")]
     Write(Failure),
-    /// A newer walpost wrote it.
+    /// A newer version of walpost wrote the checkpoint.
     #[error(
-        "[checkpoint_format_newer] the checkpoint has format {found}; this walpost understands up to {}",
+        "[checkpoint_format_newer] cannot read the checkpoint: it has format version {found}, but this walpost \
+         supports only up to {}",
         Checkpoint::FORMAT_VERSION
     )]
     NewerFormat {
-        /// Its format.
+        /// The format version of the stored checkpoint.
         found: u64,
     },
-    /// Its record is none that walpost wrote.
+    /// The record is not a valid checkpoint.
     #[error("[checkpoint_damaged] the checkpoint of relay \"{relay}\" in topic \"{topic}\" is damaged: {reason}")]
     Damaged {
-        /// Whose.
+        /// The relay's name.
         relay: String,
-        /// Where.
+        /// The checkpoint topic.
         topic: String,
-        /// How it shows.
+        /// Why the record is invalid.
         reason: String,
     },
-    /// An older position was offered than is stored.
-    #[error("[checkpoint_backwards] the checkpoint stands at {stored} and never goes back to {offered}")]
+    /// The new position is before the stored one.
+    #[error("[checkpoint_backwards] cannot move the checkpoint back from {stored} to {offered}")]
     Backwards {
-        /// What is stored.
+        /// The stored position.
         stored: Lsn,
-        /// What was to be stored.
+        /// The rejected position.
         offered: Lsn,
     },
-    /// It was to be saved by somebody who has not claimed it.
-    #[error("[checkpoint_not_claimed] the checkpoint has not been claimed by this process")]
+    /// The caller tried to save the checkpoint without claiming it first.
+    #[error("[checkpoint_not_claimed] cannot save the checkpoint: this process has not claimed it")]
     NotClaimed,
 }
 
 impl CheckpointError {
-    /// What an operator has to do; nothing where trying again can help.
+    /// Returns the operator's next step, or `None` if a retry may succeed.
     #[must_use]
     pub fn remedy(&self) -> Option<String> {
         match self {
             Self::Read(error) => internal_topic::remedy_of_reading(error, &PURPOSE),
             Self::Write(failure) => internal_topic::remedy_of_writing(failure),
             Self::NotClaimed => None,
-            Self::NewerFormat { .. } => Some("run the walpost that wrote it, or a newer one".to_owned()),
+            Self::NewerFormat { .. } => Some("run the walpost version that wrote it, or a newer one".to_owned()),
             Self::Damaged { .. } => {
-                Some("to go on from the slot's confirmed position, run: walpost checkpoint adopt-slot".to_owned())
+                Some("to resume from the slot's confirmed position, run: walpost checkpoint adopt-slot".to_owned())
             }
             Self::Backwards { .. } => {
-                Some("start the relay again; to see what is stored, run: walpost checkpoint show".to_owned())
+                Some("restart the relay. To see the stored checkpoint, run: walpost checkpoint show".to_owned())
             }
         }
     }
 }
 
-/// The record of one relay on the topic of checkpoints.
+/// One relay's record in the checkpoint topic.
 #[derive(Debug)]
 pub struct CheckpointTopic {
     settings: Settings,
     relay: String,
     topic: String,
     writer: Option<Transactional>,
-    /// As it was written last, by us.
+    /// The last checkpoint that this store wrote.
     claimed: Option<Checkpoint>,
 }
 
 impl CheckpointTopic {
-    /// The store of this relay. Connects when it is first used.
+    /// Creates the store for a relay. It connects on first use.
     #[must_use]
     pub fn new(settings: Settings, relay: impl Into<String>, topic: impl Into<String>) -> Self {
         Self { settings, relay: relay.into(), topic: topic.into(), writer: None, claimed: None }
     }
 
-    /// Where it keeps the checkpoint, for people.
+    /// Describes where the checkpoint is stored, for use in messages.
     #[must_use]
     pub fn place(&self) -> String {
-        format!("relay \"{}\" of topic {} on {}", self.relay, self.topic, self.settings.servers())
+        format!("topic {} on {} (relay \"{}\")", self.topic, self.settings.servers(), self.relay)
     }
 
-    /// Makes the topic if it is not there; says whether it had to. How many replicas it gets, and how many of them have to be in sync, is for the
-    /// brokers' defaults to say.
+    /// Creates the topic if it does not exist, and returns whether it did so. The brokers' defaults determine the
+    /// replication factor and `min.insync.replicas`.
     ///
     /// # Errors
-    /// The brokers cannot be reached, or refuse.
+    /// Fails if the brokers are unreachable or reject the request.
     pub async fn create(&self) -> Result<bool, CheckpointError> {
         internal_topic::create(&self.settings, &self.topic, &PURPOSE).await.map_err(|refused| match refused {
             Refused::ForGood(failure) => CheckpointError::Write(failure),
@@ -142,27 +148,28 @@ impl CheckpointTopic {
         })
     }
 
-    /// What is wrong with the topic, or weaker than the promises need.
+    /// Reports problems with the topic, including settings that weaken the delivery guarantees.
     pub async fn check(&self) -> Vec<Finding> {
         internal_topic::check(&self.settings, &self.topic, &PURPOSE).await
     }
 
-    /// Waits until everything that was written by now can be read, if it was committed; answers whether it could not at once.
+    /// Waits until every record written so far is either aborted or committed and readable. Returns whether it had to
+    /// wait.
     ///
     /// # Errors
-    /// The topic cannot be read, or a transaction is open for longer than `limit`.
+    /// Fails if the topic cannot be read, or if a transaction stays open for longer than `limit`.
     pub async fn await_open_transactions(&self, limit: Duration) -> Result<bool, CheckpointError> {
         settle(&self.settings, &self.topic, PARTITION, limit).await.map_err(CheckpointError::Read)
     }
 
-    /// Puts a checkpoint in the place of what is there, forwards or backwards, under the next epoch. A relay that still runs is fenced.
+    /// Overwrites the stored checkpoint under the next epoch, even if that moves it backwards. Fences a running relay.
     ///
     /// # Errors
-    /// The topic cannot be read or written.
+    /// Fails if the topic cannot be read or written.
     pub async fn replace(&mut self, checkpoint: &Checkpoint) -> Result<Epoch, CheckpointError> {
         self.open().await?;
         let stored = match port::Checkpoints::load(self).await {
-            // What is damaged may be replaced: that is how an operator repairs it.
+            // Replacing a damaged checkpoint is how an operator repairs it.
             Err(CheckpointError::Damaged { .. }) => None,
             stored => stored?,
         };
@@ -172,10 +179,10 @@ impl CheckpointTopic {
         Ok(epoch)
     }
 
-    /// Removes the checkpoint; says whether there was one. A relay that still runs is fenced.
+    /// Deletes the checkpoint and returns whether one existed. Fences a running relay.
     ///
     /// # Errors
-    /// The topic cannot be read or written.
+    /// Fails if the topic cannot be read or written.
     pub async fn forget(&mut self) -> Result<bool, CheckpointError> {
         self.open().await?;
         let had_one = !matches!(port::Checkpoints::load(self).await, Ok(None));
@@ -186,7 +193,8 @@ impl CheckpointTopic {
         Ok(had_one)
     }
 
-    /// Nothing of ours is undecided from here on, nor hidden.
+    /// Opens the writer, which ends any open transaction of this relay, then waits until the last checkpoint is
+    /// readable.
     async fn open(&mut self) -> Result<(), CheckpointError> {
         let writer = match &mut self.writer {
             Some(writer) => writer,
@@ -215,11 +223,11 @@ impl CheckpointTopic {
 impl port::Checkpoints for CheckpointTopic {
     type Error = CheckpointError;
 
-    /// The last that was committed. Nothing that is written meanwhile is waited for.
+    /// Returns the last committed checkpoint, without waiting for concurrent writes.
     async fn load(&mut self) -> Result<Option<Checkpoint>, CheckpointError> {
         let (settings, topic, relay) = (self.settings.clone(), self.topic.clone(), self.relay.clone());
         let read = tokio::task::spawn_blocking(move || read_last(&settings, &topic, PARTITION, relay.as_bytes())).await;
-        let lost = |_| ReadError::Kafka { topic: self.topic.clone(), reason: "the reader has died".to_owned() };
+        let lost = |_| ReadError::Kafka { topic: self.topic.clone(), reason: "the reader task exited".to_owned() };
         let Some(value) = read.map_err(lost).flatten().map_err(CheckpointError::Read)? else { return Ok(None) };
         let checkpoint = checkpoint_format::decode(&value).map_err(|fault| match fault {
             Fault::Newer(found) => CheckpointError::NewerFormat { found },
@@ -230,7 +238,7 @@ impl port::Checkpoints for CheckpointTopic {
         Ok(Some(checkpoint))
     }
 
-    /// Fences earlier writers, and then writes under the next epoch.
+    /// Fences earlier writers, then writes the checkpoint under the next epoch.
     async fn claim(&mut self, checkpoint: &Checkpoint) -> Result<Epoch, CheckpointError> {
         self.open().await?;
         let claimed = checkpoint.claimed(self.load().await?.as_ref());
@@ -238,7 +246,7 @@ impl port::Checkpoints for CheckpointTopic {
         Ok(claimed.epoch)
     }
 
-    /// A transaction with the checkpoint alone.
+    /// Commits a Kafka transaction that contains only the checkpoint.
     async fn save(&mut self, checkpoint: &Checkpoint) -> Result<(), CheckpointError> {
         let last = self.claimed.as_ref().ok_or(CheckpointError::NotClaimed)?;
         if last.position > checkpoint.position {

@@ -1,18 +1,24 @@
-//! Dead letters on a compacted topic: the rows that relays set aside, how they stand, and what operators asked for.
+//! Stores dead letters in a compacted topic, along with their states and operators' requests.
 //!
-//! # What lies there
+//! # Records
 //!
-//! Partition 0 has everything, and each relay its own keys. A *letter* is a JSON document, in as many records as its size needs; its number is the
-//! offset of the first of them. How it *stands* is a record of its own, written when that changes. A *mark* is an operator's, and the only thing
-//! that anybody but the relay writes. What has ended is kept for a while, and then its keys get tombstones.
+//! All records go to partition 0, and each relay has its own keys. A dead letter has up to three kinds of record:
 //!
-//! # Who writes
+//! - The *document* is JSON, split into as many parts as its size requires. The offset of the first part is the dead
+//!   letter's id.
+//! - The *state record* is rewritten whenever the state changes.
+//! - The *mark* is an operator's request. It is the only record that the relay does not write.
 //!
-//! Where events and checkpoint are one transaction, letters are part of it: the [`Transactional`](crate::Transactional) sink writes them, and
-//! [`DlqTopic`] only reads. Else [`DlqTopic`] writes them, by a producer of its own, and answers once all replicas in sync have them. A relay that was given up may
-//! still have a letter on the wire when the next one writes the same: the first that is whole counts, and the other is an attempt.
+//! A dead letter has *ended* once it is sent or dropped. It is retained for a while, and then its keys get tombstones.
 //!
-//! Bodies are read when they are needed. All else is in an [`Index`](index::Index), read from the beginning to the end that is there.
+//! # Writers
+//!
+//! When events and the checkpoint share a Kafka transaction, the [`Transactional`](crate::Transactional) sink writes
+//! dead letters in that transaction, and [`DlqTopic`] only reads them. Otherwise [`DlqTopic`] writes them with its own
+//! producer and returns once all in-sync replicas have them. A relay that was replaced may still have a dead letter in
+//! flight when its successor writes the same one. The first complete copy wins, and the other counts as an attempt.
+//!
+//! Documents are read on demand. Everything else is in an [`Index`](index::Index), built by reading the whole topic.
 
 mod admin;
 mod format;
@@ -50,26 +56,27 @@ use crate::reader::ReadError;
 use crate::reader::stable_offset::settle;
 use crate::settings::Settings;
 
-/// What [`DeadLetters::marked`] answers at once is made of rows of no more bytes, unless it is one letter.
+/// The limit on the row bytes that one call to [`DeadLetters::marked`] returns. A single dead letter may exceed it.
 const ANSWER_BYTES: u64 = 8 << 20;
 
-/// How long an inventory waits for the transactions of others, which may hide letters. The stream from the server stands still meanwhile when a relay
-/// starts, so it is less than the server's patience; whoever asked asks again.
+/// How long an inventory waits for other producers' open transactions, which may hide dead letters. At startup the
+/// replication stream is paused during this wait, so it is shorter than the server's timeout. The caller retries.
 const SETTLE_LIMIT: Duration = Duration::from_secs(20);
 
-/// How often ended letters are looked through, unless there are more than are tidied away at once.
+/// How often to purge ended dead letters. After a full batch, the next purge runs without waiting.
 const TIDY_INTERVAL: Duration = Duration::from_secs(60);
+/// The most dead letters that one purge deletes.
 const TIDY_BATCH: usize = 300;
 
-/// What brokers take by default; parts are made to fit.
+/// Kafka's default `max.message.bytes`. Parts are sized to fit.
 const LARGEST_RECORD: u64 = 1_048_588;
 
-/// Segments are no smaller than a few letters that are as large as a record may be.
+/// Segments are large enough to hold several records of the maximum size.
 const PURPOSE: Purpose = Purpose {
     things: "dead letters",
     thing: "a dead letter",
     key: "dead_letter.topic",
-    where_deleted: "and their events are lost",
+    where_deleted: "so their events are lost",
     config: &[
         ("cleanup.policy", "compact"),
         ("segment.bytes", "67108864"),
@@ -80,52 +87,53 @@ const PURPOSE: Purpose = Purpose {
     largest_record: Some(LARGEST_RECORD),
 };
 
-/// Why dead letters could not be read or written.
+/// An error in reading or writing dead letters.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DlqError {
     /// The topic cannot be read.
-    #[error("[dlq_unreadable] the dead letters cannot be read")]
+    #[error("[dlq_unreadable] cannot read the dead letters")]
     Read(#[source] ReadError),
-    /// The topic does not take them.
+    /// The topic cannot be written.
     #[error("{0}")]
     Write(Failure),
-    /// Letters of this relay cannot be read, so that nobody knows what waits behind them.
+    /// Some of this relay's dead letters are unreadable, so the relay cannot know which keys to park.
     #[error(
-        "[dlq_entry_unreadable] the dead letter at offset {} of topic \"{topic}\", with key {}, cannot be read: {}{}",
+        "[dlq_entry_unreadable] cannot read the dead letter at offset {} of topic \"{topic}\" (key {}): {}{}",
         first.id,
         first.key,
         first.reason,
         others(*more)
     )]
     Unreadable {
-        /// Where.
+        /// The DLQ topic.
         topic: String,
-        /// The first of them.
+        /// The first unreadable dead letter.
         first: Unreadable,
-        /// How many more there are.
+        /// The number of other unreadable dead letters.
         more: usize,
     },
-    /// A letter's document is none that walpost wrote. What it is, is not told: it may be a part of the payload.
-    #[error("[dlq_entry_damaged] the dead letter {id} in topic \"{topic}\" is damaged: {reason}")]
+    /// A dead letter's document is invalid. The error omits its content, which may include payload data.
+    #[error("[dlq_entry_damaged] dead letter {id} in topic \"{topic}\" is damaged: {reason}")]
     Damaged {
-        /// Which.
+        /// The dead letter's id.
         id: i64,
-        /// Where.
+        /// The DLQ topic.
         topic: String,
-        /// How it shows.
+        /// Why the document is invalid.
         reason: String,
     },
-    /// A part of a letter is not where it was: the topic was compacted meanwhile. The next look finds it.
-    #[error("[dlq_topic_changed] the dead letters in topic \"{topic}\" were moved meanwhile; they are read anew")]
+    /// A part is no longer at its indexed offset because the topic was compacted. The next read rebuilds the index and
+    /// finds it.
+    #[error("[dlq_topic_changed] the dead letters in topic \"{topic}\" moved during the read; rereading the topic")]
     Moved {
-        /// Where.
+        /// The DLQ topic.
         topic: String,
     },
 }
 
 impl DlqError {
-    /// What an operator has to do; nothing where trying again can help.
+    /// Returns the operator's next step, or `None` if a retry may succeed.
     #[must_use]
     pub fn remedy(&self) -> Option<String> {
         match self {
@@ -133,17 +141,18 @@ impl DlqError {
             Self::Write(failure) => internal_topic::remedy_of_writing(failure),
             Self::Moved { .. } => None,
             Self::Damaged { id, .. } | Self::Unreadable { first: Unreadable { id, .. }, .. } => Some(format!(
-                "run the walpost that wrote it, or a newer one; or give it up, so that its row is never published, with: walpost dlq drop --id {id} --yes"
+                "run the walpost version that wrote it, or a newer one. To drop it instead, so that its row is never \
+                 published, run: walpost dlq drop --id {id} --yes"
             )),
         }
     }
 }
 
 fn others(more: usize) -> String {
-    if more == 0 { String::new() } else { format!(" (and {more} more: walpost dlq list)") }
+    if more == 0 { String::new() } else { format!(" (and {more} more, see walpost dlq list)") }
 }
 
-/// The dead letters of one relay.
+/// One relay's dead letters in the DLQ topic.
 #[derive(Debug)]
 pub struct DlqTopic {
     relay: String,
@@ -153,19 +162,20 @@ pub struct DlqTopic {
     writer: Writer,
     records: Records,
     tidied: Option<Instant>,
-    /// What was to be ended since the index was read.
+    /// The dead letters that `conclude` was called for since the index last caught up.
     ending: BTreeSet<DeadLetterId>,
     settle_limit: Duration,
 }
 
 impl DlqTopic {
-    /// The letters of this relay. Connects when it is first used. Letters that were sent or dropped are deleted after `keep_ended`.
+    /// Creates the store for a relay. It connects on first use, and deletes sent or dropped dead letters after
+    /// `keep_ended`.
     #[must_use]
     pub fn new(settings: Settings, relay: &str, topic: &str, keep_ended: Duration) -> Self {
         Self::of_index(settings, relay, topic, keep_ended, SharedIndex::new(relay, false))
     }
 
-    /// The same, by what an earlier one of them has read already.
+    /// Like [`new`](Self::new), but reuses the index that an earlier store built in the cache.
     #[must_use]
     pub fn with_cache(settings: Settings, relay: &str, topic: &str, keep_ended: Duration, memory: &DlqCache) -> Self {
         Self::of_index(settings, relay, topic, keep_ended, memory.0.clone())
@@ -191,22 +201,22 @@ impl DlqTopic {
         }
     }
 
-    /// For somebody who waits no longer than this for the transactions of others.
+    /// Sets how long to wait for other producers' open transactions.
     #[must_use]
     pub fn with_timeout(self, settle_limit: Duration) -> Self {
         Self { settle_limit, ..self }
     }
 
-    /// Where it keeps the letters, for people.
+    /// Describes where the dead letters are stored, for use in messages.
     #[must_use]
     pub fn place(&self) -> String {
-        format!("relay \"{}\" of topic {} on {}", self.relay, self.records.topic(), self.settings.servers())
+        format!("topic {} on {} (relay \"{}\")", self.records.topic(), self.settings.servers(), self.relay)
     }
 
-    /// Makes the topic if it is not there; says whether it had to.
+    /// Creates the topic if it does not exist, and returns whether it did so.
     ///
     /// # Errors
-    /// The brokers cannot be reached, or refuse.
+    /// Fails if the brokers are unreachable or reject the request.
     pub async fn create(&self) -> Result<bool, DlqError> {
         let made = internal_topic::create(&self.settings, self.records.topic(), &PURPOSE).await;
         made.map_err(|refused| match refused {
@@ -215,15 +225,15 @@ impl DlqTopic {
         })
     }
 
-    /// What is wrong with the topic, or weaker than the promises need.
+    /// Reports problems with the topic, including settings that weaken the delivery guarantees.
     pub async fn check(&self) -> Vec<Finding> {
         internal_topic::check(&self.settings, self.records.topic(), &PURPOSE).await
     }
 
-    /// Reads what was committed since it was last read, and writes nothing.
+    /// Reads the records committed since the last read. Writes nothing.
     ///
     /// # Errors
-    /// The topic cannot be read.
+    /// Fails if the topic cannot be read.
     pub async fn catch_up(&mut self) -> Result<(), DlqError> {
         self.reader.catch_up().await.map_err(DlqError::Read)?;
         self.ending.clear();
@@ -239,10 +249,12 @@ impl DlqTopic {
         self.tidied.is_some_and(|at| at.elapsed() < TIDY_INTERVAL)
     }
 
-    /// Gives up the keys of some of the letters that ended long ago. Where it fails it is tried again by the next look.
+    /// Writes tombstones for one batch of dead letters whose retention has expired. A later call retries after a
+    /// failure.
     ///
-    /// A row whose letter is gone, and that comes again after all, is a new one: a relay would have to be away for as long as letters are kept, from the
-    /// second on in which it ended one. That is a repeat, and no loss.
+    /// If a purged dead letter's row arrives again, it counts as new. That requires a relay to go down in the second in
+    /// which it ended the dead letter, and to stay down for the whole retention period. The result is a duplicate, not
+    /// a loss.
     async fn purge(&mut self) {
         if self.is_tidy() {
             return;
@@ -256,13 +268,13 @@ impl DlqTopic {
         self.writer.begin();
         for tombstone in &tombstones {
             if let Err(failure) = self.writer.write(tombstone).await {
-                return debug!(%failure, "ended letters are kept for longer");
+                return debug!(%failure, "cannot purge ended dead letters; retrying later");
             }
         }
         match self.writer.settle().await {
             Ok(()) if tombstones.len() >= TIDY_BATCH => self.tidied = None,
             Ok(()) => {}
-            Err(failure) => debug!(%failure, "ended letters are kept for longer"),
+            Err(failure) => debug!(%failure, "cannot purge ended dead letters; retrying later"),
         }
     }
 }
@@ -270,7 +282,8 @@ impl DlqTopic {
 impl DeadLetters for DlqTopic {
     type Error = DlqError;
 
-    /// Exact, for a key is let go on its word: nothing may be hidden.
+    /// Waits for open transactions first. The relay unparks keys based on the inventory, so no dead letter may be
+    /// hidden.
     async fn inventory(&mut self) -> Result<Inventory, DlqError> {
         let settled = settle(&self.settings, self.records.topic(), PARTITION, self.settle_limit).await;
         settled.map_err(DlqError::Read)?;
@@ -287,7 +300,8 @@ impl DeadLetters for DlqTopic {
         }
     }
 
-    /// What is there already, which has to be known first, is counted and not written again: its place would change.
+    /// Catches up first, so that an existing dead letter only gets another attempt counted. Rewriting it would change
+    /// its position.
     async fn set_aside(&mut self, letters: &[DeadLetter]) -> Result<Vec<bool>, DlqError> {
         self.catch_up().await?;
         let (now, failed) = (now(), self.write_error());
@@ -331,8 +345,8 @@ impl DeadLetters for DlqTopic {
         Ok(marked)
     }
 
-    /// What was read when the letters were found is enough: nobody else ends them. Only what was asked for before, whether or not anybody knows what
-    /// came of it, is looked up first.
+    /// Normally skips catching up, because only this relay ends its dead letters. It catches up if an id is unknown, or
+    /// if an earlier call already tried to conclude it, whatever the outcome.
     async fn conclude(&mut self, ends: &[(DeadLetterId, Conclusion)]) -> Result<(), DlqError> {
         let is_new = |id: &DeadLetterId| !self.ending.contains(id) && self.reader.index().get(*id).is_some();
         if !ends.iter().all(|(id, _)| is_new(id)) {
@@ -362,14 +376,14 @@ impl DeadLetters for DlqTopic {
             Ok(()) => self.purge().await,
             Err(error) => {
                 self.tidied = Some(Instant::now());
-                debug!(?error, "ended letters are kept for longer");
+                debug!(?error, "cannot purge ended dead letters; retrying later");
             }
         }
     }
 }
 
 impl DlqTopic {
-    /// A letter of its parts, as it stands.
+    /// Assembles a dead letter from its parts.
     fn letter(
         &mut self,
         id: DeadLetterId,
@@ -380,7 +394,7 @@ impl DlqTopic {
     }
 }
 
-/// A letter of its parts, with the cause that it has by now.
+/// Assembles a dead letter from its parts and applies its current cause.
 fn body(
     reader: &Reader,
     topic: &str,
@@ -402,7 +416,7 @@ fn body(
     Ok(letter)
 }
 
-/// By this machine's clock.
+/// Returns the current time on the local clock.
 fn now() -> Timestamp {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     let micros = i64::try_from(since.as_micros()).unwrap_or(i64::MAX);

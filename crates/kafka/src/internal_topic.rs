@@ -1,6 +1,7 @@
-//! The compacted topics of walpost's own: how one is made, and what is to be said about one that is there.
+//! Creates and checks the compacted topics that walpost keeps for checkpoints and dead letters.
 //!
-//! What it holds is another's affair; here it has a name and a noun.
+//! This module does not interpret their records. A [`Purpose`] supplies each topic's settings and the nouns for its
+//! messages.
 
 use std::time::{Duration, Instant};
 
@@ -16,41 +17,42 @@ use crate::producer::is_legal_topic;
 use crate::reader::{ReadError, look_at_partition};
 use crate::settings::Settings;
 
-/// What a topic is for.
+/// The settings of an internal topic, and the words that messages use for its contents.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Purpose {
-    /// What lies there, several of them.
+    /// The topic's contents as a plural noun, such as "checkpoints".
     pub(crate) things: &'static str,
-    /// One of them, with its article.
+    /// The singular with its article, such as "a checkpoint".
     pub(crate) thing: &'static str,
-    /// The key of the configuration that names it.
+    /// The configuration key that names the topic.
     pub(crate) key: &'static str,
-    /// What follows where old ones are deleted.
+    /// A clause that describes the consequence if retention deletes old records.
     pub(crate) where_deleted: &'static str,
-    /// How it is configured.
+    /// The settings that the topic is created with.
     pub(crate) config: &'static [(&'static str, &'static str)],
-    /// The largest record that is written there; nothing where they are all small.
+    /// The size of the largest record that walpost writes, or `None` if all records are small.
     pub(crate) largest_record: Option<u64>,
 }
 
-/// Why a topic could not be made.
+/// An error in creating a topic.
 #[derive(Debug)]
 pub(crate) enum Refused {
-    /// Only an operator can help.
+    /// An operator must intervene.
     ForGood(Failure),
-    /// The brokers did not answer, or nobody foresaw what they said.
+    /// The brokers did not respond, or returned an unexpected error.
     ForNow(ReadError),
 }
 
-/// How long the brokers may take.
+/// The timeout for admin requests.
 const LIMIT: Duration = Duration::from_secs(15);
 
-/// Between two looks for a topic that was just made.
+/// How often to poll for a newly created topic.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
-/// Makes the topic if it is not there; says whether it had to.
+/// Creates the topic if it does not exist, and returns whether it did so.
 ///
-/// It is looked for first: a user who may not create topics is told so even of one that is there.
+/// Looks the topic up first, because a user without the Create ACL gets an authorization error even if the topic
+/// exists.
 pub(crate) async fn create(settings: &Settings, topic: &str, purpose: &Purpose) -> Result<bool, Refused> {
     let (asked, name) = (settings.clone(), topic.to_owned());
     let found = tokio::task::spawn_blocking(move || look_at_partition(&asked, &name, PARTITION)).await;
@@ -62,28 +64,33 @@ pub(crate) async fn create(settings: &Settings, topic: &str, purpose: &Purpose) 
         _ => {}
     }
     let admin = admin(settings).map_err(Refused::ForGood)?;
-    let outcome = create_by(&admin, topic, purpose).await;
-    // Its thread has to be joined, and it may be asleep for a tenth of a second.
+    let outcome = create_by(&admin, &bootstrap_argument(settings), topic, purpose).await;
+    // Dropping the client joins its thread, which may be asleep for 100 ms.
     tokio::task::spawn_blocking(move || drop(admin));
     outcome
 }
 
-async fn create_by(admin: &AdminClient<DefaultClientContext>, topic: &str, purpose: &Purpose) -> Result<bool, Refused> {
+async fn create_by(
+    admin: &AdminClient<DefaultClientContext>,
+    servers: &str,
+    topic: &str,
+    purpose: &Purpose,
+) -> Result<bool, Refused> {
     let new = purpose
         .config
         .iter()
         .fold(NewTopic::new(topic, 1, TopicReplication::Fixed(-1)), |new, (name, value)| new.set(name, value));
     let options = AdminOptions::new().request_timeout(Some(LIMIT)).operation_timeout(Some(LIMIT));
     let answered = admin.create_topics([&new], &options).await;
-    let outcome = answered.map_err(|error| refused(topic, purpose, Code::Unknown, &error.to_string()))?;
+    let outcome = answered.map_err(|error| refused(servers, topic, purpose, Code::Unknown, &error.to_string()))?;
     let is_new = match outcome.into_iter().next() {
         Some(Err((_, Code::TopicAlreadyExists))) => false,
-        Some(Err((_, code))) => return Err(refused(topic, purpose, code, &code.to_string())),
+        Some(Err((_, code))) => return Err(refused(servers, topic, purpose, code, &code.to_string())),
         Some(Ok(_)) | None => true,
     };
     let deadline = Instant::now() + LIMIT;
     while is_new && described(admin, topic, deadline).await.is_none() && Instant::now() < deadline {
-        // No broker tells when the others have heard of it.
+        // Kafka does not signal when the other brokers have learned of the topic, so poll.
         tokio::time::sleep(LOOK_AGAIN).await;
     }
     Ok(is_new)
@@ -94,21 +101,23 @@ fn admin(settings: &Settings) -> Result<AdminClient<DefaultClientContext>, Failu
         .map_err(|error: KafkaError| Failure::new(Class::Configuration, crate::client::refusal_of_settings(&error)))
 }
 
-fn refused(topic: &str, purpose: &Purpose, code: Code, why: &str) -> Refused {
+fn refused(servers: &str, topic: &str, purpose: &Purpose, code: Code, why: &str) -> Refused {
     match code {
         Code::TopicAuthorizationFailed | Code::ClusterAuthorizationFailed => Refused::ForGood(Failure::new(
             Class::Configuration,
             format!(
-                "[topic_create_denied] the user may not create topic \"{topic}\"; have somebody run: {}",
-                creation(topic, purpose)
+                "[topic_create_denied] cannot create topic \"{topic}\": the user is not authorized; ask a Kafka \
+                 administrator to run: {}",
+                creation(servers, topic, purpose)
             ),
         )),
         Code::PolicyViolation | Code::InvalidReplicationFactor | Code::InvalidConfig | Code::InvalidTopic => {
             Refused::ForGood(Failure::new(
                 Class::Configuration,
                 format!(
-                    "[topic_create_failed] the brokers refuse topic \"{topic}\": {why}; make it with settings that they take: {}",
-                    creation(topic, purpose)
+                    "[topic_create_failed] cannot create topic \"{topic}\": {why}; adjust this command to settings \
+                     that the brokers accept, then run it: {}",
+                    creation(servers, topic, purpose)
                 ),
             ))
         }
@@ -116,11 +125,12 @@ fn refused(topic: &str, purpose: &Purpose, code: Code, why: &str) -> Refused {
     }
 }
 
-/// What an operator has to do where the topic cannot be read; nothing where trying again can help, or where it depends on what lies there.
+/// Returns the operator's next step after a read error. Returns `None` if a retry may succeed, or if the step depends
+/// on the topic's contents.
 pub(crate) fn remedy_of_reading(error: &ReadError, purpose: &Purpose) -> Option<String> {
     match error {
-        ReadError::Missing { topic } => Some(making(topic, purpose)),
-        ReadError::Forbidden { topic } => Some(permission(topic)),
+        ReadError::Missing { topic } => Some(making(UNKNOWN_SERVERS, topic, purpose)),
+        ReadError::Forbidden { topic } => Some(permission(UNKNOWN_SERVERS, topic)),
         ReadError::Locked { .. } => Some(LET_IN.to_owned()),
         ReadError::TooLarge { .. }
         | ReadError::Unreachable { .. }
@@ -130,67 +140,81 @@ pub(crate) fn remedy_of_reading(error: &ReadError, purpose: &Purpose) -> Option<
     }
 }
 
-/// The same where it could not be written.
+/// Returns the operator's next step after a write error, or `None` if a retry may succeed.
 pub(crate) fn remedy_of_writing(failure: &Failure) -> Option<String> {
     (failure.class == Class::Configuration)
-        .then(|| "start again once that is put right; nothing is lost meanwhile".to_owned())
+        .then(|| "fix the cause, then restart walpost (no events are lost in the meantime)".to_owned())
 }
 
-/// What an operator has to do where brokers do not let walpost in.
-const LET_IN: &str = "correct security.protocol, sasl.* or ssl.* of [sink.kafka]";
+/// The operator's next step when the brokers reject walpost's login.
+const LET_IN: &str = "correct security.protocol, sasl.* or ssl.* in [sink.kafka]";
 
-/// How an operator makes the topic, by walpost or without.
-fn making(topic: &str, purpose: &Purpose) -> String {
-    format!("run: walpost init, or: {}", creation(topic, purpose))
+/// Stands in for the bootstrap servers in a command when the error does not carry them.
+const UNKNOWN_SERVERS: &str = "<broker>";
+
+/// Returns the bootstrap servers as one shell word, for the `--bootstrap-server` option of Kafka's tools.
+pub(crate) fn bootstrap_argument(settings: &Settings) -> String {
+    settings.servers().split([',', ' ']).filter(|server| !server.is_empty()).collect::<Vec<_>>().join(",")
 }
 
-/// The command that makes the topic without walpost.
-fn creation(topic: &str, purpose: &Purpose) -> String {
+/// Returns a hint on creating the topic, with or without walpost.
+fn making(servers: &str, topic: &str, purpose: &Purpose) -> String {
+    format!("run: walpost init, or: {}", creation(servers, topic, purpose))
+}
+
+/// Returns the Kafka command that creates the topic.
+fn creation(servers: &str, topic: &str, purpose: &Purpose) -> String {
     let config: Vec<String> = purpose.config.iter().map(|(name, value)| format!("--config {name}={value}")).collect();
-    format!("kafka-topics.sh --bootstrap-server <broker> --create --topic {topic} --partitions 1 {}", config.join(" "))
+    format!("kafka-topics.sh --bootstrap-server {servers} --create --topic {topic} --partitions 1 {}", config.join(" "))
 }
 
-/// How an operator lets the user at it.
-pub(crate) fn permission(topic: &str) -> String {
+/// Returns the Kafka command that grants the user access to the topic.
+pub(crate) fn permission(servers: &str, topic: &str) -> String {
     format!(
-        "kafka-acls.sh --bootstrap-server <broker> --add --allow-principal <principal> --operation Read --operation Write \
+        "kafka-acls.sh --bootstrap-server {servers} --add --allow-principal <principal> --operation Read --operation Write \
          --operation Describe --topic {topic}"
     )
 }
 
-/// What is wrong with the topic, or weaker than the promises need. That the brokers are away is said by whoever looks at them.
+/// Reports problems with the topic, including settings that weaken the delivery guarantees. The health of the brokers
+/// themselves is left to [`check`](crate::check()).
 pub(crate) async fn check(settings: &Settings, topic: &str, purpose: &Purpose) -> Vec<Finding> {
     let subject = format!("topic \"{topic}\"");
     if !is_legal_topic(topic) {
         let remedy = "use 1 to 249 of the characters a-z, A-Z, 0-9, dot, underscore and hyphen";
-        return vec![Finding::error(subject, "[topic_name_invalid] no topic can have this name", remedy)];
+        return vec![Finding::error(subject, "[topic_name_invalid] invalid Kafka topic name", remedy)];
     }
     let Purpose { things, .. } = purpose;
+    let servers = bootstrap_argument(settings);
     let (asked, name) = (settings.clone(), topic.to_owned());
     let looked = tokio::task::spawn_blocking(move || look_at_partition(&asked, &name, PARTITION)).await;
     match looked {
         Ok(Err(ReadError::Missing { .. })) => {
-            let sentence = format!("[topic_missing] it does not exist, and {things} are kept there");
-            vec![Finding::error(subject, sentence, making(topic, purpose))]
+            let sentence = format!("[topic_missing] the topic for {things} does not exist");
+            vec![Finding::error(subject, sentence, making(&servers, topic, purpose))]
         }
         Ok(Err(ReadError::Forbidden { .. })) => {
-            let sentence = format!("[topic_not_authorized] the user may not read it, and {things} are kept there");
-            vec![Finding::error(subject, sentence, permission(topic))]
+            let sentence = format!("[topic_not_authorized] the user is not authorized to read the topic for {things}");
+            vec![Finding::error(subject, sentence, permission(&servers, topic))]
         }
         Ok(Err(ReadError::TooLarge { .. })) => {
-            let remedy = format!("name a topic of its own in {}", purpose.key);
-            vec![Finding::error(subject, format!("[topic_too_large] it holds more than {things}"), remedy)]
+            let remedy = format!("set {} to a dedicated topic", purpose.key);
+            vec![Finding::error(
+                subject,
+                format!("[topic_too_large] the topic is too large to hold only {things}"),
+                remedy,
+            )]
         }
         Ok(Err(ReadError::Unreachable { reason, .. })) => {
-            let sentence = format!("[kafka_unreachable] it cannot be looked at, for no broker answers: {reason}");
+            let sentence = format!("[kafka_unreachable] cannot check the topic because no broker responds: {reason}");
             vec![Finding::error(subject, sentence, "start Kafka, or correct bootstrap.servers and security.protocol")]
         }
         Ok(Err(error @ ReadError::Locked { .. })) => vec![Finding::error(subject, error.to_string(), LET_IN)],
         Ok(Err(error @ (ReadError::Kafka { .. } | ReadError::Deadline { .. } | ReadError::Hidden { .. }))) => {
-            vec![Finding::error(subject, error.to_string(), "look at the brokers' health and try again")]
+            vec![Finding::error(subject, error.to_string(), "check the brokers' health, then try again")]
         }
         Ok(Ok(replicas)) => weaknesses(settings, topic, purpose, replicas).await,
-        Err(_) => vec![Finding::error(subject, "[unexpected] looking at it failed unexpectedly", "try again")],
+        Err(_) => vec![Finding::error(subject, "[unexpected] the topic check failed unexpectedly", "try again")],
     }
 }
 
@@ -200,28 +224,31 @@ async fn weaknesses(settings: &Settings, topic: &str, purpose: &Purpose, replica
     tokio::task::spawn_blocking(move || drop(admin));
     let subject = format!("topic \"{topic}\"");
     let Some(config) = found else {
-        let remedy = "allow the user DescribeConfigs on it with kafka-acls.sh to have them looked at";
+        let remedy = "grant the user DescribeConfigs on the topic with kafka-acls.sh";
         return vec![Finding::new(
             Severity::Note,
             subject,
-            "[topic_settings_unreadable] its settings cannot be read, so they were not looked at",
+            "[topic_settings_unreadable] cannot read the topic's settings, so they were not checked",
             remedy,
         )];
     };
     let value = |name: &str| config.get(name).and_then(|entry| entry.value.clone());
-    weaknesses_of(&subject, topic, purpose, replicas, &value)
+    weaknesses_of(&subject, &bootstrap_argument(settings), topic, purpose, replicas, &value)
 }
 
-/// How an operator has a topic of one replica kept by more brokers. To ask for two in step before there are two would have it take nothing any more.
-fn more_replicas(topic: &str, then: &str) -> String {
+/// Returns a hint on adding replicas to a topic that has only one. The replicas must come first, because with
+/// `min.insync.replicas=2` a single replica rejects all writes.
+fn more_replicas(servers: &str, topic: &str, then: &str) -> String {
     format!(
-        "write {{\"version\":1,\"partitions\":[{{\"topic\":\"{topic}\",\"partition\":{PARTITION},\"replicas\":[1,2,3]}}]}}, with the ids of your brokers, into \
-         replicas.json and run kafka-reassign-partitions.sh --bootstrap-server <broker> --reassignment-json-file replicas.json --execute; then {then}"
+        "write {{\"version\":1,\"partitions\":[{{\"topic\":\"{topic}\",\"partition\":{PARTITION},\
+         \"replicas\":[1,2,3]}}]}} to replicas.json, using your own broker ids, and run kafka-reassign-partitions.sh \
+         --bootstrap-server {servers} --reassignment-json-file replicas.json --execute; then run {then}"
     )
 }
 
 fn weaknesses_of(
     subject: &str,
+    servers: &str,
     topic: &str,
     purpose: &Purpose,
     replicas: usize,
@@ -230,33 +257,34 @@ fn weaknesses_of(
     let Purpose { things, thing, where_deleted, largest_record, .. } = purpose;
     let alter = |change: &str| {
         format!(
-            "kafka-configs.sh --bootstrap-server <broker> --alter --entity-type topics --entity-name {topic} --add-config {change}"
+            "kafka-configs.sh --bootstrap-server {servers} --alter --entity-type topics --entity-name {topic} --add-config {change}"
         )
     };
     let mut findings = Vec::new();
     if value("cleanup.policy").is_some_and(|policy| policy != "compact") {
         let sentence = format!(
-            "[topic_not_compacted] it is not compacted alone: {things} are deleted when they grow old, {where_deleted}"
+            "[topic_not_compacted] cleanup.policy is not \"compact\": Kafka deletes old {things}, {where_deleted}"
         );
         findings.push(Finding::error(subject, sentence, alter("cleanup.policy=compact")));
     }
     if value("min.insync.replicas").as_deref() == Some("1") {
         let sentence = format!(
-            "[topic_min_insync_one] min.insync.replicas is 1: {thing} counts as durable on one broker, and is lost with it"
+            "[topic_min_insync_one] min.insync.replicas is 1: {thing} can be acknowledged by a single broker and \
+             lost if that broker fails"
         );
         let in_step = alter("min.insync.replicas=2");
-        let remedy = if replicas < 2 { more_replicas(topic, &in_step) } else { in_step };
+        let remedy = if replicas < 2 { more_replicas(servers, topic, &in_step) } else { in_step };
         findings.push(Finding::new(Severity::Warning, subject, sentence, remedy));
     } else if replicas < 2 {
-        let sentence = format!(
-            "[topic_single_replica] it has one replica: {thing} counts as durable on one broker, and is lost with it"
-        );
-        let remedy = more_replicas(topic, &alter("min.insync.replicas=2"));
+        let sentence =
+            format!("[topic_single_replica] the topic has only one replica: {thing} is lost if that broker fails");
+        let remedy = more_replicas(servers, topic, &alter("min.insync.replicas=2"));
         findings.push(Finding::new(Severity::Warning, subject, sentence, remedy));
     }
     if value("unclean.leader.election.enable").as_deref() == Some("true") {
         let sentence = format!(
-            "[topic_unclean_election] unclean leader election is on: a broker that missed {things} may become the leader and drop them"
+            "[topic_unclean_election] unclean leader election is enabled: an out-of-sync replica can become the \
+             leader and lose {things}"
         );
         findings.push(Finding::new(
             Severity::Warning,
@@ -270,14 +298,14 @@ fn weaknesses_of(
         && largest < ours
     {
         let sentence = format!(
-            "[topic_size_limit] max.message.bytes is {largest}: {thing} is written in records of up to {ours} bytes"
+            "[topic_size_limit] max.message.bytes is only {largest}: {thing} needs records of up to {ours} bytes"
         );
         findings.push(Finding::error(subject, sentence, alter(&format!("max.message.bytes={ours}"))));
     }
     findings
 }
 
-/// The settings of the topic; nothing where they cannot be read, as of a topic that is not there.
+/// Returns the topic's settings, or `None` if they cannot be read, for example because the topic does not exist.
 async fn described(
     admin: &AdminClient<DefaultClientContext>,
     topic: &str,
@@ -286,11 +314,11 @@ async fn described(
     let left = deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(100));
     let options = AdminOptions::new().request_timeout(Some(left));
     let described = admin.describe_configs([&ResourceSpecifier::Topic(topic)], &options).await.ok()?;
-    // rdkafka drops the error of a single resource and leaves its list of entries empty.
+    // rdkafka discards the error for an individual resource and returns it with no entries.
     described.into_iter().flatten().find(|config| !config.entries.is_empty())
 }
 
-/// The partition of the topic of checkpoints that is used, whatever its partitioner and however many it has.
+/// The only partition that walpost uses in an internal topic, regardless of the partitioner and the partition count.
 pub(crate) const PARTITION: i32 = 0;
 
 #[cfg(test)]
@@ -307,7 +335,7 @@ mod tests {
     };
 
     #[test]
-    fn what_a_topics_settings_weaken_is_found_with_its_remedy() {
+    fn reports_weak_topic_settings_with_a_fix() {
         for (name, value, severity) in [
             ("cleanup.policy", "delete", Some(Severity::Error)),
             ("cleanup.policy", "compact,delete", Some(Severity::Error)),
@@ -321,17 +349,17 @@ mod tests {
             ("max.message.bytes", "many", None),
         ] {
             let lookup = |asked: &str| (asked == name).then(|| value.to_owned());
-            let found = weaknesses_of("topic \"c\"", "c", &PURPOSE, 3, &lookup);
+            let found = weaknesses_of("topic \"c\"", "kafka:9092", "c", &PURPOSE, 3, &lookup);
             assert_eq!(found.first().map(|finding| finding.severity), severity, "{name}={value}");
             assert!(found.iter().all(|finding| finding.remedy.contains("--entity-name c --add-config")), "{found:?}");
         }
     }
 
     #[test]
-    fn of_a_topic_with_one_replica_two_are_asked_to_be_in_step_only_once_there_are_more() {
+    fn advises_adding_replicas_before_raising_min_insync_replicas() {
         for in_step in ["1", "2"] {
             let lookup = |asked: &str| (asked == "min.insync.replicas").then(|| in_step.to_owned());
-            let found = weaknesses_of("topic \"c\"", "c", &PURPOSE, 1, &lookup);
+            let found = weaknesses_of("topic \"c\"", "kafka:9092", "c", &PURPOSE, 1, &lookup);
             let [finding] = found.as_slice() else { panic!("{found:?}") };
             assert_eq!(finding.severity, Severity::Warning);
             let (reassign, alter) = finding.remedy.split_once("; then ").unwrap();
@@ -344,8 +372,19 @@ mod tests {
     }
 
     #[test]
-    fn the_command_that_makes_the_topic_makes_it_as_walpost_does() {
-        let command = creation("things", &PURPOSE);
+    fn commands_name_the_bootstrap_servers_as_one_word() {
+        let limits = crate::settings::Limits { records: 1, bytes: 1 };
+        let settings = Settings::from_properties([("bootstrap.servers", "a:9092, b:9092")], limits).unwrap();
+        let servers = bootstrap_argument(&settings);
+        for command in [creation(&servers, "c", &PURPOSE), permission(&servers, "c"), more_replicas(&servers, "c", "")]
+        {
+            assert!(command.contains("--bootstrap-server a:9092,b:9092 --"), "{command}");
+        }
+    }
+
+    #[test]
+    fn create_command_includes_all_topic_settings() {
+        let command = creation("kafka:9092", "things", &PURPOSE);
         for (name, value) in PURPOSE.config {
             assert!(command.contains(&format!("--config {name}={value}")), "{command}");
         }

@@ -1,6 +1,7 @@
-//! Reads a compacted topic: a Connect cluster's offsets, checkpoints, dead letters.
+//! Reads compacted topics: Kafka Connect offsets, checkpoints and dead letters.
 //!
-//! It joins no group, commits nothing and waits for nothing that is written meanwhile. Of transactions it sees what was committed.
+//! The consumer joins no group and commits no offsets. It sees only committed records, and stops at the end offset that
+//! it found when it began.
 
 pub(crate) mod stable_offset;
 
@@ -21,100 +22,106 @@ use crate::client::context::is_rejection;
 use crate::client::run_in_background;
 use crate::settings::{Settings, properties};
 
-/// How long a broker may take to answer, how long nothing may come, and how long the whole of a small topic may take.
+/// How long a broker may take to respond.
 const ANSWER: Duration = Duration::from_secs(30);
-/// How long the first answer may take: whoever waits for it may have mistyped the brokers.
+/// How long the first response may take. It is short because the user may have mistyped the broker addresses.
 const FIRST_ANSWER: Duration = Duration::from_secs(10);
+/// How long a read may go without receiving a record.
 const STALL: Duration = Duration::from_secs(60);
+/// How long reading a whole small topic may take.
 const WHOLE: Duration = Duration::from_secs(300);
 
-/// How much of what a client says of brokers that are away is listened to.
+/// The most client events to drain when looking for the reason why brokers are unreachable.
 const MAX_EVENTS: u32 = 100;
-/// How long it is listened to: its log stands in front, and is taken on the way.
+/// The poll timeout for each of those events. It is not zero because the poll must first consume queued log lines.
 const LISTEN: Duration = Duration::from_millis(100);
 
-/// The keys and their last values together; far more than any cluster has offsets. What was written before them, and not compacted
-/// yet, does not count.
+/// The limit on the total size of all keys and their latest values, far above any Connect cluster's offsets. Superseded
+/// records that await compaction do not count.
 const MAX_BYTES: usize = 256 << 20;
 
-/// How many offsets before the end a key is looked for first, and how many times as many each time that it is not found.
+/// How many offsets before the end the search for a key starts.
 const TAIL: i64 = 256;
+/// The factor by which that window grows each time the key is not found.
 const WIDER: i64 = 32;
 
 /// The last value of each key; `None` where the last record is a tombstone.
 pub type LastValues = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
-/// Why a topic could not be read.
+/// An error in reading a topic.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReadError {
-    /// No broker can be reached. The remedy is in the sentence, which is the same in every command and in the log.
+    /// No broker is reachable. The message includes the next step, so that all commands and the log show the same one.
     #[error(
-        "[kafka_unreachable] Kafka at {servers} cannot be reached: {reason}; start Kafka, or correct \"bootstrap.servers\" and \"security.protocol\" of [sink.kafka]"
+        "[kafka_unreachable] cannot reach Kafka at {servers}: {reason}; start Kafka, or correct \"bootstrap.servers\" \
+         and \"security.protocol\" in [sink.kafka]"
     )]
     Unreachable {
-        /// The brokers that were asked.
+        /// The bootstrap servers.
         servers: String,
-        /// Why.
+        /// The cause.
         reason: String,
     },
-    /// A broker was reached, and none would have us for as long as was asked.
-    #[error("[kafka_login_failed] no broker at {servers} lets walpost in: {reason}")]
+    /// A broker was reachable, but every login attempt was rejected until the timeout.
+    #[error("[kafka_login_failed] cannot log in to any broker at {servers}: {reason}")]
     Locked {
-        /// The brokers that were asked.
+        /// The bootstrap servers.
         servers: String,
-        /// What a broker, or TLS, said.
+        /// The error from the broker or from TLS.
         reason: String,
     },
-    /// The broker did not answer or refused.
-    #[error("[topic_unreadable] topic {topic} cannot be read: {reason}")]
+    /// The broker did not respond, or rejected the request.
+    #[error("[topic_unreadable] cannot read topic {topic}: {reason}")]
     Kafka {
-        /// Which.
+        /// The topic's name.
         topic: String,
-        /// Why.
+        /// The cause.
         reason: String,
     },
-    /// It is not there.
+    /// The topic does not exist.
     #[error("[topic_missing] topic {topic} does not exist")]
     Missing {
-        /// Which.
+        /// The topic's name.
         topic: String,
     },
-    /// The user may not read it.
-    #[error("[topic_not_authorized] topic {topic} may not be read by this user")]
+    /// The user is not authorized to read the topic.
+    #[error("[topic_not_authorized] the user is not authorized to read topic {topic}")]
     Forbidden {
-        /// Which.
+        /// The topic's name.
         topic: String,
     },
-    /// It holds something else.
-    #[error("[topic_too_large] topic {topic} holds more than {MAX_BYTES} bytes, and no cluster has as many offsets")]
+    /// The topic is too large to be an offsets topic.
+    #[error("[topic_too_large] topic {topic} is too large for an offsets topic: it holds over {MAX_BYTES} bytes")]
     TooLarge {
-        /// Which.
+        /// The topic's name.
         topic: String,
     },
-    /// It took too long.
-    #[error("[topic_read_timeout] topic {topic} could not be read to its end within {} s", WHOLE.as_secs())]
+    /// The read timed out.
+    #[error("[topic_read_timeout] cannot read topic {topic} to the end within {} s", WHOLE.as_secs())]
     Deadline {
-        /// Which.
+        /// The topic's name.
         topic: String,
     },
-    /// A transaction of somebody else hides what was committed behind its first record.
+    /// Another producer's open transaction hides the committed records that follow its first record.
     #[error(
-        "[topic_blocked_by_transaction] topic {topic} cannot be read from offset {offset} on: a transaction of another producer has been open in front of it for {} s; it ends by itself after its transaction.timeout.ms at the latest",
+        "[topic_blocked_by_transaction] cannot read topic {topic} from offset {offset}: another producer's open \
+         transaction has blocked it for {} s; wait for that transaction to end, which takes at most its \
+         transaction.timeout.ms",
         waited.as_secs()
     )]
     Hidden {
-        /// Which.
+        /// The topic's name.
         topic: String,
-        /// The first that is hidden.
+        /// The first hidden offset.
         offset: i64,
-        /// For how long it was waited for.
+        /// How long the reader waited.
         waited: Duration,
     },
 }
 
 impl ReadError {
-    /// Whether trying again can help.
+    /// Returns whether a retry may succeed.
     #[must_use]
     pub fn is_retried(&self) -> bool {
         match self {
@@ -123,17 +130,19 @@ impl ReadError {
         }
     }
 
-    /// Whether it comes of what brokers allow, and can be put back there while a relay waits that was allowed it before.
+    /// Returns whether the error concerns access to the topic. An operator can restore access on the brokers, so a
+    /// relay that had it before can wait for it.
     #[must_use]
     pub fn is_about_access(&self) -> bool {
         matches!(self, Self::Locked { .. } | Self::Missing { .. } | Self::Forbidden { .. })
     }
 }
 
-/// The last value of each key of a topic, as far as nobody [hides](crate::settle_topic) it. `servers` are asked instead of those of the settings.
+/// Returns the last value of each key in a topic. An open transaction hides later records, so call
+/// [`settle_topic`](crate::settle_topic) first if they matter. `servers` overrides the bootstrap servers in `settings`.
 ///
 /// # Errors
-/// The topic is missing or too large, or the brokers cannot be reached or refuse.
+/// Fails if the topic is missing or too large, or if the brokers are unreachable or reject the request.
 pub fn read_topic(settings: &Settings, servers: Option<&str>, topic: &str) -> Result<LastValues, ReadError> {
     let consumer = connect(settings, servers, topic)?;
     let partitions = partitions_of(&consumer, topic, |_| true)?;
@@ -157,8 +166,10 @@ pub fn read_topic(settings: &Settings, servers: Option<&str>, topic: &str) -> Re
     Ok(last.into_iter().collect())
 }
 
-/// The last value of one key, looked for from the end of a partition. Compaction leaves the newest segment alone, and the marker of each transaction for
-/// `delete.retention.ms`: of a busy relay that is millions of records, of which it is nearly always the last that counts.
+/// Returns the last value of one key, searching from the end of the partition.
+///
+/// Compaction skips the active segment and keeps each transaction marker for `delete.retention.ms`. A busy relay
+/// therefore leaves millions of records, and the last one is nearly always the one we need.
 pub(crate) fn read_last(
     settings: &Settings,
     topic: &str,
@@ -167,7 +178,8 @@ pub(crate) fn read_last(
 ) -> Result<Option<Vec<u8>>, ReadError> {
     let mut tail = TAIL;
     loop {
-        // A new one each time, for what it still had of the end would be taken for all there is.
+        // Use a new consumer for each pass. A buffered end-of-partition event from the previous pass could end this one
+        // early.
         let consumer = connect(settings, None, topic)?;
         partitions_of(&consumer, topic, |id| id == partition)?;
         let end = end_of(&consumer, topic, partition)?;
@@ -187,7 +199,7 @@ pub(crate) fn read_last(
     }
 }
 
-/// Whether there is this partition, and whether this user may read it.
+/// Checks that the partition exists and that the user may read it. Returns its number of replicas.
 pub(crate) fn look_at_partition(settings: &Settings, topic: &str, partition: i32) -> Result<usize, ReadError> {
     let consumer = connect(settings, None, topic)?;
     let (_, replicas) = one_of(partitions_with_replicas(&consumer, topic, |id| id == partition)?, topic)?;
@@ -198,12 +210,12 @@ fn one_of<T>(partitions: Vec<T>, topic: &str) -> Result<T, ReadError> {
     partitions.into_iter().next().ok_or_else(|| ReadError::Missing { topic: topic.to_owned() })
 }
 
-/// A client for reading what was committed, which has asked nobody anything yet.
+/// Creates a `read_committed` consumer. It has not sent any request yet.
 pub(crate) fn connect(settings: &Settings, servers: Option<&str>, topic: &str) -> Result<Client, ReadError> {
     create(&config(settings, servers), servers.unwrap_or_else(|| settings.servers()), topic)
 }
 
-/// A client that also sees what no transaction has decided about.
+/// Creates a `read_uncommitted` consumer, which also sees the records of open transactions.
 pub(crate) fn connect_to_undecided(
     settings: &Settings,
     servers: Option<&str>,
@@ -219,7 +231,7 @@ fn create(config: &ClientConfig, servers: &str, topic: &str) -> Result<Client, R
     config.create_with_context(context).map_err(|error| failed(topic, &error))
 }
 
-/// The partitions of a topic that are wanted; there is at least one.
+/// Returns the ids of the topic's partitions that pass the filter. Fails if there are none.
 pub(crate) fn partitions_of(
     consumer: &Client,
     topic: &str,
@@ -229,7 +241,7 @@ pub(crate) fn partitions_of(
     Ok(partitions.into_iter().map(|(id, _)| id).collect())
 }
 
-/// The same, with how many replicas each has.
+/// Like [`partitions_of`], but also returns each partition's number of replicas.
 fn partitions_with_replicas(
     consumer: &Client,
     topic: &str,
@@ -248,7 +260,7 @@ fn partitions_with_replicas(
     if partitions.is_empty() { Err(missing()) } else { Ok(partitions) }
 }
 
-/// The error that names the brokers, where none of them answered.
+/// Converts a connection error into a [`ReadError`] that names the brokers. Returns `None` for other errors.
 fn unreachable(consumer: &Client, error: &KafkaError) -> Option<ReadError> {
     let away = [
         RDKafkaErrorCode::BrokerTransportFailure,
@@ -258,7 +270,7 @@ fn unreachable(consumer: &Client, error: &KafkaError) -> Option<ReadError> {
         RDKafkaErrorCode::Authentication,
     ];
     error.rdkafka_error_code().filter(|code| away.contains(code))?;
-    // What it has to say of its brokers, which the context notes.
+    // Drain the client's events, so that the context records the last broker error.
     let mut events = 0;
     while events < MAX_EVENTS && consumer.poll(LISTEN).is_some() {
         events += 1;
@@ -269,25 +281,29 @@ fn unreachable(consumer: &Client, error: &KafkaError) -> Option<ReadError> {
     Some(match last {
         Some((code, reason)) if is_rejection(code) => ReadError::Locked { servers, reason },
         Some((_, reason)) => ReadError::Unreachable { servers, reason },
-        None => ReadError::Unreachable { servers, reason: format!("no answer within {} s", FIRST_ANSWER.as_secs()) },
+        None => ReadError::Unreachable { servers, reason: format!("no response within {} s", FIRST_ANSWER.as_secs()) },
     })
 }
 
-/// What happened, of "HOST:PORT/bootstrap: WHAT (after 0ms in state CONNECT)".
+/// Extracts `CAUSE` from librdkafka's `HOST:PORT/bootstrap: CAUSE (after 0ms in state CONNECT)`.
 fn happened(reason: &str) -> &str {
     let what = reason.split_once(": ").map_or(reason, |(_, what)| what);
     what.split(" (after ").next().unwrap_or(what)
 }
 
-/// Where a partition ends by now, for this reader (librdkafka asks with the client's own `isolation.level`): for one of committed records nothing in
-/// front of it is undecided, and what is committed already may lie behind it, for which see [`settle`](crate::reader::stable_offset).
+/// Returns the partition's current end offset under the consumer's `isolation.level`.
 ///
-/// Ask for [`partitions_of`] first: a client without a connection looks for the leader at growing intervals, for most of a second.
+/// For a `read_committed` consumer this is the last stable offset. No earlier record belongs to an open transaction,
+/// but committed records may follow it. [`stable_offset`] waits for those.
+///
+/// Call [`partitions_of`] first. Without a connection, the client looks for the leader with backoff, which takes most
+/// of a second.
 pub(crate) fn end_of(consumer: &Client, topic: &str, partition: i32) -> Result<i64, ReadError> {
     consumer.fetch_watermarks(topic, partition, ANSWER).map(|(_, end)| end).map_err(|error| failed(topic, &error))
 }
 
-/// Reads a partition from this offset to an end that it had. It is read once its last record has come, or that there is no more is [believed](Belief).
+/// Reads a partition from `start` up to the end offset `end`. Stops at the last record, or once [`Belief`] confirms
+/// that there are no more.
 pub(crate) fn read_until(
     consumer: &Client,
     topic: &str,
@@ -302,7 +318,7 @@ pub(crate) fn read_until(
     let (mut start, mut belief, mut since) = (start, Belief::default(), Instant::now());
     loop {
         if since.elapsed() > STALL {
-            let reason = format!("nothing came for {} s", STALL.as_secs());
+            let reason = format!("no record arrived for {} s", STALL.as_secs());
             return Err(ReadError::Kafka { topic: topic.to_owned(), reason });
         }
         match next(consumer, topic)? {
@@ -325,19 +341,20 @@ pub(crate) fn read_until(
     }
 }
 
-/// Whether there is no more of a partition, although its last record has not come: it may be the marker of a transaction, which never comes, or have
-/// been compacted away.
+/// Confirms the end of a partition whose last record has not arrived. That record may be a transaction marker, which
+/// consumers never receive, or compaction may have removed it.
 ///
-/// That a broker says so is not enough. It may be the answer to what was asked before; and a leader that is new may not know yet how far all replicas
-/// are, and end earlier than the one before. So its end is asked for, which a new leader tells only once it knows, and where that is as far on as it
-/// was, it is believed when it has been said twice more since.
+/// One end-of-partition event is not enough. It may answer an earlier fetch, and a new leader that does not yet know
+/// the high watermark may report an earlier end than its predecessor. So we request the end offset, which a new leader
+/// returns only once it knows the high watermark. If that offset has reached the expected end, two more
+/// end-of-partition events confirm it.
 #[derive(Debug, Default)]
 struct Belief {
     said: u32,
 }
 
 impl Belief {
-    /// It was said that there is no more. Answers whether that is believed.
+    /// Records an end-of-partition event and returns whether the end is now confirmed.
     fn grows(&mut self, end: i64, ask: impl FnOnce() -> Result<i64, ReadError>) -> Result<bool, ReadError> {
         if self.said == 0 && ask()? < end {
             return Ok(false);
@@ -347,34 +364,36 @@ impl Belief {
     }
 }
 
-/// Has the client read a partition from this offset on, and nothing else. What it held of an earlier assignment is forgotten.
+/// Assigns the consumer to this partition only, starting at `start`. Discards records buffered for the previous
+/// assignment.
 pub(crate) fn assign(consumer: &Client, topic: &str, partition: i32, start: Offset) -> Result<(), ReadError> {
     let mut assignment = TopicPartitionList::new();
     assignment.add_partition_offset(topic, partition, start).map_err(|error| failed(topic, &error))?;
     consumer.assign(&assignment).map_err(|error| failed(topic, &error))
 }
 
-/// What a client had to say.
+/// The result of one poll.
 pub(crate) enum Next<'a> {
-    /// Nothing for a while.
+    /// The poll timed out.
     Nothing,
     /// A record.
     Message(BorrowedMessage<'a>),
-    /// There is no more of this partition.
+    /// The consumer reached the end of this partition.
     End(i32),
 }
 
-/// Waits a moment for what comes next.
+/// Polls briefly for the next event.
 pub(crate) fn next<'a>(consumer: &'a Client, topic: &str) -> Result<Next<'a>, ReadError> {
     match consumer.poll(Duration::from_millis(100)) {
         None => Ok(Next::Nothing),
         Some(Ok(message)) => Ok(Next::Message(message)),
         Some(Err(KafkaError::PartitionEOF(partition))) => Ok(Next::End(partition)),
-        // librdkafka goes on by itself; if it does not, the deadline does.
+        // librdkafka reconnects automatically. If it cannot, the caller's deadline ends the read.
         Some(Err(KafkaError::MessageConsumption(
             RDKafkaErrorCode::AllBrokersDown | RDKafkaErrorCode::BrokerTransportFailure,
         ))) => Ok(Next::Nothing),
-        // librdkafka looks for the coordinator of the group that it has to have a name of, and nobody waits for that one: what is read is assigned.
+        // librdkafka requires a `group.id` and looks up its coordinator. We assign partitions manually, so a failed
+        // lookup does not matter.
         Some(Err(KafkaError::MessageConsumption(RDKafkaErrorCode::GroupAuthorizationFailed))) => Ok(Next::Nothing),
         Some(Err(error)) => Err(failed(topic, &error)),
     }
@@ -393,13 +412,14 @@ fn refused(topic: &str, code: RDKafkaErrorCode, reason: &str) -> ReadError {
     }
 }
 
-/// A client that reads.
+/// The consumer type for all reads.
 pub(crate) type Client = BaseConsumer<Quiet>;
 
-/// What the client says by itself is for debugging: whatever is wrong, whoever reads gets it as an error, and the end of a partition is none.
+/// A consumer context that logs client errors at debug level only. Real failures reach the caller as errors, and
+/// librdkafka also reports the end of a partition as an error.
 pub(crate) struct Quiet {
     servers: String,
-    /// What it last said of a broker that cannot be reached, or will not have us.
+    /// The last error about a broker that is unreachable or rejects the login.
     last: Mutex<Option<(RDKafkaErrorCode, String)>>,
 }
 
@@ -407,7 +427,7 @@ impl ClientContext for Quiet {
     fn error(&self, error: KafkaError, reason: &str) {
         debug!(%error, "{reason}");
         let code = error.rdkafka_error_code().unwrap_or(RDKafkaErrorCode::Unknown);
-        // That all are down is said after why each of them is.
+        // `AllBrokersDown` follows the per-broker errors and would overwrite the real cause.
         if code != RDKafkaErrorCode::AllBrokersDown {
             *self.last.lock().unwrap_or_else(PoisonError::into_inner) = Some((code, happened(reason).to_owned()));
         }
@@ -416,26 +436,28 @@ impl ClientContext for Quiet {
 
 impl ConsumerContext for Quiet {}
 
-/// How brokers are reached, as the producer reaches them, and nothing else of the producer.
+/// Builds the consumer configuration. Only the connection properties are taken from the producer's settings.
 fn config(settings: &Settings, servers: Option<&str>) -> ClientConfig {
     let mut config = ClientConfig::new();
-    // Half of it lies between the connection to the bootstrap and the next (`rd_kafka_connect_any`), and a start makes one reader after the other.
+    // librdkafka waits half of this between the bootstrap connection and the next one (`rd_kafka_connect_any`), and
+    // startup creates several consumers in sequence.
     config.set("reconnect.backoff.ms", "20");
     let settings = settings.with_current_secrets().unwrap_or_else(|_| settings.clone());
     config.extend(settings.connecting().map(|(name, value)| (name.to_owned(), value.to_owned())));
     if let Some(servers) = servers {
         config.set("bootstrap.servers", servers);
     }
-    // A group is named and never joined: nothing is subscribed to and nothing is committed.
+    // The group is never joined, because the consumer neither subscribes nor commits.
     config
         .set("group.id", "walpost-import")
         .set("enable.auto.commit", "false")
         .set("enable.auto.offset.store", "false")
         .set("enable.partition.eof", "true")
-        // A broker that has nothing more would otherwise let half a second pass before it says so, and before the client can ask for something else.
+        // By default the broker holds an empty fetch for 500 ms, which delays the end-of-partition event and the next
+        // fetch.
         .set("fetch.wait.max.ms", "10")
-        // By default librdkafka reads 64 MiB ahead, and then rests for a second. A fetch is counted as it is compressed, and held as it is not; a
-        // larger batch comes all the same (KIP-74).
+        // By default librdkafka prefetches 64 MiB and then pauses for a second. The fetch limit counts compressed
+        // bytes, but the client buffers them uncompressed. A larger batch is still delivered (KIP-74).
         .set("max.partition.fetch.bytes", "131072")
         .set("queued.max.messages.kbytes", "2048")
         .set("queued.min.messages", "2000")
@@ -447,7 +469,7 @@ fn config(settings: &Settings, servers: Option<&str>) -> ClientConfig {
 }
 
 impl Settings {
-    /// The properties that say how brokers are reached, and by whom.
+    /// Returns the connection and authentication properties.
     fn connecting(&self) -> impl Iterator<Item = (&str, &str)> {
         self.properties().filter(|(name, _)| properties::is_about_connecting(name))
     }
@@ -458,7 +480,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_client_says_of_a_broker_is_cut_to_what_happened() {
+    fn extracts_cause_from_broker_error() {
         for (said, happened_there) in [
             (
                 "127.0.0.1:1/bootstrap: Connect to ipv4#127.0.0.1:1 failed: Connection refused (after 0ms in state CONNECT)",
@@ -476,8 +498,9 @@ mod tests {
     }
 
     #[test]
-    fn that_there_is_no_more_is_believed_only_of_a_broker_that_knows_the_end() {
-        // Where the end lies each time that it is asked for, and how often it is said that there is no more until that is believed.
+    fn confirms_eof_only_after_broker_reports_the_expected_end() {
+        // Each case has the successive end offsets from the broker, and the number of EOF events needed to confirm the
+        // end.
         for (ends, said) in [(&[7i64] as &[i64], 3), (&[9], 3), (&[6, 7], 4), (&[0, 3, 6, 8], 6)] {
             let (mut belief, mut asked) = (Belief::default(), ends.iter());
             let count = (1..100).find(|_| belief.grows(7, || Ok(*asked.next().unwrap())).unwrap());
@@ -488,7 +511,7 @@ mod tests {
     }
 
     #[test]
-    fn brokers_that_cannot_be_reached_are_named_with_what_to_do() {
+    fn unreachable_error_names_brokers_and_next_step() {
         let limits = crate::settings::Limits { records: 1, bytes: 1 };
         let settings = Settings::from_properties([("bootstrap.servers", "127.0.0.1:1")], limits).unwrap();
         let error = read_topic(&settings, None, "offsets").unwrap_err();

@@ -1,17 +1,18 @@
-//! The sink whose records become visible together with the position behind them: one transaction of Kafka for a group of records and one
-//! checkpoint record.
+//! The exactly-once sink. It commits records and the checkpoint that follows them in one Kafka transaction.
 //!
-//! [`Producer`] does what any producer does; here is only what transactions add. A transaction is begun as soon as the last one has
-//! ended: that is a matter of the client alone, and brokers hear of it with the first record.
+//! This module adds only the transaction handling to [`Producer`]. Each transaction begins as soon as the previous one
+//! ends. Beginning is local to the client, and the brokers learn of the transaction with its first record.
 //!
-//! [`open`](Transactional::open) is for whoever holds the slot and for nobody else. It gives the id a higher epoch, so that brokers refuse whoever
-//! had it before; two relays that both did so would fence each other for ever. That is why [`reset`](Sink::reset) never does it: after a
-//! reset nothing is accepted until the sink is opened again.
+//! Only the relay that holds the slot may call [`open`](Transactional::open). It bumps the producer epoch of the
+//! transactional id, which fences the previous producer, so two relays that both called it would fence each other
+//! forever. For that reason [`reset`](Sink::reset) never opens the sink, and after a reset the sink rejects all records
+//! until it is opened again.
 //!
-//! Dead letters are records of the group like its events, and nobody's tickets: what becomes of them is asked by the commit alone.
+//! Dead letters are written in the same transaction as the events. They have no session ticket, so only the commit
+//! checks their delivery reports.
 //!
-//! A commit whose outcome is unknown (no answer in time) is a failure here. What came of it is found out by opening, which waits for it to
-//! end, and then reading the checkpoint.
+//! A commit that times out has an unknown outcome and counts as a failure. To learn the outcome, open the sink, which
+//! waits for the transaction to end, and then read the checkpoint.
 
 mod call;
 pub(crate) mod checkpoint_format;
@@ -33,60 +34,64 @@ use walpost_core::record::{Headers, Record};
 
 use crate::client::inbox::Tag;
 use crate::dlq::{DlqTopic, TransactionalDlq};
-use crate::internal_topic::PARTITION;
+use crate::internal_topic::{PARTITION, bootstrap_argument};
 use crate::producer::Producer;
 use crate::settings::{SettingError, Settings};
 
-/// How long opening may take. The slot is held meanwhile, and whoever waits for us waits for it.
+/// How long opening may take. The relay holds the slot during that time, so a standby has to wait too.
 const OPEN_LIMIT: Duration = Duration::from_secs(15);
 
-/// How long an abort may take. Whoever opens next aborts what this one leaves, and so does the broker after a while.
+/// How long an abort may take. If it does not finish, the next `open` or the broker's timeout aborts the transaction.
 const ABORT_LIMIT: Duration = Duration::from_secs(2);
 
-/// How long to wait before a full queue is offered the same again.
+/// How long to wait before retrying when the producer queue is full.
 const FULL: Duration = Duration::from_millis(20);
 
-/// The ticket of the checkpoint's record. No session comes so far: see [`Tag`].
+/// The ticket of the checkpoint record. It is the highest that fits in a [`Tag`], and no session reaches it.
 const CHECKPOINT: Ticket = Tag::LAST;
 
-/// The ticket of every record of a dead letter.
+/// The ticket shared by all DLQ records.
 const LETTER: Ticket = Ticket(CHECKPOINT.0 - 1);
 
-/// A producer of transactions under the id of one relay.
+/// A transactional producer that uses one relay's transactional id.
 ///
-/// Close it with [`close`](Self::close): a transaction that is left open keeps readers from what is behind it until the broker gives it up.
+/// Call [`close`](Self::close) when done. An open transaction blocks `read_committed` consumers until the broker aborts
+/// it.
 #[derive(Debug)]
 pub struct Transactional {
     producer: Producer,
     timeout: Duration,
     id: String,
-    /// Where the checkpoint is kept, and under which key.
+    /// The bootstrap servers, for the commands that error messages suggest.
+    servers: String,
+    /// The topic and key (`relay`) of the checkpoint record.
     topic: Arc<str>,
     relay: Bytes,
-    /// A question about that topic would not make it, without compaction.
+    /// Whether a metadata request for that topic is safe, meaning that it cannot auto-create an uncompacted topic.
     may_ask: bool,
-    /// Where rows are set aside, if any are.
+    /// The DLQ, if one is configured.
     letters: Option<TransactionalDlq>,
     state: State,
     is_fenced: bool,
 }
 
-/// What can be done with the client.
+/// The state of the current transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
-    /// Nothing, before it is opened.
+    /// The sink is not open and rejects all records.
     Shut,
-    /// A transaction is begun. Once a record was handed over, brokers may know of it.
+    /// A transaction has begun. Once it `is_used` by a record, the brokers may know of it.
     Begun { is_used: bool },
-    /// A commit is under way, or its outcome is unknown.
+    /// A commit is in progress, or its outcome is unknown.
     Committing,
 }
 
 impl Transactional {
-    /// A sink that keeps the checkpoint of this relay in this topic. It touches nothing before it is opened.
+    /// Creates a sink that stores the relay's checkpoint in `topic`. It changes nothing on the brokers until it is
+    /// opened.
     ///
     /// # Errors
-    /// librdkafka refuses the settings; the class is `Configuration`.
+    /// Returns a `Configuration` failure if librdkafka rejects the settings.
     pub fn new(settings: &Settings, relay: &str, topic: &str) -> Result<Self, Failure> {
         let id = id_of(relay);
         let refused = |fault: SettingError| Failure::new(Class::Configuration, fault.to_string());
@@ -94,6 +99,7 @@ impl Transactional {
         Ok(Self {
             timeout: settings.transaction_timeout(),
             may_ask: settings.get("allow.auto.create.topics") == "false",
+            servers: bootstrap_argument(&settings),
             producer: Producer::new(settings)?,
             id,
             topic: Arc::from(topic),
@@ -104,30 +110,32 @@ impl Transactional {
         })
     }
 
-    /// Has rows set aside in this topic.
+    /// Enables dead-lettering to `topic`.
     #[must_use]
     pub fn with_dlq(mut self, settings: &Settings, topic: &str) -> Self {
         self.letters = Some(TransactionalDlq::new(settings, &String::from_utf8_lossy(&self.relay), topic));
         self
     }
 
-    /// The store of the letters that this sink writes, by which they are read; `settings` are those of the sink. What it reads, this sink knows: a letter
-    /// is concluded by the number under which it was read.
+    /// Returns the store that reads the dead letters written by this sink. Pass the sink's own `settings`.
+    ///
+    /// The store and the sink share an index, so the sink can conclude a dead letter by the id that the store returned.
     #[must_use]
     pub fn dlq_topic(&self, settings: &Settings, keep_ended: Duration) -> Option<DlqTopic> {
         let relay = String::from_utf8_lossy(&self.relay);
         self.letters.as_ref().map(|letters| letters.store(settings.clone(), &relay, keep_ended))
     }
 
-    /// Fences whoever had the relay's name before, ends the transaction that it left, and makes ready for records. In at most about 15 s.
+    /// Fences the previous producer with this relay name, ends its open transaction and begins a new one. Takes at most
+    /// about 15 s.
     ///
     /// # Errors
-    /// Of the class `Sink`: try again. `Configuration`: only an operator can help.
+    /// A `Sink` failure can be retried. A `Configuration` failure needs an operator.
     pub async fn open(&mut self) -> Result<(), Failure> {
         self.state = State::Shut;
-        // A client that failed once may be out of step with the brokers; what a new one does to them is the same.
+        // A client that has failed may be out of sync with the brokers. A new client has the same effect on them.
         self.producer.reset().await?;
-        // Whose records these were is over, and they would spoil the first commit.
+        // These reports belong to an earlier session and would fail the first commit.
         self.producer.reports.clear();
         self.clear_letters();
         if self.may_ask {
@@ -136,25 +144,25 @@ impl Transactional {
         self.call(Call::Open, OPEN_LIMIT).await?;
         self.is_fenced = false;
         self.state = State::Begun { is_used: false };
-        debug!(id = self.id, "transactions may begin");
+        debug!(id = self.id, "initialized the transactional producer");
         Ok(())
     }
 
-    /// Whether brokers have refused us because of a higher epoch: another producer has taken the id over, or the broker gave up a transaction
-    /// of ours that had grown too old. Which of the two, the slot tells.
+    /// Returns whether the brokers have fenced this producer. Either another producer took over the transactional id,
+    /// or the broker aborted a transaction that timed out. The caller can distinguish the two by checking the slot.
     #[must_use]
     pub fn is_fenced(&self) -> bool {
         let fatal = self.producer.client.client().fatal_error();
         self.is_fenced || fatal.is_some_and(|(code, _)| call::is_fence(code))
     }
 
-    /// How old the broker lets a transaction become.
+    /// Returns `transaction.timeout.ms`, after which the broker aborts a transaction.
     #[must_use]
     pub fn timeout(&self) -> Duration {
         self.timeout
     }
 
-    /// Aborts what was not committed, in at most `limit`, and ends. Answers every report that was not handed over before.
+    /// Aborts the open transaction within `limit` and closes the producer. Returns the remaining delivery reports.
     pub async fn close(mut self, limit: Duration) -> Vec<Delivery> {
         self.abort(limit).await;
         let mut deliveries = self.producer.close(Duration::ZERO).await;
@@ -162,12 +170,13 @@ impl Transactional {
         deliveries
     }
 
-    /// Commits what was published since the last commit, and the checkpoint; `None` removes it.
+    /// Commits the records published since the last commit, together with the checkpoint. `None` deletes the
+    /// checkpoint.
     pub(crate) async fn commit_with(&mut self, checkpoint: Option<&Checkpoint>) -> Result<(), Failure> {
         if !matches!(self.state, State::Begun { .. }) {
             return Err(self.shut_reason());
         }
-        // Also where this future is dropped: nobody knows then what becomes of it.
+        // Set this first, because the outcome is also unknown if this future is dropped.
         self.state = State::Committing;
         let deadline = Instant::now() + self.timeout;
         self.send_letters(deadline).await?;
@@ -187,7 +196,8 @@ impl Transactional {
         Ok(())
     }
 
-    /// What was not acknowledged in time. Of the checkpoint that is said, for whoever looks at the topics of his events finds nothing wrong.
+    /// Builds the timeout failure. It names the checkpoint topic if that record is unacknowledged, because the operator
+    /// would find nothing wrong with the event topics.
     fn unacknowledged(&self, is_checkpoint_acknowledged: bool) -> Failure {
         let timeout = self.timeout.as_millis();
         let what = match is_checkpoint_acknowledged {
@@ -195,18 +205,18 @@ impl Transactional {
             false => format!("a transaction's checkpoint in topic \"{}\"", self.topic),
         };
         let reason = format!(
-            "[transaction_timeout] {what} was not acknowledged within transaction.timeout.ms = {timeout}; it is sent again"
+            "[transaction_timeout] {what} was not acknowledged within transaction.timeout.ms = {timeout}; retrying"
         );
         Failure::new(Class::Sink, reason)
     }
 
-    /// Hands over what the client had no room for.
+    /// Enqueues the DLQ records that did not fit in the producer queue earlier.
     async fn send_letters(&mut self, deadline: Instant) -> Result<(), Failure> {
         self.offer(deadline, Self::hand_letters_on).await?;
         self.letters_failure().map_or(Ok(()), Err)
     }
 
-    /// Offers something to the client until it has room for it.
+    /// Retries an enqueue until the producer queue has room or the deadline passes.
     async fn offer(
         &mut self,
         deadline: Instant,
@@ -217,7 +227,7 @@ impl Transactional {
             self.producer.flush_wave();
             match offered {
                 Ok(()) => return Ok(()),
-                // The client tells nobody when there is room, but for the reports, which are not ours alone.
+                // Poll for room. The only signal is the delivery reports, and those also belong to the session.
                 Err(Refusal::Full) if Instant::now() < deadline => tokio::time::sleep(FULL).await,
                 Err(Refusal::Full) => return Err(Failure::new(Class::Sink, Refusal::Full.to_string())),
                 Err(Refusal::Failed(failure)) => return Err(self.fence_or(failure)),
@@ -225,7 +235,7 @@ impl Transactional {
         }
     }
 
-    /// Hands letters to the client, as many as it has room for.
+    /// Enqueues as many pending DLQ records as fit in the producer queue.
     fn hand_letters_on(&mut self) -> Result<(), Refusal> {
         let Some(letters) = &mut self.letters else { return Ok(()) };
         while let Some(record) = letters.next() {
@@ -241,7 +251,8 @@ impl Transactional {
         Ok(())
     }
 
-    /// Whether the broker has every letter whose report came. They are no row's, so nobody else gets their reports.
+    /// Consumes the delivery reports of DLQ records, and fails if any record was not written. They belong to no row, so
+    /// the session never sees them.
     fn take_reports_of_letters(&mut self) -> Result<(), Failure> {
         let Some(letters) = &mut self.letters else { return Ok(()) };
         let context = self.producer.client.context();
@@ -256,7 +267,8 @@ impl Transactional {
         }
     }
 
-    /// Why a letter of the group was not written. Of one that was only withdrawn the client has said why.
+    /// Returns why a DLQ record in this transaction was not written. For a withdrawn record, uses the client's reason
+    /// for aborting the transaction.
     fn letters_failure(&self) -> Option<Failure> {
         let letters = self.letters.as_ref()?;
         let failure = letters.failure()?.clone();
@@ -271,7 +283,7 @@ impl Transactional {
         }
     }
 
-    /// Lets a letter in where a group is open and nothing waits in front of it.
+    /// Returns the DLQ if a transaction is open and all earlier DLQ records have been enqueued.
     fn admit_letter(&mut self) -> Result<&mut TransactionalDlq, Refusal> {
         let State::Begun { is_used } = &mut self.state else { return Err(self.shut_reason().into()) };
         *is_used = true;
@@ -279,7 +291,8 @@ impl Transactional {
         self.letters.as_mut().ok_or_else(|| no_letters().into())
     }
 
-    /// What the client has no room for now is handed on as it empties; the letter is accepted.
+    /// Enqueues the records of a dead letter. It counts as accepted even if the queue is full, because the remaining
+    /// records are enqueued as the queue drains.
     fn accept_letter(&mut self) -> Result<(), Refusal> {
         match self.hand_letters_on() {
             Ok(()) | Err(Refusal::Full) => Ok(()),
@@ -300,7 +313,7 @@ impl Transactional {
 
     fn record_of(&self, checkpoint: Option<&Checkpoint>) -> Record {
         Record {
-            // Of no row, and nothing on the way to the broker asks for it.
+            // A placeholder: the record belongs to no row, and the producer does not read this field.
             identity: Identity { timeline: Timeline(0), commit_lsn: Lsn::new(0), ordinal: 0 },
             topic: Arc::clone(&self.topic),
             key: Some(self.relay.clone()),
@@ -312,7 +325,8 @@ impl Transactional {
         }
     }
 
-    /// Whether the broker has the checkpoint's record. It is no row's, so nobody else gets its report.
+    /// Consumes the delivery report of the checkpoint record and returns whether it was acknowledged. It belongs to no
+    /// row, so the session never sees it.
     fn take_report_of_checkpoint(&mut self) -> Result<bool, Failure> {
         let Some(place) = self.producer.reports.iter().position(|report| report.ticket == CHECKPOINT) else {
             return Ok(false);
@@ -327,21 +341,22 @@ impl Transactional {
         }
     }
 
-    /// Of a record that was only withdrawn the client has said why.
+    /// Explains a failed checkpoint write. For a withdrawn record, uses the client's reason for aborting the
+    /// transaction.
     fn checkpoint_failure(&self, failure: Failure) -> Failure {
         let context = self.producer.client.context();
         match context.abortion().filter(|_| failure.class == Class::Withdrawn) {
-            Some(why) => call::withdrawn_checkpoint(&self.topic, &why),
+            Some(why) => call::withdrawn_checkpoint(&self.servers, &self.topic, &why),
             None => call::checkpoint_failure(failure, &self.topic, context.has_delivered()),
         }
     }
 
-    /// Gives up what was published since the last commit, as far as the broker can be told in time.
+    /// Tries to abort the open transaction within `limit`.
     async fn abort(&mut self, limit: Duration) {
         let is_used = match self.state {
             State::Shut => false,
             State::Begun { is_used } => is_used,
-            // librdkafka refuses to abort what it is committing, and says so.
+            // If the commit is still in progress, librdkafka rejects the abort with an error.
             State::Committing => true,
         };
         self.state = State::Shut;
@@ -349,7 +364,7 @@ impl Transactional {
             && !self.is_fenced()
             && let Err(failure) = self.call(Call::Abort, limit).await
         {
-            debug!(%failure, "the transaction was left for the broker to abort");
+            debug!(%failure, "cannot abort the transaction; leaving it for the broker to abort");
         }
     }
 
@@ -358,7 +373,7 @@ impl Transactional {
         outcome.map_err(|failed| {
             self.is_fenced |= failed.is_fence();
             let was_allowed = self.producer.client.context().has_delivered();
-            let failure = failed.into_failure(call, &self.id, self.timeout, was_allowed);
+            let failure = failed.into_failure(call, &self.id, &self.servers, self.timeout, was_allowed);
             match self.producer.away().filter(|_| failure.class == Class::Sink) {
                 Some(outage) => Failure::new(Class::Sink, format!("{outage}; {failure}")),
                 None => failure,
@@ -366,7 +381,7 @@ impl Transactional {
         })
     }
 
-    /// The failure of one record, unless it is only a sign of what happened to all.
+    /// Returns the fencing failure if the producer was fenced, since one record's `failure` is then only a symptom.
     fn fence_or(&self, failure: Failure) -> Failure {
         if self.is_fenced() { call::fenced(&self.id, self.timeout) } else { failure }
     }
@@ -377,7 +392,7 @@ impl Transactional {
         }
         Failure::new(
             Class::Withdrawn,
-            "[record_withdrawn] nothing is accepted before a transaction can begin; it is owed again",
+            "[record_withdrawn] cannot accept the record: no Kafka transaction is open; retrying",
         )
     }
 }
@@ -393,7 +408,7 @@ impl Sink for Transactional {
         let first = into.len();
         loop {
             self.producer.next_deliveries(into).await;
-            // A failure of theirs is for the commit to tell, and what failed with them is told by its own reports.
+            // The commit reports DLQ failures. Events that failed with them have their own delivery reports.
             let _ = self.hand_letters_on();
             let Some(letters) = &mut self.letters else { return };
             let count = into.len();
@@ -402,7 +417,7 @@ impl Sink for Transactional {
                     letters.failed(failure);
                 }
             }
-            // Nothing came but a verdict, or something that is for the session.
+            // Return if the producer woke us for a fatal error alone, or if there are reports for the session.
             if count == first || into.len() > first {
                 return;
             }
@@ -417,7 +432,8 @@ impl Sink for Transactional {
         self.producer.away()
     }
 
-    /// Aborts, if the broker can be told soon, and gives everything back. Nothing is accepted then until [`open`](Self::open).
+    /// Tries briefly to abort the transaction, and withdraws all records. The sink then rejects records until
+    /// [`open`](Self::open) is called.
     async fn reset(&mut self) -> Result<(), Failure> {
         self.clear_letters();
         self.abort(ABORT_LIMIT).await;
@@ -442,15 +458,15 @@ impl TransactionalSink for Transactional {
 }
 
 fn no_letters() -> Failure {
-    Failure::new(Class::Configuration, "[dlq_not_supported] no topic for dead letters is configured")
+    Failure::new(Class::Configuration, "[dlq_not_supported] no DLQ topic is configured")
 }
 
-/// The id of a relay's transactions: the same in each of its lives, and no other relay's on the same brokers.
+/// Returns the relay's `transactional.id`. It is stable across restarts and unique among the relays of a cluster.
 pub(crate) fn id_of(relay: &str) -> String {
     format!("walpost-{relay}")
 }
 
-/// When a checkpoint was written, for people who look at the topic.
+/// Returns the timestamp for a checkpoint record. It serves only people who inspect the topic.
 fn now_ms() -> i64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)

@@ -1,7 +1,8 @@
-//! An operator's side of the letters: look at them, and mark them for the relay.
+//! Lets an operator inspect dead letters and mark them for the relay.
 //!
-//! Nothing is published or ended here, but for letters that no relay can read: the relay alone does that, for it alone keeps the order of a key. What is written are marks, outside of any
-//! transaction and by a client that fences nobody, so that a relay that runs is not disturbed. Where it is quicker, its word counts.
+//! Only the relay publishes or ends dead letters, because only the relay preserves the order within a key. The one
+//! exception is that an operator can delete unreadable ones. Marks are written outside any transaction, by a producer
+//! that fences no other, so a running relay is not disturbed. If the relay ends a dead letter first, its result wins.
 
 mod selection;
 
@@ -22,29 +23,30 @@ use crate::reader::ReadError;
 use crate::reader::stable_offset::settle;
 use crate::settings::Settings;
 
-/// How long it is waited for the transactions of others, which may hide letters, before what can be seen is shown.
+/// How long to wait for other producers' open transactions, which may hide dead letters, before showing the visible
+/// ones.
 const SETTLE_LIMIT: Duration = Duration::from_secs(10);
 
-/// The dead letters of one relay, as an operator sees them.
+/// An operator's view of one relay's dead letters.
 #[derive(Debug)]
 pub struct DlqAdmin {
     reader: Reader,
-    /// What may not be shown, and why.
+    /// A warning that an open transaction may hide some dead letters.
     hidden: Option<String>,
     records: Records,
     settings: Settings,
 }
 
 impl DlqAdmin {
-    /// Reads what lies there, as far as the transactions of others let it be read within a while.
+    /// Reads the topic. If an open transaction still blocks it after a short wait, reads only the visible records.
     ///
     /// # Errors
-    /// The topic cannot be read.
+    /// Fails if the topic cannot be read.
     pub async fn open(settings: &Settings, relay: &str, topic: &str) -> Result<Self, DlqError> {
         let hidden = match settle(settings, topic, PARTITION, SETTLE_LIMIT).await {
             Ok(_) => None,
             Err(error @ ReadError::Hidden { offset, .. }) => {
-                Some(format!("[dlq_list_incomplete] letters behind offset {offset} are not shown, for {error}"))
+                Some(format!("[dlq_list_incomplete] dead letters from offset {offset} onward are not listed: {error}"))
             }
             Err(error) => return Err(DlqError::Read(error)),
         };
@@ -59,16 +61,16 @@ impl DlqAdmin {
         Ok(letters)
     }
 
-    /// The letters that cannot be read, in order. A relay does not start while there are any.
+    /// Returns the unreadable dead letters in order. A relay refuses to start while any exist.
     #[must_use]
     pub fn unreadable(&self) -> Vec<Unreadable> {
         self.reader.index().unreadable()
     }
 
-    /// Deletes those of these numbers that cannot be read; answers how many. Their rows are never published.
+    /// Deletes the unreadable dead letters among `ids` and returns their count. Their rows are never published.
     ///
     /// # Errors
-    /// The topic cannot be read or written.
+    /// Fails if the topic cannot be read or written.
     pub async fn give_up(&mut self, ids: &[i64]) -> Result<usize, DlqError> {
         self.look_again().await?;
         let (keys, count) = self.reader.index().keys_of_unreadable(ids);
@@ -76,29 +78,29 @@ impl DlqAdmin {
         self.write(&records).await.map(|()| count)
     }
 
-    /// What is not among the letters: records that no relay wrote, the first of them by name, and what is hidden.
+    /// Returns warnings about omitted records: the first few damaged ones, and any that an open transaction hides.
     #[must_use]
     pub fn left_out(&self) -> Vec<String> {
         let damaged = self.reader.index().damaged().to_vec();
         damaged.into_iter().chain(self.hidden.clone()).collect()
     }
 
-    /// The letters that fit, in order, from behind this number on.
+    /// Returns the matching dead letters whose id is greater than `behind`, in order.
     #[must_use]
     pub fn list(&self, filter: &Filter, behind: i64) -> Vec<Listed> {
         selection::list(&self.reader.index(), filter, behind, now())
     }
 
-    /// How many letters fit, with those beyond the limit.
+    /// Counts the matching dead letters, ignoring the filter's limit.
     #[must_use]
     pub fn count(&self, filter: &Filter) -> i64 {
         selection::count(&self.reader.index(), filter, now())
     }
 
-    /// All of one letter, if there is one of this number.
+    /// Returns the dead letter with this id in full, if it exists.
     ///
     /// # Errors
-    /// The topic cannot be read, or it holds what no relay wrote.
+    /// Fails if the topic cannot be read or the document is damaged.
     pub async fn show(&mut self, id: i64) -> Result<Option<(Listed, DeadLetter)>, DlqError> {
         let found = {
             let index = self.reader.index();
@@ -113,16 +115,17 @@ impl DlqAdmin {
         Ok(Some((listed, letter)))
     }
 
-    /// What marking would do, key by key.
+    /// Returns the effect that marking the selection would have on each key.
     #[must_use]
     pub fn preview(&self, selection: &Selection) -> Vec<Affected> {
         selection::preview(&self.reader.index(), selection, now())
     }
 
-    /// Marks letters; answers how many were not marked so before. `by` says who asks, beside what brokers know of the client.
+    /// Marks dead letters and returns how many did not already have this mark. `by` names the operator, and is stored
+    /// along with the Kafka client's identity.
     ///
     /// # Errors
-    /// The topic cannot be read or written.
+    /// Fails if the topic cannot be read or written.
     pub async fn mark(&mut self, selection: &Selection, mark: Mark, by: &str) -> Result<i64, DlqError> {
         self.look_again().await?;
         let rows: Vec<RowId> = selection::to_mark(&self.reader.index(), selection, mark, now());
@@ -148,7 +151,7 @@ impl DlqAdmin {
     }
 }
 
-/// How long ago something was; nothing for a clock that was set back.
+/// Returns the time elapsed between two timestamps, or zero if the clock went backwards.
 fn age(since: walpost_core::time::Timestamp, now: walpost_core::time::Timestamp) -> Duration {
     let micros = now.postgres_micros().saturating_sub(since.postgres_micros());
     Duration::from_micros(u64::try_from(micros).unwrap_or_default())

@@ -1,8 +1,8 @@
-//! The values of the records: JSON that any tool can read.
+//! Encodes the values of DLQ records as JSON that any tool can read.
 //!
-//! Bytes that are text stand there as text, under their name; others in base64, under the name with `_base64` behind it. Fields that are unknown are a
-//! newer walpost's and passed over; a newer format is refused. Nothing here panics, whatever a record holds: who reads names what is damaged and
-//! goes on.
+//! Bytes that are valid UTF-8 are stored as text. Other bytes are stored in base64, with `_base64` appended to the
+//! field name. Decoding ignores unknown fields, which a newer walpost may add, but rejects a newer format version. It
+//! never panics on any input, so that the caller can report a damaged record and continue.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -17,52 +17,54 @@ use walpost_core::time::Timestamp;
 
 use super::key::RowId;
 
-/// The version of this form, which is that of letters that keep a reference to their row. All else is written in the first: whoever knows no
-/// references must not send one as if it were the row.
+/// The newest format version. Only dead letters that store a reference to their row use it, so that an older walpost
+/// cannot publish the reference as if it were the row. All other values use version 1.
 const FORMAT_VERSION: u64 = 2;
 const FIRST_VERSION: u64 = 1;
 
-/// Behind the name of a field whose value is no text.
+/// The suffix for the name of a base64-encoded field.
 const BASE64: &str = "base64";
 
-/// Why a value is not what it should be.
+/// An error in decoding a value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Fault {
-    /// A newer walpost wrote it.
-    #[error("[dlq_format_newer] it has format {0}, and this walpost understands up to {FORMAT_VERSION}")]
+    /// A newer version of walpost wrote the value.
+    #[error(
+        "[dlq_format_newer] the record has format version {0}, but this walpost supports only up to {FORMAT_VERSION}"
+    )]
     Newer(u64),
-    /// It is no JSON object. What it is, is not told: it may be a part of a payload.
-    #[error("it is no JSON object")]
+    /// The value is not a JSON object. The error omits its content, which may include payload data.
+    #[error("the value is not a JSON object")]
     NoObject,
-    /// A field is missing or wrong.
-    #[error("its {0} is missing or wrong")]
+    /// A field is missing or invalid.
+    #[error("field {0} is missing or invalid")]
     Field(&'static str),
 }
 
-/// A letter as it was written.
+/// A dead letter as first written.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Document {
     pub(super) letter: DeadLetter,
     pub(super) first_at: Timestamp,
 }
 
-/// How a letter stands, where that is not as it was written.
+/// A dead letter's current state, which overrides the values in its document.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Standing {
-    /// `waiting`, `sent` or `dropped`; what it is marked for, an operator says.
+    /// `waiting`, `sent` or `dropped`. Replay and drop requests are in the operator's mark instead.
     pub(super) state: State,
-    /// Why it lies there by now.
+    /// The current cause.
     pub(super) cause: CauseKind,
-    /// The reason, where it is another than at first.
+    /// The current reason, if it differs from the original.
     pub(super) reason: Option<String>,
     pub(super) attempts: u32,
     pub(super) last_at: Timestamp,
     pub(super) ended_at: Option<Timestamp>,
-    /// Marks that lie in front of this offset have been acted upon.
+    /// The relay has acted on all marks before this offset.
     pub(super) marks_done: i64,
 }
 
-/// What an operator asked for.
+/// An operator's request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Marking {
     pub(super) mark: Mark,
@@ -70,7 +72,7 @@ pub(super) struct Marking {
     pub(super) at: Timestamp,
 }
 
-/// The word of a cause.
+/// Returns the kind of a cause.
 pub(super) fn why(cause: &Cause) -> CauseKind {
     match cause {
         Cause::Row(_) => CauseKind::Row,
@@ -79,7 +81,7 @@ pub(super) fn why(cause: &Cause) -> CauseKind {
     }
 }
 
-/// The reason of a cause that has one.
+/// Returns the reason for a cause, if it has one.
 pub(super) fn reason(cause: &Cause) -> Option<&str> {
     match cause {
         Cause::Row(reason) | Cause::Route(reason) => Some(reason),
@@ -87,7 +89,7 @@ pub(super) fn reason(cause: &Cause) -> Option<&str> {
     }
 }
 
-/// A cause of these parts.
+/// Builds a cause from its kind and reason.
 pub(super) fn cause(why: CauseKind, reason: Option<&str>) -> Cause {
     let reason = || reason.unwrap_or_default().to_owned();
     match why {
@@ -97,7 +99,7 @@ pub(super) fn cause(why: CauseKind, reason: Option<&str>) -> Cause {
     }
 }
 
-/// Writes a letter.
+/// Encodes a dead letter's document.
 pub(super) fn write_letter(relay: &str, letter: &DeadLetter, now: Timestamp) -> String {
     let mut fields = Map::new();
     let mut put = |name: &str, value: Value| {
@@ -143,8 +145,10 @@ fn write_record(record: &Record) -> Map<String, Value> {
     fields
 }
 
-/// The row for people, as pairs of column and value: two columns of an odd catalogue may have one name. The payload's column is there too; what is
-/// read back are the messages. Of a row to which there is a reference it is the key.
+/// Renders the row for human readers. Decoding uses the pgoutput messages instead.
+///
+/// The result is a list of name and value pairs, because an unusual catalog may have two columns with the same name. It
+/// includes the payload column. For a row stored by reference, it holds only the key.
 fn columns(row: &Row) -> Option<Value> {
     let Ok(Message::Relation(relation)) = &Message::parse(&row.relation) else { return None };
     let Ok(Message::Insert(insert)) = &Message::parse(&row.insert) else { return None };
@@ -158,10 +162,10 @@ fn columns(row: &Row) -> Option<Value> {
     Some(cells.map(shown).collect())
 }
 
-/// A longer value of a column is not shown for people beside the record and the messages, which have it.
+/// The longest value that `columns` shows. The record and the pgoutput messages still contain longer values.
 const SHOWN_BYTES: usize = 1000;
 
-/// Bytes under their name where they are text, else under another one.
+/// Stores bytes as text under `name` if they are UTF-8, and otherwise under `name_base64`.
 fn put_bytes(fields: &mut Map<String, Value>, name: &str, bytes: Option<&[u8]>) {
     match bytes.map(|bytes| (bytes, std::str::from_utf8(bytes))) {
         None => fields.insert(name.to_owned(), Value::Null),
@@ -178,7 +182,7 @@ fn text_or_base64(bytes: Option<&[u8]>) -> Value {
     }
 }
 
-/// Reads a letter of this row.
+/// Decodes the document of this row's dead letter.
 pub(super) fn read_letter(row: &RowId, bytes: &[u8]) -> Result<Document, Fault> {
     let fields = Fields(object(bytes)?);
     let table = TableName { schema: fields.text("schema")?.to_owned(), table: fields.text("table")?.to_owned() };
@@ -242,7 +246,7 @@ fn read_header(pair: &Value) -> Option<Header> {
     Some(Header { name: name.as_str()?.into(), value })
 }
 
-/// Writes how a letter stands.
+/// Encodes a state record.
 pub(super) fn write_standing(standing: &Standing) -> String {
     let Standing { state, cause, reason, attempts, last_at, ended_at, marks_done } = standing;
     json!({
@@ -258,7 +262,7 @@ pub(super) fn write_standing(standing: &Standing) -> String {
     .to_string()
 }
 
-/// Reads how a letter stands.
+/// Decodes a state record.
 pub(super) fn read_standing(bytes: &[u8]) -> Result<Standing, Fault> {
     let fields = Fields(object(bytes)?);
     let state = word(State::ALL, State::word, fields.text("state")?, "state")?;
@@ -281,7 +285,7 @@ pub(super) fn read_standing(bytes: &[u8]) -> Result<Standing, Fault> {
     })
 }
 
-/// Writes what an operator asked for.
+/// Encodes a mark.
 pub(super) fn write_marking(marking: &Marking) -> String {
     let Marking { mark, by, at } = marking;
     json!({
@@ -293,7 +297,7 @@ pub(super) fn write_marking(marking: &Marking) -> String {
     .to_string()
 }
 
-/// Reads what an operator asked for.
+/// Decodes a mark.
 pub(super) fn read_marking(bytes: &[u8]) -> Result<Marking, Fault> {
     let fields = Fields(object(bytes)?);
     Ok(Marking {
@@ -330,7 +334,7 @@ fn object(bytes: &[u8]) -> Result<Map<String, Value>, Fault> {
     }
 }
 
-/// The fields of an object, by what they have to be.
+/// Typed access to the fields of a JSON object.
 struct Fields(Map<String, Value>);
 
 impl Fields {
@@ -357,7 +361,7 @@ impl Fields {
         STANDARD.decode(self.text(name)?).map(Bytes::from).map_err(|_| Fault::Field(name))
     }
 
-    /// How the row was to which there is a reference.
+    /// Returns the row's hash and payload column, if the row is stored by reference.
     fn reference(&self) -> Result<Option<Reference>, Fault> {
         const HASH: &str = "row_sha256_base64";
         if matches!(self.0.get(HASH), None | Some(Value::Null)) {
@@ -372,7 +376,7 @@ impl Fields {
         Ok(Some(Reference { sha256, payload_column }))
     }
 
-    /// What [`put_bytes`] put.
+    /// Reads a field that [`put_bytes`] wrote.
     fn bytes(&self, name: &'static str) -> Result<Option<Bytes>, Fault> {
         if let Some(coded) = self.0.get(&format!("{name}_{BASE64}")) {
             let decoded = coded.as_str().and_then(|coded| STANDARD.decode(coded).ok());

@@ -1,14 +1,14 @@
-//! What lies in the topic, record by record as it is read: of each letter where its parts are and how it stands, never its body.
+//! An in-memory index of the DLQ topic. It holds the part offsets and state of each dead letter, but not its document.
 //!
-//! It is folded from the topic's beginning and goes on from where it stopped; the same record twice changes nothing. Who writes changes nothing here:
-//! what was written is known once it is read back.
+//! The index is built from the start of the topic and then updated incrementally. Applying a record twice has no
+//! effect. Writers never update the index, so a write shows up only once it is read back.
 //!
-//! A letter that lies there only because of its key goes by itself as soon as nothing of its key stands in front of it. Nobody writes that down: it
-//! follows from how the letters of a key stand, in the order of their numbers, so that every reader comes to the same, whatever was compacted. An operator who
-//! took a mark of it back keeps it there.
+//! A parked dead letter *follows*: it is replayed automatically once no earlier dead letter with the same key blocks
+//! it. No record stores this. Each reader derives it from the states of the key's dead letters in id order, so all
+//! readers agree regardless of compaction. A dead letter that an operator has unmarked does not follow.
 //!
-//! A letter of this relay that cannot be read is kept as such, for nobody knows which key waits for it. Records that no relay wrote are named and passed
-//! over.
+//! An undecodable dead letter of this relay is tracked as unreadable, because its parking key is unknown. Records that
+//! no relay could have written are reported and skipped.
 
 mod ended;
 mod entry;
@@ -33,27 +33,27 @@ use super::format::{Fault, Standing};
 use super::key::{self, Kind, NoKey, RowId};
 use super::parts::{Gathered, PartOf};
 
-/// How many damaged records are remembered by name.
+/// The most damaged records to keep a warning for.
 const NAMED: usize = 20;
 
-/// Tombstones are compacted away after `delete.retention.ms`, a day by default. Who has not read for that long may miss the end of a letter, and would keep
-/// its key parked for ever.
+/// How long an index stays valid without being updated. Compaction removes tombstones after `delete.retention.ms`, one
+/// day by default. An older index could miss the end of a dead letter and keep its key parked forever.
 const STALE_AFTER: Duration = Duration::from_hours(12);
 
-/// A record of the topic.
+/// A record read from the topic.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Told<'a> {
     pub(super) offset: i64,
     pub(super) key: &'a [u8],
     /// `None` is a tombstone.
     pub(super) value: Option<&'a [u8]>,
-    /// The headers of a part.
+    /// The two headers of a document part.
     pub(super) part: Option<&'a [u8]>,
     pub(super) writing: Option<&'a [u8]>,
 }
 
 impl Told<'_> {
-    /// Of everything but its place. No two writings are the same, for each tells of its time or has a name.
+    /// Hashes everything except the offset. No two writes are identical, because each has a timestamp or a write id.
     pub(super) fn hash(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
         (self.key, self.value, self.part, self.writing).hash(&mut hasher);
@@ -61,54 +61,58 @@ impl Told<'_> {
     }
 }
 
-/// See the module's documentation.
+/// The state of one relay's dead letters, derived from the records read so far.
 #[derive(Debug)]
 pub(crate) struct Index {
     relay: String,
-    /// For somebody who wants to see letters, and not only to work through them.
+    /// Whether to keep the details that operators list. A relay does not need them.
     is_detailed: bool,
-    /// How often it was cleared: who reads into it goes on only with what he began with.
+    /// How many times the index has been cleared. A read must stop if this changes while it runs.
     generation: u64,
+    /// The offset of the next record to read.
     next: i64,
-    /// When it was last read to its end.
+    /// When the topic was last read to the end.
     read_at: Option<Instant>,
-    /// The last record that was read, and a hash of it: by them the topic is known again.
+    /// The offset and hash of the last record read, used to check that the topic is still the same one.
     witness: Option<(i64, u64)>,
     letters: BTreeMap<RowId, Entry>,
-    /// Letters that have ended, of which little is kept; and those of which all is kept though they had ended once.
+    /// Summaries of ended dead letters.
     ended: BTreeMap<RowId, Ended>,
+    /// Rows that reopened after they had ended. Their full entries are always kept.
     reopened: BTreeSet<RowId>,
-    /// The parts of letters that were written more than once.
+    /// The part keys of dead letters that were written more than once.
     other_writings: BTreeSet<(RowId, Kind)>,
-    /// The letters that are whole, by their numbers, in the order in which they were set aside.
+    /// The complete dead letters by id, which is the order in which they were dead-lettered.
     ids: BTreeMap<i64, RowId>,
-    /// Of each key the letters that have not ended.
+    /// The ids of each key's open dead letters.
     queues: BTreeMap<Arc<ParkingKey>, BTreeSet<i64>>,
-    /// Of each key, from its first letter on, those that are to be sent: they are marked for it, or follow.
+    /// The ids due for replay: the unbroken run at the head of each queue that is marked for replay or follows.
     going: BTreeSet<i64>,
-    /// These and all others that are marked and have not ended; and those in front of which none of their key stands.
+    /// The ids in `going`, and all other open dead letters that are marked.
     marked: BTreeSet<i64>,
+    /// The ids in `marked` that have no earlier open dead letter with the same key.
     ready: BTreeSet<i64>,
     letters_open: u64,
+    /// The number of open dead letters that failed themselves, as opposed to being parked.
     roots: u64,
     parked_bytes: u64,
     damaged: Vec<String>,
-    /// The marks of the letters that whoever acts upon them was told of, where they have any: what is read later may hold others, which nobody
-    /// has acted upon.
+    /// For each dead letter that the relay is acting on, the offset of its mark when it was handed out. A mark that is
+    /// read later has not been acted on.
     acting: BTreeMap<i64, Option<i64>>,
 }
 
-/// The number of a letter that has not ended, and the key whose order it keeps.
+/// An open dead letter's id and parking key.
 type Standpoint = (i64, Arc<ParkingKey>);
 
-/// What is known of a row before it is set aside.
+/// The state of a row that is about to be dead-lettered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Before {
-    /// Nothing, or not all of it.
+    /// The row has no complete dead letter.
     Unknown,
-    /// It lies there; so it stands once the new attempt is counted.
+    /// The row has an open dead letter. The value is its state with the new attempt counted.
     Open(Standing),
-    /// It was sent or dropped.
+    /// The row's dead letter was sent or dropped.
     Ended,
 }
 
@@ -138,25 +142,25 @@ impl Index {
         }
     }
 
-    /// The offset to read on from.
+    /// Returns the offset of the next record to read.
     pub(super) fn next(&self) -> i64 {
         self.next
     }
 
-    /// Everything up to this offset was read, markers of transactions among it.
+    /// Records that all offsets before `end` have been read, including transaction markers.
     pub(super) fn has_read_to(&mut self, end: i64) {
         self.next = self.next.max(end);
         self.read_at = Some(Instant::now());
     }
 
-    /// Forgets everything if it is too old to be read on from.
+    /// Clears the index if it is too old to update incrementally.
     pub(super) fn clear_if_stale(&mut self, now: Instant) {
         if self.read_at.is_some_and(|read_at| now.duration_since(read_at) > STALE_AFTER) {
             self.clear();
         }
     }
 
-    /// Forgets everything, to be read from the beginning.
+    /// Clears the index, so that the topic is reread from the beginning.
     pub(super) fn clear(&mut self) {
         let generation = self.generation + 1;
         let reopened = std::mem::take(&mut self.reopened);
@@ -168,17 +172,17 @@ impl Index {
         self.generation
     }
 
-    /// See the field.
+    /// Returns the offset and hash of the last record read.
     pub(super) fn witness(&self) -> Option<(i64, u64)> {
         self.witness
     }
 
-    /// Records that no relay wrote, the first of them by name.
+    /// Returns warnings for the first few damaged records.
     pub(super) fn damaged(&self) -> &[String] {
         &self.damaged
     }
 
-    /// Takes in a record.
+    /// Applies a record to the index.
     pub(super) fn fold(&mut self, told: &Told<'_>) {
         if told.offset < self.next {
             return;
@@ -187,7 +191,7 @@ impl Index {
         self.witness = Some((told.offset, told.hash()));
         match key::read(&self.relay, told.key) {
             None => {}
-            Some(Err(NoKey)) => self.name_damaged(told.offset, "its key is none that a relay wrote"),
+            Some(Err(NoKey)) => self.name_damaged(told.offset, "the key is not a valid DLQ key"),
             Some(Ok((row, kind))) => self.fold_ours(row, kind, told),
         }
     }
@@ -209,18 +213,14 @@ impl Index {
     }
 
     fn name_damaged(&mut self, offset: i64, reason: &str) {
-        warn!(
-            code = "dlq_record_skipped",
-            offset, reason, "a record of the topic of dead letters is damaged and passed over"
-        );
+        warn!(code = "dlq_record_skipped", offset, reason, "skipped a damaged record in the DLQ topic");
         if self.damaged.len() < NAMED {
-            self.damaged.push(format!(
-                "[dlq_record_skipped] the record at offset {offset} is damaged and passed over: {reason}"
-            ));
+            self.damaged.push(format!("[dlq_record_skipped] skipped the damaged record at offset {offset}: {reason}"));
         }
     }
 
-    /// What cannot be read does not change what is known. A letter that is known counts, whatever is written under its key after it.
+    /// Records a decode error and keeps what is already known. A decoded document stays valid even if a damaged part
+    /// follows it.
     fn take_fault(&mut self, row: RowId, kind: Kind, offset: i64, reason: &str) {
         let entry = self.letters.entry(row).or_default();
         let place = match kind {
@@ -228,19 +228,20 @@ impl Index {
             Kind::Part(..) if entry.letter.is_none() => &mut entry.unread_letter,
             Kind::Part(..) | Kind::Mark => return self.name_damaged(offset, reason),
         };
-        warn!(code = "dlq_entry_unreadable", offset, reason, "a dead letter of this relay cannot be read");
+        warn!(code = "dlq_entry_unreadable", offset, reason, "cannot read one of this relay's dead letters");
         let key = key::write(&self.relay, &row, kind);
         *place = Some(Box::new(Unreadable { id: offset, key, reason: reason.to_owned() }));
     }
 
-    /// The letters that cannot be read and may be open, in order.
+    /// Returns the unreadable dead letters that may be open, in order.
     pub(super) fn unreadable(&self) -> Vec<Unreadable> {
         let mut unreadable: Vec<_> = self.letters.values().filter_map(Entry::unreadable).cloned().collect();
         unreadable.sort_by_key(|letter| letter.id);
         unreadable
     }
 
-    /// The keys of those of these numbers that cannot be read, and how many letters they are. How a letter stands is last.
+    /// Returns the record keys of the unreadable dead letters among `ids`, and the number of those dead letters. Each
+    /// one's state key comes last.
     pub(super) fn keys_of_unreadable(&self, ids: &[i64]) -> (Vec<String>, usize) {
         let is_meant = |entry: &Entry| entry.unreadable().is_some_and(|letter| ids.contains(&letter.id));
         let meant: Vec<_> = self.letters.iter().filter(|(_, entry)| is_meant(entry)).collect();
@@ -250,7 +251,7 @@ impl Index {
         )
     }
 
-    /// The fault comes with the offset of the record that has it: of a letter the first of its parts.
+    /// Updates the row's entry. An error includes the offset of the bad record, which for a document is its first part.
     fn take(&mut self, row: RowId, kind: Kind, told: &Told<'_>) -> Result<(), (i64, Fault)> {
         let entry = self.letters.entry(row).or_default();
         let here = |fault| (told.offset, fault);
@@ -263,7 +264,7 @@ impl Index {
             (Kind::Mark, Some(value)) => {
                 entry.marking = Some((told.offset, format::read_marking(value).map_err(here)?));
             }
-            // A letter that has lost a part is none.
+            // A document that has lost a part no longer exists.
             (Kind::Part(..), None) => {
                 entry.gathering.clear();
                 entry.letter = None;
@@ -280,7 +281,8 @@ impl Index {
         Ok(())
     }
 
-    /// A letter that was there already keeps its place, and an attempt is counted.
+    /// Adds a complete document. If the dead letter already exists, it keeps its position and the copy counts as an
+    /// attempt.
     fn add(&mut self, row: RowId, gathered: Gathered) -> Result<(), Fault> {
         let document = format::read_letter(&row, &gathered.bytes)?;
         let queue = document.letter.parking_key.as_ref().map(|key| self.intern(key));
@@ -293,12 +295,13 @@ impl Index {
         Ok(())
     }
 
-    /// One copy of a key for all letters of it.
+    /// Returns the copy of the key that all its dead letters share.
     fn intern(&self, key: &ParkingKey) -> Arc<ParkingKey> {
         self.queues.get_key_value(key).map_or_else(|| Arc::new(key.clone()), |(known, _)| Arc::clone(known))
     }
 
-    /// Takes a row out of everything that is kept beside the entries; [`enter`](Self::enter) brings it back. Answers where it stood.
+    /// Removes a row from the derived sets and counters, and returns its queue position. [`enter`](Self::enter) adds it
+    /// back.
     fn strike_out(&mut self, row: &RowId) -> Option<Standpoint> {
         let entry = self.letters.get(row)?;
         let known = entry.letter.as_ref()?;
@@ -324,7 +327,7 @@ impl Index {
         Some((id, queue))
     }
 
-    /// Answers where it stands, if it has not ended.
+    /// Adds a row to the derived sets and counters. Returns its queue position if it is open and has a key.
     fn enter(&mut self, row: &RowId) -> Option<Standpoint> {
         let entry = self.letters.get(row)?;
         if entry.is_nothing() {
@@ -353,8 +356,8 @@ impl Index {
         None
     }
 
-    /// Says anew which letters of a queue are marked, after something has changed at this number: of that one, and of those behind it up to the first
-    /// that goes or waits as it did.
+    /// Recomputes `going`, `marked` and `ready` for a queue after the dead letter `changed` was updated. Stops at the
+    /// first later dead letter whose membership in `going` stays the same.
     fn mark_from(&mut self, changed: i64, queue: &Arc<ParkingKey>) {
         let Self { letters, ids, queues, going, marked, ready, .. } = self;
         let Some(open) = queues.get(queue) else { return };
@@ -377,13 +380,13 @@ impl Index {
         if let Some(head) = firsts.next().filter(|head| marked.contains(head)) {
             ready.insert(*head);
         }
-        // What was the first may not be it any more.
+        // The previous head may now be second.
         if let Some(second) = firsts.next() {
             ready.remove(second);
         }
     }
 
-    /// How a letter stands.
+    /// Returns a dead letter's effective state, which is `Replay` if it follows.
     pub(super) fn state_of(&self, id: i64, entry: &Entry) -> State {
         if self.going.contains(&id) { State::Replay } else { entry.state() }
     }
@@ -404,7 +407,8 @@ impl Index {
         }
     }
 
-    /// What may go next, in order, and where its parts lie: at most `limit`, and no more once rows of so many bytes are chosen.
+    /// Returns the next dead letters to replay or drop, in order, with their part offsets. Stops after `limit` of them,
+    /// or once their rows total `bytes`.
     pub(super) fn marked(
         &self,
         limit: usize,
@@ -432,7 +436,8 @@ impl Index {
         ids.iter().filter_map(next).map_while(fits).take(limit).collect()
     }
 
-    /// The letters that may go, and of each key those behind, up to one that is not marked. Each key has its share of the limit.
+    /// Returns the ready dead letters, each with the run of marked ones that comes after it in its queue. Keys share
+    /// `limit` equally.
     fn going(&self, limit: usize) -> BTreeSet<i64> {
         let share = (limit / self.ready.len().clamp(1, limit.max(1))).max(1);
         let run = |id: &i64| {
@@ -447,19 +452,19 @@ impl Index {
         self.ready.iter().take(limit).flat_map(run).collect()
     }
 
-    /// The letter of this number.
+    /// Returns the dead letter with this id.
     pub(super) fn get(&self, id: DeadLetterId) -> Option<(&RowId, &Entry)> {
         let row = self.ids.get(&id.0)?;
         Some((row, self.letters.get(row)?))
     }
 
-    /// The letters that are whole, in order, from behind this number on. The first possible is 0.
+    /// Iterates over the complete dead letters with an id greater than `id`, in order. Ids start at 0.
     pub(super) fn behind(&self, id: i64) -> impl Iterator<Item = (i64, &RowId, &Entry)> {
         let behind = self.ids.range((Bound::Excluded(id), Bound::Unbounded));
         behind.filter_map(|(id, row)| Some((*id, row, self.letters.get(row)?)))
     }
 
-    /// What is known of a row that is to be set aside.
+    /// Returns the state of a row that is about to be dead-lettered.
     pub(super) fn before(&self, row: &RowId, now: Timestamp) -> Before {
         match self.letters.get(row) {
             None if self.ended.contains_key(row) => Before::Ended,
@@ -472,18 +477,18 @@ impl Index {
         }
     }
 
-    /// Whether a letter lies there and has not ended.
+    /// Returns whether the dead letter exists and has not ended.
     pub(super) fn is_open(&self, id: DeadLetterId) -> bool {
         self.get(id).is_some_and(|(_, entry)| entry.is_open())
     }
 
-    /// Where the mark of a letter lies, if it has one.
+    /// Returns the offset of the dead letter's mark, if it has one.
     pub(super) fn mark_of(&self, id: DeadLetterId) -> Option<i64> {
         let (_, entry) = self.get(id)?;
         entry.marking.as_ref().map(|(offset, _)| *offset)
     }
 
-    /// Somebody is told of these letters now, and acts upon the marks that they have by now.
+    /// Records that the relay is starting to act on the current marks of these dead letters.
     pub(super) fn acts_upon(&mut self, ids: impl Iterator<Item = DeadLetterId>) {
         let open: Vec<i64> = self.acting.keys().copied().filter(|id| self.is_open(DeadLetterId(*id))).collect();
         self.acting.retain(|id, _| open.binary_search(id).is_ok());
@@ -492,20 +497,23 @@ impl Index {
         }
     }
 
-    /// How this letter ended is durable.
+    /// Records that the outcome for this dead letter is durable.
     pub(super) fn has_acted(&mut self, id: DeadLetterId) {
         self.acting.remove(&id.0);
     }
 
-    /// How a letter stands once it has ended so, after the mark [was acted upon](Self::acts_upon), or none because it went by itself; where nobody was told
-    /// of it, the last that was read. Nothing where that changes nothing, as of one that has ended already.
+    /// Returns the state record to write for a conclusion, or `None` if nothing would change, for example because the
+    /// dead letter has already ended.
+    ///
+    /// The record completes the mark that [`acts_upon`](Self::acts_upon) saw, which is none for a dead letter that
+    /// followed. If `acts_upon` was not called for it, the record completes the last mark read.
     pub(super) fn concluded(&self, id: DeadLetterId, end: &Conclusion, now: Timestamp) -> Option<(RowId, Standing)> {
         let (row, entry) = self.get(id)?;
         if !entry.is_open() {
             return None;
         }
         let now = entry.standing_now(now);
-        // One that was set meanwhile lies behind it.
+        // A mark that was set in the meantime has a higher offset and stays pending.
         let acted_upon = self.acting.get(&id.0).copied().unwrap_or_else(|| self.mark_of(id));
         let marks_done = acted_upon.map_or(now.marks_done, |offset| offset.saturating_add(1));
         let tried = now.attempts.saturating_add(1);
@@ -514,7 +522,7 @@ impl Index {
                 Standing { state: State::Sent, attempts: tried, ended_at: Some(now.last_at), marks_done, ..now }
             }
             Conclusion::Dropped => Standing { state: State::Dropped, ended_at: Some(now.last_at), marks_done, ..now },
-            // The second of two equal calls, the answer of whose first was lost, changes nothing.
+            // A repeated call, made because the first response was lost, changes nothing.
             Conclusion::Returned(_) if self.state_of(id.0, entry) == State::Waiting => return None,
             Conclusion::Returned(reason) => {
                 let cause = if now.cause == CauseKind::Parked { CauseKind::Row } else { now.cause };
@@ -524,8 +532,8 @@ impl Index {
         Some((*row, standing))
     }
 
-    /// The keys of letters that ended before this time, so many letters at most. While it is there how a letter stands, the rest of it is no open
-    /// letter.
+    /// Returns the record keys of up to `limit` dead letters that ended before `time`. Each one's state key comes last,
+    /// so that a partly deleted dead letter never looks open.
     pub(super) fn ended_before(&self, time: Timestamp, limit: usize) -> Vec<String> {
         let is_over = |entry: &Entry| !entry.is_open() && entry.ended_at().is_some_and(|at| at < time);
         let whole = self.letters.iter().filter(|(_, entry)| is_over(entry));

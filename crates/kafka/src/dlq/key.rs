@@ -1,6 +1,7 @@
-//! The keys of the records: whose letter, of which row, and which of its records.
+//! Encodes DLQ record keys. A key identifies the relay, the row and the kind of record.
 //!
-//! `orders:1:16/B3748000:4:800000000123456:letter:1:9f3a07c2`. A relay's name has no colon, and neither has anything else of a key.
+//! An example is `orders:1:16/B3748000:4:800000000123456:letter:1:9f3a07c2`. No field contains a colon, including the
+//! relay's name.
 
 use std::fmt;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -10,10 +11,10 @@ use walpost_core::position::{Identity, Place, Timeline};
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::time::Timestamp;
 
-/// Which row a letter is of.
+/// Identifies the row of a dead letter.
 ///
-/// A topic outlives databases, and in another cluster the same place of the log is another row's. That it also committed at the same microsecond is
-/// what no two clusters have in common.
+/// A topic can outlive a database, and the same WAL position in another cluster belongs to a different row. The commit
+/// time, in microseconds, distinguishes the two.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct RowId {
     pub(crate) identity: Identity,
@@ -25,7 +26,7 @@ impl RowId {
         Self { identity: letter.identity, commit_time: letter.commit_time }
     }
 
-    /// Where it stands in the log.
+    /// Returns the row's position in the WAL.
     pub(crate) fn place(&self) -> Place {
         Place::of(self.identity, self.commit_time)
     }
@@ -38,15 +39,16 @@ impl fmt::Display for RowId {
     }
 }
 
-/// Which writing of a letter a part belongs to.
+/// Identifies which write of a document a part belongs to.
 ///
-/// Compaction keeps the last record of each key. Were the keys of two writings the same, a part that a frozen relay writes late would take the place of
-/// one of the letter that counts: that would be whole no more, or stand behind the letters that wait for it. The default is that of a key which names none.
+/// Compaction keeps the last record for each key. If two writes shared keys, a late part from a frozen relay would
+/// replace a part of the valid copy. That copy would become incomplete, or would move after the dead letters parked
+/// behind it. The default value stands for a key without a tag.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Writing([u8; 4]);
 
 impl Writing {
-    /// Of the writing of this name.
+    /// Derives the tag from a write id.
     pub(super) fn of(name: &str) -> Self {
         let mut hasher = DefaultHasher::new();
         name.hash(&mut hasher);
@@ -59,14 +61,14 @@ impl Writing {
     }
 }
 
-/// Which of a letter's records.
+/// The kind of a DLQ record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
-    /// A part of the letter itself, counted from 1.
+    /// A part of the document, numbered from 1.
     Part(u32, Writing),
-    /// How it stands.
+    /// The state record.
     Standing,
-    /// What an operator asked for.
+    /// An operator's request.
     Mark,
 }
 
@@ -81,18 +83,18 @@ impl fmt::Display for Kind {
     }
 }
 
-/// The key of a record.
+/// Encodes a record key.
 pub(super) fn write(relay: &str, row: &RowId, kind: Kind) -> String {
     format!("{relay}:{row}:{kind}")
 }
 
-/// Reads the key of a record of this relay. `None` of another relay's.
+/// Decodes a record key. Returns `None` if it belongs to another relay.
 pub(super) fn read(relay: &str, key: &[u8]) -> Option<Result<(RowId, Kind), NoKey>> {
     let rest = key.strip_prefix(relay.as_bytes())?.strip_prefix(b":")?;
     Some(std::str::from_utf8(rest).ok().and_then(parse).ok_or(NoKey))
 }
 
-/// It begins with the relay's name, and no relay wrote it.
+/// The key starts with the relay's name but is malformed.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct NoKey;
 
@@ -125,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_read_back_and_sort_a_letters_records_together() {
+    fn keys_round_trip_and_share_the_row_prefix() {
         for (kind, expected) in [
             (Kind::Part(1, Writing([0, 0x3a, 7, 0xc2])), "orders:1:16/B3748000:4:800000000123456:letter:1:003a07c2"),
             (Kind::Part(u32::MAX, Writing::default()), "orders:1:16/B3748000:4:800000000123456:letter:4294967295"),
@@ -145,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_relay_wrote_is_no_key() {
+    fn rejects_malformed_keys() {
         for rest in [
             "",
             "1",

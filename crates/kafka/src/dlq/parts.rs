@@ -1,7 +1,7 @@
-//! A letter that is larger than a record may be, in parts: cut where it is written, put together where it is read.
+//! Splits a document that exceeds the record size limit into parts, and reassembles them.
 //!
-//! Each part says in its headers which it is of how many, and to which writing it belongs. A letter may have been written twice, by a relay that was
-//! killed in the middle and by the next one; parts of two writings never make one letter.
+//! Each part's headers give its number, the total count and a write id. A document may be written twice, first by a
+//! relay that was killed midway and then by its successor. Parts from different writes are never combined.
 
 use std::collections::BTreeMap;
 use std::process;
@@ -9,24 +9,24 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use walpost_core::time::Timestamp;
 
-/// The most that one part carries, in bytes. With its key and headers it stays below what topics take by default (`max.message.bytes` =
-/// 1048588), and so does the batch that it travels in.
+/// The maximum size of a part's value. With its key, headers and batch framing, the part stays below Kafka's default
+/// `max.message.bytes` of 1048588.
 pub(super) const PART_BYTES: usize = 900_000;
 
-/// What surrounds a part: key, headers, and the frame of its batch.
+/// The space reserved for a part's key, headers and batch framing.
 pub(super) const AROUND: usize = 4096;
 
-/// The names of the headers.
+/// The names of a part's headers.
 pub(super) const PART: &str = "walpost.part";
 pub(super) const WRITING: &str = "walpost.writing";
 
-/// How many bytes parts may have where the producer takes records of so many.
+/// Returns the part size for a producer with this `message.max.bytes`.
 pub(super) fn part_bytes(message_max_bytes: usize) -> usize {
-    // Below librdkafka's least (1000) there is nothing; a part has to have room for a whole character.
+    // librdkafka allows no limit below 1000, and a part must have room for a whole character.
     message_max_bytes.saturating_sub(AROUND).clamp(512, PART_BYTES)
 }
 
-/// Cuts a text into parts of at most so many bytes, between characters. There is at least one.
+/// Splits text at character boundaries into parts of at most `most` bytes. Returns at least one part.
 pub(super) fn cut(text: &str, most: usize) -> Vec<&str> {
     let mut parts = Vec::new();
     let mut rest = text;
@@ -40,13 +40,13 @@ pub(super) fn cut(text: &str, most: usize) -> Vec<&str> {
     parts
 }
 
-/// The name of a writing: no two have the same.
+/// Returns a unique write id.
 pub(super) fn new_writing(now: Timestamp) -> String {
     static COUNT: AtomicU64 = AtomicU64::new(0);
     format!("{:x}.{:x}.{:x}", now.unix_micros(), process::id(), COUNT.fetch_add(1, Ordering::Relaxed))
 }
 
-/// What the headers of a part say.
+/// The decoded headers of a part.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct PartOf {
     pub(super) count: u32,
@@ -54,7 +54,7 @@ pub(super) struct PartOf {
 }
 
 impl PartOf {
-    /// Reads the headers of the part of this number; `None` where they say something else.
+    /// Decodes the headers of part `number`. Returns `None` if they are invalid or give another number.
     pub(super) fn read(number: u32, part: Option<&[u8]>, writing: Option<&[u8]>) -> Option<Self> {
         let (told, count) = std::str::from_utf8(part?).ok()?.split_once('/')?;
         let count: u32 = count.parse().ok()?;
@@ -62,36 +62,36 @@ impl PartOf {
         is_one.then_some(Self { count, writing: std::str::from_utf8(writing?).ok()?.to_owned() })
     }
 
-    /// The header of a part.
+    /// Encodes the value of the [`PART`] header.
     pub(super) fn header(number: u32, count: u32) -> String {
         format!("{number}/{count}")
     }
 }
 
-/// A part: where it lies, and what it carries.
+/// A part's offset and value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Part {
     offset: i64,
     bytes: Vec<u8>,
 }
 
-/// The parts of a letter that are still to be put together.
+/// Collects the parts of a document until one write is complete.
 #[derive(Debug, Default)]
 pub(super) struct Gathering {
     writings: BTreeMap<String, (u32, BTreeMap<u32, Part>)>,
 }
 
-/// A letter that was put together.
+/// A reassembled document.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Gathered {
-    /// Where its parts lie, in order.
+    /// The offsets of the parts, in part order.
     pub(super) offsets: Vec<i64>,
     /// The document.
     pub(super) bytes: Vec<u8>,
 }
 
 impl Gathering {
-    /// Takes a part; answers the letter once it is whole, and forgets then what other writings left unfinished.
+    /// Adds a part. If that completes a write, returns the document and discards all incomplete writes.
     pub(super) fn take(&mut self, offset: i64, number: u32, of: PartOf, bytes: &[u8]) -> Option<Gathered> {
         let PartOf { count, writing } = of;
         let (told, parts) = self.writings.entry(writing.clone()).or_default();
@@ -104,7 +104,7 @@ impl Gathering {
         let (_, parts) = self.writings.remove(&writing)?;
         self.writings.clear();
         let offsets = parts.values().map(|part| part.offset).collect();
-        // Each part is let go once it is copied: a letter may be large.
+        // Free each part as soon as it is copied, because a document may be large.
         let mut bytes = Vec::with_capacity(parts.values().map(|part| part.bytes.len()).sum());
         parts.into_values().for_each(|part| bytes.extend_from_slice(&part.bytes));
         Some(Gathered { offsets, bytes })
@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_text_is_cut_between_characters_and_nothing_of_it_is_lost() {
+    fn splits_at_character_boundaries_without_loss() {
         for (text, most, expected) in [
             ("", 4, vec![""]),
             ("abcd", 4, vec!["abcd"]),
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_fit_the_producer_and_the_topic() {
+    fn part_size_fits_producer_and_topic_limits() {
         assert_eq!(part_bytes(1_048_576), PART_BYTES);
         assert_eq!(part_bytes(100_000_000), PART_BYTES);
         assert_eq!(part_bytes(500_000), 500_000 - AROUND);
@@ -156,22 +156,22 @@ mod tests {
     }
 
     #[test]
-    fn a_letter_is_there_once_all_parts_of_one_writing_are() {
+    fn assembles_document_from_parts_of_one_write() {
         let mut gathering = Gathering::default();
-        // A writing that was broken off, and another in between.
+        // Write `a` is interrupted, and write `b` completes before it resumes.
         assert_eq!(gathering.take(1, 1, of(2, "a"), b"A1"), None);
         assert_eq!(gathering.take(2, 1, of(3, "b"), b"B1"), None);
         assert_eq!(gathering.take(4, 3, of(3, "b"), b"B3"), None);
         let whole = gathering.take(5, 2, of(3, "b"), b"B2").unwrap();
         assert_eq!((whole.offsets, whole.bytes), (vec![2, 5, 4], b"B1B2B3".to_vec()));
         assert!(gathering.is_empty());
-        assert_eq!(gathering.take(6, 2, of(2, "a"), b"A2"), None, "what was unfinished then is forgotten");
+        assert_eq!(gathering.take(6, 2, of(2, "a"), b"A2"), None, "incomplete writes are discarded");
         let single = gathering.take(7, 1, of(1, "c"), b"C").unwrap();
         assert_eq!((single.offsets, single.bytes), (vec![7], b"C".to_vec()));
     }
 
     #[test]
-    fn the_headers_have_to_agree_with_the_key() {
+    fn rejects_headers_that_disagree_with_the_key() {
         assert_eq!(PartOf::read(2, Some(b"2/3"), Some(b"w")), Some(of(3, "w")));
         for (part, writing) in [
             (None, Some(&b"w"[..])),
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn no_two_writings_share_a_name() {
+    fn write_ids_are_unique() {
         let now = Timestamp::default();
         assert_ne!(new_writing(now), new_writing(now));
     }

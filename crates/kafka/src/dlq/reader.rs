@@ -1,10 +1,12 @@
-//! Reads the topic into the index, and bodies of letters where somebody needs them.
+//! Reads the DLQ topic into the index, and fetches documents on demand.
 //!
-//! The client is kept; what it reads is assigned anew each time, so that it fetches nothing while nobody waits for it. Of what it fetched for the last
-//! assignment, something may still come after the next: nothing rests on a single word of it. Its calls block, and run beside the loop.
+//! The consumer is reused but is assigned only during a read, so that it fetches nothing while idle. Events from the
+//! previous assignment can still arrive after a new one, so a single event never proves that a record is missing. The
+//! consumer's calls block, so they run off the event loop.
 //!
-//! An index may be older than the client: one that was read in an earlier connection of this process. Whether the topic is still the one that it was read
-//! from is asked of the last record that was read: where that is not in its place, the topic was made anew, cut off or compacted, and is read from its beginning.
+//! The index may be older than the consumer, because it can come from an earlier connection of this process. A new
+//! consumer therefore checks that the last indexed record is still at its offset. If it is not, the topic was
+//! recreated, truncated or compacted, and is reread from the beginning.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -24,25 +26,25 @@ use crate::reader;
 use crate::reader::{Client, Next, ReadError};
 use crate::settings::Settings;
 
-/// How long a body may take to come.
+/// How long fetching one record may take.
 const BODY_LIMIT: Duration = Duration::from_secs(60);
 
-/// A body that lies this many records behind the last one is waited for; one farther on is asked for.
+/// The largest gap, in records, to read through. For a record further ahead, the consumer seeks.
 const NEAR: i64 = 100;
 
-/// What a relay remembers of its topic from one connection to the next.
+/// Keeps a relay's index of the DLQ topic from one connection to the next.
 #[derive(Debug, Clone)]
 pub struct DlqCache(pub(super) SharedIndex);
 
 impl DlqCache {
-    /// Of nothing yet.
+    /// Creates an empty cache.
     #[must_use]
     pub fn new(relay: &str) -> Self {
         Self(SharedIndex::new(relay, false))
     }
 }
 
-/// An index that a sink and a store of the same relay share, or two stores one after the other.
+/// An index shared by a relay's sink and store, or by successive stores.
 #[derive(Debug, Clone)]
 pub(crate) struct SharedIndex(Arc<Mutex<Index>>);
 
@@ -56,12 +58,12 @@ impl SharedIndex {
     }
 }
 
-/// See the module's documentation.
+/// A consumer of the DLQ topic, and the index that it updates.
 pub(super) struct Reader {
     settings: Settings,
     topic: Arc<str>,
     index: SharedIndex,
-    /// Away while it is at work, and not there where its last work failed.
+    /// `None` while a blocking task uses the consumer, and after that task fails.
     client: Option<Client>,
     has_read: bool,
 }
@@ -81,12 +83,13 @@ impl Reader {
         self.index.lock()
     }
 
-    /// Reads into the index what was committed by now and is not there yet.
+    /// Applies all newly committed records to the index.
     pub(super) async fn catch_up(&mut self) -> Result<(), ReadError> {
         let index = self.index.clone();
         index.lock().clear_if_stale(Instant::now());
         if self.has_read && index.lock().next() == 0 {
-            // What a client still holds continues what was read; from the beginning nothing does.
+            // The consumer's buffered events continue the previous read, so they are useless for a read from the
+            // beginning.
             self.drop_client();
         }
         self.work(move |client, topic, is_new| read_on(client, topic, &index, is_new)).await?;
@@ -95,13 +98,14 @@ impl Reader {
         Ok(())
     }
 
-    /// The values of the records at these offsets. One that is not there any more is missing in the answer.
+    /// Returns the values of the records at these offsets, omitting records that no longer exist.
     pub(super) async fn values(&mut self, mut offsets: Vec<i64>) -> Result<BTreeMap<i64, Vec<u8>>, ReadError> {
         offsets.sort_unstable();
         self.work(move |client, topic, _| read_at(client, topic, &offsets)).await
     }
 
-    /// Works with the client beside the loop; the work is told whether it is a new one. Where that fails or is given up, the next work has another.
+    /// Runs `work` with the consumer on a blocking thread, passing whether the consumer is new. After a failure or
+    /// cancellation, the next call creates a new consumer.
     async fn work<T: Send + 'static>(
         &mut self,
         work: impl FnOnce(&Client, &str, bool) -> Result<T, ReadError> + Send + 'static,
@@ -118,11 +122,11 @@ impl Reader {
                 }
             };
             let done = work(&client, &topic, is_new)?;
-            // Nothing is fetched while nobody asks.
+            // Stop fetching while idle.
             client.unassign().map_err(|error| reader::failed(&topic, &error))?;
             Ok((done, client))
         });
-        let lost = |_| ReadError::Kafka { topic: self.topic.to_string(), reason: "the reader has died".to_owned() };
+        let lost = |_| ReadError::Kafka { topic: self.topic.to_string(), reason: "the reader task exited".to_owned() };
         let (done, client) = worked.await.map_err(lost).flatten()?;
         self.client = Some(client);
         Ok(done)
@@ -130,7 +134,7 @@ impl Reader {
 
     fn drop_client(&mut self) {
         if let Some(client) = self.client.take() {
-            // Its threads have to be joined, and they may be asleep.
+            // Dropping the consumer joins its threads, which may be asleep.
             run_in_background(move || drop(client));
         }
     }
@@ -148,7 +152,7 @@ fn read_on(client: &Client, topic: &str, index: &SharedIndex, is_new: bool) -> R
         index.lock().clear();
     }
     let anew = || {
-        let reason = "it was made anew, or has lost what was acknowledged; it is read from its beginning".to_owned();
+        let reason = "it was recreated or lost acknowledged records; rereading it from the beginning".to_owned();
         ReadError::Kafka { topic: topic.to_owned(), reason }
     };
     let (generation, next) = {
@@ -159,7 +163,7 @@ fn read_on(client: &Client, topic: &str, index: &SharedIndex, is_new: bool) -> R
         }
         (index.generation(), index.next())
     };
-    // Another one may be at it still, of a connection that is gone. What one of the two forgets, the other must not go on from.
+    // A reader from an earlier connection may still be running. If either one clears the index, the other must stop.
     let mine = || Some(index.lock()).filter(|index| index.generation() == generation).ok_or_else(anew);
     if next < end {
         let start = if next == 0 { Offset::Beginning } else { Offset::Offset(next) };
@@ -172,7 +176,7 @@ fn read_on(client: &Client, topic: &str, index: &SharedIndex, is_new: bool) -> R
     Ok(())
 }
 
-/// Whether what an index knows was read from this topic.
+/// Returns whether the index was built from this topic.
 fn is_of(client: &Client, topic: &str, index: &SharedIndex, end: i64) -> Result<bool, ReadError> {
     let (next, witness) = {
         let index = index.lock();
@@ -185,11 +189,11 @@ fn is_of(client: &Client, topic: &str, index: &SharedIndex, end: i64) -> Result<
     reader::assign(client, topic, PARTITION, Offset::Offset(offset))?;
     let is_it = find(client, topic, offset, |message| told(message).hash() == hash)?.unwrap_or(false);
     if is_it {
-        debug!(next, end, "the dead letters are known, and read on from where they were read before");
+        debug!(next, end, "the cached DLQ index is valid; resuming from its last offset");
     } else {
         warn!(
             code = "dlq_topic_changed",
-            topic, "the topic of dead letters is not what it was; it is read from its beginning"
+            topic, "the DLQ topic changed since the last read; rereading it from the beginning"
         );
     }
     Ok(is_it)
@@ -229,8 +233,8 @@ fn read_one(client: &Client, topic: &str, wanted: i64) -> Result<Option<Vec<u8>>
     Ok(find(client, topic, wanted, value)?.flatten())
 }
 
-/// Reads until this offset; nothing where there is none. That it was passed is believed the second time, for what comes first may be of what was read
-/// before.
+/// Reads up to the record at `wanted`, or returns `None` if there is no such record. The consumer must pass the offset
+/// twice, because the first event may be left over from the previous assignment.
 fn find<T>(
     client: &Client,
     topic: &str,

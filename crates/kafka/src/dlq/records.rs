@@ -1,4 +1,4 @@
-//! What is written to the topic, as records for the client.
+//! Builds the producer records for the DLQ topic.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use super::key::{self, Kind, RowId, Writing};
 use super::parts::{self, PART, PartOf, WRITING};
 use crate::internal_topic::PARTITION;
 
-/// Makes the records of one relay.
+/// Builds one relay's DLQ records.
 #[derive(Debug, Clone)]
 pub(crate) struct Records {
     relay: Arc<str>,
@@ -24,7 +24,7 @@ pub(crate) struct Records {
 }
 
 impl Records {
-    /// For a producer that takes records of so many bytes.
+    /// Creates a builder for a producer with this `message.max.bytes`.
     pub(crate) fn new(relay: &str, topic: &str, message_max_bytes: &str) -> Self {
         let most = message_max_bytes.parse().unwrap_or(0);
         Self { relay: relay.into(), topic: topic.into(), part_bytes: parts::part_bytes(most) }
@@ -34,12 +34,12 @@ impl Records {
         &self.topic
     }
 
-    /// A letter: one record, or as many as it needs.
+    /// Builds one record for each part of a dead letter's document.
     pub(super) fn letter(&self, letter: &DeadLetter, now: Timestamp) -> Vec<Record> {
         let text = format::write_letter(&self.relay, letter, now);
         let cut: Vec<usize> = parts::cut(&text, self.part_bytes).into_iter().map(str::len).collect();
         let count = u32::try_from(cut.len()).unwrap_or(u32::MAX);
-        // The parts share the one text, which may be large.
+        // The document may be large, so the parts share one buffer.
         let mut rest = Bytes::from(text);
         let (row, writing) = (RowId::of(letter), parts::new_writing(now));
         let part = |(number, bytes): (u32, usize)| {
@@ -58,7 +58,7 @@ impl Records {
         self.record(row, Kind::Mark, format::write_marking(marking).into(), marking.at)
     }
 
-    /// The end of everything that was written under this key.
+    /// Builds a tombstone, which deletes all records with this key.
     pub(super) fn tombstone(&self, key: String, now: Timestamp) -> Record {
         self.bare(key, None, now)
     }
@@ -69,7 +69,7 @@ impl Records {
 
     fn bare(&self, key: String, value: Option<Bytes>, now: Timestamp) -> Record {
         Record {
-            // Of no row that is on its way, and nothing on the way to the broker asks for it.
+            // A placeholder: the record belongs to no in-flight row, and the producer does not read this field.
             identity: Identity { timeline: Timeline(0), commit_lsn: Lsn::new(0), ordinal: 0 },
             topic: Arc::clone(&self.topic),
             key: Some(Bytes::from(key)),

@@ -1,6 +1,6 @@
-//! The letters of a group that is open: what has to be written, and what is still to be handed to the client.
+//! Builds and buffers the DLQ records of the open Kafka transaction.
 //!
-//! It keeps records only while the client's queue is full, and no more of them than one letter has.
+//! Records stay in the buffer only while the producer queue is full, and it never holds more than one dead letter.
 
 use std::collections::VecDeque;
 
@@ -14,27 +14,28 @@ use super::records::Records;
 use super::{DlqTopic, SharedIndex, now};
 use crate::settings::Settings;
 
-/// See the module's documentation.
+/// The DLQ records and the first DLQ failure of the open Kafka transaction.
 #[derive(Debug)]
 pub(crate) struct TransactionalDlq {
     index: SharedIndex,
     records: Records,
-    /// What the client had no room for, in order.
+    /// The records that have not been enqueued in the producer yet, in order.
     pending: VecDeque<Record>,
-    /// Why a record of the group was not written.
+    /// Why a DLQ record in this transaction was not written.
     failure: Option<Failure>,
 }
 
-/// Why a group has failed for the sake of a letter. No row is at fault and no other letter helps, and the group cannot go without: it is given up and
-/// sent again, for as long as it takes until somebody has mended the topic. Nothing is lost meanwhile, and nothing is published past it.
+/// Classifies a failed DLQ write. No row caused it, so another dead letter cannot help, and the transaction cannot
+/// commit without it.
+///
+/// The relay aborts and retries the transaction until an operator fixes the topic. In the meantime it loses nothing and
+/// publishes no later events.
 fn group_failure(Failure { class, reason }: Failure, topic: &str) -> Failure {
-    let reason = format!("[dlq_write_failed] a dead letter cannot be written: {reason}");
+    let reason = format!("[dlq_write_failed] cannot write a dead letter: {reason}");
     match class {
         Class::Row | Class::Route => Failure::new(
             Class::Sink,
-            format!(
-                "{reason}; to see what topic \"{topic}\" has to be like, run: walpost check; the whole group waits and is sent again"
-            ),
+            format!("{reason}; retrying the whole transaction. To check topic \"{topic}\", run: walpost check"),
         ),
         Class::Sink | Class::Withdrawn | Class::Configuration => Failure::new(class, reason),
     }
@@ -54,12 +55,13 @@ impl TransactionalDlq {
         self.records.topic()
     }
 
-    /// A store of the same letters, which reads what this one writes.
+    /// Returns a store that shares this index and reads what this sink writes.
     pub(crate) fn store(&self, settings: Settings, relay: &str, keep_ended: std::time::Duration) -> DlqTopic {
         DlqTopic::of_index(settings, relay, self.topic(), keep_ended, self.index.clone())
     }
 
-    /// Takes a row. One that lies there already, as far as was read, is counted; one that has ended stays so. Answers whether it is new.
+    /// Buffers a dead letter and returns whether it is new. If the index already has it, an open one gets another
+    /// attempt counted and an ended one stays ended.
     pub(crate) fn set_aside(&mut self, letter: &DeadLetter) -> bool {
         let (row, now) = (RowId::of(letter), now());
         let before = self.index.lock().before(&row, now);
@@ -72,13 +74,13 @@ impl TransactionalDlq {
         is_new
     }
 
-    /// Takes the end of a letter, which has to be one that was read.
+    /// Buffers the conclusion of a dead letter, which must be in the index.
     pub(crate) fn conclude(&mut self, id: DeadLetterId, end: &Conclusion) -> Result<(), Failure> {
         let now = now();
         let index = self.index.lock();
         if index.get(id).is_none() {
             let reason =
-                format!("[dlq_write_failed] the dead letter {} is not known any more; the group is sent again", id.0);
+                format!("[dlq_write_failed] dead letter {} is no longer in the index; retrying the transaction", id.0);
             return Err(Failure::new(Class::Sink, reason));
         }
         if let Some((row, standing)) = index.concluded(id, end, now) {
@@ -87,17 +89,17 @@ impl TransactionalDlq {
         Ok(())
     }
 
-    /// What is to be handed to the client next.
+    /// Returns the next record to enqueue.
     pub(crate) fn next(&self) -> Option<&Record> {
         self.pending.front()
     }
 
-    /// The client has it.
+    /// Removes the next record after the producer has accepted it.
     pub(crate) fn handed_on(&mut self) {
         self.pending.pop_front();
     }
 
-    /// Notes why a record was not written: the first of several, unless that only followed from another.
+    /// Records a write failure. Keeps the first one, unless that was only a withdrawal caused by another failure.
     pub(crate) fn failed(&mut self, failure: Failure) {
         let is_better = |old: &Failure| old.class == Class::Withdrawn && failure.class != Class::Withdrawn;
         if self.failure.as_ref().is_none_or(is_better) {
@@ -109,19 +111,19 @@ impl TransactionalDlq {
         self.failure.as_ref()
     }
 
-    /// The failure of letters that went with their transaction.
+    /// Builds the failure for DLQ records that were withdrawn when their transaction failed.
     pub(crate) fn withdrawn(&self, why: &str) -> Failure {
         let topic = self.topic();
         Failure::new(
             Class::Withdrawn,
             format!(
-                "[dlq_write_failed] a dead letter cannot be written, to topic \"{topic}\", because its transaction failed: {why}; to see what topics have to be like, run: \
-                 walpost check; the whole group waits and is sent again"
+                "[dlq_write_failed] cannot write a dead letter to topic \"{topic}\" because its transaction failed: \
+                 {why}; retrying the whole transaction. To check the topics, run: walpost check"
             ),
         )
     }
 
-    /// Of a group that is over nothing is left.
+    /// Discards the state of a transaction that is over.
     pub(crate) fn clear(&mut self) {
         self.pending.clear();
         self.failure = None;

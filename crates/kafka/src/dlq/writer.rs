@@ -1,8 +1,8 @@
-//! Writes to the topic outside of transactions: for a relay that is acknowledged record by record, for what has ended long ago, and for the marks of
-//! an operator.
+//! Writes to the DLQ topic outside transactions: dead letters of a non-transactional relay, tombstones, and operators'
+//! marks.
 //!
-//! A producer of its own, idempotent, without a transactional id: it fences nobody and nobody fences it. What was written is durable on all replicas
-//! in sync when [`settle`](Writer::settle) has answered.
+//! The writer has its own idempotent producer without a transactional id, so it neither fences nor can be fenced.
+//! Records are durable on all in-sync replicas once [`settle`](Writer::settle) returns.
 
 use std::time::Duration;
 
@@ -14,31 +14,34 @@ use crate::client::run_in_background;
 use crate::producer::Producer;
 use crate::settings::Settings;
 
-/// How long records may take that a command of an operator waits for at its end.
+/// How long an operator command waits for outstanding records when it closes the producer.
 const CLOSE: Duration = Duration::from_secs(2);
 
-/// See the module's documentation.
+/// A non-transactional producer for the DLQ topic.
 #[derive(Debug)]
 pub(super) struct Writer {
     settings: Settings,
     producer: Option<Producer>,
-    /// The next number, the first of those that are owed, and how many of them were reported.
+    /// The next ticket.
     next: u64,
+    /// The first ticket of the current batch.
     first: u64,
+    /// How many records of the current batch have a delivery report.
     reported: u64,
     deliveries: Vec<Delivery>,
 }
 
 impl Writer {
-    /// Connects when it is first used.
+    /// Creates a writer that connects on first use.
     pub(super) fn new(settings: Settings) -> Self {
         Self { settings, producer: None, next: 0, first: 0, reported: 0, deliveries: Vec::new() }
     }
 
-    /// Hands a record over, as soon as there is room for it.
+    /// Enqueues a record, waiting for room in the producer queue if necessary.
     ///
     /// # Errors
-    /// It, or one before it, cannot be written; nobody knows what became of the others since the last settlement.
+    /// Fails if this record or an earlier one cannot be written. The outcome of the other records in the batch is then
+    /// unknown.
     pub(super) async fn write(&mut self, record: &Record) -> Result<(), Failure> {
         let ticket = Ticket(self.next);
         loop {
@@ -53,10 +56,10 @@ impl Writer {
         }
     }
 
-    /// Waits until the brokers have everything.
+    /// Waits until the brokers have acknowledged every record in the batch.
     ///
     /// # Errors
-    /// As [`write`](Self::write).
+    /// Fails in the same cases as [`write`](Self::write).
     pub(super) async fn settle(&mut self) -> Result<(), Failure> {
         while self.reported < self.next - self.first {
             self.take_reports().await?;
@@ -65,12 +68,12 @@ impl Writer {
         Ok(())
     }
 
-    /// Forgets what a call that was dropped left behind.
+    /// Starts a new batch, ignoring any records that a cancelled call left behind.
     pub(super) fn begin(&mut self) {
         (self.first, self.reported) = (self.next, 0);
     }
 
-    /// Ends in order, after everything was settled.
+    /// Closes the producer. Call [`settle`](Self::settle) first.
     pub(super) async fn close(mut self) {
         if let Some(producer) = self.producer.take() {
             producer.close(CLOSE).await;
@@ -85,7 +88,7 @@ impl Writer {
         let (first, mut failed) = (self.first, None);
         for Delivery { outcome, .. } in deliveries.drain(..).filter(|delivery| delivery.ticket.0 >= first) {
             self.reported += 1;
-            // The first of them is why; those behind it were taken back.
+            // The first failure is the cause. Later records were only withdrawn.
             failed = failed.or(outcome.err());
         }
         self.deliveries = deliveries;
@@ -95,7 +98,7 @@ impl Writer {
         }
     }
 
-    /// After a failure nothing more is accepted until the producer is made anew.
+    /// Resets the producer, which accepts no more records after a failure.
     async fn give_up(&mut self, failure: Failure) -> Failure {
         let reset = match &mut self.producer {
             Some(producer) => producer.reset().await,
@@ -128,13 +131,12 @@ impl Drop for Writer {
     }
 }
 
-/// Why the topic of letters did not take a record: no row is at fault, and no dead letter helps.
+/// Classifies a failed DLQ write. No row caused it, so dead-lettering cannot help.
 pub(crate) fn letter_failure(failure: Failure, topic: &str) -> Failure {
     match failure.class {
-        Class::Row | Class::Route => Failure::new(
-            Class::Configuration,
-            format!("{failure}; to see what topic \"{topic}\" has to be like, run: walpost check"),
-        ),
+        Class::Row | Class::Route => {
+            Failure::new(Class::Configuration, format!("{failure}; to check topic \"{topic}\", run: walpost check"))
+        }
         Class::Sink | Class::Withdrawn | Class::Configuration => failure,
     }
 }

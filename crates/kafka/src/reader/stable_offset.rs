@@ -1,11 +1,11 @@
-//! Waits until what lies in a partition is decided.
+//! Waits for a partition's last stable offset to pass all records written so far.
 //!
-//! Relays share their topics of checkpoints and letters, and whoever reads committed records reads no further than the first record of a transaction
-//! that is open, whosever it is. What this relay has committed may lie behind it. So where it counts that nothing of ours is missing, the end of all
-//! that was written is taken down first, and then it is waited until committed records can be read up to there. What is written meanwhile is not
-//! waited for: others may always have a transaction open.
+//! Relays share the checkpoint and DLQ topics. A `read_committed` consumer stops at the first record of any producer's
+//! open transaction, and this relay's committed records may come after it. A caller that needs all of them first notes
+//! the high watermark, then waits for the last stable offset to reach it. It does not wait for later writes, because
+//! other relays may always have a transaction open.
 //!
-//! Whoever has left a transaction hanging himself ends it first, for by this it would only be waited for.
+//! A caller that left its own transaction open must end it first, since this module only waits.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,13 +17,13 @@ use crate::reader;
 use crate::reader::{Client, ReadError};
 use crate::settings::Settings;
 
-/// How often it is asked how far the partition is decided. A commit takes a few milliseconds.
+/// How often to poll the last stable offset. A commit takes a few milliseconds.
 const INTERVAL: Duration = Duration::from_millis(50);
 
-/// Waits until everything that lies in this partition by now is decided; answers whether it was not so at once.
+/// Waits until no record written so far belongs to an open transaction. Returns whether it had to wait.
 ///
 /// # Errors
-/// [`ReadError::Hidden`] where that takes longer than `limit`; else as of anybody who reads.
+/// Returns [`ReadError::Hidden`] if that takes longer than `limit`, or any other read error.
 pub(crate) async fn settle(
     settings: &Settings,
     topic: &str,
@@ -48,10 +48,11 @@ pub(crate) async fn settle(
     wait_for(topic, written, limit, decided).await
 }
 
-/// The same of all partitions of a topic, for whoever may block: nothing else goes on meanwhile. `servers` are asked instead of those of the settings.
+/// Blocks the thread until no record written so far, in any partition of the topic, belongs to an open transaction.
+/// `servers` overrides the bootstrap servers in `settings`.
 ///
 /// # Errors
-/// As there.
+/// Returns [`ReadError::Hidden`] if that takes longer than `limit`, or any other read error.
 pub fn settle_topic(settings: &Settings, servers: Option<&str>, topic: &str, limit: Duration) -> Result<(), ReadError> {
     let of_all = reader::connect_to_undecided(settings, servers, topic)?;
     let of_decided = reader::connect(settings, servers, topic)?;
@@ -68,14 +69,14 @@ pub fn settle_topic(settings: &Settings, servers: Option<&str>, topic: &str, lim
             if waited >= limit {
                 return Err(ReadError::Hidden { topic: topic.to_owned(), offset, waited });
             }
-            // No broker tells when a transaction of somebody else has ended.
+            // Kafka does not signal the end of another producer's transaction, so poll.
             std::thread::sleep(INTERVAL);
         }
     }
     Ok(())
 }
 
-/// Asks how far a partition is decided until that is as far as this.
+/// Polls the last stable offset until it reaches `written`. Returns whether it had to wait.
 async fn wait_for(
     topic: &str,
     written: i64,
@@ -94,21 +95,21 @@ async fn wait_for(
             return Err(ReadError::Hidden { topic: topic.to_owned(), offset, waited });
         }
         has_waited = true;
-        // No broker tells when a transaction of somebody else has ended.
+        // Kafka does not signal the end of another producer's transaction, so poll.
         sleep(INTERVAL).await;
     }
 }
 
-/// Does something that blocks beside the loop.
+/// Runs blocking work off the event loop.
 async fn beside<T: Send + 'static>(
     topic: &str,
     work: impl FnOnce() -> Result<T, ReadError> + Send + 'static,
 ) -> Result<T, ReadError> {
-    let lost = |_| ReadError::Kafka { topic: topic.to_owned(), reason: "the reader has died".to_owned() };
+    let lost = |_| ReadError::Kafka { topic: topic.to_owned(), reason: "the reader task exited".to_owned() };
     tokio::task::spawn_blocking(work).await.map_err(lost).flatten()
 }
 
-/// A client whose end nobody waits for: its threads have to be joined.
+/// A consumer that is dropped in the background, because dropping it joins its threads.
 struct Reader(Option<Arc<Client>>);
 
 impl Reader {
@@ -117,7 +118,7 @@ impl Reader {
     }
 
     fn client(&self) -> Arc<Client> {
-        Arc::clone(self.0.as_ref().expect("it is there until the end"))
+        Arc::clone(self.0.as_ref().expect("the client is taken only on drop"))
     }
 }
 
@@ -134,7 +135,7 @@ mod tests {
 
     use super::*;
 
-    /// How far it is decided, from one question to the next.
+    /// Runs the wait against a scripted sequence of last stable offsets.
     async fn wait(written: i64, answers: &[i64], limit: Duration) -> Result<bool, ReadError> {
         let asked = Cell::new(0);
         let decided = async || {
@@ -146,7 +147,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn it_is_waited_until_all_that_was_written_is_decided_and_not_for_what_comes_after() {
+    async fn waits_only_for_records_written_so_far() {
         let limit = Duration::from_secs(10);
         for (written, answers, has_waited) in [
             (0, &[0i64] as &[i64], false),
@@ -160,7 +161,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_stays_open_is_told_by_its_offset_and_tried_again() {
+    async fn timeout_is_retriable_and_names_the_blocked_offset() {
         let error = wait(7, &[3], Duration::ZERO).await.unwrap_err();
         assert!(error.is_retried());
         let message = error.to_string();

@@ -1,4 +1,4 @@
-//! The calls of librdkafka that wait for a broker, made beside the loop, and what their errors mean.
+//! Runs librdkafka's blocking transaction calls off the event loop, and classifies their errors.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,42 +12,44 @@ use walpost_core::diagnostics::failure::{Class, Failure};
 use crate::client::{Client, classify};
 use crate::internal_topic;
 
-/// How long one call may wait; librdkafka resumes it with the next. In between it is seen whether anybody still waits for it.
+/// The timeout of one attempt. librdkafka resumes the operation on the next attempt, and between attempts we check for
+/// cancellation.
 const SLICE: Duration = Duration::from_secs(1);
 
-/// Between two calls of which the first was refused at once.
+/// The minimum time between attempts.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// How long the client may take to forget records whose reports it has given. It is waited for here, for rdkafka's commit would look only every 100 ms.
+/// How long to wait for the client to release records that it has already reported. We flush here because rdkafka's
+/// commit would check only every 100 ms.
 const FORGETTING: Duration = Duration::from_millis(20);
 
-/// How often a connection is waited for before opening, and how long each time.
+/// The number of metadata requests that wait for a connection before opening, and the timeout of each.
 const TURNS: usize = 12;
 const TURN: Duration = Duration::from_millis(20);
 
-/// What is called.
+/// A transaction operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Call {
-    /// Fence, and begin.
+    /// Fences earlier producers and begins a transaction.
     Open,
-    /// Commit, and begin the next.
+    /// Commits the transaction and begins the next.
     Commit,
-    /// Abort.
+    /// Aborts the transaction.
     Abort,
 }
 
-/// Why a call failed.
+/// An error from a transaction call.
 #[derive(Debug)]
 pub(super) enum Failed {
-    /// No broker will have us.
+    /// Every broker rejects this client.
     Verdict(Failure),
-    /// What librdkafka says.
+    /// librdkafka returned an error.
     Refused(KafkaError),
-    /// The thread of the call has died.
+    /// The blocking task panicked or was cancelled.
     Lost,
 }
 
-/// Makes a call, again and again where that may help, until the limit, or until nobody waits for it any more.
+/// Runs a call and retries retriable errors, until `limit` passes or the future is dropped.
 pub(super) async fn make(client: Client, call: Call, limit: Duration) -> Result<(), Failed> {
     let is_given_up = Arc::new(AtomicBool::new(false));
     let _guard = GiveUp(Arc::clone(&is_given_up));
@@ -59,7 +61,7 @@ pub(super) async fn make(client: Client, call: Call, limit: Duration) -> Result<
     tokio::task::spawn_blocking(work).await.unwrap_or(Err(Failed::Lost))
 }
 
-/// Says to a call that nobody waits for it any more.
+/// Cancels the retries when dropped.
 struct GiveUp(Arc<AtomicBool>);
 
 impl Drop for GiveUp {
@@ -81,7 +83,8 @@ fn repeat(client: &Client, call: Call, may_go_on: impl Fn() -> bool) -> Result<(
         if !is_retriable(&error) || !may_go_on() {
             return Err(Failed::Refused(error));
         }
-        // A broker that is still at the last transaction says so at once, and not when it is done. On a thread of its own.
+        // A broker that is still completing the previous transaction rejects the call at once, so back off. Sleeping is
+        // safe on this blocking thread.
         std::thread::sleep(PAUSE.saturating_sub(since.elapsed()));
     }
 }
@@ -98,13 +101,15 @@ fn once(client: &Client, call: Call) -> Result<(), KafkaError> {
     client.begin_transaction()
 }
 
-/// A client that has no connection when it is to find its coordinator tries again only after half a second (`rd_kafka_txn_coord_query`).
+/// Waits briefly for a broker connection. A client that has none when it looks for its coordinator retries only after
+/// 500 ms (`rd_kafka_txn_coord_query`).
 ///
-/// With the first answer it gives up the connection of the bootstrap, so it takes a second one to know that there is another. That is asked for in short
-/// turns, for the client connects only when it is asked, and only every half of `reconnect.backoff.ms`.
+/// The client closes the bootstrap connection after the first response, so only a second response proves that it has
+/// another. The requests use short timeouts because the client connects only on demand, and at most once in each half
+/// of `reconnect.backoff.ms`.
 pub(super) async fn await_a_broker(client: Client, topic: Arc<str>) {
     let answers = (0..TURNS).filter(move |_| client.client().fetch_metadata(Some(&topic), TURN).is_ok());
-    // What keeps brokers from answering, the opening tells.
+    // If the brokers do not respond, the open call that follows reports the cause.
     let _ = tokio::task::spawn_blocking(|| answers.take(2).count()).await;
 }
 
@@ -117,9 +122,9 @@ fn is_retriable(error: &KafkaError) -> bool {
     }
 }
 
-/// Whether a broker said that our epoch is too low.
+/// Returns whether the error means that our producer epoch is outdated.
 pub(super) fn is_fence(code: Code) -> bool {
-    // Each of them is turned into the first by librdkafka, where it sees what it means.
+    // librdkafka maps the other two codes to `Fenced` when it recognizes them as fencing.
     matches!(code, Code::Fenced | Code::ProducerFenced | Code::InvalidProducerEpoch)
 }
 
@@ -128,94 +133,105 @@ impl Failed {
         matches!(self, Self::Refused(error) if error.rdkafka_error_code().is_some_and(is_fence))
     }
 
-    /// `was_allowed` where brokers took records of this user before.
-    pub(super) fn into_failure(self, call: Call, id: &str, timeout: Duration, was_allowed: bool) -> Failure {
+    /// Classifies the error. `was_allowed` means that the brokers have accepted records from this user before.
+    pub(super) fn into_failure(
+        self,
+        call: Call,
+        id: &str,
+        servers: &str,
+        timeout: Duration,
+        was_allowed: bool,
+    ) -> Failure {
         match self {
             Self::Verdict(failure) => failure,
             Self::Lost => Failure::new(
                 Class::Sink,
-                "[transaction_failed] the Kafka client has died over a transaction; it is tried again",
+                "[transaction_failed] the Kafka client exited during a transaction call; retrying",
             ),
-            Self::Refused(error) => refusal(&error, call, id, timeout, was_allowed),
+            Self::Refused(error) => refusal(&error, call, id, servers, timeout, was_allowed),
         }
     }
 }
 
-fn refusal(error: &KafkaError, call: Call, id: &str, timeout: Duration, was_allowed: bool) -> Failure {
+fn refusal(error: &KafkaError, call: Call, id: &str, servers: &str, timeout: Duration, was_allowed: bool) -> Failure {
     let code = error.rdkafka_error_code().unwrap_or(Code::Unknown);
     if is_fence(code) {
         return fenced(id, timeout);
     }
     let what = match call {
-        Call::Open => format!("[transaction_begin_failed] transactions of \"{id}\" cannot begin"),
+        Call::Open => format!("[transaction_begin_failed] cannot begin a transaction with transactional id \"{id}\""),
         Call::Commit => {
-            "[transaction_commit_failed] a transaction was not committed, or nobody knows whether it was".to_owned()
+            "[transaction_commit_failed] the transaction commit failed or its outcome is unknown".to_owned()
         }
-        Call::Abort => "[transaction_abort_failed] a transaction was not aborted".to_owned(),
+        Call::Abort => "[transaction_abort_failed] cannot abort the transaction".to_owned(),
     };
     let remedy = match code {
         Code::TransactionalIdAuthorizationFailed => Some(format!(
-            "allow it with kafka-acls.sh --bootstrap-server <broker> --add --allow-principal <principal> --operation Write \
-             --operation Describe --transactional-id {id}"
+            "grant access with: kafka-acls.sh --bootstrap-server {servers} --add --allow-principal <principal> \
+             --operation Write --operation Describe --transactional-id {id}"
         )),
-        Code::ClusterAuthorizationFailed => Some(
-            "allow it with kafka-acls.sh --bootstrap-server <broker> --add --allow-principal <principal> --operation \
-             IdempotentWrite --cluster"
-                .to_owned(),
-        ),
+        Code::ClusterAuthorizationFailed => Some(format!(
+            "grant access with: kafka-acls.sh --bootstrap-server {servers} --add --allow-principal <principal> \
+             --operation IdempotentWrite --cluster"
+        )),
         Code::InvalidTransactionTimeout => Some(format!(
-            "transaction.timeout.ms = {} is more than the brokers' transaction.max.timeout.ms; lower the one or raise the other",
+            "lower transaction.timeout.ms = {} to the brokers' transaction.max.timeout.ms, or raise that limit",
             timeout.as_millis()
         )),
         Code::UnsupportedFeature | Code::UnsupportedVersion => {
-            Some("the brokers know no transactions; keep the checkpoint in another store".to_owned())
+            Some("use another checkpoint store, because the brokers do not support transactions".to_owned())
         }
         _ => None,
     };
     match remedy {
-        // It may be given back without a new start.
+        // An operator can restore a revoked ACL without restarting the relay.
         Some(remedy) if was_allowed && classify::is_lost_right(code) => {
-            Failure::new(Class::Sink, format!("{what}: {error}; {remedy}; it is tried again"))
+            Failure::new(Class::Sink, format!("{what}: {error}; while walpost retries, {remedy}"))
         }
         Some(remedy) => Failure::new(Class::Configuration, format!("{what}: {error}; {remedy}")),
-        None => Failure::new(Class::Sink, format!("{what}: {error}; it is tried again")),
+        None => Failure::new(Class::Sink, format!("{what}: {error}; retrying")),
     }
 }
 
-/// What brokers say to a producer whose epoch is too low.
+/// Builds the failure for a fenced producer.
 pub(super) fn fenced(id: &str, timeout: Duration) -> Failure {
     Failure::new(
         Class::Configuration,
         format!(
-            "[transaction_fenced] another instance with this relay name has taken over (transactional id \"{id}\"), or a transaction grew older than \
-             transaction.timeout.ms = {}; run one relay for each name, or raise transaction.timeout.ms",
+            "[transaction_fenced] Kafka fenced this producer: another instance with the same relay name has taken over \
+             transactional id \"{id}\", or a transaction exceeded transaction.timeout.ms = {}; run only one relay per \
+             name, or raise transaction.timeout.ms",
             timeout.as_millis()
         ),
     )
 }
 
-/// Why the record of a checkpoint was not taken: no row is at fault, no dead letter helps, and the group cannot go without. What `was_allowed` before
-/// comes back when an operator gives it back, with no new start of ours, so that it is waited for; what never was has to be put right first.
+/// Classifies a failed checkpoint write. No row caused it, so dead-lettering cannot help, and the transaction cannot
+/// commit without the checkpoint.
+///
+/// If writes have succeeded before (`was_allowed`), the relay retries, because an operator can restore access without a
+/// restart. Otherwise the failure is a configuration error.
 pub(super) fn checkpoint_failure(Failure { class, reason }: Failure, topic: &str, was_allowed: bool) -> Failure {
-    let reason = format!("[checkpoint_write_failed] the checkpoint cannot be written: {reason}");
-    let check = format!("to see what topic \"{topic}\" has to be like, run: walpost check");
+    let reason = format!("[checkpoint_write_failed] cannot write the checkpoint: {reason}");
+    let check = format!("check topic \"{topic}\", run: walpost check");
     match class {
         Class::Row | Class::Route if was_allowed => {
-            Failure::new(Class::Sink, format!("{reason}; {check}; the whole group waits and is sent again"))
+            Failure::new(Class::Sink, format!("{reason}; retrying the whole transaction. To {check}"))
         }
-        Class::Row | Class::Route => Failure::new(Class::Configuration, format!("{reason}; {check}")),
+        Class::Row | Class::Route => Failure::new(Class::Configuration, format!("{reason}; to {check}")),
         Class::Sink | Class::Withdrawn | Class::Configuration => Failure::new(class, reason),
     }
 }
 
-/// The same of one that went with its transaction, of which the client says why.
-pub(super) fn withdrawn_checkpoint(topic: &str, why: &str) -> Failure {
+/// Builds the failure for a checkpoint that was withdrawn when its transaction failed. `why` is the client's reason.
+pub(super) fn withdrawn_checkpoint(servers: &str, topic: &str, why: &str) -> Failure {
     Failure::new(
         Class::Withdrawn,
         format!(
-            "[checkpoint_write_failed] the checkpoint cannot be written, to topic \"{topic}\", because its transaction failed: {why}; to see what topics have to be like, run: \
-             walpost check; a right to this one is given with {}; the whole group waits and is sent again",
-            internal_topic::permission(topic)
+            "[checkpoint_write_failed] cannot write the checkpoint to topic \"{topic}\" because its transaction \
+             failed: {why}; retrying the whole transaction. Check the topics with walpost check, and if this one \
+             lacks an ACL, run: {}",
+            internal_topic::permission(servers, topic)
         ),
     )
 }
@@ -238,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_topic_of_checkpoints_refuses_is_waited_for_once_it_took_one_and_names_it() {
+    fn rejected_checkpoint_names_topic_and_is_retried_only_after_earlier_success() {
         use Code::*;
         for code in [
             TopicAuthorizationFailed,
@@ -254,9 +270,7 @@ mod tests {
             for (was_allowed, class) in [(false, Class::Configuration), (true, Class::Sink)] {
                 let failure = failure(code, was_allowed);
                 assert_eq!(failure.class, class, "{code:?} {failure}");
-                for word in
-                    ["the checkpoint cannot be written", &format!("{code:?}"), "\"checkpoints\"", "walpost check"]
-                {
+                for word in ["cannot write the checkpoint", &format!("{code:?}"), "\"checkpoints\"", "walpost check"] {
                     assert!(failure.reason.contains(word), "{word} in {failure}");
                 }
             }
@@ -264,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_operator_has_to_mend_is_tried_again_from_the_first_and_a_lost_right_once_there_was_one() {
+    fn retries_transient_errors_always_and_acl_errors_after_earlier_success() {
         use Code::*;
         for (code, never, before) in [
             (NotEnoughReplicas, Class::Sink, Class::Sink),

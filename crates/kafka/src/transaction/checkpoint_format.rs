@@ -1,29 +1,29 @@
-//! A checkpoint as the value of a record: JSON with the names that the file store has, so that whoever reads the one can read the other.
+//! Encodes a checkpoint as a JSON record value. The field names match those of the file store.
 //!
-//! There is no checksum: Kafka keeps one over each batch.
+//! The value has no checksum, because Kafka already keeps one for each batch.
 
 use serde_json::{Map, Value, json};
 use walpost_core::position::{Checkpoint, Epoch, SettledRows, SystemIdentifier, Timeline};
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::time::Timestamp;
 
-/// Why a value is no checkpoint.
+/// An error in decoding a checkpoint.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Fault {
-    /// A newer walpost wrote it.
+    /// A newer version of walpost wrote the value.
     #[error("format {0}")]
     Newer(u64),
-    /// It is no JSON, or a field is missing or wrong.
+    /// The value is not JSON, or a field is missing or invalid.
     #[error("{0}")]
     Damaged(String),
 }
 
-/// As JSON.
+/// Encodes a checkpoint as JSON.
 pub(crate) fn encode(checkpoint: &Checkpoint) -> Vec<u8> {
     let mut document = json!({
         "format_version": Checkpoint::FORMAT_VERSION,
         "relay": checkpoint.relay,
-        // As text: JSON readers lose digits of large numbers.
+        // A string, because many JSON parsers lose precision on large integers.
         "system_identifier": checkpoint.system.0.to_string(),
         "timeline": checkpoint.timeline.0,
         "database": checkpoint.database,
@@ -39,10 +39,10 @@ pub(crate) fn encode(checkpoint: &Checkpoint) -> Vec<u8> {
     document.to_string().into_bytes()
 }
 
-/// From JSON. Fields that are unknown are a newer format's, and passed over where its number is ours.
+/// Decodes a checkpoint. Ignores unknown fields as long as the format version is supported.
 pub(crate) fn decode(bytes: &[u8]) -> Result<Checkpoint, Fault> {
     let document: Value = serde_json::from_slice(bytes).map_err(|error| Fault::Damaged(error.to_string()))?;
-    let fields = document.as_object().ok_or_else(|| Fault::Damaged("it is no JSON object".to_owned()))?;
+    let fields = document.as_object().ok_or_else(|| Fault::Damaged("the value is not a JSON object".to_owned()))?;
     let format = number(fields, "format_version")?;
     if format > u64::from(Checkpoint::FORMAT_VERSION) {
         return Err(Fault::Newer(format));
@@ -71,7 +71,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Checkpoint, Fault> {
 }
 
 fn wrong(name: &str) -> Fault {
-    Fault::Damaged(format!("its {name} is missing or wrong"))
+    Fault::Damaged(format!("field {name} is missing or invalid"))
 }
 
 fn text<'a>(fields: &'a Map<String, Value>, name: &str) -> Result<&'a str, Fault> {
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_back_whole() {
+    fn checkpoint_round_trips() {
         let rows = SettledRows { commit_lsn: Lsn::new(u64::MAX), through: Lsn::new(15) };
         for written in [
             checkpoint(),
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn the_form_is_that_of_version_1() {
+    fn encoding_matches_format_version_1() {
         let expected = "{\"commit_time_postgres_micros\":-5,\"database\":\"app\",\"epoch\":7,\"format_version\":1,\
                         \"position\":\"16/B374D848\",\"relay\":\"relay \\\"x\\\"\\n\",\"slot\":\"walpost\",\
                         \"system_identifier\":\"18446744073709551615\",\"timeline\":3}";
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_format_is_told_from_damage() {
+    fn distinguishes_newer_format_from_damage() {
         assert_eq!(decode(br#"{"format_version":2,"more":true}"#), Err(Fault::Newer(2)));
         let bytes = encode(&checkpoint());
         for length in 0..bytes.len() {
@@ -136,7 +136,7 @@ mod tests {
             let mut document: Value = serde_json::from_slice(&bytes).unwrap();
             document[field] = wrong;
             let fault = decode(document.to_string().as_bytes()).unwrap_err();
-            assert_eq!(fault, Fault::Damaged(format!("its {field} is missing or wrong")));
+            assert_eq!(fault, Fault::Damaged(format!("field {field} is missing or invalid")));
         }
     }
 }

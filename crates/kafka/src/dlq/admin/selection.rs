@@ -1,4 +1,4 @@
-//! Which letters are meant, found in the index: what SQL does for the table.
+//! Filters and selects dead letters in the index, as SQL queries do for the DLQ table.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use super::super::index::{Details, Entry, Index, Known};
 use super::super::key::RowId;
 use super::age;
 
-/// A letter and what an operator may ask about it.
+/// A dead letter with the fields that an operator can filter on.
 #[derive(Clone, Copy)]
 struct Seen<'a> {
     id: i64,
@@ -29,7 +29,7 @@ impl<'a> Seen<'a> {
         Some(Self { id, state: index.state_of(id, entry), row, entry, letter, details: letter.details.as_deref()? })
     }
 
-    /// Whether nothing but what stands in front of it keeps it.
+    /// Returns whether only earlier dead letters with the same key hold this one back.
     fn may_follow(self) -> bool {
         self.state == State::Waiting && self.entry.may_follow()
     }
@@ -48,7 +48,7 @@ fn all(index: &Index) -> impl Iterator<Item = Seen<'_>> {
     index.behind(-1).filter_map(|letter| Seen::of(index, letter))
 }
 
-/// The letters that fit, in order, from behind this number on.
+/// Returns the matching dead letters whose id is greater than `behind`, in order.
 pub(super) fn list(index: &Index, filter: &Filter, behind: i64, now: Timestamp) -> Vec<Listed> {
     let limit = filter.limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
     let fitting =
@@ -56,13 +56,13 @@ pub(super) fn list(index: &Index, filter: &Filter, behind: i64, now: Timestamp) 
     fitting.take(limit).map(|seen| told(seen, now)).collect()
 }
 
-/// How many letters fit, with those beyond the limit.
+/// Counts the matching dead letters, ignoring the filter's limit.
 pub(super) fn count(index: &Index, filter: &Filter, now: Timestamp) -> i64 {
     let fitting = all(index).filter(|seen| fits(*seen, filter, now));
     i64::try_from(fitting.count()).unwrap_or(i64::MAX)
 }
 
-/// One letter.
+/// Returns the listing of one dead letter.
 pub(super) fn listed(index: &Index, id: i64, row: &RowId, entry: &Entry, now: Timestamp) -> Option<Listed> {
     Seen::of(index, (id, row, entry)).map(|seen| told(seen, now))
 }
@@ -97,7 +97,7 @@ fn told(seen: Seen<'_>, now: Timestamp) -> Listed {
     }
 }
 
-/// Whether a letter fits everything that is given.
+/// Returns whether a dead letter matches every condition in the filter.
 fn fits(seen: Seen<'_>, filter: &Filter, now: Timestamp) -> bool {
     let Filter { ids, outbox, topic, key, reason, causes, states, since, until, limit: _ } = filter;
     let is_at_or_behind = |when: &TimeBound| match when {
@@ -117,7 +117,7 @@ fn fits(seen: Seen<'_>, filter: &Filter, now: Timestamp) -> bool {
         && until.as_ref().is_none_or(|until| !is_at_or_behind(until))
 }
 
-/// The letters of a selection that have not ended, in order.
+/// Returns the open dead letters in a selection, in order.
 fn selected<'a>(index: &'a Index, selection: &Selection, now: Timestamp) -> Vec<Seen<'a>> {
     let Selection { filter, with_those_behind } = selection;
     let limit = filter.limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
@@ -143,21 +143,21 @@ fn selected<'a>(index: &'a Index, selection: &Selection, now: Timestamp) -> Vec<
     chosen
 }
 
-/// The rows of the letters that are to be marked and are not marked so.
+/// Returns the rows of the selected dead letters that do not already have this mark.
 pub(super) fn to_mark(index: &Index, selection: &Selection, mark: Mark, now: Timestamp) -> Vec<RowId> {
     let is_other = |seen: &Seen<'_>| {
         let accepts_changed = mark == Mark::ReplayChanged;
         let is_so = seen.state == mark.state() && seen.entry.accepts_changed() == accepts_changed;
-        // One that follows what stands in front of it is told to wait.
+        // Unmarking a parked dead letter still writes a mark, which stops it from following automatically.
         !is_so || mark == Mark::Nothing && seen.may_follow()
     };
     selected(index, selection, now).into_iter().filter(is_other).map(|seen| *seen.row).collect()
 }
 
-/// The letters of one key, or those of one outbox that have none.
+/// Groups dead letters by key. Those without a key form one group per outbox.
 type Group<'a> = (Option<&'a Arc<ParkingKey>>, &'a TableName);
 
-/// What marking would do, key by key.
+/// Returns the effect that marking the selection would have on each key.
 pub(super) fn preview(index: &Index, selection: &Selection, now: Timestamp) -> Vec<Affected> {
     let chosen = selected(index, selection, now);
     let ids: BTreeSet<i64> = chosen.iter().map(|seen| seen.id).collect();
@@ -182,17 +182,17 @@ pub(super) fn preview(index: &Index, selection: &Selection, now: Timestamp) -> V
     affected
 }
 
-/// What is counted of a key.
+/// The running counts for one key.
 struct Touched {
     affected: Affected,
-    /// The last of its letters that are marked.
+    /// The id of the key's last selected dead letter.
     last: i64,
-    /// Nothing was counted yet that keeps what is behind it waiting.
+    /// Whether none of the dead letters counted so far blocks the later ones.
     goes: bool,
 }
 
 impl Touched {
-    /// The next of those that are not chosen and wait or are to be sent.
+    /// Counts the next unselected dead letter that is waiting or due for replay.
     fn count(&mut self, seen: Seen<'_>) {
         let Self { affected, last, goes } = self;
         let (waits, is_behind) = (seen.state == State::Waiting, seen.id > *last);

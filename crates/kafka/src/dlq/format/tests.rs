@@ -6,7 +6,7 @@ use walpost_core::record::Headers;
 
 use super::*;
 
-/// A row of the columns `id` and `payload` as pgoutput tells it.
+/// Builds the pgoutput messages for a row with the columns `id` and `payload`.
 pub(in crate::dlq) fn told(id: &str, payload: &[u8]) -> Row {
     let column = |name| Column { flags: 0, name, type_id: 25, type_modifier: -1 };
     let relation = Relation {
@@ -26,7 +26,7 @@ pub(in crate::dlq) fn told(id: &str, payload: &[u8]) -> Row {
     Row { relation: encoded(Message::Relation(relation)), insert: encoded(Message::Insert(insert)), reference: None }
 }
 
-/// The letter of the insert of this number.
+/// Builds a dead letter for the insert with this ordinal.
 pub(in crate::dlq) fn letter(ordinal: u64, key: Option<&str>, cause: Cause) -> DeadLetter {
     let identity = Identity { timeline: Timeline(1), commit_lsn: Lsn::new(0x16_B374_8000), ordinal };
     let table = TableName { schema: "public".to_owned(), table: "outbox".to_owned() };
@@ -61,7 +61,7 @@ fn now() -> Timestamp {
     Timestamp::from_postgres_micros(800_000_001_000_000)
 }
 
-/// Letters that are hard to keep.
+/// Builds dead letters whose values are hard to encode.
 fn odd_letters() -> Vec<DeadLetter> {
     let bad = || Cause::Row("größe \"x\"\n\u{1}".to_owned());
     let recorded = |change: fn(&mut Record)| {
@@ -108,7 +108,7 @@ fn odd_letters() -> Vec<DeadLetter> {
 }
 
 #[test]
-fn letters_come_back_byte_for_byte_whatever_they_hold() {
+fn unusual_dead_letters_round_trip_exactly() {
     for letter in odd_letters() {
         let text = write_letter("orders", &letter, now());
         let read = read_letter(&RowId::of(&letter), text.as_bytes()).unwrap();
@@ -117,7 +117,7 @@ fn letters_come_back_byte_for_byte_whatever_they_hold() {
 }
 
 #[test]
-fn the_form_of_a_letter_is_that_of_version_1() {
+fn document_matches_format_version_1() {
     let letter = letter(4, Some("order-7"), Cause::Row("too large".to_owned()));
     let written: Value = serde_json::from_str(&write_letter("orders", &letter, now())).unwrap();
     let expected = json!({
@@ -153,7 +153,7 @@ fn the_form_of_a_letter_is_that_of_version_1() {
 }
 
 #[test]
-fn a_long_value_is_not_shown_a_third_time() {
+fn columns_omit_long_values() {
     let mut letter = letter(1, None, Cause::Parked);
     letter.row = told("event-1", &vec![b'x'; SHOWN_BYTES + 1]);
     let written: Value = serde_json::from_str(&write_letter("orders", &letter, now())).unwrap();
@@ -173,7 +173,7 @@ fn standing() -> Standing {
 }
 
 #[test]
-fn standings_and_marks_come_back() {
+fn state_records_and_marks_round_trip() {
     let ended = |state| Standing { state, ended_at: Some(now()), reason: None, ..standing() };
     for standing in [standing(), ended(State::Sent), ended(State::Dropped)] {
         assert_eq!(read_standing(write_standing(&standing).as_bytes()), Ok(standing));
@@ -185,7 +185,7 @@ fn standings_and_marks_come_back() {
 }
 
 #[test]
-fn what_is_wrong_is_told_by_its_field_and_a_newer_form_by_its_number() {
+fn decode_errors_name_the_field_or_newer_version() {
     let good = write_standing(&standing());
     for (from, to, expected) in [
         ("{", "[", Fault::NoObject),
@@ -206,7 +206,7 @@ fn what_is_wrong_is_told_by_its_field_and_a_newer_form_by_its_number() {
 }
 
 #[test]
-fn no_damage_makes_a_reader_panic() {
+fn decoding_damaged_values_never_panics() {
     let letter = &odd_letters()[0];
     let row = RowId::of(letter);
     let marking = Marking { mark: Mark::Drop, by: "x".to_owned(), at: now() };
@@ -215,7 +215,7 @@ fn no_damage_makes_a_reader_panic() {
             let mut bytes = text.clone().into_bytes();
             let read = |bytes: &[u8]| {
                 let faults = [read_letter(&row, bytes).err(), read_standing(bytes).err(), read_marking(bytes).err()];
-                // No text is two of the three.
+                // No input is valid as more than one kind of value.
                 assert!(faults.iter().flatten().count() >= 2);
             };
             read(&bytes[..place]);

@@ -1,10 +1,12 @@
-//! What is kept of a letter that was sent or dropped, until its records are given up: which row it is of, so that the row makes no new letter where it comes
-//! again; when it ended; and which keys were written of it. Some hundred bytes, for there may be many, and nobody limits them: a key
-//! that is busy and parked for a week leaves all its letters behind.
+//! Reduces each sent or dropped dead letter to a summary until its records are purged.
 //!
-//! Somebody who wants to see letters keeps them whole. So does a relay those that it is told of as open after it knew that they had ended, as a relay
-//! might write that was frozen in the midst of it: what stands last in the topic counts, and to know more of such a letter than is kept here the topic is read
-//! again from its beginning.
+//! The summary holds the row's id, so that a redelivered row does not become a new dead letter, along with the end time
+//! and the record keys. It takes only about a hundred bytes because nothing limits the number of summaries: a busy key
+//! that is parked for a week leaves one for each of its rows.
+//!
+//! A detailed index keeps full entries instead. So does a relay for a dead letter that reopens after it ended, which
+//! can happen when a frozen relay resumes and writes an outdated state. The last record in the topic wins, and the
+//! summary lacks the details, so the topic is reread from the beginning.
 
 use tracing::warn;
 use walpost_core::dlq::admin::State;
@@ -16,13 +18,13 @@ use super::super::parts::PartOf;
 use super::written::Written;
 use super::{Entry, Index, Told};
 
-/// See the module's documentation.
+/// The summary of a sent or dropped dead letter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Ended {
     pub(super) at: Timestamp,
     pub(super) written: Written,
     pub(super) is_marked: bool,
-    /// No part of it was given up.
+    /// Whether none of its parts has a tombstone.
     is_whole: bool,
 }
 
@@ -35,20 +37,21 @@ impl Ended {
     }
 }
 
-/// What becomes of a letter of which little is kept.
+/// The effect of a record on a summarized dead letter.
 enum News {
-    /// It has ended.
+    /// The dead letter is still ended, and has this summary.
     Ended(Ended),
-    /// Nothing is left of it.
+    /// The dead letter is fully purged.
     Gone,
-    /// It may be open.
+    /// The dead letter may be open again.
     Open,
-    /// The record cannot be read, and changes nothing.
+    /// The record cannot be decoded and changes nothing.
     Damaged(&'static str),
 }
 
 impl Index {
-    /// Keeps little of a letter that has ended, unless somebody may want to see it.
+    /// Replaces an ended dead letter's entry with a summary, unless the index is detailed or the dead letter has
+    /// reopened before.
     pub(super) fn shorten(&mut self, row: RowId) {
         if self.is_detailed || self.reopened.contains(&row) {
             return;
@@ -60,7 +63,7 @@ impl Index {
         self.ended.insert(row, ended);
     }
 
-    /// Takes in a record of a letter of which little is kept. `false` if this is none.
+    /// Applies a record to a summarized dead letter. Returns `false` if the row has no summary.
     pub(super) fn fold_ended(&mut self, row: RowId, kind: Kind, told: &Told<'_>) -> bool {
         let Some(known) = self.ended.get(&row).copied() else { return false };
         match known.after(kind, told) {
@@ -71,7 +74,7 @@ impl Index {
                 warn!(
                     code = "dlq_topic_changed",
                     offset = told.offset,
-                    "a dead letter that had ended may be open again; the topic is read anew"
+                    "a sent or dropped dead letter may be open again; rereading the DLQ topic"
                 );
                 self.clear();
                 self.reopened.insert(row);
@@ -99,13 +102,13 @@ impl Ended {
             },
             (Kind::Mark, None) => News::Ended(Self { is_marked: false, ..self }),
             (Kind::Mark, Some(value)) if format::read_marking(value).is_err() => {
-                News::Damaged("the mark of an ended letter")
+                News::Damaged("a sent or dropped dead letter has an invalid mark")
             }
             (Kind::Mark, Some(_)) => News::Ended(Self { is_marked: true, ..self }),
             (Kind::Part(..), None) => News::Ended(Self { is_whole: false, ..self }),
             (Kind::Part(number, _), Some(_)) => match PartOf::read(number, *part, *writing) {
                 Some(_) => News::Ended(Self { is_whole: true, ..self }),
-                None => News::Damaged("the headers of a part of an ended letter"),
+                None => News::Damaged("a part of a sent or dropped dead letter has invalid headers"),
             },
         }
     }

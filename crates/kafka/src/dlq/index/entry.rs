@@ -1,4 +1,4 @@
-//! What is known of one row, folded from its records.
+//! The index entry for one row, and the state derived from it.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use super::super::format::{Document, Marking, Standing};
 use super::super::parts::Gathering;
 use super::written::Written;
 
-/// What is known of one row.
+/// The combined contents of one row's records.
 #[derive(Debug, Default)]
 pub(in crate::dlq) struct Entry {
     pub(super) gathering: Gathering,
@@ -20,27 +20,27 @@ pub(in crate::dlq) struct Entry {
     pub(in crate::dlq) letter: Option<Known>,
     pub(super) standing: Option<Standing>,
     pub(super) marking: Option<(i64, Marking)>,
-    /// There is a letter that cannot be read, and none that can.
+    /// Set if a document cannot be decoded and no valid copy exists.
     pub(super) unread_letter: Option<Box<Unreadable>>,
-    /// How it stands by now cannot be read; what is known is older.
+    /// Set if the latest state record cannot be decoded, so that `standing` is outdated.
     pub(super) unread_standing: Option<Box<Unreadable>>,
 }
 
-/// A letter that is whole.
+/// The metadata of a complete document.
 #[derive(Debug)]
 pub(in crate::dlq) struct Known {
-    /// Where its parts lie. The first is its number.
+    /// The offsets of the parts. The first is the dead letter's id.
     pub(in crate::dlq) offsets: Vec<i64>,
     pub(in crate::dlq) queue: Option<Arc<ParkingKey>>,
     cause: CauseKind,
-    /// How often it was written.
+    /// How many times the document was written.
     pub(super) writings: u32,
     pub(super) parked_bytes: u64,
     pub(in crate::dlq) first_at: Timestamp,
     pub(in crate::dlq) details: Option<Box<Details>>,
 }
 
-/// What an operator wants to see of a letter.
+/// The extra fields that operators list and filter on.
 #[derive(Debug)]
 pub(in crate::dlq) struct Details {
     pub(in crate::dlq) table: TableName,
@@ -83,7 +83,7 @@ impl Known {
 }
 
 impl Entry {
-    /// How it stands by what was written of it; whether it goes by itself depends on what stands in front of it.
+    /// Returns the state according to this row's records alone. Whether it follows depends on the rest of its queue.
     pub(super) fn state(&self) -> State {
         match &self.standing {
             Some(Standing { state: state @ (State::Sent | State::Dropped), .. }) => *state,
@@ -91,23 +91,24 @@ impl Entry {
         }
     }
 
-    /// What an operator asked for and the relay has not done yet.
+    /// Returns the operator's request, unless the relay has already acted on it.
     fn request(&self) -> Option<Mark> {
         let done = self.standing.as_ref().map_or(0, |standing| standing.marks_done);
         self.marking.as_ref().filter(|(offset, _)| *offset >= done).map(|(_, marking)| marking.mark)
     }
 
-    /// Whether it goes by itself where nothing stands in front of it: it lies there only because of its key, and no operator has said anything else.
+    /// Returns whether the dead letter is replayed automatically once unblocked, meaning that it is parked and has no
+    /// pending request.
     pub(in crate::dlq) fn may_follow(&self) -> bool {
         self.is_open() && self.cause() == CauseKind::Parked && self.request().is_none()
     }
 
-    /// Whether it went by itself.
+    /// Returns whether the dead letter ended without a mark, meaning that it followed.
     pub(in crate::dlq) fn has_followed(&self) -> bool {
         !self.is_open() && self.marking.is_none()
     }
 
-    /// Whether it is to be sent also where its row was changed.
+    /// Returns whether to replay the dead letter even if its row has changed.
     pub(in crate::dlq) fn accepts_changed(&self) -> bool {
         self.request() == Some(Mark::ReplayChanged)
     }
@@ -121,7 +122,7 @@ impl Entry {
         self.standing.as_ref().map_or(known, |standing| standing.cause)
     }
 
-    /// The reason, where it is another than that of the body.
+    /// Returns the current reason, if it differs from the one in the document.
     pub(in crate::dlq) fn new_reason(&self) -> Option<&str> {
         self.standing.as_ref().and_then(|standing| standing.reason.as_deref())
     }
@@ -144,7 +145,7 @@ impl Entry {
         self.marking.as_ref().map(|(_, marking)| marking)
     }
 
-    /// What of it cannot be read, where it may be an open letter.
+    /// Returns the entry's decode error, if the dead letter may be open.
     pub(super) fn unreadable(&self) -> Option<&Unreadable> {
         let has_ended = self.unread_standing.is_none() && !self.is_open();
         let letter = self.unread_letter.as_deref().filter(|_| !has_ended);
@@ -157,7 +158,7 @@ impl Entry {
         !is_unread && !is_known && self.gathering.is_empty()
     }
 
-    /// How it stands now, to be written with something changed.
+    /// Returns the current state as a record for the caller to modify and write.
     pub(super) fn standing_now(&self, now: Timestamp) -> Standing {
         Standing {
             state: State::Waiting,
@@ -170,7 +171,7 @@ impl Entry {
         }
     }
 
-    /// What an open letter counts: as a root, and as parked bytes.
+    /// Returns an open dead letter's contribution to `roots` and `parked_bytes`.
     pub(super) fn weights(&self) -> (u64, u64) {
         let bytes = self.letter.as_ref().map_or(0, |letter| letter.parked_bytes);
         match self.cause() {

@@ -9,7 +9,7 @@ use super::super::format::tests::letter;
 use super::super::records::Records;
 use super::*;
 
-/// A topic in memory, whose records can be compacted, and the index of what was read of it.
+/// An in-memory topic that can be compacted, and an index built from it.
 struct Topic {
     records: Records,
     log: Vec<(i64, Record)>,
@@ -27,7 +27,7 @@ fn later(seconds: i64) -> Timestamp {
 
 impl Topic {
     fn new() -> Self {
-        // So small that a letter has many parts.
+        // Use the minimum part size, so that each dead letter has several parts.
         Self {
             records: Records::new("orders", "letters", "0"),
             log: Vec::new(),
@@ -36,7 +36,7 @@ impl Topic {
         }
     }
 
-    /// The same records, read by another.
+    /// Copies the records and reads them into a new index.
     fn clone_log(&self) -> Self {
         let (records, log) = (self.records.clone(), self.log.clone());
         let mut topic = Self { records, log, index: Index::new("orders", true), end: self.end };
@@ -68,7 +68,7 @@ impl Topic {
         }
     }
 
-    /// As the cleaner leaves it, read from the beginning.
+    /// Compacts the log as Kafka's log cleaner would, then rereads it from the beginning.
     fn compact(&mut self) {
         let last: BTreeMap<_, _> = self.log.iter().map(|(offset, record)| (record.key.clone(), *offset)).collect();
         self.log.retain(|(offset, record)| last[&record.key] == *offset);
@@ -97,7 +97,7 @@ impl Topic {
         marked.into_iter().map(|(id, _, _)| id.0).collect()
     }
 
-    /// `state` of all letters, in order.
+    /// Returns the state of every dead letter, in order.
     fn states(&self) -> String {
         let words: Vec<_> = self.index.behind(-1).map(|(id, _, entry)| self.index.state_of(id, entry).word()).collect();
         words.join(" ")
@@ -112,7 +112,7 @@ fn bad() -> Cause {
     Cause::Row("bad".to_owned())
 }
 
-/// Letters 0 to 2 of key `a`, 3 and 4 of key `b`, 5 without a key.
+/// Builds a topic with dead letters 0 to 2 for key `a`, 3 and 4 for key `b`, and 5 without a key.
 fn queues() -> (Topic, Vec<i64>) {
     let mut topic = Topic::new();
     for letter in [
@@ -130,7 +130,7 @@ fn queues() -> (Topic, Vec<i64>) {
 }
 
 #[test]
-fn letters_of_several_parts_are_found_with_where_they_are() {
+fn indexes_offsets_of_multi_part_dead_letters() {
     let (topic, ids) = queues();
     assert_eq!(ids.len(), 6);
     let (_, entry) = topic.index.get(DeadLetterId(ids[1])).unwrap();
@@ -141,7 +141,7 @@ fn letters_of_several_parts_are_found_with_where_they_are() {
 }
 
 #[test]
-fn the_inventory_counts_what_has_not_ended() {
+fn inventory_counts_only_open_dead_letters() {
     let (mut topic, ids) = queues();
     let bytes = letter(1, Some("a"), bad()).row.insert.len() as u64;
     let told = |topic: &Topic| {
@@ -157,8 +157,8 @@ fn the_inventory_counts_what_has_not_ended() {
     topic.mark(ids[0], Mark::Drop);
     topic.conclude(ids[0], &Conclusion::Dropped);
     assert_eq!(told(&topic), (5, 2, 3, vec![("a".into(), 2), ("b".into(), 2)]));
-    assert_eq!(firsts(&topic), [1, 3], "of those that have not ended");
-    // What waited for another and failed by itself has become a cause.
+    assert_eq!(firsts(&topic), [1, 3], "only open dead letters count");
+    // A parked dead letter that fails on replay becomes a root.
     topic.mark(ids[1], Mark::Replay);
     topic.conclude(ids[1], &Conclusion::Returned("too large".to_owned()));
     assert_eq!(told(&topic), (5, 3, 2, vec![("a".into(), 2), ("b".into(), 2)]));
@@ -166,7 +166,7 @@ fn the_inventory_counts_what_has_not_ended() {
 }
 
 #[test]
-fn of_each_key_those_go_in_front_of_which_none_is_unmarked_and_where_keys_are_overtaken_all_that_are_marked() {
+fn unmarked_dead_letter_blocks_its_key_unless_overtaking() {
     let (mut topic, ids) = queues();
     assert!(topic.next(false).is_empty());
     topic.mark(ids[1], Mark::Replay);
@@ -175,18 +175,22 @@ fn of_each_key_those_go_in_front_of_which_none_is_unmarked_and_where_keys_are_ov
     assert_eq!(topic.next(true), [ids[1], ids[5]]);
     topic.mark(ids[0], Mark::Replay);
     topic.mark(ids[3], Mark::Replay);
-    assert_eq!(topic.next(false), ids, "those behind follow");
+    assert_eq!(topic.next(false), ids, "parked dead letters follow");
     let shared = topic.index.marked(3, u64::MAX, false);
-    assert_eq!(shared.iter().map(|(id, ..)| id.0).collect::<Vec<_>>(), [ids[0], ids[3], ids[5]], "each has its share");
+    assert_eq!(
+        shared.iter().map(|(id, ..)| id.0).collect::<Vec<_>>(),
+        [ids[0], ids[3], ids[5]],
+        "keys share the limit"
+    );
     topic.mark(ids[3], Mark::Nothing);
     assert_eq!(topic.next(false), [ids[0], ids[1], ids[2], ids[5]]);
     topic.conclude(ids[0], &Conclusion::Sent);
     assert_eq!(topic.next(false), [ids[1], ids[2], ids[5]]);
     topic.conclude(ids[1], &Conclusion::Returned("again".to_owned()));
-    assert_eq!(topic.next(false), [ids[5]], "and those behind it wait");
+    assert_eq!(topic.next(false), [ids[5]], "a failed replay blocks its key");
     topic.mark(ids[1], Mark::Replay);
     assert_eq!(topic.next(false), [ids[1], ids[2], ids[5]]);
-    assert_eq!(topic.index.marked(100, 1, false).len(), 1, "one letter, however large");
+    assert_eq!(topic.index.marked(100, 1, false).len(), 1, "one dead letter may exceed the byte limit");
     assert_eq!(topic.index.marked(1, u64::MAX, false).len(), 1);
     topic.compact();
     assert_eq!(topic.next(false), [ids[1], ids[2], ids[5]]);
@@ -194,16 +198,16 @@ fn of_each_key_those_go_in_front_of_which_none_is_unmarked_and_where_keys_are_ov
 }
 
 #[test]
-fn the_same_row_again_is_the_same_letter_in_its_place() {
+fn duplicate_row_keeps_its_id_and_counts_an_attempt() {
     let (mut topic, ids) = queues();
     let again = letter(1, Some("a"), Cause::Parked);
     let row = RowId::of(&again);
-    // As a relay does that knows it.
+    // A relay that has indexed the dead letter writes only its state.
     topic.mark(ids[1], Mark::Replay);
-    let Before::Open(standing) = topic.index.before(&row, later(9)) else { panic!("it is not there") };
+    let Before::Open(standing) = topic.index.before(&row, later(9)) else { panic!("expected an open dead letter") };
     topic.append(vec![topic.records.standing(&row, &standing, later(9))]);
-    assert_eq!(topic.states(), "waiting replay waiting waiting waiting waiting", "its mark is still to be acted upon");
-    // As two of them at once would.
+    assert_eq!(topic.states(), "waiting replay waiting waiting waiting waiting", "the mark is still pending");
+    // A concurrent relay writes the whole document again.
     topic.set_aside(&again);
     let (_, entry) = topic.index.get(DeadLetterId(ids[1])).unwrap();
     assert_eq!((entry.attempts(), entry.last_at()), (2, Some(later(9))));
@@ -214,8 +218,7 @@ fn the_same_row_again_is_the_same_letter_in_its_place() {
 }
 
 #[test]
-fn whatever_a_frozen_relay_writes_late_of_a_letter_compaction_leaves_it_whole_and_in_front_and_tidying_leaves_nothing()
-{
+fn late_parts_from_frozen_relay_keep_order_after_compaction_and_are_purged() {
     let root = letter(0, Some("a"), bad());
     let late = Topic::new().records.letter(&root, now());
     for (frozen, killed) in (0..late.len()).flat_map(|frozen| (frozen..=late.len()).map(move |killed| (frozen, killed)))
@@ -239,7 +242,7 @@ fn whatever_a_frozen_relay_writes_late_of_a_letter_compaction_leaves_it_whole_an
 }
 
 #[test]
-fn what_was_read_longer_ago_than_tombstones_are_kept_is_read_anew() {
+fn clears_index_older_than_tombstone_retention() {
     let (mut topic, _) = queues();
     topic.index.has_read_to(topic.end);
     for (hours, next) in [(1, topic.end), (23, 0)] {
@@ -249,7 +252,7 @@ fn what_was_read_longer_ago_than_tombstones_are_kept_is_read_anew() {
 }
 
 #[test]
-fn what_has_ended_stays_so() {
+fn ended_dead_letter_stays_ended() {
     let (mut topic, ids) = queues();
     topic.mark(ids[0], Mark::Replay);
     assert!(topic.conclude(ids[0], &Conclusion::Sent));
@@ -257,18 +260,18 @@ fn what_has_ended_stays_so() {
         assert!(!topic.conclude(ids[0], &end));
     }
     topic.mark(ids[0], Mark::Replay);
-    assert_eq!(topic.next(true), ids[1..3], "what stood behind it");
+    assert_eq!(topic.next(true), ids[1..3], "only the parked dead letters are due");
     let row = RowId::of(&letter(0, Some("a"), bad()));
     assert_eq!(topic.index.before(&row, now()), Before::Ended);
     assert_eq!(topic.index.before(&RowId { commit_time: now(), ..row }, now()), Before::Unknown);
-    // The second of two equal calls.
+    // Repeating a conclusion changes nothing.
     topic.mark(ids[3], Mark::Replay);
     assert!(topic.conclude(ids[3], &Conclusion::Returned("again".to_owned())));
     assert!(!topic.conclude(ids[3], &Conclusion::Returned("again".to_owned())));
 }
 
 #[test]
-fn a_letter_that_was_broken_off_is_none_and_is_written_anew() {
+fn incomplete_document_is_ignored_until_rewritten() {
     let (mut topic, ids) = queues();
     let broken = letter(6, Some("c"), bad());
     let mut parts = topic.records.letter(&broken, now());
@@ -284,7 +287,7 @@ fn a_letter_that_was_broken_off_is_none_and_is_written_anew() {
 }
 
 #[test]
-fn ended_letters_are_tidied_away_and_what_is_left_of_them_is_no_open_letter() {
+fn partly_purged_dead_letter_never_looks_open() {
     let (mut topic, ids) = queues();
     topic.mark(ids[0], Mark::Drop);
     topic.conclude(ids[0], &Conclusion::Dropped);
@@ -304,7 +307,7 @@ fn ended_letters_are_tidied_away_and_what_is_left_of_them_is_no_open_letter() {
 }
 
 #[test]
-fn another_relays_records_are_none_of_ours_and_damaged_ones_are_named() {
+fn ignores_other_relays_and_reports_damaged_records() {
     let (mut topic, ids) = queues();
     let maker = topic.records.clone();
     let of = |key: &str, value: &str| {
@@ -325,29 +328,29 @@ fn another_relays_records_are_none_of_ours_and_damaged_ones_are_named() {
     assert_eq!(topic.states(), "waiting waiting waiting waiting waiting waiting");
     let damaged = topic.index.damaged();
     assert_eq!(damaged.len(), 3, "{damaged:?}");
-    for word in ["key is none", "no JSON object", "headers"] {
+    for word in ["not a valid DLQ key", "not a JSON object", "headers"] {
         assert!(damaged.iter().any(|named| named.contains(word)), "{word} in {damaged:?}");
     }
-    // Whether that one was sent, nobody can say.
+    // The damaged state record leaves it unknown whether that dead letter was sent.
     let unreadable = topic.index.unreadable();
     assert_eq!(unreadable.len(), 1, "{unreadable:?}");
     assert_eq!(unreadable[0].key, key::write("orders", &row, Kind::Standing));
     assert!(unreadable[0].reason.contains("format_version"), "{unreadable:?}");
     topic.append(vec![of(&key::write("orders", &row, Kind::Standing), STANDING)]);
-    assert!(topic.index.unreadable().is_empty(), "it was written anew");
+    assert!(topic.index.unreadable().is_empty(), "a valid state record clears the error");
 }
 
-/// How a letter stands that was sent.
+/// The state record of a sent dead letter.
 const STANDING: &str = r#"{"format_version":1,"state":"sent","cause":"row","reason":null,"attempts":1,"last_at":"2026-01-31T12:00:00Z",
     "ended_at":"2026-01-31T12:00:00Z","marks_done":0}"#;
 
 #[test]
-fn a_letter_of_ours_that_is_damaged_or_newer_is_kept_as_unreadable_until_it_is_written_anew_ended_or_deleted() {
+fn undecodable_document_is_unreadable_until_rewritten_ended_or_deleted() {
     let ours = letter(1, Some("a"), bad());
     let row = RowId::of(&ours);
     for (spoil, reason) in [
-        (spoilt as fn(Record) -> Record, "no JSON object"),
-        (newer, "it has format 9"),
+        (spoilt as fn(Record) -> Record, "not a JSON object"),
+        (newer, "has format version 9"),
         (|part| Record { headers: walpost_core::record::Headers::new(), ..part }, "headers"),
     ] {
         let mut topic = Topic::new();
@@ -361,7 +364,7 @@ fn a_letter_of_ours_that_is_damaged_or_newer_is_kept_as_unreadable_until_it_is_w
         let Unreadable { id, key, reason: told } = &unreadable[0];
         assert_eq!((*id, key.as_bytes()), (1, &*its_key));
         assert!(told.contains(reason), "{reason} in {told}");
-        assert_eq!(topic.index.inventory().letters, 1, "the other one");
+        assert_eq!(topic.index.inventory().letters, 1, "only the readable dead letter counts");
 
         let mut ended = topic.clone_log();
         let state = Record {
@@ -369,7 +372,7 @@ fn a_letter_of_ours_that_is_damaged_or_newer_is_kept_as_unreadable_until_it_is_w
             ..topic.records.tombstone(key::write("orders", &row, Kind::Standing), now())
         };
         ended.append(vec![state]);
-        assert!(ended.index.unreadable().is_empty(), "what was sent waits for nothing");
+        assert!(ended.index.unreadable().is_empty(), "a sent dead letter blocks nothing");
 
         let mut again = topic.clone_log();
         again.append(again.records.letter(&ours, now()));
@@ -393,14 +396,14 @@ fn newer(part: Record) -> Record {
 }
 
 #[test]
-fn a_record_that_is_read_twice_changes_nothing() {
+fn applying_a_record_twice_changes_nothing() {
     let (mut topic, _) = queues();
     let before = format!("{:?}", topic.index);
     topic.read();
     assert_eq!(format!("{:?}", topic.index), before);
 }
 
-/// The numbers of the letters of key `a`, whose causes these are: a dot for one that is bad, a comma for one that waits.
+/// Builds a queue for key `a` and returns its ids. In `causes`, a dot is a failed row and a comma is a parked row.
 fn queue_of(causes: &str) -> (Topic, Vec<i64>) {
     let mut topic = Topic::new();
     for (ordinal, cause) in (0..).zip(causes.chars()) {
@@ -411,7 +414,8 @@ fn queue_of(causes: &str) -> (Topic, Vec<i64>) {
 }
 
 impl Topic {
-    /// The initials of the states of all letters that have not ended, as everybody tells them, whatever they have read and whenever.
+    /// Returns the first character of each open dead letter's state, after asserting that all ways of reading the topic
+    /// agree.
     fn told(&mut self) -> String {
         let told = |index: &Index| -> String {
             let states = index.behind(-1).map(|(id, _, entry)| index.state_of(id, entry));
@@ -419,34 +423,26 @@ impl Topic {
         };
         let (ours, next) = (told(&self.index), self.next(false));
         let mut others = self.clone_log();
-        assert_eq!(
-            (told(&others.index), others.next(false)),
-            (ours.clone(), next.clone()),
-            "to one that reads all at once"
-        );
+        assert_eq!((told(&others.index), others.next(false)), (ours.clone(), next.clone()), "read in one pass");
         others.compact();
-        assert_eq!(
-            (told(&others.index), others.next(false)),
-            (ours.clone(), next),
-            "to one that reads what is left of it"
-        );
+        assert_eq!((told(&others.index), others.next(false)), (ours.clone(), next), "read after compaction");
         self.read();
-        assert_eq!(told(&self.index), ours, "to one that reads it twice");
+        assert_eq!(told(&self.index), ours, "read twice");
         ours
     }
 }
 
 #[test]
-fn what_lies_there_only_because_of_its_key_goes_once_nothing_stands_in_front_of_it() {
+fn parked_dead_letters_follow_once_unblocked() {
     let (mut topic, ids) = queue_of(".,,.,");
     assert_eq!(topic.told(), "wwwww");
     topic.mark(ids[0], Mark::Drop);
-    assert_eq!(topic.told(), "dwwww", "the first stands there still");
+    assert_eq!(topic.told(), "dwwww", "the first is not dropped yet");
     topic.conclude(ids[0], &Conclusion::Dropped);
-    assert_eq!((topic.told().as_str(), topic.next(false)), ("rrww", ids[1..3].to_vec()), "up to the next cause");
+    assert_eq!((topic.told().as_str(), topic.next(false)), ("rrww", ids[1..3].to_vec()), "up to the next failed row");
     topic.mark(ids[3], Mark::Replay);
     assert_eq!((topic.told().as_str(), topic.next(true)), ("rrrr", ids[1..].to_vec()));
-    // A cause of its own by now.
+    // The parked dead letter fails on replay and becomes a root.
     assert!(topic.conclude(ids[1], &Conclusion::Returned("bad too".to_owned())));
     assert!(!topic.conclude(ids[1], &Conclusion::Returned("bad too".to_owned())));
     assert_eq!((topic.told().as_str(), topic.next(false)), ("wwrw", Vec::new()));
@@ -456,14 +452,14 @@ fn what_lies_there_only_because_of_its_key_goes_once_nothing_stands_in_front_of_
         assert!(topic.conclude(*id, &Conclusion::Sent));
     }
     assert_eq!(topic.told(), "");
-    // Set aside while the last was on its way.
+    // These rows were parked while the last replay was in flight.
     topic.set_aside(&letter(5, Some("a"), Cause::Parked));
     topic.set_aside(&letter(6, Some("a"), Cause::Parked));
     assert_eq!((topic.told().as_str(), topic.index.inventory().letters), ("rr", 2));
 }
 
 #[test]
-fn what_is_set_aside_behind_a_letter_that_is_to_be_sent_goes_with_it_and_behind_another_waits() {
+fn newly_parked_row_follows_only_a_dead_letter_marked_for_replay() {
     for (mark, expected) in
         [(Mark::Replay, "rrr"), (Mark::ReplayChanged, "rrr"), (Mark::Drop, "dww"), (Mark::Nothing, "www")]
     {
@@ -480,11 +476,11 @@ fn what_is_set_aside_behind_a_letter_that_is_to_be_sent_goes_with_it_and_behind_
 }
 
 #[test]
-fn an_operators_word_counts_before_and_after_what_follows_by_itself() {
+fn operator_marks_override_following() {
     let (mut topic, ids) = queue_of(".,,,");
     topic.mark(ids[2], Mark::Nothing);
     topic.mark(ids[0], Mark::Replay);
-    assert_eq!(topic.told(), "rrww", "the third was told to wait");
+    assert_eq!(topic.told(), "rrww", "the third was unmarked");
     topic.set_aside(&letter(4, Some("a"), Cause::Parked));
     topic.conclude(ids[0], &Conclusion::Sent);
     topic.conclude(ids[1], &Conclusion::Sent);
@@ -500,7 +496,7 @@ fn an_operators_word_counts_before_and_after_what_follows_by_itself() {
 }
 
 #[test]
-fn a_mark_that_is_set_while_a_letter_is_under_way_outlives_its_return_whether_it_went_by_itself_or_not() {
+fn mark_set_during_replay_survives_its_failure() {
     for went_by_itself in [true, false] {
         for (mark, expected) in [(Mark::Drop, "d"), (Mark::Replay, "r"), (Mark::Nothing, "w")] {
             let (mut topic, ids) = queue_of(if went_by_itself { "," } else { "." });
@@ -512,13 +508,13 @@ fn a_mark_that_is_set_while_a_letter_is_under_way_outlives_its_return_whether_it
             topic.mark(ids[0], mark);
             topic.compact();
             topic.conclude(ids[0], &Conclusion::Returned("bad too".to_owned()));
-            assert_eq!(topic.told(), expected, "{mark:?} of one that went by itself: {went_by_itself}");
+            assert_eq!(topic.told(), expected, "{mark:?}, followed: {went_by_itself}");
         }
     }
 }
 
 #[test]
-fn what_was_acted_upon_is_remembered_only_of_open_letters() {
+fn tracks_in_progress_marks_only_for_open_dead_letters() {
     let (mut topic, ids) = queue_of("..");
     topic.mark(ids[0], Mark::Replay);
     topic.mark(ids[1], Mark::Replay);
@@ -531,7 +527,7 @@ fn what_was_acted_upon_is_remembered_only_of_open_letters() {
 }
 
 #[test]
-fn a_letter_in_front_that_is_tidied_away_or_whose_parts_come_late_changes_nothing_for_those_behind_it() {
+fn queue_stays_correct_when_its_head_is_purged_or_completes_late() {
     let (mut topic, ids) = queue_of(".,,");
     topic.mark(ids[0], Mark::Drop);
     topic.conclude(ids[0], &Conclusion::Dropped);
@@ -541,7 +537,7 @@ fn a_letter_in_front_that_is_tidied_away_or_whose_parts_come_late_changes_nothin
         assert_eq!(topic.told(), "rr");
     }
     assert_eq!(topic.ids(), ids[1..]);
-    // Two that write at once: the first part of one comes in front of all of the other.
+    // With two concurrent writers, the first part of one document precedes all parts of the other.
     let mut topic = Topic::new();
     let mut late = topic.records.letter(&letter(0, Some("a"), bad()), now());
     let rest = late.split_off(1);
@@ -553,7 +549,7 @@ fn a_letter_in_front_that_is_tidied_away_or_whose_parts_come_late_changes_nothin
 }
 
 #[test]
-fn a_long_queue_is_followed_step_by_step() {
+fn long_queue_follows_and_drains() {
     let (mut topic, ids) = queue_of(&format!(".{}", ",".repeat(300)));
     topic.mark(ids[0], Mark::Replay);
     assert_eq!(topic.index.going.len(), 301);

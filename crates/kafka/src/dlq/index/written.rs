@@ -1,20 +1,21 @@
-//! Which keys were written of a letter, so that all of them get their tombstones.
+//! Tracks the record keys of each dead letter, so that a purge can write a tombstone for all of them.
 //!
-//! Nearly every letter was written once, and a few bytes tell its keys. Those of other writings are kept one by one.
+//! Nearly every dead letter is written once, and a few bytes describe the keys of that write. The keys of any further
+//! writes are stored individually.
 
 use super::super::key::{self, Kind, RowId, Writing};
 use super::Index;
 
-/// The parts of the first writing that was seen of a letter.
+/// The part keys of the first write seen for a dead letter.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Written {
     writing: Writing,
-    /// The highest number among them.
+    /// The highest part number.
     parts: u16,
 }
 
 impl Written {
-    /// Takes a part, if it is one of them.
+    /// Adds a part if it belongs to this write, and returns whether it did.
     fn take(&mut self, number: u32, writing: Writing) -> bool {
         let is_of_it = self.parts == 0 || self.writing == writing;
         let Some(number) = u16::try_from(number).ok().filter(|_| is_of_it) else { return false };
@@ -24,7 +25,7 @@ impl Written {
 }
 
 impl Index {
-    /// Notes the key of a record.
+    /// Tracks the key of a part record.
     pub(super) fn note_key(&mut self, row: RowId, kind: Kind, is_tombstone: bool) {
         let Kind::Part(number, writing) = kind else { return };
         if is_tombstone {
@@ -40,7 +41,7 @@ impl Index {
         }
     }
 
-    /// All keys that were written of a letter; how it stands is last.
+    /// Returns all record keys of a dead letter, with the state key last.
     pub(super) fn keys_of(
         &self,
         row: RowId,

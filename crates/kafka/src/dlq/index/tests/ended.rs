@@ -1,8 +1,8 @@
-//! A relay keeps little of what has ended, and comes to the same as somebody who keeps all.
+//! Checks that a relay's index, which summarizes ended dead letters, agrees with a detailed index.
 
 use super::*;
 
-/// The same topic, read by a relay.
+/// Reads the topic into a relay's index.
 fn by_relay(topic: &Topic) -> Index {
     let (records, log) = (topic.records.clone(), topic.log.clone());
     let mut relay = Topic { records, log, index: Index::new("orders", false), end: topic.end };
@@ -10,7 +10,7 @@ fn by_relay(topic: &Topic) -> Index {
     relay.index
 }
 
-/// Everything that a relay is told, by this index.
+/// Formats everything that a relay can observe in the index.
 fn told(index: &Index) -> String {
     let row = |ordinal, key| RowId::of(&letter(ordinal, key, bad()));
     let rows = [row(0, Some("a")), row(1, Some("a")), row(3, Some("b")), row(5, None), row(9, None)];
@@ -25,17 +25,17 @@ fn told(index: &Index) -> String {
 }
 
 #[test]
-fn a_relay_that_keeps_little_of_what_ended_is_told_the_same_as_who_keeps_all_step_by_step() {
+fn summarized_index_matches_detailed_index_at_each_step() {
     let (mut topic, ids) = queues();
     let mut relay = Index::new("orders", false);
     let mut shortened = BTreeSet::new();
     let mut compare = |topic: &Topic| {
-        assert_eq!(told(&by_relay(topic)), told(&topic.index), "read at once");
-        // Record by record, as it is read while a relay runs.
+        assert_eq!(told(&by_relay(topic)), told(&topic.index), "read in one pass");
+        // Read incrementally, as a running relay does.
         let mut one =
             Topic { records: topic.records.clone(), log: topic.log.clone(), index: relay_of(&mut relay), end: 0 };
         one.read();
-        assert_eq!(told(&one.index), told(&topic.index), "read on");
+        assert_eq!(told(&one.index), told(&topic.index), "read incrementally");
         shortened.insert(one.index.shortened());
         relay = one.index;
     };
@@ -46,7 +46,7 @@ fn a_relay_that_keeps_little_of_what_ended_is_told_the_same_as_who_keeps_all_ste
     topic.mark(ids[5], Mark::Drop);
     topic.conclude(ids[5], &Conclusion::Dropped);
     compare(&topic);
-    // Written once more by one that knew nothing of the end, and marked too late.
+    // A writer that missed the end writes the document again, and an operator marks it too late.
     topic.set_aside(&letter(0, Some("a"), bad()));
     compare(&topic);
     topic.mark(ids[0], Mark::Replay);
@@ -65,7 +65,7 @@ fn relay_of(index: &mut Index) -> Index {
 }
 
 #[test]
-fn a_letter_that_had_ended_and_is_said_to_lie_there_has_the_topic_read_again_and_lies_there() {
+fn reopened_dead_letter_triggers_a_reread() {
     let (mut topic, ids) = queues();
     topic.mark(ids[0], Mark::Replay);
     let (row, before) = {
@@ -75,22 +75,22 @@ fn a_letter_that_had_ended_and_is_said_to_lie_there_has_the_topic_read_again_and
     topic.conclude(ids[0], &Conclusion::Sent);
     topic.index = by_relay(&topic);
     assert_eq!((topic.index.shortened(), topic.index.inventory().letters), (1, 5));
-    // A relay that was frozen in the midst of it writes that it came back.
+    // A relay that was frozen during the replay now records that the replay failed.
     let (generation, returned) = (topic.index.generation(), topic.records.standing(&row, &before, later(3)));
     topic.append(vec![returned]);
     assert_eq!(topic.index.generation(), generation + 1);
     topic.read();
     assert_eq!((topic.index.shortened(), topic.index.inventory().letters), (0, 6));
-    // What waits behind it follows, as behind any letter that is marked.
+    // The parked dead letters follow, as they do after any replay mark.
     assert_eq!(topic.next(false), ids[..3]);
-    // And once it has ended for good, all of it is kept still.
+    // The index keeps the full entry even after the dead letter ends again.
     topic.conclude(ids[0], &Conclusion::Sent);
     assert_eq!((topic.index.generation(), topic.index.inventory().letters), (generation + 1, 5));
     assert_eq!(topic.index.before(&row, now()), Before::Ended);
 }
 
 #[test]
-fn an_end_that_cannot_be_read_any_more_has_the_topic_read_again_and_is_named() {
+fn damaged_state_of_ended_dead_letter_is_reported_after_a_reread() {
     let (mut topic, ids) = queues();
     topic.mark(ids[0], Mark::Drop);
     topic.conclude(ids[0], &Conclusion::Dropped);
@@ -102,7 +102,7 @@ fn an_end_that_cannot_be_read_any_more_has_the_topic_read_again_and_is_named() {
     assert_eq!(topic.index.unreadable().len(), 1);
 }
 
-/// All orders of these numbers.
+/// Returns all permutations of the numbers.
 fn orders(numbers: &[usize]) -> Vec<Vec<usize>> {
     if numbers.is_empty() {
         return vec![Vec::new()];
@@ -116,8 +116,7 @@ fn orders(numbers: &[usize]) -> Vec<Vec<usize>> {
 }
 
 #[test]
-fn in_whatever_order_compaction_repeats_and_others_leave_its_records_a_letter_that_was_sent_has_ended_for_every_reader()
-{
+fn sent_dead_letter_stays_ended_in_any_record_order() {
     let (mut source, ids) = queues();
     let ours = letter(0, Some("a"), bad());
     let row = RowId::of(&ours);
@@ -127,7 +126,7 @@ fn in_whatever_order_compaction_repeats_and_others_leave_its_records_a_letter_th
     let written: Vec<Record> = source.log.drain(made..).map(|(_, record)| record).collect();
     let [mark, sent] = written.as_slice() else { panic!("{written:?}") };
     let parts = source.records.letter(&ours, now());
-    // Another one wrote the letter as well, and the end too.
+    // A second relay also wrote the document and the final state.
     let blocks = [
         parts.clone(),
         vec![mark.clone()],
@@ -144,8 +143,8 @@ fn in_whatever_order_compaction_repeats_and_others_leave_its_records_a_letter_th
             let mut one = Topic { records, log, index: relay_of(&mut relay), end: 0 };
             one.read();
             relay = one.index;
-            assert_eq!(told(&relay), told(&topic.index), "{order:?} to {block}, read on");
-            assert_eq!(told(&by_relay(&topic)), told(&topic.index), "{order:?} to {block}, read at once");
+            assert_eq!(told(&relay), told(&topic.index), "{order:?} to {block}, read incrementally");
+            assert_eq!(told(&by_relay(&topic)), told(&topic.index), "{order:?} to {block}, read in one pass");
         }
         assert_eq!((relay.shortened(), relay.before(&row, now())), (1, Before::Ended), "{order:?}");
         assert!(topic.next(true).is_empty(), "{order:?}");
@@ -156,6 +155,6 @@ fn in_whatever_order_compaction_repeats_and_others_leave_its_records_a_letter_th
 }
 
 #[test]
-fn what_is_kept_of_an_ended_letter_is_small() {
+fn summary_fits_in_48_bytes() {
     assert!(size_of::<(RowId, Ended)>() <= 48, "{}", size_of::<(RowId, Ended)>());
 }
