@@ -18,36 +18,36 @@ use walpost_core::position::{Checkpoint, Epoch};
 use walpost_core::protocol::lsn::Lsn;
 
 use crate::internal_topic;
-use crate::internal_topic::{PARTITION, Purpose, Refused};
-use crate::reader::stable_offset::settle;
+use crate::internal_topic::{CreateError, PARTITION, TopicSpec};
+use crate::reader::stable_offset::await_open_transactions;
 use crate::reader::{ReadError, read_last};
 use crate::settings::Settings;
-use crate::transaction::checkpoint_format::Fault;
+use crate::transaction::checkpoint_format::DecodeError;
 use crate::transaction::{Transactional, checkpoint_format};
 
 /// How long a writer waits for other producers' open transactions before it reads the stored checkpoint.
-const SETTLE_LIMIT: Duration = Duration::from_secs(70);
+const OPEN_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(70);
 
 /// How long the writer may take to close.
-const CLOSE: Duration = Duration::from_secs(2);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Small segments and a short `delete.retention.ms` keep the topic quick to read.
 ///
 /// A relay that was down must read all the uncompacted records that other relays wrote in the meantime. Kafka compacts
 /// only closed segments, and at ten checkpoints a second the default 1 GiB segment would hold weeks of them.
 /// Transaction markers remain for `delete.retention.ms`.
-const PURPOSE: Purpose = Purpose {
-    things: "checkpoints",
-    thing: "a checkpoint",
-    key: "checkpoint.topic",
-    where_deleted: "so an idle relay restarts without its checkpoint",
+const TOPIC_SPEC: TopicSpec = TopicSpec {
+    contents: "checkpoints",
+    item: "a checkpoint",
+    config_key: "checkpoint.topic",
+    deletion_effect: "so an idle relay restarts without its checkpoint",
     config: &[
         ("cleanup.policy", "compact"),
         ("segment.bytes", "16777216"),
         ("min.cleanable.dirty.ratio", "0.1"),
         ("delete.retention.ms", "3600000"),
     ],
-    largest_record: None,
+    max_record_bytes: None,
 };
 
 /// An error in reading or writing a checkpoint.
@@ -98,8 +98,8 @@ impl CheckpointError {
     #[must_use]
     pub fn remedy(&self) -> Option<String> {
         match self {
-            Self::Read(error) => internal_topic::remedy_of_reading(error, &PURPOSE),
-            Self::Write(failure) => internal_topic::remedy_of_writing(failure),
+            Self::Read(error) => internal_topic::read_remedy(error, &TOPIC_SPEC),
+            Self::Write(failure) => internal_topic::write_remedy(failure),
             Self::NotClaimed => None,
             Self::NewerFormat { .. } => Some("run the walpost version that wrote it, or a newer one".to_owned()),
             Self::Damaged { .. } => {
@@ -142,15 +142,15 @@ impl CheckpointTopic {
     /// # Errors
     /// Fails if the brokers are unreachable or reject the request.
     pub async fn create(&self) -> Result<bool, CheckpointError> {
-        internal_topic::create(&self.settings, &self.topic, &PURPOSE).await.map_err(|refused| match refused {
-            Refused::ForGood(failure) => CheckpointError::Write(failure),
-            Refused::ForNow(error) => CheckpointError::Read(error),
+        internal_topic::create(&self.settings, &self.topic, &TOPIC_SPEC).await.map_err(|error| match error {
+            CreateError::Permanent(failure) => CheckpointError::Write(failure),
+            CreateError::Transient(error) => CheckpointError::Read(error),
         })
     }
 
     /// Reports problems with the topic, including settings that weaken the delivery guarantees.
     pub async fn check(&self) -> Vec<Finding> {
-        internal_topic::check(&self.settings, &self.topic, &PURPOSE).await
+        internal_topic::check(&self.settings, &self.topic, &TOPIC_SPEC).await
     }
 
     /// Waits until every record written so far is either aborted or committed and readable. Returns whether it had to
@@ -159,7 +159,7 @@ impl CheckpointTopic {
     /// # Errors
     /// Fails if the topic cannot be read, or if a transaction stays open for longer than `limit`.
     pub async fn await_open_transactions(&self, limit: Duration) -> Result<bool, CheckpointError> {
-        settle(&self.settings, &self.topic, PARTITION, limit).await.map_err(CheckpointError::Read)
+        await_open_transactions(&self.settings, &self.topic, PARTITION, limit).await.map_err(CheckpointError::Read)
     }
 
     /// Overwrites the stored checkpoint under the next epoch, even if that moves it backwards. Fences a running relay.
@@ -202,7 +202,7 @@ impl CheckpointTopic {
                 .insert(Transactional::new(&self.settings, &self.relay, &self.topic).map_err(CheckpointError::Write)?),
         };
         writer.open().await.map_err(CheckpointError::Write)?;
-        self.await_open_transactions(SETTLE_LIMIT).await.map(drop)
+        self.await_open_transactions(OPEN_TRANSACTION_TIMEOUT).await.map(drop)
     }
 
     async fn write(&mut self, checkpoint: Option<&Checkpoint>) -> Result<(), CheckpointError> {
@@ -215,7 +215,7 @@ impl CheckpointTopic {
     async fn close(&mut self) {
         self.claimed = None;
         if let Some(writer) = self.writer.take() {
-            writer.close(CLOSE).await;
+            writer.close(CLOSE_TIMEOUT).await;
         }
     }
 }
@@ -227,11 +227,12 @@ impl port::Checkpoints for CheckpointTopic {
     async fn load(&mut self) -> Result<Option<Checkpoint>, CheckpointError> {
         let (settings, topic, relay) = (self.settings.clone(), self.topic.clone(), self.relay.clone());
         let read = tokio::task::spawn_blocking(move || read_last(&settings, &topic, PARTITION, relay.as_bytes())).await;
-        let lost = |_| ReadError::Kafka { topic: self.topic.clone(), reason: "the reader task exited".to_owned() };
-        let Some(value) = read.map_err(lost).flatten().map_err(CheckpointError::Read)? else { return Ok(None) };
-        let checkpoint = checkpoint_format::decode(&value).map_err(|fault| match fault {
-            Fault::Newer(found) => CheckpointError::NewerFormat { found },
-            Fault::Damaged(reason) => {
+        let task_failed =
+            |_| ReadError::Kafka { topic: self.topic.clone(), reason: "the reader task exited".to_owned() };
+        let Some(value) = read.map_err(task_failed).flatten().map_err(CheckpointError::Read)? else { return Ok(None) };
+        let checkpoint = checkpoint_format::decode(&value).map_err(|error| match error {
+            DecodeError::Newer(found) => CheckpointError::NewerFormat { found },
+            DecodeError::Damaged(reason) => {
                 CheckpointError::Damaged { relay: self.relay.clone(), topic: self.topic.clone(), reason }
             }
         })?;

@@ -4,8 +4,8 @@
 //!
 //! All records go to partition 0, and each relay has its own keys. A dead letter has up to three kinds of record:
 //!
-//! - The *document* is JSON, split into as many parts as its size requires. The offset of the first part is the dead
-//!   letter's id.
+//! - The *document* is JSON, split into as many parts as its size requires. The offset of the first part is the
+//!   dead letter's id.
 //! - The *state record* is rewritten whenever the state changes.
 //! - The *mark* is an operator's request. It is the only record that the relay does not write.
 //!
@@ -34,12 +34,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 pub use admin::DlqAdmin;
-use index::Before;
+use index::PriorState;
 use key::RowId;
 pub use reader::DlqCache;
-use reader::Reader;
+use reader::IndexReader;
 pub(crate) use reader::SharedIndex;
-use records::Records;
+use records::RecordBuilder;
 pub(crate) use sink::TransactionalDlq;
 use tracing::debug;
 use walpost_core::diagnostics::failure::Failure;
@@ -48,35 +48,35 @@ use walpost_core::dlq::admin::Unreadable;
 use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId, Inventory, Marked};
 use walpost_core::port::DeadLetters;
 use walpost_core::time::Timestamp;
-use writer::{Writer, letter_failure};
+use writer::{DlqWriter, write_failure};
 
 use crate::internal_topic;
-use crate::internal_topic::{PARTITION, Purpose, Refused};
+use crate::internal_topic::{CreateError, PARTITION, TopicSpec};
 use crate::reader::ReadError;
-use crate::reader::stable_offset::settle;
+use crate::reader::stable_offset::await_open_transactions;
 use crate::settings::Settings;
 
 /// The limit on the row bytes that one call to [`DeadLetters::marked`] returns. A single dead letter may exceed it.
-const ANSWER_BYTES: u64 = 8 << 20;
+const MAX_MARKED_BYTES: u64 = 8 << 20;
 
 /// How long an inventory waits for other producers' open transactions, which may hide dead letters. At startup the
 /// replication stream is paused during this wait, so it is shorter than the server's timeout. The caller retries.
-const SETTLE_LIMIT: Duration = Duration::from_secs(20);
+const OPEN_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How often to purge ended dead letters. After a full batch, the next purge runs without waiting.
-const TIDY_INTERVAL: Duration = Duration::from_secs(60);
+const PURGE_INTERVAL: Duration = Duration::from_secs(60);
 /// The most dead letters that one purge deletes.
-const TIDY_BATCH: usize = 300;
+const PURGE_BATCH: usize = 300;
 
 /// Kafka's default `max.message.bytes`. Parts are sized to fit.
-const LARGEST_RECORD: u64 = 1_048_588;
+const MAX_RECORD_BYTES: u64 = 1_048_588;
 
 /// Segments are large enough to hold several records of the maximum size.
-const PURPOSE: Purpose = Purpose {
-    things: "dead letters",
-    thing: "a dead letter",
-    key: "dead_letter.topic",
-    where_deleted: "so their events are lost",
+const TOPIC_SPEC: TopicSpec = TopicSpec {
+    contents: "dead letters",
+    item: "a dead letter",
+    config_key: "dead_letter.topic",
+    deletion_effect: "so their events are lost",
     config: &[
         ("cleanup.policy", "compact"),
         ("segment.bytes", "67108864"),
@@ -84,7 +84,7 @@ const PURPOSE: Purpose = Purpose {
         ("max.message.bytes", "1048588"),
         ("message.timestamp.type", "CreateTime"),
     ],
-    largest_record: Some(LARGEST_RECORD),
+    max_record_bytes: Some(MAX_RECORD_BYTES),
 };
 
 /// An error in reading or writing dead letters.
@@ -137,8 +137,8 @@ impl DlqError {
     #[must_use]
     pub fn remedy(&self) -> Option<String> {
         match self {
-            Self::Read(error) => internal_topic::remedy_of_reading(error, &PURPOSE),
-            Self::Write(failure) => internal_topic::remedy_of_writing(failure),
+            Self::Read(error) => internal_topic::read_remedy(error, &TOPIC_SPEC),
+            Self::Write(failure) => internal_topic::write_remedy(failure),
             Self::Moved { .. } => None,
             Self::Damaged { id, .. } | Self::Unreadable { first: Unreadable { id, .. }, .. } => Some(format!(
                 "run the walpost version that wrote it, or a newer one. To drop it instead, so that its row is never \
@@ -158,13 +158,13 @@ pub struct DlqTopic {
     relay: String,
     settings: Settings,
     keep_ended: Duration,
-    reader: Reader,
-    writer: Writer,
-    records: Records,
-    tidied: Option<Instant>,
+    reader: IndexReader,
+    writer: DlqWriter,
+    records: RecordBuilder,
+    last_purge: Option<Instant>,
     /// The dead letters that `conclude` was called for since the index last caught up.
-    ending: BTreeSet<DeadLetterId>,
-    settle_limit: Duration,
+    concluding: BTreeSet<DeadLetterId>,
+    open_transaction_timeout: Duration,
 }
 
 impl DlqTopic {
@@ -172,16 +172,16 @@ impl DlqTopic {
     /// `keep_ended`.
     #[must_use]
     pub fn new(settings: Settings, relay: &str, topic: &str, keep_ended: Duration) -> Self {
-        Self::of_index(settings, relay, topic, keep_ended, SharedIndex::new(relay, false))
+        Self::with_index(settings, relay, topic, keep_ended, SharedIndex::new(relay, false))
     }
 
     /// Like [`new`](Self::new), but reuses the index that an earlier store built in the cache.
     #[must_use]
-    pub fn with_cache(settings: Settings, relay: &str, topic: &str, keep_ended: Duration, memory: &DlqCache) -> Self {
-        Self::of_index(settings, relay, topic, keep_ended, memory.0.clone())
+    pub fn with_cache(settings: Settings, relay: &str, topic: &str, keep_ended: Duration, cache: &DlqCache) -> Self {
+        Self::with_index(settings, relay, topic, keep_ended, cache.0.clone())
     }
 
-    pub(crate) fn of_index(
+    pub(crate) fn with_index(
         settings: Settings,
         relay: &str,
         topic: &str,
@@ -191,20 +191,20 @@ impl DlqTopic {
         Self {
             relay: relay.to_owned(),
             keep_ended,
-            reader: Reader::new(settings.clone(), topic, index),
-            writer: Writer::new(settings.clone()),
-            records: Records::new(relay, topic, settings.message_max_bytes()),
+            reader: IndexReader::new(settings.clone(), topic, index),
+            writer: DlqWriter::new(settings.clone()),
+            records: RecordBuilder::new(relay, topic, settings.message_max_bytes()),
             settings,
-            tidied: None,
-            ending: BTreeSet::new(),
-            settle_limit: SETTLE_LIMIT,
+            last_purge: None,
+            concluding: BTreeSet::new(),
+            open_transaction_timeout: OPEN_TRANSACTION_TIMEOUT,
         }
     }
 
     /// Sets how long to wait for other producers' open transactions.
     #[must_use]
-    pub fn with_timeout(self, settle_limit: Duration) -> Self {
-        Self { settle_limit, ..self }
+    pub fn with_timeout(self, open_transaction_timeout: Duration) -> Self {
+        Self { open_transaction_timeout, ..self }
     }
 
     /// Describes where the dead letters are stored, for use in messages.
@@ -218,16 +218,16 @@ impl DlqTopic {
     /// # Errors
     /// Fails if the brokers are unreachable or reject the request.
     pub async fn create(&self) -> Result<bool, DlqError> {
-        let made = internal_topic::create(&self.settings, self.records.topic(), &PURPOSE).await;
-        made.map_err(|refused| match refused {
-            Refused::ForGood(failure) => DlqError::Write(failure),
-            Refused::ForNow(error) => DlqError::Read(error),
+        let created = internal_topic::create(&self.settings, self.records.topic(), &TOPIC_SPEC).await;
+        created.map_err(|error| match error {
+            CreateError::Permanent(failure) => DlqError::Write(failure),
+            CreateError::Transient(error) => DlqError::Read(error),
         })
     }
 
     /// Reports problems with the topic, including settings that weaken the delivery guarantees.
     pub async fn check(&self) -> Vec<Finding> {
-        internal_topic::check(&self.settings, self.records.topic(), &PURPOSE).await
+        internal_topic::check(&self.settings, self.records.topic(), &TOPIC_SPEC).await
     }
 
     /// Reads the records committed since the last read. Writes nothing.
@@ -236,17 +236,17 @@ impl DlqTopic {
     /// Fails if the topic cannot be read.
     pub async fn catch_up(&mut self) -> Result<(), DlqError> {
         self.reader.catch_up().await.map_err(DlqError::Read)?;
-        self.ending.clear();
+        self.concluding.clear();
         Ok(())
     }
 
     fn write_error(&self) -> impl Fn(Failure) -> DlqError + use<> {
         let topic = self.records.topic().to_owned();
-        move |failure| DlqError::Write(letter_failure(failure, &topic))
+        move |failure| DlqError::Write(write_failure(failure, &topic))
     }
 
-    fn is_tidy(&self) -> bool {
-        self.tidied.is_some_and(|at| at.elapsed() < TIDY_INTERVAL)
+    fn has_purged_recently(&self) -> bool {
+        self.last_purge.is_some_and(|at| at.elapsed() < PURGE_INTERVAL)
     }
 
     /// Writes tombstones for one batch of dead letters whose retention has expired. A later call retries after a
@@ -256,14 +256,14 @@ impl DlqTopic {
     /// which it ended the dead letter, and to stay down for the whole retention period. The result is a duplicate, not
     /// a loss.
     async fn purge(&mut self) {
-        if self.is_tidy() {
+        if self.has_purged_recently() {
             return;
         }
         let now = now();
         let keep = i64::try_from(self.keep_ended.as_micros()).unwrap_or(i64::MAX);
         let time = Timestamp::from_postgres_micros(now.postgres_micros().saturating_sub(keep));
-        let keys = self.reader.index().ended_before(time, TIDY_BATCH);
-        self.tidied = Some(Instant::now());
+        let keys = self.reader.index().ended_before(time, PURGE_BATCH);
+        self.last_purge = Some(Instant::now());
         let tombstones: Vec<_> = keys.into_iter().map(|key| self.records.tombstone(key, now)).collect();
         self.writer.begin();
         for tombstone in &tombstones {
@@ -271,8 +271,8 @@ impl DlqTopic {
                 return debug!(%failure, "cannot purge ended dead letters; retrying later");
             }
         }
-        match self.writer.settle().await {
-            Ok(()) if tombstones.len() >= TIDY_BATCH => self.tidied = None,
+        match self.writer.flush().await {
+            Ok(()) if tombstones.len() >= PURGE_BATCH => self.last_purge = None,
             Ok(()) => {}
             Err(failure) => debug!(%failure, "cannot purge ended dead letters; retrying later"),
         }
@@ -285,8 +285,10 @@ impl DeadLetters for DlqTopic {
     /// Waits for open transactions first. The relay unparks keys based on the inventory, so no dead letter may be
     /// hidden.
     async fn inventory(&mut self) -> Result<Inventory, DlqError> {
-        let settled = settle(&self.settings, self.records.topic(), PARTITION, self.settle_limit).await;
-        settled.map_err(DlqError::Read)?;
+        let waited =
+            await_open_transactions(&self.settings, self.records.topic(), PARTITION, self.open_transaction_timeout)
+                .await;
+        waited.map_err(DlqError::Read)?;
         self.catch_up().await?;
         self.purge().await;
         let index = self.reader.index();
@@ -302,25 +304,25 @@ impl DeadLetters for DlqTopic {
 
     /// Catches up first, so that an existing dead letter only gets another attempt counted. Rewriting it would change
     /// its position.
-    async fn set_aside(&mut self, letters: &[DeadLetter]) -> Result<Vec<bool>, DlqError> {
+    async fn set_aside(&mut self, dead_letters: &[DeadLetter]) -> Result<Vec<bool>, DlqError> {
         self.catch_up().await?;
         let (now, failed) = (now(), self.write_error());
         self.writer.begin();
-        let (mut seen, mut is_new) = (BTreeSet::new(), Vec::with_capacity(letters.len()));
-        for letter in letters {
-            let row = RowId::of(letter);
-            let before = if seen.insert(row) { self.reader.index().before(&row, now) } else { Before::Ended };
-            is_new.push(before == Before::Unknown);
-            let records = match before {
-                Before::Unknown => self.records.letter(letter, now),
-                Before::Open(standing) => vec![self.records.standing(&row, &standing, now)],
-                Before::Ended => Vec::new(),
+        let (mut seen, mut is_new) = (BTreeSet::new(), Vec::with_capacity(dead_letters.len()));
+        for dead_letter in dead_letters {
+            let row = RowId::of(dead_letter);
+            let prior = if seen.insert(row) { self.reader.index().prior_state(&row, now) } else { PriorState::Ended };
+            is_new.push(prior == PriorState::Unknown);
+            let records = match prior {
+                PriorState::Unknown => self.records.document(dead_letter, now),
+                PriorState::Open(state_record) => vec![self.records.state_record(&row, &state_record, now)],
+                PriorState::Ended => Vec::new(),
             };
             for record in &records {
                 self.writer.write(record).await.map_err(&failed)?;
             }
         }
-        self.writer.settle().await.map_err(failed)?;
+        self.writer.flush().await.map_err(failed)?;
         Ok(is_new)
     }
 
@@ -329,8 +331,8 @@ impl DeadLetters for DlqTopic {
         self.purge().await;
         let chosen = {
             let mut index = self.reader.index();
-            let chosen = index.marked(limit, ANSWER_BYTES, is_overtaking);
-            index.acts_upon(chosen.iter().map(|(id, ..)| *id));
+            let chosen = index.marked(limit, MAX_MARKED_BYTES, is_overtaking);
+            index.start_acting_on(chosen.iter().map(|(id, ..)| *id));
             chosen
         };
         if chosen.is_empty() {
@@ -340,42 +342,42 @@ impl DeadLetters for DlqTopic {
         let values = self.reader.values(offsets).await.map_err(DlqError::Read)?;
         let mut marked = Vec::with_capacity(chosen.len());
         for (id, request, offsets) in chosen {
-            marked.push(Marked { id, request, letter: self.letter(id, &offsets, &values)?, fetched: None });
+            marked.push(Marked { id, request, letter: self.assemble(id, &offsets, &values)?, fetched: None });
         }
         Ok(marked)
     }
 
     /// Normally skips catching up, because only this relay ends its dead letters. It catches up if an id is unknown, or
     /// if an earlier call already tried to conclude it, whatever the outcome.
-    async fn conclude(&mut self, ends: &[(DeadLetterId, Conclusion)]) -> Result<(), DlqError> {
-        let is_new = |id: &DeadLetterId| !self.ending.contains(id) && self.reader.index().get(*id).is_some();
-        if !ends.iter().all(|(id, _)| is_new(id)) {
+    async fn conclude(&mut self, conclusions: &[(DeadLetterId, Conclusion)]) -> Result<(), DlqError> {
+        let is_new = |id: &DeadLetterId| !self.concluding.contains(id) && self.reader.index().get(*id).is_some();
+        if !conclusions.iter().all(|(id, _)| is_new(id)) {
             self.catch_up().await?;
         }
-        self.ending.extend(ends.iter().map(|(id, _)| *id));
+        self.concluding.extend(conclusions.iter().map(|(id, _)| *id));
         let (now, failed) = (now(), self.write_error());
         self.writer.begin();
-        for (id, end) in ends {
-            let concluded = self.reader.index().concluded(*id, end, now);
-            if let Some((row, standing)) = concluded {
-                self.writer.write(&self.records.standing(&row, &standing, now)).await.map_err(&failed)?;
+        for (id, conclusion) in conclusions {
+            let concluded = self.reader.index().concluded(*id, conclusion, now);
+            if let Some((row, state_record)) = concluded {
+                self.writer.write(&self.records.state_record(&row, &state_record, now)).await.map_err(&failed)?;
             }
         }
-        self.writer.settle().await.map_err(failed)?;
-        for (id, _) in ends {
-            self.reader.index().has_acted(*id);
+        self.writer.flush().await.map_err(failed)?;
+        for (id, _) in conclusions {
+            self.reader.index().finish_acting_on(*id);
         }
         Ok(())
     }
 
     async fn tidy(&mut self) {
-        if self.is_tidy() {
+        if self.has_purged_recently() {
             return;
         }
         match self.catch_up().await {
             Ok(()) => self.purge().await,
             Err(error) => {
-                self.tidied = Some(Instant::now());
+                self.last_purge = Some(Instant::now());
                 debug!(?error, "cannot purge ended dead letters; retrying later");
             }
         }
@@ -384,19 +386,19 @@ impl DeadLetters for DlqTopic {
 
 impl DlqTopic {
     /// Assembles a dead letter from its parts.
-    fn letter(
+    fn assemble(
         &mut self,
         id: DeadLetterId,
         offsets: &[i64],
         values: &BTreeMap<i64, Vec<u8>>,
     ) -> Result<DeadLetter, DlqError> {
-        body(&self.reader, self.records.topic(), id, offsets, values)
+        assemble_dead_letter(&self.reader, self.records.topic(), id, offsets, values)
     }
 }
 
 /// Assembles a dead letter from its parts and applies its current cause.
-fn body(
-    reader: &Reader,
+fn assemble_dead_letter(
+    reader: &IndexReader,
     topic: &str,
     id: DeadLetterId,
     offsets: &[i64],
@@ -409,11 +411,11 @@ fn body(
         return Err(DlqError::Moved { topic: topic.to_owned() });
     };
     let damaged =
-        |fault: format::Fault| DlqError::Damaged { id: id.0, topic: topic.to_owned(), reason: fault.to_string() };
-    let mut letter = format::read_letter(row, &parts.concat()).map_err(damaged)?.letter;
-    let reason = entry.new_reason().or(format::reason(&letter.cause)).map(str::to_owned);
-    letter.cause = format::cause(entry.cause(), reason.as_deref());
-    Ok(letter)
+        |error: format::DecodeError| DlqError::Damaged { id: id.0, topic: topic.to_owned(), reason: error.to_string() };
+    let mut dead_letter = format::read_document(row, &parts.concat()).map_err(damaged)?.dead_letter;
+    let reason = entry.new_reason().or(format::reason(&dead_letter.cause)).map(str::to_owned);
+    dead_letter.cause = format::cause(entry.cause(), reason.as_deref());
+    Ok(dead_letter)
 }
 
 /// Returns the current time on the local clock.

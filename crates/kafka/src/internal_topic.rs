@@ -1,6 +1,6 @@
 //! Creates and checks the compacted topics that walpost keeps for checkpoints and dead letters.
 //!
-//! This module does not interpret their records. A [`Purpose`] supplies each topic's settings and the nouns for its
+//! This module does not interpret their records. A [`TopicSpec`] supplies each topic's settings and the nouns for its
 //! messages.
 
 use std::time::{Duration, Instant};
@@ -14,84 +14,84 @@ use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::diagnostics::finding::{Finding, Severity};
 
 use crate::producer::is_legal_topic;
-use crate::reader::{ReadError, look_at_partition};
+use crate::reader::{ReadError, check_partition};
 use crate::settings::Settings;
 
 /// The settings of an internal topic, and the words that messages use for its contents.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Purpose {
+pub(crate) struct TopicSpec {
     /// The topic's contents as a plural noun, such as "checkpoints".
-    pub(crate) things: &'static str,
+    pub(crate) contents: &'static str,
     /// The singular with its article, such as "a checkpoint".
-    pub(crate) thing: &'static str,
+    pub(crate) item: &'static str,
     /// The configuration key that names the topic.
-    pub(crate) key: &'static str,
+    pub(crate) config_key: &'static str,
     /// A clause that describes the consequence if retention deletes old records.
-    pub(crate) where_deleted: &'static str,
+    pub(crate) deletion_effect: &'static str,
     /// The settings that the topic is created with.
     pub(crate) config: &'static [(&'static str, &'static str)],
     /// The size of the largest record that walpost writes, or `None` if all records are small.
-    pub(crate) largest_record: Option<u64>,
+    pub(crate) max_record_bytes: Option<u64>,
 }
 
 /// An error in creating a topic.
 #[derive(Debug)]
-pub(crate) enum Refused {
+pub(crate) enum CreateError {
     /// An operator must intervene.
-    ForGood(Failure),
+    Permanent(Failure),
     /// The brokers did not respond, or returned an unexpected error.
-    ForNow(ReadError),
+    Transient(ReadError),
 }
 
 /// The timeout for admin requests.
-const LIMIT: Duration = Duration::from_secs(15);
+const ADMIN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How often to poll for a newly created topic.
-const LOOK_AGAIN: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Creates the topic if it does not exist, and returns whether it did so.
 ///
 /// Looks the topic up first, because a user without the Create ACL gets an authorization error even if the topic
 /// exists.
-pub(crate) async fn create(settings: &Settings, topic: &str, purpose: &Purpose) -> Result<bool, Refused> {
-    let (asked, name) = (settings.clone(), topic.to_owned());
-    let found = tokio::task::spawn_blocking(move || look_at_partition(&asked, &name, PARTITION)).await;
+pub(crate) async fn create(settings: &Settings, topic: &str, spec: &TopicSpec) -> Result<bool, CreateError> {
+    let (owned_settings, name) = (settings.clone(), topic.to_owned());
+    let found = tokio::task::spawn_blocking(move || check_partition(&owned_settings, &name, PARTITION)).await;
     match found {
         Ok(Ok(_) | Err(ReadError::Forbidden { .. })) => return Ok(false),
         Ok(Err(error @ (ReadError::Unreachable { .. } | ReadError::Locked { .. }))) => {
-            return Err(Refused::ForNow(error));
+            return Err(CreateError::Transient(error));
         }
         _ => {}
     }
-    let admin = admin(settings).map_err(Refused::ForGood)?;
-    let outcome = create_by(&admin, &bootstrap_argument(settings), topic, purpose).await;
+    let admin = admin(settings).map_err(CreateError::Permanent)?;
+    let outcome = create_with(&admin, &bootstrap_argument(settings), topic, spec).await;
     // Dropping the client joins its thread, which may be asleep for 100 ms.
     tokio::task::spawn_blocking(move || drop(admin));
     outcome
 }
 
-async fn create_by(
+async fn create_with(
     admin: &AdminClient<DefaultClientContext>,
     servers: &str,
     topic: &str,
-    purpose: &Purpose,
-) -> Result<bool, Refused> {
-    let new = purpose
+    spec: &TopicSpec,
+) -> Result<bool, CreateError> {
+    let new = spec
         .config
         .iter()
         .fold(NewTopic::new(topic, 1, TopicReplication::Fixed(-1)), |new, (name, value)| new.set(name, value));
-    let options = AdminOptions::new().request_timeout(Some(LIMIT)).operation_timeout(Some(LIMIT));
-    let answered = admin.create_topics([&new], &options).await;
-    let outcome = answered.map_err(|error| refused(servers, topic, purpose, Code::Unknown, &error.to_string()))?;
+    let options = AdminOptions::new().request_timeout(Some(ADMIN_TIMEOUT)).operation_timeout(Some(ADMIN_TIMEOUT));
+    let response = admin.create_topics([&new], &options).await;
+    let outcome = response.map_err(|error| create_error(servers, topic, spec, Code::Unknown, &error.to_string()))?;
     let is_new = match outcome.into_iter().next() {
         Some(Err((_, Code::TopicAlreadyExists))) => false,
-        Some(Err((_, code))) => return Err(refused(servers, topic, purpose, code, &code.to_string())),
+        Some(Err((_, code))) => return Err(create_error(servers, topic, spec, code, &code.to_string())),
         Some(Ok(_)) | None => true,
     };
-    let deadline = Instant::now() + LIMIT;
-    while is_new && described(admin, topic, deadline).await.is_none() && Instant::now() < deadline {
+    let deadline = Instant::now() + ADMIN_TIMEOUT;
+    while is_new && describe(admin, topic, deadline).await.is_none() && Instant::now() < deadline {
         // Kafka does not signal when the other brokers have learned of the topic, so poll.
-        tokio::time::sleep(LOOK_AGAIN).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Ok(is_new)
 }
@@ -101,37 +101,37 @@ fn admin(settings: &Settings) -> Result<AdminClient<DefaultClientContext>, Failu
         .map_err(|error: KafkaError| Failure::new(Class::Configuration, crate::client::refusal_of_settings(&error)))
 }
 
-fn refused(servers: &str, topic: &str, purpose: &Purpose, code: Code, why: &str) -> Refused {
+fn create_error(servers: &str, topic: &str, spec: &TopicSpec, code: Code, reason: &str) -> CreateError {
     match code {
-        Code::TopicAuthorizationFailed | Code::ClusterAuthorizationFailed => Refused::ForGood(Failure::new(
+        Code::TopicAuthorizationFailed | Code::ClusterAuthorizationFailed => CreateError::Permanent(Failure::new(
             Class::Configuration,
             format!(
                 "[topic_create_denied] cannot create topic \"{topic}\": the user is not authorized; ask a Kafka \
                  administrator to run: {}",
-                creation(servers, topic, purpose)
+                create_command(servers, topic, spec)
             ),
         )),
         Code::PolicyViolation | Code::InvalidReplicationFactor | Code::InvalidConfig | Code::InvalidTopic => {
-            Refused::ForGood(Failure::new(
+            CreateError::Permanent(Failure::new(
                 Class::Configuration,
                 format!(
-                    "[topic_create_failed] cannot create topic \"{topic}\": {why}; adjust this command to settings \
+                    "[topic_create_failed] cannot create topic \"{topic}\": {reason}; adjust this command to settings \
                      that the brokers accept, then run it: {}",
-                    creation(servers, topic, purpose)
+                    create_command(servers, topic, spec)
                 ),
             ))
         }
-        _ => Refused::ForNow(ReadError::Kafka { topic: topic.to_owned(), reason: why.to_owned() }),
+        _ => CreateError::Transient(ReadError::Kafka { topic: topic.to_owned(), reason: reason.to_owned() }),
     }
 }
 
 /// Returns the operator's next step after a read error. Returns `None` if a retry may succeed, or if the step depends
 /// on the topic's contents.
-pub(crate) fn remedy_of_reading(error: &ReadError, purpose: &Purpose) -> Option<String> {
+pub(crate) fn read_remedy(error: &ReadError, spec: &TopicSpec) -> Option<String> {
     match error {
-        ReadError::Missing { topic } => Some(making(UNKNOWN_SERVERS, topic, purpose)),
-        ReadError::Forbidden { topic } => Some(permission(UNKNOWN_SERVERS, topic)),
-        ReadError::Locked { .. } => Some(LET_IN.to_owned()),
+        ReadError::Missing { topic } => Some(create_remedy(UNKNOWN_SERVERS, topic, spec)),
+        ReadError::Forbidden { topic } => Some(grant_command(UNKNOWN_SERVERS, topic)),
+        ReadError::Locked { .. } => Some(LOGIN_REMEDY.to_owned()),
         ReadError::TooLarge { .. }
         | ReadError::Unreachable { .. }
         | ReadError::Kafka { .. }
@@ -141,13 +141,13 @@ pub(crate) fn remedy_of_reading(error: &ReadError, purpose: &Purpose) -> Option<
 }
 
 /// Returns the operator's next step after a write error, or `None` if a retry may succeed.
-pub(crate) fn remedy_of_writing(failure: &Failure) -> Option<String> {
+pub(crate) fn write_remedy(failure: &Failure) -> Option<String> {
     (failure.class == Class::Configuration)
         .then(|| "fix the cause, then restart walpost (no events are lost in the meantime)".to_owned())
 }
 
 /// The operator's next step when the brokers reject walpost's login.
-const LET_IN: &str = "correct security.protocol, sasl.* or ssl.* in [sink.kafka]";
+const LOGIN_REMEDY: &str = "correct security.protocol, sasl.* or ssl.* in [sink.kafka]";
 
 /// Stands in for the bootstrap servers in a command when the error does not carry them.
 const UNKNOWN_SERVERS: &str = "<broker>";
@@ -158,69 +158,69 @@ pub(crate) fn bootstrap_argument(settings: &Settings) -> String {
 }
 
 /// Returns a hint on creating the topic, with or without walpost.
-fn making(servers: &str, topic: &str, purpose: &Purpose) -> String {
-    format!("run: walpost init, or: {}", creation(servers, topic, purpose))
+fn create_remedy(servers: &str, topic: &str, spec: &TopicSpec) -> String {
+    format!("run: walpost init, or: {}", create_command(servers, topic, spec))
 }
 
 /// Returns the Kafka command that creates the topic.
-fn creation(servers: &str, topic: &str, purpose: &Purpose) -> String {
-    let config: Vec<String> = purpose.config.iter().map(|(name, value)| format!("--config {name}={value}")).collect();
+fn create_command(servers: &str, topic: &str, spec: &TopicSpec) -> String {
+    let config: Vec<String> = spec.config.iter().map(|(name, value)| format!("--config {name}={value}")).collect();
     format!("kafka-topics.sh --bootstrap-server {servers} --create --topic {topic} --partitions 1 {}", config.join(" "))
 }
 
 /// Returns the Kafka command that grants the user access to the topic.
-pub(crate) fn permission(servers: &str, topic: &str) -> String {
+pub(crate) fn grant_command(servers: &str, topic: &str) -> String {
     format!(
-        "kafka-acls.sh --bootstrap-server {servers} --add --allow-principal <principal> --operation Read --operation Write \
-         --operation Describe --topic {topic}"
+        "kafka-acls.sh --bootstrap-server {servers} --add --allow-principal <principal> --operation Read \
+         --operation Write --operation Describe --topic {topic}"
     )
 }
 
 /// Reports problems with the topic, including settings that weaken the delivery guarantees. The health of the brokers
 /// themselves is left to [`check`](crate::check()).
-pub(crate) async fn check(settings: &Settings, topic: &str, purpose: &Purpose) -> Vec<Finding> {
+pub(crate) async fn check(settings: &Settings, topic: &str, spec: &TopicSpec) -> Vec<Finding> {
     let subject = format!("topic \"{topic}\"");
     if !is_legal_topic(topic) {
         let remedy = "use 1 to 249 of the characters a-z, A-Z, 0-9, dot, underscore and hyphen";
         return vec![Finding::error(subject, "[topic_name_invalid] invalid Kafka topic name", remedy)];
     }
-    let Purpose { things, .. } = purpose;
+    let TopicSpec { contents, .. } = spec;
     let servers = bootstrap_argument(settings);
-    let (asked, name) = (settings.clone(), topic.to_owned());
-    let looked = tokio::task::spawn_blocking(move || look_at_partition(&asked, &name, PARTITION)).await;
-    match looked {
+    let (owned_settings, name) = (settings.clone(), topic.to_owned());
+    let checked = tokio::task::spawn_blocking(move || check_partition(&owned_settings, &name, PARTITION)).await;
+    match checked {
         Ok(Err(ReadError::Missing { .. })) => {
-            let sentence = format!("[topic_missing] the topic for {things} does not exist");
-            vec![Finding::error(subject, sentence, making(&servers, topic, purpose))]
+            let message = format!("[topic_missing] the topic for {contents} does not exist");
+            vec![Finding::error(subject, message, create_remedy(&servers, topic, spec))]
         }
         Ok(Err(ReadError::Forbidden { .. })) => {
-            let sentence = format!("[topic_not_authorized] the user is not authorized to read the topic for {things}");
-            vec![Finding::error(subject, sentence, permission(&servers, topic))]
+            let message = format!("[topic_not_authorized] the user is not authorized to read the topic for {contents}");
+            vec![Finding::error(subject, message, grant_command(&servers, topic))]
         }
         Ok(Err(ReadError::TooLarge { .. })) => {
-            let remedy = format!("set {} to a dedicated topic", purpose.key);
+            let remedy = format!("set {} to a dedicated topic", spec.config_key);
             vec![Finding::error(
                 subject,
-                format!("[topic_too_large] the topic is too large to hold only {things}"),
+                format!("[topic_too_large] the topic is too large to hold only {contents}"),
                 remedy,
             )]
         }
         Ok(Err(ReadError::Unreachable { reason, .. })) => {
-            let sentence = format!("[kafka_unreachable] cannot check the topic because no broker responds: {reason}");
-            vec![Finding::error(subject, sentence, "start Kafka, or correct bootstrap.servers and security.protocol")]
+            let message = format!("[kafka_unreachable] cannot check the topic because no broker responds: {reason}");
+            vec![Finding::error(subject, message, "start Kafka, or correct bootstrap.servers and security.protocol")]
         }
-        Ok(Err(error @ ReadError::Locked { .. })) => vec![Finding::error(subject, error.to_string(), LET_IN)],
+        Ok(Err(error @ ReadError::Locked { .. })) => vec![Finding::error(subject, error.to_string(), LOGIN_REMEDY)],
         Ok(Err(error @ (ReadError::Kafka { .. } | ReadError::Deadline { .. } | ReadError::Hidden { .. }))) => {
             vec![Finding::error(subject, error.to_string(), "check the brokers' health, then try again")]
         }
-        Ok(Ok(replicas)) => weaknesses(settings, topic, purpose, replicas).await,
+        Ok(Ok(replicas)) => check_settings(settings, topic, spec, replicas).await,
         Err(_) => vec![Finding::error(subject, "[unexpected] the topic check failed unexpectedly", "try again")],
     }
 }
 
-async fn weaknesses(settings: &Settings, topic: &str, purpose: &Purpose, replicas: usize) -> Vec<Finding> {
+async fn check_settings(settings: &Settings, topic: &str, spec: &TopicSpec, replicas: usize) -> Vec<Finding> {
     let Ok(admin) = admin(settings) else { return Vec::new() };
-    let found = described(&admin, topic, Instant::now() + LIMIT).await;
+    let found = describe(&admin, topic, Instant::now() + ADMIN_TIMEOUT).await;
     tokio::task::spawn_blocking(move || drop(admin));
     let subject = format!("topic \"{topic}\"");
     let Some(config) = found else {
@@ -233,12 +233,12 @@ async fn weaknesses(settings: &Settings, topic: &str, purpose: &Purpose, replica
         )];
     };
     let value = |name: &str| config.get(name).and_then(|entry| entry.value.clone());
-    weaknesses_of(&subject, &bootstrap_argument(settings), topic, purpose, replicas, &value)
+    settings_findings(&subject, &bootstrap_argument(settings), topic, spec, replicas, &value)
 }
 
 /// Returns a hint on adding replicas to a topic that has only one. The replicas must come first, because with
 /// `min.insync.replicas=2` a single replica rejects all writes.
-fn more_replicas(servers: &str, topic: &str, then: &str) -> String {
+fn add_replicas_remedy(servers: &str, topic: &str, then: &str) -> String {
     format!(
         "write {{\"version\":1,\"partitions\":[{{\"topic\":\"{topic}\",\"partition\":{PARTITION},\
          \"replicas\":[1,2,3]}}]}} to replicas.json, using your own broker ids, and run kafka-reassign-partitions.sh \
@@ -246,76 +246,68 @@ fn more_replicas(servers: &str, topic: &str, then: &str) -> String {
     )
 }
 
-fn weaknesses_of(
+fn settings_findings(
     subject: &str,
     servers: &str,
     topic: &str,
-    purpose: &Purpose,
+    spec: &TopicSpec,
     replicas: usize,
     value: &dyn Fn(&str) -> Option<String>,
 ) -> Vec<Finding> {
-    let Purpose { things, thing, where_deleted, largest_record, .. } = purpose;
+    let TopicSpec { contents, item, deletion_effect, max_record_bytes, .. } = spec;
     let alter = |change: &str| {
         format!(
-            "kafka-configs.sh --bootstrap-server {servers} --alter --entity-type topics --entity-name {topic} --add-config {change}"
+            "kafka-configs.sh --bootstrap-server {servers} --alter --entity-type topics --entity-name {topic} \
+             --add-config {change}"
         )
     };
     let mut findings = Vec::new();
     if value("cleanup.policy").is_some_and(|policy| policy != "compact") {
-        let sentence = format!(
-            "[topic_not_compacted] cleanup.policy is not \"compact\": Kafka deletes old {things}, {where_deleted}"
+        let message = format!(
+            "[topic_not_compacted] cleanup.policy is not \"compact\": Kafka deletes old {contents}, {deletion_effect}"
         );
-        findings.push(Finding::error(subject, sentence, alter("cleanup.policy=compact")));
+        findings.push(Finding::error(subject, message, alter("cleanup.policy=compact")));
     }
     if value("min.insync.replicas").as_deref() == Some("1") {
-        let sentence = format!(
-            "[topic_min_insync_one] min.insync.replicas is 1: {thing} can be acknowledged by a single broker and \
+        let message = format!(
+            "[topic_min_insync_one] min.insync.replicas is 1: {item} can be acknowledged by a single broker and \
              lost if that broker fails"
         );
-        let in_step = alter("min.insync.replicas=2");
-        let remedy = if replicas < 2 { more_replicas(servers, topic, &in_step) } else { in_step };
-        findings.push(Finding::new(Severity::Warning, subject, sentence, remedy));
+        let min_insync = alter("min.insync.replicas=2");
+        let remedy = if replicas < 2 { add_replicas_remedy(servers, topic, &min_insync) } else { min_insync };
+        findings.push(Finding::new(Severity::Warning, subject, message, remedy));
     } else if replicas < 2 {
-        let sentence =
-            format!("[topic_single_replica] the topic has only one replica: {thing} is lost if that broker fails");
-        let remedy = more_replicas(servers, topic, &alter("min.insync.replicas=2"));
-        findings.push(Finding::new(Severity::Warning, subject, sentence, remedy));
+        let message =
+            format!("[topic_single_replica] the topic has only one replica: {item} is lost if that broker fails");
+        let remedy = add_replicas_remedy(servers, topic, &alter("min.insync.replicas=2"));
+        findings.push(Finding::new(Severity::Warning, subject, message, remedy));
     }
     if value("unclean.leader.election.enable").as_deref() == Some("true") {
-        let sentence = format!(
+        let message = format!(
             "[topic_unclean_election] unclean leader election is enabled: an out-of-sync replica can become the \
-             leader and lose {things}"
+             leader and lose {contents}"
         );
-        findings.push(Finding::new(
-            Severity::Warning,
-            subject,
-            sentence,
-            alter("unclean.leader.election.enable=false"),
-        ));
+        findings.push(Finding::new(Severity::Warning, subject, message, alter("unclean.leader.election.enable=false")));
     }
     let largest = value("max.message.bytes").and_then(|bytes| bytes.parse::<u64>().ok());
-    if let (Some(largest), Some(ours)) = (largest, *largest_record)
-        && largest < ours
+    if let (Some(largest), Some(required)) = (largest, *max_record_bytes)
+        && largest < required
     {
-        let sentence = format!(
-            "[topic_size_limit] max.message.bytes is only {largest}: {thing} needs records of up to {ours} bytes"
+        let message = format!(
+            "[topic_size_limit] max.message.bytes is only {largest}: {item} needs records of up to {required} bytes"
         );
-        findings.push(Finding::error(subject, sentence, alter(&format!("max.message.bytes={ours}"))));
+        findings.push(Finding::error(subject, message, alter(&format!("max.message.bytes={required}"))));
     }
     findings
 }
 
 /// Returns the topic's settings, or `None` if they cannot be read, for example because the topic does not exist.
-async fn described(
-    admin: &AdminClient<DefaultClientContext>,
-    topic: &str,
-    deadline: Instant,
-) -> Option<ConfigResource> {
+async fn describe(admin: &AdminClient<DefaultClientContext>, topic: &str, deadline: Instant) -> Option<ConfigResource> {
     let left = deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(100));
     let options = AdminOptions::new().request_timeout(Some(left));
-    let described = admin.describe_configs([&ResourceSpecifier::Topic(topic)], &options).await.ok()?;
+    let results = admin.describe_configs([&ResourceSpecifier::Topic(topic)], &options).await.ok()?;
     // rdkafka discards the error for an individual resource and returns it with no entries.
-    described.into_iter().flatten().find(|config| !config.entries.is_empty())
+    results.into_iter().flatten().find(|config| !config.entries.is_empty())
 }
 
 /// The only partition that walpost uses in an internal topic, regardless of the partitioner and the partition count.
@@ -325,13 +317,13 @@ pub(crate) const PARTITION: i32 = 0;
 mod tests {
     use super::*;
 
-    const PURPOSE: Purpose = Purpose {
-        things: "things",
-        thing: "a thing",
-        key: "thing.topic",
-        where_deleted: "and that is that",
+    const TOPIC_SPEC: TopicSpec = TopicSpec {
+        contents: "things",
+        item: "a thing",
+        config_key: "thing.topic",
+        deletion_effect: "and that is that",
         config: &[("cleanup.policy", "compact"), ("segment.bytes", "16777216")],
-        largest_record: Some(1_048_588),
+        max_record_bytes: Some(1_048_588),
     };
 
     #[test]
@@ -348,8 +340,8 @@ mod tests {
             ("max.message.bytes", "1048588", None),
             ("max.message.bytes", "many", None),
         ] {
-            let lookup = |asked: &str| (asked == name).then(|| value.to_owned());
-            let found = weaknesses_of("topic \"c\"", "kafka:9092", "c", &PURPOSE, 3, &lookup);
+            let lookup = |property: &str| (property == name).then(|| value.to_owned());
+            let found = settings_findings("topic \"c\"", "kafka:9092", "c", &TOPIC_SPEC, 3, &lookup);
             assert_eq!(found.first().map(|finding| finding.severity), severity, "{name}={value}");
             assert!(found.iter().all(|finding| finding.remedy.contains("--entity-name c --add-config")), "{found:?}");
         }
@@ -357,9 +349,9 @@ mod tests {
 
     #[test]
     fn advises_adding_replicas_before_raising_min_insync_replicas() {
-        for in_step in ["1", "2"] {
-            let lookup = |asked: &str| (asked == "min.insync.replicas").then(|| in_step.to_owned());
-            let found = weaknesses_of("topic \"c\"", "kafka:9092", "c", &PURPOSE, 1, &lookup);
+        for min_insync in ["1", "2"] {
+            let lookup = |property: &str| (property == "min.insync.replicas").then(|| min_insync.to_owned());
+            let found = settings_findings("topic \"c\"", "kafka:9092", "c", &TOPIC_SPEC, 1, &lookup);
             let [finding] = found.as_slice() else { panic!("{found:?}") };
             assert_eq!(finding.severity, Severity::Warning);
             let (reassign, alter) = finding.remedy.split_once("; then ").unwrap();
@@ -376,16 +368,19 @@ mod tests {
         let limits = crate::settings::Limits { records: 1, bytes: 1 };
         let settings = Settings::from_properties([("bootstrap.servers", "a:9092, b:9092")], limits).unwrap();
         let servers = bootstrap_argument(&settings);
-        for command in [creation(&servers, "c", &PURPOSE), permission(&servers, "c"), more_replicas(&servers, "c", "")]
-        {
+        for command in [
+            create_command(&servers, "c", &TOPIC_SPEC),
+            grant_command(&servers, "c"),
+            add_replicas_remedy(&servers, "c", ""),
+        ] {
             assert!(command.contains("--bootstrap-server a:9092,b:9092 --"), "{command}");
         }
     }
 
     #[test]
     fn create_command_includes_all_topic_settings() {
-        let command = creation("kafka:9092", "things", &PURPOSE);
-        for (name, value) in PURPOSE.config {
+        let command = create_command("kafka:9092", "things", &TOPIC_SPEC);
+        for (name, value) in TOPIC_SPEC.config {
             assert!(command.contains(&format!("--config {name}={value}")), "{command}");
         }
     }

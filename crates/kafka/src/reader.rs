@@ -23,27 +23,27 @@ use crate::client::run_in_background;
 use crate::settings::{Settings, properties};
 
 /// How long a broker may take to respond.
-const ANSWER: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the first response may take. It is short because the user may have mistyped the broker addresses.
-const FIRST_ANSWER: Duration = Duration::from_secs(10);
+const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a read may go without receiving a record.
-const STALL: Duration = Duration::from_secs(60);
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long reading a whole small topic may take.
-const WHOLE: Duration = Duration::from_secs(300);
+const READ_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The most client events to drain when looking for the reason why brokers are unreachable.
 const MAX_EVENTS: u32 = 100;
 /// The poll timeout for each of those events. It is not zero because the poll must first consume queued log lines.
-const LISTEN: Duration = Duration::from_millis(100);
+const EVENT_POLL_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The limit on the total size of all keys and their latest values, far above any Connect cluster's offsets. Superseded
 /// records that await compaction do not count.
 const MAX_BYTES: usize = 256 << 20;
 
 /// How many offsets before the end the search for a key starts.
-const TAIL: i64 = 256;
+const INITIAL_TAIL: i64 = 256;
 /// The factor by which that window grows each time the key is not found.
-const WIDER: i64 = 32;
+const TAIL_GROWTH: i64 = 32;
 
 /// The last value of each key; `None` where the last record is a tombstone.
 pub type LastValues = Vec<(Vec<u8>, Option<Vec<u8>>)>;
@@ -98,7 +98,7 @@ pub enum ReadError {
         topic: String,
     },
     /// The read timed out.
-    #[error("[topic_read_timeout] cannot read topic {topic} to the end within {} s", WHOLE.as_secs())]
+    #[error("[topic_read_timeout] cannot read topic {topic} to the end within {} s", READ_TIMEOUT.as_secs())]
     Deadline {
         /// The topic's name.
         topic: String,
@@ -145,11 +145,11 @@ impl ReadError {
 /// Fails if the topic is missing or too large, or if the brokers are unreachable or reject the request.
 pub fn read_topic(settings: &Settings, servers: Option<&str>, topic: &str) -> Result<LastValues, ReadError> {
     let consumer = connect(settings, servers, topic)?;
-    let partitions = partitions_of(&consumer, topic, |_| true)?;
+    let partitions = partition_ids(&consumer, topic, |_| true)?;
     let mut last: BTreeMap<Vec<u8>, Option<Vec<u8>>> = BTreeMap::new();
     let (mut bytes, since) = (0, Instant::now());
     let mut take = |message: &BorrowedMessage<'_>| {
-        if since.elapsed() > WHOLE {
+        if since.elapsed() > READ_TIMEOUT {
             return Err(ReadError::Deadline { topic: topic.to_owned() });
         }
         let key = message.key().unwrap_or_default();
@@ -160,7 +160,7 @@ pub fn read_topic(settings: &Settings, servers: Option<&str>, topic: &str) -> Re
         if bytes > MAX_BYTES { Err(ReadError::TooLarge { topic: topic.to_owned() }) } else { Ok(()) }
     };
     for partition in partitions {
-        let end = end_of(&consumer, topic, partition)?;
+        let end = end_offset(&consumer, topic, partition)?;
         read_until(&consumer, topic, (partition, Offset::Beginning), end, &mut take)?;
     }
     Ok(last.into_iter().collect())
@@ -176,13 +176,13 @@ pub(crate) fn read_last(
     partition: i32,
     key: &[u8],
 ) -> Result<Option<Vec<u8>>, ReadError> {
-    let mut tail = TAIL;
+    let mut tail = INITIAL_TAIL;
     loop {
         // Use a new consumer for each pass. A buffered end-of-partition event from the previous pass could end this one
         // early.
         let consumer = connect(settings, None, topic)?;
-        partitions_of(&consumer, topic, |id| id == partition)?;
-        let end = end_of(&consumer, topic, partition)?;
+        partition_ids(&consumer, topic, |id| id == partition)?;
+        let end = end_offset(&consumer, topic, partition)?;
         let start = if end > tail { Offset::Offset(end - tail) } else { Offset::Beginning };
         let mut last = None;
         read_until(&consumer, topic, (partition, start), end, |message| {
@@ -195,18 +195,18 @@ pub(crate) fn read_last(
         if last.is_some() || start == Offset::Beginning {
             return Ok(last.flatten());
         }
-        tail = tail.saturating_mul(WIDER);
+        tail = tail.saturating_mul(TAIL_GROWTH);
     }
 }
 
 /// Checks that the partition exists and that the user may read it. Returns its number of replicas.
-pub(crate) fn look_at_partition(settings: &Settings, topic: &str, partition: i32) -> Result<usize, ReadError> {
+pub(crate) fn check_partition(settings: &Settings, topic: &str, partition: i32) -> Result<usize, ReadError> {
     let consumer = connect(settings, None, topic)?;
-    let (_, replicas) = one_of(partitions_with_replicas(&consumer, topic, |id| id == partition)?, topic)?;
-    end_of(&consumer, topic, partition).map(|_| replicas)
+    let (_, replicas) = first_partition(partitions_with_replicas(&consumer, topic, |id| id == partition)?, topic)?;
+    end_offset(&consumer, topic, partition).map(|_| replicas)
 }
 
-fn one_of<T>(partitions: Vec<T>, topic: &str) -> Result<T, ReadError> {
+fn first_partition<T>(partitions: Vec<T>, topic: &str) -> Result<T, ReadError> {
     partitions.into_iter().next().ok_or_else(|| ReadError::Missing { topic: topic.to_owned() })
 }
 
@@ -216,7 +216,7 @@ pub(crate) fn connect(settings: &Settings, servers: Option<&str>, topic: &str) -
 }
 
 /// Creates a `read_uncommitted` consumer, which also sees the records of open transactions.
-pub(crate) fn connect_to_undecided(
+pub(crate) fn connect_uncommitted(
     settings: &Settings,
     servers: Option<&str>,
     topic: &str,
@@ -227,12 +227,12 @@ pub(crate) fn connect_to_undecided(
 }
 
 fn create(config: &ClientConfig, servers: &str, topic: &str) -> Result<Client, ReadError> {
-    let context = Quiet { servers: servers.to_owned(), last: Mutex::new(None) };
+    let context = QuietContext { servers: servers.to_owned(), last: Mutex::new(None) };
     config.create_with_context(context).map_err(|error| failed(topic, &error))
 }
 
 /// Returns the ids of the topic's partitions that pass the filter. Fails if there are none.
-pub(crate) fn partitions_of(
+pub(crate) fn partition_ids(
     consumer: &Client,
     topic: &str,
     is_wanted: impl Fn(i32) -> bool,
@@ -241,19 +241,19 @@ pub(crate) fn partitions_of(
     Ok(partitions.into_iter().map(|(id, _)| id).collect())
 }
 
-/// Like [`partitions_of`], but also returns each partition's number of replicas.
+/// Like [`partition_ids`], but also returns each partition's number of replicas.
 fn partitions_with_replicas(
     consumer: &Client,
     topic: &str,
     is_wanted: impl Fn(i32) -> bool,
 ) -> Result<Vec<(i32, usize)>, ReadError> {
     let metadata = consumer
-        .fetch_metadata(Some(topic), FIRST_ANSWER)
+        .fetch_metadata(Some(topic), FIRST_RESPONSE_TIMEOUT)
         .map_err(|error| unreachable(consumer, &error).unwrap_or_else(|| failed(topic, &error)))?;
     let missing = || ReadError::Missing { topic: topic.to_owned() };
     let found = metadata.topics().iter().find(|found| found.name() == topic).ok_or_else(missing)?;
     if let Some(error) = found.error() {
-        return Err(refused(topic, error.into(), &RDKafkaErrorCode::from(error).to_string()));
+        return Err(error_for_code(topic, error.into(), &RDKafkaErrorCode::from(error).to_string()));
     }
     let all = found.partitions().iter().map(|partition| (partition.id(), partition.replicas().len()));
     let partitions: Vec<(i32, usize)> = all.filter(|(id, _)| is_wanted(*id)).collect();
@@ -262,17 +262,17 @@ fn partitions_with_replicas(
 
 /// Converts a connection error into a [`ReadError`] that names the brokers. Returns `None` for other errors.
 fn unreachable(consumer: &Client, error: &KafkaError) -> Option<ReadError> {
-    let away = [
+    let connection_errors = [
         RDKafkaErrorCode::BrokerTransportFailure,
         RDKafkaErrorCode::AllBrokersDown,
         RDKafkaErrorCode::Resolve,
         RDKafkaErrorCode::OperationTimedOut,
         RDKafkaErrorCode::Authentication,
     ];
-    error.rdkafka_error_code().filter(|code| away.contains(code))?;
+    error.rdkafka_error_code().filter(|code| connection_errors.contains(code))?;
     // Drain the client's events, so that the context records the last broker error.
     let mut events = 0;
-    while events < MAX_EVENTS && consumer.poll(LISTEN).is_some() {
+    while events < MAX_EVENTS && consumer.poll(EVENT_POLL_TIMEOUT).is_some() {
         events += 1;
     }
     let context = consumer.context();
@@ -281,14 +281,17 @@ fn unreachable(consumer: &Client, error: &KafkaError) -> Option<ReadError> {
     Some(match last {
         Some((code, reason)) if is_rejection(code) => ReadError::Locked { servers, reason },
         Some((_, reason)) => ReadError::Unreachable { servers, reason },
-        None => ReadError::Unreachable { servers, reason: format!("no response within {} s", FIRST_ANSWER.as_secs()) },
+        None => ReadError::Unreachable {
+            servers,
+            reason: format!("no response within {} s", FIRST_RESPONSE_TIMEOUT.as_secs()),
+        },
     })
 }
 
 /// Extracts `CAUSE` from librdkafka's `HOST:PORT/bootstrap: CAUSE (after 0ms in state CONNECT)`.
-fn happened(reason: &str) -> &str {
-    let what = reason.split_once(": ").map_or(reason, |(_, what)| what);
-    what.split(" (after ").next().unwrap_or(what)
+fn extract_cause(reason: &str) -> &str {
+    let cause = reason.split_once(": ").map_or(reason, |(_, cause)| cause);
+    cause.split(" (after ").next().unwrap_or(cause)
 }
 
 /// Returns the partition's current end offset under the consumer's `isolation.level`.
@@ -296,13 +299,16 @@ fn happened(reason: &str) -> &str {
 /// For a `read_committed` consumer this is the last stable offset. No earlier record belongs to an open transaction,
 /// but committed records may follow it. [`stable_offset`] waits for those.
 ///
-/// Call [`partitions_of`] first. Without a connection, the client looks for the leader with backoff, which takes most
+/// Call [`partition_ids`] first. Without a connection, the client looks for the leader with backoff, which takes most
 /// of a second.
-pub(crate) fn end_of(consumer: &Client, topic: &str, partition: i32) -> Result<i64, ReadError> {
-    consumer.fetch_watermarks(topic, partition, ANSWER).map(|(_, end)| end).map_err(|error| failed(topic, &error))
+pub(crate) fn end_offset(consumer: &Client, topic: &str, partition: i32) -> Result<i64, ReadError> {
+    consumer
+        .fetch_watermarks(topic, partition, RESPONSE_TIMEOUT)
+        .map(|(_, end)| end)
+        .map_err(|error| failed(topic, &error))
 }
 
-/// Reads a partition from `start` up to the end offset `end`. Stops at the last record, or once [`Belief`] confirms
+/// Reads a partition from `start` up to the end offset `end`. Stops at the last record, or once [`EofCheck`] confirms
 /// that there are no more.
 pub(crate) fn read_until(
     consumer: &Client,
@@ -315,23 +321,23 @@ pub(crate) fn read_until(
         return Ok(());
     }
     assign(consumer, topic, partition, start)?;
-    let (mut start, mut belief, mut since) = (start, Belief::default(), Instant::now());
+    let (mut start, mut eof_check, mut since) = (start, EofCheck::default(), Instant::now());
     loop {
-        if since.elapsed() > STALL {
-            let reason = format!("no record arrived for {} s", STALL.as_secs());
+        if since.elapsed() > STALL_TIMEOUT {
+            let reason = format!("no record arrived for {} s", STALL_TIMEOUT.as_secs());
             return Err(ReadError::Kafka { topic: topic.to_owned(), reason });
         }
         match next(consumer, topic)? {
             Next::Message(message) if message.partition() == partition => {
                 take(&message)?;
-                let behind = message.offset() + 1;
-                if behind >= end {
+                let next_offset = message.offset() + 1;
+                if next_offset >= end {
                     return Ok(());
                 }
-                (start, belief, since) = (Offset::Offset(behind), Belief::default(), Instant::now());
+                (start, eof_check, since) = (Offset::Offset(next_offset), EofCheck::default(), Instant::now());
             }
             Next::End(ended) if ended == partition => {
-                if belief.grows(end, || end_of(consumer, topic, partition))? {
+                if eof_check.confirm(end, || end_offset(consumer, topic, partition))? {
                     return Ok(());
                 }
                 assign(consumer, topic, partition, start)?;
@@ -349,18 +355,18 @@ pub(crate) fn read_until(
 /// returns only once it knows the high watermark. If that offset has reached the expected end, two more
 /// end-of-partition events confirm it.
 #[derive(Debug, Default)]
-struct Belief {
-    said: u32,
+struct EofCheck {
+    events: u32,
 }
 
-impl Belief {
+impl EofCheck {
     /// Records an end-of-partition event and returns whether the end is now confirmed.
-    fn grows(&mut self, end: i64, ask: impl FnOnce() -> Result<i64, ReadError>) -> Result<bool, ReadError> {
-        if self.said == 0 && ask()? < end {
+    fn confirm(&mut self, end: i64, fetch_end: impl FnOnce() -> Result<i64, ReadError>) -> Result<bool, ReadError> {
+        if self.events == 0 && fetch_end()? < end {
             return Ok(false);
         }
-        self.said += 1;
-        Ok(self.said == 3)
+        self.events += 1;
+        Ok(self.events == 3)
     }
 }
 
@@ -400,10 +406,10 @@ pub(crate) fn next<'a>(consumer: &'a Client, topic: &str) -> Result<Next<'a>, Re
 }
 
 pub(crate) fn failed(topic: &str, error: &KafkaError) -> ReadError {
-    refused(topic, error.rdkafka_error_code().unwrap_or(RDKafkaErrorCode::Unknown), &error.to_string())
+    error_for_code(topic, error.rdkafka_error_code().unwrap_or(RDKafkaErrorCode::Unknown), &error.to_string())
 }
 
-fn refused(topic: &str, code: RDKafkaErrorCode, reason: &str) -> ReadError {
+fn error_for_code(topic: &str, code: RDKafkaErrorCode, reason: &str) -> ReadError {
     let topic = topic.to_owned();
     match code {
         RDKafkaErrorCode::TopicAuthorizationFailed => ReadError::Forbidden { topic },
@@ -413,28 +419,28 @@ fn refused(topic: &str, code: RDKafkaErrorCode, reason: &str) -> ReadError {
 }
 
 /// The consumer type for all reads.
-pub(crate) type Client = BaseConsumer<Quiet>;
+pub(crate) type Client = BaseConsumer<QuietContext>;
 
 /// A consumer context that logs client errors at debug level only. Real failures reach the caller as errors, and
 /// librdkafka also reports the end of a partition as an error.
-pub(crate) struct Quiet {
+pub(crate) struct QuietContext {
     servers: String,
     /// The last error about a broker that is unreachable or rejects the login.
     last: Mutex<Option<(RDKafkaErrorCode, String)>>,
 }
 
-impl ClientContext for Quiet {
+impl ClientContext for QuietContext {
     fn error(&self, error: KafkaError, reason: &str) {
         debug!(%error, "{reason}");
         let code = error.rdkafka_error_code().unwrap_or(RDKafkaErrorCode::Unknown);
         // `AllBrokersDown` follows the per-broker errors and would overwrite the real cause.
         if code != RDKafkaErrorCode::AllBrokersDown {
-            *self.last.lock().unwrap_or_else(PoisonError::into_inner) = Some((code, happened(reason).to_owned()));
+            *self.last.lock().unwrap_or_else(PoisonError::into_inner) = Some((code, extract_cause(reason).to_owned()));
         }
     }
 }
 
-impl ConsumerContext for Quiet {}
+impl ConsumerContext for QuietContext {}
 
 /// Builds the consumer configuration. Only the connection properties are taken from the producer's settings.
 fn config(settings: &Settings, servers: Option<&str>) -> ClientConfig {
@@ -443,7 +449,7 @@ fn config(settings: &Settings, servers: Option<&str>) -> ClientConfig {
     // startup creates several consumers in sequence.
     config.set("reconnect.backoff.ms", "20");
     let settings = settings.with_current_secrets().unwrap_or_else(|_| settings.clone());
-    config.extend(settings.connecting().map(|(name, value)| (name.to_owned(), value.to_owned())));
+    config.extend(settings.connection_properties().map(|(name, value)| (name.to_owned(), value.to_owned())));
     if let Some(servers) = servers {
         config.set("bootstrap.servers", servers);
     }
@@ -470,7 +476,7 @@ fn config(settings: &Settings, servers: Option<&str>) -> ClientConfig {
 
 impl Settings {
     /// Returns the connection and authentication properties.
-    fn connecting(&self) -> impl Iterator<Item = (&str, &str)> {
+    fn connection_properties(&self) -> impl Iterator<Item = (&str, &str)> {
         self.properties().filter(|(name, _)| properties::is_about_connecting(name))
     }
 }
@@ -481,7 +487,7 @@ mod tests {
 
     #[test]
     fn extracts_cause_from_broker_error() {
-        for (said, happened_there) in [
+        for (reason, expected) in [
             (
                 "127.0.0.1:1/bootstrap: Connect to ipv4#127.0.0.1:1 failed: Connection refused (after 0ms in state CONNECT)",
                 "Connect to ipv4#127.0.0.1:1 failed: Connection refused",
@@ -493,7 +499,7 @@ mod tests {
             ("odd", "odd"),
             ("", ""),
         ] {
-            assert_eq!(happened(said), happened_there);
+            assert_eq!(extract_cause(reason), expected);
         }
     }
 
@@ -501,13 +507,13 @@ mod tests {
     fn confirms_eof_only_after_broker_reports_the_expected_end() {
         // Each case has the successive end offsets from the broker, and the number of EOF events needed to confirm the
         // end.
-        for (ends, said) in [(&[7i64] as &[i64], 3), (&[9], 3), (&[6, 7], 4), (&[0, 3, 6, 8], 6)] {
-            let (mut belief, mut asked) = (Belief::default(), ends.iter());
-            let count = (1..100).find(|_| belief.grows(7, || Ok(*asked.next().unwrap())).unwrap());
-            assert_eq!((count, asked.count()), (Some(said), 0), "{ends:?}");
+        for (ends, events) in [(&[7i64] as &[i64], 3), (&[9], 3), (&[6, 7], 4), (&[0, 3, 6, 8], 6)] {
+            let (mut eof_check, mut responses) = (EofCheck::default(), ends.iter());
+            let count = (1..100).find(|_| eof_check.confirm(7, || Ok(*responses.next().unwrap())).unwrap());
+            assert_eq!((count, responses.count()), (Some(events), 0), "{ends:?}");
         }
-        let away = || Err(ReadError::Missing { topic: "t".to_owned() });
-        assert!(Belief::default().grows(7, away).is_err());
+        let failing = || Err(ReadError::Missing { topic: "t".to_owned() });
+        assert!(EofCheck::default().confirm(7, failing).is_err());
     }
 
     #[test]

@@ -39,19 +39,19 @@ use crate::producer::Producer;
 use crate::settings::{SettingError, Settings};
 
 /// How long opening may take. The relay holds the slot during that time, so a standby has to wait too.
-const OPEN_LIMIT: Duration = Duration::from_secs(15);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long an abort may take. If it does not finish, the next `open` or the broker's timeout aborts the transaction.
-const ABORT_LIMIT: Duration = Duration::from_secs(2);
+const ABORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long to wait before retrying when the producer queue is full.
-const FULL: Duration = Duration::from_millis(20);
+const QUEUE_FULL_BACKOFF: Duration = Duration::from_millis(20);
 
 /// The ticket of the checkpoint record. It is the highest that fits in a [`Tag`], and no session reaches it.
-const CHECKPOINT: Ticket = Tag::LAST;
+const CHECKPOINT_TICKET: Ticket = Tag::LAST;
 
 /// The ticket shared by all DLQ records.
-const LETTER: Ticket = Ticket(CHECKPOINT.0 - 1);
+const DLQ_TICKET: Ticket = Ticket(CHECKPOINT_TICKET.0 - 1);
 
 /// A transactional producer that uses one relay's transactional id.
 ///
@@ -68,9 +68,9 @@ pub struct Transactional {
     topic: Arc<str>,
     relay: Bytes,
     /// Whether a metadata request for that topic is safe, meaning that it cannot auto-create an uncompacted topic.
-    may_ask: bool,
+    may_fetch_metadata: bool,
     /// The DLQ, if one is configured.
-    letters: Option<TransactionalDlq>,
+    dlq: Option<TransactionalDlq>,
     state: State,
     is_fenced: bool,
 }
@@ -79,7 +79,7 @@ pub struct Transactional {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
     /// The sink is not open and rejects all records.
-    Shut,
+    Closed,
     /// A transaction has begun. Once it `is_used` by a record, the brokers may know of it.
     Begun { is_used: bool },
     /// A commit is in progress, or its outcome is unknown.
@@ -93,19 +93,19 @@ impl Transactional {
     /// # Errors
     /// Returns a `Configuration` failure if librdkafka rejects the settings.
     pub fn new(settings: &Settings, relay: &str, topic: &str) -> Result<Self, Failure> {
-        let id = id_of(relay);
-        let refused = |fault: SettingError| Failure::new(Class::Configuration, fault.to_string());
+        let id = transactional_id(relay);
+        let refused = |error: SettingError| Failure::new(Class::Configuration, error.to_string());
         let settings = settings.in_transactions(&id).map_err(refused)?;
         Ok(Self {
             timeout: settings.transaction_timeout(),
-            may_ask: settings.get("allow.auto.create.topics") == "false",
+            may_fetch_metadata: settings.get("allow.auto.create.topics") == "false",
             servers: bootstrap_argument(&settings),
             producer: Producer::new(settings)?,
             id,
             topic: Arc::from(topic),
             relay: Bytes::copy_from_slice(relay.as_bytes()),
-            letters: None,
-            state: State::Shut,
+            dlq: None,
+            state: State::Closed,
             is_fenced: false,
         })
     }
@@ -113,7 +113,7 @@ impl Transactional {
     /// Enables dead-lettering to `topic`.
     #[must_use]
     pub fn with_dlq(mut self, settings: &Settings, topic: &str) -> Self {
-        self.letters = Some(TransactionalDlq::new(settings, &String::from_utf8_lossy(&self.relay), topic));
+        self.dlq = Some(TransactionalDlq::new(settings, &String::from_utf8_lossy(&self.relay), topic));
         self
     }
 
@@ -123,7 +123,7 @@ impl Transactional {
     #[must_use]
     pub fn dlq_topic(&self, settings: &Settings, keep_ended: Duration) -> Option<DlqTopic> {
         let relay = String::from_utf8_lossy(&self.relay);
-        self.letters.as_ref().map(|letters| letters.store(settings.clone(), &relay, keep_ended))
+        self.dlq.as_ref().map(|dlq| dlq.store(settings.clone(), &relay, keep_ended))
     }
 
     /// Fences the previous producer with this relay name, ends its open transaction and begins a new one. Takes at most
@@ -132,16 +132,16 @@ impl Transactional {
     /// # Errors
     /// A `Sink` failure can be retried. A `Configuration` failure needs an operator.
     pub async fn open(&mut self) -> Result<(), Failure> {
-        self.state = State::Shut;
+        self.state = State::Closed;
         // A client that has failed may be out of sync with the brokers. A new client has the same effect on them.
         self.producer.reset().await?;
         // These reports belong to an earlier session and would fail the first commit.
         self.producer.reports.clear();
-        self.clear_letters();
-        if self.may_ask {
-            call::await_a_broker(self.producer.client.clone(), Arc::clone(&self.topic)).await;
+        self.clear_dlq();
+        if self.may_fetch_metadata {
+            call::await_broker(self.producer.client.clone(), Arc::clone(&self.topic)).await;
         }
-        self.call(Call::Open, OPEN_LIMIT).await?;
+        self.call(Call::Open, OPEN_TIMEOUT).await?;
         self.is_fenced = false;
         self.state = State::Begun { is_used: false };
         debug!(id = self.id, "initialized the transactional producer");
@@ -166,7 +166,7 @@ impl Transactional {
     pub async fn close(mut self, limit: Duration) -> Vec<Delivery> {
         self.abort(limit).await;
         let mut deliveries = self.producer.close(Duration::ZERO).await;
-        deliveries.retain(|delivery| delivery.ticket != LETTER);
+        deliveries.retain(|delivery| delivery.ticket != DLQ_TICKET);
         deliveries
     }
 
@@ -174,16 +174,16 @@ impl Transactional {
     /// checkpoint.
     pub(crate) async fn commit_with(&mut self, checkpoint: Option<&Checkpoint>) -> Result<(), Failure> {
         if !matches!(self.state, State::Begun { .. }) {
-            return Err(self.shut_reason());
+            return Err(self.closed_failure());
         }
         // Set this first, because the outcome is also unknown if this future is dropped.
         self.state = State::Committing;
         let deadline = Instant::now() + self.timeout;
-        self.send_letters(deadline).await?;
+        self.send_dlq_records(deadline).await?;
         self.send_checkpoint(checkpoint, deadline).await?;
         self.producer.collect_until(deadline).await;
-        self.take_reports_of_letters()?;
-        let is_acknowledged = self.take_report_of_checkpoint()?;
+        self.take_dlq_reports()?;
+        let is_acknowledged = self.take_checkpoint_report()?;
         if let Some(loss) = self.producer.reports.iter().find_map(|report| report.outcome.as_ref().err()) {
             let context = self.producer.client.context();
             return Err(self.fence_or(context.failure(loss.code, &loss.record())));
@@ -211,24 +211,24 @@ impl Transactional {
     }
 
     /// Enqueues the DLQ records that did not fit in the producer queue earlier.
-    async fn send_letters(&mut self, deadline: Instant) -> Result<(), Failure> {
-        self.offer(deadline, Self::hand_letters_on).await?;
-        self.letters_failure().map_or(Ok(()), Err)
+    async fn send_dlq_records(&mut self, deadline: Instant) -> Result<(), Failure> {
+        self.enqueue_with_retry(deadline, Self::enqueue_dlq_records).await?;
+        self.dlq_failure().map_or(Ok(()), Err)
     }
 
     /// Retries an enqueue until the producer queue has room or the deadline passes.
-    async fn offer(
+    async fn enqueue_with_retry(
         &mut self,
         deadline: Instant,
-        mut hand_over: impl FnMut(&mut Self) -> Result<(), Refusal>,
+        mut enqueue: impl FnMut(&mut Self) -> Result<(), Refusal>,
     ) -> Result<(), Failure> {
         loop {
-            let offered = hand_over(self);
+            let enqueued = enqueue(self);
             self.producer.flush_wave();
-            match offered {
+            match enqueued {
                 Ok(()) => return Ok(()),
                 // Poll for room. The only signal is the delivery reports, and those also belong to the session.
-                Err(Refusal::Full) if Instant::now() < deadline => tokio::time::sleep(FULL).await,
+                Err(Refusal::Full) if Instant::now() < deadline => tokio::time::sleep(QUEUE_FULL_BACKOFF).await,
                 Err(Refusal::Full) => return Err(Failure::new(Class::Sink, Refusal::Full.to_string())),
                 Err(Refusal::Failed(failure)) => return Err(self.fence_or(failure)),
             }
@@ -236,15 +236,15 @@ impl Transactional {
     }
 
     /// Enqueues as many pending DLQ records as fit in the producer queue.
-    fn hand_letters_on(&mut self) -> Result<(), Refusal> {
-        let Some(letters) = &mut self.letters else { return Ok(()) };
-        while let Some(record) = letters.next() {
-            match self.producer.enqueue(LETTER, record) {
-                Ok(()) => letters.handed_on(),
+    fn enqueue_dlq_records(&mut self) -> Result<(), Refusal> {
+        let Some(dlq) = &mut self.dlq else { return Ok(()) };
+        while let Some(record) = dlq.next() {
+            match self.producer.enqueue(DLQ_TICKET, record) {
+                Ok(()) => dlq.mark_enqueued(),
                 Err(Refusal::Full) => return Err(Refusal::Full),
                 Err(Refusal::Failed(failure)) => {
-                    letters.failed(failure.clone());
-                    return Err(letters.failure().cloned().unwrap_or(failure).into());
+                    dlq.failed(failure.clone());
+                    return Err(dlq.failure().cloned().unwrap_or(failure).into());
                 }
             }
         }
@@ -253,15 +253,15 @@ impl Transactional {
 
     /// Consumes the delivery reports of DLQ records, and fails if any record was not written. They belong to no row, so
     /// the session never sees them.
-    fn take_reports_of_letters(&mut self) -> Result<(), Failure> {
-        let Some(letters) = &mut self.letters else { return Ok(()) };
+    fn take_dlq_reports(&mut self) -> Result<(), Failure> {
+        let Some(dlq) = &mut self.dlq else { return Ok(()) };
         let context = self.producer.client.context();
-        for report in self.producer.reports.extract_if(.., |report| report.ticket == LETTER) {
+        for report in self.producer.reports.extract_if(.., |report| report.ticket == DLQ_TICKET) {
             if let Err(loss) = report.outcome {
-                letters.failed(context.failure(loss.code, &loss.record()));
+                dlq.failed(context.failure(loss.code, &loss.record()));
             }
         }
-        match self.letters_failure() {
+        match self.dlq_failure() {
             Some(failure) => Err(self.fence_or(failure)),
             None => Ok(()),
         }
@@ -269,41 +269,41 @@ impl Transactional {
 
     /// Returns why a DLQ record in this transaction was not written. For a withdrawn record, uses the client's reason
     /// for aborting the transaction.
-    fn letters_failure(&self) -> Option<Failure> {
-        let letters = self.letters.as_ref()?;
-        let failure = letters.failure()?.clone();
+    fn dlq_failure(&self) -> Option<Failure> {
+        let dlq = self.dlq.as_ref()?;
+        let failure = dlq.failure()?.clone();
         let abortion = self.producer.client.context().abortion();
         let abortion = abortion.filter(|_| failure.class == Class::Withdrawn);
-        Some(abortion.map_or_else(|| failure.clone(), |why| letters.withdrawn(&why)))
+        Some(abortion.map_or_else(|| failure.clone(), |why| dlq.withdrawn(&why)))
     }
 
-    fn clear_letters(&mut self) {
-        if let Some(letters) = &mut self.letters {
-            letters.clear();
+    fn clear_dlq(&mut self) {
+        if let Some(dlq) = &mut self.dlq {
+            dlq.clear();
         }
     }
 
     /// Returns the DLQ if a transaction is open and all earlier DLQ records have been enqueued.
-    fn admit_letter(&mut self) -> Result<&mut TransactionalDlq, Refusal> {
-        let State::Begun { is_used } = &mut self.state else { return Err(self.shut_reason().into()) };
+    fn admit_dead_letter(&mut self) -> Result<&mut TransactionalDlq, Refusal> {
+        let State::Begun { is_used } = &mut self.state else { return Err(self.closed_failure().into()) };
         *is_used = true;
-        self.hand_letters_on()?;
-        self.letters.as_mut().ok_or_else(|| no_letters().into())
+        self.enqueue_dlq_records()?;
+        self.dlq.as_mut().ok_or_else(|| dlq_not_configured().into())
     }
 
     /// Enqueues the records of a dead letter. It counts as accepted even if the queue is full, because the remaining
     /// records are enqueued as the queue drains.
-    fn accept_letter(&mut self) -> Result<(), Refusal> {
-        match self.hand_letters_on() {
+    fn accept_dead_letter(&mut self) -> Result<(), Refusal> {
+        match self.enqueue_dlq_records() {
             Ok(()) | Err(Refusal::Full) => Ok(()),
             refused => refused,
         }
     }
 
     async fn send_checkpoint(&mut self, checkpoint: Option<&Checkpoint>, deadline: Instant) -> Result<(), Failure> {
-        let record = self.record_of(checkpoint);
-        self.offer(deadline, |sink| {
-            sink.producer.enqueue(CHECKPOINT, &record).map_err(|refusal| match refusal {
+        let record = self.checkpoint_record(checkpoint);
+        self.enqueue_with_retry(deadline, |sink| {
+            sink.producer.enqueue(CHECKPOINT_TICKET, &record).map_err(|refusal| match refusal {
                 Refusal::Full => Refusal::Full,
                 Refusal::Failed(failure) => sink.checkpoint_failure(failure).into(),
             })
@@ -311,7 +311,7 @@ impl Transactional {
         .await
     }
 
-    fn record_of(&self, checkpoint: Option<&Checkpoint>) -> Record {
+    fn checkpoint_record(&self, checkpoint: Option<&Checkpoint>) -> Record {
         Record {
             // A placeholder: the record belongs to no row, and the producer does not read this field.
             identity: Identity { timeline: Timeline(0), commit_lsn: Lsn::new(0), ordinal: 0 },
@@ -327,11 +327,11 @@ impl Transactional {
 
     /// Consumes the delivery report of the checkpoint record and returns whether it was acknowledged. It belongs to no
     /// row, so the session never sees it.
-    fn take_report_of_checkpoint(&mut self) -> Result<bool, Failure> {
-        let Some(place) = self.producer.reports.iter().position(|report| report.ticket == CHECKPOINT) else {
+    fn take_checkpoint_report(&mut self) -> Result<bool, Failure> {
+        let Some(position) = self.producer.reports.iter().position(|report| report.ticket == CHECKPOINT_TICKET) else {
             return Ok(false);
         };
-        match self.producer.reports.remove(place).outcome {
+        match self.producer.reports.remove(position).outcome {
             Ok(()) => Ok(true),
             Err(loss) => {
                 let context = self.producer.client.context();
@@ -354,12 +354,12 @@ impl Transactional {
     /// Tries to abort the open transaction within `limit`.
     async fn abort(&mut self, limit: Duration) {
         let is_used = match self.state {
-            State::Shut => false,
+            State::Closed => false,
             State::Begun { is_used } => is_used,
             // If the commit is still in progress, librdkafka rejects the abort with an error.
             State::Committing => true,
         };
-        self.state = State::Shut;
+        self.state = State::Closed;
         if is_used
             && !self.is_fenced()
             && let Err(failure) = self.call(Call::Abort, limit).await
@@ -386,7 +386,7 @@ impl Transactional {
         if self.is_fenced() { call::fenced(&self.id, self.timeout) } else { failure }
     }
 
-    fn shut_reason(&self) -> Failure {
+    fn closed_failure(&self) -> Failure {
         if self.is_fenced() {
             return call::fenced(&self.id, self.timeout);
         }
@@ -399,7 +399,7 @@ impl Transactional {
 
 impl Sink for Transactional {
     fn publish(&mut self, ticket: Ticket, record: &Record) -> Result<(), Refusal> {
-        let State::Begun { is_used } = &mut self.state else { return Err(self.shut_reason().into()) };
+        let State::Begun { is_used } = &mut self.state else { return Err(self.closed_failure().into()) };
         *is_used = true;
         self.producer.publish(ticket, record)
     }
@@ -409,12 +409,12 @@ impl Sink for Transactional {
         loop {
             self.producer.next_deliveries(into).await;
             // The commit reports DLQ failures. Events that failed with them have their own delivery reports.
-            let _ = self.hand_letters_on();
-            let Some(letters) = &mut self.letters else { return };
+            let _ = self.enqueue_dlq_records();
+            let Some(dlq) = &mut self.dlq else { return };
             let count = into.len();
-            for delivery in into.extract_if(first.., |delivery| delivery.ticket == LETTER) {
+            for delivery in into.extract_if(first.., |delivery| delivery.ticket == DLQ_TICKET) {
                 if let Err(failure) = delivery.outcome {
-                    letters.failed(failure);
+                    dlq.failed(failure);
                 }
             }
             // Return if the producer woke us for a fatal error alone, or if there are reports for the session.
@@ -435,8 +435,8 @@ impl Sink for Transactional {
     /// Tries briefly to abort the transaction, and withdraws all records. The sink then rejects records until
     /// [`open`](Self::open) is called.
     async fn reset(&mut self) -> Result<(), Failure> {
-        self.clear_letters();
-        self.abort(ABORT_LIMIT).await;
+        self.clear_dlq();
+        self.abort(ABORT_TIMEOUT).await;
         self.producer.reset().await
     }
 }
@@ -446,23 +446,23 @@ impl TransactionalSink for Transactional {
         self.commit_with(Some(checkpoint)).await
     }
 
-    fn set_aside(&mut self, letter: &DeadLetter) -> Result<bool, Refusal> {
-        let is_new = self.admit_letter()?.set_aside(letter);
-        self.accept_letter().map(|()| is_new)
+    fn set_aside(&mut self, dead_letter: &DeadLetter) -> Result<bool, Refusal> {
+        let is_new = self.admit_dead_letter()?.set_aside(dead_letter);
+        self.accept_dead_letter().map(|()| is_new)
     }
 
-    fn conclude(&mut self, letter: DeadLetterId, conclusion: &Conclusion) -> Result<(), Refusal> {
-        self.admit_letter()?.conclude(letter, conclusion)?;
-        self.accept_letter()
+    fn conclude(&mut self, id: DeadLetterId, conclusion: &Conclusion) -> Result<(), Refusal> {
+        self.admit_dead_letter()?.conclude(id, conclusion)?;
+        self.accept_dead_letter()
     }
 }
 
-fn no_letters() -> Failure {
+fn dlq_not_configured() -> Failure {
     Failure::new(Class::Configuration, "[dlq_not_supported] no DLQ topic is configured")
 }
 
 /// Returns the relay's `transactional.id`. It is stable across restarts and unique among the relays of a cluster.
-pub(crate) fn id_of(relay: &str) -> String {
+pub(crate) fn transactional_id(relay: &str) -> String {
     format!("walpost-{relay}")
 }
 

@@ -12,28 +12,28 @@ use walpost_core::dlq::admin::{Affected, Filter, Listed, Mark, Selection, Unread
 use walpost_core::dlq::{DeadLetter, DeadLetterId};
 use walpost_core::record::Record;
 
-use super::format::Marking;
+use super::format::MarkRecord;
 use super::key::RowId;
-use super::reader::{Reader, SharedIndex};
-use super::records::Records;
-use super::writer::Writer;
-use super::{DlqError, body, letter_failure, now};
+use super::reader::{IndexReader, SharedIndex};
+use super::records::RecordBuilder;
+use super::writer::DlqWriter;
+use super::{DlqError, assemble_dead_letter, now, write_failure};
 use crate::internal_topic::PARTITION;
 use crate::reader::ReadError;
-use crate::reader::stable_offset::settle;
+use crate::reader::stable_offset::await_open_transactions;
 use crate::settings::Settings;
 
 /// How long to wait for other producers' open transactions, which may hide dead letters, before showing the visible
 /// ones.
-const SETTLE_LIMIT: Duration = Duration::from_secs(10);
+const OPEN_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An operator's view of one relay's dead letters.
 #[derive(Debug)]
 pub struct DlqAdmin {
-    reader: Reader,
+    reader: IndexReader,
     /// A warning that an open transaction may hide some dead letters.
     hidden: Option<String>,
-    records: Records,
+    records: RecordBuilder,
     settings: Settings,
 }
 
@@ -43,7 +43,7 @@ impl DlqAdmin {
     /// # Errors
     /// Fails if the topic cannot be read.
     pub async fn open(settings: &Settings, relay: &str, topic: &str) -> Result<Self, DlqError> {
-        let hidden = match settle(settings, topic, PARTITION, SETTLE_LIMIT).await {
+        let hidden = match await_open_transactions(settings, topic, PARTITION, OPEN_TRANSACTION_TIMEOUT).await {
             Ok(_) => None,
             Err(error @ ReadError::Hidden { offset, .. }) => {
                 Some(format!("[dlq_list_incomplete] dead letters from offset {offset} onward are not listed: {error}"))
@@ -51,14 +51,14 @@ impl DlqAdmin {
             Err(error) => return Err(DlqError::Read(error)),
         };
         let index = SharedIndex::new(relay, true);
-        let mut letters = Self {
+        let mut admin = Self {
             hidden,
-            reader: Reader::new(settings.clone(), topic, index),
-            records: Records::new(relay, topic, settings.message_max_bytes()),
+            reader: IndexReader::new(settings.clone(), topic, index),
+            records: RecordBuilder::new(relay, topic, settings.message_max_bytes()),
             settings: settings.clone(),
         };
-        letters.look_again().await?;
-        Ok(letters)
+        admin.catch_up().await?;
+        Ok(admin)
     }
 
     /// Returns the unreadable dead letters in order. A relay refuses to start while any exist.
@@ -72,7 +72,7 @@ impl DlqAdmin {
     /// # Errors
     /// Fails if the topic cannot be read or written.
     pub async fn give_up(&mut self, ids: &[i64]) -> Result<usize, DlqError> {
-        self.look_again().await?;
+        self.catch_up().await?;
         let (keys, count) = self.reader.index().keys_of_unreadable(ids);
         let records: Vec<_> = keys.into_iter().map(|key| self.records.tombstone(key, now())).collect();
         self.write(&records).await.map(|()| count)
@@ -85,10 +85,10 @@ impl DlqAdmin {
         damaged.into_iter().chain(self.hidden.clone()).collect()
     }
 
-    /// Returns the matching dead letters whose id is greater than `behind`, in order.
+    /// Returns the matching dead letters whose id is greater than `after_id`, in order.
     #[must_use]
-    pub fn list(&self, filter: &Filter, behind: i64) -> Vec<Listed> {
-        selection::list(&self.reader.index(), filter, behind, now())
+    pub fn list(&self, filter: &Filter, after_id: i64) -> Vec<Listed> {
+        selection::list(&self.reader.index(), filter, after_id, now())
     }
 
     /// Counts the matching dead letters, ignoring the filter's limit.
@@ -105,14 +105,15 @@ impl DlqAdmin {
         let found = {
             let index = self.reader.index();
             index.get(DeadLetterId(id)).and_then(|(row, entry)| {
-                let offsets = entry.letter.as_ref()?.offsets.clone();
+                let offsets = entry.document.as_ref()?.offsets.clone();
                 Some((selection::listed(&index, id, row, entry, now())?, offsets))
             })
         };
         let Some((listed, offsets)) = found else { return Ok(None) };
         let values = self.reader.values(offsets.clone()).await.map_err(DlqError::Read)?;
-        let letter = body(&self.reader, self.records.topic(), DeadLetterId(id), &offsets, &values)?;
-        Ok(Some((listed, letter)))
+        let dead_letter =
+            assemble_dead_letter(&self.reader, self.records.topic(), DeadLetterId(id), &offsets, &values)?;
+        Ok(Some((listed, dead_letter)))
     }
 
     /// Returns the effect that marking the selection would have on each key.
@@ -127,26 +128,26 @@ impl DlqAdmin {
     /// # Errors
     /// Fails if the topic cannot be read or written.
     pub async fn mark(&mut self, selection: &Selection, mark: Mark, by: &str) -> Result<i64, DlqError> {
-        self.look_again().await?;
+        self.catch_up().await?;
         let rows: Vec<RowId> = selection::to_mark(&self.reader.index(), selection, mark, now());
-        let marking = Marking { mark, by: format!("{} ({by})", self.settings.client()), at: now() };
-        let records: Vec<_> = rows.iter().map(|row| self.records.marking(row, &marking)).collect();
+        let mark_record = MarkRecord { mark, by: format!("{} ({by})", self.settings.client()), at: now() };
+        let records: Vec<_> = rows.iter().map(|row| self.records.mark_record(row, &mark_record)).collect();
         self.write(&records).await?;
         Ok(i64::try_from(rows.len()).unwrap_or(i64::MAX))
     }
 
     async fn write(&self, records: &[Record]) -> Result<(), DlqError> {
-        let failed = |failure| DlqError::Write(letter_failure(failure, self.records.topic()));
-        let mut writer = Writer::new(self.settings.clone());
+        let failed = |failure| DlqError::Write(write_failure(failure, self.records.topic()));
+        let mut writer = DlqWriter::new(self.settings.clone());
         for record in records {
             writer.write(record).await.map_err(failed)?;
         }
-        writer.settle().await.map_err(failed)?;
+        writer.flush().await.map_err(failed)?;
         writer.close().await;
         Ok(())
     }
 
-    async fn look_again(&mut self) -> Result<(), DlqError> {
+    async fn catch_up(&mut self) -> Result<(), DlqError> {
         self.reader.catch_up().await.map_err(DlqError::Read)
     }
 }

@@ -27,7 +27,7 @@ const BASE64: &str = "base64";
 
 /// An error in decoding a value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Fault {
+pub(super) enum DecodeError {
     /// A newer version of walpost wrote the value.
     #[error(
         "[dlq_format_newer] the record has format version {0}, but this walpost supports only up to {FORMAT_VERSION}"
@@ -35,7 +35,7 @@ pub(super) enum Fault {
     Newer(u64),
     /// The value is not a JSON object. The error omits its content, which may include payload data.
     #[error("the value is not a JSON object")]
-    NoObject,
+    NotAnObject,
     /// A field is missing or invalid.
     #[error("field {0} is missing or invalid")]
     Field(&'static str),
@@ -44,13 +44,13 @@ pub(super) enum Fault {
 /// A dead letter as first written.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Document {
-    pub(super) letter: DeadLetter,
+    pub(super) dead_letter: DeadLetter,
     pub(super) first_at: Timestamp,
 }
 
 /// A dead letter's current state, which overrides the values in its document.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Standing {
+pub(super) struct StateRecord {
     /// `waiting`, `sent` or `dropped`. Replay and drop requests are in the operator's mark instead.
     pub(super) state: State,
     /// The current cause.
@@ -66,14 +66,14 @@ pub(super) struct Standing {
 
 /// An operator's request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Marking {
+pub(super) struct MarkRecord {
     pub(super) mark: Mark,
     pub(super) by: String,
     pub(super) at: Timestamp,
 }
 
 /// Returns the kind of a cause.
-pub(super) fn why(cause: &Cause) -> CauseKind {
+pub(super) fn cause_kind(cause: &Cause) -> CauseKind {
     match cause {
         Cause::Row(_) => CauseKind::Row,
         Cause::Route(_) => CauseKind::Route,
@@ -90,9 +90,9 @@ pub(super) fn reason(cause: &Cause) -> Option<&str> {
 }
 
 /// Builds a cause from its kind and reason.
-pub(super) fn cause(why: CauseKind, reason: Option<&str>) -> Cause {
+pub(super) fn cause(kind: CauseKind, reason: Option<&str>) -> Cause {
     let reason = || reason.unwrap_or_default().to_owned();
-    match why {
+    match kind {
         CauseKind::Row => Cause::Row(reason()),
         CauseKind::Route => Cause::Route(reason()),
         CauseKind::Parked => Cause::Parked,
@@ -100,34 +100,34 @@ pub(super) fn cause(why: CauseKind, reason: Option<&str>) -> Cause {
 }
 
 /// Encodes a dead letter's document.
-pub(super) fn write_letter(relay: &str, letter: &DeadLetter, now: Timestamp) -> String {
+pub(super) fn write_document(relay: &str, dead_letter: &DeadLetter, now: Timestamp) -> String {
     let mut fields = Map::new();
     let mut put = |name: &str, value: Value| {
         fields.insert(name.to_owned(), value);
     };
-    put("format_version", if letter.row.reference.is_some() { FORMAT_VERSION } else { FIRST_VERSION }.into());
+    put("format_version", if dead_letter.row.reference.is_some() { FORMAT_VERSION } else { FIRST_VERSION }.into());
     put("relay", relay.into());
-    put("timeline", letter.identity.timeline.0.into());
-    put("commit_lsn", letter.identity.commit_lsn.to_string().into());
-    put("ordinal", letter.identity.ordinal.into());
-    put("commit_time", letter.commit_time.to_rfc3339().into());
-    put("schema", letter.table.schema.as_str().into());
-    put("table", letter.table.table.as_str().into());
-    put("event_id", letter.event_id.as_deref().into());
-    put("cause", why(&letter.cause).word().into());
-    put("reason", reason(&letter.cause).into());
+    put("timeline", dead_letter.identity.timeline.0.into());
+    put("commit_lsn", dead_letter.identity.commit_lsn.to_string().into());
+    put("ordinal", dead_letter.identity.ordinal.into());
+    put("commit_time", dead_letter.commit_time.to_rfc3339().into());
+    put("schema", dead_letter.table.schema.as_str().into());
+    put("table", dead_letter.table.table.as_str().into());
+    put("event_id", dead_letter.event_id.as_deref().into());
+    put("cause", cause_kind(&dead_letter.cause).word().into());
+    put("reason", reason(&dead_letter.cause).into());
     put("attempts", 1.into());
     put("first_at", now.to_rfc3339().into());
     put("last_at", now.to_rfc3339().into());
-    put("record", letter.record.as_ref().map_or(Value::Null, |record| Value::Object(write_record(record))));
-    put("columns", columns(&letter.row).unwrap_or(Value::Null));
-    put("relation_message_base64", STANDARD.encode(&letter.row.relation).into());
-    put("insert_message_base64", STANDARD.encode(&letter.row.insert).into());
-    if let Some(Reference { sha256, payload_column }) = &letter.row.reference {
+    put("record", dead_letter.record.as_ref().map_or(Value::Null, |record| Value::Object(write_record(record))));
+    put("columns", columns(&dead_letter.row).unwrap_or(Value::Null));
+    put("relation_message_base64", STANDARD.encode(&dead_letter.row.relation).into());
+    put("insert_message_base64", STANDARD.encode(&dead_letter.row.insert).into());
+    if let Some(Reference { sha256, payload_column }) = &dead_letter.row.reference {
         put("row_sha256_base64", STANDARD.encode(sha256).into());
         put("payload_column", (*payload_column).into());
     }
-    let parking = letter.parking_key.as_ref();
+    let parking = dead_letter.parking_key.as_ref();
     put_bytes(&mut fields, "route", parking.and_then(|parking| parking.route.as_deref()));
     put_bytes(&mut fields, "key", parking.map(|parking| &*parking.key));
     Value::Object(fields).to_string()
@@ -152,11 +152,11 @@ fn write_record(record: &Record) -> Map<String, Value> {
 fn columns(row: &Row) -> Option<Value> {
     let Ok(Message::Relation(relation)) = &Message::parse(&row.relation) else { return None };
     let Ok(Message::Insert(insert)) = &Message::parse(&row.insert) else { return None };
-    let payload = |bytes: &[u8]| bytes.len() <= SHOWN_BYTES;
+    let is_short = |bytes: &[u8]| bytes.len() <= SHOWN_BYTES;
     let names = relation.columns.iter().map(|column| column.name);
     let cells = names.zip(&insert.new.cells).filter(|(_, cell)| **cell != Cell::Unchanged);
     let shown = |(name, cell): (&str, &Cell<'_>)| match cell.bytes() {
-        Some(long) if !payload(long) => json!([name, { "bytes": long.len() }]),
+        Some(long) if !is_short(long) => json!([name, { "bytes": long.len() }]),
         value => json!([name, text_or_base64(value)]),
     };
     Some(cells.map(shown).collect())
@@ -183,16 +183,16 @@ fn text_or_base64(bytes: Option<&[u8]>) -> Value {
 }
 
 /// Decodes the document of this row's dead letter.
-pub(super) fn read_letter(row: &RowId, bytes: &[u8]) -> Result<Document, Fault> {
+pub(super) fn read_document(row: &RowId, bytes: &[u8]) -> Result<Document, DecodeError> {
     let fields = Fields(object(bytes)?);
     let table = TableName { schema: fields.text("schema")?.to_owned(), table: fields.text("table")?.to_owned() };
     let (route, key) = (fields.bytes("route")?, fields.bytes("key")?);
-    let told = Row {
+    let source_row = Row {
         relation: fields.base64("relation_message_base64")?,
         insert: fields.base64("insert_message_base64")?,
         reference: fields.reference()?,
     };
-    let letter = DeadLetter {
+    let dead_letter = DeadLetter {
         identity: row.identity,
         commit_time: row.commit_time,
         parking_key: key.map(|key| ParkingKey { table: table.clone(), route, key }),
@@ -205,21 +205,21 @@ pub(super) fn read_letter(row: &RowId, bytes: &[u8]) -> Result<Document, Fault> 
         record: match fields.0.get("record") {
             None | Some(Value::Null) => None,
             Some(Value::Object(record)) => Some(read_record(row, record.clone())?),
-            Some(_) => return Err(Fault::Field("record")),
+            Some(_) => return Err(DecodeError::Field("record")),
         },
-        row: told,
+        row: source_row,
     };
-    Ok(Document { letter, first_at: fields.time("first_at")? })
+    Ok(Document { dead_letter, first_at: fields.time("first_at")? })
 }
 
-fn read_record(row: &RowId, fields: Map<String, Value>) -> Result<Record, Fault> {
+fn read_record(row: &RowId, fields: Map<String, Value>) -> Result<Record, DecodeError> {
     let fields = Fields(fields);
-    let headers = fields.0.get("headers").and_then(Value::as_array).ok_or(Fault::Field("headers"))?;
+    let headers = fields.0.get("headers").and_then(Value::as_array).ok_or(DecodeError::Field("headers"))?;
     let partition = match fields.0.get("partition") {
         None | Some(Value::Null) => None,
         Some(number) => {
             let number = number.as_i64().and_then(|number| i32::try_from(number).ok());
-            Some(number.ok_or(Fault::Field("partition"))?)
+            Some(number.ok_or(DecodeError::Field("partition"))?)
         }
     };
     let timestamp_ms = fields.integer("timestamp_ms")?;
@@ -228,7 +228,7 @@ fn read_record(row: &RowId, fields: Map<String, Value>) -> Result<Record, Fault>
         topic: fields.text("topic")?.into(),
         key: fields.bytes("key")?,
         value: fields.bytes("payload")?,
-        headers: headers.iter().map(read_header).collect::<Option<_>>().ok_or(Fault::Field("headers"))?,
+        headers: headers.iter().map(read_header).collect::<Option<_>>().ok_or(DecodeError::Field("headers"))?,
         timestamp_ms,
         is_dated_by_row: timestamp_ms != row.commit_time.unix_millis(),
         partition,
@@ -247,8 +247,8 @@ fn read_header(pair: &Value) -> Option<Header> {
 }
 
 /// Encodes a state record.
-pub(super) fn write_standing(standing: &Standing) -> String {
-    let Standing { state, cause, reason, attempts, last_at, ended_at, marks_done } = standing;
+pub(super) fn write_state_record(state_record: &StateRecord) -> String {
+    let StateRecord { state, cause, reason, attempts, last_at, ended_at, marks_done } = state_record;
     json!({
         "format_version": FIRST_VERSION,
         "state": state.word(),
@@ -263,7 +263,7 @@ pub(super) fn write_standing(standing: &Standing) -> String {
 }
 
 /// Decodes a state record.
-pub(super) fn read_standing(bytes: &[u8]) -> Result<Standing, Fault> {
+pub(super) fn read_state_record(bytes: &[u8]) -> Result<StateRecord, DecodeError> {
     let fields = Fields(object(bytes)?);
     let state = word(State::ALL, State::word, fields.text("state")?, "state")?;
     let ended_at = match fields.0.get("ended_at") {
@@ -272,13 +272,13 @@ pub(super) fn read_standing(bytes: &[u8]) -> Result<Standing, Fault> {
     };
     let is_ended = matches!(state, State::Sent | State::Dropped);
     if matches!(state, State::Replay | State::Drop) || is_ended != ended_at.is_some() {
-        return Err(Fault::Field("state"));
+        return Err(DecodeError::Field("state"));
     }
-    Ok(Standing {
+    Ok(StateRecord {
         state,
         cause: word(CauseKind::ALL, CauseKind::word, fields.text("cause")?, "cause")?,
         reason: fields.optional_text("reason")?.map(str::to_owned),
-        attempts: u32::try_from(fields.integer("attempts")?).map_err(|_| Fault::Field("attempts"))?,
+        attempts: u32::try_from(fields.integer("attempts")?).map_err(|_| DecodeError::Field("attempts"))?,
         last_at: fields.time("last_at")?,
         ended_at,
         marks_done: fields.integer("marks_done")?,
@@ -286,8 +286,8 @@ pub(super) fn read_standing(bytes: &[u8]) -> Result<Standing, Fault> {
 }
 
 /// Encodes a mark.
-pub(super) fn write_marking(marking: &Marking) -> String {
-    let Marking { mark, by, at } = marking;
+pub(super) fn write_mark_record(mark_record: &MarkRecord) -> String {
+    let MarkRecord { mark, by, at } = mark_record;
     json!({
         "format_version": FIRST_VERSION,
         "request": mark_word(*mark),
@@ -298,9 +298,9 @@ pub(super) fn write_marking(marking: &Marking) -> String {
 }
 
 /// Decodes a mark.
-pub(super) fn read_marking(bytes: &[u8]) -> Result<Marking, Fault> {
+pub(super) fn read_mark_record(bytes: &[u8]) -> Result<MarkRecord, DecodeError> {
     let fields = Fields(object(bytes)?);
-    Ok(Marking {
+    Ok(MarkRecord {
         mark: word(
             &[Mark::Replay, Mark::ReplayChanged, Mark::Drop, Mark::Nothing],
             mark_word,
@@ -321,16 +321,16 @@ fn mark_word(mark: Mark) -> &'static str {
     }
 }
 
-fn word<T: Copy>(all: &[T], word: fn(T) -> &'static str, text: &str, field: &'static str) -> Result<T, Fault> {
-    all.iter().copied().find(|one| word(*one) == text).ok_or(Fault::Field(field))
+fn word<T: Copy>(all: &[T], word: fn(T) -> &'static str, text: &str, field: &'static str) -> Result<T, DecodeError> {
+    all.iter().copied().find(|one| word(*one) == text).ok_or(DecodeError::Field(field))
 }
 
-fn object(bytes: &[u8]) -> Result<Map<String, Value>, Fault> {
-    let Ok(Value::Object(fields)) = serde_json::from_slice(bytes) else { return Err(Fault::NoObject) };
+fn object(bytes: &[u8]) -> Result<Map<String, Value>, DecodeError> {
+    let Ok(Value::Object(fields)) = serde_json::from_slice(bytes) else { return Err(DecodeError::NotAnObject) };
     match fields.get("format_version").and_then(Value::as_u64) {
-        Some(format) if format > FORMAT_VERSION => Err(Fault::Newer(format)),
+        Some(format) if format > FORMAT_VERSION => Err(DecodeError::Newer(format)),
         Some(_) => Ok(fields),
-        None => Err(Fault::Field("format_version")),
+        None => Err(DecodeError::Field("format_version")),
     }
 }
 
@@ -338,49 +338,49 @@ fn object(bytes: &[u8]) -> Result<Map<String, Value>, Fault> {
 struct Fields(Map<String, Value>);
 
 impl Fields {
-    fn text(&self, name: &'static str) -> Result<&str, Fault> {
-        self.optional_text(name)?.ok_or(Fault::Field(name))
+    fn text(&self, name: &'static str) -> Result<&str, DecodeError> {
+        self.optional_text(name)?.ok_or(DecodeError::Field(name))
     }
 
-    fn optional_text(&self, name: &'static str) -> Result<Option<&str>, Fault> {
+    fn optional_text(&self, name: &'static str) -> Result<Option<&str>, DecodeError> {
         match self.0.get(name) {
             None | Some(Value::Null) => Ok(None),
-            Some(value) => value.as_str().map(Some).ok_or(Fault::Field(name)),
+            Some(value) => value.as_str().map(Some).ok_or(DecodeError::Field(name)),
         }
     }
 
-    fn integer(&self, name: &'static str) -> Result<i64, Fault> {
-        self.0.get(name).and_then(Value::as_i64).ok_or(Fault::Field(name))
+    fn integer(&self, name: &'static str) -> Result<i64, DecodeError> {
+        self.0.get(name).and_then(Value::as_i64).ok_or(DecodeError::Field(name))
     }
 
-    fn time(&self, name: &'static str) -> Result<Timestamp, Fault> {
-        Timestamp::from_rfc3339(self.text(name)?).ok_or(Fault::Field(name))
+    fn time(&self, name: &'static str) -> Result<Timestamp, DecodeError> {
+        Timestamp::from_rfc3339(self.text(name)?).ok_or(DecodeError::Field(name))
     }
 
-    fn base64(&self, name: &'static str) -> Result<Bytes, Fault> {
-        STANDARD.decode(self.text(name)?).map(Bytes::from).map_err(|_| Fault::Field(name))
+    fn base64(&self, name: &'static str) -> Result<Bytes, DecodeError> {
+        STANDARD.decode(self.text(name)?).map(Bytes::from).map_err(|_| DecodeError::Field(name))
     }
 
     /// Returns the row's hash and payload column, if the row is stored by reference.
-    fn reference(&self) -> Result<Option<Reference>, Fault> {
+    fn reference(&self) -> Result<Option<Reference>, DecodeError> {
         const HASH: &str = "row_sha256_base64";
         if matches!(self.0.get(HASH), None | Some(Value::Null)) {
             return Ok(None);
         }
-        let sha256 = self.base64(HASH)?.as_ref().try_into().map_err(|_| Fault::Field(HASH))?;
+        let sha256 = self.base64(HASH)?.as_ref().try_into().map_err(|_| DecodeError::Field(HASH))?;
         let column = |column: &Value| column.as_u64().and_then(|column| usize::try_from(column).ok());
         let payload_column = match self.0.get("payload_column") {
             None | Some(Value::Null) => None,
-            Some(typed) => Some(column(typed).ok_or(Fault::Field("payload_column"))?),
+            Some(value) => Some(column(value).ok_or(DecodeError::Field("payload_column"))?),
         };
         Ok(Some(Reference { sha256, payload_column }))
     }
 
     /// Reads a field that [`put_bytes`] wrote.
-    fn bytes(&self, name: &'static str) -> Result<Option<Bytes>, Fault> {
-        if let Some(coded) = self.0.get(&format!("{name}_{BASE64}")) {
-            let decoded = coded.as_str().and_then(|coded| STANDARD.decode(coded).ok());
-            return decoded.map(|bytes| Some(Bytes::from(bytes))).ok_or(Fault::Field(name));
+    fn bytes(&self, name: &'static str) -> Result<Option<Bytes>, DecodeError> {
+        if let Some(encoded) = self.0.get(&format!("{name}_{BASE64}")) {
+            let decoded = encoded.as_str().and_then(|encoded| STANDARD.decode(encoded).ok());
+            return decoded.map(|bytes| Some(Bytes::from(bytes))).ok_or(DecodeError::Field(name));
         }
         Ok(self.optional_text(name)?.map(|text| Bytes::copy_from_slice(text.as_bytes())))
     }

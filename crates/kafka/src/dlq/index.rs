@@ -12,7 +12,7 @@
 
 mod ended;
 mod entry;
-mod written;
+mod part_keys;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ended::Ended;
-pub(super) use entry::{Details, Entry, Known};
+pub(super) use entry::{Details, DocumentInfo, Entry};
 use tracing::warn;
 use walpost_core::dlq::admin::{CauseKind, State, Unreadable};
 use walpost_core::dlq::{Conclusion, DeadLetterId, Inventory, Parked, ParkingKey, Request};
@@ -29,12 +29,12 @@ use walpost_core::position::Place;
 use walpost_core::time::Timestamp;
 
 use super::format;
-use super::format::{Fault, Standing};
-use super::key::{self, Kind, NoKey, RowId};
-use super::parts::{Gathered, PartOf};
+use super::format::{DecodeError, StateRecord};
+use super::key::{self, InvalidKey, Kind, RowId};
+use super::parts::{Assembled, PartHeaders};
 
 /// The most damaged records to keep a warning for.
-const NAMED: usize = 20;
+const MAX_DAMAGE_WARNINGS: usize = 20;
 
 /// How long an index stays valid without being updated. Compaction removes tombstones after `delete.retention.ms`, one
 /// day by default. An older index could miss the end of a dead letter and keep its key parked forever.
@@ -42,21 +42,21 @@ const STALE_AFTER: Duration = Duration::from_hours(12);
 
 /// A record read from the topic.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Told<'a> {
+pub(super) struct TopicRecord<'a> {
     pub(super) offset: i64,
     pub(super) key: &'a [u8],
     /// `None` is a tombstone.
     pub(super) value: Option<&'a [u8]>,
     /// The two headers of a document part.
     pub(super) part: Option<&'a [u8]>,
-    pub(super) writing: Option<&'a [u8]>,
+    pub(super) write_id: Option<&'a [u8]>,
 }
 
-impl Told<'_> {
+impl TopicRecord<'_> {
     /// Hashes everything except the offset. No two writes are identical, because each has a timestamp or a write id.
     pub(super) fn hash(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
-        (self.key, self.value, self.part, self.writing).hash(&mut hasher);
+        (self.key, self.value, self.part, self.write_id).hash(&mut hasher);
         hasher.finish()
     }
 }
@@ -74,25 +74,25 @@ pub(crate) struct Index {
     /// When the topic was last read to the end.
     read_at: Option<Instant>,
     /// The offset and hash of the last record read, used to check that the topic is still the same one.
-    witness: Option<(i64, u64)>,
-    letters: BTreeMap<RowId, Entry>,
+    last_record: Option<(i64, u64)>,
+    entries: BTreeMap<RowId, Entry>,
     /// Summaries of ended dead letters.
     ended: BTreeMap<RowId, Ended>,
     /// Rows that reopened after they had ended. Their full entries are always kept.
     reopened: BTreeSet<RowId>,
     /// The part keys of dead letters that were written more than once.
-    other_writings: BTreeSet<(RowId, Kind)>,
-    /// The complete dead letters by id, which is the order in which they were dead-lettered.
+    other_part_keys: BTreeSet<(RowId, Kind)>,
+    /// The complete dead letters by id, which is the order in which they entered the DLQ.
     ids: BTreeMap<i64, RowId>,
     /// The ids of each key's open dead letters.
     queues: BTreeMap<Arc<ParkingKey>, BTreeSet<i64>>,
     /// The ids due for replay: the unbroken run at the head of each queue that is marked for replay or follows.
-    going: BTreeSet<i64>,
-    /// The ids in `going`, and all other open dead letters that are marked.
+    replayable: BTreeSet<i64>,
+    /// The ids in `replayable`, and all other open dead letters that are marked.
     marked: BTreeSet<i64>,
     /// The ids in `marked` that have no earlier open dead letter with the same key.
     ready: BTreeSet<i64>,
-    letters_open: u64,
+    open_count: u64,
     /// The number of open dead letters that failed themselves, as opposed to being parked.
     roots: u64,
     parked_bytes: u64,
@@ -103,15 +103,15 @@ pub(crate) struct Index {
 }
 
 /// An open dead letter's id and parking key.
-type Standpoint = (i64, Arc<ParkingKey>);
+type QueuePosition = (i64, Arc<ParkingKey>);
 
-/// The state of a row that is about to be dead-lettered.
+/// The state of a row before it is moved to the DLQ.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Before {
+pub(super) enum PriorState {
     /// The row has no complete dead letter.
     Unknown,
     /// The row has an open dead letter. The value is its state with the new attempt counted.
-    Open(Standing),
+    Open(StateRecord),
     /// The row's dead letter was sent or dropped.
     Ended,
 }
@@ -124,17 +124,17 @@ impl Index {
             generation: 0,
             next: 0,
             read_at: None,
-            witness: None,
-            letters: BTreeMap::new(),
+            last_record: None,
+            entries: BTreeMap::new(),
             ended: BTreeMap::new(),
             reopened: BTreeSet::new(),
-            other_writings: BTreeSet::new(),
+            other_part_keys: BTreeSet::new(),
             ids: BTreeMap::new(),
             queues: BTreeMap::new(),
-            going: BTreeSet::new(),
+            replayable: BTreeSet::new(),
             marked: BTreeSet::new(),
             ready: BTreeSet::new(),
-            letters_open: 0,
+            open_count: 0,
             roots: 0,
             parked_bytes: 0,
             damaged: Vec::new(),
@@ -173,8 +173,8 @@ impl Index {
     }
 
     /// Returns the offset and hash of the last record read.
-    pub(super) fn witness(&self) -> Option<(i64, u64)> {
-        self.witness
+    pub(super) fn last_record(&self) -> Option<(i64, u64)> {
+        self.last_record
     }
 
     /// Returns warnings for the first few damaged records.
@@ -183,50 +183,50 @@ impl Index {
     }
 
     /// Applies a record to the index.
-    pub(super) fn fold(&mut self, told: &Told<'_>) {
-        if told.offset < self.next {
+    pub(super) fn apply(&mut self, record: &TopicRecord<'_>) {
+        if record.offset < self.next {
             return;
         }
-        self.next = told.offset.saturating_add(1);
-        self.witness = Some((told.offset, told.hash()));
-        match key::read(&self.relay, told.key) {
+        self.next = record.offset.saturating_add(1);
+        self.last_record = Some((record.offset, record.hash()));
+        match key::read(&self.relay, record.key) {
             None => {}
-            Some(Err(NoKey)) => self.name_damaged(told.offset, "the key is not a valid DLQ key"),
-            Some(Ok((row, kind))) => self.fold_ours(row, kind, told),
+            Some(Err(InvalidKey)) => self.report_damaged(record.offset, "the key is not a valid DLQ key"),
+            Some(Ok((row, kind))) => self.apply_own(row, kind, record),
         }
     }
 
-    fn fold_ours(&mut self, row: RowId, kind: Kind, told: &Told<'_>) {
-        self.note_key(row, kind, told.value.is_none());
-        if self.fold_ended(row, kind, told) {
+    fn apply_own(&mut self, row: RowId, kind: Kind, record: &TopicRecord<'_>) {
+        self.track_key(row, kind, record.value.is_none());
+        if self.apply_to_summary(row, kind, record) {
             return;
         }
-        let before = self.strike_out(&row);
-        if let Err((offset, fault)) = self.take(row, kind, told) {
-            self.take_fault(row, kind, offset, &fault.to_string());
+        let before = self.unlink(&row);
+        if let Err((offset, error)) = self.update_entry(row, kind, record) {
+            self.record_decode_error(row, kind, offset, &error.to_string());
         }
-        let after = self.enter(&row);
+        let after = self.link(&row);
         if let Some((id, queue)) = after.or(before) {
-            self.mark_from(id, &queue);
+            self.refresh_queue(id, &queue);
         }
-        self.shorten(row);
+        self.summarize(row);
     }
 
-    fn name_damaged(&mut self, offset: i64, reason: &str) {
+    fn report_damaged(&mut self, offset: i64, reason: &str) {
         warn!(code = "dlq_record_skipped", offset, reason, "skipped a damaged record in the DLQ topic");
-        if self.damaged.len() < NAMED {
+        if self.damaged.len() < MAX_DAMAGE_WARNINGS {
             self.damaged.push(format!("[dlq_record_skipped] skipped the damaged record at offset {offset}: {reason}"));
         }
     }
 
     /// Records a decode error and keeps what is already known. A decoded document stays valid even if a damaged part
     /// follows it.
-    fn take_fault(&mut self, row: RowId, kind: Kind, offset: i64, reason: &str) {
-        let entry = self.letters.entry(row).or_default();
+    fn record_decode_error(&mut self, row: RowId, kind: Kind, offset: i64, reason: &str) {
+        let entry = self.entries.entry(row).or_default();
         let place = match kind {
-            Kind::Standing => &mut entry.unread_standing,
-            Kind::Part(..) if entry.letter.is_none() => &mut entry.unread_letter,
-            Kind::Part(..) | Kind::Mark => return self.name_damaged(offset, reason),
+            Kind::State => &mut entry.unreadable_state,
+            Kind::Part(..) if entry.document.is_none() => &mut entry.unreadable_document,
+            Kind::Part(..) | Kind::Mark => return self.report_damaged(offset, reason),
         };
         warn!(code = "dlq_entry_unreadable", offset, reason, "cannot read one of this relay's dead letters");
         let key = key::write(&self.relay, &row, kind);
@@ -235,46 +235,50 @@ impl Index {
 
     /// Returns the unreadable dead letters that may be open, in order.
     pub(super) fn unreadable(&self) -> Vec<Unreadable> {
-        let mut unreadable: Vec<_> = self.letters.values().filter_map(Entry::unreadable).cloned().collect();
-        unreadable.sort_by_key(|letter| letter.id);
+        let mut unreadable: Vec<_> = self.entries.values().filter_map(Entry::unreadable).cloned().collect();
+        unreadable.sort_by_key(|unreadable| unreadable.id);
         unreadable
     }
 
     /// Returns the record keys of the unreadable dead letters among `ids`, and the number of those dead letters. Each
     /// one's state key comes last.
     pub(super) fn keys_of_unreadable(&self, ids: &[i64]) -> (Vec<String>, usize) {
-        let is_meant = |entry: &Entry| entry.unreadable().is_some_and(|letter| ids.contains(&letter.id));
-        let meant: Vec<_> = self.letters.iter().filter(|(_, entry)| is_meant(entry)).collect();
+        let is_selected = |entry: &Entry| entry.unreadable().is_some_and(|unreadable| ids.contains(&unreadable.id));
+        let selected: Vec<_> = self.entries.iter().filter(|(_, entry)| is_selected(entry)).collect();
         (
-            meant.iter().flat_map(|(row, entry)| self.keys_of(**row, entry.written, entry.marking.is_some())).collect(),
-            meant.len(),
+            selected
+                .iter()
+                .flat_map(|(row, entry)| self.keys_of(**row, entry.part_keys, entry.mark_record.is_some()))
+                .collect(),
+            selected.len(),
         )
     }
 
     /// Updates the row's entry. An error includes the offset of the bad record, which for a document is its first part.
-    fn take(&mut self, row: RowId, kind: Kind, told: &Told<'_>) -> Result<(), (i64, Fault)> {
-        let entry = self.letters.entry(row).or_default();
-        let here = |fault| (told.offset, fault);
-        match (kind, told.value) {
-            (Kind::Standing, value) => {
-                entry.standing = value.map(format::read_standing).transpose().map_err(here)?;
-                entry.unread_standing = None;
+    fn update_entry(&mut self, row: RowId, kind: Kind, record: &TopicRecord<'_>) -> Result<(), (i64, DecodeError)> {
+        let entry = self.entries.entry(row).or_default();
+        let at_offset = |error| (record.offset, error);
+        match (kind, record.value) {
+            (Kind::State, value) => {
+                entry.state_record = value.map(format::read_state_record).transpose().map_err(at_offset)?;
+                entry.unreadable_state = None;
             }
-            (Kind::Mark, None) => entry.marking = None,
+            (Kind::Mark, None) => entry.mark_record = None,
             (Kind::Mark, Some(value)) => {
-                entry.marking = Some((told.offset, format::read_marking(value).map_err(here)?));
+                entry.mark_record = Some((record.offset, format::read_mark_record(value).map_err(at_offset)?));
             }
             // A document that has lost a part no longer exists.
             (Kind::Part(..), None) => {
-                entry.gathering.clear();
-                entry.letter = None;
-                entry.unread_letter = None;
+                entry.assembler.clear();
+                entry.document = None;
+                entry.unreadable_document = None;
             }
             (Kind::Part(number, _), Some(value)) => {
-                let of = PartOf::read(number, told.part, told.writing).ok_or(here(Fault::Field("headers")))?;
-                if let Some(gathered) = entry.gathering.take(told.offset, number, of, value) {
-                    let first = gathered.offsets.first().copied().unwrap_or(told.offset);
-                    return self.add(row, gathered).map_err(|fault| (first, fault));
+                let headers = PartHeaders::read(number, record.part, record.write_id)
+                    .ok_or(at_offset(DecodeError::Field("headers")))?;
+                if let Some(assembled) = entry.assembler.take(record.offset, number, headers, value) {
+                    let first = assembled.offsets.first().copied().unwrap_or(record.offset);
+                    return self.add(row, assembled).map_err(|error| (first, error));
                 }
             }
         }
@@ -283,14 +287,14 @@ impl Index {
 
     /// Adds a complete document. If the dead letter already exists, it keeps its position and the copy counts as an
     /// attempt.
-    fn add(&mut self, row: RowId, gathered: Gathered) -> Result<(), Fault> {
-        let document = format::read_letter(&row, &gathered.bytes)?;
-        let queue = document.letter.parking_key.as_ref().map(|key| self.intern(key));
-        let Some(entry) = self.letters.get_mut(&row) else { return Ok(()) };
-        entry.unread_letter = None;
-        match &mut entry.letter {
-            Some(known) => known.writings = known.writings.saturating_add(1),
-            none => *none = Some(Known::new(&document, gathered.offsets, queue, self.is_detailed)),
+    fn add(&mut self, row: RowId, assembled: Assembled) -> Result<(), DecodeError> {
+        let document = format::read_document(&row, &assembled.bytes)?;
+        let queue = document.dead_letter.parking_key.as_ref().map(|key| self.intern(key));
+        let Some(entry) = self.entries.get_mut(&row) else { return Ok(()) };
+        entry.unreadable_document = None;
+        match &mut entry.document {
+            Some(known) => known.writes = known.writes.saturating_add(1),
+            none => *none = Some(DocumentInfo::new(&document, assembled.offsets, queue, self.is_detailed)),
         }
         Ok(())
     }
@@ -300,20 +304,20 @@ impl Index {
         self.queues.get_key_value(key).map_or_else(|| Arc::new(key.clone()), |(known, _)| Arc::clone(known))
     }
 
-    /// Removes a row from the derived sets and counters, and returns its queue position. [`enter`](Self::enter) adds it
+    /// Removes a row from the derived sets and counters, and returns its queue position. [`link`](Self::link) adds it
     /// back.
-    fn strike_out(&mut self, row: &RowId) -> Option<Standpoint> {
-        let entry = self.letters.get(row)?;
-        let known = entry.letter.as_ref()?;
+    fn unlink(&mut self, row: &RowId) -> Option<QueuePosition> {
+        let entry = self.entries.get(row)?;
+        let known = entry.document.as_ref()?;
         let (id, queue) = (known.id(), known.queue.clone());
         let (root, bytes) = entry.weights();
         let is_open = entry.is_open();
         self.ids.remove(&id);
-        self.going.remove(&id);
+        self.replayable.remove(&id);
         self.marked.remove(&id);
         self.ready.remove(&id);
         if is_open {
-            self.letters_open -= 1;
+            self.open_count -= 1;
             self.roots -= root;
             self.parked_bytes -= bytes;
         }
@@ -328,13 +332,13 @@ impl Index {
     }
 
     /// Adds a row to the derived sets and counters. Returns its queue position if it is open and has a key.
-    fn enter(&mut self, row: &RowId) -> Option<Standpoint> {
-        let entry = self.letters.get(row)?;
-        if entry.is_nothing() {
-            self.letters.remove(row);
+    fn link(&mut self, row: &RowId) -> Option<QueuePosition> {
+        let entry = self.entries.get(row)?;
+        if entry.is_empty() {
+            self.entries.remove(row);
             return None;
         }
-        let known = entry.letter.as_ref()?;
+        let known = entry.document.as_ref()?;
         let (id, queue) = (known.id(), known.queue.clone());
         let (root, bytes) = entry.weights();
         let (is_open, is_marked) = (entry.is_open(), entry.state() != State::Waiting);
@@ -342,7 +346,7 @@ impl Index {
         if !is_open {
             return None;
         }
-        self.letters_open += 1;
+        self.open_count += 1;
         self.roots += root;
         self.parked_bytes += bytes;
         if let Some(queue) = queue {
@@ -356,21 +360,21 @@ impl Index {
         None
     }
 
-    /// Recomputes `going`, `marked` and `ready` for a queue after the dead letter `changed` was updated. Stops at the
-    /// first later dead letter whose membership in `going` stays the same.
-    fn mark_from(&mut self, changed: i64, queue: &Arc<ParkingKey>) {
-        let Self { letters, ids, queues, going, marked, ready, .. } = self;
+    /// Recomputes `replayable`, `marked` and `ready` for a queue after the dead letter `changed` was updated. Stops at
+    /// the first later dead letter whose membership in `replayable` stays the same.
+    fn refresh_queue(&mut self, changed: i64, queue: &Arc<ParkingKey>) {
+        let Self { entries, ids, queues, replayable, marked, ready, .. } = self;
         let Some(open) = queues.get(queue) else { return };
-        let mut is_clear = open.range(..changed).next_back().is_none_or(|in_front| going.contains(in_front));
+        let mut is_unblocked = open.range(..changed).next_back().is_none_or(|previous| replayable.contains(previous));
         for id in open.range(changed..) {
-            let Some(entry) = ids.get(id).and_then(|row| letters.get(row)) else { continue };
+            let Some(entry) = ids.get(id).and_then(|row| entries.get(row)) else { continue };
             let state = entry.state();
-            is_clear &= state == State::Replay || entry.may_follow();
-            let has_changed = if is_clear { going.insert(*id) } else { going.remove(id) };
+            is_unblocked &= state == State::Replay || entry.may_follow();
+            let has_changed = if is_unblocked { replayable.insert(*id) } else { replayable.remove(id) };
             if !has_changed && *id > changed {
                 break;
             }
-            if is_clear || state != State::Waiting {
+            if is_unblocked || state != State::Waiting {
                 marked.insert(*id)
             } else {
                 marked.remove(id)
@@ -388,7 +392,7 @@ impl Index {
 
     /// Returns a dead letter's effective state, which is `Replay` if it follows.
     pub(super) fn state_of(&self, id: i64, entry: &Entry) -> State {
-        if self.going.contains(&id) { State::Replay } else { entry.state() }
+        if self.replayable.contains(&id) { State::Replay } else { entry.state() }
     }
 
     pub(super) fn inventory(&self) -> Inventory {
@@ -400,7 +404,7 @@ impl Index {
             Some(Parked { key: ParkingKey::clone(key), letters: ids.len() as u64, first })
         };
         Inventory {
-            letters: self.letters_open,
+            letters: self.open_count,
             parked: queues.into_iter().filter_map(parked).collect(),
             roots: self.roots,
             parked_bytes: self.parked_bytes,
@@ -415,18 +419,19 @@ impl Index {
         bytes: u64,
         is_overtaking: bool,
     ) -> Vec<(DeadLetterId, Request, Vec<i64>)> {
-        let ids = if is_overtaking { self.marked.iter().copied().take(limit).collect() } else { self.going(limit) };
+        let ids =
+            if is_overtaking { self.marked.iter().copied().take(limit).collect() } else { self.ready_runs(limit) };
         let mut chosen = 0;
         let next = |id: &i64| {
-            let entry = self.letters.get(self.ids.get(id)?)?;
+            let entry = self.entries.get(self.ids.get(id)?)?;
             let request = match self.state_of(*id, entry) {
                 State::Replay if entry.accepts_changed() => Request::ReplayChanged,
                 State::Replay => Request::Replay,
                 State::Drop => Request::Drop,
                 State::Waiting | State::Sent | State::Dropped => return None,
             };
-            let letter = entry.letter.as_ref()?;
-            Some((DeadLetterId(*id), request, letter.offsets.clone(), letter.parked_bytes))
+            let document = entry.document.as_ref()?;
+            Some((DeadLetterId(*id), request, document.offsets.clone(), document.parked_bytes))
         };
         let fits = |(id, request, offsets, weight)| {
             let is_chosen = chosen < bytes;
@@ -438,14 +443,14 @@ impl Index {
 
     /// Returns the ready dead letters, each with the run of marked ones that comes after it in its queue. Keys share
     /// `limit` equally.
-    fn going(&self, limit: usize) -> BTreeSet<i64> {
+    fn ready_runs(&self, limit: usize) -> BTreeSet<i64> {
         let share = (limit / self.ready.len().clamp(1, limit.max(1))).max(1);
         let run = |id: &i64| {
-            let letter = self.ids.get(id).and_then(|row| self.letters.get(row)?.letter.as_ref());
-            let queue = letter.and_then(|letter| self.queues.get(letter.queue.as_ref()?));
-            let behind = queue.into_iter().flat_map(|queue| queue.range((Bound::Excluded(*id), Bound::Unbounded)));
+            let document = self.ids.get(id).and_then(|row| self.entries.get(row)?.document.as_ref());
+            let queue = document.and_then(|document| self.queues.get(document.queue.as_ref()?));
+            let later = queue.into_iter().flat_map(|queue| queue.range((Bound::Excluded(*id), Bound::Unbounded)));
             std::iter::once(*id)
-                .chain(behind.copied().take_while(|id| self.marked.contains(id)))
+                .chain(later.copied().take_while(|id| self.marked.contains(id)))
                 .take(share)
                 .collect::<Vec<_>>()
         };
@@ -455,25 +460,25 @@ impl Index {
     /// Returns the dead letter with this id.
     pub(super) fn get(&self, id: DeadLetterId) -> Option<(&RowId, &Entry)> {
         let row = self.ids.get(&id.0)?;
-        Some((row, self.letters.get(row)?))
+        Some((row, self.entries.get(row)?))
     }
 
     /// Iterates over the complete dead letters with an id greater than `id`, in order. Ids start at 0.
-    pub(super) fn behind(&self, id: i64) -> impl Iterator<Item = (i64, &RowId, &Entry)> {
-        let behind = self.ids.range((Bound::Excluded(id), Bound::Unbounded));
-        behind.filter_map(|(id, row)| Some((*id, row, self.letters.get(row)?)))
+    pub(super) fn after(&self, id: i64) -> impl Iterator<Item = (i64, &RowId, &Entry)> {
+        let later = self.ids.range((Bound::Excluded(id), Bound::Unbounded));
+        later.filter_map(|(id, row)| Some((*id, row, self.entries.get(row)?)))
     }
 
-    /// Returns the state of a row that is about to be dead-lettered.
-    pub(super) fn before(&self, row: &RowId, now: Timestamp) -> Before {
-        match self.letters.get(row) {
-            None if self.ended.contains_key(row) => Before::Ended,
-            Some(entry) if !entry.is_open() => Before::Ended,
-            Some(entry) if entry.letter.is_some() => {
-                let standing = entry.standing_now(now);
-                Before::Open(Standing { attempts: standing.attempts.saturating_add(1), ..standing })
+    /// Returns the state of a row before it is moved to the DLQ.
+    pub(super) fn prior_state(&self, row: &RowId, now: Timestamp) -> PriorState {
+        match self.entries.get(row) {
+            None if self.ended.contains_key(row) => PriorState::Ended,
+            Some(entry) if !entry.is_open() => PriorState::Ended,
+            Some(entry) if entry.document.is_some() => {
+                let state_record = entry.current_state_record(now);
+                PriorState::Open(StateRecord { attempts: state_record.attempts.saturating_add(1), ..state_record })
             }
-            _ => Before::Unknown,
+            _ => PriorState::Unknown,
         }
     }
 
@@ -485,11 +490,11 @@ impl Index {
     /// Returns the offset of the dead letter's mark, if it has one.
     pub(super) fn mark_of(&self, id: DeadLetterId) -> Option<i64> {
         let (_, entry) = self.get(id)?;
-        entry.marking.as_ref().map(|(offset, _)| *offset)
+        entry.mark_record.as_ref().map(|(offset, _)| *offset)
     }
 
     /// Records that the relay is starting to act on the current marks of these dead letters.
-    pub(super) fn acts_upon(&mut self, ids: impl Iterator<Item = DeadLetterId>) {
+    pub(super) fn start_acting_on(&mut self, ids: impl Iterator<Item = DeadLetterId>) {
         let open: Vec<i64> = self.acting.keys().copied().filter(|id| self.is_open(DeadLetterId(*id))).collect();
         self.acting.retain(|id, _| open.binary_search(id).is_ok());
         for id in ids {
@@ -498,52 +503,53 @@ impl Index {
     }
 
     /// Records that the outcome for this dead letter is durable.
-    pub(super) fn has_acted(&mut self, id: DeadLetterId) {
+    pub(super) fn finish_acting_on(&mut self, id: DeadLetterId) {
         self.acting.remove(&id.0);
     }
 
     /// Returns the state record to write for a conclusion, or `None` if nothing would change, for example because the
     /// dead letter has already ended.
     ///
-    /// The record completes the mark that [`acts_upon`](Self::acts_upon) saw, which is none for a dead letter that
-    /// followed. If `acts_upon` was not called for it, the record completes the last mark read.
-    pub(super) fn concluded(&self, id: DeadLetterId, end: &Conclusion, now: Timestamp) -> Option<(RowId, Standing)> {
+    /// The record completes the mark that [`Self::start_acting_on`] saw, which is none for a dead letter that followed.
+    /// If that method was not called for it, the record completes the last mark read.
+    pub(super) fn concluded(&self, id: DeadLetterId, end: &Conclusion, now: Timestamp) -> Option<(RowId, StateRecord)> {
         let (row, entry) = self.get(id)?;
         if !entry.is_open() {
             return None;
         }
-        let now = entry.standing_now(now);
+        let current = entry.current_state_record(now);
         // A mark that was set in the meantime has a higher offset and stays pending.
         let acted_upon = self.acting.get(&id.0).copied().unwrap_or_else(|| self.mark_of(id));
-        let marks_done = acted_upon.map_or(now.marks_done, |offset| offset.saturating_add(1));
-        let tried = now.attempts.saturating_add(1);
-        let standing = match end {
+        let marks_done = acted_upon.map_or(current.marks_done, |offset| offset.saturating_add(1));
+        let attempts = current.attempts.saturating_add(1);
+        let state_record = match end {
             Conclusion::Sent => {
-                Standing { state: State::Sent, attempts: tried, ended_at: Some(now.last_at), marks_done, ..now }
+                StateRecord { state: State::Sent, attempts, ended_at: Some(current.last_at), marks_done, ..current }
             }
-            Conclusion::Dropped => Standing { state: State::Dropped, ended_at: Some(now.last_at), marks_done, ..now },
+            Conclusion::Dropped => {
+                StateRecord { state: State::Dropped, ended_at: Some(current.last_at), marks_done, ..current }
+            }
             // A repeated call, made because the first response was lost, changes nothing.
             Conclusion::Returned(_) if self.state_of(id.0, entry) == State::Waiting => return None,
             Conclusion::Returned(reason) => {
-                let cause = if now.cause == CauseKind::Parked { CauseKind::Row } else { now.cause };
-                Standing { cause, reason: Some(reason.clone()), attempts: tried, marks_done, ..now }
+                let cause = if current.cause == CauseKind::Parked { CauseKind::Row } else { current.cause };
+                StateRecord { cause, reason: Some(reason.clone()), attempts, marks_done, ..current }
             }
         };
-        Some((*row, standing))
+        Some((*row, state_record))
     }
 
     /// Returns the record keys of up to `limit` dead letters that ended before `time`. Each one's state key comes last,
     /// so that a partly deleted dead letter never looks open.
     pub(super) fn ended_before(&self, time: Timestamp, limit: usize) -> Vec<String> {
-        let is_over = |entry: &Entry| !entry.is_open() && entry.ended_at().is_some_and(|at| at < time);
-        let whole = self.letters.iter().filter(|(_, entry)| is_over(entry));
-        let whole = whole.map(|(row, entry)| (*row, entry.written, entry.marking.is_some()));
-        let short = self.ended.iter().filter(|(_, ended)| ended.at < time);
-        let short = short.map(|(row, ended)| (*row, ended.written, ended.is_marked));
-        whole
-            .chain(short)
+        let is_expired = |entry: &Entry| !entry.is_open() && entry.ended_at().is_some_and(|at| at < time);
+        let full = self.entries.iter().filter(|(_, entry)| is_expired(entry));
+        let full = full.map(|(row, entry)| (*row, entry.part_keys, entry.mark_record.is_some()));
+        let summaries = self.ended.iter().filter(|(_, ended)| ended.at < time);
+        let summaries = summaries.map(|(row, ended)| (*row, ended.part_keys, ended.is_marked));
+        full.chain(summaries)
             .take(limit)
-            .flat_map(|(row, written, is_marked)| self.keys_of(row, written, is_marked))
+            .flat_map(|(row, part_keys, is_marked)| self.keys_of(row, part_keys, is_marked))
             .collect()
     }
 }

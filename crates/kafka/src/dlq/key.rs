@@ -22,8 +22,8 @@ pub(crate) struct RowId {
 }
 
 impl RowId {
-    pub(crate) fn of(letter: &DeadLetter) -> Self {
-        Self { identity: letter.identity, commit_time: letter.commit_time }
+    pub(crate) fn of(dead_letter: &DeadLetter) -> Self {
+        Self { identity: dead_letter.identity, commit_time: dead_letter.commit_time }
     }
 
     /// Returns the row's position in the WAL.
@@ -45,13 +45,13 @@ impl fmt::Display for RowId {
 /// replace a part of the valid copy. That copy would become incomplete, or would move after the dead letters parked
 /// behind it. The default value stands for a key without a tag.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Writing([u8; 4]);
+pub(super) struct WriteTag([u8; 4]);
 
-impl Writing {
+impl WriteTag {
     /// Derives the tag from a write id.
-    pub(super) fn of(name: &str) -> Self {
+    pub(super) fn of(write_id: &str) -> Self {
         let mut hasher = DefaultHasher::new();
-        name.hash(&mut hasher);
+        write_id.hash(&mut hasher);
         let [a, b, c, d, ..] = hasher.finish().to_be_bytes();
         Self([a, b, c, d])
     }
@@ -65,9 +65,9 @@ impl Writing {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
     /// A part of the document, numbered from 1.
-    Part(u32, Writing),
+    Part(u32, WriteTag),
     /// The state record.
-    Standing,
+    State,
     /// An operator's request.
     Mark,
 }
@@ -75,9 +75,9 @@ pub(super) enum Kind {
 impl fmt::Display for Kind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Part(number, writing) if *writing == Writing::default() => write!(f, "letter:{number}"),
-            Self::Part(number, Writing(bytes)) => write!(f, "letter:{number}:{:08x}", u32::from_be_bytes(*bytes)),
-            Self::Standing => f.write_str("state"),
+            Self::Part(number, tag) if *tag == WriteTag::default() => write!(f, "letter:{number}"),
+            Self::Part(number, WriteTag(bytes)) => write!(f, "letter:{number}:{:08x}", u32::from_be_bytes(*bytes)),
+            Self::State => f.write_str("state"),
             Self::Mark => f.write_str("mark"),
         }
     }
@@ -89,14 +89,14 @@ pub(super) fn write(relay: &str, row: &RowId, kind: Kind) -> String {
 }
 
 /// Decodes a record key. Returns `None` if it belongs to another relay.
-pub(super) fn read(relay: &str, key: &[u8]) -> Option<Result<(RowId, Kind), NoKey>> {
+pub(super) fn read(relay: &str, key: &[u8]) -> Option<Result<(RowId, Kind), InvalidKey>> {
     let rest = key.strip_prefix(relay.as_bytes())?.strip_prefix(b":")?;
-    Some(std::str::from_utf8(rest).ok().and_then(parse).ok_or(NoKey))
+    Some(std::str::from_utf8(rest).ok().and_then(parse).ok_or(InvalidKey))
 }
 
 /// The key starts with the relay's name but is malformed.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct NoKey;
+pub(super) struct InvalidKey;
 
 fn parse(text: &str) -> Option<(RowId, Kind)> {
     let mut fields = text.split(':');
@@ -106,10 +106,10 @@ fn parse(text: &str) -> Option<(RowId, Kind)> {
     let commit_time = Timestamp::from_postgres_micros(fields.next()?.parse().ok()?);
     let kind = match (fields.next()?, fields.next()) {
         ("letter", Some(number)) => {
-            let writing = fields.next().map_or(Some(Writing::default()), Writing::parse)?;
-            Kind::Part(number.parse().ok().filter(|number| *number > 0)?, writing)
+            let tag = fields.next().map_or(Some(WriteTag::default()), WriteTag::parse)?;
+            Kind::Part(number.parse().ok().filter(|number| *number > 0)?, tag)
         }
-        ("state", None) => Kind::Standing,
+        ("state", None) => Kind::State,
         ("mark", None) => Kind::Mark,
         _ => return None,
     };
@@ -129,9 +129,9 @@ mod tests {
     #[test]
     fn keys_round_trip_and_share_the_row_prefix() {
         for (kind, expected) in [
-            (Kind::Part(1, Writing([0, 0x3a, 7, 0xc2])), "orders:1:16/B3748000:4:800000000123456:letter:1:003a07c2"),
-            (Kind::Part(u32::MAX, Writing::default()), "orders:1:16/B3748000:4:800000000123456:letter:4294967295"),
-            (Kind::Standing, "orders:1:16/B3748000:4:800000000123456:state"),
+            (Kind::Part(1, WriteTag([0, 0x3a, 7, 0xc2])), "orders:1:16/B3748000:4:800000000123456:letter:1:003a07c2"),
+            (Kind::Part(u32::MAX, WriteTag::default()), "orders:1:16/B3748000:4:800000000123456:letter:4294967295"),
+            (Kind::State, "orders:1:16/B3748000:4:800000000123456:state"),
             (Kind::Mark, "orders:1:16/B3748000:4:800000000123456:mark"),
         ] {
             let row = row(800_000_000_123_456);
@@ -165,8 +165,8 @@ mod tests {
             "1:16/B3748000:4:5:mark:6:7",
             "\u{fffd}",
         ] {
-            assert_eq!(read("r", format!("r:{rest}").as_bytes()), Some(Err(NoKey)), "{rest:?}");
+            assert_eq!(read("r", format!("r:{rest}").as_bytes()), Some(Err(InvalidKey)), "{rest:?}");
         }
-        assert_eq!(read("r", b"r:\xff"), Some(Err(NoKey)));
+        assert_eq!(read("r", b"r:\xff"), Some(Err(InvalidKey)));
     }
 }

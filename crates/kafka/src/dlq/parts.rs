@@ -14,55 +14,55 @@ use walpost_core::time::Timestamp;
 pub(super) const PART_BYTES: usize = 900_000;
 
 /// The space reserved for a part's key, headers and batch framing.
-pub(super) const AROUND: usize = 4096;
+pub(super) const OVERHEAD_BYTES: usize = 4096;
 
 /// The names of a part's headers.
-pub(super) const PART: &str = "walpost.part";
-pub(super) const WRITING: &str = "walpost.writing";
+pub(super) const PART_HEADER: &str = "walpost.part";
+pub(super) const WRITE_ID_HEADER: &str = "walpost.writing";
 
 /// Returns the part size for a producer with this `message.max.bytes`.
 pub(super) fn part_bytes(message_max_bytes: usize) -> usize {
     // librdkafka allows no limit below 1000, and a part must have room for a whole character.
-    message_max_bytes.saturating_sub(AROUND).clamp(512, PART_BYTES)
+    message_max_bytes.saturating_sub(OVERHEAD_BYTES).clamp(512, PART_BYTES)
 }
 
-/// Splits text at character boundaries into parts of at most `most` bytes. Returns at least one part.
-pub(super) fn cut(text: &str, most: usize) -> Vec<&str> {
+/// Splits text at character boundaries into parts of at most `max_bytes` bytes. Returns at least one part.
+pub(super) fn split(text: &str, max_bytes: usize) -> Vec<&str> {
     let mut parts = Vec::new();
     let mut rest = text;
-    while rest.len() > most {
-        let place = (1..=most).rev().find(|place| rest.is_char_boundary(*place)).unwrap_or(rest.len());
-        let (part, behind) = rest.split_at(place);
+    while rest.len() > max_bytes {
+        let boundary = (1..=max_bytes).rev().find(|boundary| rest.is_char_boundary(*boundary)).unwrap_or(rest.len());
+        let (part, tail) = rest.split_at(boundary);
         parts.push(part);
-        rest = behind;
+        rest = tail;
     }
     parts.push(rest);
     parts
 }
 
 /// Returns a unique write id.
-pub(super) fn new_writing(now: Timestamp) -> String {
+pub(super) fn new_write_id(now: Timestamp) -> String {
     static COUNT: AtomicU64 = AtomicU64::new(0);
     format!("{:x}.{:x}.{:x}", now.unix_micros(), process::id(), COUNT.fetch_add(1, Ordering::Relaxed))
 }
 
 /// The decoded headers of a part.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct PartOf {
+pub(super) struct PartHeaders {
     pub(super) count: u32,
-    pub(super) writing: String,
+    pub(super) write_id: String,
 }
 
-impl PartOf {
+impl PartHeaders {
     /// Decodes the headers of part `number`. Returns `None` if they are invalid or give another number.
-    pub(super) fn read(number: u32, part: Option<&[u8]>, writing: Option<&[u8]>) -> Option<Self> {
-        let (told, count) = std::str::from_utf8(part?).ok()?.split_once('/')?;
+    pub(super) fn read(number: u32, part: Option<&[u8]>, write_id: Option<&[u8]>) -> Option<Self> {
+        let (header_number, count) = std::str::from_utf8(part?).ok()?.split_once('/')?;
         let count: u32 = count.parse().ok()?;
-        let is_one = told.parse() == Ok(number) && (1..=count).contains(&number);
-        is_one.then_some(Self { count, writing: std::str::from_utf8(writing?).ok()?.to_owned() })
+        let is_valid = header_number.parse() == Ok(number) && (1..=count).contains(&number);
+        is_valid.then_some(Self { count, write_id: std::str::from_utf8(write_id?).ok()?.to_owned() })
     }
 
-    /// Encodes the value of the [`PART`] header.
+    /// Encodes the value of the [`PART_HEADER`] header.
     pub(super) fn header(number: u32, count: u32) -> String {
         format!("{number}/{count}")
     }
@@ -77,45 +77,45 @@ struct Part {
 
 /// Collects the parts of a document until one write is complete.
 #[derive(Debug, Default)]
-pub(super) struct Gathering {
-    writings: BTreeMap<String, (u32, BTreeMap<u32, Part>)>,
+pub(super) struct Assembler {
+    writes: BTreeMap<String, (u32, BTreeMap<u32, Part>)>,
 }
 
 /// A reassembled document.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Gathered {
+pub(super) struct Assembled {
     /// The offsets of the parts, in part order.
     pub(super) offsets: Vec<i64>,
     /// The document.
     pub(super) bytes: Vec<u8>,
 }
 
-impl Gathering {
+impl Assembler {
     /// Adds a part. If that completes a write, returns the document and discards all incomplete writes.
-    pub(super) fn take(&mut self, offset: i64, number: u32, of: PartOf, bytes: &[u8]) -> Option<Gathered> {
-        let PartOf { count, writing } = of;
-        let (told, parts) = self.writings.entry(writing.clone()).or_default();
-        *told = count;
+    pub(super) fn take(&mut self, offset: i64, number: u32, of: PartHeaders, bytes: &[u8]) -> Option<Assembled> {
+        let PartHeaders { count, write_id } = of;
+        let (expected, parts) = self.writes.entry(write_id.clone()).or_default();
+        *expected = count;
         parts.insert(number, Part { offset, bytes: bytes.to_vec() });
         parts.retain(|number, _| *number <= count);
         if parts.len() < usize::try_from(count).unwrap_or(usize::MAX) {
             return None;
         }
-        let (_, parts) = self.writings.remove(&writing)?;
-        self.writings.clear();
+        let (_, parts) = self.writes.remove(&write_id)?;
+        self.writes.clear();
         let offsets = parts.values().map(|part| part.offset).collect();
         // Free each part as soon as it is copied, because a document may be large.
         let mut bytes = Vec::with_capacity(parts.values().map(|part| part.bytes.len()).sum());
         parts.into_values().for_each(|part| bytes.extend_from_slice(&part.bytes));
-        Some(Gathered { offsets, bytes })
+        Some(Assembled { offsets, bytes })
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.writings.is_empty()
+        self.writes.is_empty()
     }
 
     pub(super) fn clear(&mut self) {
-        self.writings.clear();
+        self.writes.clear();
     }
 }
 
@@ -125,7 +125,7 @@ mod tests {
 
     #[test]
     fn splits_at_character_boundaries_without_loss() {
-        for (text, most, expected) in [
+        for (text, max_bytes, expected) in [
             ("", 4, vec![""]),
             ("abcd", 4, vec!["abcd"]),
             ("abcde", 4, vec!["abcd", "e"]),
@@ -133,12 +133,12 @@ mod tests {
             ("äöüß", 3, vec!["ä", "ö", "ü", "ß"]),
             ("a𝄞b", 4, vec!["a", "𝄞", "b"]),
         ] {
-            assert_eq!(cut(text, most), expected, "{text}");
+            assert_eq!(split(text, max_bytes), expected, "{text}");
         }
         let long = "größe ✓ 𝄞".repeat(1000);
-        for most in [4, 5, 97, 4096] {
-            let parts = cut(&long, most);
-            assert!(parts.iter().all(|part| part.len() <= most));
+        for max_bytes in [4, 5, 97, 4096] {
+            let parts = split(&long, max_bytes);
+            assert!(parts.iter().all(|part| part.len() <= max_bytes));
             assert_eq!(parts.concat(), long);
         }
     }
@@ -147,33 +147,33 @@ mod tests {
     fn part_size_fits_producer_and_topic_limits() {
         assert_eq!(part_bytes(1_048_576), PART_BYTES);
         assert_eq!(part_bytes(100_000_000), PART_BYTES);
-        assert_eq!(part_bytes(500_000), 500_000 - AROUND);
+        assert_eq!(part_bytes(500_000), 500_000 - OVERHEAD_BYTES);
         assert_eq!(part_bytes(1000), 512);
     }
 
-    fn of(count: u32, writing: &str) -> PartOf {
-        PartOf { count, writing: writing.to_owned() }
+    fn of(count: u32, write_id: &str) -> PartHeaders {
+        PartHeaders { count, write_id: write_id.to_owned() }
     }
 
     #[test]
     fn assembles_document_from_parts_of_one_write() {
-        let mut gathering = Gathering::default();
+        let mut assembler = Assembler::default();
         // Write `a` is interrupted, and write `b` completes before it resumes.
-        assert_eq!(gathering.take(1, 1, of(2, "a"), b"A1"), None);
-        assert_eq!(gathering.take(2, 1, of(3, "b"), b"B1"), None);
-        assert_eq!(gathering.take(4, 3, of(3, "b"), b"B3"), None);
-        let whole = gathering.take(5, 2, of(3, "b"), b"B2").unwrap();
-        assert_eq!((whole.offsets, whole.bytes), (vec![2, 5, 4], b"B1B2B3".to_vec()));
-        assert!(gathering.is_empty());
-        assert_eq!(gathering.take(6, 2, of(2, "a"), b"A2"), None, "incomplete writes are discarded");
-        let single = gathering.take(7, 1, of(1, "c"), b"C").unwrap();
+        assert_eq!(assembler.take(1, 1, of(2, "a"), b"A1"), None);
+        assert_eq!(assembler.take(2, 1, of(3, "b"), b"B1"), None);
+        assert_eq!(assembler.take(4, 3, of(3, "b"), b"B3"), None);
+        let assembled = assembler.take(5, 2, of(3, "b"), b"B2").unwrap();
+        assert_eq!((assembled.offsets, assembled.bytes), (vec![2, 5, 4], b"B1B2B3".to_vec()));
+        assert!(assembler.is_empty());
+        assert_eq!(assembler.take(6, 2, of(2, "a"), b"A2"), None, "incomplete writes are discarded");
+        let single = assembler.take(7, 1, of(1, "c"), b"C").unwrap();
         assert_eq!((single.offsets, single.bytes), (vec![7], b"C".to_vec()));
     }
 
     #[test]
     fn rejects_headers_that_disagree_with_the_key() {
-        assert_eq!(PartOf::read(2, Some(b"2/3"), Some(b"w")), Some(of(3, "w")));
-        for (part, writing) in [
+        assert_eq!(PartHeaders::read(2, Some(b"2/3"), Some(b"w")), Some(of(3, "w")));
+        for (part, write_id) in [
             (None, Some(&b"w"[..])),
             (Some(&b"2/3"[..]), None),
             (Some(b"1/3"), Some(b"w")),
@@ -182,13 +182,13 @@ mod tests {
             (Some(b"2/x"), Some(b"w")),
             (Some(b"\xff"), Some(b"w")),
         ] {
-            assert_eq!(PartOf::read(2, part, writing), None, "{part:?}");
+            assert_eq!(PartHeaders::read(2, part, write_id), None, "{part:?}");
         }
     }
 
     #[test]
     fn write_ids_are_unique() {
         let now = Timestamp::default();
-        assert_ne!(new_writing(now), new_writing(now));
+        assert_ne!(new_write_id(now), new_write_id(now));
     }
 }

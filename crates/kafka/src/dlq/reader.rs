@@ -18,8 +18,8 @@ use rdkafka::message::{BorrowedMessage, Headers as _};
 use rdkafka::topic_partition_list::Offset;
 use tracing::{debug, warn};
 
-use super::index::{Index, Told};
-use super::parts::{PART, WRITING};
+use super::index::{Index, TopicRecord};
+use super::parts::{PART_HEADER, WRITE_ID_HEADER};
 use crate::client::run_in_background;
 use crate::internal_topic::PARTITION;
 use crate::reader;
@@ -27,10 +27,10 @@ use crate::reader::{Client, Next, ReadError};
 use crate::settings::Settings;
 
 /// How long fetching one record may take.
-const BODY_LIMIT: Duration = Duration::from_secs(60);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The largest gap, in records, to read through. For a record further ahead, the consumer seeks.
-const NEAR: i64 = 100;
+const MAX_GAP: i64 = 100;
 
 /// Keeps a relay's index of the DLQ topic from one connection to the next.
 #[derive(Debug, Clone)]
@@ -59,7 +59,7 @@ impl SharedIndex {
 }
 
 /// A consumer of the DLQ topic, and the index that it updates.
-pub(super) struct Reader {
+pub(super) struct IndexReader {
     settings: Settings,
     topic: Arc<str>,
     index: SharedIndex,
@@ -68,13 +68,13 @@ pub(super) struct Reader {
     has_read: bool,
 }
 
-impl std::fmt::Debug for Reader {
+impl std::fmt::Debug for IndexReader {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Reader").field("topic", &self.topic).finish_non_exhaustive()
+        f.debug_struct("IndexReader").field("topic", &self.topic).finish_non_exhaustive()
     }
 }
 
-impl Reader {
+impl IndexReader {
     pub(super) fn new(settings: Settings, topic: &str, index: SharedIndex) -> Self {
         Self { settings, topic: topic.into(), index, client: None, has_read: false }
     }
@@ -92,7 +92,7 @@ impl Reader {
             // beginning.
             self.drop_client();
         }
-        self.work(move |client, topic, is_new| read_on(client, topic, &index, is_new)).await?;
+        self.work(move |client, topic, is_new| read_new_records(client, topic, &index, is_new)).await?;
         let next = self.index().next();
         self.has_read = next > 0;
         Ok(())
@@ -111,13 +111,13 @@ impl Reader {
         work: impl FnOnce(&Client, &str, bool) -> Result<T, ReadError> + Send + 'static,
     ) -> Result<T, ReadError> {
         let (settings, topic, client) = (self.settings.clone(), Arc::clone(&self.topic), self.client.take());
-        let worked = tokio::task::spawn_blocking(move || {
+        let task = tokio::task::spawn_blocking(move || {
             let is_new = client.is_none();
             let client = match client {
                 Some(client) => client,
                 None => {
                     let client = reader::connect(&settings, None, &topic)?;
-                    reader::partitions_of(&client, &topic, |id| id == PARTITION)?;
+                    reader::partition_ids(&client, &topic, |id| id == PARTITION)?;
                     client
                 }
             };
@@ -126,8 +126,9 @@ impl Reader {
             client.unassign().map_err(|error| reader::failed(&topic, &error))?;
             Ok((done, client))
         });
-        let lost = |_| ReadError::Kafka { topic: self.topic.to_string(), reason: "the reader task exited".to_owned() };
-        let (done, client) = worked.await.map_err(lost).flatten()?;
+        let task_failed =
+            |_| ReadError::Kafka { topic: self.topic.to_string(), reason: "the reader task exited".to_owned() };
+        let (done, client) = task.await.map_err(task_failed).flatten()?;
         self.client = Some(client);
         Ok(done)
     }
@@ -140,18 +141,18 @@ impl Reader {
     }
 }
 
-impl Drop for Reader {
+impl Drop for IndexReader {
     fn drop(&mut self) {
         self.drop_client();
     }
 }
 
-fn read_on(client: &Client, topic: &str, index: &SharedIndex, is_new: bool) -> Result<(), ReadError> {
-    let end = reader::end_of(client, topic, PARTITION)?;
-    if is_new && !is_of(client, topic, index, end)? {
+fn read_new_records(client: &Client, topic: &str, index: &SharedIndex, is_new: bool) -> Result<(), ReadError> {
+    let end = reader::end_offset(client, topic, PARTITION)?;
+    if is_new && !matches_topic(client, topic, index, end)? {
         index.lock().clear();
     }
-    let anew = || {
+    let topic_changed = || {
         let reason = "it was recreated or lost acknowledged records; rereading it from the beginning".to_owned();
         ReadError::Kafka { topic: topic.to_owned(), reason }
     };
@@ -159,36 +160,36 @@ fn read_on(client: &Client, topic: &str, index: &SharedIndex, is_new: bool) -> R
         let mut index = index.lock();
         if end < index.next() {
             index.clear();
-            return Err(anew());
+            return Err(topic_changed());
         }
         (index.generation(), index.next())
     };
     // A reader from an earlier connection may still be running. If either one clears the index, the other must stop.
-    let mine = || Some(index.lock()).filter(|index| index.generation() == generation).ok_or_else(anew);
+    let lock_current = || Some(index.lock()).filter(|index| index.generation() == generation).ok_or_else(topic_changed);
     if next < end {
         let start = if next == 0 { Offset::Beginning } else { Offset::Offset(next) };
         reader::read_until(client, topic, (PARTITION, start), end, |message| {
-            mine()?.fold(&told(message));
+            lock_current()?.apply(&to_record(message));
             Ok(())
         })?;
     }
-    mine()?.has_read_to(end);
+    lock_current()?.has_read_to(end);
     Ok(())
 }
 
 /// Returns whether the index was built from this topic.
-fn is_of(client: &Client, topic: &str, index: &SharedIndex, end: i64) -> Result<bool, ReadError> {
-    let (next, witness) = {
+fn matches_topic(client: &Client, topic: &str, index: &SharedIndex, end: i64) -> Result<bool, ReadError> {
+    let (next, last_record) = {
         let index = index.lock();
-        (index.next(), index.witness())
+        (index.next(), index.last_record())
     };
     if next == 0 {
         return Ok(true);
     }
-    let Some((offset, hash)) = witness.filter(|_| next <= end) else { return Ok(false) };
+    let Some((offset, hash)) = last_record.filter(|_| next <= end) else { return Ok(false) };
     reader::assign(client, topic, PARTITION, Offset::Offset(offset))?;
-    let is_it = find(client, topic, offset, |message| told(message).hash() == hash)?.unwrap_or(false);
-    if is_it {
+    let is_same = find(client, topic, offset, |message| to_record(message).hash() == hash)?.unwrap_or(false);
+    if is_same {
         debug!(next, end, "the cached DLQ index is valid; resuming from its last offset");
     } else {
         warn!(
@@ -196,62 +197,62 @@ fn is_of(client: &Client, topic: &str, index: &SharedIndex, end: i64) -> Result<
             topic, "the DLQ topic changed since the last read; rereading it from the beginning"
         );
     }
-    Ok(is_it)
+    Ok(is_same)
 }
 
-fn told<'a>(message: &'a BorrowedMessage<'_>) -> Told<'a> {
+fn to_record<'a>(message: &'a BorrowedMessage<'_>) -> TopicRecord<'a> {
     let header = |name: &str| {
         let headers = message.headers()?;
         headers.iter().find(|header| header.key == name).and_then(|header| header.value)
     };
-    Told {
+    TopicRecord {
         offset: message.offset(),
         key: message.key().unwrap_or_default(),
         value: message.payload(),
-        part: header(PART),
-        writing: header(WRITING),
+        part: header(PART_HEADER),
+        write_id: header(WRITE_ID_HEADER),
     }
 }
 
 fn read_at(client: &Client, topic: &str, offsets: &[i64]) -> Result<BTreeMap<i64, Vec<u8>>, ReadError> {
     let mut values = BTreeMap::new();
     let mut next: Option<i64> = None;
-    for wanted in offsets {
-        if next.is_none_or(|next| *wanted < next || *wanted - next > NEAR) {
-            reader::assign(client, topic, PARTITION, Offset::Offset(*wanted))?;
+    for target in offsets {
+        if next.is_none_or(|next| *target < next || *target - next > MAX_GAP) {
+            reader::assign(client, topic, PARTITION, Offset::Offset(*target))?;
         }
-        if let Some(value) = read_one(client, topic, *wanted)? {
-            values.insert(*wanted, value);
+        if let Some(value) = read_one(client, topic, *target)? {
+            values.insert(*target, value);
         }
-        next = Some(wanted + 1);
+        next = Some(target + 1);
     }
     Ok(values)
 }
 
-fn read_one(client: &Client, topic: &str, wanted: i64) -> Result<Option<Vec<u8>>, ReadError> {
+fn read_one(client: &Client, topic: &str, target: i64) -> Result<Option<Vec<u8>>, ReadError> {
     let value = |message: &BorrowedMessage<'_>| message.payload().map(<[u8]>::to_vec);
-    Ok(find(client, topic, wanted, value)?.flatten())
+    Ok(find(client, topic, target, value)?.flatten())
 }
 
-/// Reads up to the record at `wanted`, or returns `None` if there is no such record. The consumer must pass the offset
+/// Reads up to the record at `target`, or returns `None` if there is no such record. The consumer must pass the offset
 /// twice, because the first event may be left over from the previous assignment.
 fn find<T>(
     client: &Client,
     topic: &str,
-    wanted: i64,
+    target: i64,
     take: impl Fn(&BorrowedMessage<'_>) -> T,
 ) -> Result<Option<T>, ReadError> {
     let (since, mut passed) = (Instant::now(), 0);
-    while since.elapsed() < BODY_LIMIT {
+    while since.elapsed() < FETCH_TIMEOUT {
         match reader::next(client, topic)? {
             Next::Nothing => continue,
-            Next::Message(message) if message.offset() < wanted => continue,
-            Next::Message(message) if message.offset() == wanted => return Ok(Some(take(&message))),
+            Next::Message(message) if message.offset() < target => continue,
+            Next::Message(message) if message.offset() == target => return Ok(Some(take(&message))),
             Next::Message(_) | Next::End(_) if passed > 0 => return Ok(None),
             Next::Message(_) | Next::End(_) => {}
         }
         passed += 1;
-        reader::assign(client, topic, PARTITION, Offset::Offset(wanted))?;
+        reader::assign(client, topic, PARTITION, Offset::Offset(target))?;
     }
     Err(ReadError::Deadline { topic: topic.to_owned() })
 }

@@ -10,24 +10,24 @@ use walpost_core::record::{Header, Headers, Record};
 use walpost_core::time::Timestamp;
 
 use super::format;
-use super::format::{Marking, Standing};
-use super::key::{self, Kind, RowId, Writing};
-use super::parts::{self, PART, PartOf, WRITING};
+use super::format::{MarkRecord, StateRecord};
+use super::key::{self, Kind, RowId, WriteTag};
+use super::parts::{self, PART_HEADER, PartHeaders, WRITE_ID_HEADER};
 use crate::internal_topic::PARTITION;
 
 /// Builds one relay's DLQ records.
 #[derive(Debug, Clone)]
-pub(crate) struct Records {
+pub(crate) struct RecordBuilder {
     relay: Arc<str>,
     topic: Arc<str>,
     part_bytes: usize,
 }
 
-impl Records {
+impl RecordBuilder {
     /// Creates a builder for a producer with this `message.max.bytes`.
     pub(crate) fn new(relay: &str, topic: &str, message_max_bytes: &str) -> Self {
-        let most = message_max_bytes.parse().unwrap_or(0);
-        Self { relay: relay.into(), topic: topic.into(), part_bytes: parts::part_bytes(most) }
+        let max_bytes = message_max_bytes.parse().unwrap_or(0);
+        Self { relay: relay.into(), topic: topic.into(), part_bytes: parts::part_bytes(max_bytes) }
     }
 
     pub(crate) fn topic(&self) -> &str {
@@ -35,27 +35,27 @@ impl Records {
     }
 
     /// Builds one record for each part of a dead letter's document.
-    pub(super) fn letter(&self, letter: &DeadLetter, now: Timestamp) -> Vec<Record> {
-        let text = format::write_letter(&self.relay, letter, now);
-        let cut: Vec<usize> = parts::cut(&text, self.part_bytes).into_iter().map(str::len).collect();
-        let count = u32::try_from(cut.len()).unwrap_or(u32::MAX);
+    pub(super) fn document(&self, dead_letter: &DeadLetter, now: Timestamp) -> Vec<Record> {
+        let text = format::write_document(&self.relay, dead_letter, now);
+        let sizes: Vec<usize> = parts::split(&text, self.part_bytes).into_iter().map(str::len).collect();
+        let count = u32::try_from(sizes.len()).unwrap_or(u32::MAX);
         // The document may be large, so the parts share one buffer.
         let mut rest = Bytes::from(text);
-        let (row, writing) = (RowId::of(letter), parts::new_writing(now));
+        let (row, write_id) = (RowId::of(dead_letter), parts::new_write_id(now));
         let part = |(number, bytes): (u32, usize)| {
-            let headers = [(PART, PartOf::header(number, count)), (WRITING, writing.clone())];
-            let record = self.record(&row, Kind::Part(number, Writing::of(&writing)), rest.split_to(bytes), now);
+            let headers = [(PART_HEADER, PartHeaders::header(number, count)), (WRITE_ID_HEADER, write_id.clone())];
+            let record = self.record(&row, Kind::Part(number, WriteTag::of(&write_id)), rest.split_to(bytes), now);
             Record { headers: headers.into_iter().map(header).collect(), ..record }
         };
-        (1..).zip(cut).map(part).collect()
+        (1..).zip(sizes).map(part).collect()
     }
 
-    pub(super) fn standing(&self, row: &RowId, standing: &Standing, now: Timestamp) -> Record {
-        self.record(row, Kind::Standing, format::write_standing(standing).into(), now)
+    pub(super) fn state_record(&self, row: &RowId, state_record: &StateRecord, now: Timestamp) -> Record {
+        self.record(row, Kind::State, format::write_state_record(state_record).into(), now)
     }
 
-    pub(super) fn marking(&self, row: &RowId, marking: &Marking) -> Record {
-        self.record(row, Kind::Mark, format::write_marking(marking).into(), marking.at)
+    pub(super) fn mark_record(&self, row: &RowId, mark_record: &MarkRecord) -> Record {
+        self.record(row, Kind::Mark, format::write_mark_record(mark_record).into(), mark_record.at)
     }
 
     /// Builds a tombstone, which deletes all records with this key.

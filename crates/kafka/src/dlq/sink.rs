@@ -8,9 +8,9 @@ use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId};
 use walpost_core::record::Record;
 
-use super::index::Before;
+use super::index::PriorState;
 use super::key::RowId;
-use super::records::Records;
+use super::records::RecordBuilder;
 use super::{DlqTopic, SharedIndex, now};
 use crate::settings::Settings;
 
@@ -18,7 +18,7 @@ use crate::settings::Settings;
 #[derive(Debug)]
 pub(crate) struct TransactionalDlq {
     index: SharedIndex,
-    records: Records,
+    records: RecordBuilder,
     /// The records that have not been enqueued in the producer yet, in order.
     pending: VecDeque<Record>,
     /// Why a DLQ record in this transaction was not written.
@@ -30,7 +30,7 @@ pub(crate) struct TransactionalDlq {
 ///
 /// The relay aborts and retries the transaction until an operator fixes the topic. In the meantime it loses nothing and
 /// publishes no later events.
-fn group_failure(Failure { class, reason }: Failure, topic: &str) -> Failure {
+fn transaction_failure(Failure { class, reason }: Failure, topic: &str) -> Failure {
     let reason = format!("[dlq_write_failed] cannot write a dead letter: {reason}");
     match class {
         Class::Row | Class::Route => Failure::new(
@@ -45,7 +45,7 @@ impl TransactionalDlq {
     pub(crate) fn new(settings: &Settings, relay: &str, topic: &str) -> Self {
         Self {
             index: SharedIndex::new(relay, false),
-            records: Records::new(relay, topic, settings.message_max_bytes()),
+            records: RecordBuilder::new(relay, topic, settings.message_max_bytes()),
             pending: VecDeque::new(),
             failure: None,
         }
@@ -57,25 +57,25 @@ impl TransactionalDlq {
 
     /// Returns a store that shares this index and reads what this sink writes.
     pub(crate) fn store(&self, settings: Settings, relay: &str, keep_ended: std::time::Duration) -> DlqTopic {
-        DlqTopic::of_index(settings, relay, self.topic(), keep_ended, self.index.clone())
+        DlqTopic::with_index(settings, relay, self.topic(), keep_ended, self.index.clone())
     }
 
     /// Buffers a dead letter and returns whether it is new. If the index already has it, an open one gets another
     /// attempt counted and an ended one stays ended.
-    pub(crate) fn set_aside(&mut self, letter: &DeadLetter) -> bool {
-        let (row, now) = (RowId::of(letter), now());
-        let before = self.index.lock().before(&row, now);
-        let is_new = before == Before::Unknown;
-        match before {
-            Before::Unknown => self.pending.extend(self.records.letter(letter, now)),
-            Before::Open(standing) => self.pending.push_back(self.records.standing(&row, &standing, now)),
-            Before::Ended => {}
+    pub(crate) fn set_aside(&mut self, dead_letter: &DeadLetter) -> bool {
+        let (row, now) = (RowId::of(dead_letter), now());
+        let prior = self.index.lock().prior_state(&row, now);
+        let is_new = prior == PriorState::Unknown;
+        match prior {
+            PriorState::Unknown => self.pending.extend(self.records.document(dead_letter, now)),
+            PriorState::Open(state) => self.pending.push_back(self.records.state_record(&row, &state, now)),
+            PriorState::Ended => {}
         }
         is_new
     }
 
     /// Buffers the conclusion of a dead letter, which must be in the index.
-    pub(crate) fn conclude(&mut self, id: DeadLetterId, end: &Conclusion) -> Result<(), Failure> {
+    pub(crate) fn conclude(&mut self, id: DeadLetterId, conclusion: &Conclusion) -> Result<(), Failure> {
         let now = now();
         let index = self.index.lock();
         if index.get(id).is_none() {
@@ -83,8 +83,8 @@ impl TransactionalDlq {
                 format!("[dlq_write_failed] dead letter {} is no longer in the index; retrying the transaction", id.0);
             return Err(Failure::new(Class::Sink, reason));
         }
-        if let Some((row, standing)) = index.concluded(id, end, now) {
-            self.pending.push_back(self.records.standing(&row, &standing, now));
+        if let Some((row, state_record)) = index.concluded(id, conclusion, now) {
+            self.pending.push_back(self.records.state_record(&row, &state_record, now));
         }
         Ok(())
     }
@@ -95,7 +95,7 @@ impl TransactionalDlq {
     }
 
     /// Removes the next record after the producer has accepted it.
-    pub(crate) fn handed_on(&mut self) {
+    pub(crate) fn mark_enqueued(&mut self) {
         self.pending.pop_front();
     }
 
@@ -103,7 +103,7 @@ impl TransactionalDlq {
     pub(crate) fn failed(&mut self, failure: Failure) {
         let is_better = |old: &Failure| old.class == Class::Withdrawn && failure.class != Class::Withdrawn;
         if self.failure.as_ref().is_none_or(is_better) {
-            self.failure = Some(group_failure(failure, self.records.topic()));
+            self.failure = Some(transaction_failure(failure, self.records.topic()));
         }
     }
 

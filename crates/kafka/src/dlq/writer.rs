@@ -2,7 +2,7 @@
 //! marks.
 //!
 //! The writer has its own idempotent producer without a transactional id, so it neither fences nor can be fenced.
-//! Records are durable on all in-sync replicas once [`settle`](Writer::settle) returns.
+//! Records are durable on all in-sync replicas once [`flush`](DlqWriter::flush) returns.
 
 use std::time::Duration;
 
@@ -15,11 +15,11 @@ use crate::producer::Producer;
 use crate::settings::Settings;
 
 /// How long an operator command waits for outstanding records when it closes the producer.
-const CLOSE: Duration = Duration::from_secs(2);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A non-transactional producer for the DLQ topic.
 #[derive(Debug)]
-pub(super) struct Writer {
+pub(super) struct DlqWriter {
     settings: Settings,
     producer: Option<Producer>,
     /// The next ticket.
@@ -31,7 +31,7 @@ pub(super) struct Writer {
     deliveries: Vec<Delivery>,
 }
 
-impl Writer {
+impl DlqWriter {
     /// Creates a writer that connects on first use.
     pub(super) fn new(settings: Settings) -> Self {
         Self { settings, producer: None, next: 0, first: 0, reported: 0, deliveries: Vec::new() }
@@ -51,7 +51,7 @@ impl Writer {
                     return Ok(());
                 }
                 Err(Refusal::Full) => self.take_reports().await?,
-                Err(Refusal::Failed(failure)) => return Err(self.give_up(failure).await),
+                Err(Refusal::Failed(failure)) => return Err(self.reset_after(failure).await),
             }
         }
     }
@@ -60,7 +60,7 @@ impl Writer {
     ///
     /// # Errors
     /// Fails in the same cases as [`write`](Self::write).
-    pub(super) async fn settle(&mut self) -> Result<(), Failure> {
+    pub(super) async fn flush(&mut self) -> Result<(), Failure> {
         while self.reported < self.next - self.first {
             self.take_reports().await?;
         }
@@ -73,10 +73,10 @@ impl Writer {
         (self.first, self.reported) = (self.next, 0);
     }
 
-    /// Closes the producer. Call [`settle`](Self::settle) first.
+    /// Closes the producer. Call [`flush`](Self::flush) first.
     pub(super) async fn close(mut self) {
         if let Some(producer) = self.producer.take() {
-            producer.close(CLOSE).await;
+            producer.close(CLOSE_TIMEOUT).await;
         }
     }
 
@@ -84,7 +84,7 @@ impl Writer {
         let mut deliveries = std::mem::take(&mut self.deliveries);
         let producer = self.producer()?;
         producer.next_deliveries(&mut deliveries).await;
-        let verdict = producer.verdict();
+        let fatal = producer.verdict();
         let (first, mut failed) = (self.first, None);
         for Delivery { outcome, .. } in deliveries.drain(..).filter(|delivery| delivery.ticket.0 >= first) {
             self.reported += 1;
@@ -92,14 +92,14 @@ impl Writer {
             failed = failed.or(outcome.err());
         }
         self.deliveries = deliveries;
-        match failed.or(verdict) {
-            Some(failure) => Err(self.give_up(failure).await),
+        match failed.or(fatal) {
+            Some(failure) => Err(self.reset_after(failure).await),
             None => Ok(()),
         }
     }
 
     /// Resets the producer, which accepts no more records after a failure.
-    async fn give_up(&mut self, failure: Failure) -> Failure {
+    async fn reset_after(&mut self, failure: Failure) -> Failure {
         let reset = match &mut self.producer {
             Some(producer) => producer.reset().await,
             None => Ok(()),
@@ -125,14 +125,14 @@ impl Writer {
     }
 }
 
-impl Drop for Writer {
+impl Drop for DlqWriter {
     fn drop(&mut self) {
         self.drop_producer();
     }
 }
 
 /// Classifies a failed DLQ write. No row caused it, so dead-lettering cannot help.
-pub(crate) fn letter_failure(failure: Failure, topic: &str) -> Failure {
+pub(crate) fn write_failure(failure: Failure, topic: &str) -> Failure {
     match failure.class {
         Class::Row | Class::Route => {
             Failure::new(Class::Configuration, format!("{failure}; to check topic \"{topic}\", run: walpost check"))

@@ -18,34 +18,34 @@ use crate::reader::{Client, ReadError};
 use crate::settings::Settings;
 
 /// How often to poll the last stable offset. A commit takes a few milliseconds.
-const INTERVAL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Waits until no record written so far belongs to an open transaction. Returns whether it had to wait.
 ///
 /// # Errors
 /// Returns [`ReadError::Hidden`] if that takes longer than `limit`, or any other read error.
-pub(crate) async fn settle(
+pub(crate) async fn await_open_transactions(
     settings: &Settings,
     topic: &str,
     partition: i32,
     limit: Duration,
 ) -> Result<bool, ReadError> {
-    let (given, name) = (settings.clone(), topic.to_owned());
-    let (written, reader) = beside(topic, move || {
-        let reader = reader::connect_to_undecided(&given, None, &name)?;
-        reader::partitions_of(&reader, &name, |id| id == partition)?;
-        let written = reader::end_of(&reader, &name, partition)?;
+    let (owned_settings, name) = (settings.clone(), topic.to_owned());
+    let (high_watermark, reader) = run_blocking(topic, move || {
+        let reader = reader::connect_uncommitted(&owned_settings, None, &name)?;
+        reader::partition_ids(&reader, &name, |id| id == partition)?;
+        let high_watermark = reader::end_offset(&reader, &name, partition)?;
         run_in_background(move || drop(reader));
-        let reader = reader::connect(&given, None, &name)?;
-        reader::partitions_of(&reader, &name, |id| id == partition)?;
-        Ok((written, Reader::new(reader)))
+        let reader = reader::connect(&owned_settings, None, &name)?;
+        reader::partition_ids(&reader, &name, |id| id == partition)?;
+        Ok((high_watermark, BackgroundDrop::new(reader)))
     })
     .await?;
-    let decided = async || {
+    let stable_offset = async || {
         let (client, name) = (reader.client(), topic.to_owned());
-        beside(topic, move || reader::end_of(&client, &name, partition)).await
+        run_blocking(topic, move || reader::end_offset(&client, &name, partition)).await
     };
-    wait_for(topic, written, limit, decided).await
+    wait_for(topic, high_watermark, limit, stable_offset).await
 }
 
 /// Blocks the thread until no record written so far, in any partition of the topic, belongs to an open transaction.
@@ -54,15 +54,15 @@ pub(crate) async fn settle(
 /// # Errors
 /// Returns [`ReadError::Hidden`] if that takes longer than `limit`, or any other read error.
 pub fn settle_topic(settings: &Settings, servers: Option<&str>, topic: &str, limit: Duration) -> Result<(), ReadError> {
-    let of_all = reader::connect_to_undecided(settings, servers, topic)?;
-    let of_decided = reader::connect(settings, servers, topic)?;
-    reader::partitions_of(&of_decided, topic, |_| true)?;
+    let uncommitted = reader::connect_uncommitted(settings, servers, topic)?;
+    let committed = reader::connect(settings, servers, topic)?;
+    reader::partition_ids(&committed, topic, |_| true)?;
     let since = std::time::Instant::now();
-    for partition in reader::partitions_of(&of_all, topic, |_| true)? {
-        let written = reader::end_of(&of_all, topic, partition)?;
+    for partition in reader::partition_ids(&uncommitted, topic, |_| true)? {
+        let high_watermark = reader::end_offset(&uncommitted, topic, partition)?;
         loop {
-            let offset = reader::end_of(&of_decided, topic, partition)?;
-            if offset >= written {
+            let offset = reader::end_offset(&committed, topic, partition)?;
+            if offset >= high_watermark {
                 break;
             }
             let waited = since.elapsed();
@@ -70,24 +70,24 @@ pub fn settle_topic(settings: &Settings, servers: Option<&str>, topic: &str, lim
                 return Err(ReadError::Hidden { topic: topic.to_owned(), offset, waited });
             }
             // Kafka does not signal the end of another producer's transaction, so poll.
-            std::thread::sleep(INTERVAL);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
     Ok(())
 }
 
-/// Polls the last stable offset until it reaches `written`. Returns whether it had to wait.
+/// Polls the last stable offset until it reaches `high_watermark`. Returns whether it had to wait.
 async fn wait_for(
     topic: &str,
-    written: i64,
+    high_watermark: i64,
     limit: Duration,
-    decided: impl AsyncFn() -> Result<i64, ReadError>,
+    stable_offset: impl AsyncFn() -> Result<i64, ReadError>,
 ) -> Result<bool, ReadError> {
     let since = Instant::now();
     let mut has_waited = false;
     loop {
-        let offset = decided().await?;
-        if offset >= written {
+        let offset = stable_offset().await?;
+        if offset >= high_watermark {
             return Ok(has_waited);
         }
         let waited = since.elapsed();
@@ -96,23 +96,23 @@ async fn wait_for(
         }
         has_waited = true;
         // Kafka does not signal the end of another producer's transaction, so poll.
-        sleep(INTERVAL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Runs blocking work off the event loop.
-async fn beside<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     topic: &str,
     work: impl FnOnce() -> Result<T, ReadError> + Send + 'static,
 ) -> Result<T, ReadError> {
-    let lost = |_| ReadError::Kafka { topic: topic.to_owned(), reason: "the reader task exited".to_owned() };
-    tokio::task::spawn_blocking(work).await.map_err(lost).flatten()
+    let task_failed = |_| ReadError::Kafka { topic: topic.to_owned(), reason: "the reader task exited".to_owned() };
+    tokio::task::spawn_blocking(work).await.map_err(task_failed).flatten()
 }
 
 /// A consumer that is dropped in the background, because dropping it joins its threads.
-struct Reader(Option<Arc<Client>>);
+struct BackgroundDrop(Option<Arc<Client>>);
 
-impl Reader {
+impl BackgroundDrop {
     fn new(client: Client) -> Self {
         Self(Some(Arc::new(client)))
     }
@@ -122,7 +122,7 @@ impl Reader {
     }
 }
 
-impl Drop for Reader {
+impl Drop for BackgroundDrop {
     fn drop(&mut self) {
         let client = self.0.take();
         run_in_background(move || drop(client));
@@ -136,27 +136,31 @@ mod tests {
     use super::*;
 
     /// Runs the wait against a scripted sequence of last stable offsets.
-    async fn wait(written: i64, answers: &[i64], limit: Duration) -> Result<bool, ReadError> {
-        let asked = Cell::new(0);
-        let decided = async || {
-            let answer = answers[asked.get().min(answers.len() - 1)];
-            asked.set(asked.get() + 1);
-            Ok(answer)
+    async fn wait(high_watermark: i64, responses: &[i64], limit: Duration) -> Result<bool, ReadError> {
+        let polls = Cell::new(0);
+        let stable_offset = async || {
+            let response = responses[polls.get().min(responses.len() - 1)];
+            polls.set(polls.get() + 1);
+            Ok(response)
         };
-        wait_for("letters", written, limit, decided).await
+        wait_for("letters", high_watermark, limit, stable_offset).await
     }
 
     #[tokio::test]
     async fn waits_only_for_records_written_so_far() {
         let limit = Duration::from_secs(10);
-        for (written, answers, has_waited) in [
+        for (high_watermark, responses, has_waited) in [
             (0, &[0i64] as &[i64], false),
             (7, &[7], false),
             (7, &[9], false),
             (7, &[3, 5, 7], true),
             (7, &[3, 8], true),
         ] {
-            assert_eq!(wait(written, answers, limit).await.unwrap(), has_waited, "{written} {answers:?}");
+            assert_eq!(
+                wait(high_watermark, responses, limit).await.unwrap(),
+                has_waited,
+                "{high_watermark} {responses:?}"
+            );
         }
     }
 

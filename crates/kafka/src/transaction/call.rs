@@ -14,18 +14,18 @@ use crate::internal_topic;
 
 /// The timeout of one attempt. librdkafka resumes the operation on the next attempt, and between attempts we check for
 /// cancellation.
-const SLICE: Duration = Duration::from_secs(1);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The minimum time between attempts.
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 /// How long to wait for the client to release records that it has already reported. We flush here because rdkafka's
 /// commit would check only every 100 ms.
-const FORGETTING: Duration = Duration::from_millis(20);
+const FLUSH_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// The number of metadata requests that wait for a connection before opening, and the timeout of each.
-const TURNS: usize = 12;
-const TURN: Duration = Duration::from_millis(20);
+const METADATA_ATTEMPTS: usize = 12;
+const METADATA_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// A transaction operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,63 +40,63 @@ pub(super) enum Call {
 
 /// An error from a transaction call.
 #[derive(Debug)]
-pub(super) enum Failed {
+pub(super) enum CallError {
     /// Every broker rejects this client.
-    Verdict(Failure),
+    Fatal(Failure),
     /// librdkafka returned an error.
-    Refused(KafkaError),
+    Kafka(KafkaError),
     /// The blocking task panicked or was cancelled.
-    Lost,
+    TaskFailed,
 }
 
 /// Runs a call and retries retriable errors, until `limit` passes or the future is dropped.
-pub(super) async fn make(client: Client, call: Call, limit: Duration) -> Result<(), Failed> {
-    let is_given_up = Arc::new(AtomicBool::new(false));
-    let _guard = GiveUp(Arc::clone(&is_given_up));
+pub(super) async fn make(client: Client, call: Call, limit: Duration) -> Result<(), CallError> {
+    let is_cancelled = Arc::new(AtomicBool::new(false));
+    let _guard = CancelOnDrop(Arc::clone(&is_cancelled));
     let deadline = Instant::now() + limit;
     let work = move || {
-        let may_go_on = || Instant::now() < deadline && !is_given_up.load(Ordering::Relaxed);
-        repeat(&client, call, may_go_on)
+        let may_retry = || Instant::now() < deadline && !is_cancelled.load(Ordering::Relaxed);
+        retry(&client, call, may_retry)
     };
-    tokio::task::spawn_blocking(work).await.unwrap_or(Err(Failed::Lost))
+    tokio::task::spawn_blocking(work).await.unwrap_or(Err(CallError::TaskFailed))
 }
 
 /// Cancels the retries when dropped.
-struct GiveUp(Arc<AtomicBool>);
+struct CancelOnDrop(Arc<AtomicBool>);
 
-impl Drop for GiveUp {
+impl Drop for CancelOnDrop {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
 }
 
-fn repeat(client: &Client, call: Call, may_go_on: impl Fn() -> bool) -> Result<(), Failed> {
+fn retry(client: &Client, call: Call, may_retry: impl Fn() -> bool) -> Result<(), CallError> {
     loop {
         let since = Instant::now();
-        let error = match once(client, call) {
+        let error = match attempt(client, call) {
             Ok(()) => return Ok(()),
             Err(error) => error,
         };
-        if let Some(verdict) = client.context().verdict() {
-            return Err(Failed::Verdict(verdict));
+        if let Some(fatal) = client.context().verdict() {
+            return Err(CallError::Fatal(fatal));
         }
-        if !is_retriable(&error) || !may_go_on() {
-            return Err(Failed::Refused(error));
+        if !is_retriable(&error) || !may_retry() {
+            return Err(CallError::Kafka(error));
         }
         // A broker that is still completing the previous transaction rejects the call at once, so back off. Sleeping is
         // safe on this blocking thread.
-        std::thread::sleep(PAUSE.saturating_sub(since.elapsed()));
+        std::thread::sleep(RETRY_BACKOFF.saturating_sub(since.elapsed()));
     }
 }
 
-fn once(client: &Client, call: Call) -> Result<(), KafkaError> {
+fn attempt(client: &Client, call: Call) -> Result<(), KafkaError> {
     match call {
-        Call::Open => client.init_transactions(SLICE)?,
+        Call::Open => client.init_transactions(ATTEMPT_TIMEOUT)?,
         Call::Commit => {
-            client.raw().flush(FORGETTING);
-            client.commit_transaction(SLICE)?;
+            client.raw().flush(FLUSH_TIMEOUT);
+            client.commit_transaction(ATTEMPT_TIMEOUT)?;
         }
-        Call::Abort => return client.abort_transaction(SLICE),
+        Call::Abort => return client.abort_transaction(ATTEMPT_TIMEOUT),
     }
     client.begin_transaction()
 }
@@ -107,10 +107,11 @@ fn once(client: &Client, call: Call) -> Result<(), KafkaError> {
 /// The client closes the bootstrap connection after the first response, so only a second response proves that it has
 /// another. The requests use short timeouts because the client connects only on demand, and at most once in each half
 /// of `reconnect.backoff.ms`.
-pub(super) async fn await_a_broker(client: Client, topic: Arc<str>) {
-    let answers = (0..TURNS).filter(move |_| client.client().fetch_metadata(Some(&topic), TURN).is_ok());
+pub(super) async fn await_broker(client: Client, topic: Arc<str>) {
+    let responses =
+        (0..METADATA_ATTEMPTS).filter(move |_| client.client().fetch_metadata(Some(&topic), METADATA_TIMEOUT).is_ok());
     // If the brokers do not respond, the open call that follows reports the cause.
-    let _ = tokio::task::spawn_blocking(|| answers.take(2).count()).await;
+    let _ = tokio::task::spawn_blocking(|| responses.take(2).count()).await;
 }
 
 fn is_retriable(error: &KafkaError) -> bool {
@@ -128,9 +129,9 @@ pub(super) fn is_fence(code: Code) -> bool {
     matches!(code, Code::Fenced | Code::ProducerFenced | Code::InvalidProducerEpoch)
 }
 
-impl Failed {
+impl CallError {
     pub(super) fn is_fence(&self) -> bool {
-        matches!(self, Self::Refused(error) if error.rdkafka_error_code().is_some_and(is_fence))
+        matches!(self, Self::Kafka(error) if error.rdkafka_error_code().is_some_and(is_fence))
     }
 
     /// Classifies the error. `was_allowed` means that the brokers have accepted records from this user before.
@@ -143,17 +144,24 @@ impl Failed {
         was_allowed: bool,
     ) -> Failure {
         match self {
-            Self::Verdict(failure) => failure,
-            Self::Lost => Failure::new(
+            Self::Fatal(failure) => failure,
+            Self::TaskFailed => Failure::new(
                 Class::Sink,
                 "[transaction_failed] the Kafka client exited during a transaction call; retrying",
             ),
-            Self::Refused(error) => refusal(&error, call, id, servers, timeout, was_allowed),
+            Self::Kafka(error) => classify_error(&error, call, id, servers, timeout, was_allowed),
         }
     }
 }
 
-fn refusal(error: &KafkaError, call: Call, id: &str, servers: &str, timeout: Duration, was_allowed: bool) -> Failure {
+fn classify_error(
+    error: &KafkaError,
+    call: Call,
+    id: &str,
+    servers: &str,
+    timeout: Duration,
+    was_allowed: bool,
+) -> Failure {
     let code = error.rdkafka_error_code().unwrap_or(Code::Unknown);
     if is_fence(code) {
         return fenced(id, timeout);
@@ -231,7 +239,7 @@ pub(super) fn withdrawn_checkpoint(servers: &str, topic: &str, why: &str) -> Fai
             "[checkpoint_write_failed] cannot write the checkpoint to topic \"{topic}\" because its transaction \
              failed: {why}; retrying the whole transaction. Check the topics with walpost check, and if this one \
              lacks an ACL, run: {}",
-            internal_topic::permission(servers, topic)
+            internal_topic::grant_command(servers, topic)
         ),
     )
 }
@@ -249,8 +257,8 @@ mod tests {
             timestamp_ms: None,
             is_dated_by_row: false,
         };
-        let judge = if was_allowed { classify::failure_of_known_user } else { classify::failure };
-        checkpoint_failure(judge(code, &record), "checkpoints", was_allowed)
+        let classify_code = if was_allowed { classify::failure_of_known_user } else { classify::failure };
+        checkpoint_failure(classify_code(code, &record), "checkpoints", was_allowed)
     }
 
     #[test]
@@ -280,7 +288,7 @@ mod tests {
     #[test]
     fn retries_transient_errors_always_and_acl_errors_after_earlier_success() {
         use Code::*;
-        for (code, never, before) in [
+        for (code, never_allowed, once_allowed) in [
             (NotEnoughReplicas, Class::Sink, Class::Sink),
             (NotEnoughReplicasAfterAppend, Class::Sink, Class::Sink),
             (MessageTimedOut, Class::Sink, Class::Sink),
@@ -291,7 +299,11 @@ mod tests {
             (TransactionalIdAuthorizationFailed, Class::Configuration, Class::Sink),
             (SaslAuthenticationFailed, Class::Configuration, Class::Configuration),
         ] {
-            assert_eq!((failure(code, false).class, failure(code, true).class), (never, before), "{code:?}");
+            assert_eq!(
+                (failure(code, false).class, failure(code, true).class),
+                (never_allowed, once_allowed),
+                "{code:?}"
+            );
         }
     }
 }

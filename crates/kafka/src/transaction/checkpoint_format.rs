@@ -9,7 +9,7 @@ use walpost_core::time::Timestamp;
 
 /// An error in decoding a checkpoint.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Fault {
+pub(crate) enum DecodeError {
     /// A newer version of walpost wrote the value.
     #[error("format {0}")]
     Newer(u64),
@@ -40,28 +40,29 @@ pub(crate) fn encode(checkpoint: &Checkpoint) -> Vec<u8> {
 }
 
 /// Decodes a checkpoint. Ignores unknown fields as long as the format version is supported.
-pub(crate) fn decode(bytes: &[u8]) -> Result<Checkpoint, Fault> {
-    let document: Value = serde_json::from_slice(bytes).map_err(|error| Fault::Damaged(error.to_string()))?;
-    let fields = document.as_object().ok_or_else(|| Fault::Damaged("the value is not a JSON object".to_owned()))?;
+pub(crate) fn decode(bytes: &[u8]) -> Result<Checkpoint, DecodeError> {
+    let document: Value = serde_json::from_slice(bytes).map_err(|error| DecodeError::Damaged(error.to_string()))?;
+    let fields =
+        document.as_object().ok_or_else(|| DecodeError::Damaged("the value is not a JSON object".to_owned()))?;
     let format = number(fields, "format_version")?;
     if format > u64::from(Checkpoint::FORMAT_VERSION) {
-        return Err(Fault::Newer(format));
+        return Err(DecodeError::Newer(format));
     }
     let timeline = number(fields, "timeline")?;
     let settled_rows = fields.get("settled_rows").and_then(Value::as_object).map(|rows| {
-        Ok::<_, Fault>(SettledRows { commit_lsn: parsed(rows, "commit_lsn")?, through: parsed(rows, "through")? })
+        Ok::<_, DecodeError>(SettledRows { commit_lsn: parsed(rows, "commit_lsn")?, through: parsed(rows, "through")? })
     });
     Ok(Checkpoint {
         relay: text(fields, "relay")?.to_owned(),
         system: SystemIdentifier(parsed(fields, "system_identifier")?),
-        timeline: Timeline(u32::try_from(timeline).map_err(|_| wrong("timeline"))?),
+        timeline: Timeline(u32::try_from(timeline).map_err(|_| invalid("timeline"))?),
         database: text(fields, "database")?.to_owned(),
         slot: text(fields, "slot")?.to_owned(),
         position: parsed::<Lsn>(fields, "position")?,
         commit_time: match fields.get("commit_time_postgres_micros") {
             None | Some(Value::Null) => None,
             Some(micros) => {
-                let micros = micros.as_i64().ok_or_else(|| wrong("commit_time_postgres_micros"))?;
+                let micros = micros.as_i64().ok_or_else(|| invalid("commit_time_postgres_micros"))?;
                 Some(Timestamp::from_postgres_micros(micros))
             }
         },
@@ -70,20 +71,20 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Checkpoint, Fault> {
     })
 }
 
-fn wrong(name: &str) -> Fault {
-    Fault::Damaged(format!("field {name} is missing or invalid"))
+fn invalid(name: &str) -> DecodeError {
+    DecodeError::Damaged(format!("field {name} is missing or invalid"))
 }
 
-fn text<'a>(fields: &'a Map<String, Value>, name: &str) -> Result<&'a str, Fault> {
-    fields.get(name).and_then(Value::as_str).ok_or_else(|| wrong(name))
+fn text<'a>(fields: &'a Map<String, Value>, name: &str) -> Result<&'a str, DecodeError> {
+    fields.get(name).and_then(Value::as_str).ok_or_else(|| invalid(name))
 }
 
-fn number(fields: &Map<String, Value>, name: &str) -> Result<u64, Fault> {
-    fields.get(name).and_then(Value::as_u64).ok_or_else(|| wrong(name))
+fn number(fields: &Map<String, Value>, name: &str) -> Result<u64, DecodeError> {
+    fields.get(name).and_then(Value::as_u64).ok_or_else(|| invalid(name))
 }
 
-fn parsed<T: std::str::FromStr>(fields: &Map<String, Value>, name: &str) -> Result<T, Fault> {
-    text(fields, name)?.parse().map_err(|_| wrong(name))
+fn parsed<T: std::str::FromStr>(fields: &Map<String, Value>, name: &str) -> Result<T, DecodeError> {
+    text(fields, name)?.parse().map_err(|_| invalid(name))
 }
 
 #[cfg(test)]
@@ -127,16 +128,16 @@ mod tests {
 
     #[test]
     fn distinguishes_newer_format_from_damage() {
-        assert_eq!(decode(br#"{"format_version":2,"more":true}"#), Err(Fault::Newer(2)));
+        assert_eq!(decode(br#"{"format_version":2,"more":true}"#), Err(DecodeError::Newer(2)));
         let bytes = encode(&checkpoint());
         for length in 0..bytes.len() {
-            assert!(matches!(decode(&bytes[..length]), Err(Fault::Damaged(_))), "{length} bytes");
+            assert!(matches!(decode(&bytes[..length]), Err(DecodeError::Damaged(_))), "{length} bytes");
         }
-        for (field, wrong) in [("timeline", json!(1_u64 << 33)), ("position", json!("x")), ("epoch", json!(-1))] {
+        for (field, value) in [("timeline", json!(1_u64 << 33)), ("position", json!("x")), ("epoch", json!(-1))] {
             let mut document: Value = serde_json::from_slice(&bytes).unwrap();
-            document[field] = wrong;
-            let fault = decode(document.to_string().as_bytes()).unwrap_err();
-            assert_eq!(fault, Fault::Damaged(format!("field {field} is missing or invalid")));
+            document[field] = value;
+            let error = decode(document.to_string().as_bytes()).unwrap_err();
+            assert_eq!(error, DecodeError::Damaged(format!("field {field} is missing or invalid")));
         }
     }
 }

@@ -7,7 +7,7 @@ use walpost_core::record::Headers;
 use super::*;
 
 /// Builds the pgoutput messages for a row with the columns `id` and `payload`.
-pub(in crate::dlq) fn told(id: &str, payload: &[u8]) -> Row {
+pub(in crate::dlq) fn pgoutput_row(id: &str, payload: &[u8]) -> Row {
     let column = |name| Column { flags: 0, name, type_id: 25, type_modifier: -1 };
     let relation = Relation {
         id: 16_384,
@@ -27,7 +27,7 @@ pub(in crate::dlq) fn told(id: &str, payload: &[u8]) -> Row {
 }
 
 /// Builds a dead letter for the insert with this ordinal.
-pub(in crate::dlq) fn letter(ordinal: u64, key: Option<&str>, cause: Cause) -> DeadLetter {
+pub(in crate::dlq) fn dead_letter(ordinal: u64, key: Option<&str>, cause: Cause) -> DeadLetter {
     let identity = Identity { timeline: Timeline(1), commit_lsn: Lsn::new(0x16_B374_8000), ordinal };
     let table = TableName { schema: "public".to_owned(), table: "outbox".to_owned() };
     let payload = format!("{{\"n\": {ordinal}}}");
@@ -53,7 +53,7 @@ pub(in crate::dlq) fn letter(ordinal: u64, key: Option<&str>, cause: Cause) -> D
             is_dated_by_row: false,
             partition: None,
         }),
-        row: told(&format!("event-{ordinal}"), payload.as_bytes()),
+        row: pgoutput_row(&format!("event-{ordinal}"), payload.as_bytes()),
     }
 }
 
@@ -62,12 +62,12 @@ fn now() -> Timestamp {
 }
 
 /// Builds dead letters whose values are hard to encode.
-fn odd_letters() -> Vec<DeadLetter> {
+fn unusual_dead_letters() -> Vec<DeadLetter> {
     let bad = || Cause::Row("größe \"x\"\n\u{1}".to_owned());
     let recorded = |change: fn(&mut Record)| {
-        let mut letter = letter(3, Some("k"), bad());
-        letter.record.iter_mut().for_each(change);
-        letter
+        let mut dead_letter = dead_letter(3, Some("k"), bad());
+        dead_letter.record.iter_mut().for_each(change);
+        dead_letter
     };
     let header =
         |name: &str, value: Option<&[u8]>| Header { name: name.into(), value: value.map(Bytes::copy_from_slice) };
@@ -81,12 +81,12 @@ fn odd_letters() -> Vec<DeadLetter> {
     ]
     .into();
     let keyed = |route: Option<&'static [u8]>, key: &'static [u8]| {
-        let mut letter = letter(4, Some("k"), Cause::Parked);
-        letter.parking_key.iter_mut().for_each(|parking| {
+        let mut dead_letter = dead_letter(4, Some("k"), Cause::Parked);
+        dead_letter.parking_key.iter_mut().for_each(|parking| {
             parking.route = route.map(Bytes::from_static);
             parking.key = Bytes::from_static(key);
         });
-        letter
+        dead_letter
     };
     let mut with_headers = recorded(|_| {});
     with_headers.record.iter_mut().for_each(|record| record.headers = headers.clone());
@@ -102,24 +102,29 @@ fn odd_letters() -> Vec<DeadLetter> {
         keyed(None, b""),
         keyed(Some(b""), b"\xff\xfe"),
         keyed(Some(b"\xc3"), b"nul\0"),
-        DeadLetter { record: None, event_id: None, parking_key: None, ..letter(5, None, Cause::Route(String::new())) },
-        DeadLetter { row: Row::default(), ..letter(6, None, bad()) },
+        DeadLetter {
+            record: None,
+            event_id: None,
+            parking_key: None,
+            ..dead_letter(5, None, Cause::Route(String::new()))
+        },
+        DeadLetter { row: Row::default(), ..dead_letter(6, None, bad()) },
     ]
 }
 
 #[test]
 fn unusual_dead_letters_round_trip_exactly() {
-    for letter in odd_letters() {
-        let text = write_letter("orders", &letter, now());
-        let read = read_letter(&RowId::of(&letter), text.as_bytes()).unwrap();
-        assert_eq!(read, Document { letter, first_at: now() }, "{text}");
+    for dead_letter in unusual_dead_letters() {
+        let text = write_document("orders", &dead_letter, now());
+        let read = read_document(&RowId::of(&dead_letter), text.as_bytes()).unwrap();
+        assert_eq!(read, Document { dead_letter, first_at: now() }, "{text}");
     }
 }
 
 #[test]
 fn document_matches_format_version_1() {
-    let letter = letter(4, Some("order-7"), Cause::Row("too large".to_owned()));
-    let written: Value = serde_json::from_str(&write_letter("orders", &letter, now())).unwrap();
+    let dead_letter = dead_letter(4, Some("order-7"), Cause::Row("too large".to_owned()));
+    let written: Value = serde_json::from_str(&write_document("orders", &dead_letter, now())).unwrap();
     let expected = json!({
         "format_version": 1,
         "relay": "orders",
@@ -146,22 +151,22 @@ fn document_matches_format_version_1() {
             "payload": "{\"n\": 4}",
         },
         "columns": [["id", "event-4"], ["payload", "{\"n\": 4}"]],
-        "relation_message_base64": STANDARD.encode(&letter.row.relation),
-        "insert_message_base64": STANDARD.encode(&letter.row.insert),
+        "relation_message_base64": STANDARD.encode(&dead_letter.row.relation),
+        "insert_message_base64": STANDARD.encode(&dead_letter.row.insert),
     });
     assert_eq!(written, expected);
 }
 
 #[test]
 fn columns_omit_long_values() {
-    let mut letter = letter(1, None, Cause::Parked);
-    letter.row = told("event-1", &vec![b'x'; SHOWN_BYTES + 1]);
-    let written: Value = serde_json::from_str(&write_letter("orders", &letter, now())).unwrap();
+    let mut dead_letter = dead_letter(1, None, Cause::Parked);
+    dead_letter.row = pgoutput_row("event-1", &vec![b'x'; SHOWN_BYTES + 1]);
+    let written: Value = serde_json::from_str(&write_document("orders", &dead_letter, now())).unwrap();
     assert_eq!(written["columns"], json!([["id", "event-1"], ["payload", { "bytes": 1001 }]]));
 }
 
-fn standing() -> Standing {
-    Standing {
+fn state_record() -> StateRecord {
+    StateRecord {
         state: State::Waiting,
         cause: CauseKind::Row,
         reason: Some("too large".to_owned()),
@@ -174,53 +179,58 @@ fn standing() -> Standing {
 
 #[test]
 fn state_records_and_marks_round_trip() {
-    let ended = |state| Standing { state, ended_at: Some(now()), reason: None, ..standing() };
-    for standing in [standing(), ended(State::Sent), ended(State::Dropped)] {
-        assert_eq!(read_standing(write_standing(&standing).as_bytes()), Ok(standing));
+    let ended = |state| StateRecord { state, ended_at: Some(now()), reason: None, ..state_record() };
+    for state_record in [state_record(), ended(State::Sent), ended(State::Dropped)] {
+        assert_eq!(read_state_record(write_state_record(&state_record).as_bytes()), Ok(state_record));
     }
     for mark in [Mark::Replay, Mark::Drop, Mark::Nothing] {
-        let marking = Marking { mark, by: "walpost (alice@größe)".to_owned(), at: now() };
-        assert_eq!(read_marking(write_marking(&marking).as_bytes()), Ok(marking));
+        let mark_record = MarkRecord { mark, by: "walpost (alice@größe)".to_owned(), at: now() };
+        assert_eq!(read_mark_record(write_mark_record(&mark_record).as_bytes()), Ok(mark_record));
     }
 }
 
 #[test]
 fn decode_errors_name_the_field_or_newer_version() {
-    let good = write_standing(&standing());
+    let good = write_state_record(&state_record());
     for (from, to, expected) in [
-        ("{", "[", Fault::NoObject),
-        ("\"format_version\":1", "\"format_version\":3", Fault::Newer(3)),
-        ("\"format_version\":1,", "", Fault::Field("format_version")),
-        ("\"waiting\"", "\"replay\"", Fault::Field("state")),
-        ("\"waiting\"", "\"sent\"", Fault::Field("state")),
-        ("\"waiting\"", "\"gone\"", Fault::Field("state")),
-        ("\"attempts\":3", "\"attempts\":-3", Fault::Field("attempts")),
-        ("\"row\"", "null", Fault::Field("cause")),
-        ("\"too large\"", "7", Fault::Field("reason")),
-        ("2025-05-08T", "2025-13-08T", Fault::Field("last_at")),
+        ("{", "[", DecodeError::NotAnObject),
+        ("\"format_version\":1", "\"format_version\":3", DecodeError::Newer(3)),
+        ("\"format_version\":1,", "", DecodeError::Field("format_version")),
+        ("\"waiting\"", "\"replay\"", DecodeError::Field("state")),
+        ("\"waiting\"", "\"sent\"", DecodeError::Field("state")),
+        ("\"waiting\"", "\"gone\"", DecodeError::Field("state")),
+        ("\"attempts\":3", "\"attempts\":-3", DecodeError::Field("attempts")),
+        ("\"row\"", "null", DecodeError::Field("cause")),
+        ("\"too large\"", "7", DecodeError::Field("reason")),
+        ("2025-05-08T", "2025-13-08T", DecodeError::Field("last_at")),
     ] {
         let bad = good.replace(from, to);
         assert_ne!(bad, good);
-        assert_eq!(read_standing(bad.as_bytes()), Err(expected), "{bad}");
+        assert_eq!(read_state_record(bad.as_bytes()), Err(expected), "{bad}");
     }
 }
 
 #[test]
 fn decoding_damaged_values_never_panics() {
-    let letter = &odd_letters()[0];
-    let row = RowId::of(letter);
-    let marking = Marking { mark: Mark::Drop, by: "x".to_owned(), at: now() };
-    for text in [write_letter("orders", letter, now()), write_standing(&standing()), write_marking(&marking)] {
-        for place in 0..text.len() {
+    let dead_letter = &unusual_dead_letters()[0];
+    let row = RowId::of(dead_letter);
+    let mark_record = MarkRecord { mark: Mark::Drop, by: "x".to_owned(), at: now() };
+    for text in [
+        write_document("orders", dead_letter, now()),
+        write_state_record(&state_record()),
+        write_mark_record(&mark_record),
+    ] {
+        for position in 0..text.len() {
             let mut bytes = text.clone().into_bytes();
             let read = |bytes: &[u8]| {
-                let faults = [read_letter(&row, bytes).err(), read_standing(bytes).err(), read_marking(bytes).err()];
+                let errors =
+                    [read_document(&row, bytes).err(), read_state_record(bytes).err(), read_mark_record(bytes).err()];
                 // No input is valid as more than one kind of value.
-                assert!(faults.iter().flatten().count() >= 2);
+                assert!(errors.iter().flatten().count() >= 2);
             };
-            read(&bytes[..place]);
+            read(&bytes[..position]);
             for byte in [0, b'"', b'{', b'9', 0xff] {
-                bytes[place] = byte;
+                bytes[position] = byte;
                 read(&bytes);
             }
         }

@@ -14,31 +14,31 @@ use walpost_core::time::Timestamp;
 
 use super::super::format;
 use super::super::key::{Kind, RowId};
-use super::super::parts::PartOf;
-use super::written::Written;
-use super::{Entry, Index, Told};
+use super::super::parts::PartHeaders;
+use super::part_keys::PartKeys;
+use super::{Entry, Index, TopicRecord};
 
 /// The summary of a sent or dropped dead letter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Ended {
     pub(super) at: Timestamp,
-    pub(super) written: Written,
+    pub(super) part_keys: PartKeys,
     pub(super) is_marked: bool,
     /// Whether none of its parts has a tombstone.
-    is_whole: bool,
+    is_complete: bool,
 }
 
 impl Ended {
     fn of(entry: &Entry) -> Option<Self> {
-        let is_over = !entry.is_open() && entry.letter.is_some() && entry.gathering.is_empty();
-        let is_read = entry.unread_letter.is_none() && entry.unread_standing.is_none();
-        let at = entry.ended_at().filter(|_| is_over && is_read)?;
-        Some(Self { at, written: entry.written, is_marked: entry.marking.is_some(), is_whole: true })
+        let has_ended = !entry.is_open() && entry.document.is_some() && entry.assembler.is_empty();
+        let is_readable = entry.unreadable_document.is_none() && entry.unreadable_state.is_none();
+        let at = entry.ended_at().filter(|_| has_ended && is_readable)?;
+        Some(Self { at, part_keys: entry.part_keys, is_marked: entry.mark_record.is_some(), is_complete: true })
     }
 }
 
 /// The effect of a record on a summarized dead letter.
-enum News {
+enum Update {
     /// The dead letter is still ended, and has this summary.
     Ended(Ended),
     /// The dead letter is fully purged.
@@ -52,28 +52,30 @@ enum News {
 impl Index {
     /// Replaces an ended dead letter's entry with a summary, unless the index is detailed or the dead letter has
     /// reopened before.
-    pub(super) fn shorten(&mut self, row: RowId) {
+    pub(super) fn summarize(&mut self, row: RowId) {
         if self.is_detailed || self.reopened.contains(&row) {
             return;
         }
-        let Some(entry) = self.letters.get(&row) else { return };
-        let Some((ended, id)) = Ended::of(entry).zip(entry.letter.as_ref().map(super::Known::id)) else { return };
-        self.letters.remove(&row);
+        let Some(entry) = self.entries.get(&row) else { return };
+        let Some((ended, id)) = Ended::of(entry).zip(entry.document.as_ref().map(super::DocumentInfo::id)) else {
+            return;
+        };
+        self.entries.remove(&row);
         self.ids.remove(&id);
         self.ended.insert(row, ended);
     }
 
     /// Applies a record to a summarized dead letter. Returns `false` if the row has no summary.
-    pub(super) fn fold_ended(&mut self, row: RowId, kind: Kind, told: &Told<'_>) -> bool {
-        let Some(known) = self.ended.get(&row).copied() else { return false };
-        match known.after(kind, told) {
-            News::Ended(ended) => drop(self.ended.insert(row, ended)),
-            News::Gone => drop(self.ended.remove(&row)),
-            News::Damaged(reason) => self.name_damaged(told.offset, reason),
-            News::Open => {
+    pub(super) fn apply_to_summary(&mut self, row: RowId, kind: Kind, record: &TopicRecord<'_>) -> bool {
+        let Some(summary) = self.ended.get(&row).copied() else { return false };
+        match summary.after(kind, record) {
+            Update::Ended(ended) => drop(self.ended.insert(row, ended)),
+            Update::Gone => drop(self.ended.remove(&row)),
+            Update::Damaged(reason) => self.report_damaged(record.offset, reason),
+            Update::Open => {
                 warn!(
                     code = "dlq_topic_changed",
-                    offset = told.offset,
+                    offset = record.offset,
                     "a sent or dropped dead letter may be open again; rereading the DLQ topic"
                 );
                 self.clear();
@@ -84,31 +86,31 @@ impl Index {
     }
 
     #[cfg(test)]
-    pub(super) fn shortened(&self) -> usize {
+    pub(super) fn summarized(&self) -> usize {
         self.ended.len()
     }
 }
 
 impl Ended {
-    fn after(self, kind: Kind, Told { value, part, writing, .. }: &Told<'_>) -> News {
+    fn after(self, kind: Kind, TopicRecord { value, part, write_id, .. }: &TopicRecord<'_>) -> Update {
         match (kind, value) {
-            (Kind::Standing, None) if self.is_whole => News::Open,
-            (Kind::Standing, None) => News::Gone,
-            (Kind::Standing, Some(value)) => match format::read_standing(value) {
-                Ok(format::Standing { state: State::Sent | State::Dropped, ended_at: Some(at), .. }) => {
-                    News::Ended(Self { at, ..self })
+            (Kind::State, None) if self.is_complete => Update::Open,
+            (Kind::State, None) => Update::Gone,
+            (Kind::State, Some(value)) => match format::read_state_record(value) {
+                Ok(format::StateRecord { state: State::Sent | State::Dropped, ended_at: Some(at), .. }) => {
+                    Update::Ended(Self { at, ..self })
                 }
-                _ => News::Open,
+                _ => Update::Open,
             },
-            (Kind::Mark, None) => News::Ended(Self { is_marked: false, ..self }),
-            (Kind::Mark, Some(value)) if format::read_marking(value).is_err() => {
-                News::Damaged("a sent or dropped dead letter has an invalid mark")
+            (Kind::Mark, None) => Update::Ended(Self { is_marked: false, ..self }),
+            (Kind::Mark, Some(value)) if format::read_mark_record(value).is_err() => {
+                Update::Damaged("a sent or dropped dead letter has an invalid mark")
             }
-            (Kind::Mark, Some(_)) => News::Ended(Self { is_marked: true, ..self }),
-            (Kind::Part(..), None) => News::Ended(Self { is_whole: false, ..self }),
-            (Kind::Part(number, _), Some(_)) => match PartOf::read(number, *part, *writing) {
-                Some(_) => News::Ended(Self { is_whole: true, ..self }),
-                None => News::Damaged("a part of a sent or dropped dead letter has invalid headers"),
+            (Kind::Mark, Some(_)) => Update::Ended(Self { is_marked: true, ..self }),
+            (Kind::Part(..), None) => Update::Ended(Self { is_complete: false, ..self }),
+            (Kind::Part(number, _), Some(_)) => match PartHeaders::read(number, *part, *write_id) {
+                Some(_) => Update::Ended(Self { is_complete: true, ..self }),
+                None => Update::Damaged("a part of a sent or dropped dead letter has invalid headers"),
             },
         }
     }

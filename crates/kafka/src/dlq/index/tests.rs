@@ -4,14 +4,14 @@ use walpost_core::dlq::admin::Mark;
 use walpost_core::dlq::{Cause, DeadLetter};
 use walpost_core::record::Record;
 
-use super::super::format::Marking;
-use super::super::format::tests::letter;
-use super::super::records::Records;
+use super::super::format::MarkRecord;
+use super::super::format::tests::dead_letter;
+use super::super::records::RecordBuilder;
 use super::*;
 
 /// An in-memory topic that can be compacted, and an index built from it.
 struct Topic {
-    records: Records,
+    records: RecordBuilder,
     log: Vec<(i64, Record)>,
     index: Index,
     end: i64,
@@ -29,7 +29,7 @@ impl Topic {
     fn new() -> Self {
         // Use the minimum part size, so that each dead letter has several parts.
         Self {
-            records: Records::new("orders", "letters", "0"),
+            records: RecordBuilder::new("orders", "letters", "0"),
             log: Vec::new(),
             index: Index::new("orders", true),
             end: 0,
@@ -58,12 +58,12 @@ impl Topic {
                 let found = record.headers.iter().find(|header| &*header.name == name);
                 found.and_then(|header| header.value.as_deref())
             };
-            self.index.fold(&Told {
+            self.index.apply(&TopicRecord {
                 offset: *offset,
                 key: record.key.as_deref().unwrap(),
                 value: record.value.as_deref(),
                 part: header("walpost.part"),
-                writing: header("walpost.writing"),
+                write_id: header("walpost.writing"),
             });
         }
     }
@@ -76,19 +76,19 @@ impl Topic {
         self.read();
     }
 
-    fn set_aside(&mut self, letter: &DeadLetter) {
-        self.append(self.records.letter(letter, now()));
+    fn set_aside(&mut self, dead_letter: &DeadLetter) {
+        self.append(self.records.document(dead_letter, now()));
     }
 
     fn mark(&mut self, id: i64, mark: Mark) {
         let (row, _) = self.index.get(DeadLetterId(id)).unwrap();
-        let marking = Marking { mark, by: "alice".to_owned(), at: now() };
-        self.append(vec![self.records.marking(row, &marking)]);
+        let mark_record = MarkRecord { mark, by: "alice".to_owned(), at: now() };
+        self.append(vec![self.records.mark_record(row, &mark_record)]);
     }
 
     fn conclude(&mut self, id: i64, end: &Conclusion) -> bool {
-        let Some((row, standing)) = self.index.concluded(DeadLetterId(id), end, later(1)) else { return false };
-        self.append(vec![self.records.standing(&row, &standing, later(1))]);
+        let Some((row, state_record)) = self.index.concluded(DeadLetterId(id), end, later(1)) else { return false };
+        self.append(vec![self.records.state_record(&row, &state_record, later(1))]);
         true
     }
 
@@ -99,12 +99,12 @@ impl Topic {
 
     /// Returns the state of every dead letter, in order.
     fn states(&self) -> String {
-        let words: Vec<_> = self.index.behind(-1).map(|(id, _, entry)| self.index.state_of(id, entry).word()).collect();
+        let words: Vec<_> = self.index.after(-1).map(|(id, _, entry)| self.index.state_of(id, entry).word()).collect();
         words.join(" ")
     }
 
     fn ids(&self) -> Vec<i64> {
-        self.index.behind(-1).map(|(id, _, _)| id).collect()
+        self.index.after(-1).map(|(id, _, _)| id).collect()
     }
 }
 
@@ -115,15 +115,15 @@ fn bad() -> Cause {
 /// Builds a topic with dead letters 0 to 2 for key `a`, 3 and 4 for key `b`, and 5 without a key.
 fn queues() -> (Topic, Vec<i64>) {
     let mut topic = Topic::new();
-    for letter in [
-        letter(0, Some("a"), bad()),
-        letter(1, Some("a"), Cause::Parked),
-        letter(2, Some("a"), Cause::Parked),
-        letter(3, Some("b"), Cause::Route("closed".to_owned())),
-        letter(4, Some("b"), Cause::Parked),
-        letter(5, None, bad()),
+    for dead_letter in [
+        dead_letter(0, Some("a"), bad()),
+        dead_letter(1, Some("a"), Cause::Parked),
+        dead_letter(2, Some("a"), Cause::Parked),
+        dead_letter(3, Some("b"), Cause::Route("closed".to_owned())),
+        dead_letter(4, Some("b"), Cause::Parked),
+        dead_letter(5, None, bad()),
     ] {
-        topic.set_aside(&letter);
+        topic.set_aside(&dead_letter);
     }
     let ids = topic.ids();
     (topic, ids)
@@ -134,7 +134,7 @@ fn indexes_offsets_of_multi_part_dead_letters() {
     let (topic, ids) = queues();
     assert_eq!(ids.len(), 6);
     let (_, entry) = topic.index.get(DeadLetterId(ids[1])).unwrap();
-    let offsets = &entry.letter.as_ref().unwrap().offsets;
+    let offsets = &entry.document.as_ref().unwrap().offsets;
     assert!(offsets.len() > 1, "{offsets:?}");
     assert_eq!(offsets[0], ids[1]);
     assert!(topic.index.damaged().is_empty());
@@ -143,8 +143,8 @@ fn indexes_offsets_of_multi_part_dead_letters() {
 #[test]
 fn inventory_counts_only_open_dead_letters() {
     let (mut topic, ids) = queues();
-    let bytes = letter(1, Some("a"), bad()).row.insert.len() as u64;
-    let told = |topic: &Topic| {
+    let bytes = dead_letter(1, Some("a"), bad()).row.insert.len() as u64;
+    let summary = |topic: &Topic| {
         let inventory = topic.index.inventory();
         let keys: Vec<_> = inventory.parked.iter().map(|parked| (parked.key.key.clone(), parked.letters)).collect();
         (inventory.letters, inventory.roots, inventory.parked_bytes / bytes, keys)
@@ -152,16 +152,16 @@ fn inventory_counts_only_open_dead_letters() {
     let firsts = |topic: &Topic| -> Vec<u64> {
         topic.index.inventory().parked.iter().map(|parked| parked.first.ordinal).collect()
     };
-    assert_eq!(told(&topic), (6, 3, 3, vec![("a".into(), 3), ("b".into(), 2)]));
+    assert_eq!(summary(&topic), (6, 3, 3, vec![("a".into(), 3), ("b".into(), 2)]));
     assert_eq!(firsts(&topic), [0, 3]);
     topic.mark(ids[0], Mark::Drop);
     topic.conclude(ids[0], &Conclusion::Dropped);
-    assert_eq!(told(&topic), (5, 2, 3, vec![("a".into(), 2), ("b".into(), 2)]));
+    assert_eq!(summary(&topic), (5, 2, 3, vec![("a".into(), 2), ("b".into(), 2)]));
     assert_eq!(firsts(&topic), [1, 3], "only open dead letters count");
     // A parked dead letter that fails on replay becomes a root.
     topic.mark(ids[1], Mark::Replay);
     topic.conclude(ids[1], &Conclusion::Returned("too large".to_owned()));
-    assert_eq!(told(&topic), (5, 3, 2, vec![("a".into(), 2), ("b".into(), 2)]));
+    assert_eq!(summary(&topic), (5, 3, 2, vec![("a".into(), 2), ("b".into(), 2)]));
     assert_eq!(topic.states(), "dropped waiting waiting waiting waiting waiting");
 }
 
@@ -200,12 +200,14 @@ fn unmarked_dead_letter_blocks_its_key_unless_overtaking() {
 #[test]
 fn duplicate_row_keeps_its_id_and_counts_an_attempt() {
     let (mut topic, ids) = queues();
-    let again = letter(1, Some("a"), Cause::Parked);
+    let again = dead_letter(1, Some("a"), Cause::Parked);
     let row = RowId::of(&again);
     // A relay that has indexed the dead letter writes only its state.
     topic.mark(ids[1], Mark::Replay);
-    let Before::Open(standing) = topic.index.before(&row, later(9)) else { panic!("expected an open dead letter") };
-    topic.append(vec![topic.records.standing(&row, &standing, later(9))]);
+    let PriorState::Open(state_record) = topic.index.prior_state(&row, later(9)) else {
+        panic!("expected an open dead letter")
+    };
+    topic.append(vec![topic.records.state_record(&row, &state_record, later(9))]);
     assert_eq!(topic.states(), "waiting replay waiting waiting waiting waiting", "the mark is still pending");
     // A concurrent relay writes the whole document again.
     topic.set_aside(&again);
@@ -219,15 +221,15 @@ fn duplicate_row_keeps_its_id_and_counts_an_attempt() {
 
 #[test]
 fn late_parts_from_frozen_relay_keep_order_after_compaction_and_are_purged() {
-    let root = letter(0, Some("a"), bad());
-    let late = Topic::new().records.letter(&root, now());
+    let root = dead_letter(0, Some("a"), bad());
+    let late = Topic::new().records.document(&root, now());
     for (frozen, killed) in (0..late.len()).flat_map(|frozen| (frozen..=late.len()).map(move |killed| (frozen, killed)))
     {
         let mut topic = Topic::new();
         topic.index = Index::new("orders", false);
         topic.append(late[..frozen].to_vec());
         topic.set_aside(&root);
-        topic.set_aside(&letter(1, Some("a"), Cause::Parked));
+        topic.set_aside(&dead_letter(1, Some("a"), Cause::Parked));
         let ids = topic.ids();
         topic.append(late[frozen..killed].to_vec());
         topic.compact();
@@ -235,7 +237,7 @@ fn late_parts_from_frozen_relay_keep_order_after_compaction_and_are_purged() {
         assert!(ids.iter().all(|id| topic.conclude(*id, &Conclusion::Dropped)));
         let keys = topic.index.ended_before(later(2), 10);
         topic.append(keys.into_iter().map(|key| topic.records.tombstone(key, later(2))).collect());
-        assert!(topic.index.other_writings.is_empty());
+        assert!(topic.index.other_part_keys.is_empty());
         topic.compact();
         assert!(topic.log.iter().all(|(_, record)| record.value.is_none()), "{frozen} {killed}");
     }
@@ -261,9 +263,9 @@ fn ended_dead_letter_stays_ended() {
     }
     topic.mark(ids[0], Mark::Replay);
     assert_eq!(topic.next(true), ids[1..3], "only the parked dead letters are due");
-    let row = RowId::of(&letter(0, Some("a"), bad()));
-    assert_eq!(topic.index.before(&row, now()), Before::Ended);
-    assert_eq!(topic.index.before(&RowId { commit_time: now(), ..row }, now()), Before::Unknown);
+    let row = RowId::of(&dead_letter(0, Some("a"), bad()));
+    assert_eq!(topic.index.prior_state(&row, now()), PriorState::Ended);
+    assert_eq!(topic.index.prior_state(&RowId { commit_time: now(), ..row }, now()), PriorState::Unknown);
     // Repeating a conclusion changes nothing.
     topic.mark(ids[3], Mark::Replay);
     assert!(topic.conclude(ids[3], &Conclusion::Returned("again".to_owned())));
@@ -273,12 +275,12 @@ fn ended_dead_letter_stays_ended() {
 #[test]
 fn incomplete_document_is_ignored_until_rewritten() {
     let (mut topic, ids) = queues();
-    let broken = letter(6, Some("c"), bad());
-    let mut parts = topic.records.letter(&broken, now());
+    let broken = dead_letter(6, Some("c"), bad());
+    let mut parts = topic.records.document(&broken, now());
     parts.pop();
     topic.append(parts);
     assert_eq!(topic.ids(), ids);
-    assert_eq!(topic.index.before(&RowId::of(&broken), now()), Before::Unknown);
+    assert_eq!(topic.index.prior_state(&RowId::of(&broken), now()), PriorState::Unknown);
     let place = topic.end;
     topic.set_aside(&broken);
     assert_eq!(topic.ids().last(), Some(&place));
@@ -301,27 +303,27 @@ fn partly_purged_dead_letter_never_looks_open() {
     }
     assert_eq!(topic.ids(), ids[1..]);
     assert!(topic.index.ended_before(later(2), 10).is_empty());
-    let (next, letters) = (topic.index.next(), topic.index.letters.len());
+    let (next, entries) = (topic.index.next(), topic.index.entries.len());
     topic.compact();
-    assert_eq!((topic.index.next(), topic.index.letters.len()), (next, letters));
+    assert_eq!((topic.index.next(), topic.index.entries.len()), (next, entries));
 }
 
 #[test]
 fn ignores_other_relays_and_reports_damaged_records() {
     let (mut topic, ids) = queues();
-    let maker = topic.records.clone();
+    let builder = topic.records.clone();
     let of = |key: &str, value: &str| {
-        let tombstone = maker.tombstone(key.to_owned(), now());
+        let tombstone = builder.tombstone(key.to_owned(), now());
         Record { value: Some(bytes::Bytes::copy_from_slice(value.as_bytes())), ..tombstone }
     };
-    let row = RowId::of(&letter(1, Some("a"), bad()));
+    let row = RowId::of(&dead_letter(1, Some("a"), bad()));
     let records = vec![
         of("orders2:1:0/1:0:0:state", "x"),
         of("invoices", "x"),
         of("orders:what", "x"),
-        of(&key::write("orders", &row, Kind::Standing), "{}"),
+        of(&key::write("orders", &row, Kind::State), "{}"),
         of(&key::write("orders", &row, Kind::Mark), "x"),
-        of(&key::write("orders", &row, Kind::Part(1, key::Writing::default())), "{}"),
+        of(&key::write("orders", &row, Kind::Part(1, key::WriteTag::default())), "{}"),
     ];
     topic.append(records);
     assert_eq!(topic.ids(), ids);
@@ -334,48 +336,48 @@ fn ignores_other_relays_and_reports_damaged_records() {
     // The damaged state record leaves it unknown whether that dead letter was sent.
     let unreadable = topic.index.unreadable();
     assert_eq!(unreadable.len(), 1, "{unreadable:?}");
-    assert_eq!(unreadable[0].key, key::write("orders", &row, Kind::Standing));
+    assert_eq!(unreadable[0].key, key::write("orders", &row, Kind::State));
     assert!(unreadable[0].reason.contains("format_version"), "{unreadable:?}");
-    topic.append(vec![of(&key::write("orders", &row, Kind::Standing), STANDING)]);
+    topic.append(vec![of(&key::write("orders", &row, Kind::State), SENT_STATE)]);
     assert!(topic.index.unreadable().is_empty(), "a valid state record clears the error");
 }
 
 /// The state record of a sent dead letter.
-const STANDING: &str = r#"{"format_version":1,"state":"sent","cause":"row","reason":null,"attempts":1,"last_at":"2026-01-31T12:00:00Z",
+const SENT_STATE: &str = r#"{"format_version":1,"state":"sent","cause":"row","reason":null,"attempts":1,"last_at":"2026-01-31T12:00:00Z",
     "ended_at":"2026-01-31T12:00:00Z","marks_done":0}"#;
 
 #[test]
 fn undecodable_document_is_unreadable_until_rewritten_ended_or_deleted() {
-    let ours = letter(1, Some("a"), bad());
+    let ours = dead_letter(1, Some("a"), bad());
     let row = RowId::of(&ours);
-    for (spoil, reason) in [
-        (spoilt as fn(Record) -> Record, "not a JSON object"),
+    for (corrupt, reason) in [
+        (corrupted as fn(Record) -> Record, "not a JSON object"),
         (newer, "has format version 9"),
         (|part| Record { headers: walpost_core::record::Headers::new(), ..part }, "headers"),
     ] {
         let mut topic = Topic::new();
-        topic.records = Records::new("orders", "letters", "1000000");
-        topic.append(topic.records.letter(&letter(0, Some("b"), bad()), now()));
-        let written = topic.records.letter(&ours, now());
+        topic.records = RecordBuilder::new("orders", "letters", "1000000");
+        topic.append(topic.records.document(&dead_letter(0, Some("b"), bad()), now()));
+        let written = topic.records.document(&ours, now());
         let its_key = written[0].key.clone().unwrap();
-        topic.append(written.into_iter().map(spoil).collect());
+        topic.append(written.into_iter().map(corrupt).collect());
         let unreadable = topic.index.unreadable();
         assert_eq!(unreadable.len(), 1, "{reason}");
-        let Unreadable { id, key, reason: told } = &unreadable[0];
+        let Unreadable { id, key, reason: actual } = &unreadable[0];
         assert_eq!((*id, key.as_bytes()), (1, &*its_key));
-        assert!(told.contains(reason), "{reason} in {told}");
+        assert!(actual.contains(reason), "{reason} in {actual}");
         assert_eq!(topic.index.inventory().letters, 1, "only the readable dead letter counts");
 
         let mut ended = topic.clone_log();
         let state = Record {
-            value: Some(STANDING.into()),
-            ..topic.records.tombstone(key::write("orders", &row, Kind::Standing), now())
+            value: Some(SENT_STATE.into()),
+            ..topic.records.tombstone(key::write("orders", &row, Kind::State), now())
         };
         ended.append(vec![state]);
         assert!(ended.index.unreadable().is_empty(), "a sent dead letter blocks nothing");
 
         let mut again = topic.clone_log();
-        again.append(again.records.letter(&ours, now()));
+        again.append(again.records.document(&ours, now()));
         assert_eq!((again.index.unreadable().len(), again.index.inventory().letters), (0, 2));
 
         let (keys, count) = topic.index.keys_of_unreadable(&[1, 7]);
@@ -386,7 +388,7 @@ fn undecodable_document_is_unreadable_until_rewritten_ended_or_deleted() {
     }
 }
 
-fn spoilt(part: Record) -> Record {
+fn corrupted(part: Record) -> Record {
     Record { value: Some(bytes::Bytes::from_static(b"x")), ..part }
 }
 
@@ -407,7 +409,7 @@ fn applying_a_record_twice_changes_nothing() {
 fn queue_of(causes: &str) -> (Topic, Vec<i64>) {
     let mut topic = Topic::new();
     for (ordinal, cause) in (0..).zip(causes.chars()) {
-        topic.set_aside(&letter(ordinal, Some("a"), if cause == '.' { bad() } else { Cause::Parked }));
+        topic.set_aside(&dead_letter(ordinal, Some("a"), if cause == '.' { bad() } else { Cause::Parked }));
     }
     let ids = topic.ids();
     (topic, ids)
@@ -416,18 +418,18 @@ fn queue_of(causes: &str) -> (Topic, Vec<i64>) {
 impl Topic {
     /// Returns the first character of each open dead letter's state, after asserting that all ways of reading the topic
     /// agree.
-    fn told(&mut self) -> String {
-        let told = |index: &Index| -> String {
-            let states = index.behind(-1).map(|(id, _, entry)| index.state_of(id, entry));
+    fn open_states(&mut self) -> String {
+        let summary = |index: &Index| -> String {
+            let states = index.after(-1).map(|(id, _, entry)| index.state_of(id, entry));
             states.filter(|state| State::OPEN.contains(state)).map(|state| &state.word()[..1]).collect()
         };
-        let (ours, next) = (told(&self.index), self.next(false));
+        let (ours, next) = (summary(&self.index), self.next(false));
         let mut others = self.clone_log();
-        assert_eq!((told(&others.index), others.next(false)), (ours.clone(), next.clone()), "read in one pass");
+        assert_eq!((summary(&others.index), others.next(false)), (ours.clone(), next.clone()), "read in one pass");
         others.compact();
-        assert_eq!((told(&others.index), others.next(false)), (ours.clone(), next), "read after compaction");
+        assert_eq!((summary(&others.index), others.next(false)), (ours.clone(), next), "read after compaction");
         self.read();
-        assert_eq!(told(&self.index), ours, "read twice");
+        assert_eq!(summary(&self.index), ours, "read twice");
         ours
     }
 }
@@ -435,27 +437,31 @@ impl Topic {
 #[test]
 fn parked_dead_letters_follow_once_unblocked() {
     let (mut topic, ids) = queue_of(".,,.,");
-    assert_eq!(topic.told(), "wwwww");
+    assert_eq!(topic.open_states(), "wwwww");
     topic.mark(ids[0], Mark::Drop);
-    assert_eq!(topic.told(), "dwwww", "the first is not dropped yet");
+    assert_eq!(topic.open_states(), "dwwww", "the first is not dropped yet");
     topic.conclude(ids[0], &Conclusion::Dropped);
-    assert_eq!((topic.told().as_str(), topic.next(false)), ("rrww", ids[1..3].to_vec()), "up to the next failed row");
+    assert_eq!(
+        (topic.open_states().as_str(), topic.next(false)),
+        ("rrww", ids[1..3].to_vec()),
+        "up to the next failed row"
+    );
     topic.mark(ids[3], Mark::Replay);
-    assert_eq!((topic.told().as_str(), topic.next(true)), ("rrrr", ids[1..].to_vec()));
+    assert_eq!((topic.open_states().as_str(), topic.next(true)), ("rrrr", ids[1..].to_vec()));
     // The parked dead letter fails on replay and becomes a root.
     assert!(topic.conclude(ids[1], &Conclusion::Returned("bad too".to_owned())));
     assert!(!topic.conclude(ids[1], &Conclusion::Returned("bad too".to_owned())));
-    assert_eq!((topic.told().as_str(), topic.next(false)), ("wwrw", Vec::new()));
+    assert_eq!((topic.open_states().as_str(), topic.next(false)), ("wwrw", Vec::new()));
     topic.mark(ids[1], Mark::Replay);
-    assert_eq!(topic.told(), "rrrr");
+    assert_eq!(topic.open_states(), "rrrr");
     for id in &ids[1..] {
         assert!(topic.conclude(*id, &Conclusion::Sent));
     }
-    assert_eq!(topic.told(), "");
+    assert_eq!(topic.open_states(), "");
     // These rows were parked while the last replay was in flight.
-    topic.set_aside(&letter(5, Some("a"), Cause::Parked));
-    topic.set_aside(&letter(6, Some("a"), Cause::Parked));
-    assert_eq!((topic.told().as_str(), topic.index.inventory().letters), ("rr", 2));
+    topic.set_aside(&dead_letter(5, Some("a"), Cause::Parked));
+    topic.set_aside(&dead_letter(6, Some("a"), Cause::Parked));
+    assert_eq!((topic.open_states().as_str(), topic.index.inventory().letters), ("rr", 2));
 }
 
 #[test]
@@ -465,13 +471,13 @@ fn newly_parked_row_follows_only_a_dead_letter_marked_for_replay() {
     {
         let (mut topic, ids) = queue_of(".");
         topic.mark(ids[0], mark);
-        topic.set_aside(&letter(1, Some("a"), Cause::Parked));
-        topic.set_aside(&letter(2, Some("a"), Cause::Parked));
-        topic.set_aside(&letter(3, Some("b"), bad()));
-        assert_eq!(topic.told(), format!("{expected}w"), "{mark:?}");
-        topic.set_aside(&letter(4, Some("a"), bad()));
-        topic.set_aside(&letter(5, Some("a"), Cause::Parked));
-        assert_eq!(topic.told(), format!("{expected}www"), "{mark:?}");
+        topic.set_aside(&dead_letter(1, Some("a"), Cause::Parked));
+        topic.set_aside(&dead_letter(2, Some("a"), Cause::Parked));
+        topic.set_aside(&dead_letter(3, Some("b"), bad()));
+        assert_eq!(topic.open_states(), format!("{expected}w"), "{mark:?}");
+        topic.set_aside(&dead_letter(4, Some("a"), bad()));
+        topic.set_aside(&dead_letter(5, Some("a"), Cause::Parked));
+        assert_eq!(topic.open_states(), format!("{expected}www"), "{mark:?}");
     }
 }
 
@@ -480,35 +486,35 @@ fn operator_marks_override_following() {
     let (mut topic, ids) = queue_of(".,,,");
     topic.mark(ids[2], Mark::Nothing);
     topic.mark(ids[0], Mark::Replay);
-    assert_eq!(topic.told(), "rrww", "the third was unmarked");
-    topic.set_aside(&letter(4, Some("a"), Cause::Parked));
+    assert_eq!(topic.open_states(), "rrww", "the third was unmarked");
+    topic.set_aside(&dead_letter(4, Some("a"), Cause::Parked));
     topic.conclude(ids[0], &Conclusion::Sent);
     topic.conclude(ids[1], &Conclusion::Sent);
-    assert_eq!((topic.told().as_str(), topic.next(false)), ("www", Vec::new()));
+    assert_eq!((topic.open_states().as_str(), topic.next(false)), ("www", Vec::new()));
     topic.mark(ids[2], Mark::Drop);
-    assert_eq!(topic.told(), "dww");
+    assert_eq!(topic.open_states(), "dww");
     topic.conclude(ids[2], &Conclusion::Dropped);
-    assert_eq!(topic.told(), "rr");
+    assert_eq!(topic.open_states(), "rr");
     topic.mark(ids[3], Mark::Nothing);
-    assert_eq!((topic.told().as_str(), topic.next(true)), ("ww", Vec::new()));
+    assert_eq!((topic.open_states().as_str(), topic.next(true)), ("ww", Vec::new()));
     topic.mark(ids[3], Mark::Replay);
-    assert_eq!(topic.told(), "rr");
+    assert_eq!(topic.open_states(), "rr");
 }
 
 #[test]
 fn mark_set_during_replay_survives_its_failure() {
-    for went_by_itself in [true, false] {
+    for followed in [true, false] {
         for (mark, expected) in [(Mark::Drop, "d"), (Mark::Replay, "r"), (Mark::Nothing, "w")] {
-            let (mut topic, ids) = queue_of(if went_by_itself { "," } else { "." });
-            if !went_by_itself {
+            let (mut topic, ids) = queue_of(if followed { "," } else { "." });
+            if !followed {
                 topic.mark(ids[0], Mark::Replay);
             }
-            assert_eq!((topic.told().as_str(), topic.next(false)), ("r", vec![ids[0]]));
-            topic.index.acts_upon([DeadLetterId(ids[0])].into_iter());
+            assert_eq!((topic.open_states().as_str(), topic.next(false)), ("r", vec![ids[0]]));
+            topic.index.start_acting_on([DeadLetterId(ids[0])].into_iter());
             topic.mark(ids[0], mark);
             topic.compact();
             topic.conclude(ids[0], &Conclusion::Returned("bad too".to_owned()));
-            assert_eq!(topic.told(), expected, "{mark:?}, followed: {went_by_itself}");
+            assert_eq!(topic.open_states(), expected, "{mark:?}, followed: {followed}");
         }
     }
 }
@@ -518,11 +524,11 @@ fn tracks_in_progress_marks_only_for_open_dead_letters() {
     let (mut topic, ids) = queue_of("..");
     topic.mark(ids[0], Mark::Replay);
     topic.mark(ids[1], Mark::Replay);
-    topic.index.acts_upon([DeadLetterId(ids[0]), DeadLetterId(ids[1])].into_iter());
+    topic.index.start_acting_on([DeadLetterId(ids[0]), DeadLetterId(ids[1])].into_iter());
     topic.conclude(ids[0], &Conclusion::Sent);
-    topic.index.acts_upon(std::iter::empty());
+    topic.index.start_acting_on(std::iter::empty());
     assert_eq!(topic.index.acting.keys().copied().collect::<Vec<_>>(), ids[1..]);
-    topic.index.has_acted(DeadLetterId(ids[1]));
+    topic.index.finish_acting_on(DeadLetterId(ids[1]));
     assert!(topic.index.acting.is_empty());
 }
 
@@ -531,31 +537,31 @@ fn queue_stays_correct_when_its_head_is_purged_or_completes_late() {
     let (mut topic, ids) = queue_of(".,,");
     topic.mark(ids[0], Mark::Drop);
     topic.conclude(ids[0], &Conclusion::Dropped);
-    assert_eq!(topic.told(), "rr");
+    assert_eq!(topic.open_states(), "rr");
     for key in topic.index.ended_before(later(2), 10) {
         topic.append(vec![topic.records.tombstone(key, later(2))]);
-        assert_eq!(topic.told(), "rr");
+        assert_eq!(topic.open_states(), "rr");
     }
     assert_eq!(topic.ids(), ids[1..]);
     // With two concurrent writers, the first part of one document precedes all parts of the other.
     let mut topic = Topic::new();
-    let mut late = topic.records.letter(&letter(0, Some("a"), bad()), now());
+    let mut late = topic.records.document(&dead_letter(0, Some("a"), bad()), now());
     let rest = late.split_off(1);
     topic.append(late);
-    topic.set_aside(&letter(1, Some("a"), Cause::Parked));
-    assert_eq!(topic.told(), "r");
+    topic.set_aside(&dead_letter(1, Some("a"), Cause::Parked));
+    assert_eq!(topic.open_states(), "r");
     topic.append(rest);
-    assert_eq!((topic.told().as_str(), topic.next(false)), ("ww", Vec::new()));
+    assert_eq!((topic.open_states().as_str(), topic.next(false)), ("ww", Vec::new()));
 }
 
 #[test]
 fn long_queue_follows_and_drains() {
     let (mut topic, ids) = queue_of(&format!(".{}", ",".repeat(300)));
     topic.mark(ids[0], Mark::Replay);
-    assert_eq!(topic.index.going.len(), 301);
+    assert_eq!(topic.index.replayable.len(), 301);
     for id in &ids {
         topic.conclude(*id, &Conclusion::Sent);
     }
-    assert_eq!((topic.index.letters_open, topic.index.going.len(), topic.index.marked.len()), (0, 0, 0));
+    assert_eq!((topic.index.open_count, topic.index.replayable.len(), topic.index.marked.len()), (0, 0, 0));
     assert!(topic.index.ready.is_empty());
 }
