@@ -1,7 +1,8 @@
-//! An operator's side of the letters: look at them, and mark them for the relay.
+//! Lets an operator inspect dead letters and mark them for the relay.
 //!
-//! Nothing is published or ended here, but for letters that no relay can read: the relay alone does that, for it alone keeps the order of a key. What is written are marks, outside of any
-//! transaction and by a client that fences nobody, so that a relay that runs is not disturbed. Where it is quicker, its word counts.
+//! Only the relay publishes or ends dead letters, because only the relay preserves the order within a key. The one
+//! exception is that an operator can delete unreadable ones. Marks are written outside any transaction, by a producer
+//! that fences no other, so a running relay is not disturbed. If the relay ends a dead letter first, its result wins.
 
 mod selection;
 
@@ -11,144 +12,147 @@ use walpost_core::dlq::admin::{Affected, Filter, Listed, Mark, Selection, Unread
 use walpost_core::dlq::{DeadLetter, DeadLetterId};
 use walpost_core::record::Record;
 
-use super::format::Marking;
+use super::format::MarkRecord;
 use super::key::RowId;
-use super::reader::{Reader, SharedIndex};
-use super::records::Records;
-use super::writer::Writer;
-use super::{DlqError, body, letter_failure, now};
+use super::reader::{IndexReader, SharedIndex};
+use super::records::RecordBuilder;
+use super::writer::DlqWriter;
+use super::{DlqError, assemble_dead_letter, now, write_failure};
 use crate::internal_topic::PARTITION;
 use crate::reader::ReadError;
-use crate::reader::stable_offset::settle;
+use crate::reader::stable_offset::await_open_transactions;
 use crate::settings::Settings;
 
-/// How long it is waited for the transactions of others, which may hide letters, before what can be seen is shown.
-const SETTLE_LIMIT: Duration = Duration::from_secs(10);
+/// How long to wait for other producers' open transactions, which may hide dead letters, before showing the visible
+/// ones.
+const OPEN_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The dead letters of one relay, as an operator sees them.
+/// An operator's view of one relay's dead letters.
 #[derive(Debug)]
 pub struct DlqAdmin {
-    reader: Reader,
-    /// What may not be shown, and why.
+    reader: IndexReader,
+    /// A warning that an open transaction may hide some dead letters.
     hidden: Option<String>,
-    records: Records,
+    records: RecordBuilder,
     settings: Settings,
 }
 
 impl DlqAdmin {
-    /// Reads what lies there, as far as the transactions of others let it be read within a while.
+    /// Reads the topic. If an open transaction still blocks it after a short wait, reads only the visible records.
     ///
     /// # Errors
-    /// The topic cannot be read.
+    /// Fails if the topic cannot be read.
     pub async fn open(settings: &Settings, relay: &str, topic: &str) -> Result<Self, DlqError> {
-        let hidden = match settle(settings, topic, PARTITION, SETTLE_LIMIT).await {
+        let hidden = match await_open_transactions(settings, topic, PARTITION, OPEN_TRANSACTION_TIMEOUT).await {
             Ok(_) => None,
             Err(error @ ReadError::Hidden { offset, .. }) => {
-                Some(format!("[dlq_list_incomplete] letters behind offset {offset} are not shown, for {error}"))
+                Some(format!("[dlq_list_incomplete] dead letters from offset {offset} onward are not listed: {error}"))
             }
             Err(error) => return Err(DlqError::Read(error)),
         };
         let index = SharedIndex::new(relay, true);
-        let mut letters = Self {
+        let mut admin = Self {
             hidden,
-            reader: Reader::new(settings.clone(), topic, index),
-            records: Records::new(relay, topic, settings.message_max_bytes()),
+            reader: IndexReader::new(settings.clone(), topic, index),
+            records: RecordBuilder::new(relay, topic, settings.message_max_bytes()),
             settings: settings.clone(),
         };
-        letters.look_again().await?;
-        Ok(letters)
+        admin.catch_up().await?;
+        Ok(admin)
     }
 
-    /// The letters that cannot be read, in order. A relay does not start while there are any.
+    /// Returns the unreadable dead letters in order. A relay refuses to start while any exist.
     #[must_use]
     pub fn unreadable(&self) -> Vec<Unreadable> {
         self.reader.index().unreadable()
     }
 
-    /// Deletes those of these numbers that cannot be read; answers how many. Their rows are never published.
+    /// Deletes the unreadable dead letters among `ids` and returns their count. Their rows are never published.
     ///
     /// # Errors
-    /// The topic cannot be read or written.
+    /// Fails if the topic cannot be read or written.
     pub async fn give_up(&mut self, ids: &[i64]) -> Result<usize, DlqError> {
-        self.look_again().await?;
+        self.catch_up().await?;
         let (keys, count) = self.reader.index().keys_of_unreadable(ids);
         let records: Vec<_> = keys.into_iter().map(|key| self.records.tombstone(key, now())).collect();
         self.write(&records).await.map(|()| count)
     }
 
-    /// What is not among the letters: records that no relay wrote, the first of them by name, and what is hidden.
+    /// Returns warnings about omitted records: the first few damaged ones, and any that an open transaction hides.
     #[must_use]
     pub fn left_out(&self) -> Vec<String> {
         let damaged = self.reader.index().damaged().to_vec();
         damaged.into_iter().chain(self.hidden.clone()).collect()
     }
 
-    /// The letters that fit, in order, from behind this number on.
+    /// Returns the matching dead letters whose id is greater than `after_id`, in order.
     #[must_use]
-    pub fn list(&self, filter: &Filter, behind: i64) -> Vec<Listed> {
-        selection::list(&self.reader.index(), filter, behind, now())
+    pub fn list(&self, filter: &Filter, after_id: i64) -> Vec<Listed> {
+        selection::list(&self.reader.index(), filter, after_id, now())
     }
 
-    /// How many letters fit, with those beyond the limit.
+    /// Counts the matching dead letters, ignoring the filter's limit.
     #[must_use]
     pub fn count(&self, filter: &Filter) -> i64 {
         selection::count(&self.reader.index(), filter, now())
     }
 
-    /// All of one letter, if there is one of this number.
+    /// Returns the dead letter with this id in full, if it exists.
     ///
     /// # Errors
-    /// The topic cannot be read, or it holds what no relay wrote.
+    /// Fails if the topic cannot be read or the document is damaged.
     pub async fn show(&mut self, id: i64) -> Result<Option<(Listed, DeadLetter)>, DlqError> {
         let found = {
             let index = self.reader.index();
             index.get(DeadLetterId(id)).and_then(|(row, entry)| {
-                let offsets = entry.letter.as_ref()?.offsets.clone();
+                let offsets = entry.document.as_ref()?.offsets.clone();
                 Some((selection::listed(&index, id, row, entry, now())?, offsets))
             })
         };
         let Some((listed, offsets)) = found else { return Ok(None) };
         let values = self.reader.values(offsets.clone()).await.map_err(DlqError::Read)?;
-        let letter = body(&self.reader, self.records.topic(), DeadLetterId(id), &offsets, &values)?;
-        Ok(Some((listed, letter)))
+        let dead_letter =
+            assemble_dead_letter(&self.reader, self.records.topic(), DeadLetterId(id), &offsets, &values)?;
+        Ok(Some((listed, dead_letter)))
     }
 
-    /// What marking would do, key by key.
+    /// Returns the effect that marking the selection would have on each key.
     #[must_use]
     pub fn preview(&self, selection: &Selection) -> Vec<Affected> {
         selection::preview(&self.reader.index(), selection, now())
     }
 
-    /// Marks letters; answers how many were not marked so before. `by` says who asks, beside what brokers know of the client.
+    /// Marks dead letters and returns how many did not already have this mark. `by` names the operator, and is stored
+    /// along with the Kafka client's identity.
     ///
     /// # Errors
-    /// The topic cannot be read or written.
+    /// Fails if the topic cannot be read or written.
     pub async fn mark(&mut self, selection: &Selection, mark: Mark, by: &str) -> Result<i64, DlqError> {
-        self.look_again().await?;
+        self.catch_up().await?;
         let rows: Vec<RowId> = selection::to_mark(&self.reader.index(), selection, mark, now());
-        let marking = Marking { mark, by: format!("{} ({by})", self.settings.client()), at: now() };
-        let records: Vec<_> = rows.iter().map(|row| self.records.marking(row, &marking)).collect();
+        let mark_record = MarkRecord { mark, by: format!("{} ({by})", self.settings.client()), at: now() };
+        let records: Vec<_> = rows.iter().map(|row| self.records.mark_record(row, &mark_record)).collect();
         self.write(&records).await?;
         Ok(i64::try_from(rows.len()).unwrap_or(i64::MAX))
     }
 
     async fn write(&self, records: &[Record]) -> Result<(), DlqError> {
-        let failed = |failure| DlqError::Write(letter_failure(failure, self.records.topic()));
-        let mut writer = Writer::new(self.settings.clone());
+        let failed = |failure| DlqError::Write(write_failure(failure, self.records.topic()));
+        let mut writer = DlqWriter::new(self.settings.clone());
         for record in records {
             writer.write(record).await.map_err(failed)?;
         }
-        writer.settle().await.map_err(failed)?;
+        writer.flush().await.map_err(failed)?;
         writer.close().await;
         Ok(())
     }
 
-    async fn look_again(&mut self) -> Result<(), DlqError> {
+    async fn catch_up(&mut self) -> Result<(), DlqError> {
         self.reader.catch_up().await.map_err(DlqError::Read)
     }
 }
 
-/// How long ago something was; nothing for a clock that was set back.
+/// Returns the time elapsed between two timestamps, or zero if the clock went backwards.
 fn age(since: walpost_core::time::Timestamp, now: walpost_core::time::Timestamp) -> Duration {
     let micros = now.postgres_micros().saturating_sub(since.postgres_micros());
     Duration::from_micros(u64::try_from(micros).unwrap_or_default())

@@ -1,7 +1,7 @@
-//! A letter that is larger than a record may be, in parts: cut where it is written, put together where it is read.
+//! Splits a document that exceeds the record size limit into parts, and reassembles them.
 //!
-//! Each part says in its headers which it is of how many, and to which writing it belongs. A letter may have been written twice, by a relay that was
-//! killed in the middle and by the next one; parts of two writings never make one letter.
+//! Each part's headers give its number, the total count and a write id. A document may be written twice, first by a
+//! relay that was killed midway and then by its successor. Parts from different writes are never combined.
 
 use std::collections::BTreeMap;
 use std::process;
@@ -9,113 +9,113 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use walpost_core::time::Timestamp;
 
-/// The most that one part carries, in bytes. With its key and headers it stays below what topics take by default (`max.message.bytes` =
-/// 1048588), and so does the batch that it travels in.
+/// The maximum size of a part's value. With its key, headers and batch framing, the part stays below Kafka's default
+/// `max.message.bytes` of 1048588.
 pub(super) const PART_BYTES: usize = 900_000;
 
-/// What surrounds a part: key, headers, and the frame of its batch.
-pub(super) const AROUND: usize = 4096;
+/// The space reserved for a part's key, headers and batch framing.
+pub(super) const OVERHEAD_BYTES: usize = 4096;
 
-/// The names of the headers.
-pub(super) const PART: &str = "walpost.part";
-pub(super) const WRITING: &str = "walpost.writing";
+/// The names of a part's headers.
+pub(super) const PART_HEADER: &str = "walpost.part";
+pub(super) const WRITE_ID_HEADER: &str = "walpost.writing";
 
-/// How many bytes parts may have where the producer takes records of so many.
+/// Returns the part size for a producer with this `message.max.bytes`.
 pub(super) fn part_bytes(message_max_bytes: usize) -> usize {
-    // Below librdkafka's least (1000) there is nothing; a part has to have room for a whole character.
-    message_max_bytes.saturating_sub(AROUND).clamp(512, PART_BYTES)
+    // librdkafka allows no limit below 1000, and a part must have room for a whole character.
+    message_max_bytes.saturating_sub(OVERHEAD_BYTES).clamp(512, PART_BYTES)
 }
 
-/// Cuts a text into parts of at most so many bytes, between characters. There is at least one.
-pub(super) fn cut(text: &str, most: usize) -> Vec<&str> {
+/// Splits text at character boundaries into parts of at most `max_bytes` bytes. Returns at least one part.
+pub(super) fn split(text: &str, max_bytes: usize) -> Vec<&str> {
     let mut parts = Vec::new();
     let mut rest = text;
-    while rest.len() > most {
-        let place = (1..=most).rev().find(|place| rest.is_char_boundary(*place)).unwrap_or(rest.len());
-        let (part, behind) = rest.split_at(place);
+    while rest.len() > max_bytes {
+        let boundary = (1..=max_bytes).rev().find(|boundary| rest.is_char_boundary(*boundary)).unwrap_or(rest.len());
+        let (part, tail) = rest.split_at(boundary);
         parts.push(part);
-        rest = behind;
+        rest = tail;
     }
     parts.push(rest);
     parts
 }
 
-/// The name of a writing: no two have the same.
-pub(super) fn new_writing(now: Timestamp) -> String {
+/// Returns a unique write id.
+pub(super) fn new_write_id(now: Timestamp) -> String {
     static COUNT: AtomicU64 = AtomicU64::new(0);
     format!("{:x}.{:x}.{:x}", now.unix_micros(), process::id(), COUNT.fetch_add(1, Ordering::Relaxed))
 }
 
-/// What the headers of a part say.
+/// The decoded headers of a part.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct PartOf {
+pub(super) struct PartHeaders {
     pub(super) count: u32,
-    pub(super) writing: String,
+    pub(super) write_id: String,
 }
 
-impl PartOf {
-    /// Reads the headers of the part of this number; `None` where they say something else.
-    pub(super) fn read(number: u32, part: Option<&[u8]>, writing: Option<&[u8]>) -> Option<Self> {
-        let (told, count) = std::str::from_utf8(part?).ok()?.split_once('/')?;
+impl PartHeaders {
+    /// Decodes the headers of part `number`. Returns `None` if they are invalid or give another number.
+    pub(super) fn read(number: u32, part: Option<&[u8]>, write_id: Option<&[u8]>) -> Option<Self> {
+        let (header_number, count) = std::str::from_utf8(part?).ok()?.split_once('/')?;
         let count: u32 = count.parse().ok()?;
-        let is_one = told.parse() == Ok(number) && (1..=count).contains(&number);
-        is_one.then_some(Self { count, writing: std::str::from_utf8(writing?).ok()?.to_owned() })
+        let is_valid = header_number.parse() == Ok(number) && (1..=count).contains(&number);
+        is_valid.then_some(Self { count, write_id: std::str::from_utf8(write_id?).ok()?.to_owned() })
     }
 
-    /// The header of a part.
+    /// Encodes the value of the [`PART_HEADER`] header.
     pub(super) fn header(number: u32, count: u32) -> String {
         format!("{number}/{count}")
     }
 }
 
-/// A part: where it lies, and what it carries.
+/// A part's offset and value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Part {
     offset: i64,
     bytes: Vec<u8>,
 }
 
-/// The parts of a letter that are still to be put together.
+/// Collects the parts of a document until one write is complete.
 #[derive(Debug, Default)]
-pub(super) struct Gathering {
-    writings: BTreeMap<String, (u32, BTreeMap<u32, Part>)>,
+pub(super) struct Assembler {
+    writes: BTreeMap<String, (u32, BTreeMap<u32, Part>)>,
 }
 
-/// A letter that was put together.
+/// A reassembled document.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Gathered {
-    /// Where its parts lie, in order.
+pub(super) struct Assembled {
+    /// The offsets of the parts, in part order.
     pub(super) offsets: Vec<i64>,
     /// The document.
     pub(super) bytes: Vec<u8>,
 }
 
-impl Gathering {
-    /// Takes a part; answers the letter once it is whole, and forgets then what other writings left unfinished.
-    pub(super) fn take(&mut self, offset: i64, number: u32, of: PartOf, bytes: &[u8]) -> Option<Gathered> {
-        let PartOf { count, writing } = of;
-        let (told, parts) = self.writings.entry(writing.clone()).or_default();
-        *told = count;
+impl Assembler {
+    /// Adds a part. If that completes a write, returns the document and discards all incomplete writes.
+    pub(super) fn take(&mut self, offset: i64, number: u32, of: PartHeaders, bytes: &[u8]) -> Option<Assembled> {
+        let PartHeaders { count, write_id } = of;
+        let (expected, parts) = self.writes.entry(write_id.clone()).or_default();
+        *expected = count;
         parts.insert(number, Part { offset, bytes: bytes.to_vec() });
         parts.retain(|number, _| *number <= count);
         if parts.len() < usize::try_from(count).unwrap_or(usize::MAX) {
             return None;
         }
-        let (_, parts) = self.writings.remove(&writing)?;
-        self.writings.clear();
+        let (_, parts) = self.writes.remove(&write_id)?;
+        self.writes.clear();
         let offsets = parts.values().map(|part| part.offset).collect();
-        // Each part is let go once it is copied: a letter may be large.
+        // Free each part as soon as it is copied, because a document may be large.
         let mut bytes = Vec::with_capacity(parts.values().map(|part| part.bytes.len()).sum());
         parts.into_values().for_each(|part| bytes.extend_from_slice(&part.bytes));
-        Some(Gathered { offsets, bytes })
+        Some(Assembled { offsets, bytes })
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.writings.is_empty()
+        self.writes.is_empty()
     }
 
     pub(super) fn clear(&mut self) {
-        self.writings.clear();
+        self.writes.clear();
     }
 }
 
@@ -124,8 +124,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_text_is_cut_between_characters_and_nothing_of_it_is_lost() {
-        for (text, most, expected) in [
+    fn splits_at_character_boundaries_without_loss() {
+        for (text, max_bytes, expected) in [
             ("", 4, vec![""]),
             ("abcd", 4, vec!["abcd"]),
             ("abcde", 4, vec!["abcd", "e"]),
@@ -133,47 +133,47 @@ mod tests {
             ("äöüß", 3, vec!["ä", "ö", "ü", "ß"]),
             ("a𝄞b", 4, vec!["a", "𝄞", "b"]),
         ] {
-            assert_eq!(cut(text, most), expected, "{text}");
+            assert_eq!(split(text, max_bytes), expected, "{text}");
         }
         let long = "größe ✓ 𝄞".repeat(1000);
-        for most in [4, 5, 97, 4096] {
-            let parts = cut(&long, most);
-            assert!(parts.iter().all(|part| part.len() <= most));
+        for max_bytes in [4, 5, 97, 4096] {
+            let parts = split(&long, max_bytes);
+            assert!(parts.iter().all(|part| part.len() <= max_bytes));
             assert_eq!(parts.concat(), long);
         }
     }
 
     #[test]
-    fn parts_fit_the_producer_and_the_topic() {
+    fn part_size_fits_producer_and_topic_limits() {
         assert_eq!(part_bytes(1_048_576), PART_BYTES);
         assert_eq!(part_bytes(100_000_000), PART_BYTES);
-        assert_eq!(part_bytes(500_000), 500_000 - AROUND);
+        assert_eq!(part_bytes(500_000), 500_000 - OVERHEAD_BYTES);
         assert_eq!(part_bytes(1000), 512);
     }
 
-    fn of(count: u32, writing: &str) -> PartOf {
-        PartOf { count, writing: writing.to_owned() }
+    fn of(count: u32, write_id: &str) -> PartHeaders {
+        PartHeaders { count, write_id: write_id.to_owned() }
     }
 
     #[test]
-    fn a_letter_is_there_once_all_parts_of_one_writing_are() {
-        let mut gathering = Gathering::default();
-        // A writing that was broken off, and another in between.
-        assert_eq!(gathering.take(1, 1, of(2, "a"), b"A1"), None);
-        assert_eq!(gathering.take(2, 1, of(3, "b"), b"B1"), None);
-        assert_eq!(gathering.take(4, 3, of(3, "b"), b"B3"), None);
-        let whole = gathering.take(5, 2, of(3, "b"), b"B2").unwrap();
-        assert_eq!((whole.offsets, whole.bytes), (vec![2, 5, 4], b"B1B2B3".to_vec()));
-        assert!(gathering.is_empty());
-        assert_eq!(gathering.take(6, 2, of(2, "a"), b"A2"), None, "what was unfinished then is forgotten");
-        let single = gathering.take(7, 1, of(1, "c"), b"C").unwrap();
+    fn assembles_document_from_parts_of_one_write() {
+        let mut assembler = Assembler::default();
+        // Write `a` is interrupted, and write `b` completes before it resumes.
+        assert_eq!(assembler.take(1, 1, of(2, "a"), b"A1"), None);
+        assert_eq!(assembler.take(2, 1, of(3, "b"), b"B1"), None);
+        assert_eq!(assembler.take(4, 3, of(3, "b"), b"B3"), None);
+        let assembled = assembler.take(5, 2, of(3, "b"), b"B2").unwrap();
+        assert_eq!((assembled.offsets, assembled.bytes), (vec![2, 5, 4], b"B1B2B3".to_vec()));
+        assert!(assembler.is_empty());
+        assert_eq!(assembler.take(6, 2, of(2, "a"), b"A2"), None, "incomplete writes are discarded");
+        let single = assembler.take(7, 1, of(1, "c"), b"C").unwrap();
         assert_eq!((single.offsets, single.bytes), (vec![7], b"C".to_vec()));
     }
 
     #[test]
-    fn the_headers_have_to_agree_with_the_key() {
-        assert_eq!(PartOf::read(2, Some(b"2/3"), Some(b"w")), Some(of(3, "w")));
-        for (part, writing) in [
+    fn rejects_headers_that_disagree_with_the_key() {
+        assert_eq!(PartHeaders::read(2, Some(b"2/3"), Some(b"w")), Some(of(3, "w")));
+        for (part, write_id) in [
             (None, Some(&b"w"[..])),
             (Some(&b"2/3"[..]), None),
             (Some(b"1/3"), Some(b"w")),
@@ -182,13 +182,13 @@ mod tests {
             (Some(b"2/x"), Some(b"w")),
             (Some(b"\xff"), Some(b"w")),
         ] {
-            assert_eq!(PartOf::read(2, part, writing), None, "{part:?}");
+            assert_eq!(PartHeaders::read(2, part, write_id), None, "{part:?}");
         }
     }
 
     #[test]
-    fn no_two_writings_share_a_name() {
+    fn write_ids_are_unique() {
         let now = Timestamp::default();
-        assert_ne!(new_writing(now), new_writing(now));
+        assert_ne!(new_write_id(now), new_write_id(now));
     }
 }

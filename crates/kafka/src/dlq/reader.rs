@@ -1,10 +1,12 @@
-//! Reads the topic into the index, and bodies of letters where somebody needs them.
+//! Reads the DLQ topic into the index, and fetches documents on demand.
 //!
-//! The client is kept; what it reads is assigned anew each time, so that it fetches nothing while nobody waits for it. Of what it fetched for the last
-//! assignment, something may still come after the next: nothing rests on a single word of it. Its calls block, and run beside the loop.
+//! The consumer is reused but is assigned only during a read, so that it fetches nothing while idle. Events from the
+//! previous assignment can still arrive after a new one, so a single event never proves that a record is missing. The
+//! consumer's calls block, so they run off the event loop.
 //!
-//! An index may be older than the client: one that was read in an earlier connection of this process. Whether the topic is still the one that it was read
-//! from is asked of the last record that was read: where that is not in its place, the topic was made anew, cut off or compacted, and is read from its beginning.
+//! The index may be older than the consumer, because it can come from an earlier connection of this process. A new
+//! consumer therefore checks that the last indexed record is still at its offset. If it is not, the topic was
+//! recreated, truncated or compacted, and is reread from the beginning.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,33 +18,33 @@ use rdkafka::message::{BorrowedMessage, Headers as _};
 use rdkafka::topic_partition_list::Offset;
 use tracing::{debug, warn};
 
-use super::index::{Index, Told};
-use super::parts::{PART, WRITING};
+use super::index::{Index, TopicRecord};
+use super::parts::{PART_HEADER, WRITE_ID_HEADER};
 use crate::client::run_in_background;
 use crate::internal_topic::PARTITION;
 use crate::reader;
 use crate::reader::{Client, Next, ReadError};
 use crate::settings::Settings;
 
-/// How long a body may take to come.
-const BODY_LIMIT: Duration = Duration::from_secs(60);
+/// How long fetching one record may take.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A body that lies this many records behind the last one is waited for; one farther on is asked for.
-const NEAR: i64 = 100;
+/// The largest gap, in records, to read through. For a record further ahead, the consumer seeks.
+const MAX_GAP: i64 = 100;
 
-/// What a relay remembers of its topic from one connection to the next.
+/// Keeps a relay's index of the DLQ topic from one connection to the next.
 #[derive(Debug, Clone)]
 pub struct DlqCache(pub(super) SharedIndex);
 
 impl DlqCache {
-    /// Of nothing yet.
+    /// Creates an empty cache.
     #[must_use]
     pub fn new(relay: &str) -> Self {
         Self(SharedIndex::new(relay, false))
     }
 }
 
-/// An index that a sink and a store of the same relay share, or two stores one after the other.
+/// An index shared by a relay's sink and store, or by successive stores.
 #[derive(Debug, Clone)]
 pub(crate) struct SharedIndex(Arc<Mutex<Index>>);
 
@@ -56,23 +58,23 @@ impl SharedIndex {
     }
 }
 
-/// See the module's documentation.
-pub(super) struct Reader {
+/// A consumer of the DLQ topic, and the index that it updates.
+pub(super) struct IndexReader {
     settings: Settings,
     topic: Arc<str>,
     index: SharedIndex,
-    /// Away while it is at work, and not there where its last work failed.
+    /// `None` while a blocking task uses the consumer, and after that task fails.
     client: Option<Client>,
     has_read: bool,
 }
 
-impl std::fmt::Debug for Reader {
+impl std::fmt::Debug for IndexReader {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Reader").field("topic", &self.topic).finish_non_exhaustive()
+        f.debug_struct("IndexReader").field("topic", &self.topic).finish_non_exhaustive()
     }
 }
 
-impl Reader {
+impl IndexReader {
     pub(super) fn new(settings: Settings, topic: &str, index: SharedIndex) -> Self {
         Self { settings, topic: topic.into(), index, client: None, has_read: false }
     }
@@ -81,173 +83,176 @@ impl Reader {
         self.index.lock()
     }
 
-    /// Reads into the index what was committed by now and is not there yet.
+    /// Applies all newly committed records to the index.
     pub(super) async fn catch_up(&mut self) -> Result<(), ReadError> {
         let index = self.index.clone();
         index.lock().clear_if_stale(Instant::now());
         if self.has_read && index.lock().next() == 0 {
-            // What a client still holds continues what was read; from the beginning nothing does.
+            // The consumer's buffered events continue the previous read, so they are useless for a read from the
+            // beginning.
             self.drop_client();
         }
-        self.work(move |client, topic, is_new| read_on(client, topic, &index, is_new)).await?;
+        self.work(move |client, topic, is_new| read_new_records(client, topic, &index, is_new)).await?;
         let next = self.index().next();
         self.has_read = next > 0;
         Ok(())
     }
 
-    /// The values of the records at these offsets. One that is not there any more is missing in the answer.
+    /// Returns the values of the records at these offsets, omitting records that no longer exist.
     pub(super) async fn values(&mut self, mut offsets: Vec<i64>) -> Result<BTreeMap<i64, Vec<u8>>, ReadError> {
         offsets.sort_unstable();
         self.work(move |client, topic, _| read_at(client, topic, &offsets)).await
     }
 
-    /// Works with the client beside the loop; the work is told whether it is a new one. Where that fails or is given up, the next work has another.
+    /// Runs `work` with the consumer on a blocking thread, passing whether the consumer is new. After a failure or
+    /// cancellation, the next call creates a new consumer.
     async fn work<T: Send + 'static>(
         &mut self,
         work: impl FnOnce(&Client, &str, bool) -> Result<T, ReadError> + Send + 'static,
     ) -> Result<T, ReadError> {
         let (settings, topic, client) = (self.settings.clone(), Arc::clone(&self.topic), self.client.take());
-        let worked = tokio::task::spawn_blocking(move || {
+        let task = tokio::task::spawn_blocking(move || {
             let is_new = client.is_none();
             let client = match client {
                 Some(client) => client,
                 None => {
                     let client = reader::connect(&settings, None, &topic)?;
-                    reader::partitions_of(&client, &topic, |id| id == PARTITION)?;
+                    reader::partition_ids(&client, &topic, |id| id == PARTITION)?;
                     client
                 }
             };
             let done = work(&client, &topic, is_new)?;
-            // Nothing is fetched while nobody asks.
+            // Stop fetching while idle.
             client.unassign().map_err(|error| reader::failed(&topic, &error))?;
             Ok((done, client))
         });
-        let lost = |_| ReadError::Kafka { topic: self.topic.to_string(), reason: "the reader has died".to_owned() };
-        let (done, client) = worked.await.map_err(lost).flatten()?;
+        let task_failed =
+            |_| ReadError::Kafka { topic: self.topic.to_string(), reason: "the reader task exited".to_owned() };
+        let (done, client) = task.await.map_err(task_failed).flatten()?;
         self.client = Some(client);
         Ok(done)
     }
 
     fn drop_client(&mut self) {
         if let Some(client) = self.client.take() {
-            // Its threads have to be joined, and they may be asleep.
+            // Dropping the consumer joins its threads, which may be asleep.
             run_in_background(move || drop(client));
         }
     }
 }
 
-impl Drop for Reader {
+impl Drop for IndexReader {
     fn drop(&mut self) {
         self.drop_client();
     }
 }
 
-fn read_on(client: &Client, topic: &str, index: &SharedIndex, is_new: bool) -> Result<(), ReadError> {
-    let end = reader::end_of(client, topic, PARTITION)?;
-    if is_new && !is_of(client, topic, index, end)? {
+fn read_new_records(client: &Client, topic: &str, index: &SharedIndex, is_new: bool) -> Result<(), ReadError> {
+    let end = reader::end_offset(client, topic, PARTITION)?;
+    if is_new && !matches_topic(client, topic, index, end)? {
         index.lock().clear();
     }
-    let anew = || {
-        let reason = "it was made anew, or has lost what was acknowledged; it is read from its beginning".to_owned();
+    let topic_changed = || {
+        let reason = "it was recreated or lost acknowledged records; rereading it from the beginning".to_owned();
         ReadError::Kafka { topic: topic.to_owned(), reason }
     };
     let (generation, next) = {
         let mut index = index.lock();
         if end < index.next() {
             index.clear();
-            return Err(anew());
+            return Err(topic_changed());
         }
         (index.generation(), index.next())
     };
-    // Another one may be at it still, of a connection that is gone. What one of the two forgets, the other must not go on from.
-    let mine = || Some(index.lock()).filter(|index| index.generation() == generation).ok_or_else(anew);
+    // A reader from an earlier connection may still be running. If either one clears the index, the other must stop.
+    let lock_current = || Some(index.lock()).filter(|index| index.generation() == generation).ok_or_else(topic_changed);
     if next < end {
         let start = if next == 0 { Offset::Beginning } else { Offset::Offset(next) };
         reader::read_until(client, topic, (PARTITION, start), end, |message| {
-            mine()?.fold(&told(message));
+            lock_current()?.apply(&to_record(message));
             Ok(())
         })?;
     }
-    mine()?.has_read_to(end);
+    lock_current()?.has_read_to(end);
     Ok(())
 }
 
-/// Whether what an index knows was read from this topic.
-fn is_of(client: &Client, topic: &str, index: &SharedIndex, end: i64) -> Result<bool, ReadError> {
-    let (next, witness) = {
+/// Returns whether the index was built from this topic.
+fn matches_topic(client: &Client, topic: &str, index: &SharedIndex, end: i64) -> Result<bool, ReadError> {
+    let (next, last_record) = {
         let index = index.lock();
-        (index.next(), index.witness())
+        (index.next(), index.last_record())
     };
     if next == 0 {
         return Ok(true);
     }
-    let Some((offset, hash)) = witness.filter(|_| next <= end) else { return Ok(false) };
+    let Some((offset, hash)) = last_record.filter(|_| next <= end) else { return Ok(false) };
     reader::assign(client, topic, PARTITION, Offset::Offset(offset))?;
-    let is_it = find(client, topic, offset, |message| told(message).hash() == hash)?.unwrap_or(false);
-    if is_it {
-        debug!(next, end, "the dead letters are known, and read on from where they were read before");
+    let is_same = find(client, topic, offset, |message| to_record(message).hash() == hash)?.unwrap_or(false);
+    if is_same {
+        debug!(next, end, "the cached DLQ index is valid; resuming from its last offset");
     } else {
         warn!(
             code = "dlq_topic_changed",
-            topic, "the topic of dead letters is not what it was; it is read from its beginning"
+            topic, "the DLQ topic changed since the last read; rereading it from the beginning"
         );
     }
-    Ok(is_it)
+    Ok(is_same)
 }
 
-fn told<'a>(message: &'a BorrowedMessage<'_>) -> Told<'a> {
+fn to_record<'a>(message: &'a BorrowedMessage<'_>) -> TopicRecord<'a> {
     let header = |name: &str| {
         let headers = message.headers()?;
         headers.iter().find(|header| header.key == name).and_then(|header| header.value)
     };
-    Told {
+    TopicRecord {
         offset: message.offset(),
         key: message.key().unwrap_or_default(),
         value: message.payload(),
-        part: header(PART),
-        writing: header(WRITING),
+        part: header(PART_HEADER),
+        write_id: header(WRITE_ID_HEADER),
     }
 }
 
 fn read_at(client: &Client, topic: &str, offsets: &[i64]) -> Result<BTreeMap<i64, Vec<u8>>, ReadError> {
     let mut values = BTreeMap::new();
     let mut next: Option<i64> = None;
-    for wanted in offsets {
-        if next.is_none_or(|next| *wanted < next || *wanted - next > NEAR) {
-            reader::assign(client, topic, PARTITION, Offset::Offset(*wanted))?;
+    for target in offsets {
+        if next.is_none_or(|next| *target < next || *target - next > MAX_GAP) {
+            reader::assign(client, topic, PARTITION, Offset::Offset(*target))?;
         }
-        if let Some(value) = read_one(client, topic, *wanted)? {
-            values.insert(*wanted, value);
+        if let Some(value) = read_one(client, topic, *target)? {
+            values.insert(*target, value);
         }
-        next = Some(wanted + 1);
+        next = Some(target + 1);
     }
     Ok(values)
 }
 
-fn read_one(client: &Client, topic: &str, wanted: i64) -> Result<Option<Vec<u8>>, ReadError> {
+fn read_one(client: &Client, topic: &str, target: i64) -> Result<Option<Vec<u8>>, ReadError> {
     let value = |message: &BorrowedMessage<'_>| message.payload().map(<[u8]>::to_vec);
-    Ok(find(client, topic, wanted, value)?.flatten())
+    Ok(find(client, topic, target, value)?.flatten())
 }
 
-/// Reads until this offset; nothing where there is none. That it was passed is believed the second time, for what comes first may be of what was read
-/// before.
+/// Reads up to the record at `target`, or returns `None` if there is no such record. The consumer must pass the offset
+/// twice, because the first event may be left over from the previous assignment.
 fn find<T>(
     client: &Client,
     topic: &str,
-    wanted: i64,
+    target: i64,
     take: impl Fn(&BorrowedMessage<'_>) -> T,
 ) -> Result<Option<T>, ReadError> {
     let (since, mut passed) = (Instant::now(), 0);
-    while since.elapsed() < BODY_LIMIT {
+    while since.elapsed() < FETCH_TIMEOUT {
         match reader::next(client, topic)? {
             Next::Nothing => continue,
-            Next::Message(message) if message.offset() < wanted => continue,
-            Next::Message(message) if message.offset() == wanted => return Ok(Some(take(&message))),
+            Next::Message(message) if message.offset() < target => continue,
+            Next::Message(message) if message.offset() == target => return Ok(Some(take(&message))),
             Next::Message(_) | Next::End(_) if passed > 0 => return Ok(None),
             Next::Message(_) | Next::End(_) => {}
         }
         passed += 1;
-        reader::assign(client, topic, PARTITION, Offset::Offset(wanted))?;
+        reader::assign(client, topic, PARTITION, Offset::Offset(target))?;
     }
     Err(ReadError::Deadline { topic: topic.to_owned() })
 }

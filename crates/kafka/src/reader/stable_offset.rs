@@ -1,11 +1,11 @@
-//! Waits until what lies in a partition is decided.
+//! Waits for a partition's last stable offset to pass all records written so far.
 //!
-//! Relays share their topics of checkpoints and letters, and whoever reads committed records reads no further than the first record of a transaction
-//! that is open, whosever it is. What this relay has committed may lie behind it. So where it counts that nothing of ours is missing, the end of all
-//! that was written is taken down first, and then it is waited until committed records can be read up to there. What is written meanwhile is not
-//! waited for: others may always have a transaction open.
+//! Relays share the checkpoint and DLQ topics. A `read_committed` consumer stops at the first record of any producer's
+//! open transaction, and this relay's committed records may come after it. A caller that needs all of them first notes
+//! the high watermark, then waits for the last stable offset to reach it. It does not wait for later writes, because
+//! other relays may always have a transaction open.
 //!
-//! Whoever has left a transaction hanging himself ends it first, for by this it would only be waited for.
+//! A caller that left its own transaction open must end it first, since this module only waits.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,76 +17,77 @@ use crate::reader;
 use crate::reader::{Client, ReadError};
 use crate::settings::Settings;
 
-/// How often it is asked how far the partition is decided. A commit takes a few milliseconds.
-const INTERVAL: Duration = Duration::from_millis(50);
+/// How often to poll the last stable offset. A commit takes a few milliseconds.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Waits until everything that lies in this partition by now is decided; answers whether it was not so at once.
+/// Waits until no record written so far belongs to an open transaction. Returns whether it had to wait.
 ///
 /// # Errors
-/// [`ReadError::Hidden`] where that takes longer than `limit`; else as of anybody who reads.
-pub(crate) async fn settle(
+/// Returns [`ReadError::Hidden`] if that takes longer than `limit`, or any other read error.
+pub(crate) async fn await_open_transactions(
     settings: &Settings,
     topic: &str,
     partition: i32,
     limit: Duration,
 ) -> Result<bool, ReadError> {
-    let (given, name) = (settings.clone(), topic.to_owned());
-    let (written, reader) = beside(topic, move || {
-        let reader = reader::connect_to_undecided(&given, None, &name)?;
-        reader::partitions_of(&reader, &name, |id| id == partition)?;
-        let written = reader::end_of(&reader, &name, partition)?;
+    let (owned_settings, name) = (settings.clone(), topic.to_owned());
+    let (high_watermark, reader) = run_blocking(topic, move || {
+        let reader = reader::connect_uncommitted(&owned_settings, None, &name)?;
+        reader::partition_ids(&reader, &name, |id| id == partition)?;
+        let high_watermark = reader::end_offset(&reader, &name, partition)?;
         run_in_background(move || drop(reader));
-        let reader = reader::connect(&given, None, &name)?;
-        reader::partitions_of(&reader, &name, |id| id == partition)?;
-        Ok((written, Reader::new(reader)))
+        let reader = reader::connect(&owned_settings, None, &name)?;
+        reader::partition_ids(&reader, &name, |id| id == partition)?;
+        Ok((high_watermark, BackgroundDrop::new(reader)))
     })
     .await?;
-    let decided = async || {
+    let stable_offset = async || {
         let (client, name) = (reader.client(), topic.to_owned());
-        beside(topic, move || reader::end_of(&client, &name, partition)).await
+        run_blocking(topic, move || reader::end_offset(&client, &name, partition)).await
     };
-    wait_for(topic, written, limit, decided).await
+    wait_for(topic, high_watermark, limit, stable_offset).await
 }
 
-/// The same of all partitions of a topic, for whoever may block: nothing else goes on meanwhile. `servers` are asked instead of those of the settings.
+/// Blocks the thread until no record written so far, in any partition of the topic, belongs to an open transaction.
+/// `servers` overrides the bootstrap servers in `settings`.
 ///
 /// # Errors
-/// As there.
+/// Returns [`ReadError::Hidden`] if that takes longer than `limit`, or any other read error.
 pub fn settle_topic(settings: &Settings, servers: Option<&str>, topic: &str, limit: Duration) -> Result<(), ReadError> {
-    let of_all = reader::connect_to_undecided(settings, servers, topic)?;
-    let of_decided = reader::connect(settings, servers, topic)?;
-    reader::partitions_of(&of_decided, topic, |_| true)?;
+    let uncommitted = reader::connect_uncommitted(settings, servers, topic)?;
+    let committed = reader::connect(settings, servers, topic)?;
+    reader::partition_ids(&committed, topic, |_| true)?;
     let since = std::time::Instant::now();
-    for partition in reader::partitions_of(&of_all, topic, |_| true)? {
-        let written = reader::end_of(&of_all, topic, partition)?;
+    for partition in reader::partition_ids(&uncommitted, topic, |_| true)? {
+        let high_watermark = reader::end_offset(&uncommitted, topic, partition)?;
         loop {
-            let offset = reader::end_of(&of_decided, topic, partition)?;
-            if offset >= written {
+            let offset = reader::end_offset(&committed, topic, partition)?;
+            if offset >= high_watermark {
                 break;
             }
             let waited = since.elapsed();
             if waited >= limit {
                 return Err(ReadError::Hidden { topic: topic.to_owned(), offset, waited });
             }
-            // No broker tells when a transaction of somebody else has ended.
-            std::thread::sleep(INTERVAL);
+            // Kafka does not signal the end of another producer's transaction, so poll.
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
     Ok(())
 }
 
-/// Asks how far a partition is decided until that is as far as this.
+/// Polls the last stable offset until it reaches `high_watermark`. Returns whether it had to wait.
 async fn wait_for(
     topic: &str,
-    written: i64,
+    high_watermark: i64,
     limit: Duration,
-    decided: impl AsyncFn() -> Result<i64, ReadError>,
+    stable_offset: impl AsyncFn() -> Result<i64, ReadError>,
 ) -> Result<bool, ReadError> {
     let since = Instant::now();
     let mut has_waited = false;
     loop {
-        let offset = decided().await?;
-        if offset >= written {
+        let offset = stable_offset().await?;
+        if offset >= high_watermark {
             return Ok(has_waited);
         }
         let waited = since.elapsed();
@@ -94,34 +95,34 @@ async fn wait_for(
             return Err(ReadError::Hidden { topic: topic.to_owned(), offset, waited });
         }
         has_waited = true;
-        // No broker tells when a transaction of somebody else has ended.
-        sleep(INTERVAL).await;
+        // Kafka does not signal the end of another producer's transaction, so poll.
+        sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Does something that blocks beside the loop.
-async fn beside<T: Send + 'static>(
+/// Runs blocking work off the event loop.
+async fn run_blocking<T: Send + 'static>(
     topic: &str,
     work: impl FnOnce() -> Result<T, ReadError> + Send + 'static,
 ) -> Result<T, ReadError> {
-    let lost = |_| ReadError::Kafka { topic: topic.to_owned(), reason: "the reader has died".to_owned() };
-    tokio::task::spawn_blocking(work).await.map_err(lost).flatten()
+    let task_failed = |_| ReadError::Kafka { topic: topic.to_owned(), reason: "the reader task exited".to_owned() };
+    tokio::task::spawn_blocking(work).await.map_err(task_failed).flatten()
 }
 
-/// A client whose end nobody waits for: its threads have to be joined.
-struct Reader(Option<Arc<Client>>);
+/// A consumer that is dropped in the background, because dropping it joins its threads.
+struct BackgroundDrop(Option<Arc<Client>>);
 
-impl Reader {
+impl BackgroundDrop {
     fn new(client: Client) -> Self {
         Self(Some(Arc::new(client)))
     }
 
     fn client(&self) -> Arc<Client> {
-        Arc::clone(self.0.as_ref().expect("it is there until the end"))
+        Arc::clone(self.0.as_ref().expect("the client is taken only on drop"))
     }
 }
 
-impl Drop for Reader {
+impl Drop for BackgroundDrop {
     fn drop(&mut self) {
         let client = self.0.take();
         run_in_background(move || drop(client));
@@ -134,33 +135,37 @@ mod tests {
 
     use super::*;
 
-    /// How far it is decided, from one question to the next.
-    async fn wait(written: i64, answers: &[i64], limit: Duration) -> Result<bool, ReadError> {
-        let asked = Cell::new(0);
-        let decided = async || {
-            let answer = answers[asked.get().min(answers.len() - 1)];
-            asked.set(asked.get() + 1);
-            Ok(answer)
+    /// Runs the wait against a scripted sequence of last stable offsets.
+    async fn wait(high_watermark: i64, responses: &[i64], limit: Duration) -> Result<bool, ReadError> {
+        let polls = Cell::new(0);
+        let stable_offset = async || {
+            let response = responses[polls.get().min(responses.len() - 1)];
+            polls.set(polls.get() + 1);
+            Ok(response)
         };
-        wait_for("letters", written, limit, decided).await
+        wait_for("letters", high_watermark, limit, stable_offset).await
     }
 
     #[tokio::test]
-    async fn it_is_waited_until_all_that_was_written_is_decided_and_not_for_what_comes_after() {
+    async fn waits_only_for_records_written_so_far() {
         let limit = Duration::from_secs(10);
-        for (written, answers, has_waited) in [
+        for (high_watermark, responses, has_waited) in [
             (0, &[0i64] as &[i64], false),
             (7, &[7], false),
             (7, &[9], false),
             (7, &[3, 5, 7], true),
             (7, &[3, 8], true),
         ] {
-            assert_eq!(wait(written, answers, limit).await.unwrap(), has_waited, "{written} {answers:?}");
+            assert_eq!(
+                wait(high_watermark, responses, limit).await.unwrap(),
+                has_waited,
+                "{high_watermark} {responses:?}"
+            );
         }
     }
 
     #[tokio::test]
-    async fn what_stays_open_is_told_by_its_offset_and_tried_again() {
+    async fn timeout_is_retriable_and_names_the_blocked_offset() {
         let error = wait(7, &[3], Duration::ZERO).await.unwrap_err();
         assert!(error.is_retried());
         let message = error.to_string();

@@ -1,10 +1,12 @@
-//! What is kept of a letter that was sent or dropped, until its records are given up: which row it is of, so that the row makes no new letter where it comes
-//! again; when it ended; and which keys were written of it. Some hundred bytes, for there may be many, and nobody limits them: a key
-//! that is busy and parked for a week leaves all its letters behind.
+//! Reduces each sent or dropped dead letter to a summary until its records are purged.
 //!
-//! Somebody who wants to see letters keeps them whole. So does a relay those that it is told of as open after it knew that they had ended, as a relay
-//! might write that was frozen in the midst of it: what stands last in the topic counts, and to know more of such a letter than is kept here the topic is read
-//! again from its beginning.
+//! The summary holds the row's id, so that a redelivered row does not become a new dead letter, along with the end time
+//! and the record keys. It takes only about a hundred bytes because nothing limits the number of summaries: a busy key
+//! that is parked for a week leaves one for each of its rows.
+//!
+//! A detailed index keeps full entries instead. So does a relay for a dead letter that reopens after it ended, which
+//! can happen when a frozen relay resumes and writes an outdated state. The last record in the topic wins, and the
+//! summary lacks the details, so the topic is reread from the beginning.
 
 use tracing::warn;
 use walpost_core::dlq::admin::State;
@@ -12,66 +14,69 @@ use walpost_core::time::Timestamp;
 
 use super::super::format;
 use super::super::key::{Kind, RowId};
-use super::super::parts::PartOf;
-use super::written::Written;
-use super::{Entry, Index, Told};
+use super::super::parts::PartHeaders;
+use super::part_keys::PartKeys;
+use super::{Entry, Index, TopicRecord};
 
-/// See the module's documentation.
+/// The summary of a sent or dropped dead letter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Ended {
     pub(super) at: Timestamp,
-    pub(super) written: Written,
+    pub(super) part_keys: PartKeys,
     pub(super) is_marked: bool,
-    /// No part of it was given up.
-    is_whole: bool,
+    /// Whether none of its parts has a tombstone.
+    is_complete: bool,
 }
 
 impl Ended {
     fn of(entry: &Entry) -> Option<Self> {
-        let is_over = !entry.is_open() && entry.letter.is_some() && entry.gathering.is_empty();
-        let is_read = entry.unread_letter.is_none() && entry.unread_standing.is_none();
-        let at = entry.ended_at().filter(|_| is_over && is_read)?;
-        Some(Self { at, written: entry.written, is_marked: entry.marking.is_some(), is_whole: true })
+        let has_ended = !entry.is_open() && entry.document.is_some() && entry.assembler.is_empty();
+        let is_readable = entry.unreadable_document.is_none() && entry.unreadable_state.is_none();
+        let at = entry.ended_at().filter(|_| has_ended && is_readable)?;
+        Some(Self { at, part_keys: entry.part_keys, is_marked: entry.mark_record.is_some(), is_complete: true })
     }
 }
 
-/// What becomes of a letter of which little is kept.
-enum News {
-    /// It has ended.
+/// The effect of a record on a summarized dead letter.
+enum Update {
+    /// The dead letter is still ended, and has this summary.
     Ended(Ended),
-    /// Nothing is left of it.
+    /// The dead letter is fully purged.
     Gone,
-    /// It may be open.
+    /// The dead letter may be open again.
     Open,
-    /// The record cannot be read, and changes nothing.
+    /// The record cannot be decoded and changes nothing.
     Damaged(&'static str),
 }
 
 impl Index {
-    /// Keeps little of a letter that has ended, unless somebody may want to see it.
-    pub(super) fn shorten(&mut self, row: RowId) {
+    /// Replaces an ended dead letter's entry with a summary, unless the index is detailed or the dead letter has
+    /// reopened before.
+    pub(super) fn summarize(&mut self, row: RowId) {
         if self.is_detailed || self.reopened.contains(&row) {
             return;
         }
-        let Some(entry) = self.letters.get(&row) else { return };
-        let Some((ended, id)) = Ended::of(entry).zip(entry.letter.as_ref().map(super::Known::id)) else { return };
-        self.letters.remove(&row);
+        let Some(entry) = self.entries.get(&row) else { return };
+        let Some((ended, id)) = Ended::of(entry).zip(entry.document.as_ref().map(super::DocumentInfo::id)) else {
+            return;
+        };
+        self.entries.remove(&row);
         self.ids.remove(&id);
         self.ended.insert(row, ended);
     }
 
-    /// Takes in a record of a letter of which little is kept. `false` if this is none.
-    pub(super) fn fold_ended(&mut self, row: RowId, kind: Kind, told: &Told<'_>) -> bool {
-        let Some(known) = self.ended.get(&row).copied() else { return false };
-        match known.after(kind, told) {
-            News::Ended(ended) => drop(self.ended.insert(row, ended)),
-            News::Gone => drop(self.ended.remove(&row)),
-            News::Damaged(reason) => self.name_damaged(told.offset, reason),
-            News::Open => {
+    /// Applies a record to a summarized dead letter. Returns `false` if the row has no summary.
+    pub(super) fn apply_to_summary(&mut self, row: RowId, kind: Kind, record: &TopicRecord<'_>) -> bool {
+        let Some(summary) = self.ended.get(&row).copied() else { return false };
+        match summary.after(kind, record) {
+            Update::Ended(ended) => drop(self.ended.insert(row, ended)),
+            Update::Gone => drop(self.ended.remove(&row)),
+            Update::Damaged(reason) => self.report_damaged(record.offset, reason),
+            Update::Open => {
                 warn!(
                     code = "dlq_topic_changed",
-                    offset = told.offset,
-                    "a dead letter that had ended may be open again; the topic is read anew"
+                    offset = record.offset,
+                    "a sent or dropped dead letter may be open again; rereading the DLQ topic"
                 );
                 self.clear();
                 self.reopened.insert(row);
@@ -81,31 +86,31 @@ impl Index {
     }
 
     #[cfg(test)]
-    pub(super) fn shortened(&self) -> usize {
+    pub(super) fn summarized(&self) -> usize {
         self.ended.len()
     }
 }
 
 impl Ended {
-    fn after(self, kind: Kind, Told { value, part, writing, .. }: &Told<'_>) -> News {
+    fn after(self, kind: Kind, TopicRecord { value, part, write_id, .. }: &TopicRecord<'_>) -> Update {
         match (kind, value) {
-            (Kind::Standing, None) if self.is_whole => News::Open,
-            (Kind::Standing, None) => News::Gone,
-            (Kind::Standing, Some(value)) => match format::read_standing(value) {
-                Ok(format::Standing { state: State::Sent | State::Dropped, ended_at: Some(at), .. }) => {
-                    News::Ended(Self { at, ..self })
+            (Kind::State, None) if self.is_complete => Update::Open,
+            (Kind::State, None) => Update::Gone,
+            (Kind::State, Some(value)) => match format::read_state_record(value) {
+                Ok(format::StateRecord { state: State::Sent | State::Dropped, ended_at: Some(at), .. }) => {
+                    Update::Ended(Self { at, ..self })
                 }
-                _ => News::Open,
+                _ => Update::Open,
             },
-            (Kind::Mark, None) => News::Ended(Self { is_marked: false, ..self }),
-            (Kind::Mark, Some(value)) if format::read_marking(value).is_err() => {
-                News::Damaged("the mark of an ended letter")
+            (Kind::Mark, None) => Update::Ended(Self { is_marked: false, ..self }),
+            (Kind::Mark, Some(value)) if format::read_mark_record(value).is_err() => {
+                Update::Damaged("a sent or dropped dead letter has an invalid mark")
             }
-            (Kind::Mark, Some(_)) => News::Ended(Self { is_marked: true, ..self }),
-            (Kind::Part(..), None) => News::Ended(Self { is_whole: false, ..self }),
-            (Kind::Part(number, _), Some(_)) => match PartOf::read(number, *part, *writing) {
-                Some(_) => News::Ended(Self { is_whole: true, ..self }),
-                None => News::Damaged("the headers of a part of an ended letter"),
+            (Kind::Mark, Some(_)) => Update::Ended(Self { is_marked: true, ..self }),
+            (Kind::Part(..), None) => Update::Ended(Self { is_complete: false, ..self }),
+            (Kind::Part(number, _), Some(_)) => match PartHeaders::read(number, *part, *write_id) {
+                Some(_) => Update::Ended(Self { is_complete: true, ..self }),
+                None => Update::Damaged("a part of a sent or dropped dead letter has invalid headers"),
             },
         }
     }
