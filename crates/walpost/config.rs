@@ -7,6 +7,7 @@
 //! Nothing here connects to anything: what only a server can tell is a matter of `walpost check`.
 
 pub mod environment;
+mod field;
 mod finding;
 mod interpolate;
 pub(crate) mod log_filter;

@@ -9,8 +9,9 @@
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
+use super::field::Field;
 use super::finding::Place;
-use super::reader::{Field, Reader};
+use super::reader::Reader;
 use super::value::{Millis, Names, Properties, Size, Text, Value, choice};
 
 /// One key of the manual.
@@ -84,7 +85,7 @@ macro_rules! section {
 
             /// Reads the keys of this section; of one that was not typed, the defaults.
             fn read(table: Option<&DeTable<'_>>, at: &str, place: Option<Place>, reader: &mut Reader<'_>) -> Self {
-                Self { place, $( $key: reader.field(table, at, plain(stringify!($key)), $default), )+ }
+                Self { place, $( $key: Field::read(table, at, plain(stringify!($key)), $default, reader), )+ }
             }
         }
     };

@@ -1,8 +1,6 @@
 //! Reads the syntax tree of the file key by key and notes every fault on the way, instead of ending at the first as a derived
 //! deserialiser does.
 
-use std::path::Path;
-
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 use walpost_core::util::nearest::nearest;
@@ -10,22 +8,6 @@ use walpost_core::util::nearest::nearest;
 use super::environment::Environment;
 use super::finding::{Findings, Place};
 use super::interpolate::{self, Problem, expand};
-use super::value::{Value, kind_of};
-
-/// A value with the key that it belongs to. It is the default where nothing (or nothing that can be used) was typed.
-pub(super) struct Field<T> {
-    pub(super) value: T,
-    /// The whole key, such as `source.slot`.
-    pub(super) key: String,
-    /// Where it was typed; `None` where it was not.
-    pub(super) place: Option<Place>,
-}
-
-impl<T> Field<T> {
-    pub(super) fn is_typed(&self) -> bool {
-        self.place.is_some()
-    }
-}
 
 /// The file being read.
 pub(super) struct Reader<'a> {
@@ -54,22 +36,6 @@ impl<'a> Reader<'a> {
     pub(super) fn fault<T>(&mut self, key: &str, at: &Spanned<T>, reason: impl Into<String>) {
         let place = self.place(at);
         self.findings.fault(key, place, reason);
-    }
-
-    /// The value of a key, or its default.
-    pub(super) fn field<T: Value>(
-        &mut self,
-        table: Option<&DeTable<'_>>,
-        section: &str,
-        name: &str,
-        default: T,
-    ) -> Field<T> {
-        let key = join(section, name);
-        let typed = table.and_then(|table| table.iter().find(|(typed, _)| typed.get_ref() == name));
-        let Some((typed_key, value)) = typed else { return Field { value: default, key, place: None } };
-        let place = self.place(typed_key);
-        let value = T::read(value, &key, self).unwrap_or(default);
-        Field { value, key, place }
     }
 
     /// A section, if it was typed and is one.
@@ -179,29 +145,15 @@ fn place_of(typed: &str, section: &str) -> Option<&'static str> {
     }
 }
 
-/// The content of a file that holds a secret, and a warning when everybody may read it.
-pub(super) fn secret_file(path: &Field<String>, around: &dyn Environment, findings: &mut Findings) -> Option<String> {
-    let file = path.value.as_str();
-    if around.is_readable_by_all(Path::new(file)) {
-        let reason =
-            format!("[config_secret_exposed] every user of this machine can read {file}; run: chmod 600 {file}");
-        findings.warn(&path.key, path.place, reason);
-    }
-    match interpolate::read_value(file, around) {
-        Ok(secret) if secret.is_empty() => {
-            findings.fault(&path.key, path.place, format!("{file} is empty; write the secret into it"));
-            None
-        }
-        Ok(secret) => Some(secret),
-        Err(cause) => {
-            // A value without a directory may be the secret itself.
-            let file = if file.contains('/') { crate::input::shown(Path::new(file)) } else { "the file".to_owned() };
-            let reason = format!(
-                "[config_file_unreadable] {file} cannot be read ({cause}); create it, or let this user read it"
-            );
-            findings.fault(&path.key, path.place, reason);
-            None
-        }
+/// What stands in the file, in words.
+pub(super) fn kind_of(value: &DeValue<'_>) -> &'static str {
+    match value {
+        DeValue::String(_) => "text",
+        DeValue::Integer(_) | DeValue::Float(_) => "a number",
+        DeValue::Boolean(_) => "true or false",
+        DeValue::Datetime(_) => "a date",
+        DeValue::Array(_) => "a list",
+        DeValue::Table(_) => "a section",
     }
 }
 

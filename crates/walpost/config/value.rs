@@ -9,7 +9,7 @@ use toml::de::{DeTable, DeValue};
 use walpost_core::util::nearest::nearest;
 
 use super::finding::Place;
-use super::reader::Reader;
+use super::reader::{Reader, kind_of};
 use super::spelling;
 
 /// The most keys that one section of properties may have. librdkafka has about 200 properties.
@@ -25,18 +25,6 @@ pub(super) trait Value: Sized {
 
     /// The value as it would be typed.
     fn show(&self) -> String;
-}
-
-/// What stands in the file, in words.
-pub(super) fn kind_of(value: &DeValue<'_>) -> &'static str {
-    match value {
-        DeValue::String(_) => "text",
-        DeValue::Integer(_) | DeValue::Float(_) => "a number",
-        DeValue::Boolean(_) => "true or false",
-        DeValue::Datetime(_) => "a date",
-        DeValue::Array(_) => "a list",
-        DeValue::Table(_) => "a section",
-    }
 }
 
 /// Text, with its references replaced.

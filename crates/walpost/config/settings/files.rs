@@ -7,10 +7,10 @@ use walpost_postgres::ConnectionSettings;
 use walpost_postgres::client::connection::TlsMode;
 
 use crate::config::environment::Environment;
+use crate::config::field::Field;
 use crate::config::finding::Findings;
-use crate::config::raw;
-use crate::config::reader::Field;
 use crate::config::value::{Properties, Property};
+use crate::config::{interpolate, raw};
 
 /// Notes each file of the database's that cannot be read: at its own key, or at that of the URL, which names it or leaves it to a variable.
 pub(super) fn of_source(
@@ -43,6 +43,32 @@ pub(super) fn of_kafka(section: &Field<Properties<true>>, around: &dyn Environme
         let path = Path::new(value);
         if is_file && let Err(cause) = around.can_read(path) {
             findings.fault(format!("{}.\"{name}\"", section.key), *place, unreadable(path, &cause));
+        }
+    }
+}
+
+/// The content of a file that holds a secret, and a warning when everybody may read it.
+pub(super) fn secret_file(path: &Field<String>, around: &dyn Environment, findings: &mut Findings) -> Option<String> {
+    let file = path.value.as_str();
+    if around.is_readable_by_all(Path::new(file)) {
+        let reason =
+            format!("[config_secret_exposed] every user of this machine can read {file}; run: chmod 600 {file}");
+        findings.warn(&path.key, path.place, reason);
+    }
+    match interpolate::read_value(file, around) {
+        Ok(secret) if secret.is_empty() => {
+            findings.fault(&path.key, path.place, format!("{file} is empty; write the secret into it"));
+            None
+        }
+        Ok(secret) => Some(secret),
+        Err(cause) => {
+            // A value without a directory may be the secret itself.
+            let file = if file.contains('/') { crate::input::shown(Path::new(file)) } else { "the file".to_owned() };
+            let reason = format!(
+                "[config_file_unreadable] {file} cannot be read ({cause}); create it, or let this user read it"
+            );
+            findings.fault(&path.key, path.place, reason);
+            None
         }
     }
 }

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use super::super::{Checkpoint, Group, Idle, Sink, Store, adapters};
 use super::{Conversion, MAX_MILLIS};
+use crate::config::field::Field;
 use crate::config::raw::{self, StoreKind};
-use crate::config::reader::Field;
 
 impl Conversion<'_> {
     pub(super) fn checkpoint(

@@ -6,8 +6,8 @@ use walpost_core::dlq::{Keep, OnBadRow, OnClosedRoute, Policy};
 
 use super::super::{DeadLetter, DlqStoreKind, Sink};
 use super::Conversion;
+use crate::config::field::Field;
 use crate::config::raw::{self, LetterStoreKind, StoreKind};
-use crate::config::reader::Field;
 use crate::config::value::Size;
 
 /// Longer than anything is kept that is to be deleted one day: ten years.

@@ -7,8 +7,8 @@ use walpost_postgres::{ConnectionSettings, SlotName};
 
 use super::super::{Source, adapters, files, rotation};
 use super::Conversion;
+use crate::config::field::Field;
 use crate::config::raw;
-use crate::config::reader::{Field, secret_file};
 use crate::config::table_name::MAX_NAME_BYTES;
 use crate::config::value::{Millis, Names, Text};
 
@@ -146,7 +146,8 @@ impl Conversion<'_> {
     fn password(&mut self, source: &raw::Source) -> Option<String> {
         let field = &source.password_file;
         let path = field.value.as_ref()?.value.clone();
-        secret_file(&Field { value: path, key: field.key.clone(), place: field.place }, self.around, self.findings)
+        let path = Field { value: path, key: field.key.clone(), place: field.place };
+        files::secret_file(&path, self.around, self.findings)
     }
 
     fn connect_timeout(&mut self, field: &Field<Option<Millis>>) -> Option<Duration> {
