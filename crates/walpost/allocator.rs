@@ -1,15 +1,16 @@
-//! Has all threads allocate from one arena.
+//! Limits glibc's allocator to one arena for all threads.
 //!
-//! glibc gives a new thread an arena of its own, up to eight for each processor, and what is freed in one is of no use to the others. Each failed
-//! record makes a new Kafka client, with new threads. So in time every arena would keep as much as the greediest thread ever needed, and memory would
-//! follow the number of processors instead of `[limits]`.
+//! By default glibc gives each new thread its own arena, up to eight per CPU, and one arena cannot reuse memory freed
+//! in another. Each failed record creates a new Kafka client with new threads. Over time, every arena would grow to the
+//! peak usage of the busiest thread, and memory use would depend on the number of CPUs instead of `[limits]`.
 
-/// To be called before there is a second thread. An operator's `MALLOC_ARENA_MAX` stands.
-#[allow(unsafe_code, reason = "a call into C")]
+/// Sets the arena limit to one, unless the operator has set `MALLOC_ARENA_MAX`. Call it before starting a second
+/// thread.
+#[allow(unsafe_code, reason = "calls a C function")]
 pub fn share_one_arena() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     if std::env::var_os("MALLOC_ARENA_MAX").is_none() {
-        // SAFETY: it takes two numbers, and sets one under the allocator's own lock.
+        // SAFETY: `mallopt` takes two integers and changes the setting under the allocator's own lock.
         unsafe { libc::mallopt(libc::M_ARENA_MAX, 1) };
     }
 }

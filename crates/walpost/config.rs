@@ -1,10 +1,11 @@
-//! The configuration file.
+//! Loads and validates the configuration file.
 //!
-//! What was typed ([`raw`]) and what the program needs ([`settings`]) are two things. Reading is done on TOML's syntax tree and not by a
-//! derived deserialiser, because that one ends at the first fault and this one says all of them, each with its key, its place in the
-//! file and its remedy. The manual is rendered from the definitions that also read ([`mod@reference`]).
+//! [`raw`] holds the values as written in the file, and [`settings`] holds the validated values that the program uses.
+//! The parser walks the TOML syntax tree because a derived deserializer stops at the first error. walpost reports all
+//! errors at once, each with its key, its position and a fix. [`mod@reference`] generates the reference page from the
+//! same key definitions.
 //!
-//! Nothing here connects to anything: what only a server can tell is a matter of `walpost check`.
+//! This module opens no connections. `walpost check` runs the checks that need a server.
 
 pub mod environment;
 mod field;
@@ -21,7 +22,7 @@ mod value;
 
 #[cfg(test)]
 pub(crate) mod fake;
-// Its examples name every sink.
+// The test configurations use every sink, including Kafka.
 #[cfg(test)]
 #[cfg(feature = "kafka")]
 mod tests;
@@ -33,7 +34,7 @@ pub use environment::{Environment, Process};
 pub use finding::{Error, Finding, Place};
 use finding::{Findings, MAX_ERRORS};
 use raw::File;
-use reader::Reader;
+use reader::TomlReader;
 pub use settings::Settings;
 use toml::de::DeTable;
 use walpost_core::table::TableName;
@@ -42,129 +43,141 @@ use walpost_core::table::TableName;
 pub use crate::compat::in_config::*;
 use crate::input;
 
-/// The name of a table as SQL writes it: `table`, `schema.table`, `"Schema"."Table"`. Without a schema `public` is meant.
+/// Parses a table name in SQL syntax: `table`, `schema.table` or `"Schema"."Table"`. The schema defaults to `public`.
 ///
 /// # Errors
-/// What is wrong with it, and what to write instead.
+/// Returns a message that says why the name is invalid and how to fix it.
 pub fn parse_table(text: &str) -> Result<TableName, String> {
     table_name::parse(text).map(|parsed| parsed.name)
 }
 
-/// A configuration that can be used.
+/// A valid configuration and its warnings.
 #[derive(Debug)]
 pub struct Loaded {
-    /// What it says.
+    /// The validated settings.
     pub settings: Settings,
-    /// What should be put right though it does not keep the program from starting.
+    /// Problems that should be fixed but do not prevent startup.
     pub warnings: Vec<Finding>,
 }
 
-/// Reads a file.
+/// Reads and validates a configuration file.
 ///
 /// # Errors
-/// The file cannot be read, or everything that is wrong with it.
-pub fn load(path: &Path, around: &dyn Environment) -> Result<Loaded, Error> {
-    let text = around.read_configuration(path).map_err(|source| {
+/// Fails if the file cannot be read or is invalid. [`Error::Faulty`] lists all errors in the file.
+pub fn load(path: &Path, env: &dyn Environment) -> Result<Loaded, Error> {
+    let text = env.read_configuration(path).map_err(|source| {
         let path = if input::looks_like_content(path) { input::shown(path).into() } else { path.to_owned() };
         Error::Unreadable { path, source }
     })?;
-    let is_public = around.is_readable_by_all(path);
-    parse(&text, is_public, around).map_err(|faults| Error::Faulty { path: path.to_owned(), faults })
+    let is_public = env.is_readable_by_all(path);
+    parse(&text, is_public, env).map_err(|errors| Error::Faulty { path: path.to_owned(), faults: errors })
 }
 
-/// Reads the text of a file. `is_public` says that everybody can read it, which is worth a warning if it holds a secret.
+/// Parses and validates the text of a configuration file.
+///
+/// `is_public` means that the file is world-readable, in which case a literal password in it causes a warning.
 ///
 /// # Errors
-/// Everything that is wrong with it.
-pub fn parse(text: &str, is_public: bool, around: &dyn Environment) -> Result<Loaded, Vec<Finding>> {
-    let (root, mistakes) = DeTable::parse_recoverable(text);
-    if !mistakes.is_empty() {
-        return Err(of_a_connector(text).map_or_else(|| syntax(text, &mistakes), |finding| vec![finding]));
+/// Returns all errors in the text, in file order.
+pub fn parse(text: &str, is_public: bool, env: &dyn Environment) -> Result<Loaded, Vec<Finding>> {
+    let (root, syntax_errors) = DeTable::parse_recoverable(text);
+    if !syntax_errors.is_empty() {
+        return Err(
+            detect_other_format(text).map_or_else(|| syntax_findings(text, &syntax_errors), |finding| vec![finding])
+        );
     }
-    let manual = raw::manual();
-    let known = manual.iter().flat_map(|section| section.keys.iter().map(|key| (section.header, key.name)));
-    let mut reader = Reader::new(text, around, known.collect());
+    let sections = raw::manual();
+    let known = sections.iter().flat_map(|section| section.keys.iter().map(|key| (section.header, key.name)));
+    let mut reader = TomlReader::new(text, env, known.collect());
     let file = File::read(root.get_ref(), &mut reader);
     let mut findings = reader.findings;
     if is_public {
-        warn_of_secrets(&file, &mut findings);
+        warn_about_secrets(&file, &mut findings);
     }
-    let settings = settings::from_file(&file, around, &mut findings);
-    let has_faults = findings.has_faults();
-    let (faults, warnings) = findings.into_sorted();
+    let settings = settings::from_file(&file, env, &mut findings);
+    let has_errors = findings.has_errors();
+    let (errors, warnings) = findings.into_sorted();
     match settings {
-        Some(settings) if !has_faults => Ok(Loaded { settings, warnings }),
-        _ => Err(faults),
+        Some(settings) if !has_errors => Ok(Loaded { settings, warnings }),
+        _ => Err(errors),
     }
 }
 
-/// What is no TOML. The parser's own display would print the line, and a line may hold a password.
-fn syntax(text: &str, mistakes: &[toml::de::Error]) -> Vec<Finding> {
+/// Converts TOML syntax errors to findings. Avoids the parser's `Display`, which prints the offending line, because
+/// that line may contain a password.
+fn syntax_findings(text: &str, syntax_errors: &[toml::de::Error]) -> Vec<Finding> {
     let mut findings = Findings::default();
-    for mistake in mistakes.iter().take(MAX_ERRORS + 1) {
-        let place = mistake.span().map(|span| Place::of(text, span.start));
-        let is_double = mistake.message().contains("duplicate key");
-        let key = mistake.span().filter(|_| is_double).and_then(|span| key_at(text, span)).unwrap_or_default();
-        let remedy = match mistake.message() {
-            _ if is_double => "; a key stands once in its section, and a section once in the file",
+    for error in syntax_errors.iter().take(MAX_ERRORS + 1) {
+        let place = error.span().map(|span| Place::of(text, span.start));
+        let is_duplicate = error.message().contains("duplicate key");
+        let key = error.span().filter(|_| is_duplicate).and_then(|span| key_at(text, span)).unwrap_or_default();
+        let hint = match error.message() {
+            _ if is_duplicate => "; set each key once per section, and each section once per file",
             message if message.contains("dotted key") => {
-                "; write names with dots in quotes, each a line: \"key.converter\" = \"…\""
+                "; quote dotted names, one per line, as in \"key.converter\" = \"…\""
             }
             _ => "",
         };
-        findings.fault(key, place, format!("[config_syntax] this is not TOML: {}{remedy}", mistake.message()));
+        findings.error(key, place, format!("[config_syntax] invalid TOML: {}{hint}", error.message()));
     }
     findings.into_sorted().0
 }
 
-/// The key that a mistake is about, where it points at one: never a value, which may be a password.
+/// Returns the text at `span` if it is a key. Never returns a value, because a value may be a password.
 fn key_at(text: &str, span: Range<usize>) -> Option<&str> {
-    let is_of_keys = |ch: char| ch.is_ascii_alphanumeric() || matches!(ch, '_' | '-' | '.' | '"' | '\'');
+    let is_key_char = |ch: char| ch.is_ascii_alphanumeric() || matches!(ch, '_' | '-' | '.' | '"' | '\'');
     let key = text.get(span.clone())?;
     let line = text.get(..span.start)?.rsplit('\n').next()?;
-    let is_key = !key.is_empty() && key.chars().all(is_of_keys) && !line.contains('=');
+    let is_key = !key.is_empty() && key.chars().all(is_key_char) && !line.contains('=');
     is_key.then_some(key)
 }
 
-/// What is to be said of a file that was never meant to be ours.
-fn of_a_connector(text: &str) -> Option<Finding> {
-    let is_of_a_connector = text.lines().any(|line| {
+/// Detects a file in another format (a Debezium connector configuration or JSON) and returns an error that says so.
+fn detect_other_format(text: &str) -> Option<Finding> {
+    let is_connector = text.lines().any(|line| {
         let line = line.trim_start().trim_start_matches('"');
         ["connector.class", "debezium.source.", "debezium.sink.", "kind: KafkaConnector"]
             .iter()
             .any(|start| line.starts_with(start))
     });
     let is_json = text.trim_start().starts_with('{');
-    let reason = match (is_of_a_connector || (is_json && text.contains("connector.class")), is_json) {
+    let reason = match (is_connector || (is_json && text.contains("connector.class")), is_json) {
         (true, _) => {
-            "[config_is_connector] this looks like a Debezium connector; run: walpost import debezium FILE > walpost.toml"
+            "[config_is_connector] the file looks like a Debezium connector configuration; convert it with \
+             `walpost import debezium FILE > walpost.toml`"
         }
-        (false, true) => "[config_is_json] this is JSON, and a configuration is TOML; docs/configuration.md shows one",
+        (false, true) => {
+            "[config_is_json] the file is JSON, but walpost expects TOML; see docs/configuration.md for an example"
+        }
         (false, false) => return None,
     };
     Some(Finding { key: String::new(), place: None, reason: reason.to_owned() })
 }
 
-/// Warns of passwords that stand in a file that everybody can read.
-fn warn_of_secrets(file: &File, findings: &mut Findings) {
-    const ADVICE: &str = "[config_secret_exposed] every user of this machine can read the password that stands here; run chmod 600 on this file, or write ${VARIABLE} or ${file:/path}";
+/// Warns about each literal password. Call it only for a world-readable file.
+fn warn_about_secrets(file: &File, findings: &mut Findings) {
+    const WARNING: &str = "[config_secret_exposed] this password is in a world-readable file; run chmod 600 on the \
+                           file, or replace the password with ${VARIABLE} or ${file:/path}";
     let url = &file.source.url;
-    let is_literal = |typed: &str| !typed.is_empty() && !typed.contains("${");
-    let typed = url.value.as_ref().map(|url| without_names(&url.typed));
-    let password = typed.as_ref().and_then(|url| settings::password_of(url));
-    let parameter = typed.as_ref().and_then(|url| walpost_postgres::ConnectionSettings::parameter_in(url, "password"));
+    let is_literal = |unexpanded: &str| !unexpanded.is_empty() && !unexpanded.contains("${");
+    let unexpanded = url.value.as_ref().map(|url| blank_references(&url.unexpanded));
+    let password = unexpanded.as_ref().and_then(|url| settings::password_of(url));
+    let parameter =
+        unexpanded.as_ref().and_then(|url| walpost_postgres::ConnectionSettings::parameter_in(url, "password"));
     if password.or(parameter.as_deref()).is_some_and(is_literal) {
-        findings.warn(&url.key, url.place, ADVICE);
+        findings.warn(&url.key, url.place, WARNING);
     }
     let kafka = &file.sink.kafka;
-    for property in kafka.value.0.iter().filter(|property| is_secret(&property.name) && is_literal(&property.typed)) {
-        findings.warn(format!("{}.\"{}\"", kafka.key, property.name), property.place, ADVICE);
+    for property in
+        kafka.value.0.iter().filter(|property| is_secret(&property.name) && is_literal(&property.unexpanded))
+    {
+        findings.warn(format!("{}.\"{}\"", kafka.key, property.name), property.place, WARNING);
     }
 }
 
-/// A text as it was typed, with `${}` for each variable or file that it names: a name may hold what separates the parts of a URL.
-fn without_names(typed: &str) -> String {
-    let mut parts = typed.split("${");
+/// Replaces each `${…}` reference with `${}`, because a reference may contain URL delimiters such as `:` and `/`.
+fn blank_references(unexpanded: &str) -> String {
+    let mut parts = unexpanded.split("${");
     let mut text = parts.next().unwrap_or_default().to_owned();
     for part in parts {
         let rest = part.split_once('}').map_or("", |(_, rest)| rest);
@@ -174,7 +187,7 @@ fn without_names(typed: &str) -> String {
     text
 }
 
-/// Whether a property of librdkafka holds a secret, by its name.
+/// Returns whether the name of a librdkafka property suggests that its value is a secret.
 fn is_secret(property: &str) -> bool {
     ["password", "secret", "key.pem", "jaas"].iter().any(|part| property.contains(part))
 }

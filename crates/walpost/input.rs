@@ -12,7 +12,7 @@ const STANDARD_INPUT: &str = "-";
 /// Reads a file that was named on the command line, where `-` is standard input. The result is UTF-8 unless the file
 /// has another 8-bit encoding.
 pub(crate) fn read_argument(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
-    read_binary_argument(path, limit).and_then(without_utf16)
+    read_binary_argument(path, limit).and_then(transcode_utf16)
 }
 
 /// Like [`read_argument`], for a file that is not text.
@@ -26,7 +26,7 @@ pub(crate) fn read_binary_argument(path: &Path, limit: u64) -> io::Result<Vec<u8
 
 /// Like [`read_argument`], but `-` is an ordinary file name.
 pub(crate) fn read_file(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
-    read_from(File::open(path)?, limit).and_then(without_utf16)
+    read_from(File::open(path)?, limit).and_then(transcode_utf16)
 }
 
 fn read_from(source: impl Read, limit: u64) -> io::Result<Vec<u8>> {
@@ -41,11 +41,11 @@ fn read_from(source: impl Read, limit: u64) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-fn without_utf16(bytes: Vec<u8>) -> io::Result<Vec<u8>> {
+fn transcode_utf16(bytes: Vec<u8>) -> io::Result<Vec<u8>> {
     walpost_core::util::text_file::to_utf8(bytes).map_err(invalid)
 }
 
-/// The text of bytes that must be UTF-8. The error names the line.
+/// Decodes bytes as UTF-8. The error names the first invalid line.
 pub(crate) fn utf8(bytes: Vec<u8>) -> io::Result<String> {
     String::from_utf8(bytes).map_err(|error| {
         let valid = error.as_bytes().iter().take(error.utf8_error().valid_up_to());
@@ -54,8 +54,8 @@ pub(crate) fn utf8(bytes: Vec<u8>) -> io::Result<String> {
     })
 }
 
-/// Whether a path that cannot be opened looks like a file's content or a URL. Such a value may hold a secret, so no
-/// message may repeat it.
+/// Returns whether a nonexistent path looks like a file's content or a URL. Such a value may contain a secret, so
+/// messages must not repeat it.
 pub(crate) fn looks_like_content(path: &Path) -> bool {
     let text = path.to_string_lossy();
     let has_syntax = text.contains(['\n', '=', '"']) || text.contains("://") || text.contains("-----BEGIN");
@@ -64,7 +64,7 @@ pub(crate) fn looks_like_content(path: &Path) -> bool {
     (has_syntax || is_encoded) && !path.exists()
 }
 
-/// A path for an error message.
+/// Formats a path for an error message, hiding it if it may be a secret.
 pub(crate) fn shown(path: &Path) -> String {
     if looks_like_content(path) {
         "(value not shown: it looks like a file's content, but a file name is expected)".to_owned()
@@ -88,11 +88,11 @@ mod tests {
     }
 
     #[test]
-    fn every_supported_encoding_gives_the_same_text() {
+    fn decodes_all_supported_encodings() {
         for text in [TEXT.to_owned(), format!("\u{feff}{TEXT}")] {
             for bytes in [utf16(&text, u16::to_le_bytes), utf16(&text, u16::to_be_bytes), text.into_bytes()] {
                 assert_eq!(
-                    read_from(bytes.as_slice(), 1 << 20).and_then(without_utf16).and_then(utf8).unwrap(),
+                    read_from(bytes.as_slice(), 1 << 20).and_then(transcode_utf16).and_then(utf8).unwrap(),
                     TEXT,
                     "{bytes:?}"
                 );
@@ -101,9 +101,9 @@ mod tests {
     }
 
     #[test]
-    fn damaged_and_oversized_files_are_refused() {
+    fn rejects_corrupt_and_oversized_files() {
         for bytes in [&b"\xFF\xFEa\0b"[..], b"\xFF\xFE\0\xD8a\0", b"\xFF\xFE\0\0a\0\0\0", b"\x1F\x8B\x08", b"a\n\xFC"] {
-            let error = read_from(bytes, 1 << 20).and_then(without_utf16).and_then(utf8).unwrap_err();
+            let error = read_from(bytes, 1 << 20).and_then(transcode_utf16).and_then(utf8).unwrap_err();
             assert_eq!(error.kind(), io::ErrorKind::InvalidData, "{bytes:?}");
         }
         assert!(read_from(io::repeat(b'a'), 1 << 20).unwrap_err().to_string().contains("1 MiB"));

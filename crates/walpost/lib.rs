@@ -1,8 +1,8 @@
-//! walpost, the program: the command line, the configuration, the log, the sinks that need no broker, and the driver that does what
-//! the core decides.
+//! The walpost program: the command line, configuration, telemetry, the `stdout` and `null` sinks, and the runtime that
+//! performs I/O for the core state machine.
 //!
-//! What must be true is decided in `walpost-core`, what is said to PostgreSQL and Kafka in the crates of their names. Here these are
-//! put together and run.
+//! `walpost-core` holds the delivery logic. `walpost-postgres` and `walpost-kafka` talk to the servers. This crate
+//! connects the three and runs them.
 
 pub mod allocator;
 pub mod backends;

@@ -1,5 +1,5 @@
-//! What a configuration may refer to outside of its file: environment variables and other files. An argument, so that a test
-//! need not change the environment of its own process.
+//! Access to the environment variables and files that a configuration refers to. It is a trait so that tests need not
+//! change the environment of their own process.
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::io;
@@ -11,18 +11,18 @@ use crate::input;
 /// The size limit of a configuration file and of each file that it includes.
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
-/// Where variables and files come from.
+/// A source of environment variables and files.
 pub trait Environment {
-    /// The value of an environment variable; `None` when it is not set or is not UTF-8.
+    /// Returns the value of an environment variable, or `None` if it is unset or not UTF-8.
     fn variable(&self, name: &str) -> Option<String>;
 
-    /// The text of a file.
+    /// Reads a text file.
     ///
     /// # Errors
     /// The file cannot be read or is not UTF-8.
     fn read(&self, path: &Path) -> io::Result<String>;
 
-    /// The text of the configuration file itself, for which the process accepts `-` as standard input.
+    /// Reads the configuration file itself. [`Process`] treats `-` as standard input.
     ///
     /// # Errors
     /// The file cannot be read, is too large, or is not text.
@@ -30,10 +30,10 @@ pub trait Environment {
         self.read(path)
     }
 
-    /// Whether something can be read there that need not be text: a certificate, or a folder of them.
+    /// Checks that a path is readable. It may be a binary file or a directory, such as a directory of certificates.
     ///
     /// # Errors
-    /// Why not.
+    /// Returns the I/O error that prevents reading it.
     fn can_read(&self, path: &Path) -> io::Result<()> {
         match self.read(path) {
             Err(error) if !matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::IsADirectory) => {
@@ -43,14 +43,15 @@ pub trait Environment {
         }
     }
 
-    /// Whether any user of the machine can read the file.
+    /// Returns whether the file is world-readable.
     fn is_readable_by_all(&self, path: &Path) -> bool;
 
-    /// A UUID of the process, which one of Debezium's headers tells.
+    /// Returns the UUID of this process, which is sent in one of Debezium's context headers.
     fn run_id(&self) -> String;
 }
 
-/// A UUID of version 4 (RFC 9562), from the randomness that seeds hash maps: it tells runs apart and guards nothing.
+/// Generates a version 4 UUID (RFC 9562) from the random seed of hash maps. It only distinguishes runs, so it need not
+/// be cryptographically secure.
 fn random_uuid() -> String {
     let random = || RandomState::new().build_hasher().finish();
     let (high, low) = (random() & !0xF000 | 0x4000, random() >> 2 | 1 << 63);
@@ -65,7 +66,7 @@ fn random_uuid() -> String {
     uuid
 }
 
-/// The surroundings of this process.
+/// The real environment variables and file system of this process.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Process;
 
@@ -99,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_has_one_uuid_and_the_next_another() {
+    fn run_id_is_a_stable_random_v4_uuid() {
         assert_eq!(Process.run_id(), Process.run_id());
         let (one, other) = (random_uuid(), random_uuid());
         assert_ne!(one, other);

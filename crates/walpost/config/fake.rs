@@ -1,4 +1,4 @@
-//! Surroundings for tests: variables and files that exist nowhere.
+//! An in-memory [`Environment`] for tests.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -24,7 +24,7 @@ impl Fake {
         self
     }
 
-    /// A file that everybody can read.
+    /// Adds a world-readable file.
     #[cfg(feature = "kafka")]
     pub(crate) fn with_public_file(mut self, path: &str, text: &str) -> Self {
         self.public.push(PathBuf::from(path));

@@ -3,7 +3,7 @@
 use toml::de::DeTable;
 
 use super::finding::Place;
-use super::reader::{Reader, join};
+use super::reader::{TomlReader, join};
 use super::value::Value;
 
 /// The value of one key. Holds the default if the key is absent or its value is invalid.
@@ -16,7 +16,7 @@ pub(super) struct Field<T> {
 }
 
 impl<T> Field<T> {
-    pub(super) fn is_typed(&self) -> bool {
+    pub(super) fn is_set(&self) -> bool {
         self.place.is_some()
     }
 }
@@ -28,7 +28,7 @@ impl<T: Value> Field<T> {
         section: &str,
         name: &str,
         default: T,
-        reader: &mut Reader<'_>,
+        reader: &mut TomlReader<'_>,
     ) -> Self {
         let key = join(section, name);
         let entry = table.and_then(|table| table.iter().find(|(key, _)| key.get_ref() == name));

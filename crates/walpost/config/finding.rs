@@ -1,4 +1,4 @@
-//! What is to be said about a configuration: where, at which key, and what to do about it.
+//! Configuration errors and warnings, each with its key, its position and a message.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -9,17 +9,17 @@ use walpost_core::diagnostics::code;
 /// How many errors are reported for one file. A file with more is almost certainly the wrong file.
 pub(super) const MAX_ERRORS: usize = 100;
 
-/// A place in the file, both counted from one.
+/// A position in the file. Lines and columns start at 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
-    /// The line.
+    /// The line number.
     pub line: usize,
-    /// The character within the line.
+    /// The column, counted in characters.
     pub column: usize,
 }
 
 impl Place {
-    /// The place of a byte of the text.
+    /// Returns the position of a byte offset in `text`.
     pub(super) fn of(text: &str, byte: usize) -> Self {
         let before = text.get(..byte).unwrap_or(text);
         let line_start = before.rfind('\n').map_or(0, |newline| newline + 1);
@@ -30,19 +30,20 @@ impl Place {
     }
 }
 
-/// One sentence about one key. A fault when it keeps the program from starting, else a warning.
+/// An error or a warning about one key. An error prevents startup, and a warning does not.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
-    /// The key with its section, such as `source.slot` or `outbox[1].table`; empty where the file as a whole is meant.
+    /// The key with its section, such as `source.slot` or `outbox[1].table`. Empty if the finding is about the whole
+    /// file.
     pub key: String,
-    /// Where it stands; `None` where it does not stand in the file.
+    /// The position in the file, or `None` if there is none, as for a missing section.
     pub place: Option<Place>,
-    /// What is wrong and what to write instead. Starts with a [code], and never holds a secret.
+    /// The problem and how to fix it. Starts with a [code], and never contains a secret.
     pub reason: String,
 }
 
 impl fmt::Display for Finding {
-    /// `3:8: source.slot: reason`, without the parts that there are not.
+    /// Formats as `3:8: source.slot: reason`, omitting the position or the key if there is none.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(Place { line, column }) = self.place {
             write!(f, "{line}:{column}: ")?;
@@ -54,41 +55,41 @@ impl fmt::Display for Finding {
     }
 }
 
-/// What was found so far.
+/// Collects the errors and warnings of one file.
 #[derive(Debug, Default)]
 pub(super) struct Findings {
-    faults: Vec<Finding>,
+    errors: Vec<Finding>,
     warnings: Vec<Finding>,
-    /// Keys and sections that somebody meant and mistyped.
-    meant: BTreeSet<String>,
+    /// The correct names of the keys and sections that the file misspells.
+    misspelled: BTreeSet<String>,
 }
 
 impl Findings {
-    /// A key or section was mistyped: that it is missing need not be said too.
-    pub(super) fn was_meant(&mut self, key: impl Into<String>) {
-        self.meant.insert(key.into());
+    /// Records that the file misspells this key or section, so that it is not also reported as missing.
+    pub(super) fn mark_misspelled(&mut self, key: impl Into<String>) {
+        self.misspelled.insert(key.into());
     }
 
-    /// Whether something is said already of what was typed for this key or section, so that nothing that follows from it need be.
-    pub(super) fn is_at_fault(&self, key: &str) -> bool {
-        self.meant.contains(key) || self.faults.iter().any(|fault| fault.key == key)
+    /// Returns whether this key or section is invalid or misspelled. Callers use it to suppress follow-up errors.
+    pub(super) fn has_error_for(&self, key: &str) -> bool {
+        self.misspelled.contains(key) || self.errors.iter().any(|error| error.key == key)
     }
 
-    pub(super) fn fault(&mut self, key: impl Into<String>, place: Option<Place>, reason: impl Into<String>) {
-        if self.faults.len() < MAX_ERRORS {
+    pub(super) fn error(&mut self, key: impl Into<String>, place: Option<Place>, reason: impl Into<String>) {
+        if self.errors.len() < MAX_ERRORS {
             let reason = code::or_default("config_invalid_value", &reason.into());
-            self.faults.push(Finding { key: key.into(), place, reason });
+            self.errors.push(Finding { key: key.into(), place, reason });
         } else if !self.is_full() {
             let reason = format!(
                 "[config_too_many_errors] stopped after {MAX_ERRORS} errors; check that this is a walpost configuration"
             );
-            self.faults.push(Finding { key: String::new(), place: None, reason });
+            self.errors.push(Finding { key: String::new(), place: None, reason });
         }
     }
 
-    /// Whether further errors are discarded.
+    /// Returns whether further errors are discarded.
     pub(super) fn is_full(&self) -> bool {
-        self.faults.len() > MAX_ERRORS
+        self.errors.len() > MAX_ERRORS
     }
 
     pub(super) fn warn(&mut self, key: impl Into<String>, place: Option<Place>, reason: impl Into<String>) {
@@ -96,43 +97,46 @@ impl Findings {
         self.warnings.push(Finding { key: key.into(), place, reason });
     }
 
-    pub(super) fn has_faults(&self) -> bool {
-        !self.faults.is_empty()
+    pub(super) fn has_errors(&self) -> bool {
+        !self.errors.is_empty()
     }
 
-    /// The faults and the warnings, each in the order of the file; what does not stand in the file comes last.
+    /// Returns the errors and the warnings, each in file order. Findings without a position come last.
     pub(super) fn into_sorted(self) -> (Vec<Finding>, Vec<Finding>) {
         let sorted = |mut findings: Vec<Finding>| {
             findings.sort_by_key(|finding| (finding.place.is_none(), finding.place));
             findings
         };
-        (sorted(self.faults), sorted(self.warnings))
+        (sorted(self.errors), sorted(self.warnings))
     }
 }
 
-/// Why there are no settings.
+/// The reason why a configuration file could not be loaded.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// The file cannot be read.
-    #[error("[config_unreadable] {}: the configuration cannot be read; name another with -c or WALPOST_CONFIG", .path.display())]
+    #[error(
+        "[config_unreadable] cannot read the configuration file {} (choose another with -c or WALPOST_CONFIG)",
+        .path.display()
+    )]
     Unreadable {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// Why.
+        /// The I/O error.
         source: std::io::Error,
     },
-    /// The file was read and cannot be used. Displayed as one line a fault.
+    /// The file is invalid. Displays as one line per error.
     #[error("{}", lines(.path, .faults))]
     Faulty {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// Everything that is wrong with it, in its order; never empty.
+        /// All errors, in file order. Never empty.
         faults: Vec<Finding>,
     },
 }
 
-/// One line a finding, each with the file in front as compilers do it, so that editors can jump there.
+/// Formats one line per finding, prefixed with the file name in compiler style so that editors can jump to it.
 pub(super) fn lines(path: &Path, findings: &[Finding]) -> String {
     let lines: Vec<_> = findings
         .iter()
@@ -149,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_count_lines_and_characters_from_one() {
+    fn positions_count_lines_and_characters_from_one() {
         let text = "a\nbé = 1\n";
         for (byte, line, column) in [(0, 1, 1), (2, 2, 1), (5, 2, 3), (10, 3, 1), (99, 3, 1)] {
             assert_eq!(Place::of(text, byte), Place { line, column }, "byte {byte}");
@@ -157,12 +161,12 @@ mod tests {
     }
 
     #[test]
-    fn findings_come_in_the_order_of_the_file_and_what_is_not_in_it_last() {
+    fn sorts_findings_by_position_with_unpositioned_last() {
         let mut findings = Findings::default();
-        findings.fault("c", None, "");
-        findings.fault("b", Some(Place { line: 2, column: 1 }), "");
-        findings.fault("a", Some(Place { line: 1, column: 9 }), "");
-        let (faults, _) = findings.into_sorted();
-        assert_eq!(faults.iter().map(|fault| fault.key.as_str()).collect::<Vec<_>>(), ["a", "b", "c"]);
+        findings.error("c", None, "");
+        findings.error("b", Some(Place { line: 2, column: 1 }), "");
+        findings.error("a", Some(Place { line: 1, column: 9 }), "");
+        let (errors, _) = findings.into_sorted();
+        assert_eq!(errors.iter().map(|error| error.key.as_str()).collect::<Vec<_>>(), ["a", "b", "c"]);
     }
 }

@@ -1,104 +1,105 @@
-//! `${NAME}`, `${NAME:-default}` and `${file:/path}` in the strings of the file.
+//! Expands `${NAME}`, `${NAME:-default}` and `${file:/path}` in configuration strings.
 //!
-//! One rule for a newcomer: they are replaced in every string of the file. Under `[outbox.router]`, `${NAME}` is a
-//! regex group (`${routedByValue}`), so a variable is written `${env:NAME}` there.
-//! Elsewhere `$$` is one `$`, and a `$` before anything but `{` and `$` is itself.
-//! There is no nesting, and what was put in is not looked at again.
+//! References are expanded in every string value. Under `[outbox.router]`, `${NAME}` is a regex group
+//! (`${routedByValue}`), so a variable is written `${env:NAME}` there. Elsewhere `$$` is one `$`, and a `$` before any
+//! character other than `{` and `$` is literal. References do not nest, and substituted text is not expanded again.
 
 use std::io;
 use std::path::Path;
 
 use super::environment::Environment;
 
-/// Why a string cannot be completed.
+/// The reason why a reference cannot be expanded.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
-pub(super) enum Problem {
-    /// No such variable.
+pub(super) enum ExpandError {
+    /// The environment variable is not set.
     #[error(
-        "[config_variable_unset] the environment variable {0} is not set; set it, or give a default: ${{env:{0}:-…}}"
+        "[config_variable_unset] the environment variable {0} is not set; \
+         set it, or give a default with ${{env:{0}:-…}}"
     )]
     Unset(String),
-    /// No closing brace.
-    #[error("[config_reference_invalid] a `${{` has no `}}` after it; write `$$` where a dollar sign is meant")]
+    /// The closing brace is missing.
+    #[error("[config_reference_invalid] `${{` has no closing `}}`; close it, or use `$$` for a literal dollar sign")]
     Unclosed,
-    /// Neither a variable nor a file.
+    /// The reference names neither a variable nor a file.
     #[error(
-        "[config_reference_invalid] `${{{0}}}` is neither a variable (letters, digits and _, as in ${{PGPASSWORD}}) nor a file (${{file:/path}}); \
-         write `$${{` where the text itself is meant"
+        "[config_reference_invalid] `${{{0}}}` is neither a variable (letters, digits and _, as in ${{PGPASSWORD}}) \
+         nor a file (${{file:/path}}); use `$${{` for a literal `${{`"
     )]
     Unknown(String),
     /// The file cannot be read.
     #[error(
-        "[config_file_unreadable] the file {path} that is named here cannot be read ({cause}); create it, or let this user read it"
+        "[config_file_unreadable] cannot read the file {path}: {cause}; \
+         check that it exists and that this user can read it"
     )]
     Unreadable {
-        /// As it was typed.
+        /// The path as written in the reference.
         path: String,
-        /// Why; its text is part of the sentence because the sentence goes to the operator as it is.
+        /// The I/O error. It is part of the message because the caller does not print the source chain.
         cause: io::Error,
     },
 }
 
-/// The text with everything replaced.
+/// Returns `text` with all references expanded.
 ///
 /// # Errors
-/// Everything that could not be replaced.
-pub(super) fn expand(text: &str, around: &dyn Environment) -> Result<String, Vec<Problem>> {
+/// Returns one error for each reference that cannot be expanded.
+pub(super) fn expand(text: &str, env: &dyn Environment) -> Result<String, Vec<ExpandError>> {
     let mut expanded = String::with_capacity(text.len());
-    let mut problems = Vec::new();
+    let mut errors = Vec::new();
     let mut rest = text;
-    while let Some((before, behind)) = rest.split_once('$') {
+    while let Some((before, after)) = rest.split_once('$') {
         expanded.push_str(before);
-        rest = if let Some(escaped) = behind.strip_prefix('$') {
+        rest = if let Some(escaped) = after.strip_prefix('$') {
             expanded.push('$');
             escaped
-        } else if let Some(opened) = behind.strip_prefix('{') {
+        } else if let Some(opened) = after.strip_prefix('{') {
             let Some((reference, closed)) = opened.split_once('}') else {
-                problems.push(Problem::Unclosed);
-                return Err(problems);
+                errors.push(ExpandError::Unclosed);
+                return Err(errors);
             };
-            match resolve(reference, around) {
+            match resolve(reference, env) {
                 Ok(value) => expanded.push_str(&value),
-                Err(problem) => problems.push(problem),
+                Err(error) => errors.push(error),
             }
             closed
         } else {
             expanded.push('$');
-            behind
+            after
         };
     }
     expanded.push_str(rest);
-    if problems.is_empty() { Ok(expanded) } else { Err(problems) }
+    if errors.is_empty() { Ok(expanded) } else { Err(errors) }
 }
 
-/// Replaces only `${env:…}` and `${file:…}`, and leaves every other `$` to the router. The two cannot clash, because
-/// the name of a regex group has no colon.
+/// Expands only `${env:…}` and `${file:…}`, and leaves every other `$` to the router. The two syntaxes cannot clash,
+/// because the name of a regex group has no colon.
 ///
 /// # Errors
-/// Everything that could not be replaced.
-pub(super) fn expand_prefixed(text: &str, around: &dyn Environment) -> Result<String, Vec<Problem>> {
+/// Returns one error for each reference that cannot be expanded.
+pub(super) fn expand_prefixed(text: &str, env: &dyn Environment) -> Result<String, Vec<ExpandError>> {
     let mut parts = text.split("${");
     let mut expanded = parts.next().unwrap_or_default().to_owned();
-    let mut problems = Vec::new();
+    let mut errors = Vec::new();
     for part in parts {
         if !part.starts_with("env:") && !part.starts_with("file:") {
             expanded.extend(["${", part]);
             continue;
         }
-        let closed = part.split_once('}').ok_or(Problem::Unclosed);
-        match closed.and_then(|(reference, rest)| Ok(resolve(reference, around)? + rest)) {
+        let closed = part.split_once('}').ok_or(ExpandError::Unclosed);
+        match closed.and_then(|(reference, rest)| Ok(resolve(reference, env)? + rest)) {
             Ok(text) => expanded.push_str(&text),
-            Err(problem) => problems.push(problem),
+            Err(error) => errors.push(error),
         }
     }
-    if problems.is_empty() { Ok(expanded) } else { Err(problems) }
+    if errors.is_empty() { Ok(expanded) } else { Err(errors) }
 }
 
-/// What stands between the braces.
-fn resolve(reference: &str, around: &dyn Environment) -> Result<String, Problem> {
+/// Resolves the text between `${` and `}`.
+fn resolve(reference: &str, env: &dyn Environment) -> Result<String, ExpandError> {
     if let Some(path) = reference.strip_prefix("file:") {
-        return read_value(path, around).map_err(|cause| Problem::Unreadable { path: path.to_owned(), cause });
+        return read_value(path, env).map_err(|cause| ExpandError::Unreadable { path: path.to_owned(), cause });
     }
     // `${env:-x}` is the variable `env` with a default.
     let variable = reference.strip_prefix("env:").filter(|rest| !rest.starts_with('-')).unwrap_or(reference);
@@ -107,19 +108,19 @@ fn resolve(reference: &str, around: &dyn Environment) -> Result<String, Problem>
         None => (variable, None),
     };
     if !is_variable_name(name) {
-        return Err(Problem::Unknown(reference.to_owned()));
+        return Err(ExpandError::Unknown(reference.to_owned()));
     }
-    match (around.variable(name), default) {
+    match (env.variable(name), default) {
         (Some(value), None) => Ok(value),
         (Some(value), Some(_)) if !value.is_empty() => Ok(value),
         (_, Some(default)) => Ok(default.to_owned()),
-        (None, None) => Err(Problem::Unset(name.to_owned())),
+        (None, None) => Err(ExpandError::Unset(name.to_owned())),
     }
 }
 
-/// The text of a file without its last line break, which editors and `echo` put there and nobody means.
-pub(super) fn read_value(path: &str, around: &dyn Environment) -> io::Result<String> {
-    Ok(walpost_core::util::text_file::without_final_newline(&around.read(Path::new(path))?).to_owned())
+/// Reads a file and strips the final line break that editors and `echo` add.
+pub(super) fn read_value(path: &str, env: &dyn Environment) -> io::Result<String> {
+    Ok(walpost_core::util::text_file::without_final_newline(&env.read(Path::new(path))?).to_owned())
 }
 
 fn is_variable_name(name: &str) -> bool {
@@ -132,7 +133,7 @@ mod tests {
     use super::*;
     use crate::config::fake::Fake;
 
-    fn around() -> Fake {
+    fn env() -> Fake {
         Fake::default()
             .with_variable("HOST", "db1")
             .with_variable("EMPTY", "")
@@ -142,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn references_are_replaced_where_they_stand() {
+    fn expands_references() {
         let cases = [
             ("", ""),
             ("plain", "plain"),
@@ -162,26 +163,26 @@ mod tests {
             ("a$b$", "a$b$"),
             ("p$4$ü", "p$4$ü"),
         ];
-        for (typed, expected) in cases {
-            assert_eq!(expand(typed, &around()).unwrap(), expected, "{typed}");
+        for (text, expected) in cases {
+            assert_eq!(expand(text, &env()).unwrap(), expected, "{text}");
         }
     }
 
     #[test]
-    fn every_reference_that_leads_nowhere_is_named() {
+    fn reports_every_unresolved_reference() {
         let cases: [(&str, &[&str]); 6] = [
             ("${NONE} ${ALSO_NONE}", &["variable NONE is not set", "variable ALSO_NONE is not set"]),
-            ("${HOST} ${NONE", &["no `}`"]),
+            ("${HOST} ${NONE", &["no closing `}`"]),
             ("${a.b}", &["`${a.b}` is neither"]),
             ("${}", &["`${}` is neither"]),
             ("${1A:-x}", &["`${1A:-x}` is neither"]),
-            ("${file:/none}", &["file /none", "cannot be read"]),
+            ("${file:/none}", &["file /none", "cannot read"]),
         ];
-        for (typed, expected) in cases {
-            let problems = expand(typed, &around()).unwrap_err();
-            let sentences = problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n");
+        for (text, expected) in cases {
+            let errors = expand(text, &env()).unwrap_err();
+            let messages = errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n");
             for part in expected {
-                assert!(sentences.contains(part), "{typed}: {sentences}");
+                assert!(messages.contains(part), "{text}: {messages}");
             }
         }
     }

@@ -2,31 +2,32 @@
 
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::EnvFilter;
-/// The variable that goes before `log.level`.
+
+/// The environment variable that overrides `log.level`.
 pub const VARIABLE: &str = "WALPOST_LOG";
 
-/// The start of every target that is ours.
+/// The prefix of all of walpost's log targets.
 pub(crate) const OURS: &str = "walpost";
 
-/// Whether a level or directives can be used.
+/// Checks that `filter` is a log level or a valid list of filter directives.
 ///
 /// # Errors
-/// What is wrong and what to write instead.
+/// Returns a message that says why the filter is invalid and lists the accepted forms.
 pub fn check(filter: &str) -> Result<(), String> {
     const LEVELS: &str = "error, warn, info, debug or trace, or directives such as info,walpost_kafka=debug";
-    let is_word_known = |word: &str| word.contains('=') || word.trim().parse::<LevelFilter>().is_ok();
-    // To `EnvFilter` a word that is no level is a target, and a slip of the finger would silence everything else.
-    if filter.trim().is_empty() || (!filter.contains('[') && !filter.split(',').all(is_word_known)) {
-        return Err(format!("{filter:?} is no level; write {LEVELS}"));
+    let is_directive_or_level = |word: &str| word.contains('=') || word.trim().parse::<LevelFilter>().is_ok();
+    // `EnvFilter` treats an unknown word as a target, so a misspelled level would silence all other targets.
+    if filter.trim().is_empty() || (!filter.contains('[') && !filter.split(',').all(is_directive_or_level)) {
+        return Err(format!("{filter:?} is not a log level; use {LEVELS}"));
     }
     match env_filter(filter) {
         Ok(_) => Ok(()),
-        Err(_) => Err(format!("{filter:?} is neither a level nor directives; write {LEVELS}")),
+        Err(_) => Err(format!("{filter:?} is not a valid log filter; use {LEVELS}")),
     }
 }
 
-/// A bare level is meant for walpost; of the libraries under it, warnings are enough. What ends a stream is said by us, so
-/// `pgwire_replication` need not say it first.
+/// Builds the filter. A bare level applies to walpost, and limits its dependencies to warnings and errors. It also
+/// silences `pgwire_replication`, because walpost itself logs the errors that end a stream.
 pub(crate) fn env_filter(filter: &str) -> Result<EnvFilter, tracing_subscriber::filter::ParseError> {
     match filter.trim().parse::<LevelFilter>() {
         Ok(level) => EnvFilter::builder()

@@ -1,51 +1,51 @@
-//! What can be typed: every key once, with its kind, its default and its entry in the manual.
+//! Defines every configuration key with its type, default and documentation.
 //!
-//! The doc comment of a field *is* its manual entry: `section!` makes of one definition the struct that holds what was typed, the code that
-//! reads it, and the [`Section`] from which `docs/configuration.md` is rendered. Whether the values make sense together is
-//! judged in `settings`, not here.
+//! The doc comment of each key is its entry in `docs/configuration.md`. From one definition, `section!` generates the
+//! struct that holds the values, the code that reads them, and the [`Section`] that the page is rendered from.
+//! `settings` validates the values.
 //!
-//! Nothing that holds what was typed has a `Debug`: it may be a password.
+//! The structs that hold raw values do not implement `Debug`, because they may contain passwords.
 
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::field::Field;
 use super::finding::Place;
-use super::reader::Reader;
+use super::reader::TomlReader;
 use super::value::{Millis, Names, Properties, Size, Text, Value, choice};
 
-/// One key of the manual.
+/// The documentation of one key.
 #[derive(Debug, Clone)]
 pub struct Key {
-    /// The name within its section.
+    /// The key's name within its section.
     pub name: &'static str,
-    /// What kind of value it takes.
+    /// The type of its value, as the reference page shows it.
     pub kind: &'static str,
-    /// The default as it would be typed, or `none`.
+    /// The default in TOML syntax, or `none`.
     pub default: String,
-    /// The manual entry, line by line.
+    /// The lines of its description.
     pub doc: &'static [&'static str],
-    /// Two values that differ in what they do, as they would be typed. The first is the manual's example.
+    /// Two values in TOML syntax that produce different settings. The reference page shows the first as the example.
     pub samples: [&'static str; 2],
 }
 
-/// One section of the manual.
+/// The documentation of one section.
 #[derive(Debug, Clone)]
 pub struct Section {
-    /// The header as it is typed, such as `[source]`; empty for the keys in front of every section.
+    /// The TOML header, such as `[source]`. Empty for the top-level keys.
     pub header: &'static str,
-    /// What it is about, line by line.
+    /// The lines of its description.
     pub doc: &'static [&'static str],
     /// Its keys.
     pub keys: Vec<Key>,
 }
 
-/// The name of a field without the mark of a Rust keyword.
-fn plain(field: &'static str) -> &'static str {
+/// Strips the `r#` prefix from a field name that is a Rust keyword.
+fn key_name(field: &'static str) -> &'static str {
     field.strip_prefix("r#").unwrap_or(field)
 }
 
-/// Defines a section: the struct, its reader and its manual.
+/// Defines a section: its struct, the function that reads it, and its documentation.
 macro_rules! section {
     (
         $(#[doc = $doc:literal])+
@@ -58,23 +58,23 @@ macro_rules! section {
     ) => {
         $(#[doc = $doc])+
         pub(super) struct $name {
-            /// Where its header stands.
-            #[allow(dead_code, reason = "not every section is pointed at as a whole")]
+            /// The position of the section's header.
+            #[allow(dead_code, reason = "only some sections have errors that point at their header")]
             pub(super) place: Option<Place>,
             $( $(#[doc = $key_doc])+ pub(super) $key: Field<$kind>, )+
         }
 
         impl $name {
             fn names() -> Vec<&'static str> {
-                vec![$( plain(stringify!($key)), )+]
+                vec![$( key_name(stringify!($key)), )+]
             }
 
-            fn manual() -> Section {
+            fn describe() -> Section {
                 Section {
                     header: $header,
                     doc: &[$( $doc, )+],
                     keys: vec![$( Key {
-                        name: plain(stringify!($key)),
+                        name: key_name(stringify!($key)),
                         kind: <$kind as Value>::KIND,
                         default: <$kind as Value>::show(&$default),
                         doc: &[$( $key_doc, )+],
@@ -83,25 +83,31 @@ macro_rules! section {
                 }
             }
 
-            /// Reads the keys of this section; of one that was not typed, the defaults.
-            fn read(table: Option<&DeTable<'_>>, at: &str, place: Option<Place>, reader: &mut Reader<'_>) -> Self {
-                Self { place, $( $key: Field::read(table, at, plain(stringify!($key)), $default, reader), )+ }
+            /// Reads the keys of this section. An absent section (`table` is `None`) gets the defaults.
+            fn read(
+                table: Option<&DeTable<'_>>,
+                prefix: &str,
+                place: Option<Place>,
+                reader: &mut TomlReader<'_>,
+            ) -> Self {
+                Self { place, $( $key: Field::read(table, prefix, key_name(stringify!($key)), $default, reader), )+ }
             }
         }
     };
 }
 
 section! {
-    /// In TOML whatever stands after a header belongs to it, so these come first in the file.
+    /// These keys must come before the first section header, because TOML assigns every later key to a section.
     "" Relay {
-        /// The relay's name: its checkpoint is kept under it, and PostgreSQL shows it as `application_name` unless `url` or
-        /// `PGAPPNAME` says another. Letters, digits, `.`, `_` and `-`, at most 63. Default: the name of the slot.
+        /// The name of this relay: 1 to 63 letters, digits, `.`, `_` or `-`. walpost stores the checkpoint under this
+        /// name. PostgreSQL shows it as `application_name`, unless `url` or `PGAPPNAME` sets another. Defaults to the
+        /// slot name. Set it when relays with the same slot name share a checkpoint store.
         name: Option<Text> = None, "\"orders\"" | "\"invoices\"";
     }
 }
 
 choice! {
-    /// How the connection to PostgreSQL is encrypted.
+    /// The TLS mode of the PostgreSQL connection.
     pub(super) enum SslMode ("`\"disable\"`, `\"allow\"`, `\"prefer\"`, `\"require\"`, `\"verify-ca\"` or `\"verify-full\"`") {
         Disable = "disable",
         Allow = "allow",
@@ -113,7 +119,7 @@ choice! {
 }
 
 choice! {
-    /// Who reads the replication stream.
+    /// The client that reads the replication stream.
     pub(super) enum Engine ("`\"native\"` or `\"library\"`") {
         Native = "native",
         Library = "library",
@@ -121,72 +127,93 @@ choice! {
 }
 
 section! {
-    /// The database whose outbox is published, and the replication slot that keeps its WAL for us.
+    /// The PostgreSQL database that contains the outbox, and the replication slot that retains its WAL for the relay.
     "[source]" Source {
-        /// Where PostgreSQL is, as libpq writes it: `postgres://user:password@host:port/database?sslmode=verify-full`. What it leaves out is
-        /// taken from libpq's variables (`PGHOST`, `PGPORT`, `PGUSER`, `PGPASSWORD`, `PGDATABASE` and so on). Required, unless `PGHOST` or `PGDATABASE` is set.
-        /// The forms `host=db dbname=app user=walpost` and `jdbc:postgresql://db/app` work too; `docs/connecting.md` lists the parameters.
+        /// The connection string, in libpq's format: `postgres://user:password@host:port/database?sslmode=verify-full`.
+        /// The forms `host=db dbname=app user=walpost` and `jdbc:postgresql://db/app` also work, and
+        /// `docs/connecting.md` lists the parameters. Omitted parts come from libpq's environment variables (`PGHOST`,
+        /// `PGPORT`, `PGUSER`, `PGPASSWORD`, `PGDATABASE` and so on). Required unless `PGHOST`, `PGDATABASE` or
+        /// `PGSERVICE` is set.
         url: Option<Text> = None, "\"postgres://walpost@127.0.0.1:5432/app\"" | "\"postgres://walpost@127.0.0.1:5433/app\"";
-        /// A file that holds the password and nothing else; a line break at its end does not count. Not together with a password in `url`.
-        /// walpost reads the file again for each connection, so a new password needs no restart.
+        /// The path of a file that contains only the password. A final line break is ignored. walpost rereads the file
+        /// for each connection, so rotating the password needs no restart. Use it for a mounted secret. Conflicts with
+        /// a password in `url`.
         password_file: Option<Text> = None, "\"/run/secrets/postgres\"" | "\"/run/secrets/other\"";
-        /// A shell command that prints the password, such as a short-lived IAM token. walpost runs it with `/bin/sh -c` for each connection, and it
-        /// must finish within the connect timeout. Not together with `password_file` or a password in `url`.
+        /// A shell command that prints the password. Use it for short-lived credentials such as IAM tokens. walpost
+        /// runs it with `/bin/sh -c` for each connection, and it must finish within the connect timeout. Conflicts with
+        /// `password_file` and with a password in `url`.
         password_command: Option<Text> = None, "\"gcloud sql generate-login-token\"" | "\"/usr/local/bin/database-token\"";
-        /// How the connection is encrypted: `prefer` takes TLS where it is offered, `require` insists on it, `verify-ca` checks the
-        /// certificate's issuer, `verify-full` its host name too. Not together with `sslmode` in `url`. Default: `PGSSLMODE`, else `prefer`.
+        /// The TLS mode, as in libpq. `prefer` uses TLS if the server offers it, and `require` fails without TLS.
+        /// `verify-ca` also verifies the certificate's issuer, and `verify-full` verifies the host name too. Use
+        /// `verify-full` on an untrusted network. Defaults to `PGSSLMODE`, then `prefer`. Conflicts with `sslmode` in
+        /// `url`.
         sslmode: Option<SslMode> = None, "\"verify-full\"" | "\"require\"";
-        /// A PEM file with the certificates that the server's may be issued by, or `system` for the system's trust store. Default: `PGSSLROOTCERT`,
-        /// else `~/.postgresql/root.crt` if it exists.
+        /// The path of a PEM file with the CA certificates that verify the server, or `system` for the system's trust
+        /// store. Set it for `verify-ca` and `verify-full`. Defaults to `PGSSLROOTCERT`, then `~/.postgresql/root.crt`
+        /// if that file exists.
         sslrootcert: Option<Text> = None, "\"/etc/walpost/ca.pem\"" | "\"/etc/walpost/other-ca.pem\"";
-        /// A PEM file with our own certificate, for a server that asks for one. Together with `sslkey`. Default: `PGSSLCERT`.
+        /// The path of a PEM file with the client certificate. Set it, together with `sslkey`, if the server requires
+        /// one. Defaults to `PGSSLCERT`.
         sslcert: Option<Text> = None, "\"/etc/walpost/client.pem\"" | "\"/etc/walpost/other.pem\"";
-        /// A PEM file with the key of `sslcert`. An encrypted key needs `sslpassword` in `url`. Default: `PGSSLKEY`.
+        /// The path of a PEM file with the private key for `sslcert`. An encrypted key needs `sslpassword` in `url`.
+        /// Defaults to `PGSSLKEY`.
         sslkey: Option<Text> = None, "\"/etc/walpost/client.key\"" | "\"/etc/walpost/other.key\"";
-        /// How long connecting may take, TLS and authentication included; and how long a session that is open may leave a question unanswered
-        /// that waits for nothing, before it is given up. Not together with `connect_timeout` in `url`. Default: `PGCONNECT_TIMEOUT` (which
-        /// counts seconds), else 10000.
+        /// The timeout for connecting, including TLS and authentication. It also applies to queries that should return
+        /// immediately: if one gets no reply in this time, walpost closes the connection. Raise it for a slow network
+        /// or a slow `password_command`. Defaults to `PGCONNECT_TIMEOUT` (which is in seconds), then 10000. Conflicts
+        /// with `connect_timeout` in `url`.
         connect_timeout_ms: Option<Millis> = None, "3000" | "10000";
-        /// The replication slot: lower-case letters, digits and `_`, at most 63. One relay, one slot.
+        /// The name of the replication slot: 1 to 63 lower-case letters, digits or `_`. Each relay needs its own slot,
+        /// so change it when several relays read from one PostgreSQL cluster.
         slot: Text = Text::from("walpost"), "\"orders\"" | "\"walpost\"";
-        /// The publication that the outbox tables are in, or a list of several. Upper and lower case count.
+        /// The publication that contains the outbox tables, or a list of publications. Names are case-sensitive. Set it
+        /// to use an existing publication.
         publication: Names = Names(vec!["walpost".to_owned()]), "[\"orders\", \"invoices\"]" | "\"walpost\"";
-        /// Whether `walpost run` may create what is missing (publication, tables of our own, slot) as `walpost init` does. Without it `run`
-        /// creates nothing and says what is missing.
+        /// Whether `walpost run` creates a missing publication, slot and walpost's own tables, as `walpost init` does.
+        /// If `false`, `run` creates nothing and reports what is missing. Enable it to skip the separate `init` step.
         create: bool = false, "true" | "false";
-        /// Whether the slot is one that PostgreSQL 17 and later carries over to standbys, so that the relay goes on after a failover. `walpost init` makes
-        /// it one, also where it exists. The standbys have to synchronise slots (`sync_replication_slots`), and the primary has to wait for them
-        /// (`synchronized_standby_slots`).
+        /// Whether the slot is a failover slot, which PostgreSQL 17 and later synchronizes to standbys. Enable it so
+        /// that the relay can resume after a failover. `walpost init` sets the slot's failover flag, even on an
+        /// existing slot. The standbys must synchronize slots (`sync_replication_slots`), and the primary must wait for
+        /// them (`synchronized_standby_slots`).
         failover: bool = false, "true" | "false";
-        /// PostgreSQL's `wal_sender_timeout` for our connection: after this long without a word from the relay the server gives it up, and after
-        /// this long without a word from the server the relay does. From 1000 on.
+        /// PostgreSQL's `wal_sender_timeout` for the replication connection; at least 1000. The server closes the
+        /// connection if the relay is silent for this long, and the relay reconnects if the server is. Lower it to free
+        /// the slot sooner after the relay's host is lost. Raise it if network stalls cause reconnects.
         wal_sender_timeout_ms: Millis = Millis(30_000), "60000" | "30000";
-        /// Who reads the replication stream: walpost's own loop, or that of the library `pgwire-replication`, which stays for one release as
-        /// something to fall back on. It is slower, knows neither MD5 passwords nor `channel_binding`, and needs each row to arrive within `wal_sender_timeout_ms`.
-        /// Sessions that do not stream are the same with both.
+        /// The client that reads the replication stream. Ordinary SQL connections are not affected.
+        ///
+        /// - `native`: walpost's own client.
+        /// - `library`: the `pgwire-replication` crate, kept for one release as a fallback if `native` fails. It is
+        ///   slower, supports neither MD5 passwords nor `channel_binding`, and needs each row to arrive within
+        ///   `wal_sender_timeout_ms`.
         engine: Engine = Engine::Native, "\"native\"" | "\"library\"";
     }
 }
 
 section! {
-    /// A table whose inserted rows are published, with the router that makes records of them. One section for each table.
+    /// An outbox table, and the router that turns its inserted rows into records. Repeat the section for each table.
     "[[outbox]]" Outbox {
-        /// The table, written as in SQL: `schema.table`, folded to lower case unless quoted (`'"Order"."Outbox"'`). Without a schema `public` is
-        /// meant. Of a partitioned table, its root. Required.
+        /// The table name in SQL syntax: `schema.table`. Names are folded to lower case unless quoted
+        /// (`'"Order"."Outbox"'`), and the schema defaults to `public`. For a partitioned table, name the root table.
+        /// Required.
         table: Option<Text> = None, "\"public.outbox\"" | "'\"Order\".\"Outbox\"'";
-        /// Options of Debezium's Outbox Event Router by their own names, with values as TOML or as strings; a list may be a TOML list.
-        /// Write an environment variable as `${env:NAME}` here, because `${name}` refers to a regex group.
+        /// Options of Debezium's Outbox Event Router, under their Debezium names. Set them to change the topic names,
+        /// or the columns that supply the key, payload and headers. Values may be strings or native TOML values,
+        /// including lists. Write an environment variable as `${env:NAME}` here, because `${name}` refers to a regex
+        /// group.
         router: Properties<false> = Properties::default(),
             "{ \"route.topic.replacement\" = \"orders.${routedByValue}\" }" | "{ \"route.topic.replacement\" = \"${routedByValue}\" }";
-        /// Options of Kafka Connect and of the Debezium connector that decide the bytes of keys, values and headers, by their own names, with values
-        /// as TOML or as strings. Without them text, JSON and `bytea` pass byte for byte.
+        /// Options of Kafka Connect and the Debezium connector that control how keys, values and headers are
+        /// serialized, under their original names. Values may be strings or native TOML values. Set them to match the
+        /// output of an existing connector. Without them, text, JSON and `bytea` columns are published byte for byte.
         connect: Properties<true> = Properties::default(),
             "{ \"value.converter\" = \"JsonConverter\" }" | "{ \"value.converter\" = \"StringConverter\" }";
     }
 }
 
 choice! {
-    /// Where the checkpoint is kept.
+    /// The checkpoint store.
     pub(super) enum StoreKind ("`\"postgres\"`, `\"file\"`, `\"slot\"` or `\"kafka\"`") {
         Postgres = "postgres",
         File = "file",
@@ -196,41 +223,60 @@ choice! {
 }
 
 section! {
-    /// Where the relay remembers how far it got, and how often. What was published after the last checkpoint is published again after
-    /// a crash.
+    /// Where and how often the relay saves its checkpoint, the WAL position from which it resumes. After a crash, the
+    /// relay publishes the events after the last checkpoint again.
     "[checkpoint]" Checkpoint {
-        /// `postgres`: a row of `walpost.checkpoint` in the source database. `file`: the file `path`. `slot`: nothing but the position that the slot
-        /// itself keeps, which PostgreSQL writes lazily, so that more is repeated when the database crashes. `kafka`: a record of the compacted topic `topic`, written
-        /// in the transaction that carries the events, so that consumers who read with `isolation.level = read_committed` see each event exactly once.
-        /// It needs the sink `kafka`, and a relay name that no other relay on the same brokers has.
+        /// Where the checkpoint is stored.
+        ///
+        /// - `postgres`: in a row of `walpost.checkpoint` in the source database.
+        /// - `file`: in the file named by `path`.
+        /// - `slot`: only in the slot's own position. PostgreSQL flushes that position lazily, so a database crash
+        ///   causes more duplicates.
+        /// - `kafka`: in the compacted topic named by `topic`, in the same Kafka transaction as the events. Choose it
+        ///   for exactly-once delivery to consumers that use `isolation.level = read_committed`. It requires the
+        ///   `kafka` sink, and a relay name that is unique on the Kafka cluster.
         store: StoreKind = StoreKind::Postgres, "\"slot\"" | "\"postgres\"";
-        /// The file of the store `file`. Its folder has to exist, outlive the container and stand the `fsync`.
+        /// The path of the checkpoint file. Required with `store = "file"`, and an error with any other store. Its
+        /// directory must exist, outlive the container and support `fsync`.
         path: Option<Text> = None, "\"/var/lib/walpost/checkpoint\"" | "\"/var/lib/walpost/other\"";
-        /// The topic of the store `kafka`, which `walpost init` makes with one partition, and with as many replicas as the brokers give by default.
+        /// The checkpoint topic for `store = "kafka"`. `walpost init` creates it with one partition and the brokers'
+        /// default replication factor. Change it to fit your naming rules or ACLs.
         topic: Text = Text::from("walpost.checkpoint"), "\"orders.checkpoint\"" | "\"walpost.checkpoint\"";
-        /// With the store `kafka`: a group of events is committed with its checkpoint at the first end of a source transaction after this
-        /// time, and at once when nothing more is waiting. In a backlog it may take longer, whatever is set here: a tenth of the time that its events have
-        /// waited already, up to a second or a quarter of `transaction.timeout.ms`. `interval_ms` and `events` mean nothing then.
+        /// With `store = "kafka"`, the target duration of a Kafka transaction. After this time, walpost commits the
+        /// events and their checkpoint at the next source transaction boundary. It commits immediately if no more
+        /// events are waiting. Lower it for less latency under load, or raise it for fewer commits.
+        ///
+        /// During a backlog, a transaction may stay open longer than this setting: a tenth of the time that its events
+        /// have already waited, up to one second or a quarter of `transaction.timeout.ms`. This store ignores
+        /// `interval_ms` and `events`.
         group_interval_ms: Millis = Millis(100), "20" | "100";
-        /// The same after so many events. A larger source transaction is a group of its own.
+        /// With `store = "kafka"`, the number of events after which walpost commits the Kafka transaction at the next
+        /// source transaction boundary. A larger source transaction gets a Kafka transaction of its own. Lower it for
+        /// smaller transactions during a backlog.
         group_events: u64 = 50_000, "500" | "50000";
-        /// The same after events that weigh so much together.
+        /// Like `group_events`, but limits the total size of the events in a Kafka transaction.
         group_bytes: Size = Size::mib(16), "\"4MiB\"" | "\"16MiB\"";
-        /// A checkpoint is written at least this often while records are delivered.
+        /// The maximum time between checkpoints while records are being delivered. Lower it for fewer duplicates after
+        /// a crash, at the cost of more checkpoint writes.
         interval_ms: Millis = Millis(1000), "250" | "1000";
-        /// It is also written as soon as this many events are settled since the last.
+        /// The number of settled (acknowledged or dead-lettered) events that triggers a checkpoint before `interval_ms`
+        /// has passed. Lower it for fewer duplicates after a crash under heavy load.
         events: u64 = 50_000, "1000" | "50000";
-        /// While no record is delivered, a checkpoint that only lets PostgreSQL remove the WAL of other tables is written at most this often.
+        /// The minimum time between idle checkpoints. While there are no events to deliver, the relay still writes
+        /// checkpoints so that PostgreSQL can remove the WAL of other tables. Lower it if the slot retains too much WAL
+        /// while the outbox is idle.
         idle_interval_ms: Millis = Millis(10_000), "60000" | "10000";
-        /// It is written only when at least this much WAL of other tables has passed since the last.
+        /// The amount of WAL from other tables that triggers an idle checkpoint, once `idle_interval_ms` has passed.
+        /// Raise it for fewer checkpoint writes while the outbox is idle.
         idle_bytes: Size = Size::mib(1), "\"16MiB\"" | "\"1MiB\"";
-        /// Or when the last is this old and any WAL has passed.
+        /// The checkpoint age after which any new WAL triggers an idle checkpoint, even if there is less than
+        /// `idle_bytes`. Lower it to keep the slot's position current on a quiet database.
         idle_max_age_ms: Millis = Millis(300_000), "60000" | "300000";
     }
 }
 
 choice! {
-    /// What takes the records.
+    /// The sink type.
     pub(super) enum SinkKind ("`\"kafka\"`, `\"stdout\"` or `\"null\"`") {
         Kafka = "kafka",
         Stdout = "stdout",
@@ -239,20 +285,25 @@ choice! {
 }
 
 section! {
-    /// Where the records go.
+    /// Where the relay publishes records.
     "[sink]" Sink {
-        /// `kafka`: the broker of `[sink.kafka]`. `stdout`: one JSON object a line on standard output, delivered once it is flushed. `null`: nowhere,
-        /// for measuring. Required.
+        /// The sink type. Required.
+        ///
+        /// - `kafka`: the cluster configured under `[sink.kafka]`.
+        /// - `stdout`: one JSON object per line on standard output, for trying walpost out. A record counts as
+        ///   delivered once it is flushed.
+        /// - `null`: discards all records, for benchmarks.
         r#type: Option<SinkKind> = None, "\"null\"" | "\"stdout\"";
-        /// Properties of librdkafka by their own names, passed through. `bootstrap.servers` is required. Leave `linger.ms` out, and it adapts:
-        /// a record that comes alone is sent at once, and a busy stream is batched for 5 to 20 ms.
+        /// librdkafka producer properties, passed through under their own names. `bootstrap.servers` is required.
+        /// Configure TLS and SASL here too. If `linger.ms` is unset, batching adapts to the load: a single record is
+        /// sent immediately, and a busy stream is batched for 5 to 20 ms.
         kafka: Properties<true> = Properties::default(),
             "{ \"bootstrap.servers\" = \"127.0.0.1:9092\" }" | "{ \"bootstrap.servers\" = \"127.0.0.1:9093\" }";
     }
 }
 
 choice! {
-    /// What is done about a bad row.
+    /// The policy for a row that cannot be delivered.
     pub(super) enum OnBadRow ("`\"park\"`, `\"dead_letter\"` or `\"stop\"`") {
         Park = "park",
         DeadLetter = "dead_letter",
@@ -261,7 +312,7 @@ choice! {
 }
 
 choice! {
-    /// What is done about a closed route.
+    /// The policy for a topic that does not accept records.
     pub(super) enum OnClosedRoute ("`\"hold\"` or `\"dead_letter\"`") {
         Hold = "hold",
         DeadLetter = "dead_letter",
@@ -269,15 +320,15 @@ choice! {
 }
 
 choice! {
-    /// Where rows are set aside.
-    pub(super) enum LetterStoreKind ("`\"postgres\"` or `\"kafka\"`") {
+    /// The DLQ store.
+    pub(super) enum DlqStoreChoice ("`\"postgres\"` or `\"kafka\"`") {
         Postgres = "postgres",
         Kafka = "kafka",
     }
 }
 
 choice! {
-    /// What a dead letter keeps of its row.
+    /// How much of its row a dead letter stores.
     pub(super) enum Keep ("`\"row\"` or `\"reference\"`") {
         Row = "row",
         Reference = "reference",
@@ -285,103 +336,130 @@ choice! {
 }
 
 section! {
-    /// What becomes of rows that cannot be delivered: they are set aside, and `walpost dlq` shows them and marks them to be sent again or given up.
+    /// How the relay handles rows that it cannot deliver. By default it moves them to the dead-letter queue (DLQ). Use
+    /// `walpost dlq` to list, replay or drop them.
     "[dead_letter]" DeadLetter {
-        /// Where they are set aside. `postgres`: in the table `walpost.dead_letter` of the source database. `kafka`: in the compacted topic `topic`. Default:
-        /// `kafka` with `checkpoint.store = "kafka"`, where letters are written in the transaction that carries the events; else `postgres`. It needs the
-        /// sink `kafka`.
-        store: Option<LetterStoreKind> = None, "\"kafka\"" | "\"postgres\"";
-        /// The topic of the store `kafka`, which `walpost init` makes with one partition, and with as many replicas as the brokers give by default. Several
-        /// relays may share it.
+        /// Where dead letters are stored. Defaults to `kafka` with `checkpoint.store = "kafka"`, which writes dead
+        /// letters in the same Kafka transaction as the events, and to `postgres` otherwise.
+        ///
+        /// - `postgres`: in the table `walpost.dead_letter` of the source database.
+        /// - `kafka`: in the compacted topic named by `topic`. It requires the `kafka` sink. Choose it to keep dead
+        ///   letters out of the source database.
+        store: Option<DlqStoreChoice> = None, "\"kafka\"" | "\"postgres\"";
+        /// The DLQ topic for `store = "kafka"`. `walpost init` creates it with one partition and the brokers' default
+        /// replication factor. Several relays may share it. Change it to fit your naming rules or ACLs.
         topic: Text = Text::from("walpost.dead_letters"), "\"orders.dead_letters\"" | "\"walpost.dead_letters\"";
-        /// A row that cannot become a record, or that the broker will never take. `park`: it is set aside, and so is every later event of its key
-        /// until the letters of that key are sent or dropped, so that their order holds. `dead_letter`: later events of its key overtake it. `stop`:
-        /// the relay stops in front of it.
+        /// What to do with a row that cannot be converted to a record, or that the broker rejects permanently.
+        ///
+        /// - `park`: dead-letter the row, and park later events with the same key in the DLQ until that key's dead
+        ///   letters are replayed or dropped. This preserves the order of each key.
+        /// - `dead_letter`: dead-letter only the row, so that later events with the same key overtake it. Choose it if
+        ///   order does not matter.
+        /// - `stop`: stop the relay at the row. Choose it if no event may be skipped.
         on_bad_row: OnBadRow = OnBadRow::Park, "\"stop\"" | "\"park\"";
-        /// A topic that is missing or forbidden, or does not take the time of a commit as a timestamp. `hold`: everything waits until it is there and
-        /// takes it. `dead_letter`: its rows are set aside as bad ones are.
+        /// What to do when a topic is missing, is denied by an ACL, or rejects the commit time as a record timestamp.
+        ///
+        /// - `hold`: pause all delivery until the topic accepts records.
+        /// - `dead_letter`: dead-letter the topic's rows like bad rows. Choose it if one topic must not block the
+        ///   others.
         on_closed_route: OnClosedRoute = OnClosedRoute::Hold, "\"dead_letter\"" | "\"hold\"";
-        /// What a letter keeps. `row`: all of its row. `reference`: the row's key in its table and a hash, and of the record all but the payload. The relay then
-        /// reads the row from its table when it is sent again, and does not send one that is gone or was changed; so rows have to stay in the outbox
-        /// until their letters have ended. Each outbox needs a primary key or another replica identity that is not the whole row, and SELECT on it.
+        /// How much of its row a dead letter stores.
+        ///
+        /// - `row`: the whole row.
+        /// - `reference`: the row's key in its table, a hash, and the record without its payload. Choose it to keep
+        ///   payloads out of the DLQ.
+        ///
+        /// With `reference`, a replay reads the row from the outbox table, and does not send a row that was deleted or
+        /// changed. Rows must therefore stay in the table until their dead letters are replayed or dropped. Each outbox
+        /// table needs a primary key or another replica identity other than `FULL`, and the relay needs the SELECT
+        /// privilege on it.
         keep: Keep = Keep::Row, "\"reference\"" | "\"row\"";
-        /// How many rows may lie there for a reason of their own, neither sent nor dropped. Beyond it the relay holds the stream instead of emptying
-        /// it into the dead letters. Those that only wait for another one of their key do not count.
+        /// The maximum number of failed rows that may be open in the DLQ, meaning neither replayed nor dropped. Parked
+        /// rows do not count. At the limit, the relay holds the stream so that a systematic error does not move every
+        /// row to the DLQ. Raise it if you expect more isolated failures.
         flood_limit: u64 = 100, "1000" | "100";
-        /// How many bytes of rows may lie there that only wait for another one of their key. Beyond it the relay holds the stream.
+        /// The maximum total size of the rows parked behind a dead letter with the same key. At the limit, the relay
+        /// holds the stream. Raise it to get more time to fix a dead letter on a busy key.
         parked_bytes: Size = Size::mib(256), "\"1GiB\"" | "\"256MiB\"";
-        /// For how many days a letter is kept that was sent or dropped.
+        /// The number of days (1 to 3653) for which a replayed or dropped dead letter is kept. Raise it for a longer
+        /// audit trail.
         keep_ended_days: u64 = 7, "30" | "7";
     }
 }
 
 section! {
-    /// How much may be on its way to the sink; the relay's memory follows from it.
+    /// Limits on the records in flight to the sink. They determine the relay's memory use.
     "[limits]" Limits {
-        /// Records that were handed to the sink and are not acknowledged.
-        /// Each takes some 2 kB beside its data. No more go in one round trip to the brokers, and they make a request for each
-        /// partition among them: raise it where brokers are far away, or a backlog spreads over hundreds of partitions.
+        /// The maximum number of records that the sink has accepted but not yet acknowledged. Each uses about 2 kB of
+        /// memory in addition to its data. It also caps the records per round trip to the brokers, and each partition
+        /// among them needs its own request. Raise it if broker latency is high, or if a backlog spans hundreds of
+        /// partitions.
         in_flight_records: u64 = 5_000, "500" | "5000";
-        /// What they weigh together. One record that is larger still is sent alone.
+        /// The maximum total size of the records in flight. A single record above this size is sent alone. Raise it
+        /// together with `in_flight_records` or for large records, and lower it to save memory.
         in_flight_bytes: Size = Size::mib(16), "\"64MiB\"" | "\"16MiB\"";
     }
 }
 
 section! {
-    /// How long the relay waits before it tries again what failed. The wait doubles from try to try, with jitter, and there is no last try.
+    /// The backoff between retries of a failed operation. The delay doubles after each attempt, with jitter, and the
+    /// relay retries forever.
     "[retry]" Retry {
-        /// The wait before the first new try.
+        /// The delay before the first retry. Raise it to put less load on a failing server.
         initial_ms: Millis = Millis(100), "1000" | "100";
-        /// No wait is longer than this.
+        /// The maximum delay between retries; at least `initial_ms`. Lower it to recover sooner after a long outage.
         max_ms: Millis = Millis(30_000), "60000" | "30000";
     }
 }
 
 section! {
-    /// What happens on SIGTERM, SIGINT and SIGHUP. A second SIGTERM or SIGINT ends the relay at once.
+    /// Graceful shutdown on SIGTERM, SIGINT and SIGHUP. A second SIGTERM or SIGINT stops the relay immediately.
     "[stop]" Stop {
-        /// How long what is on its way may take to be delivered and checkpointed. Keep it below the grace period of whatever sends the signal
-        /// (10 s with Docker).
+        /// How long the relay waits at shutdown for in-flight records to be delivered and checkpointed. With 0 it does
+        /// not wait. Keep it below the grace period of your process manager (10 s in Docker).
         timeout_ms: Millis = Millis(8000), "2000" | "8000";
     }
 }
 
 section! {
-    /// What can be asked of a running relay over HTTP: `/metrics` for Prometheus, `/livez` (restart it if not) and `/readyz` (look at it if not), each with a
-    /// reason. There is no authentication, and topics are named.
+    /// The HTTP endpoints of a running relay: `/metrics` for Prometheus, `/livez` (restart the relay if it fails) and
+    /// `/readyz` (investigate if it fails). Both probes give a reason. The endpoints have no authentication, and they
+    /// expose topic names.
     "[http]" Http {
-        /// Where to listen: `IP:PORT`, `localhost:PORT`, `:PORT` for all IPv4 interfaces, or `off`.
-        /// Two relays on one machine need two ports. With port 0 the system chooses one, and the log says
-        /// which.
+        /// The listen address: `IP:PORT`, `localhost:PORT`, `:PORT` for all IPv4 interfaces, or `off`. Change it to
+        /// reach the endpoints from outside a container, or to run two relays on one host. With port 0, the operating
+        /// system picks a port and walpost logs it.
         listen: Text = Text::from("127.0.0.1:9464"), "\"0.0.0.0:9465\"" | "\"off\"";
-        /// How long something may be owed without moving before `/readyz` says so: records that the sink does not acknowledge, a checkpoint that is
-        /// due, WAL that the server has and does not send. It is also how long a sink may be away that nothing is owed to.
+        /// How long pending work may make no progress before `/readyz` fails; at least 1000. Pending work means
+        /// unacknowledged records, a checkpoint that is due, or WAL that the server has not sent. It is also how long
+        /// the sink may be unreachable while no records are pending. Raise it if short stalls cause false alarms.
         stalled_after_ms: Millis = Millis(10_000), "30000" | "10000";
     }
 }
 
 choice! {
-    /// The form of log lines.
+    /// The format of log lines.
     pub enum LogFormat ("`\"text\"` or `\"json\"`") {
-        /// For people.
+        /// Human-readable text.
         Text = "text",
-        /// One JSON object a line, for collectors.
+        /// One JSON object per line, for log collectors.
         Json = "json",
     }
 }
 
 section! {
-    /// The log, on standard error. It never shows payloads or secrets.
+    /// Logging to standard error. The log never contains payloads or secrets.
     "[log]" Log {
-        /// `text` for people, `json` for collectors: one object a line.
+        /// The log format: `text` for people, or `json` (one object per line) for log collectors.
         format: LogFormat = LogFormat::Text, "\"json\"" | "\"text\"";
-        /// `error`, `warn`, `info`, `debug` or `trace`; or directives such as `info,walpost_kafka=debug`. The variable `WALPOST_LOG` goes
-        /// first. Other libraries' lines below `info` are never shown, for they may hold parameters.
+        /// The log level (`error`, `warn`, `info`, `debug` or `trace`), or filter directives such as
+        /// `info,walpost_kafka=debug`. Use `debug` for troubleshooting. The environment variable `WALPOST_LOG`
+        /// overrides it. Other libraries never log below `info`, because those messages may contain query parameters.
         level: Text = Text::from("info"), "\"debug\"" | "\"info\"";
     }
 }
 
-/// The whole file.
+/// All values of a configuration file, before validation.
 pub(super) struct File {
     pub(super) relay: Relay,
     pub(super) source: Source,
@@ -400,65 +478,65 @@ impl File {
     const SECTIONS: [&'static str; 10] =
         ["source", "outbox", "checkpoint", "sink", "dead_letter", "limits", "retry", "stop", "http", "log"];
 
-    /// Reads the syntax tree. Faults are noted in the reader; what is faulty has its default here.
-    pub(super) fn read(root: &DeTable<'_>, reader: &mut Reader<'_>) -> Self {
-        reader.refuse_unknown(root, "", &[Relay::names(), Self::SECTIONS.to_vec()].concat());
-        macro_rules! one {
+    /// Reads the syntax tree and records errors in `reader`. An invalid key gets its default value.
+    pub(super) fn read(root: &DeTable<'_>, reader: &mut TomlReader<'_>) -> Self {
+        reader.reject_unknown(root, "", &[Relay::names(), Self::SECTIONS.to_vec()].concat());
+        macro_rules! read_section {
             ($section:ident, $name:literal) => {{
                 let table = reader.section(root, $name);
                 let place = header_place(root, $name, reader);
                 if let Some(table) = table {
-                    reader.refuse_unknown(table, $name, &$section::names());
+                    reader.reject_unknown(table, $name, &$section::names());
                 }
                 $section::read(table, $name, place, reader)
             }};
         }
         Self {
             relay: Relay::read(Some(root), "", None, reader),
-            source: one!(Source, "source"),
+            source: read_section!(Source, "source"),
             outboxes: outboxes(root, reader),
-            checkpoint: one!(Checkpoint, "checkpoint"),
-            sink: one!(Sink, "sink"),
-            dead_letter: one!(DeadLetter, "dead_letter"),
-            limits: one!(Limits, "limits"),
-            retry: one!(Retry, "retry"),
-            stop: one!(Stop, "stop"),
-            http: one!(Http, "http"),
-            log: one!(Log, "log"),
+            checkpoint: read_section!(Checkpoint, "checkpoint"),
+            sink: read_section!(Sink, "sink"),
+            dead_letter: read_section!(DeadLetter, "dead_letter"),
+            limits: read_section!(Limits, "limits"),
+            retry: read_section!(Retry, "retry"),
+            stop: read_section!(Stop, "stop"),
+            http: read_section!(Http, "http"),
+            log: read_section!(Log, "log"),
         }
     }
 }
 
-fn outboxes(root: &DeTable<'_>, reader: &mut Reader<'_>) -> Vec<Outbox> {
+fn outboxes(root: &DeTable<'_>, reader: &mut TomlReader<'_>) -> Vec<Outbox> {
     let sections = reader.sections(root, "outbox");
     let mut outboxes = Vec::new();
     for (index, (table, place)) in sections.into_iter().enumerate() {
-        let at = format!("outbox[{index}]");
-        reader.refuse_unknown(table, &at, &Outbox::names());
-        outboxes.push(Outbox::read(Some(table), &at, place, reader));
+        let prefix = format!("outbox[{index}]");
+        reader.reject_unknown(table, &prefix, &Outbox::names());
+        outboxes.push(Outbox::read(Some(table), &prefix, place, reader));
     }
     outboxes
 }
 
-fn header_place(root: &DeTable<'_>, name: &str, reader: &Reader<'_>) -> Option<Place> {
+fn header_place(root: &DeTable<'_>, name: &str, reader: &TomlReader<'_>) -> Option<Place> {
     let (_, value): (_, &Spanned<DeValue<'_>>) = root.iter().find(|(key, _)| key.get_ref() == name)?;
     reader.place(value)
 }
 
-/// Every section with every key, in the order of the manual.
+/// Returns the documentation of all sections and keys, in the order of the reference page.
 #[must_use]
 pub fn manual() -> Vec<Section> {
     vec![
-        Relay::manual(),
-        Source::manual(),
-        Outbox::manual(),
-        Checkpoint::manual(),
-        Sink::manual(),
-        DeadLetter::manual(),
-        Limits::manual(),
-        Retry::manual(),
-        Stop::manual(),
-        Http::manual(),
-        Log::manual(),
+        Relay::describe(),
+        Source::describe(),
+        Outbox::describe(),
+        Checkpoint::describe(),
+        Sink::describe(),
+        DeadLetter::describe(),
+        Limits::describe(),
+        Retry::describe(),
+        Stop::describe(),
+        Http::describe(),
+        Log::describe(),
     ]
 }

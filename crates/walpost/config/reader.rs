@@ -1,5 +1,4 @@
-//! Reads the syntax tree of the file key by key and notes every fault on the way, instead of ending at the first as a derived
-//! deserialiser does.
+//! Walks the TOML syntax tree key by key and collects all errors. A derived deserializer would stop at the first one.
 
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
@@ -7,23 +6,23 @@ use walpost_core::util::nearest::nearest;
 
 use super::environment::Environment;
 use super::finding::{Findings, Place};
-use super::interpolate::{self, Problem, expand};
+use super::interpolate::{self, ExpandError, expand};
 
-/// The file being read.
-pub(super) struct Reader<'a> {
+/// The state of reading one file: its text, its environment and the findings so far.
+pub(super) struct TomlReader<'a> {
     text: &'a str,
     /// The byte offset of each line.
     line_starts: Vec<usize>,
-    pub(super) around: &'a dyn Environment,
+    pub(super) env: &'a dyn Environment,
     pub(super) findings: Findings,
-    /// Every key of the manual as `section.key`, to tell where a misplaced key belongs.
+    /// The section header and name of every valid key, used to suggest where a misplaced key belongs.
     known: Vec<(&'static str, &'static str)>,
 }
 
-impl<'a> Reader<'a> {
-    pub(super) fn new(text: &'a str, around: &'a dyn Environment, known: Vec<(&'static str, &'static str)>) -> Self {
+impl<'a> TomlReader<'a> {
+    pub(super) fn new(text: &'a str, env: &'a dyn Environment, known: Vec<(&'static str, &'static str)>) -> Self {
         let line_starts = std::iter::once(0).chain(text.match_indices('\n').map(|(at, _)| at + 1)).collect();
-        Self { text, line_starts, around, findings: Findings::default(), known }
+        Self { text, line_starts, env, findings: Findings::default(), known }
     }
 
     pub(super) fn place<T>(&self, spanned: &Spanned<T>) -> Option<Place> {
@@ -33,25 +32,25 @@ impl<'a> Reader<'a> {
         Some(Place { line, ..Place::of(self.text.get(start..)?, byte - start) })
     }
 
-    pub(super) fn fault<T>(&mut self, key: &str, at: &Spanned<T>, reason: impl Into<String>) {
+    pub(super) fn error<T>(&mut self, key: &str, at: &Spanned<T>, reason: impl Into<String>) {
         let place = self.place(at);
-        self.findings.fault(key, place, reason);
+        self.findings.error(key, place, reason);
     }
 
-    /// A section, if it was typed and is one.
+    /// Returns the section `[name]` if it exists. Records an error if `name` is not a TOML table.
     pub(super) fn section<'t, 'i>(&mut self, root: &'t DeTable<'i>, name: &str) -> Option<&'t DeTable<'i>> {
         let value = root.iter().find(|(key, _)| key.get_ref() == name).map(|(_, value)| value)?;
         match value.get_ref() {
             DeValue::Table(table) => Some(table),
             other => {
-                let reason = format!("[config_wrong_type] expected the section [{name}], found {}", kind_of(other));
-                self.fault(name, value, reason);
+                let reason = format!("[config_wrong_type] expected the section [{name}], found {}", type_name(other));
+                self.error(name, value, reason);
                 None
             }
         }
     }
 
-    /// The sections that stand under `[[name]]`.
+    /// Returns each `[[name]]` section with its position.
     pub(super) fn sections<'t, 'i>(
         &mut self,
         root: &'t DeTable<'i>,
@@ -59,67 +58,69 @@ impl<'a> Reader<'a> {
     ) -> Vec<(&'t DeTable<'i>, Option<Place>)> {
         let Some((_, value)) = root.iter().find(|(key, _)| key.get_ref() == name) else { return Vec::new() };
         let DeValue::Array(elements) = value.get_ref() else {
-            let reason = format!("[config_wrong_type] there can be several: write [[{name}]] with two brackets");
-            self.fault(name, value, reason);
+            let reason =
+                format!("[config_wrong_type] expected a repeatable section; write [[{name}]] with double brackets");
+            self.error(name, value, reason);
             return Vec::new();
         };
         let mut sections = Vec::new();
         for element in elements.iter() {
             match element.get_ref() {
                 DeValue::Table(table) => sections.push((table, self.place(element))),
-                other => self.fault(
+                other => self.error(
                     name,
                     element,
-                    format!("[config_wrong_type] expected a [[{name}]], found {}", kind_of(other)),
+                    format!("[config_wrong_type] expected a [[{name}]] section, found {}", type_name(other)),
                 ),
             }
         }
         sections
     }
 
-    /// Notes every key of the table that is not among `names`.
-    pub(super) fn refuse_unknown(&mut self, table: &DeTable<'_>, section: &str, names: &[&'static str]) {
-        for typed in table.keys().filter(|typed| !names.contains(&&**typed.get_ref())) {
+    /// Records an error for each key of `table` that is not in `names`.
+    pub(super) fn reject_unknown(&mut self, table: &DeTable<'_>, section: &str, names: &[&'static str]) {
+        for key in table.keys().filter(|key| !names.contains(&&**key.get_ref())) {
             if self.findings.is_full() {
                 return;
             }
-            let reason = self.unknown_key(typed.get_ref(), section, names);
-            self.fault(&join(section, typed.get_ref()), typed, reason);
+            let reason = self.unknown_key(key.get_ref(), section, names);
+            self.error(&join(section, key.get_ref()), key, reason);
         }
     }
 
-    /// What to say about a key that does not exist: what was meant, or where it belongs, or what there is.
-    fn unknown_key(&mut self, typed: &str, section: &str, names: &[&'static str]) -> String {
-        if let Some(place) = place_of(typed, section) {
-            return format!("[config_unknown_key] there is no such key here; {place}");
+    /// Builds the error for an unknown key. The hint gives the correct spelling, the correct section, or the valid
+    /// keys.
+    fn unknown_key(&mut self, name: &str, section: &str, names: &[&'static str]) -> String {
+        if let Some(hint) = misplaced_key_hint(name, section) {
+            return format!("[config_unknown_key] unknown key; {hint}");
         }
-        if let Some(meant) = nearest(typed, names.iter().copied()) {
-            self.findings.was_meant(join(section, meant));
-            return format!("[config_unknown_key] there is no such key; did you mean `{meant}`?");
+        if let Some(suggestion) = nearest(name, names.iter().copied()) {
+            self.findings.mark_misspelled(join(section, suggestion));
+            return format!("[config_unknown_key] unknown key; did you mean `{suggestion}`?");
         }
-        let elsewhere = self.known.iter().find(|(section, key)| !section.is_empty() && *key == typed);
+        let elsewhere = self.known.iter().find(|(section, key)| !section.is_empty() && *key == name);
         if let Some((section, key)) = elsewhere {
-            return format!("[config_unknown_key] there is no such key here; `{key}` belongs under {section}");
+            return format!("[config_unknown_key] unknown key in this section; move `{key}` under {section}");
         }
-        format!("[config_unknown_key] there is no such key; here are: {}", names.join(", "))
+        format!("[config_unknown_key] unknown key; the valid keys are {}", names.join(", "))
     }
 
-    /// A string of the file with its references replaced.
+    /// Expands the references in a string. Records an error for each one that fails.
     pub(super) fn expand<T>(&mut self, text: &str, key: &str, at: &Spanned<T>) -> Option<String> {
-        self.report(expand(text, self.around), key, at)
+        self.report(expand(text, self.env), key, at)
     }
 
-    /// A string under `[outbox.router]` with its `${env:…}` and `${file:…}` references replaced.
+    /// Expands only the `${env:…}` and `${file:…}` references, for a string under `[outbox.router]`.
     pub(super) fn expand_prefixed<T>(&mut self, text: &str, key: &str, at: &Spanned<T>) -> Option<String> {
-        self.report(interpolate::expand_prefixed(text, self.around), key, at)
+        self.report(interpolate::expand_prefixed(text, self.env), key, at)
     }
 
-    fn report<T>(&mut self, expanded: Result<String, Vec<Problem>>, key: &str, at: &Spanned<T>) -> Option<String> {
+    fn report<T>(&mut self, expanded: Result<String, Vec<ExpandError>>, key: &str, at: &Spanned<T>) -> Option<String> {
         match expanded {
             Ok(expanded) => Some(expanded),
-            Err(problems) => {
-                for problem in problems {
-                    self.fault(key, at, problem.to_string());
+            Err(errors) => {
+                for error in errors {
+                    self.error(key, at, error.to_string());
                 }
                 None
             }
@@ -127,37 +128,37 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Where something stands that many write elsewhere.
-fn place_of(typed: &str, section: &str) -> Option<&'static str> {
-    match (section, typed) {
-        ("", _) => match typed {
-            "router" => Some("write [outbox.router] below its [[outbox]]"),
-            "connect" => Some("write [outbox.connect] below its [[outbox]]"),
-            "kafka" => Some("write [sink.kafka]"),
+/// Returns a hint for a key that users often put in the wrong place.
+fn misplaced_key_hint(name: &str, section: &str) -> Option<&'static str> {
+    match (section, name) {
+        ("", _) => match name {
+            "router" => Some("use [outbox.router] below its [[outbox]]"),
+            "connect" => Some("use [outbox.connect] below its [[outbox]]"),
+            "kafka" => Some("use [sink.kafka]"),
             _ => None,
         },
-        (_, "name") => Some("`name` stands at the top of the file, in front of every section"),
+        (_, "name") => Some("move `name` to the top of the file, before the first section"),
         ("source", "host" | "hostname" | "port" | "user" | "username" | "database" | "dbname") => {
-            Some("it is a part of `url`: write url = \"postgres://user@host:port/database\"")
+            Some("set it in `url`, as in url = \"postgres://user@host:port/database\"")
         }
-        ("source", "password") => Some("write a file that holds it in `password_file`, or write it into `url`"),
+        ("source", "password") => Some("put the password in a file and set `password_file`, or put it in `url`"),
         _ => None,
     }
 }
 
-/// What stands in the file, in words.
-pub(super) fn kind_of(value: &DeValue<'_>) -> &'static str {
+/// Describes the type of a TOML value for an error message.
+pub(super) fn type_name(value: &DeValue<'_>) -> &'static str {
     match value {
-        DeValue::String(_) => "text",
+        DeValue::String(_) => "a string",
         DeValue::Integer(_) | DeValue::Float(_) => "a number",
-        DeValue::Boolean(_) => "true or false",
+        DeValue::Boolean(_) => "a boolean",
         DeValue::Datetime(_) => "a date",
         DeValue::Array(_) => "a list",
         DeValue::Table(_) => "a section",
     }
 }
 
-/// `section.name`.
+/// Returns `section.name`, or `name` alone for a top-level key.
 pub(super) fn join(section: &str, name: &str) -> String {
     if section.is_empty() { name.to_owned() } else { format!("{section}.{name}") }
 }

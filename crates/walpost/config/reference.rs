@@ -1,4 +1,4 @@
-//! Renders `docs/configuration.md`, the reference page, from the definitions that also read the file.
+//! Renders the reference page, `docs/configuration.md`, from the key definitions in `raw`.
 
 use std::fmt::Write;
 
@@ -8,18 +8,19 @@ use walpost_core::util::options::KnownOption;
 
 use super::raw::{self, Key, Section};
 
-const OPENING: &str = "\
+const INTRODUCTION: &str = "\
 # Configuration
 
 <!-- Generated: `walpost config reference > docs/configuration.md`. A test fails when it is stale. -->
 
-walpost reads one TOML file: `-c FILE`, else the variable `WALPOST_CONFIG`, else `walpost.toml` in the working directory. `walpost config check`
-reads it, connects to nothing, and prints everything that is wrong with it, one fault a line. An unknown key is a fault.
+walpost reads one TOML file: the one given by `-c FILE`, otherwise the one named by `WALPOST_CONFIG`, otherwise
+`walpost.toml` in the working directory. `walpost config check` validates the file without connecting to anything. It
+prints one line per error, up to 100. An unknown key is an error.
 
-`-c` may come before or after the subcommand, and `-c -` reads standard input. The file must be smaller than 1 MiB, and may be
-UTF-8 or UTF-16, with or without a byte order mark. The same applies to each `${file:…}`. At most 100 errors are printed.
+`-c` may come before or after the subcommand, and `-c -` reads standard input. The file must be smaller than 1 MiB, and
+may be UTF-8 or UTF-16, with or without a byte order mark. The same applies to each `${file:…}`.
 
-The least that works, with records on standard output:
+This minimal configuration prints records to standard output:
 
 ```toml
 [source]
@@ -34,39 +35,44 @@ type = \"stdout\"
 
 ## Values
 
-- A key that ends in `_ms` takes a whole number of **milliseconds**, or text with units: `\"5s\"`, `\"1m30s\"`. The units are ms, s, m, h and d.
-  A key that ends in `_days` takes a whole number of days. The properties under `[sink.kafka]` take no units.
-- A **size** is a number of bytes or text with a unit: `\"16MiB\"`. The units are B, kB, MB, GB (powers of 1000) and KiB, MiB, GiB (powers of 1024).
-  Ki, Mi and Gi work too. A bare k, M or G is refused, because tools disagree about its meaning.
-- Units, switches, log levels and choices such as `\"kafka\"` are not case-sensitive.
-- A number, a switch or a size may be written as text, so that it can come from a variable: `in_flight_records = \"${RECORDS:-5000}\"`.
-- Relative paths start from the working directory.
+- A key that ends in `_ms` takes a whole number of **milliseconds**, or a string with units: `\"5s\"`, `\"1m30s\"`. The
+  units are ms, s, m, h and d. A key that ends in `_days` takes a whole number of days. The properties under
+  `[sink.kafka]` take no units.
+- A **size** is a number of bytes, or a string with a unit: `\"16MiB\"`. The units are B, kB, MB, GB (powers of 1000)
+  and KiB, MiB, GiB (powers of 1024). Ki, Mi and Gi also work. A bare k, M or G is rejected, because tools disagree
+  about its meaning.
+- Units, booleans, log levels and choices such as `\"kafka\"` are not case-sensitive.
+- A number, boolean or size may be written as a string, so that it can come from an environment variable:
+  `in_flight_records = \"${RECORDS:-5000}\"`.
+- Relative paths are resolved against the working directory.
 
 ## Variables and files
 
-In every string value of the file:
+walpost expands these references in every string value:
 
-| written | becomes |
+| reference | expands to |
 |---|---|
-| `${NAME}` | the environment variable; a fault when it is not set |
-| `${NAME:-default}` | the same, or `default` when it is not set or empty |
+| `${NAME}` | the environment variable; it is an error if the variable is unset |
+| `${NAME:-default}` | the environment variable, or `default` if it is unset or empty |
 | `${env:NAME}`, `${env:NAME:-default}` | the same as without `env:` |
-| `${file:/path}` | the text of the file, without a line break at its end |
-| `$$` | one `$`; a `$` before anything but `{` and `$` is itself |
+| `${file:/path}` | the content of the file, without its final line break |
+| `$$` | one `$`; a `$` before any character other than `{` and `$` is literal |
 
-What was put in is not looked at again. Under `[outbox.router]`, only `${env:…}` and `${file:…}` are replaced, because the router uses
-`$` for regex groups: `\"route.topic.replacement\" = \"${env:TOPIC_PREFIX}.${routedByValue}\"`.
+Substituted text is not expanded again. Under `[outbox.router]`, only `${env:…}` and `${file:…}` are expanded, because
+the router uses `$` for regex groups: `\"route.topic.replacement\" = \"${env:TOPIC_PREFIX}.${routedByValue}\"`.
 
 ## Secrets
 
-A password can stand in the URL, in a file (`source.password_file`, or `${file:…}` anywhere), in a variable (`PGPASSWORD`, or `${…}` anywhere), or
-in libpq's password file, or come from `source.password_command`. No log line shows one. A password in a file that every user of the machine can read is worth a warning.
+A password can come from the URL, a file (`source.password_file`, or `${file:…}` in any value), an environment variable
+(`PGPASSWORD`, or `${…}` in any value), libpq's password file, or `source.password_command`. walpost never logs a
+password. It warns if the configuration file contains a password and is world-readable, or if `source.password_file` is
+world-readable.
 ";
 
-/// The whole page.
+/// Returns the reference page as Markdown.
 #[must_use]
 pub fn render() -> String {
-    let mut page = String::from(OPENING);
+    let mut page = String::from(INTRODUCTION);
     for section in raw::manual() {
         render_section(&mut page, &section);
     }
@@ -74,13 +80,9 @@ pub fn render() -> String {
 }
 
 fn render_section(page: &mut String, section: &Section) {
-    let title = if section.header.is_empty() {
-        "In front of every section".to_owned()
-    } else {
-        format!("`{}`", section.header)
-    };
+    let title = if section.header.is_empty() { "Top-level keys".to_owned() } else { format!("`{}`", section.header) };
     line(page, &format!("\n## {title}\n"));
-    line(page, &paragraph(section.doc));
+    line(page, &markdown(section.doc));
     let path = section.header.trim_matches(['[', ']']);
     for key in &section.keys {
         render_key(page, path, key);
@@ -92,7 +94,7 @@ fn render_key(page: &mut String, path: &str, key: &Key) {
     let [sample, _] = key.samples;
     line(page, &format!("\n### `{full}`\n"));
     if key.kind == "section" {
-        line(page, &format!("{}\n", paragraph(key.doc)));
+        line(page, &format!("{}\n", markdown(key.doc)));
         let pair = sample.trim_matches(['{', '}', ' ']);
         line(page, &format!("```toml\n[{full}]\n{pair}\n```"));
         if full == "outbox.router" {
@@ -107,13 +109,13 @@ fn render_key(page: &mut String, path: &str, key: &Key) {
             default => format!(" · default: `{default}`"),
         };
         line(page, &format!("{}{default} · example: `{} = {sample}`\n", key.kind, key.name));
-        line(page, &paragraph(key.doc));
+        line(page, &markdown(key.doc));
     }
 }
 
-/// The router and the connector document their own options.
+/// Renders the table of router or connector options, which `walpost-core` documents.
 fn render_options<O>(page: &mut String, known: &[KnownOption<O>]) {
-    line(page, "\n| option | value | default | |\n|---|---|---|---|");
+    line(page, "\n| option | value | default | description |\n|---|---|---|---|");
     for KnownOption { name, kind, default, doc, .. } in known {
         let kind = kind.replace('|', "\\|");
         let default = default.map(|default| format!("`{}`", default.replace('|', "\\|"))).unwrap_or_default();
@@ -121,9 +123,18 @@ fn render_options<O>(page: &mut String, known: &[KnownOption<O>]) {
     }
 }
 
-/// The lines of a doc comment as one line of Markdown.
-fn paragraph(doc: &[&str]) -> String {
-    doc.iter().map(|line| line.trim()).collect::<Vec<_>>().join(" ")
+/// Joins the wrapped lines of a doc comment, so that each paragraph or list item is one line of Markdown.
+fn markdown(doc: &[&str]) -> String {
+    let mut text = String::new();
+    for line in doc.iter().map(|line| line.trim()) {
+        if line.is_empty() {
+            text.push_str("\n\n");
+        } else if !text.is_empty() && !text.ends_with('\n') {
+            text.push(if line.starts_with("- ") { '\n' } else { ' ' });
+        }
+        text.push_str(line);
+    }
+    text
 }
 
 fn line(page: &mut String, text: &str) {

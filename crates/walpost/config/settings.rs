@@ -1,7 +1,7 @@
-//! What the program needs: values that have been checked, alone and against each other, and that nobody can make otherwise.
+//! The validated settings that the rest of the program uses.
 //!
-//! Every field is private and there is one way in, [`from_file`], so that whoever holds a [`Settings`] need not check
-//! anything again.
+//! All fields are private and [`from_file`] is the only constructor, so code that holds a [`Settings`] need not
+//! validate it again.
 
 mod adapters;
 mod conversion;
@@ -31,7 +31,7 @@ pub use crate::compat::in_config_settings::*;
 pub struct Settings {
     name: String,
     source: Source,
-    outboxes: Routed,
+    outboxes: ComparableOutboxes,
     checkpoint: Checkpoint,
     sink: Sink,
     dead_letter: DeadLetter,
@@ -43,74 +43,74 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// The relay's name: its checkpoint is kept under it.
+    /// Returns the relay's name, under which its checkpoint is stored.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The database.
+    /// Returns the `[source]` settings.
     #[must_use]
     pub fn source(&self) -> &Source {
         &self.source
     }
 
-    /// The outboxes in the order of the file: at least one, no table twice.
+    /// Returns the outboxes in file order. There is at least one, and no table appears twice.
     #[must_use]
     pub fn outboxes(&self) -> &Outboxes {
         &self.outboxes.0
     }
 
-    /// Where the checkpoint is kept and how often it is written.
+    /// Returns the `[checkpoint]` settings.
     #[must_use]
     pub fn checkpoint(&self) -> &Checkpoint {
         &self.checkpoint
     }
 
-    /// What takes the records.
+    /// Returns the sink.
     #[must_use]
     pub fn sink(&self) -> &Sink {
         &self.sink
     }
 
-    /// What becomes of rows that cannot be delivered.
+    /// Returns the `[dead_letter]` settings.
     #[must_use]
     pub fn dead_letter(&self) -> &DeadLetter {
         &self.dead_letter
     }
 
-    /// How much may be on its way.
+    /// Returns the in-flight limits.
     #[must_use]
     pub fn limits(&self) -> Limits {
         self.limits
     }
 
-    /// How long to wait between tries.
+    /// Returns the retry backoff.
     #[must_use]
     pub fn retry(&self) -> Retry {
         self.retry
     }
 
-    /// How long what is on its way may take once the relay is told to stop; zero does not wait.
+    /// Returns how long a shutdown waits for in-flight records. Zero means that it does not wait.
     #[must_use]
     pub fn stop_timeout(&self) -> Duration {
         self.stop_timeout
     }
 
-    /// What can be asked over HTTP.
+    /// Returns the `[http]` settings.
     #[must_use]
     pub fn http(&self) -> Http {
         self.http
     }
 
-    /// The log.
+    /// Returns the `[log]` settings.
     #[must_use]
     pub fn log(&self) -> &Log {
         &self.log
     }
 }
 
-/// The database and what it keeps for us.
+/// The source database, with its replication slot and publications.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Source {
     connection: ConnectionSettings,
@@ -123,43 +123,45 @@ pub struct Source {
 }
 
 impl Source {
-    /// How PostgreSQL is reached.
+    /// Returns the PostgreSQL connection settings.
     #[must_use]
     pub fn connection(&self) -> &ConnectionSettings {
         &self.connection
     }
 
-    /// The slot.
+    /// Returns the name of the replication slot.
     #[must_use]
     pub fn slot(&self) -> &SlotName {
         &self.slot
     }
 
-    /// The publications, as the catalogue names them: at least one, none twice.
+    /// Returns the publication names as they appear in the catalog. There is at least one, and there are no duplicates.
     #[must_use]
     pub fn publications(&self) -> &[String] {
         &self.publications
     }
 
-    /// Whether `run` may create what is missing.
+    /// Returns whether `walpost run` may create missing objects (`source.create`).
     #[must_use]
     pub fn may_create(&self) -> bool {
         self.may_create
     }
 
-    /// Whether the slot is to be carried over to standbys.
+    /// Returns whether the slot should be a failover slot (`source.failover`).
     #[must_use]
     pub fn is_for_standbys(&self) -> bool {
         self.is_for_standbys
     }
 
-    /// `wal_sender_timeout` of our connection: at least a second, in whole milliseconds that fit PostgreSQL's integer.
+    /// Returns `wal_sender_timeout` for the replication connection. It is at least one second, and its milliseconds fit
+    /// a PostgreSQL integer.
     #[must_use]
     pub fn wal_sender_timeout(&self) -> Duration {
         self.wal_sender_timeout
     }
 
-    /// A stream of this slot from `start`, which tells the server at once that all before `acknowledged` is settled.
+    /// Returns the settings for streaming from this slot at `start`. The stream immediately confirms `acknowledged` to
+    /// the server.
     #[must_use]
     pub fn stream(&self, start: Lsn, acknowledged: Lsn) -> StreamSettings {
         StreamSettings::new(self.slot.clone(), self.publications.clone(), start, acknowledged)
@@ -168,11 +170,11 @@ impl Source {
     }
 }
 
-/// The outboxes, comparable: a router is its options.
+/// Makes the outboxes comparable. Two routers are equal if their options are equal.
 #[derive(Debug, Clone)]
-struct Routed(Outboxes);
+struct ComparableOutboxes(Outboxes);
 
-impl PartialEq for Routed {
+impl PartialEq for ComparableOutboxes {
     fn eq(&self, other: &Self) -> bool {
         let parts = |outbox: &Outbox| {
             let router = &outbox.router;
@@ -182,79 +184,80 @@ impl PartialEq for Routed {
     }
 }
 
-impl Eq for Routed {}
+impl Eq for ComparableOutboxes {}
 
-/// Where the checkpoint is kept and how often it is written.
+/// Where the checkpoint is stored and how often it is written.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Checkpoint {
     store: Store,
     topic: String,
-    group: Group,
+    transaction_limits: TransactionLimits,
     interval: Duration,
     events: u64,
     idle: Idle,
 }
 
-/// How large a group of events may grow that is committed with its checkpoint.
+/// The limits at which a Kafka transaction commits with its checkpoint, from the `checkpoint.group_*` keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Group {
+struct TransactionLimits {
     interval: Duration,
     events: u64,
     bytes: u64,
 }
 
 impl Checkpoint {
-    /// Where.
+    /// Returns the checkpoint store.
     #[must_use]
     pub fn store(&self) -> &Store {
         &self.store
     }
 
-    /// Whether a position is kept beside the one that the slot itself has.
+    /// Returns whether the checkpoint is stored separately from the slot's own position.
     #[must_use]
     pub fn is_beside_the_slot(&self) -> bool {
         !matches!(self.store, Store::Slot)
     }
 
-    /// The topic of the store `kafka`, whether that is the store or not: a checkpoint can be copied there first.
+    /// Returns `checkpoint.topic`. It is set even if the store is not `kafka`, so that a checkpoint can be copied there
+    /// before switching stores.
     #[must_use]
     pub fn topic(&self) -> &str {
         &self.topic
     }
 
-    /// The longest time between two while records are delivered.
+    /// Returns the maximum time between checkpoints while records are being delivered.
     #[must_use]
     pub fn interval(&self) -> Duration {
         self.interval
     }
 
-    /// The most events between two; at least one.
+    /// Returns the number of settled events that triggers a checkpoint. It is at least one.
     #[must_use]
     pub fn events(&self) -> u64 {
         self.events
     }
 
-    /// When one is written though no record is delivered.
+    /// Returns the thresholds for idle checkpoints.
     #[must_use]
     pub fn idle(&self) -> Idle {
         self.idle
     }
 }
 
-/// Where the checkpoint is kept.
+/// The checkpoint store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Store {
     /// A row in the source database.
     Postgres,
-    /// This file.
+    /// The file at this path.
     File(PathBuf),
-    /// Nowhere but in the slot.
+    /// The slot's own position, with no separate copy.
     Slot,
-    /// A topic of the sink's brokers, written by the sink.
+    /// A topic on the sink's Kafka cluster, written by the sink.
     Kafka(KafkaSettings),
 }
 
-/// When a checkpoint is written though no record is delivered.
+/// The thresholds for writing a checkpoint while there are no events to deliver.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Idle {
     interval: Duration,
@@ -263,38 +266,38 @@ pub struct Idle {
 }
 
 impl Idle {
-    /// The least time between two.
+    /// Returns the minimum time between idle checkpoints.
     #[must_use]
     pub fn interval(&self) -> Duration {
         self.interval
     }
 
-    /// How many bytes of log must have passed.
+    /// Returns the number of WAL bytes that triggers an idle checkpoint.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// Or how old the last must be.
+    /// Returns the checkpoint age after which any new WAL triggers an idle checkpoint.
     #[must_use]
     pub fn max_age(&self) -> Duration {
         self.max_age
     }
 }
 
-/// What takes the records.
+/// The destination of the records.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Sink {
     /// A Kafka cluster.
     Kafka(KafkaSettings),
     /// Standard output.
     Stdout,
-    /// Nothing.
+    /// Discards all records.
     Null,
 }
 
 impl Sink {
-    /// The word of `sink.type`.
+    /// Returns the value of `sink.type`.
     #[must_use]
     pub fn word(&self) -> &'static str {
         match self {
@@ -304,7 +307,7 @@ impl Sink {
         }
     }
 
-    /// Where the records go, for people: `kafka 127.0.0.1:9092`.
+    /// Describes the destination for messages, such as `kafka 127.0.0.1:9092`.
     #[must_use]
     pub fn place(&self) -> String {
         match self {
@@ -317,7 +320,7 @@ impl Sink {
     }
 }
 
-/// What becomes of rows that cannot be delivered.
+/// The settings of the dead-letter queue (DLQ).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeadLetter {
     store: DlqStoreKind,
@@ -326,60 +329,60 @@ pub struct DeadLetter {
     keep_ended: Duration,
 }
 
-/// Where rows are set aside.
+/// Where dead letters are stored.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DlqStoreKind {
     /// The table `walpost.dead_letter` of the source database.
     Postgres,
-    /// A topic of the sink's cluster.
+    /// A topic on the sink's Kafka cluster.
     Kafka(KafkaSettings),
 }
 
 impl DeadLetter {
-    /// Where.
+    /// Returns the DLQ store.
     #[must_use]
     pub fn store(&self) -> &DlqStoreKind {
         &self.store
     }
 
-    /// The topic of the store `kafka`, whether that is the store or not.
+    /// Returns `dead_letter.topic`. It is set even if the store is not `kafka`.
     #[must_use]
     pub fn topic(&self) -> &str {
         &self.topic
     }
 
-    /// What the session is told.
+    /// Returns the policy that the session applies to undeliverable rows.
     #[must_use]
     pub fn policy(&self) -> &Policy {
         &self.policy
     }
 
-    /// How long a letter is kept that was sent or dropped; at least a day.
+    /// Returns how long a replayed or dropped dead letter is kept. It is at least one day.
     #[must_use]
     pub fn keep_ended(&self) -> Duration {
         self.keep_ended
     }
 
-    /// Whether any row may be set aside, so that there has to be a place for it.
+    /// Returns whether the policy can dead-letter a row, and therefore needs a store.
     #[must_use]
     pub fn is_used(&self) -> bool {
         self.policy.needs_store()
     }
 
-    /// Whether letters keep references to their rows.
+    /// Returns whether the DLQ is in use and stores row references instead of whole rows.
     #[must_use]
     pub fn keeps_references(&self) -> bool {
         self.is_used() && self.policy.keep == Keep::Reference
     }
 
-    /// Whether that place is the table.
+    /// Returns whether the DLQ is in use and is stored in the PostgreSQL table.
     #[must_use]
     pub fn is_used_table(&self) -> bool {
         self.is_used() && self.store == DlqStoreKind::Postgres
     }
 }
 
-/// How much may be on its way to the sink.
+/// The limits on records in flight to the sink.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
     in_flight_records: usize,
@@ -387,20 +390,21 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// Records; at least one.
+    /// Returns the maximum number of records in flight. It is at least one.
     #[must_use]
     pub fn in_flight_records(&self) -> usize {
         self.in_flight_records
     }
 
-    /// Their weight in bytes ([`Record::weight`](walpost_core::record::Record::weight)); at least one.
+    /// Returns the maximum total size of the records in flight, in bytes as counted by
+    /// [`Record::weight`](walpost_core::record::Record::weight). It is at least one.
     #[must_use]
     pub fn in_flight_bytes(&self) -> usize {
         self.in_flight_bytes
     }
 }
 
-/// How long to wait between tries.
+/// The bounds of the retry backoff.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Retry {
     initial: Duration,
@@ -408,20 +412,20 @@ pub struct Retry {
 }
 
 impl Retry {
-    /// The first wait; at least a millisecond.
+    /// Returns the delay before the first retry. It is at least one millisecond.
     #[must_use]
     pub fn initial(&self) -> Duration {
         self.initial
     }
 
-    /// The longest wait; not below the first.
+    /// Returns the maximum delay. It is at least the initial delay.
     #[must_use]
     pub fn max(&self) -> Duration {
         self.max
     }
 }
 
-/// What can be asked over HTTP.
+/// The settings of the metrics and health endpoints.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Http {
     listen: Option<SocketAddr>,
@@ -429,20 +433,20 @@ pub struct Http {
 }
 
 impl Http {
-    /// Where; nowhere if it is off.
+    /// Returns the listen address, or `None` if the server is disabled.
     #[must_use]
     pub fn listen(&self) -> Option<SocketAddr> {
         self.listen
     }
 
-    /// How long something may be owed without moving before the relay is not ready; at least a second.
+    /// Returns how long pending work may stall before `/readyz` fails. It is at least one second.
     #[must_use]
     pub fn stalled_after(&self) -> Duration {
         self.stalled_after
     }
 }
 
-/// The log.
+/// The log settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Log {
     format: LogFormat,
@@ -450,13 +454,13 @@ pub struct Log {
 }
 
 impl Log {
-    /// The form of its lines.
+    /// Returns the format of log lines.
     #[must_use]
     pub fn format(&self) -> LogFormat {
         self.format
     }
 
-    /// A level or directives, known to be valid.
+    /// Returns the validated log level or filter directives.
     #[must_use]
     pub fn filter(&self) -> &str {
         &self.filter
@@ -464,7 +468,7 @@ impl Log {
 }
 
 impl Store {
-    /// The file, where it is one.
+    /// Returns the path of the checkpoint file, or `None` for the other stores.
     #[must_use]
     pub fn path(&self) -> Option<&Path> {
         match self {

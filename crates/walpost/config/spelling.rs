@@ -29,7 +29,7 @@ pub(crate) fn duration_millis(text: &str) -> Option<u64> {
 
 /// Parses a size into bytes: `16777216`, `16MiB`, `16Mi`, `1.5 gb`.
 ///
-/// A bare `k`, `M` or `G` is refused, because it is a power of 1000 in Kubernetes and of 1024 in Docker and Java.
+/// A bare `k`, `M` or `G` is rejected, because it is a power of 1000 in Kubernetes and of 1024 in Docker and Java.
 pub(super) fn size_bytes(text: &str) -> Option<u64> {
     let (number, unit) = split_number(text.trim());
     let factor = match unit.to_ascii_lowercase().as_str() {

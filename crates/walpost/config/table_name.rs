@@ -1,37 +1,38 @@
-//! The name of a table as SQL writes it, into the name that stands in the catalogue.
+//! Parses a table name in SQL syntax into the name that PostgreSQL stores in its catalog.
 //!
-//! It goes by PostgreSQL's rules ("Identifiers and Key Words" in its manual): unquoted parts are folded to lower case, quoted ones kept,
-//! `""` within quotes is one quote, and a name has at most 63 bytes. PostgreSQL cuts a longer one off; here it is refused.
+//! It follows "Identifiers and Key Words" in the PostgreSQL manual: unquoted parts are folded to lower case, quoted
+//! parts are kept, `""` inside quotes is one quote, and an identifier has at most 63 bytes. PostgreSQL truncates a
+//! longer identifier, but this parser rejects it.
 
 use walpost_core::table::TableName;
 
 /// `NAMEDATALEN - 1`.
 pub(super) const MAX_NAME_BYTES: usize = 63;
 
-/// The schema that is meant where none is written.
+/// The schema of an unqualified name.
 const DEFAULT_SCHEMA: &str = "public";
 
-/// A table's name, and whether its schema was written.
+/// A table name, and whether the input included its schema.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Parsed {
     pub(super) name: TableName,
     pub(super) has_schema: bool,
 }
 
-/// Reads `table`, `schema.table`, `"Schema"."Table"`.
+/// Parses `table`, `schema.table` or `"Schema"."Table"`.
 ///
 /// # Errors
-/// What is wrong and what to write instead.
+/// Returns a message that says why the name is invalid and how to fix it.
 pub(super) fn parse(text: &str) -> Result<Parsed, String> {
     let mut parts = Vec::new();
     let mut rest = text;
     loop {
-        let (part, behind) = identifier(rest, text)?;
+        let (part, after) = identifier(rest, text)?;
         parts.push(part);
-        match behind.strip_prefix('.') {
+        match after.strip_prefix('.') {
             Some(next) => rest = next,
-            None if behind.is_empty() => break,
-            None => return Err(unquoted(behind, text)),
+            None if after.is_empty() => break,
+            None => return Err(needs_quotes_error(after, text)),
         }
     }
     let mut parts = parts.into_iter();
@@ -40,52 +41,50 @@ pub(super) fn parse(text: &str) -> Result<Parsed, String> {
             Ok(Parsed { name: TableName { schema: DEFAULT_SCHEMA.to_owned(), table }, has_schema: false })
         }
         (Some(schema), Some(table), None) => Ok(Parsed { name: TableName { schema, table }, has_schema: true }),
-        _ => {
-            Err(format!("`{text}` has more than two parts; write schema.table, the database is the one of source.url"))
-        }
+        _ => Err(format!("`{text}` has more than two parts; use schema.table, and set the database in source.url")),
     }
 }
 
-/// The identifier at the start, and what stands after it.
+/// Parses the identifier at the start of `rest`, and returns it with the remaining text.
 fn identifier<'a>(rest: &'a str, whole: &str) -> Result<(String, &'a str), String> {
-    let (name, behind) = match rest.strip_prefix('"') {
-        Some(quoted) => quoted_identifier(quoted).ok_or_else(|| {
-            format!("`{whole}` opens a double quote that is never closed; write \"Schema\".\"Table\"")
-        })?,
+    let (name, after) = match rest.strip_prefix('"') {
+        Some(quoted) => quoted_identifier(quoted)
+            .ok_or_else(|| format!("`{whole}` has an unclosed double quote; close it, as in \"Schema\".\"Table\""))?,
         None => {
             let end = rest.find(|c: char| !is_unquoted(c)).unwrap_or(rest.len());
-            let (name, behind) = rest.split_at(end);
+            let (name, after) = rest.split_at(end);
             if name.starts_with(|first: char| first.is_ascii_digit() || first == '$') {
-                return Err(unquoted(rest, whole));
+                return Err(needs_quotes_error(rest, whole));
             }
-            (name.to_ascii_lowercase(), behind)
+            (name.to_ascii_lowercase(), after)
         }
     };
     match name.len() {
-        0 if behind.is_empty() || behind.starts_with('.') => {
-            Err(format!("`{whole}` names no table; write schema.table, such as public.outbox"))
+        0 if after.is_empty() || after.starts_with('.') => {
+            Err(format!("`{whole}` has an empty schema or table name; use schema.table, such as public.outbox"))
         }
-        0 => Err(unquoted(behind, whole)),
+        0 => Err(needs_quotes_error(after, whole)),
         length if length > MAX_NAME_BYTES => Err(format!(
-            "`{name}` has {length} bytes; a name in PostgreSQL has at most {MAX_NAME_BYTES}: write it as the catalogue has it"
+            "`{name}` is {length} bytes long, but PostgreSQL allows at most {MAX_NAME_BYTES}; use the truncated name \
+             from the catalog"
         )),
-        _ if name.contains('\0') => Err(format!("`{}` holds a zero byte, which no name can", whole.escape_debug())),
-        _ => Ok((name, behind)),
+        _ if name.contains('\0') => Err(format!("`{}` contains a zero byte; remove it", whole.escape_debug())),
+        _ => Ok((name, after)),
     }
 }
 
-/// What is after an opening quote, up to its closing one.
+/// Parses the text after an opening quote. Returns the identifier and the text after its closing quote.
 fn quoted_identifier(mut rest: &str) -> Option<(String, &str)> {
     let mut name = String::new();
     loop {
-        let (part, behind) = rest.split_once('"')?;
+        let (part, after) = rest.split_once('"')?;
         name.push_str(part);
-        match behind.strip_prefix('"') {
+        match after.strip_prefix('"') {
             Some(more) => {
                 name.push('"');
                 rest = more;
             }
-            None => return Some((name, behind)),
+            None => return Some((name, after)),
         }
     }
 }
@@ -94,12 +93,12 @@ fn is_unquoted(c: char) -> bool {
     c.is_ascii_alphanumeric() || matches!(c, '_' | '$') || !c.is_ascii()
 }
 
-fn unquoted(behind: &str, whole: &str) -> String {
-    let odd = behind.chars().next().unwrap_or_default();
+fn needs_quotes_error(after: &str, whole: &str) -> String {
+    let unexpected = after.chars().next().unwrap_or_default();
     format!(
-        "`{}` holds `{}` outside of double quotes; quote the part that holds it as in SQL: \"my-schema\".\"Order.Outbox\"",
+        "`{}` contains `{}` outside double quotes; quote that part, as in \"my-schema\".\"Order.Outbox\"",
         whole.escape_debug(),
-        odd.escape_debug()
+        unexpected.escape_debug()
     )
 }
 
@@ -108,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_read_as_sql_reads_them() {
+    fn follows_sql_identifier_rules() {
         let cases = [
             ("public.outbox", "public", "outbox"),
             ("Public.OutBox", "public", "outbox"),
@@ -119,36 +118,36 @@ mod tests {
             (r#""my schema".t1$"#, "my schema", "t1$"),
             ("größe._x", "größe", "_x"),
         ];
-        for (typed, schema, table) in cases {
-            let parsed = parse(typed).unwrap();
-            assert_eq!(parsed.name, TableName { schema: schema.to_owned(), table: table.to_owned() }, "{typed}");
-            assert_eq!(parsed.has_schema, typed.contains("\".") || typed.contains('.'), "{typed}");
+        for (text, schema, table) in cases {
+            let parsed = parse(text).unwrap();
+            assert_eq!(parsed.name, TableName { schema: schema.to_owned(), table: table.to_owned() }, "{text}");
+            assert_eq!(parsed.has_schema, text.contains("\".") || text.contains('.'), "{text}");
         }
     }
 
     #[test]
-    fn what_names_no_table_is_refused_with_the_way_to_write_it() {
+    fn rejects_invalid_names() {
         let long = "a".repeat(64);
         let cases = [
-            ("", "names no table"),
-            (".", "names no table"),
-            ("public.", "names no table"),
-            (".outbox", "names no table"),
-            (r#""""#, "names no table"),
+            ("", "empty schema or table name"),
+            (".", "empty schema or table name"),
+            ("public.", "empty schema or table name"),
+            (".outbox", "empty schema or table name"),
+            (r#""""#, "empty schema or table name"),
             ("a.b.c", "more than two parts"),
-            (r#""Order"#, "never closed"),
-            ("my-outbox", "holds `-`"),
-            ("public outbox", "holds ` `"),
-            (" public.outbox", "holds ` `"),
-            ("1table", "holds `1`"),
-            (r#""a"b"#, "holds `b`"),
-            ("a\0", "holds `\\0`"),
+            (r#""Order"#, "unclosed double quote"),
+            ("my-outbox", "contains `-`"),
+            ("public outbox", "contains ` `"),
+            (" public.outbox", "contains ` `"),
+            ("1table", "contains `1`"),
+            (r#""a"b"#, "contains `b`"),
+            ("a\0", "contains `\\0`"),
             ("\"a\0\"", "zero byte"),
             (long.as_str(), "64 bytes"),
         ];
-        for (typed, part) in cases {
-            let reason = parse(typed).unwrap_err();
-            assert!(reason.contains(part), "{typed:?}: {reason}");
+        for (text, part) in cases {
+            let reason = parse(text).unwrap_err();
+            assert!(reason.contains(part), "{text:?}: {reason}");
         }
     }
 }

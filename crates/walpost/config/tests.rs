@@ -1,7 +1,7 @@
-//! The configuration as a whole: what is good, what is said about what is not, and that every key does something.
+//! Tests of whole configuration files: defaults, precedence, references and secrets.
 
-mod faults;
-mod manual;
+mod errors;
+mod keys;
 mod spellings;
 
 use std::time::Duration;
@@ -12,17 +12,18 @@ use super::fake::Fake;
 use super::settings::{LogFormat, Sink, Store};
 use super::*;
 
-const LEAST: &str =
+const MINIMAL: &str =
     "[source]\nurl = \"postgres://walpost@db/app\"\n[[outbox]]\ntable = \"public.outbox\"\n[sink]\ntype = \"stdout\"\n";
 
-/// The sink of what is not about sinks; a section for the end of a file.
+/// A `stdout` sink section, appended to the files of tests that do not care about the sink.
 const STDOUT: &str = "[sink]\ntype = \"stdout\"\n";
 
 fn parse_fake(text: &str) -> Result<Loaded, Vec<Finding>> {
     parse(text, false, &Fake::default())
 }
 
-/// The least configuration with more lines under `[source]` and sections after it, and a sink where they have none.
+/// Returns the minimal configuration with extra `[source]` lines and extra sections. Adds a sink if `sections` has
+/// none.
 fn with(source: &str, sections: &str) -> String {
     let sink = if sections.contains("[sink") { "" } else { STDOUT };
     format!(
@@ -31,8 +32,8 @@ fn with(source: &str, sections: &str) -> String {
 }
 
 #[test]
-fn the_least_configuration_has_good_defaults() {
-    let Loaded { settings, warnings } = parse_fake(LEAST).unwrap();
+fn minimal_configuration_uses_defaults() {
+    let Loaded { settings, warnings } = parse_fake(MINIMAL).unwrap();
     assert_eq!(warnings, []);
     assert_eq!((settings.name(), settings.source().slot().as_str()), ("walpost", "walpost"));
     assert_eq!(settings.source().publications(), ["walpost"]);
@@ -60,7 +61,7 @@ fn the_least_configuration_has_good_defaults() {
 }
 
 #[test]
-fn the_whole_contract_is_read() {
+fn parses_a_full_configuration() {
     let text = r#"
         [source]
         url = "postgres://walpost@127.0.0.1:5432/app"
@@ -97,25 +98,25 @@ fn the_whole_contract_is_read() {
 }
 
 #[test]
-fn the_database_may_come_from_libpqs_variables_alone() {
+fn libpq_variables_can_replace_the_url() {
     let text = &format!("[[outbox]]\ntable = \"public.outbox\"\n{STDOUT}");
-    let around = Fake::default().with_variable("PGHOST", "db1").with_variable("PGUSER", "u");
-    let settings = parse(text, false, &around).unwrap().settings;
-    let elsewhere = parse(text, false, &around.clone().with_variable("PGHOST", "db2")).unwrap().settings;
+    let env = Fake::default().with_variable("PGHOST", "db1").with_variable("PGUSER", "u");
+    let settings = parse(text, false, &env).unwrap().settings;
+    let elsewhere = parse(text, false, &env.clone().with_variable("PGHOST", "db2")).unwrap().settings;
     assert_ne!(settings, elsewhere);
     assert!(parse(text, false, &Fake::default().with_variable("PGUSER", "u")).is_err());
 }
 
 #[test]
-fn a_connection_takes_each_part_from_where_it_is_said_first() {
-    let around = Fake::default()
+fn url_and_keys_override_libpq_variables() {
+    let env = Fake::default()
         .with_variable("PGPASSWORD", "env")
         .with_variable("PGSSLMODE", "disable")
         .with_variable("PGCONNECT_TIMEOUT", "7")
         .with_file("/pw", "file\n");
     let connection = |source: &str| {
         let text = format!("name = \"orders\"\n[source]\n{source}\n[[outbox]]\ntable = \"public.outbox\"\n{STDOUT}");
-        parse(&text, false, &around).unwrap().settings.source().connection().clone()
+        parse(&text, false, &env).unwrap().settings.source().connection().clone()
     };
     let plain = connection("url = \"postgres://u@h/d\"");
     assert_eq!(plain.application_name(), "orders");
@@ -133,7 +134,7 @@ fn a_connection_takes_each_part_from_where_it_is_said_first() {
 }
 
 #[test]
-fn a_session_is_told_what_the_file_says() {
+fn session_settings_follow_the_file() {
     let text = with(
         "wal_sender_timeout_ms = 2000",
         "[limits]\nin_flight_records = 3\nin_flight_bytes = 4\n[retry]\ninitial_ms = 5\nmax_ms = 6\n[stop]\ntimeout_ms = 7\n\
@@ -148,13 +149,13 @@ fn a_session_is_told_what_the_file_says() {
     assert_eq!((millis(feedback.checkpoint_interval), feedback.checkpoint_events), (8, 9));
     assert_eq!((millis(feedback.idle_interval), feedback.idle_bytes, millis(feedback.idle_age)), (10, 11, 12));
     assert_eq!((millis(feedback.retry_initial), millis(feedback.retry_ceiling)), (5, 6));
-    assert_eq!(millis(feedback.status_interval), 500, "several status updates may be lost before the server gives up");
-    assert_eq!(millis(parse_fake(LEAST).unwrap().settings.session().feedback.status_interval), 1000);
+    assert_eq!(millis(feedback.status_interval), 500, "several status updates must fit in one timeout");
+    assert_eq!(millis(parse_fake(MINIMAL).unwrap().settings.session().feedback.status_interval), 1000);
 }
 
 #[test]
-fn references_are_replaced_everywhere_but_in_the_router() {
-    let around = Fake::default()
+fn expands_references_except_router_groups() {
+    let env = Fake::default()
         .with_variable("SLOT", "orders")
         .with_variable("RECORDS", "7")
         .with_variable("STORE", "slot")
@@ -183,7 +184,7 @@ fn references_are_replaced_everywhere_but_in_the_router() {
         [limits]
         in_flight_records = "${RECORDS}"
     "#;
-    let settings = parse(text, false, &around).unwrap().settings;
+    let settings = parse(text, false, &env).unwrap().settings;
     assert_eq!(settings.source().slot().as_str(), "orders");
     assert!(settings.source().may_create());
     assert_eq!(settings.outboxes()[0].table.to_string(), "app.outbox");
@@ -193,22 +194,22 @@ fn references_are_replaced_everywhere_but_in_the_router() {
     assert_eq!(settings.limits().in_flight_records(), 7);
     let literal =
         text.replace("${SLOT}", "orders").replace("${file:/run/brokers}", "k1:9092,k2:9092").replace("a$$b", "a${B}");
-    let literal = parse(&literal, false, &around.with_variable("B", "$b")).unwrap().settings;
+    let literal = parse(&literal, false, &env.with_variable("B", "$b")).unwrap().settings;
     assert_eq!(literal, settings);
     assert_eq!(settings.outboxes()[0].router.options().route_topic_replacement, "x.${routedByValue}");
 }
 
 #[test]
-fn a_dotted_key_without_quotes_is_the_same_as_one_with_them() {
+fn quoted_and_unquoted_dotted_keys_are_equivalent() {
     let quoted = with("", "[outbox.router]\n\"route.by.field\" = \"kind\"\n\"route.topic.replacement\" = \"x\"");
     let bare = with("", "[outbox.router]\nroute.topic.replacement = \"x\"\nroute.by.field = \"kind\"");
     assert_eq!(parse_fake(&quoted).unwrap().settings, parse_fake(&bare).unwrap().settings);
 }
 
 #[test]
-fn no_secret_is_shown_by_debug_a_fault_or_a_warning() {
+fn debug_output_and_findings_hide_secrets() {
     const SECRET: &str = "hunter2";
-    let around = Fake::default()
+    let env = Fake::default()
         .with_variable("PGPASSWORD", "hunter2-env")
         .with_variable("PW", "hunter2-var")
         .with_public_file("/pw", "hunter2-file\n");
@@ -222,7 +223,7 @@ fn no_secret_is_shown_by_debug_a_fault_or_a_warning() {
         format!("[source]\nurl = \"postgres://u@h/d\"\n[[outbox]]\ntable = \"outbox\"\n{STDOUT}"),
     ];
     for text in &good {
-        let loaded = parse(text, true, &around).unwrap();
+        let loaded = parse(text, true, &env).unwrap();
         let shown = format!("{loaded:?}{loaded:#?}");
         assert!(!shown.contains(SECRET), "{shown}");
     }
@@ -238,15 +239,15 @@ fn no_secret_is_shown_by_debug_a_fault_or_a_warning() {
         "[sink.kafka]\n\"sasl.password\" = [[\"hunter2\"]]\n",
     ];
     for text in bad {
-        let faults = parse(text, true, &around).unwrap_err();
-        let shown = format!("{faults:?}");
+        let errors = parse(text, true, &env).unwrap_err();
+        let shown = format!("{errors:?}");
         assert!(!shown.contains(SECRET), "{shown}");
     }
 }
 
 #[test]
-fn a_password_that_everybody_can_read_is_worth_a_warning() {
-    let around = Fake::default().with_variable("PW", "x").with_public_file("/public", "x").with_file("/private", "x");
+fn warns_about_world_readable_passwords() {
+    let env = Fake::default().with_variable("PW", "x").with_public_file("/public", "x").with_file("/private", "x");
     let source = |url: &str, more: &str| {
         format!("[source]\nurl = \"{url}\"\n{more}\n[[outbox]]\ntable = \"public.outbox\"\n{STDOUT}")
     };
@@ -273,7 +274,7 @@ fn a_password_that_everybody_can_read_is_worth_a_warning() {
         (kafka("${PW}"), true, None),
     ];
     for (text, is_public, expected) in cases {
-        let warnings = parse(&text, is_public, &around).unwrap().warnings;
+        let warnings = parse(&text, is_public, &env).unwrap().warnings;
         let keys: Vec<_> = warnings.iter().map(|warning| warning.key.as_str()).collect();
         assert_eq!(keys, Vec::from_iter(expected), "{text}");
         assert!(warnings.iter().all(|warning| warning.reason.contains("chmod 600")), "{warnings:?}");
@@ -281,7 +282,7 @@ fn a_password_that_everybody_can_read_is_worth_a_warning() {
 }
 
 #[test]
-fn a_table_without_a_schema_is_taken_from_public_and_said_so() {
+fn unqualified_table_defaults_to_public_with_a_warning() {
     let loaded =
         parse_fake(&format!("[source]\nurl = \"postgres://u@h/d\"\n[[outbox]]\ntable = \"Orders\"\n{STDOUT}")).unwrap();
     assert_eq!(loaded.settings.outboxes()[0].table.to_string(), "public.orders");
@@ -291,7 +292,7 @@ fn a_table_without_a_schema_is_taken_from_public_and_said_so() {
 }
 
 #[test]
-fn the_variable_of_the_log_goes_before_the_file_and_is_checked_like_it() {
+fn log_variable_overrides_the_file_and_is_validated() {
     let text = with("", "[log]\nlevel = \"warn\"");
     let filter = |value: &str| {
         parse(&text, false, &Fake::default().with_variable("WALPOST_LOG", value))

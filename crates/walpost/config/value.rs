@@ -1,6 +1,6 @@
-//! The kinds of values that a key can have: how each is read, and how the manual shows it.
+//! The types of configuration values: how each is parsed, and how the reference page shows it.
 //!
-//! A number, a switch or a choice may also be written as a string, so that it can come from a variable.
+//! A number, boolean or choice may also be written as a string, so that it can come from an environment variable.
 
 use std::time::Duration;
 
@@ -9,51 +9,52 @@ use toml::de::{DeTable, DeValue};
 use walpost_core::util::nearest::nearest;
 
 use super::finding::Place;
-use super::reader::{Reader, kind_of};
+use super::reader::{TomlReader, type_name};
 use super::spelling;
 
 /// The most keys that one section of properties may have. librdkafka has about 200 properties.
 const MAX_PROPERTIES: usize = 1000;
 
-/// A kind of value.
+/// A type that a configuration key can have.
 pub(super) trait Value: Sized {
-    /// What the manual calls it.
+    /// The name of the type on the reference page.
     const KIND: &'static str;
 
-    /// Reads it, or notes at least one fault.
-    fn read(value: &Spanned<DeValue<'_>>, key: &str, reader: &mut Reader<'_>) -> Option<Self>;
+    /// Parses a TOML value. Returns `None` after recording at least one error.
+    fn read(value: &Spanned<DeValue<'_>>, key: &str, reader: &mut TomlReader<'_>) -> Option<Self>;
 
-    /// The value as it would be typed.
+    /// Formats the value in TOML syntax.
     fn show(&self) -> String;
 }
 
-/// Text, with its references replaced.
+/// A string with its references expanded.
 #[derive(Clone)]
 pub(super) struct Text {
     pub(super) value: String,
-    /// As it stands in the file: a password in it is readable to whoever can read the file.
-    pub(super) typed: String,
+    /// The string before expansion. Anyone who can read the file can read a password in it.
+    pub(super) unexpanded: String,
 }
 
 impl From<&str> for Text {
     fn from(text: &str) -> Self {
-        Self { value: text.to_owned(), typed: text.to_owned() }
+        Self { value: text.to_owned(), unexpanded: text.to_owned() }
     }
 }
 
 impl Value for Text {
-    const KIND: &'static str = "text";
+    const KIND: &'static str = "string";
 
-    fn read(value: &Spanned<DeValue<'_>>, key: &str, reader: &mut Reader<'_>) -> Option<Self> {
+    fn read(value: &Spanned<DeValue<'_>>, key: &str, reader: &mut TomlReader<'_>) -> Option<Self> {
         match value.get_ref() {
-            DeValue::String(typed) => {
-                Some(Self { value: reader.expand(typed, key, value)?, typed: typed.clone().into_owned() })
-            }
+            DeValue::String(unexpanded) => Some(Self {
+                value: reader.expand(unexpanded, key, value)?,
+                unexpanded: unexpanded.clone().into_owned(),
+            }),
             other => {
-                reader.fault(
+                reader.error(
                     key,
                     value,
-                    format!("[config_wrong_type] expected text in quotes, found {}", kind_of(other)),
+                    format!("[config_wrong_type] expected a quoted string, found {}", type_name(other)),
                 );
                 None
             }
@@ -68,7 +69,7 @@ impl Value for Text {
 impl<T: Value> Value for Option<T> {
     const KIND: &'static str = T::KIND;
 
-    fn read(value: &Spanned<DeValue<'_>>, key: &str, reader: &mut Reader<'_>) -> Option<Self> {
+    fn read(value: &Spanned<DeValue<'_>>, key: &str, reader: &mut TomlReader<'_>) -> Option<Self> {
         T::read(value, key, reader).map(Some)
     }
 
@@ -80,13 +81,13 @@ impl<T: Value> Value for Option<T> {
 impl Value for bool {
     const KIND: &'static str = "`true` or `false`";
 
-    fn read(value: &Spanned<DeValue<'_>>, key: &str, reader: &mut Reader<'_>) -> Option<Self> {
-        let switch = |value: &DeValue<'_>| value.as_bool();
+    fn read(value: &Spanned<DeValue<'_>>, key: &str, reader: &mut TomlReader<'_>) -> Option<Self> {
+        let boolean = |value: &DeValue<'_>| value.as_bool();
         scalar(
             value,
             key,
             reader,
-            switch,
+            boolean,
             |text| text.to_ascii_lowercase().parse().ok(),
             "[config_wrong_type] expected true or false",
         )
@@ -100,8 +101,8 @@ impl Value for bool {
 impl Value for u64 {
     const KIND: &'static str = "number";
 
-    fn read(value: &Spanned<DeValue<'_>>, key: &str, reader: &mut Reader<'_>) -> Option<Self> {
-        let expected = "[config_wrong_type] expected a whole number that is not negative";
+    fn read(value: &Spanned<DeValue<'_>>, key: &str, reader: &mut TomlReader<'_>) -> Option<Self> {
+        let expected = "[config_wrong_type] expected a non-negative integer";
         scalar(value, key, reader, whole_number, |text| text.parse().ok(), expected)
     }
 
@@ -115,21 +116,21 @@ fn whole_number(value: &DeValue<'_>) -> Option<u64> {
     u64::from_str_radix(integer.as_str(), integer.radix()).ok()
 }
 
-/// A value that is typed as itself, or as text in which references are replaced.
+/// Reads a scalar that is either a native TOML value or a string that may contain references.
 fn scalar<T>(
     value: &Spanned<DeValue<'_>>,
     key: &str,
-    reader: &mut Reader<'_>,
-    typed: impl FnOnce(&DeValue<'_>) -> Option<T>,
-    text: impl FnOnce(&str) -> Option<T>,
+    reader: &mut TomlReader<'_>,
+    from_toml: impl FnOnce(&DeValue<'_>) -> Option<T>,
+    from_text: impl FnOnce(&str) -> Option<T>,
     expected: &str,
 ) -> Option<T> {
     let read = match value.get_ref() {
-        DeValue::String(typed) => text(reader.expand(typed, key, value)?.trim()),
-        other => typed(other),
+        DeValue::String(text) => from_text(reader.expand(text, key, value)?.trim()),
+        other => from_toml(other),
     };
     if read.is_none() {
-        reader.fault(key, value, expected);
+        reader.error(key, value, expected);
     }
     read
 }
@@ -147,9 +148,9 @@ impl From<Millis> for Duration {
 impl Value for Millis {
     const KIND: &'static str = "milliseconds";
 
-    fn read(value: &Spanned<DeValue<'_>>, key: &str, reader: &mut Reader<'_>) -> Option<Self> {
+    fn read(value: &Spanned<DeValue<'_>>, key: &str, reader: &mut TomlReader<'_>) -> Option<Self> {
         let expected =
-            "[config_wrong_type] expected a whole number of milliseconds, or text such as \"5s\" (ms, s, m, h, d)";
+            "[config_wrong_type] expected a whole number of milliseconds, or a string such as \"5s\" (ms, s, m, h, d)";
         let text = |text: &str| text.parse().ok().or_else(|| spelling::duration_millis(text));
         scalar(value, key, reader, whole_number, text, expected).map(Self)
     }
@@ -172,7 +173,7 @@ impl Size {
         Self(count * Self::MIB)
     }
 
-    /// Reads `16MiB`, `16 MiB`, `16777216`.
+    /// Parses a size such as `16MiB`, `16 MiB` or `16777216`.
     pub(super) fn parse(text: &str) -> Option<Self> {
         spelling::size_bytes(text).map(Self)
     }
@@ -181,9 +182,9 @@ impl Size {
 impl Value for Size {
     const KIND: &'static str = "size";
 
-    fn read(value: &Spanned<DeValue<'_>>, key: &str, reader: &mut Reader<'_>) -> Option<Self> {
-        let expected =
-            "[config_wrong_type] expected a number of bytes, or text such as \"16MiB\" (B, kB, MB, GB, KiB, MiB, GiB)";
+    fn read(value: &Spanned<DeValue<'_>>, key: &str, reader: &mut TomlReader<'_>) -> Option<Self> {
+        let expected = "[config_wrong_type] expected a number of bytes, or a string such as \"16MiB\" \
+                        (B, kB, MB, GB, KiB, MiB, GiB)";
         scalar(value, key, reader, |value| whole_number(value).map(Self), Self::parse, expected)
     }
 
@@ -197,14 +198,14 @@ impl Value for Size {
     }
 }
 
-/// One name or a list of them.
+/// One name or a list of names.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Names(pub(super) Vec<String>);
 
 impl Value for Names {
-    const KIND: &'static str = "text or list of texts";
+    const KIND: &'static str = "string or list of strings";
 
-    fn read(value: &Spanned<DeValue<'_>>, key: &str, reader: &mut Reader<'_>) -> Option<Self> {
+    fn read(value: &Spanned<DeValue<'_>>, key: &str, reader: &mut TomlReader<'_>) -> Option<Self> {
         match value.get_ref() {
             DeValue::Array(elements) => {
                 let names: Vec<_> = elements.iter().map(|element| Text::read(element, key, reader)).collect();
@@ -223,37 +224,37 @@ impl Value for Names {
     }
 }
 
-/// A property whose name another program gave it.
+/// An option defined by librdkafka, Debezium or Kafka Connect.
 #[derive(Clone)]
 pub(super) struct Property {
     pub(super) name: String,
     pub(super) value: String,
-    /// As it stands in the file.
-    pub(super) typed: String,
+    /// The value before expansion.
+    pub(super) unexpanded: String,
     pub(super) place: Option<Place>,
 }
 
-/// A section whose keys are another program's: they are taken as they are, and judged by whoever knows them. `INTERPOLATED` says
-/// whether all references in them are replaced, or only `${env:…}` and `${file:…}`.
+/// A section of third-party options. The names are passed through, and the crate that owns them validates them. If
+/// `INTERPOLATED` is true, all references are expanded; otherwise only `${env:…}` and `${file:…}` are.
 #[derive(Clone, Default)]
 pub(super) struct Properties<const INTERPOLATED: bool>(pub(super) Vec<Property>);
 
 impl<const INTERPOLATED: bool> Value for Properties<INTERPOLATED> {
     const KIND: &'static str = "section";
 
-    fn read(value: &Spanned<DeValue<'_>>, key: &str, reader: &mut Reader<'_>) -> Option<Self> {
+    fn read(value: &Spanned<DeValue<'_>>, key: &str, reader: &mut TomlReader<'_>) -> Option<Self> {
         let DeValue::Table(table) = value.get_ref() else {
-            reader.fault(
+            reader.error(
                 key,
                 value,
-                format!("[config_wrong_type] expected the section [{key}], found {}", kind_of(value.get_ref())),
+                format!("[config_wrong_type] expected the section [{key}], found {}", type_name(value.get_ref())),
             );
             return None;
         };
         let mut properties = Self::default();
         properties.collect(table, "", key, reader);
         if properties.0.len() > MAX_PROPERTIES {
-            reader.fault(
+            reader.error(
                 key,
                 value,
                 format!("the section has more than {MAX_PROPERTIES} keys; remove the unused ones"),
@@ -270,82 +271,83 @@ impl<const INTERPOLATED: bool> Value for Properties<INTERPOLATED> {
 }
 
 impl<const INTERPOLATED: bool> Properties<INTERPOLATED> {
-    /// Adds the keys of a table. A dotted key that was typed without quotes is a table to TOML and a name to us.
-    fn collect(&mut self, table: &DeTable<'_>, prefix: &str, section: &str, reader: &mut Reader<'_>) {
-        for (typed_name, value) in table {
+    /// Adds the keys of a table. TOML parses an unquoted dotted key as nested tables, so this flattens them into one
+    /// name.
+    fn collect(&mut self, table: &DeTable<'_>, prefix: &str, section: &str, reader: &mut TomlReader<'_>) {
+        for (toml_key, value) in table {
             if self.0.len() > MAX_PROPERTIES || reader.findings.is_full() {
                 return;
             }
-            let name = super::reader::join(prefix, typed_name.get_ref());
+            let name = super::reader::join(prefix, toml_key.get_ref());
             if let DeValue::Table(nested) = value.get_ref() {
                 self.collect(nested, &name, section, reader);
                 continue;
             }
             let key = format!("{section}.\"{name}\"");
-            let Some(typed) = flat(value, &key, reader) else { continue };
+            let Some(unexpanded) = to_property_string(value, &key, reader) else { continue };
             let expanded = if INTERPOLATED {
-                reader.expand(&typed, &key, value)
+                reader.expand(&unexpanded, &key, value)
             } else {
-                reader.expand_prefixed(&typed, &key, value)
+                reader.expand_prefixed(&unexpanded, &key, value)
             };
             let Some(value) = expanded else { continue };
             if self.0.iter().any(|earlier| earlier.name == name) {
-                reader.fault(
+                reader.error(
                     &key,
-                    typed_name,
-                    "[config_duplicate] this key is given twice, with quotes and without; delete one",
+                    toml_key,
+                    "[config_duplicate] this key is set twice, with and without quotes; remove one",
                 );
                 continue;
             }
-            let place = reader.place(typed_name);
-            self.0.push(Property { name, value, typed, place });
+            let place = reader.place(toml_key);
+            self.0.push(Property { name, value, unexpanded, place });
         }
     }
 }
 
-/// A value of TOML as the text that a property file would hold; a list joined by commas.
-fn flat(value: &Spanned<DeValue<'_>>, key: &str, reader: &mut Reader<'_>) -> Option<String> {
+/// Converts a TOML value to the string that a properties file would contain. Joins a list with commas.
+fn to_property_string(value: &Spanned<DeValue<'_>>, key: &str, reader: &mut TomlReader<'_>) -> Option<String> {
     match value.get_ref() {
         DeValue::String(text) => Some(text.clone().into_owned()),
         DeValue::Integer(integer) => match i64::from_str_radix(integer.as_str(), integer.radix()) {
             Ok(number) => Some(number.to_string()),
             Err(_) => {
-                reader.fault(key, value, "[config_out_of_range] this number is too large");
+                reader.error(key, value, "[config_out_of_range] this number is too large");
                 None
             }
         },
         DeValue::Float(float) => Some(float.as_str().to_owned()),
-        DeValue::Boolean(switch) => Some(switch.to_string()),
+        DeValue::Boolean(boolean) => Some(boolean.to_string()),
         DeValue::Array(elements) if !elements.iter().any(|element| element.get_ref().is_array()) => {
-            let elements: Vec<_> = elements.iter().map(|element| flat(element, key, reader)).collect();
+            let elements: Vec<_> = elements.iter().map(|element| to_property_string(element, key, reader)).collect();
             Some(elements.into_iter().collect::<Option<Vec<_>>>()?.join(","))
         }
         other @ (DeValue::Array(_) | DeValue::Datetime(_) | DeValue::Table(_)) => {
-            let found = kind_of(other);
-            reader.fault(
+            let found = type_name(other);
+            reader.error(
                 key,
                 value,
-                format!("[config_wrong_type] expected text, a number, true, false or a flat list, found {found}"),
+                format!("[config_wrong_type] expected a string, a number, a boolean or a flat list, found {found}"),
             );
             None
         }
     }
 }
 
-/// The choice that was typed, or a sentence with all there are.
-pub(super) fn chosen<T: Copy>(typed: &str, choices: &[(&'static str, T)]) -> Result<T, String> {
-    if let Some((_, choice)) = choices.iter().find(|(name, _)| name.eq_ignore_ascii_case(typed.trim())) {
+/// Returns the choice that matches `text`, or an error that lists all choices.
+pub(super) fn parse_choice<T: Copy>(text: &str, choices: &[(&'static str, T)]) -> Result<T, String> {
+    if let Some((_, choice)) = choices.iter().find(|(name, _)| name.eq_ignore_ascii_case(text.trim())) {
         return Ok(*choice);
     }
     let names: Vec<_> = choices.iter().map(|(name, _)| *name).collect();
     let all = names.join(", ");
-    Err(match nearest(typed, names) {
-        Some(meant) => format!("{typed:?} is none of {all}; did you mean {meant:?}?"),
-        None => format!("{typed:?} is none of {all}"),
+    Err(match nearest(text, names) {
+        Some(suggestion) => format!("{text:?} is not one of {all}; did you mean {suggestion:?}?"),
+        None => format!("{text:?} is not one of {all}"),
     })
 }
 
-/// A kind of value that is one of a few words. The words stand once, beside what they mean.
+/// Defines an enum whose variants are the keywords that a key accepts, and implements [`Value`] for it.
 macro_rules! choice {
     (
         $(#[$attribute:meta])*
@@ -360,7 +362,7 @@ macro_rules! choice {
         }
 
         impl $name {
-            /// The word that stands for it in the file.
+            /// Returns the keyword of this variant in the configuration file.
             #[must_use]
             $visibility const fn word(self) -> &'static str {
                 match self {
@@ -375,13 +377,13 @@ macro_rules! choice {
             fn read(
                 value: &toml::Spanned<toml::de::DeValue<'_>>,
                 key: &str,
-                reader: &mut $crate::config::reader::Reader<'_>,
+                reader: &mut $crate::config::reader::TomlReader<'_>,
             ) -> Option<Self> {
-                let typed = $crate::config::value::Text::read(value, key, reader)?;
-                match $crate::config::value::chosen(&typed.value, &[$( ($word, Self::$variant), )+]) {
+                let text = $crate::config::value::Text::read(value, key, reader)?;
+                match $crate::config::value::parse_choice(&text.value, &[$( ($word, Self::$variant), )+]) {
                     Ok(choice) => Some(choice),
                     Err(reason) => {
-                        reader.fault(key, value, reason);
+                        reader.error(key, value, reason);
                         None
                     }
                 }
@@ -400,7 +402,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_are_read_with_and_without_a_unit() {
+    fn parses_sizes_with_and_without_unit() {
         let cases = [
             ("0", Some(0)),
             ("16777216", Some(16 << 20)),
@@ -424,13 +426,13 @@ mod tests {
             ("99999999999999999999", None),
             ("99999999999GiB", None),
         ];
-        for (typed, bytes) in cases {
-            assert_eq!(Size::parse(typed), bytes.map(Size), "{typed:?}");
+        for (text, bytes) in cases {
+            assert_eq!(Size::parse(text), bytes.map(Size), "{text:?}");
         }
     }
 
     #[test]
-    fn sizes_are_shown_in_the_largest_unit_that_divides_them() {
+    fn shows_sizes_in_largest_exact_unit() {
         for (size, shown) in
             [(Size::mib(16), "\"16MiB\""), (Size(1 << 30), "\"1GiB\""), (Size(1000), "1000"), (Size(0), "0")]
         {

@@ -1,5 +1,6 @@
-//! The three parts that others judge: the connection (`walpost-postgres`), the router's options (`walpost-core`) and the producer's
-//! properties (`walpost-kafka`). Each has one function here, which takes what was typed and gives settings or sentences.
+//! Calls the validation that other crates own: the connection (`walpost-postgres`), the router and connector options
+//! (`walpost-core`), and the producer properties (`walpost-kafka`). Each function takes raw values and returns settings
+//! or errors.
 
 use walpost_core::connect;
 use walpost_core::diagnostics::failure::chain;
@@ -14,81 +15,83 @@ use walpost_postgres::ConnectionSettings;
 use super::router_checks;
 use crate::debezium::options;
 
-/// Without Kafka there are no settings of it.
+/// An uninhabited placeholder for builds without Kafka.
 #[cfg(not(feature = "kafka"))]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KafkaSettings {}
 
-/// What one of the three says: settings and warnings, or every fault.
-pub(super) type Judgement<T> = Result<(T, Vec<Sentence>), Vec<Sentence>>;
+/// The result of a validation: the settings and their warnings, or all errors.
+pub(super) type Validation<T> = Result<(T, Vec<Issue>), Vec<Issue>>;
 
-/// A sentence about one key of the section, or about the section as a whole.
-pub(super) struct Sentence {
+/// An error or a warning about one option, or about the whole section if `key` is `None`.
+pub(super) struct Issue {
     pub(super) key: Option<String>,
     pub(super) reason: String,
 }
 
-impl Sentence {
-    fn about_all(reason: impl Into<String>) -> Self {
+impl Issue {
+    fn for_section(reason: impl Into<String>) -> Self {
         Self { key: None, reason: reason.into() }
     }
 
-    fn about(key: impl Into<String>, reason: String) -> Self {
+    fn for_option(key: impl Into<String>, reason: String) -> Self {
         Self { key: Some(key.into()), reason }
     }
 }
 
-/// Judges the URL and libpq's variables.
+/// Validates the URL together with libpq's environment variables.
 pub(super) fn connection(
     url: &str,
     keys: impl Fn(&str) -> Option<String>,
     lookup: impl Fn(&str) -> Option<String>,
-) -> Judgement<ConnectionSettings> {
+) -> Validation<ConnectionSettings> {
     match ConnectionSettings::from_url_with_overrides(url, keys, lookup) {
         Ok(connection) => Ok((connection, Vec::new())),
-        Err(error) => Err(vec![Sentence::about_all(chain(&error))]),
+        Err(error) => Err(vec![Issue::for_section(chain(&error))]),
     }
 }
 
-/// Judges the options of a connector, one by one and together.
-pub(super) fn connector<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>, run_id: &str) -> Judgement<Connector> {
+/// Validates the connector options, individually and in combination.
+pub(super) fn connector<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>, run_id: &str) -> Validation<Connector> {
     let pairs: Vec<_> = pairs.collect();
     let parsed = match connect::Options::from_pairs(pairs.iter().copied()) {
         Ok(parsed) => parsed,
-        Err(faults) => return Err(to_decide(sentences(and_of_the_rest(faults, &pairs, run_id)), &pairs)),
+        Err(errors) => {
+            return Err(explain_undecided(to_issues(with_combination_errors(errors, &pairs, run_id)), &pairs));
+        }
     };
-    let mut connector = Connector::new(parsed.options, run_id).map_err(sentences)?;
+    let mut connector = Connector::new(parsed.options, run_id).map_err(to_issues)?;
     if pairs.iter().any(|(name, _)| name.ends_with(".converter")) {
         connector = connector.with_explicit_converter();
     }
     let warnings = parsed.warnings.into_iter().chain(connector.warnings().map(str::to_owned));
-    let warnings = warnings.map(Sentence::about_all).collect();
+    let warnings = warnings.map(Issue::for_section).collect();
     Ok((connector, warnings))
 }
 
-/// Judges the options of a router, one by one and together with those of its connector.
-pub(super) fn router<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>, connector: Connector) -> Judgement<Router> {
+/// Validates the router options, individually and in combination with the connector options.
+pub(super) fn router<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>, connector: Connector) -> Validation<Router> {
     let pairs: Vec<_> = pairs.collect();
     let parsed = Options::from_pairs(pairs.iter().copied())
-        .map_err(|faults| with_variable_hints(sentences(and_of_the_topic(faults, &pairs, &connector)), &pairs))?;
+        .map_err(|errors| with_variable_hints(to_issues(with_topic_errors(errors, &pairs, &connector)), &pairs))?;
     let router = Router::of_connector(parsed.options, connector)
-        .map_err(|faults| with_variable_hints(sentences(faults), &pairs))?;
+        .map_err(|errors| with_variable_hints(to_issues(errors), &pairs))?;
     if let Some(reason) = router_checks::illegal_topic(router.options()) {
-        return Err(vec![Sentence::about("route.topic.replacement", reason)]);
+        return Err(vec![Issue::for_option("route.topic.replacement", reason)]);
     }
-    let hints = pairs.iter().filter_map(|(name, _)| Some(Sentence::about(*name, variable_hint(name, &pairs)?)));
-    let warnings = parsed.warnings.into_iter().chain(router.warning()).map(Sentence::about_all).chain(hints).collect();
+    let hints = pairs.iter().filter_map(|(name, _)| Some(Issue::for_option(*name, variable_hint(name, &pairs)?)));
+    let warnings = parsed.warnings.into_iter().chain(router.warning()).map(Issue::for_section).chain(hints).collect();
     Ok((router, warnings))
 }
 
 /// Adds the `${env:NAME}` syntax to each error about a router option that contains `${NAME}`.
-fn with_variable_hints(mut faults: Vec<Sentence>, pairs: &[(&str, &str)]) -> Vec<Sentence> {
-    for Sentence { key, reason } in &mut faults {
+fn with_variable_hints(mut errors: Vec<Issue>, pairs: &[(&str, &str)]) -> Vec<Issue> {
+    for Issue { key, reason } in &mut errors {
         if let Some(hint) = key.as_deref().and_then(|option| variable_hint(option, pairs)) {
             *reason = format!("{reason}; {hint}");
         }
     }
-    faults
+    errors
 }
 
 fn variable_hint(option: &str, pairs: &[(&str, &str)]) -> Option<String> {
@@ -96,100 +99,104 @@ fn variable_hint(option: &str, pairs: &[(&str, &str)]) -> Option<String> {
     router_checks::variable_hint(value(option)?, value("route.topic.regex").unwrap_or_default())
 }
 
-fn sentences(faults: Vec<OptionError>) -> Vec<Sentence> {
-    faults.into_iter().map(|fault| Sentence::about(fault.option, fault.reason)).collect()
+fn to_issues(errors: Vec<OptionError>) -> Vec<Issue> {
+    errors.into_iter().map(|error| Issue::for_option(error.option, error.reason)).collect()
 }
 
-/// Faults of single options, and what is wrong with the two that name the topic, which no other option has a say in.
-fn and_of_the_topic(mut faults: Vec<OptionError>, pairs: &[(&str, &str)], connector: &Connector) -> Vec<OptionError> {
-    let names_topic = |option: &str| option == "route.topic.regex" || option == "route.topic.replacement";
-    if faults.iter().any(|fault| names_topic(&fault.option)) {
-        return faults;
+/// Adds the errors from checking the topic regex against its replacement. That check depends on no other option, so it
+/// can run even though other options are invalid.
+fn with_topic_errors(mut errors: Vec<OptionError>, pairs: &[(&str, &str)], connector: &Connector) -> Vec<OptionError> {
+    let is_topic_option = |option: &str| option == "route.topic.regex" || option == "route.topic.replacement";
+    if errors.iter().any(|error| is_topic_option(&error.option)) {
+        return errors;
     }
-    let topic = pairs.iter().copied().filter(|(name, _)| names_topic(name));
+    let topic = pairs.iter().copied().filter(|(name, _)| is_topic_option(name));
     let parsed = Options::from_pairs(topic).ok();
     let more = parsed.and_then(|parsed| Router::of_connector(parsed.options, connector.clone()).err());
-    faults.extend(more.into_iter().flatten().filter(|fault| names_topic(&fault.option)));
-    faults
+    errors.extend(more.into_iter().flatten().filter(|error| is_topic_option(&error.option)));
+    errors
 }
 
-/// Faults of single options, and what is wrong with the others together, so that all is told at once.
-fn and_of_the_rest(mut faults: Vec<OptionError>, pairs: &[(&str, &str)], run_id: &str) -> Vec<OptionError> {
-    let rest = pairs.iter().copied().filter(|(name, _)| faults.iter().all(|fault| fault.option != *name));
+/// Adds the errors from checking the remaining valid options in combination, so that all errors are reported at once.
+fn with_combination_errors(mut errors: Vec<OptionError>, pairs: &[(&str, &str)], run_id: &str) -> Vec<OptionError> {
+    let rest = pairs.iter().copied().filter(|(name, _)| errors.iter().all(|error| error.option != *name));
     let parsed = connect::Options::from_pairs(rest).ok();
     let more = parsed.and_then(|parsed| Connector::new(parsed.options, run_id).err());
-    faults.extend(more.into_iter().flatten());
-    faults
+    errors.extend(more.into_iter().flatten());
+    errors
 }
 
-/// Where an import left an option to decide, that is what is wrong, and not that nobody knows its name.
-fn to_decide(mut faults: Vec<Sentence>, pairs: &[(&str, &str)]) -> Vec<Sentence> {
-    for Sentence { key, reason } in &mut faults {
+/// Replaces the "unknown option" error with a specific one for each option that `walpost import` left undecided.
+fn explain_undecided(mut errors: Vec<Issue>, pairs: &[(&str, &str)]) -> Vec<Issue> {
+    for Issue { key, reason } in &mut errors {
         let pair = pairs.iter().find(|(name, _)| key.as_deref() == Some(name));
         if let Some(option) = key.as_deref().and_then(|key| key.strip_prefix(options::DECIDE_PREFIX)) {
             *reason = format!(
-                "[config_import_undecided] {option} could not be imported as it is; follow its DECIDE comment, then delete this line"
+                "[config_import_undecided] {option} could not be imported automatically; follow its DECIDE comment, \
+                 then delete this line"
             );
         } else if let Some(entry) = pair.and_then(|(name, value)| options::to_decide(name, value)) {
             *reason = format!(
-                "this is an option of Debezium's that cannot be had: {} Decide what consumers are to get without it, and delete this line",
+                "walpost does not support this Debezium option: {} Decide what consumers should receive without it, \
+                 then delete this line",
                 entry.note
             );
         }
     }
-    faults
+    errors
 }
 
-/// Judges the properties of a producer. `records` and `bytes` are the limits on what is in flight.
+/// Validates the producer properties. `records` and `bytes` are the in-flight limits.
 #[cfg(feature = "kafka")]
 pub(super) fn kafka<'a>(
     pairs: impl Iterator<Item = (&'a str, &'a str)>,
     records: usize,
     bytes: usize,
-) -> Judgement<KafkaSettings> {
+) -> Validation<KafkaSettings> {
     let pairs: Vec<_> = pairs.collect();
     let settings = KafkaSettings::from_properties(pairs.iter().copied(), Limits { records, bytes });
-    let settings = settings.and_then(|kafka| kafka.check_sasl_mechanism().map(|()| kafka).map_err(|fault| vec![fault]));
-    let settings = settings.map_err(|faults| {
-        let faults = faults.into_iter().map(|fault| Sentence::about(fault.name, fault.reason));
-        to_decide(faults.collect(), &pairs)
+    let settings = settings.and_then(|kafka| kafka.check_sasl_mechanism().map(|()| kafka).map_err(|error| vec![error]));
+    let settings = settings.map_err(|errors| {
+        let errors = errors.into_iter().map(|error| Issue::for_option(error.name, error.reason));
+        explain_undecided(errors.collect(), &pairs)
     })?;
-    let warnings = settings.warnings().iter().map(Sentence::about_all).collect();
+    let warnings = settings.warnings().iter().map(Issue::for_section).collect();
     Ok((settings, warnings))
 }
 
-/// Judges whether such a producer can be one of transactions.
+/// Checks that the producer properties allow Kafka transactions.
 #[cfg(feature = "kafka")]
-pub(super) fn transactions(kafka: &KafkaSettings, relay: &str) -> Judgement<()> {
-    let judged = kafka.in_transactions(relay);
-    judged.map(|_| ((), Vec::new())).map_err(|fault| vec![Sentence::about(fault.name, fault.reason)])
+pub(super) fn transactions(kafka: &KafkaSettings, relay: &str) -> Validation<()> {
+    let result = kafka.in_transactions(relay);
+    result.map(|_| ((), Vec::new())).map_err(|error| vec![Issue::for_option(error.name, error.reason)])
 }
 
-/// There is no producer.
+/// Cannot be called in a build without Kafka.
 #[cfg(not(feature = "kafka"))]
-pub(super) fn transactions(kafka: &KafkaSettings, _: &str) -> Judgement<()> {
+pub(super) fn transactions(kafka: &KafkaSettings, _: &str) -> Validation<()> {
     match *kafka {}
 }
 
-/// How long a group of this store may be kept open, in milliseconds: half of what the broker lets it, so that there is time to commit.
+/// Returns the maximum `group_interval_ms` for the `kafka` store. It is half of `transaction.timeout.ms`, which leaves
+/// time to commit.
 #[cfg(feature = "kafka")]
-pub(super) fn longest_group(store: Option<&super::Store>) -> Option<u64> {
+pub(super) fn max_transaction_interval(store: Option<&super::Store>) -> Option<u64> {
     let Some(super::Store::Kafka(kafka)) = store else { return None };
     u64::try_from(kafka.transaction_timeout().as_millis() / 2).ok()
 }
 
-/// There are no groups.
+/// Returns `None`, because a build without Kafka has no transactions.
 #[cfg(not(feature = "kafka"))]
-pub(super) fn longest_group(_: Option<&super::Store>) -> Option<u64> {
+pub(super) fn max_transaction_interval(_: Option<&super::Store>) -> Option<u64> {
     None
 }
 
-/// There is no producer.
+/// Rejects the `kafka` sink in a build without Kafka.
 #[cfg(not(feature = "kafka"))]
-pub(super) fn kafka<'a>(_: impl Iterator<Item = (&'a str, &'a str)>, _: usize, _: usize) -> Judgement<KafkaSettings> {
+pub(super) fn kafka<'a>(_: impl Iterator<Item = (&'a str, &'a str)>, _: usize, _: usize) -> Validation<KafkaSettings> {
     let reason =
-        "[kafka_not_built_in] this walpost was built without Kafka; take one that was built with the feature `kafka`";
-    Err(vec![Sentence::about_all(reason)])
+        "[kafka_not_built_in] this binary was built without Kafka support; use a build with the `kafka` feature";
+    Err(vec![Issue::for_section(reason)])
 }
 
 #[cfg(test)]
@@ -198,11 +205,11 @@ mod tests {
     use crate::config::fake::Fake;
 
     #[test]
-    fn a_program_without_kafka_refuses_it_with_a_sentence() {
+    fn rejects_kafka_sink_without_kafka_feature() {
         let text =
             "[source]\nurl = \"postgres://u@h/d\"\n[[outbox]]\ntable = \"public.outbox\"\n[sink]\ntype = \"kafka\"\n";
-        let faults = crate::config::parse(text, false, &Fake::default()).unwrap_err();
-        assert_eq!(faults.len(), 1, "{faults:?}");
-        assert!(faults[0].reason.contains("built without Kafka"), "{faults:?}");
+        let errors = crate::config::parse(text, false, &Fake::default()).unwrap_err();
+        assert_eq!(errors.len(), 1, "{errors:?}");
+        assert!(errors[0].reason.contains("built without Kafka"), "{errors:?}");
     }
 }

@@ -1,7 +1,7 @@
-//! From what was typed to what the program needs. Every check is made, whatever the others found, so that one look at the output
-//! is enough to put a file right.
+//! Validates the raw values and converts them to [`Settings`]. Every check runs even if an earlier one failed, so that
+//! one run reports all errors.
 //!
-//! The larger sections have a module each; what is the same for all, and the small ones, are here.
+//! The larger sections have their own modules. This module has the shared helpers and the small sections.
 
 mod checkpoint;
 mod dead_letter;
@@ -13,8 +13,8 @@ pub(in crate::config) use source::password_of;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 
-use super::adapters::{Judgement, Sentence};
-use super::{Http, KafkaSettings, Limits, Log, Retry, Routed, Settings, Sink, adapters, files};
+use super::adapters::{Issue, Validation};
+use super::{ComparableOutboxes, Http, KafkaSettings, Limits, Log, Retry, Settings, Sink, adapters, files};
 use crate::config::environment::Environment;
 use crate::config::field::Field;
 use crate::config::finding::Findings;
@@ -23,16 +23,16 @@ use crate::config::table_name::{self, MAX_NAME_BYTES};
 use crate::config::value::{Millis, Property, Size, Text};
 use crate::config::{log_filter, spelling};
 
-/// Longer than any wait that is meant: a year.
+/// The upper bound for durations: one year.
 const MAX_MILLIS: u64 = 366 * 24 * 3600 * 1000;
 
-/// Converts the file. `None` only if at least one fault was noted.
+/// Validates and converts the file. Returns `None` only after recording at least one error.
 pub(in crate::config) fn from_file(
     file: &raw::File,
-    around: &dyn Environment,
+    env: &dyn Environment,
     findings: &mut Findings,
 ) -> Option<Settings> {
-    let mut conversion = Conversion { around, findings };
+    let mut conversion = Conversion { env, findings };
     let slot = conversion.slot(&file.source.slot);
     let name = conversion.name(&file.relay.name, &file.source.slot.value.value);
     let source = conversion.source(&file.source, slot, name.as_deref());
@@ -41,7 +41,7 @@ pub(in crate::config) fn from_file(
     let sink = conversion.sink(&file.sink, &file.limits);
     let dead_letter = conversion.dead_letter(file, sink.as_ref());
     let checkpoint = conversion.checkpoint(file, sink.as_ref(), name.as_deref());
-    conversion.refuse_letters_of_groups(file);
+    conversion.reject_postgres_dlq_with_transactions(file);
     let retry = conversion.retry(&file.retry);
     let stop_timeout = conversion.millis(&file.stop.timeout_ms, 0, MAX_MILLIS);
     let http = conversion.http(&file.http);
@@ -61,15 +61,15 @@ pub(in crate::config) fn from_file(
     })
 }
 
-/// The checks, and where they note what they find. Each returns nothing where it noted a fault.
+/// The context shared by all checks. A check that records an error returns `None`.
 struct Conversion<'a> {
-    around: &'a dyn Environment,
+    env: &'a dyn Environment,
     findings: &'a mut Findings,
 }
 
 impl Conversion<'_> {
-    fn fault<T>(&mut self, field: &Field<T>, reason: impl Into<String>) {
-        self.findings.fault(&field.key, field.place, reason);
+    fn error<T>(&mut self, field: &Field<T>, reason: impl Into<String>) {
+        self.findings.error(&field.key, field.place, reason);
     }
 
     fn warn<T>(&mut self, field: &Field<T>, reason: impl Into<String>) {
@@ -84,45 +84,46 @@ impl Conversion<'_> {
             return Some(name.clone());
         }
         let reason =
-            format!("{name:?} cannot be a relay's name; write 1 to {MAX_NAME_BYTES} letters, digits, `.`, `_` and `-`");
-        self.fault(field, reason);
+            format!("{name:?} is not a valid relay name; use 1 to {MAX_NAME_BYTES} letters, digits, `.`, `_` or `-`");
+        self.error(field, reason);
         None
     }
 
-    fn outboxes(&mut self, typed: &[raw::Outbox]) -> Option<Routed> {
-        if typed.is_empty() && self.findings.is_at_fault("outbox") {
+    fn outboxes(&mut self, sections: &[raw::Outbox]) -> Option<ComparableOutboxes> {
+        if sections.is_empty() && self.findings.has_error_for("outbox") {
             return None;
         }
-        if typed.is_empty() {
-            let reason = "[config_missing_key] there is none; write [[outbox]] with table = \"public.outbox\" under it";
-            self.findings.fault("outbox", None, reason);
+        if sections.is_empty() {
+            let reason = "[config_missing_key] no outbox table is configured; \
+                          add an [[outbox]] section with table = \"public.outbox\"";
+            self.findings.error("outbox", None, reason);
             return None;
         }
         let mut seen: Vec<TableName> = Vec::new();
-        let outboxes: Vec<_> = typed.iter().map(|outbox| self.outbox(outbox, &mut seen)).collect();
-        outboxes.into_iter().collect::<Option<Vec<_>>>().map(|outboxes| Routed(outboxes.into()))
+        let outboxes: Vec<_> = sections.iter().map(|outbox| self.outbox(outbox, &mut seen)).collect();
+        outboxes.into_iter().collect::<Option<Vec<_>>>().map(|outboxes| ComparableOutboxes(outboxes.into()))
     }
 
     fn outbox(&mut self, outbox: &raw::Outbox, seen: &mut Vec<TableName>) -> Option<Outbox> {
         let table = self.table(outbox, seen);
         let properties = &outbox.connect.value.0;
-        let judgement = adapters::connector(pairs(properties), &self.around.run_id());
-        let connector = self.judged(judgement, &outbox.connect, properties);
+        let validation = adapters::connector(pairs(properties), &self.env.run_id());
+        let connector = self.record(validation, &outbox.connect, properties);
         let properties = &outbox.router.value.0;
-        // A router is judged also where its connector is at fault, so that all faults are told at once.
-        let judgement = adapters::router(pairs(properties), connector.clone().unwrap_or_default());
-        let router = self.judged(judgement, &outbox.router, properties).filter(|_| connector.is_some());
+        // Validate the router even if its connector is invalid, so that all errors are reported at once.
+        let validation = adapters::router(pairs(properties), connector.clone().unwrap_or_default());
+        let router = self.record(validation, &outbox.router, properties).filter(|_| connector.is_some());
         Some(Outbox { table: table?, router: router? })
     }
 
     fn table(&mut self, outbox: &raw::Outbox, seen: &mut Vec<TableName>) -> Option<TableName> {
         let field = &outbox.table;
         let Some(text) = &field.value else {
-            if !self.findings.is_at_fault(&field.key) {
-                self.findings.fault(
+            if !self.findings.has_error_for(&field.key) {
+                self.findings.error(
                     &field.key,
                     outbox.place,
-                    "[config_missing_key] it is missing; write table = \"public.outbox\"",
+                    "[config_missing_key] the table name is missing; set it, as in table = \"public.outbox\"",
                 );
             }
             return None;
@@ -130,20 +131,28 @@ impl Conversion<'_> {
         let parsed = match table_name::parse(&text.value) {
             Ok(parsed) => parsed,
             Err(reason) => {
-                self.fault(field, reason);
+                self.error(field, reason);
                 return None;
             }
         };
         if !parsed.has_schema {
             self.warn(
                 field,
-                format!("[config_schema_assumed] no schema is given, so {} is meant; write it out", parsed.name),
+                format!(
+                    "[config_schema_assumed] the table name has no schema, so walpost assumes {}; \
+                         add the schema to the name",
+                    parsed.name
+                ),
             );
         }
         if seen.contains(&parsed.name) {
-            self.fault(
+            self.error(
                 field,
-                format!("[config_duplicate] {} is configured twice; a table has one router: delete one", parsed.name),
+                format!(
+                    "[config_duplicate] {} is configured twice, but a table can have only one router; \
+                         remove one [[outbox]] section",
+                    parsed.name
+                ),
             );
             return None;
         }
@@ -153,20 +162,22 @@ impl Conversion<'_> {
 
     fn sink(&mut self, sink: &raw::Sink, limits: &raw::Limits) -> Option<Sink> {
         match sink.r#type.value {
-            // What was typed for it has been judged.
-            None if self.findings.is_at_fault(&sink.r#type.key) || self.findings.is_at_fault("sink") => None,
+            // The invalid or misspelled key has already been reported.
+            None if self.findings.has_error_for(&sink.r#type.key) || self.findings.has_error_for("sink") => None,
             None => {
-                let reason = "[config_missing_key] it is missing; write type = \"kafka\" under [sink]; \"stdout\" and \"null\" are for trying and measuring";
-                self.findings.fault(&sink.r#type.key, sink.place, reason);
+                let reason = "[config_missing_key] the sink type is missing; set type = \"kafka\" under [sink], or \
+                              \"stdout\" or \"null\" for tests and benchmarks";
+                self.findings.error(&sink.r#type.key, sink.place, reason);
                 None
             }
             Some(SinkKind::Kafka) => self.kafka(sink, limits).map(Sink::Kafka),
-            Some(kind) if sink.kafka.is_typed() => {
+            Some(kind) if sink.kafka.is_set() => {
                 let reason = format!(
-                    "[config_conflict] the sink is {:?}; delete this section, or write type = \"kafka\"",
+                    "[config_conflict] this section does not apply to the {:?} sink; \
+                     remove it, or set type = \"kafka\"",
                     kind.word()
                 );
-                self.fault(&sink.kafka, reason);
+                self.error(&sink.kafka, reason);
                 None
             }
             Some(SinkKind::Stdout) => Some(Sink::Stdout),
@@ -178,10 +189,10 @@ impl Conversion<'_> {
         let properties = &sink.kafka.value.0;
         let count = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
         let (records, bytes) = (count(limits.in_flight_records.value), count(limits.in_flight_bytes.value.0));
-        let judgement = adapters::kafka(pairs(properties), records, bytes);
+        let validation = adapters::kafka(pairs(properties), records, bytes);
         let place = sink.kafka.place.or(sink.r#type.place);
-        files::of_kafka(&sink.kafka, self.around, self.findings);
-        let settings = self.judged(judgement, &Field { value: (), key: sink.kafka.key.clone(), place }, properties);
+        files::check_kafka_tls(&sink.kafka, self.env, self.findings);
+        let settings = self.record(validation, &Field { value: (), key: sink.kafka.key.clone(), place }, properties);
         settings.map(|settings| super::rotation::apply_to_kafka(properties, settings))
     }
 
@@ -191,9 +202,8 @@ impl Conversion<'_> {
         if (1..=249).contains(&name.len()) && name != "." && name != ".." && name.bytes().all(is_legal) {
             return Some(name.clone());
         }
-        let reason =
-            format!("{name:?} cannot be the name of a topic; write 1 to 249 letters, digits, `.`, `_` and `-`");
-        self.fault(field, reason);
+        let reason = format!("{name:?} is not a valid topic name; use 1 to 249 letters, digits, `.`, `_` or `-`");
+        self.error(field, reason);
         None
     }
 
@@ -201,9 +211,9 @@ impl Conversion<'_> {
         let records = self.at_least_one(&limits.in_flight_records).and_then(|count| usize::try_from(count).ok());
         let Size(bytes) = limits.in_flight_bytes.value;
         if bytes == 0 {
-            self.fault(
+            self.error(
                 &limits.in_flight_bytes,
-                "[config_out_of_range] nothing could ever be sent; write at least 1, and \"16MiB\" if in doubt",
+                "[config_out_of_range] the limit must be at least 1 byte; use \"16MiB\" if unsure",
             );
             return None;
         }
@@ -214,16 +224,17 @@ impl Conversion<'_> {
         let initial = self.millis(&retry.initial_ms, 1, MAX_MILLIS);
         let max = self.millis(&retry.max_ms, 1, MAX_MILLIS);
         let (initial, max) = (initial?, max?);
-        if self.findings.is_at_fault(&retry.initial_ms.key) || self.findings.is_at_fault(&retry.max_ms.key) {
+        if self.findings.has_error_for(&retry.initial_ms.key) || self.findings.has_error_for(&retry.max_ms.key) {
             return None;
         }
         if initial > max {
             let (initial, max) = (retry.initial_ms.value.0, retry.max_ms.value.0);
-            let field = if retry.max_ms.is_typed() { &retry.max_ms } else { &retry.initial_ms };
-            self.fault(
+            let field = if retry.max_ms.is_set() { &retry.max_ms } else { &retry.initial_ms };
+            self.error(
                 field,
                 format!(
-                    "[config_conflict] the first wait ({initial} ms) is longer than the longest ({max} ms); swap them"
+                    "[config_conflict] retry.initial_ms ({initial} ms) exceeds retry.max_ms ({max} ms); \
+                     lower initial_ms or raise max_ms"
                 ),
             );
             return None;
@@ -234,13 +245,16 @@ impl Conversion<'_> {
     fn http(&mut self, http: &raw::Http) -> Option<Http> {
         let stalled_after = self.millis(&http.stalled_after_ms, 1000, MAX_MILLIS);
         let listen = match http.listen.value.value.trim() {
-            typed if typed.is_empty() || typed.eq_ignore_ascii_case("off") => Some(None),
-            typed => match spelling::listen_address(typed) {
+            text if text.is_empty() || text.eq_ignore_ascii_case("off") => Some(None),
+            text => match spelling::listen_address(text) {
                 Some(address) => Some(Some(address)),
                 None => {
-                    self.fault(
+                    self.error(
                         &http.listen,
-                        format!("{typed:?} is no IP address with a port; write \"127.0.0.1:9464\", \"[::1]:9464\", \":9464\" for all interfaces, or \"off\""),
+                        format!(
+                            "{text:?} is not an IP address with a port; use \"127.0.0.1:9464\", \"[::1]:9464\", \
+                             \":9464\" for all interfaces, or \"off\""
+                        ),
                     );
                     None
                 }
@@ -250,60 +264,58 @@ impl Conversion<'_> {
     }
 
     fn log(&mut self, log: &raw::Log) -> Option<Log> {
-        let variable = self.around.variable(log_filter::VARIABLE).filter(|filter| !filter.is_empty());
+        let variable = self.env.variable(log_filter::VARIABLE).filter(|filter| !filter.is_empty());
         let variable = variable.as_deref().map(spelling::log_filter);
         let level = spelling::log_filter(&log.level.value.value);
         if let Some(Err(reason)) = variable.as_deref().map(log_filter::check) {
-            self.findings.fault(log_filter::VARIABLE, None, reason);
+            self.findings.error(log_filter::VARIABLE, None, reason);
             return None;
         }
         if let Err(reason) = log_filter::check(&level) {
-            self.fault(&log.level, reason);
+            self.error(&log.level, reason);
             return None;
         }
         let filter = variable.unwrap_or(level);
         Some(Log { format: log.format.value, filter })
     }
 
-    fn millis(&mut self, field: &Field<Millis>, least: u64, most: u64) -> Option<Duration> {
+    fn millis(&mut self, field: &Field<Millis>, min: u64, max: u64) -> Option<Duration> {
         let Millis(millis) = field.value;
-        if (least..=most).contains(&millis) {
+        if (min..=max).contains(&millis) {
             return Some(field.value.into());
         }
-        self.fault(
-            field,
-            format!("[config_out_of_range] {millis} is out of range; write {least} to {most} milliseconds"),
-        );
+        self.error(field, format!("[config_out_of_range] {millis} is out of range; use {min} to {max} milliseconds"));
         None
     }
 
     fn at_least_one(&mut self, field: &Field<u64>) -> Option<u64> {
         if field.value == 0 {
-            self.fault(field, "[config_out_of_range] it has to be at least 1");
+            self.error(field, "[config_out_of_range] the value must be at least 1");
             return None;
         }
         Some(field.value)
     }
 
-    /// Notes what an edge said, each sentence at its key's place, where the key was typed.
-    fn judged<T, F>(&mut self, judgement: Judgement<T>, section: &Field<F>, properties: &[Property]) -> Option<T> {
-        let locate = |sentence: &Sentence| {
-            let Some(name) = &sentence.key else { return (section.key.clone(), section.place) };
+    /// Records the errors and warnings from an adapter and returns its settings. Each finding points at its option if
+    /// the file sets that option, and at the section otherwise.
+    fn record<T, F>(&mut self, validation: Validation<T>, section: &Field<F>, properties: &[Property]) -> Option<T> {
+        let locate = |issue: &Issue| {
+            let Some(name) = &issue.key else { return (section.key.clone(), section.place) };
             let property = properties.iter().find(|property| property.name == *name);
             (format!("{}.\"{name}\"", section.key), property.map_or(section.place, |property| property.place))
         };
-        match judgement {
+        match validation {
             Ok((settings, warnings)) => {
-                for sentence in warnings {
-                    let (key, place) = locate(&sentence);
-                    self.findings.warn(key, place, sentence.reason);
+                for issue in warnings {
+                    let (key, place) = locate(&issue);
+                    self.findings.warn(key, place, issue.reason);
                 }
                 Some(settings)
             }
-            Err(faults) => {
-                for sentence in faults {
-                    let (key, place) = locate(&sentence);
-                    self.findings.fault(key, place, sentence.reason);
+            Err(errors) => {
+                for issue in errors {
+                    let (key, place) = locate(&issue);
+                    self.findings.error(key, place, issue.reason);
                 }
                 None
             }

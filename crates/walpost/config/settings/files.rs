@@ -1,4 +1,5 @@
-//! Files that a connection needs and that are read only when it is opened: whether they can be. Their content is judged by whoever reads it then.
+//! Reads the password file, and checks that the TLS files are readable. The clients validate the content of the TLS
+//! files when they connect.
 
 use std::io;
 use std::path::Path;
@@ -12,12 +13,13 @@ use crate::config::finding::Findings;
 use crate::config::value::{Properties, Property};
 use crate::config::{interpolate, raw};
 
-/// Notes each file of the database's that cannot be read: at its own key, or at that of the URL, which names it or leaves it to a variable.
-pub(super) fn of_source(
+/// Records an error for each unreadable PostgreSQL TLS file. The error points at the file's own key, or at `url` if the
+/// path came from the URL or an environment variable.
+pub(super) fn check_postgres_tls(
     source: &raw::Source,
     url: &Field<()>,
     connection: &ConnectionSettings,
-    around: &dyn Environment,
+    env: &dyn Environment,
     findings: &mut Findings,
 ) {
     let tls = connection.tls();
@@ -28,36 +30,35 @@ pub(super) fn of_source(
     let files =
         [(&source.sslrootcert, tls.root_certificate.as_ref()), (&source.sslcert, certificate), (&source.sslkey, key)];
     for (field, path) in files {
-        if let Some((path, cause)) = path.and_then(|path| Some((path, around.can_read(path).err()?))) {
-            let (key, place) = if field.is_typed() { (&field.key, field.place) } else { (&url.key, url.place) };
-            findings.fault(key, place, unreadable(path, &cause));
+        if let Some((path, cause)) = path.and_then(|path| Some((path, env.can_read(path).err()?))) {
+            let (key, place) = if field.is_set() { (&field.key, field.place) } else { (&url.key, url.place) };
+            findings.error(key, place, unreadable(path, &cause));
         }
     }
 }
 
-/// Notes each file of the producer's that cannot be read.
-pub(super) fn of_kafka(section: &Field<Properties<true>>, around: &dyn Environment, findings: &mut Findings) {
+/// Records an error for each unreadable `ssl.*.location` file of the Kafka producer.
+pub(super) fn check_kafka_tls(section: &Field<Properties<true>>, env: &dyn Environment, findings: &mut Findings) {
     for Property { name, value, place, .. } in &section.value.0 {
-        // The authorities may be "probe": wherever the system keeps them.
+        // The value "probe" is not a path. It makes librdkafka search the system's CA locations.
         let is_file = name.starts_with("ssl.") && name.ends_with(".location") && value != "probe";
         let path = Path::new(value);
-        if is_file && let Err(cause) = around.can_read(path) {
-            findings.fault(format!("{}.\"{name}\"", section.key), *place, unreadable(path, &cause));
+        if is_file && let Err(cause) = env.can_read(path) {
+            findings.error(format!("{}.\"{name}\"", section.key), *place, unreadable(path, &cause));
         }
     }
 }
 
-/// The content of a file that holds a secret, and a warning when everybody may read it.
-pub(super) fn secret_file(path: &Field<String>, around: &dyn Environment, findings: &mut Findings) -> Option<String> {
+/// Reads a secret from a file, and warns if the file is world-readable.
+pub(super) fn read_secret(path: &Field<String>, env: &dyn Environment, findings: &mut Findings) -> Option<String> {
     let file = path.value.as_str();
-    if around.is_readable_by_all(Path::new(file)) {
-        let reason =
-            format!("[config_secret_exposed] every user of this machine can read {file}; run: chmod 600 {file}");
+    if env.is_readable_by_all(Path::new(file)) {
+        let reason = format!("[config_secret_exposed] {file} is world-readable; run `chmod 600 {file}`");
         findings.warn(&path.key, path.place, reason);
     }
-    match interpolate::read_value(file, around) {
+    match interpolate::read_value(file, env) {
         Ok(secret) if secret.is_empty() => {
-            findings.fault(&path.key, path.place, format!("{file} is empty; write the secret into it"));
+            findings.error(&path.key, path.place, format!("{file} is empty; put the secret in it"));
             None
         }
         Ok(secret) => Some(secret),
@@ -65,9 +66,10 @@ pub(super) fn secret_file(path: &Field<String>, around: &dyn Environment, findin
             // A value without a directory may be the secret itself.
             let file = if file.contains('/') { crate::input::shown(Path::new(file)) } else { "the file".to_owned() };
             let reason = format!(
-                "[config_file_unreadable] {file} cannot be read ({cause}); create it, or let this user read it"
+                "[config_file_unreadable] cannot read {file}: {cause}; \
+                 check that it exists and that this user can read it"
             );
-            findings.fault(&path.key, path.place, reason);
+            findings.error(&path.key, path.place, reason);
             None
         }
     }
@@ -75,7 +77,7 @@ pub(super) fn secret_file(path: &Field<String>, around: &dyn Environment, findin
 
 fn unreadable(path: &Path, cause: &io::Error) -> String {
     format!(
-        "[config_file_unreadable] {} cannot be read ({cause}); create it, or let this user read it",
+        "[config_file_unreadable] cannot read {}: {cause}; check that it exists and that this user can read it",
         crate::input::shown(path)
     )
 }

@@ -18,10 +18,11 @@ pub(super) fn apply(source: &raw::Source, connection: ConnectionSettings) -> Con
         return if can_reread(&path) { connection.with_password_reload(move || from_file(&path)) } else { connection };
     }
     let Some(url) = &source.url.value else { return connection };
-    let paths: Vec<_> = url.typed.split("${file:").skip(1).filter_map(|rest| Some(rest.split_once('}')?.0)).collect();
+    let paths: Vec<_> =
+        url.unexpanded.split("${file:").skip(1).filter_map(|rest| Some(rest.split_once('}')?.0)).collect();
     let has_password = ConnectionSettings::parameter_in(&url.value, "password").is_some();
     if has_password && !paths.is_empty() && paths.into_iter().all(can_reread) {
-        let template = url.typed.clone();
+        let template = url.unexpanded.clone();
         return connection.with_password_reload(move || from_url(&template));
     }
     connection
@@ -32,7 +33,7 @@ pub(super) fn apply(source: &raw::Source, connection: ConnectionSettings) -> Con
 pub(super) fn apply_to_kafka(properties: &[Property], settings: KafkaSettings) -> KafkaSettings {
     let is_credential = |property: &&Property| property.name.starts_with("sasl.") || property.name.starts_with("ssl.");
     properties.iter().filter(is_credential).fold(settings, |settings, property| {
-        let path = property.typed.strip_prefix("${file:").and_then(|rest| rest.strip_suffix('}'));
+        let path = property.unexpanded.strip_prefix("${file:").and_then(|rest| rest.strip_suffix('}'));
         match path.filter(|path| !property.value.is_empty() && can_reread(path)) {
             Some(path) => settings.with_secret_file(&property.name, path),
             None => settings,
@@ -45,7 +46,7 @@ pub(super) fn apply_to_kafka(_: &[Property], settings: KafkaSettings) -> KafkaSe
     settings
 }
 
-/// A pipe, such as the shell's `<(command)`, yields its content only once.
+/// Returns whether the path is a regular file. A pipe, such as the shell's `<(command)`, can be read only once.
 fn can_reread(path: &str) -> bool {
     Path::new(path).is_file()
 }

@@ -2,9 +2,10 @@
 
 use walpost_core::router::Options;
 
-/// The reason why no row can be routed to a legal topic, if the replacement's fixed text rules that out.
+/// Returns an error if the replacement's fixed text makes every topic name illegal.
 ///
-/// A value that `route.topic.regex` does not match is its own topic, so a selective pattern is never refused here.
+/// A value that does not match `route.topic.regex` becomes the topic name unchanged, so this check accepts any pattern
+/// that matches only some values.
 pub(super) fn illegal_topic(options: &Options) -> Option<String> {
     const MAX_TOPIC_LENGTH: usize = 249;
     let replacement = options.route_topic_replacement.trim();
@@ -19,7 +20,7 @@ pub(super) fn illegal_topic(options: &Options) -> Option<String> {
     matches_all.then(|| format!("{replacement:?} cannot produce a legal Kafka topic name, because it {cause}"))
 }
 
-/// A valid Java replacement string without its group references and escapes.
+/// Strips the group references and escapes from a valid Java replacement string.
 fn fixed_text(replacement: &str) -> String {
     let mut fixed = String::new();
     let mut chars = replacement.chars();
@@ -37,7 +38,7 @@ fn fixed_text(replacement: &str) -> String {
     fixed
 }
 
-/// A hint for a `${NAME}` in `value` that looks like an environment variable and is not a group of `regex`.
+/// Returns a hint if `value` has a `${NAME}` that looks like an environment variable and is not a group of `regex`.
 pub(super) fn variable_hint(value: &str, regex: &str) -> Option<String> {
     let mut references = value.split("${").skip(1).filter_map(|rest| Some(rest.split_once('}')?.0));
     let reference = references.find(|reference| {

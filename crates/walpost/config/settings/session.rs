@@ -1,4 +1,4 @@
-//! From the settings to the terms of a session: what the core has to know of them, and nothing that it has not.
+//! Derives the settings of the core session from the configuration.
 
 use std::time::Duration;
 
@@ -6,16 +6,16 @@ use walpost_core::wal::{feedback, session};
 
 use super::Settings;
 #[cfg(feature = "kafka")]
-use super::{Group, Store};
+use super::{Store, TransactionLimits};
 
-/// The longest time in which the server hears nothing from us.
+/// The maximum time between two standby status updates.
 const MAX_STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How many status updates have to be lost in a row before the server takes us for dead.
-const STATUSES_PER_SILENCE: u32 = 4;
+/// The minimum number of status updates per `wal_sender_timeout`, so that one late update does not end the connection.
+const STATUS_UPDATES_PER_TIMEOUT: u32 = 4;
 
 impl Settings {
-    /// What a session has to know of all this.
+    /// Returns the settings that the core session needs.
     #[must_use]
     pub fn session(&self) -> session::Settings {
         let silence_timeout = self.source.wal_sender_timeout;
@@ -28,7 +28,7 @@ impl Settings {
                 idle_interval: self.checkpoint.idle.interval,
                 idle_bytes: self.checkpoint.idle.bytes,
                 idle_age: self.checkpoint.idle.max_age,
-                status_interval: MAX_STATUS_INTERVAL.min(silence_timeout / STATUSES_PER_SILENCE),
+                status_interval: MAX_STATUS_INTERVAL.min(silence_timeout / STATUS_UPDATES_PER_TIMEOUT),
                 retry_initial: self.retry.initial,
                 retry_ceiling: self.retry.max,
             },
@@ -37,23 +37,23 @@ impl Settings {
             silence_timeout,
             drain_timeout: self.stop_timeout,
             stop_at: None,
-            grouping: self.grouping(),
+            grouping: self.transaction_limits(),
             poison: self.dead_letter.policy.clone(),
         }
     }
 
-    /// How records and position are committed as one, where they are.
+    /// Returns the limits of a Kafka transaction, or `None` unless the checkpoint store is `kafka`.
     #[cfg(feature = "kafka")]
-    fn grouping(&self) -> Option<session::TransactionLimits> {
+    fn transaction_limits(&self) -> Option<session::TransactionLimits> {
         let Store::Kafka(kafka) = self.checkpoint.store() else { return None };
-        let Group { interval, events, bytes } = self.checkpoint.group;
+        let TransactionLimits { interval, events, bytes } = self.checkpoint.transaction_limits;
         let timeout = kafka.transaction_timeout();
         Some(session::TransactionLimits { interval, max_records: events, max_bytes: bytes, timeout })
     }
 
-    /// Never, without a sink that could.
+    /// Returns `None`, because a build without Kafka has no transactions.
     #[cfg(not(feature = "kafka"))]
-    fn grouping(&self) -> Option<session::TransactionLimits> {
+    fn transaction_limits(&self) -> Option<session::TransactionLimits> {
         None
     }
 }

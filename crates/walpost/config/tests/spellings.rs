@@ -3,15 +3,15 @@
 use super::*;
 
 #[test]
-fn kerberos_is_refused_because_it_is_not_built_in() {
+fn rejects_kerberos() {
     let kafka = "bootstrap.servers = 'h'\nsecurity.protocol = 'sasl_ssl'\nsasl.mechanism = 'GSSAPI'";
-    let faults = parse_fake(&with("", &format!("[sink]\ntype = 'Kafka'\n[sink.kafka]\n{kafka}"))).unwrap_err();
-    assert_eq!(faults.iter().map(|fault| &fault.key).collect::<Vec<_>>(), ["sink.kafka.\"sasl.mechanism\""]);
+    let errors = parse_fake(&with("", &format!("[sink]\ntype = 'Kafka'\n[sink.kafka]\n{kafka}"))).unwrap_err();
+    assert_eq!(errors.iter().map(|error| &error.key).collect::<Vec<_>>(), ["sink.kafka.\"sasl.mechanism\""]);
 }
 
 #[test]
 fn other_spellings_give_the_same_settings() {
-    let around = Fake::default().with_variable("PREFIX", "shop").with_file("/prefix", "shop\n");
+    let env = Fake::default().with_variable("PREFIX", "shop").with_file("/prefix", "shop\n");
     for (section, key, other, documented) in [
         ("checkpoint", "interval_ms", "5s", "5000"),
         ("checkpoint", "events", " 7 ", "7"),
@@ -27,7 +27,7 @@ fn other_spellings_give_the_same_settings() {
         ("outbox.router", "route.topic.replacement", "${env:PREFIX}.${routedByValue}", "shop.${routedByValue}"),
         ("outbox.router", "route.topic.replacement", "$1.${env:NONE:-a}.${file:/prefix}", "$1.a.shop"),
     ] {
-        let settings = |value| parse(&with("", &format!("[{section}]\n{key} = '{value}'")), false, &around).unwrap();
+        let settings = |value| parse(&with("", &format!("[{section}]\n{key} = '{value}'")), false, &env).unwrap();
         assert_eq!(settings(other).settings, settings(documented).settings, "{other}");
     }
     assert!(parse_fake(&with("create = 'True'", "")).unwrap().settings.source().may_create());

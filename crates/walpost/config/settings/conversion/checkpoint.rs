@@ -1,8 +1,8 @@
-//! The checkpoint: where it is remembered how far the relay got, and how often.
+//! Validates the `[checkpoint]` section.
 
 use std::path::PathBuf;
 
-use super::super::{Checkpoint, Group, Idle, Sink, Store, adapters};
+use super::super::{Checkpoint, Idle, Sink, Store, TransactionLimits, adapters};
 use super::{Conversion, MAX_MILLIS};
 use crate::config::field::Field;
 use crate::config::raw::{self, StoreKind};
@@ -20,7 +20,7 @@ impl Conversion<'_> {
             _ => self.store(checkpoint),
         };
         let topic = self.topic(&checkpoint.topic);
-        let group = self.group(checkpoint, store.as_ref());
+        let transaction_limits = self.transaction_limits(checkpoint, store.as_ref());
         let interval = self.millis(&checkpoint.interval_ms, 1, MAX_MILLIS);
         let events = self.at_least_one(&checkpoint.events);
         let idle_interval = self.millis(&checkpoint.idle_interval_ms, 1, MAX_MILLIS);
@@ -28,7 +28,7 @@ impl Conversion<'_> {
         Some(Checkpoint {
             store: store?,
             topic: topic?,
-            group: group?,
+            transaction_limits: transaction_limits?,
             interval: interval?,
             events: events?,
             idle: Idle { interval: idle_interval?, bytes: checkpoint.idle_bytes.value.0, max_age: max_age? },
@@ -37,27 +37,31 @@ impl Conversion<'_> {
 
     fn store(&mut self, checkpoint: &raw::Checkpoint) -> Option<Store> {
         let path = &checkpoint.path;
-        if self.findings.is_at_fault(&checkpoint.store.key) {
+        if self.findings.has_error_for(&checkpoint.store.key) {
             return None;
         }
         match (checkpoint.store.value, &path.value) {
             (StoreKind::File, Some(file)) if file.value.is_empty() => {
-                self.fault(path, "the path is empty; write path = \"/var/lib/walpost/checkpoint\"");
+                self.error(path, "the path is empty; set it, as in path = \"/var/lib/walpost/checkpoint\"");
                 None
             }
             (StoreKind::File, Some(file)) => Some(Store::File(PathBuf::from(&file.value))),
             (StoreKind::File, None) => {
-                if !self.findings.is_at_fault(&path.key) {
-                    let reason = "[config_missing_key] the store \"file\" needs it; write path = \"/var/lib/walpost/checkpoint\"";
-                    self.findings.fault(&path.key, checkpoint.store.place, reason);
+                if !self.findings.has_error_for(&path.key) {
+                    let reason = "[config_missing_key] the \"file\" store requires a path; set it, as in \
+                                  path = \"/var/lib/walpost/checkpoint\"";
+                    self.findings.error(&path.key, checkpoint.store.place, reason);
                 }
                 None
             }
-            (StoreKind::Postgres | StoreKind::Slot | StoreKind::Kafka, _) if path.is_typed() => {
+            (StoreKind::Postgres | StoreKind::Slot | StoreKind::Kafka, _) if path.is_set() => {
                 let word = checkpoint.store.value.word();
-                self.fault(
+                self.error(
                     path,
-                    format!("[config_conflict] the store {word:?} has no path; delete it, or write store = \"file\""),
+                    format!(
+                        "[config_conflict] the {word:?} store does not use a path; \
+                             remove this key, or set store = \"file\""
+                    ),
                 );
                 None
             }
@@ -67,56 +71,60 @@ impl Conversion<'_> {
         }
     }
 
-    /// The store that the sink writes. What the sink itself is at fault for was noted there.
+    /// Validates the `kafka` store, which the sink writes. `sink` is `None` if its errors were already reported.
     fn kafka_store(&mut self, file: &raw::File, sink: Option<&Sink>, name: Option<&str>) -> Option<Store> {
-        let raw::File { checkpoint, sink: typed, .. } = file;
-        if checkpoint.path.is_typed() {
+        let raw::File { checkpoint, sink: raw_sink, .. } = file;
+        if checkpoint.path.is_set() {
             return self.store(checkpoint);
         }
-        for (key, is_typed) in [
-            (&checkpoint.interval_ms.key, checkpoint.interval_ms.is_typed().then_some(checkpoint.interval_ms.place)),
-            (&checkpoint.events.key, checkpoint.events.is_typed().then_some(checkpoint.events.place)),
+        for (key, place) in [
+            (&checkpoint.interval_ms.key, checkpoint.interval_ms.is_set().then_some(checkpoint.interval_ms.place)),
+            (&checkpoint.events.key, checkpoint.events.is_set().then_some(checkpoint.events.place)),
         ] {
-            if let Some(place) = is_typed {
-                let reason = "[config_no_effect] the store \"kafka\" writes a checkpoint with each group of events; see group_interval_ms and group_events, and delete it";
+            if let Some(place) = place {
+                let reason = "[config_no_effect] this key has no effect, because the \"kafka\" store writes a \
+                              checkpoint in every Kafka transaction; remove it, and use group_interval_ms or \
+                              group_events instead";
                 self.findings.warn(key, place, reason);
             }
         }
         match sink {
             Some(Sink::Kafka(kafka)) => {
-                let judgement = adapters::transactions(kafka, name.unwrap_or_default());
-                let place = typed.kafka.place.or(typed.r#type.place);
-                let section = Field { value: (), key: typed.kafka.key.clone(), place };
-                self.judged(judgement, &section, &typed.kafka.value.0).map(|()| Store::Kafka(kafka.clone()))
+                let validation = adapters::transactions(kafka, name.unwrap_or_default());
+                let place = raw_sink.kafka.place.or(raw_sink.r#type.place);
+                let section = Field { value: (), key: raw_sink.kafka.key.clone(), place };
+                self.record(validation, &section, &raw_sink.kafka.value.0).map(|()| Store::Kafka(kafka.clone()))
             }
             Some(sink @ (Sink::Stdout | Sink::Null)) => {
                 let word = sink.word();
                 let reason = format!(
-                    "[config_conflict] the store \"kafka\" is written by the sink \"kafka\", and the sink is {word:?}; write type = \"kafka\" under [sink], or choose another store"
+                    "[config_conflict] the \"kafka\" store requires the \"kafka\" sink, but the sink is {word:?}; \
+                     set type = \"kafka\" under [sink], or choose another store"
                 );
-                self.fault(&checkpoint.store, reason);
+                self.error(&checkpoint.store, reason);
                 None
             }
             None => None,
         }
     }
 
-    fn group(&mut self, checkpoint: &raw::Checkpoint, store: Option<&Store>) -> Option<Group> {
+    fn transaction_limits(&mut self, checkpoint: &raw::Checkpoint, store: Option<&Store>) -> Option<TransactionLimits> {
         let raw::Checkpoint { group_interval_ms, group_events, group_bytes, .. } = checkpoint;
         if !matches!(store, None | Some(Store::Kafka(_))) {
-            for (key, place, is_typed) in [
-                (&group_interval_ms.key, group_interval_ms.place, group_interval_ms.is_typed()),
-                (&group_events.key, group_events.place, group_events.is_typed()),
-                (&group_bytes.key, group_bytes.place, group_bytes.is_typed()),
+            for (key, place, is_set) in [
+                (&group_interval_ms.key, group_interval_ms.place, group_interval_ms.is_set()),
+                (&group_events.key, group_events.place, group_events.is_set()),
+                (&group_bytes.key, group_bytes.place, group_bytes.is_set()),
             ] {
-                if is_typed {
-                    self.findings.warn(key, place, "[config_no_effect] only the store \"kafka\" has groups; delete it");
+                if is_set {
+                    let reason = "[config_no_effect] this key applies only to the \"kafka\" store; remove it";
+                    self.findings.warn(key, place, reason);
                 }
             }
         }
-        let most = adapters::longest_group(store).unwrap_or(MAX_MILLIS);
-        let interval = self.millis(group_interval_ms, 0, most);
+        let max = adapters::max_transaction_interval(store).unwrap_or(MAX_MILLIS);
+        let interval = self.millis(group_interval_ms, 0, max);
         let events = self.at_least_one(group_events);
-        Some(Group { interval: interval?, events: events?, bytes: group_bytes.value.0 })
+        Some(TransactionLimits { interval: interval?, events: events?, bytes: group_bytes.value.0 })
     }
 }

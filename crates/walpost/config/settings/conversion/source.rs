@@ -1,4 +1,4 @@
-//! The source: where PostgreSQL is, who we are to it, and what is read there.
+//! Validates the `[source]` section: the connection, the credentials, the slot and the publications.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::config::raw;
 use crate::config::table_name::MAX_NAME_BYTES;
 use crate::config::value::{Millis, Names, Text};
 
-/// PostgreSQL's integers, which its timeouts are.
+/// The largest timeout that PostgreSQL accepts, because its settings are 32-bit integers.
 const MAX_GUC_MILLIS: u64 = i32::MAX as u64;
 
 impl Conversion<'_> {
@@ -20,7 +20,7 @@ impl Conversion<'_> {
         match SlotName::new(field.value.value.as_str()) {
             Ok(slot) => Some(slot),
             Err(error) => {
-                self.fault(field, format!("{error}; write 1 to {MAX_NAME_BYTES} of them"));
+                self.error(field, format!("{error}; use 1 to {MAX_NAME_BYTES} characters from a-z, 0-9 and _"));
                 None
             }
         }
@@ -49,32 +49,32 @@ impl Conversion<'_> {
         })
     }
 
-    /// The connection: the URL, the keys beside it, and libpq's variables for what both leave out.
+    /// Builds the connection settings from the URL and the other `[source]` keys. libpq's environment variables supply
+    /// the rest.
     fn connection(&mut self, source: &raw::Source, name: &str) -> Option<ConnectionSettings> {
-        self.given_once(source);
+        self.reject_url_conflicts(source);
         self.check_password_command(source);
         let password = self.password(source);
         let timeout = self.connect_timeout(&source.connect_timeout_ms);
-        let has_pair = self.certificate_with_key(source);
+        let has_pair = self.check_certificate_pair(source);
         let url = self.url(source)?;
         let text = |field: &Field<Option<Text>>| field.value.as_ref().map(|text| text.value.clone());
         let keys = |variable: &str| match variable {
             "PGPASSWORD" => password.clone(),
             "PGSSLMODE" => source.sslmode.value.map(|mode| mode.word().to_owned()),
             "PGSSLROOTCERT" => text(&source.sslrootcert),
-            // Half a pair has been noted at its own key; the rest of the connection is judged without it.
+            // A certificate without its key, or the reverse, was already reported. Validate the rest without it.
             "PGSSLCERT" if has_pair => text(&source.sslcert),
             "PGSSLKEY" if has_pair => text(&source.sslkey),
             _ => None,
         };
-        let lookup = |variable: &str| {
-            self.around.variable(variable).or_else(|| (variable == "PGAPPNAME").then(|| name.to_owned()))
-        };
-        let judgement = adapters::connection(&url, keys, lookup);
+        let lookup =
+            |variable: &str| self.env.variable(variable).or_else(|| (variable == "PGAPPNAME").then(|| name.to_owned()));
+        let validation = adapters::connection(&url, keys, lookup);
         let place = source.url.place.or(source.place);
         let section = Field { value: (), key: source.url.key.clone(), place };
-        let connection = self.judged(judgement, &section, &[])?;
-        files::of_source(source, &section, &connection, self.around, self.findings);
+        let connection = self.record(validation, &section, &[])?;
+        files::check_postgres_tls(source, &section, &connection, self.env, self.findings);
         let connection = rotation::apply(source, connection);
         Some(match timeout {
             Some(timeout) => connection.with_connect_timeout(timeout),
@@ -82,24 +82,25 @@ impl Conversion<'_> {
         })
     }
 
-    /// The URL, or the shortest one where libpq's variables say the rest.
+    /// Returns the URL, or an empty one if libpq's environment variables identify the database.
     fn url(&mut self, source: &raw::Source) -> Option<String> {
         match &source.url.value {
             Some(url) => Some(url.value.clone()),
-            None if self.findings.is_at_fault(&source.url.key) || self.findings.is_at_fault("source") => None,
-            None if ["PGHOST", "PGDATABASE", "PGSERVICE"].iter().any(|name| self.around.variable(name).is_some()) => {
+            None if self.findings.has_error_for(&source.url.key) || self.findings.has_error_for("source") => None,
+            None if ["PGHOST", "PGDATABASE", "PGSERVICE"].iter().any(|name| self.env.variable(name).is_some()) => {
                 Some("postgres://".to_owned())
             }
             None => {
-                let reason = "[config_missing_key] the database is missing; write url = \"postgres://user@host:5432/database\", or set PGHOST and PGDATABASE";
-                self.findings.fault(&source.url.key, source.place, reason);
+                let reason = "[config_missing_key] no database is configured; set \
+                              url = \"postgres://user@host:5432/database\", or set PGHOST and PGDATABASE";
+                self.findings.error(&source.url.key, source.place, reason);
                 None
             }
         }
     }
 
-    /// Refuses what is said both by a key and by the URL.
-    fn given_once(&mut self, source: &raw::Source) {
+    /// Rejects parameters that are set both by a key and in the URL.
+    fn reject_url_conflicts(&mut self, source: &raw::Source) {
         let Some(url) = &source.url.value else { return };
         let timeout = &source.connect_timeout_ms;
         let mut keys = vec![
@@ -117,37 +118,37 @@ impl Conversion<'_> {
         for (parameter, key, place) in keys {
             let is_reported_below = parameter == "password" && password_of(&url.value).is_some();
             if place.is_some() && !is_reported_below && has_parameter(&url.value, parameter) {
-                let reason = format!("[config_conflict] source.url says `{parameter}` too; delete one of the two");
-                self.findings.fault(key, place, reason);
+                let reason = format!("[config_conflict] source.url also sets `{parameter}`; remove one of them");
+                self.findings.error(key, place, reason);
             }
         }
-        if source.password_file.is_typed() && password_of(&url.value).is_some() {
-            self.fault(
+        if source.password_file.is_set() && password_of(&url.value).is_some() {
+            self.error(
                 &source.password_file,
-                "[config_conflict] source.url holds a password too; delete one of the two",
+                "[config_conflict] source.url also contains a password; remove one of them",
             );
         }
     }
 
-    /// Refuses an empty command, and a command beside another source of the password.
+    /// Rejects an empty command, and a command combined with another source of the password.
     fn check_password_command(&mut self, source: &raw::Source) {
         let field = &source.password_command;
         let Some(command) = &field.value else { return };
         if command.value.trim().is_empty() {
-            self.fault(field, "the command is empty; write a command that prints the password, or delete the key");
-        } else if source.password_file.is_typed() {
-            self.fault(field, "[config_conflict] source.password_file is set too; delete one of the two");
+            self.error(field, "the command is empty; set a command that prints the password, or remove this key");
+        } else if source.password_file.is_set() {
+            self.error(field, "[config_conflict] source.password_file is also set; remove one of them");
         } else if source.url.value.as_ref().is_some_and(|url| has_parameter(&url.value, "password")) {
-            self.fault(field, "[config_conflict] source.url holds a password too; delete one of the two");
+            self.error(field, "[config_conflict] source.url also contains a password; remove one of them");
         }
     }
 
-    /// The password of the password file, if there is one and it can be read.
+    /// Reads the password from `password_file`. Returns `None` if the key is unset or the file is unusable.
     fn password(&mut self, source: &raw::Source) -> Option<String> {
         let field = &source.password_file;
         let path = field.value.as_ref()?.value.clone();
         let path = Field { value: path, key: field.key.clone(), place: field.place };
-        files::secret_file(&path, self.around, self.findings)
+        files::read_secret(&path, self.env, self.findings)
     }
 
     fn connect_timeout(&mut self, field: &Field<Option<Millis>>) -> Option<Duration> {
@@ -155,22 +156,22 @@ impl Conversion<'_> {
         self.millis(&Field { value, key: field.key.clone(), place: field.place }, 1, MAX_GUC_MILLIS)
     }
 
-    /// Whether certificate and key are given together or not at all.
-    fn certificate_with_key(&mut self, source: &raw::Source) -> bool {
+    /// Checks that the client certificate and its key are either both set or both unset, and returns whether they are.
+    fn check_certificate_pair(&mut self, source: &raw::Source) -> bool {
         let url = source.url.value.as_ref().map_or("", |url| url.value.as_str());
-        let elsewhere = |variable, parameter| self.around.variable(variable).is_some() || has_parameter(url, parameter);
-        let has_key = source.sslkey.is_typed() || elsewhere("PGSSLKEY", "sslkey");
-        let has_certificate = source.sslcert.is_typed() || elsewhere("PGSSLCERT", "sslcert");
-        if source.sslcert.is_typed() && !has_key {
-            self.fault(
+        let elsewhere = |variable, parameter| self.env.variable(variable).is_some() || has_parameter(url, parameter);
+        let has_key = source.sslkey.is_set() || elsewhere("PGSSLKEY", "sslkey");
+        let has_certificate = source.sslcert.is_set() || elsewhere("PGSSLCERT", "sslcert");
+        if source.sslcert.is_set() && !has_key {
+            self.error(
                 &source.sslcert,
-                "[config_missing_key] the certificate's key is missing; write sslkey = \"…\" beside it",
+                "[config_missing_key] the client certificate has no private key; set source.sslkey too",
             );
         }
-        if source.sslkey.is_typed() && !has_certificate {
-            self.fault(
+        if source.sslkey.is_set() && !has_certificate {
+            self.error(
                 &source.sslkey,
-                "[config_missing_key] the key's certificate is missing; write sslcert = \"…\" beside it",
+                "[config_missing_key] the private key has no client certificate; set source.sslcert too",
             );
         }
         has_key == has_certificate
@@ -178,32 +179,32 @@ impl Conversion<'_> {
 
     fn publications(&mut self, field: &Field<Names>) -> Option<Vec<String>> {
         let names = &field.value.0;
-        let mut is_good = true;
+        let mut is_valid = true;
         if names.is_empty() {
-            self.fault(field, "the list is empty; name the publication that the outbox tables are in");
-            is_good = false;
+            self.error(field, "the list is empty; name the publication that contains the outbox tables");
+            is_valid = false;
         }
         for (index, name) in names.iter().enumerate() {
             let reason = if name.is_empty() || name.len() > MAX_NAME_BYTES || name.contains('\0') {
-                format!("{name:?} cannot be the name of a publication; write 1 to {MAX_NAME_BYTES} bytes")
+                format!("{name:?} is not a valid publication name; use 1 to {MAX_NAME_BYTES} bytes")
             } else if names.iter().take(index).any(|earlier| earlier == name) {
-                format!("[config_duplicate] {name:?} is listed twice; delete one")
+                format!("[config_duplicate] {name:?} is listed twice; remove one")
             } else {
                 continue;
             };
-            self.fault(field, reason);
-            is_good = false;
+            self.error(field, reason);
+            is_valid = false;
         }
-        is_good.then(|| names.clone())
+        is_valid.then(|| names.clone())
     }
 }
 
-/// Whether the connection string sets this parameter.
+/// Returns whether the connection string sets this parameter.
 fn has_parameter(url: &str, parameter: &str) -> bool {
     ConnectionSettings::parameter_in(url, parameter).is_some()
 }
 
-/// The password that a URL holds, still encoded.
+/// Returns the password in the URL's user information, still percent-encoded.
 pub(in crate::config) fn password_of(url: &str) -> Option<&str> {
     let (_, rest) = url.split_once("://")?;
     let authority = rest.split(['/', '?']).next()?;

@@ -1,4 +1,4 @@
-//! The manual: every key does what it says.
+//! Checks that every documented key has an effect, a description and the documented default.
 
 use std::collections::BTreeMap;
 
@@ -9,8 +9,8 @@ use walpost_core::util::options::KnownOption;
 use super::*;
 use crate::config::raw::{self, Key, Section};
 
-/// What a key needs beside it to mean anything.
-fn company(section: &str, key: &str) -> &'static [(&'static str, &'static str)] {
+/// Returns the other keys that a key requires, as pairs of section header and line.
+fn prerequisites(section: &str, key: &str) -> &'static [(&'static str, &'static str)] {
     match (section, key) {
         ("[source]", "sslcert") => &[("[source]", "sslkey = \"/k\"")],
         ("[source]", "sslkey") => &[("[source]", "sslcert = \"/c\"")],
@@ -23,19 +23,19 @@ fn company(section: &str, key: &str) -> &'static [(&'static str, &'static str)] 
     }
 }
 
-/// A good configuration that has this key at this value.
+/// Returns a valid configuration that sets `key` to `value`.
 fn sample(section: &Section, key: &Key, value: &str) -> String {
     let mut lines: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     let mut add = |section: &'static str, line: String| lines.entry(section).or_default().push(line);
     add(section.header, format!("{} = {value}", key.name));
-    for (section, line) in company(section.header, key.name) {
+    for (section, line) in prerequisites(section.header, key.name) {
         add(section, (*line).to_owned());
     }
     if key.name != "url" {
         add("[source]", "url = \"postgres://u@h/d\"".to_owned());
     }
-    let names_sink =
-        section.header == "[sink]" || company(section.header, key.name).iter().any(|(section, _)| *section == "[sink]");
+    let names_sink = section.header == "[sink]"
+        || prerequisites(section.header, key.name).iter().any(|(section, _)| *section == "[sink]");
     if !names_sink {
         add("[sink]", "type = \"stdout\"".to_owned());
     }
@@ -46,24 +46,24 @@ fn sample(section: &Section, key: &Key, value: &str) -> String {
 }
 
 #[test]
-fn a_key_that_changes_nothing_does_not_exist() {
-    let around = ["ca.pem", "other-ca.pem", "client.pem", "other.pem", "client.key", "other.key"].iter().fold(
+fn every_key_changes_the_settings() {
+    let env = ["ca.pem", "other-ca.pem", "client.pem", "other.pem", "client.key", "other.key"].iter().fold(
         Fake::default().with_file("/run/secrets/postgres", "one").with_file("/run/secrets/other", "two"),
-        |around, name| around.with_file(&format!("/etc/walpost/{name}"), "PEM"),
+        |env, name| env.with_file(&format!("/etc/walpost/{name}"), "PEM"),
     );
-    let around = around.with_file("/k", "PEM").with_file("/c", "PEM");
+    let env = env.with_file("/k", "PEM").with_file("/c", "PEM");
     for section in raw::manual() {
         for key in &section.keys {
             let [one, other] = key.samples.map(|value| {
                 let text = sample(&section, key, value);
-                parse(&text, false, &around).unwrap_or_else(|faults| panic!("{text}: {faults:?}")).settings
+                parse(&text, false, &env).unwrap_or_else(|errors| panic!("{text}: {errors:?}")).settings
             });
             assert_ne!(one, other, "{} {} changes nothing", section.header, key.name);
         }
     }
 }
 
-/// Two values of a router's option, by what the manual says that it takes.
+/// Returns two different values for an option, based on its documented type.
 fn two_values<O>(option: &KnownOption<O>) -> [&'static str; 2] {
     match option.kind {
         "class" => ["JsonConverter", "ByteArrayConverter"],
@@ -74,28 +74,28 @@ fn two_values<O>(option: &KnownOption<O>) -> [&'static str; 2] {
         kind if kind.starts_with("list of column:") => ["type:header", "type:header:kind"],
         kind => {
             let mut words = kind.split(" | ");
-            [words.next().unwrap(), words.next().unwrap_or_else(|| panic!("no two values of {kind}"))]
+            [words.next().unwrap(), words.next().unwrap_or_else(|| panic!("no second value for {kind}"))]
         }
     }
 }
 
 #[test]
-fn an_option_of_the_router_that_changes_nothing_does_not_exist() {
+fn every_router_option_changes_the_settings() {
     for option in Options::known() {
         let [one, other] = two_values(option).map(|value| {
             let text = with("", &format!("[outbox.router]\n\"{}\" = '{value}'", option.name));
             parse_fake(&text).map(|loaded| loaded.settings)
         });
-        // What is not built yet says so, and that is not nothing.
-        let is_refused = one.as_ref().is_err_and(|faults| {
-            faults.iter().all(|fault| fault.key.contains(option.name) && fault.reason.contains(" yet"))
+        // An option may instead be rejected as not implemented yet.
+        let is_rejected = one.as_ref().is_err_and(|errors| {
+            errors.iter().all(|error| error.key.contains(option.name) && error.reason.contains(" yet"))
         });
-        assert!(one != other || is_refused, "{} changes nothing: {one:?}", option.name);
+        assert!(one != other || is_rejected, "{} changes nothing: {one:?}", option.name);
     }
 }
 
 #[test]
-fn an_option_of_the_connector_that_changes_nothing_does_not_exist() {
+fn every_connector_option_changes_the_settings() {
     for option in connect::Options::known() {
         let [one, other] = two_values(option).map(|value| {
             let text = with("", &format!("[outbox.connect]\n\"{}\" = '{value}'", option.name));
@@ -106,13 +106,13 @@ fn an_option_of_the_connector_that_changes_nothing_does_not_exist() {
 }
 
 #[test]
-fn the_default_of_the_manual_is_what_happens_when_the_key_is_left_out() {
-    let least = parse_fake(LEAST).unwrap().settings;
+fn documented_defaults_match_omitted_keys() {
+    let minimal = parse_fake(MINIMAL).unwrap().settings;
     let mut count = 0;
     for section in raw::manual() {
         for key in section.keys.iter().filter(|key| key.default != "none") {
             let text = sample(&section, key, &key.default).replace("postgres://u@h/d", "postgres://walpost@db/app");
-            assert_eq!(parse_fake(&text).unwrap().settings, least, "{} {}", section.header, key.name);
+            assert_eq!(parse_fake(&text).unwrap().settings, minimal, "{} {}", section.header, key.name);
             count += 1;
         }
     }
@@ -120,16 +120,16 @@ fn the_default_of_the_manual_is_what_happens_when_the_key_is_left_out() {
 }
 
 #[test]
-fn the_manual_says_something_about_every_key() {
+fn every_key_is_documented() {
     let page = reference::render();
     for section in raw::manual() {
         assert!(page.contains(section.header));
         for option in Options::known() {
-            assert!(page.contains(&format!("| `{}` |", option.name)), "{} is not in the manual", option.name);
+            assert!(page.contains(&format!("| `{}` |", option.name)), "{} is not on the reference page", option.name);
         }
         for key in section.keys {
             let words = key.doc.iter().map(|line| line.split_whitespace().count()).sum::<usize>();
-            assert!(words > 2, "{} {} has no manual entry", section.header, key.name);
+            assert!(words > 2, "{} {} has no description", section.header, key.name);
         }
     }
 }

@@ -1,18 +1,18 @@
-//! What is said about a configuration that is not good.
+//! Tests of the errors reported for invalid configurations.
 
 use walpost_testkit::relay::Says;
 
 use super::*;
 
-/// The faults of a text, one a line.
-fn faults(text: &str) -> String {
-    let faults = parse_fake(text).expect_err(text);
-    assert!(!faults.is_empty());
-    faults.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
+/// Returns the errors of an invalid configuration, one per line.
+fn errors(text: &str) -> String {
+    let errors = parse_fake(text).expect_err(text);
+    assert!(!errors.is_empty());
+    errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
 }
 
 #[test]
-fn every_fault_is_said_at_once_in_the_order_of_the_file() {
+fn reports_all_errors_in_file_order() {
     let text = r#"
 colour = "red"
 [source]
@@ -62,25 +62,25 @@ format = "xml"
         "27:1: log.level: [config_invalid_value] … \"debgu\"",
         "28:10: log.format: [config_invalid_value] … \"xml\" … text, json",
     ];
-    let said = faults(text);
-    let said: Vec<_> = said.lines().collect();
-    for (said, expected) in said.iter().zip(expected) {
-        assert!(said.says(expected), "expected {expected}\n    said {said}");
+    let actual = errors(text);
+    let actual: Vec<_> = actual.lines().collect();
+    for (actual, expected) in actual.iter().zip(expected) {
+        assert!(actual.says(expected), "expected {expected}\n  actual {actual}");
     }
-    assert_eq!(said.len(), expected.len(), "{said:#?}");
+    assert_eq!(actual.len(), expected.len(), "{actual:#?}");
 }
 
-/// Asserts that each text is refused with a fault that holds these words.
-fn assert_said(cases: &[(String, &str)]) {
+/// Asserts that each configuration is rejected with an error that matches its pattern.
+fn assert_rejected(cases: &[(String, &str)]) {
     for (text, expected) in cases {
-        let said = faults(text);
-        assert!(said.says(expected), "{text}\nexpected {expected}\nsaid {said}");
+        let actual = errors(text);
+        assert!(actual.says(expected), "{text}\nexpected {expected}\nactual {actual}");
     }
 }
 
 #[test]
-fn a_file_of_the_wrong_shape_is_told_the_right_one() {
-    assert_said(&[
+fn rejects_missing_and_misplaced_sections() {
+    assert_rejected(&[
         (String::new(), "source.url: [config_missing_key]"),
         (String::new(), "outbox: [config_missing_key] … [[outbox]]"),
         ("[source]\nurl = \"x\n".to_owned(), "2:"),
@@ -97,8 +97,8 @@ fn a_file_of_the_wrong_shape_is_told_the_right_one() {
 }
 
 #[test]
-fn a_value_of_the_wrong_kind_is_told_the_right_one() {
-    assert_said(&[
+fn rejects_wrong_types_and_invalid_options() {
+    assert_rejected(&[
         (with("slot = 3", ""), "source.slot: [config_wrong_type]"),
         (with("create = 1", ""), "source.create: [config_wrong_type]"),
         (with("create = \"yes\"", ""), "source.create: [config_wrong_type]"),
@@ -133,13 +133,13 @@ fn a_value_of_the_wrong_kind_is_told_the_right_one() {
 }
 
 #[test]
-fn a_name_that_cannot_be_is_told_the_rule() {
+fn rejects_invalid_and_duplicate_names() {
     let long = "s".repeat(64);
-    assert_said(&[
+    assert_rejected(&[
         (with("slot = \"\"", ""), "source.slot: [config_invalid_value] … \"\""),
         (with(&format!("slot = \"{long}\""), ""), "source.slot: [config_invalid_value]"),
         (with("slot = \"größe\"", ""), "source.slot: [config_invalid_value] … \"größe\""),
-        (format!("name = \"a b\"\n{LEAST}"), "1:1: name: [config_invalid_value] … \"a b\""),
+        (format!("name = \"a b\"\n{MINIMAL}"), "1:1: name: [config_invalid_value] … \"a b\""),
         (with("publication = [\"a\", \"a\"]", ""), "source.publication: [config_duplicate] … \"a\""),
         (with("publication = \"\"", ""), "source.publication: [config_invalid_value] … \"\""),
         (with("", "[[outbox]]\ntable = \"PUBLIC.Outbox\""), "outbox[1].table: [config_duplicate] … public.outbox"),
@@ -148,8 +148,8 @@ fn a_name_that_cannot_be_is_told_the_rule() {
 }
 
 #[test]
-fn a_number_out_of_range_is_told_the_range() {
-    assert_said(&[
+fn rejects_out_of_range_numbers() {
+    assert_rejected(&[
         (with("connect_timeout_ms = 0", ""), "source.connect_timeout_ms: [config_out_of_range] … 0 … 1"),
         (
             with("wal_sender_timeout_ms = 2147483648", ""),
@@ -175,8 +175,8 @@ fn a_number_out_of_range_is_told_the_range() {
 }
 
 #[test]
-fn keys_that_do_not_go_together_are_told_which_to_change() {
-    assert_said(&[
+fn rejects_conflicting_and_incomplete_keys() {
+    assert_rejected(&[
         (with("", "[checkpoint]\nstore = \"file\""), "checkpoint.path: [config_missing_key] … \"file\""),
         (with("", "[checkpoint]\nstore = \"file\"\npath = \"\""), "checkpoint.path: [config_invalid_value]"),
         (with("", "[checkpoint]\nstore = \"slot\"\npath = \"/x\""), "checkpoint.path: [config_conflict] … \"slot\""),
@@ -211,8 +211,8 @@ fn keys_that_do_not_go_together_are_told_which_to_change() {
 }
 
 #[test]
-fn a_reference_that_leads_nowhere_names_the_key_and_the_variable() {
-    assert_said(&[
+fn unset_variable_error_names_key_and_variable() {
+    assert_rejected(&[
         (with("slot = \"${NONE}\"", ""), "source.slot: [config_variable_unset] … NONE"),
         (with("publication = [\"${A}\", \"${B}\"]", ""), "source.publication: [config_variable_unset] … B"),
         (with("create = \"${NONE}\"", ""), "source.create: [config_variable_unset] … NONE"),
@@ -224,8 +224,8 @@ fn a_reference_that_leads_nowhere_names_the_key_and_the_variable() {
 }
 
 #[test]
-fn what_a_url_says_is_not_said_again_by_a_key() {
-    let around = Fake::default().with_file("/pw", "x").with_file("/ca", "x");
+fn rejects_parameter_set_in_both_url_and_key() {
+    let env = Fake::default().with_file("/pw", "x").with_file("/ca", "x");
     let cases = [
         ("postgres://u:pw@h/d", "password_file = \"/pw\"", "source.password_file: [config_conflict]"),
         ("postgres://u@h/d?password=x", "password_file = \"/pw\"", "[config_conflict] … source.url … `password`"),
@@ -243,14 +243,14 @@ fn what_a_url_says_is_not_said_again_by_a_key() {
     ];
     for (url, line, expected) in cases {
         let text = format!("[source]\nurl = \"{url}\"\n{line}\n[[outbox]]\ntable = \"public.outbox\"\n{STDOUT}");
-        let faults = parse(&text, false, &around).unwrap_err();
-        assert_eq!(faults.len(), 1, "{faults:?}");
-        assert!(faults[0].to_string().says(expected), "{}", faults[0]);
+        let errors = parse(&text, false, &env).unwrap_err();
+        assert_eq!(errors.len(), 1, "{errors:?}");
+        assert!(errors[0].to_string().says(expected), "{}", errors[0]);
     }
 }
 
 #[test]
-fn what_is_faulty_is_not_called_missing_too() {
+fn one_mistake_causes_one_error() {
     let cases = [
         format!("[source]\nurl = 3\n[[outbox]]\ntable = \"public.outbox\"\n{STDOUT}"),
         format!("[source]\nurl = \"${{NONE}}\"\n[[outbox]]\ntable = \"public.outbox\"\n{STDOUT}"),
@@ -270,12 +270,12 @@ fn what_is_faulty_is_not_called_missing_too() {
         format!("[source]\nulr = \"postgres://u@h/d\"\n[[outbox]]\ntable = \"public.outbox\"\n{STDOUT}"),
     ];
     for text in cases {
-        assert_eq!(faults(&text).lines().count(), 1, "{text}{}", faults(&text));
+        assert_eq!(errors(&text).lines().count(), 1, "{text}{}", errors(&text));
     }
 }
 
 #[test]
-fn nothing_that_is_typed_makes_the_reader_panic() {
+fn random_input_does_not_panic() {
     let pieces = [
         "[source]",
         "\nurl=",
@@ -295,7 +295,7 @@ fn nothing_that_is_typed_makes_the_reader_panic() {
         "\u{0}",
         "'",
     ];
-    // A linear congruential generator: the same texts in every run.
+    // A linear congruential generator, so that every run tests the same inputs.
     let mut state: u64 = 1;
     for _ in 0..20_000 {
         let mut text = String::new();
@@ -304,19 +304,19 @@ fn nothing_that_is_typed_makes_the_reader_panic() {
             let choice = usize::try_from(state >> 33).unwrap() % pieces.len();
             text.push_str(pieces[choice]);
         }
-        if let Err(faults) = parse_fake(&text) {
-            assert!(!faults.is_empty(), "refused without a word: {text}");
+        if let Err(errors) = parse_fake(&text) {
+            assert!(!errors.is_empty(), "rejected without an error: {text}");
         }
     }
 }
 
 #[test]
-fn an_unreadable_file_is_named_with_the_way_to_name_another() {
+fn load_errors_name_the_file() {
     let error = load(Path::new("/none.toml"), &Fake::default()).unwrap_err();
     assert!(matches!(error, Error::Unreadable { .. }));
     assert!(error.to_string().contains("/none.toml") && error.to_string().contains("WALPOST_CONFIG"), "{error}");
-    let around = Fake::default().with_file("/x.toml", "[source]\nslto = 1\n");
-    let error = load(Path::new("/x.toml"), &around).unwrap_err().to_string();
+    let env = Fake::default().with_file("/x.toml", "[source]\nslto = 1\n");
+    let error = load(Path::new("/x.toml"), &env).unwrap_err().to_string();
     let lines: Vec<_> = error.lines().collect();
     assert!(lines[0].starts_with("/x.toml:1:1: source.url: "), "{error}");
     assert!(lines[1].starts_with("/x.toml:2:1: source.slto: "), "{error}");
@@ -325,8 +325,8 @@ fn an_unreadable_file_is_named_with_the_way_to_name_another() {
 }
 
 #[test]
-fn what_many_write_elsewhere_is_told_its_place() {
-    assert_said(&[
+fn suggests_where_misplaced_keys_belong() {
+    assert_rejected(&[
         (with("host = \"h\"", ""), "source.host: [config_unknown_key] … `url`"),
         (with("port = 5432", ""), "source.port: [config_unknown_key] … `url`"),
         (with("user = \"u\"", ""), "source.user: [config_unknown_key] … `url`"),
@@ -340,8 +340,8 @@ fn what_many_write_elsewhere_is_told_its_place() {
 }
 
 #[test]
-fn what_is_no_toml_is_told_what_it_may_be_instead() {
-    assert_said(&[
+fn explains_syntax_errors_and_other_formats() {
+    assert_rejected(&[
         (with("slot = \"a\"\nslot = \"b\"", ""), "4:1: slot: [config_syntax]"),
         (
             with("", "[outbox.connect]\nkey.converter = \"a\"\nkey.converter.schemas.enable = false"),
@@ -361,19 +361,19 @@ fn what_is_no_toml_is_told_what_it_may_be_instead() {
 }
 
 #[test]
-fn a_router_with_a_bad_option_is_told_what_is_wrong_with_its_topic_too() {
+fn reports_topic_error_alongside_other_router_errors() {
     let text = with(
         "",
         "[outbox.router]\n\"table.expand.json.payload\" = \"perhaps\"\n\"route.topic.replacement\" = \"x.${nobody}\"",
     );
-    let said = faults(&text);
+    let actual = errors(&text);
     for key in ["table.expand.json.payload", "route.topic.replacement"] {
-        assert!(said.contains(key), "{said}");
+        assert!(actual.contains(key), "{actual}");
     }
 }
 
 #[test]
-fn a_file_that_cannot_be_read_is_named() {
+fn rejects_unreadable_tls_files() {
     let kafka = |line: &str| {
         with(
             "",
@@ -382,7 +382,7 @@ fn a_file_that_cannot_be_read_is_named() {
             ),
         )
     };
-    assert_said(&[
+    assert_rejected(&[
         (
             kafka("\"ssl.ca.location\" = \"/ca.pem\""),
             "11:1: sink.kafka.\"ssl.ca.location\": [config_file_unreadable] … /ca.pem",
@@ -404,11 +404,11 @@ fn a_file_that_cannot_be_read_is_named() {
 }
 
 #[test]
-fn what_the_protocol_makes_void_and_what_is_a_url_is_said_of_kafka() {
+fn rejects_ineffective_and_malformed_kafka_properties() {
     let kafka = |servers: &str, lines: &str| {
         with("", &format!("[sink]\ntype = \"kafka\"\n[sink.kafka]\n\"bootstrap.servers\" = \"{servers}\"\n{lines}"))
     };
-    assert_said(&[
+    assert_rejected(&[
         (
             kafka("h", "\"sasl.username\" = \"u\""),
             "sink.kafka.\"sasl.username\": [config_invalid_value] … \"security.protocol\" … sasl_ssl",
