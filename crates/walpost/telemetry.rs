@@ -9,6 +9,7 @@
 pub(crate) mod clock;
 pub mod events;
 pub mod health;
+mod horizon;
 pub mod lag;
 pub(crate) mod lock_wait;
 pub mod log;

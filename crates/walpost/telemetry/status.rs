@@ -12,8 +12,8 @@ use walpost_core::wal::session::{Counters, View};
 use walpost_core::wal::traffic::Flow;
 use walpost_postgres::admin::usage::Usage;
 
-use super::lag::Horizon;
-use crate::runtime::driver::Clock;
+use super::clock::Clock;
+use super::horizon::Horizon;
 
 /// How often the thread of the loop shows that it runs.
 const BEAT_INTERVAL: Duration = Duration::from_secs(1);

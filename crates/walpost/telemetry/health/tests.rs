@@ -10,7 +10,7 @@ use walpost_core::wal::session::{Counters, View};
 use walpost_testkit::relay::Says;
 
 use super::*;
-use crate::runtime::driver::Clock;
+use crate::telemetry::clock::Clock;
 use crate::telemetry::lag::behind;
 use crate::telemetry::status::SharedStatus;
 

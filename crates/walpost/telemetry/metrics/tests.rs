@@ -12,7 +12,7 @@ use walpost_core::wal::traffic::Flow;
 use walpost_testkit::exposition::Page;
 
 use super::*;
-use crate::runtime::driver::Clock;
+use crate::telemetry::clock::Clock;
 use crate::telemetry::reference;
 use crate::telemetry::status::{DlqSnapshot, Phase, SharedStatus, StreamSnapshot};
 

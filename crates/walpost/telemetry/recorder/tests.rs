@@ -10,7 +10,7 @@ use walpost_core::router::outbox::Outboxes;
 use walpost_core::wal::session::{Settings, Start};
 
 use super::*;
-use crate::runtime::driver::Clock;
+use crate::telemetry::clock::Clock;
 
 fn at(seconds: u64) -> Moment {
     Moment::since_origin(Duration::from_secs(seconds))

@@ -8,7 +8,7 @@ use walpost_testkit::exposition::Page;
 use walpost_testkit::relay::{Says, ask};
 
 use super::*;
-use crate::runtime::driver::Clock;
+use crate::telemetry::clock::Clock;
 use crate::telemetry::health::Limits;
 
 /// Twice as long as a loop rests between two beats.
