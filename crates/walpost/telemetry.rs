@@ -1,10 +1,11 @@
-//! What can be seen of a relay from outside: its log, and over HTTP its figures, whether it lives, and whether it does its work.
+//! The relay's log, metrics and health endpoints.
 //!
-//! The loop that publishes writes down how it stands ([`board`]) and is never waited for: the server ([`server`]) and the questions about the slot
-//! ([`probe`]) live on a thread of their own, so that a loop that is stuck, or a stream that is down, is seen and not shared. Whether all is
-//! well is judged in one place ([`health`]), from what was written down and the time; how far behind the relay is, in another
-//! ([`behind`]); every figure is defined in a third ([`metrics`]), from which its manual is made. What is judged and stands in no line of the
-//! log by itself is put there by [`standstill`].
+//! The event loop publishes its [`status`] and never waits for a reader. The HTTP [`server`] and the slot [`probe`] run
+//! on a separate thread, so they keep working when the loop is stuck or the stream is down.
+//!
+//! [`health`] derives liveness and readiness from the status, and [`lag`] derives the replication lag. [`metrics`]
+//! defines every metric and is the source of the metrics reference. [`stall`] logs the stalls that no other log event
+//! reports.
 
 pub(crate) mod clock;
 pub mod events;

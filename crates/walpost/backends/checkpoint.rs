@@ -1,4 +1,4 @@
-//! The checkpoint store that was configured: one of those that need no broker, or the topic in which the sink keeps it.
+//! The configured checkpoint store: a PostgreSQL table, a file, the slot itself, or a Kafka topic.
 
 use std::time::Duration;
 
@@ -16,37 +16,38 @@ use walpost_postgres::client::error::Class;
 use crate::exit::Exit;
 use crate::telemetry::events;
 
-/// How long it is waited for what others hide, where something is done by what is read then. A stream that nobody reads meanwhile has to outlive it.
+/// How long to wait for other producers' open transactions before acting on the checkpoint. Nothing reads the
+/// replication stream during this wait, so the stream must be able to survive it.
 pub const SETTLE_LIMIT: Duration = Duration::from_secs(20);
 
-/// The same where it is only looked at.
-const LOOK_LIMIT: Duration = Duration::from_secs(8);
+/// How long read-only commands wait for other producers' open transactions.
+const PEEK_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// See the module's documentation.
+/// A checkpoint store of any supported kind.
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant, reason = "a process has one or two of them")]
 pub enum AnyStore {
-    /// A row, a file, or the slot.
+    /// A table row, a file, or the slot.
     Own(Store),
-    /// A topic. The relay's sink writes it, and this one only where there is no sink.
+    /// A Kafka topic. A running relay writes it through its sink, so this store writes only when there is no sink.
     #[cfg(feature = "kafka")]
     Kafka(CheckpointTopic),
 }
 
-/// Why a checkpoint could not be read or written.
+/// An error from reading or writing a checkpoint.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// As the store says.
+    /// An error from the table, file or slot store.
     #[error(transparent)]
     Own(#[from] checkpoint::Error),
-    /// As the topic says.
+    /// An error from the checkpoint topic.
     #[cfg(feature = "kafka")]
     #[error(transparent)]
     Kafka(#[from] CheckpointError),
 }
 
 impl Error {
-    /// What an operator has to do; nothing where trying again can help.
+    /// Returns what the operator must do, or `None` if a retry can help.
     #[must_use]
     pub fn remedy(&self) -> Option<String> {
         match self {
@@ -56,7 +57,7 @@ impl Error {
         }
     }
 
-    /// Whether trying again can help.
+    /// Returns whether a retry can help.
     #[must_use]
     pub fn is_retried(&self) -> bool {
         match self {
@@ -66,7 +67,7 @@ impl Error {
         }
     }
 
-    /// What follows from it where PostgreSQL or a file said it.
+    /// Returns the class of a PostgreSQL or file error, or `None` for a Kafka error.
     #[must_use]
     pub fn class(&self) -> Option<Class> {
         match self {
@@ -76,9 +77,11 @@ impl Error {
         }
     }
 
-    /// Whether a relay that streams goes on trying. Nobody sees from here whether a folder that is gone, or a disk that is read-only, comes back; but
-    /// the relay has written there, and publishes meanwhile. A topic that is missing or forbidden by now is waited for as any other is; whether it holds
-    /// the checkpoint still when it is back is seen then.
+    /// Returns whether a relay that has already streamed keeps retrying.
+    ///
+    /// A missing directory or read-only disk may never come back, but the relay has written there before and can keep
+    /// publishing. A missing or forbidden topic is waited for like any other topic. When it returns, the relay checks
+    /// that it still holds the checkpoint.
     #[must_use]
     pub fn is_retried_while_streaming(&self) -> bool {
         match self {
@@ -89,7 +92,7 @@ impl Error {
         }
     }
 
-    /// The code that the process ends with because of it: whose refusal it is.
+    /// Returns the exit code, which identifies the component that failed.
     #[must_use]
     pub fn exit(&self) -> Exit {
         match self {
@@ -113,13 +116,13 @@ impl Error {
         }
     }
 
-    /// The error with its causes.
+    /// Returns the message, including its causes.
     #[must_use]
     pub fn message(&self) -> String {
         chain(self)
     }
 
-    /// The same, with what to do about it.
+    /// Returns the message followed by the remedy, if there is one.
     #[must_use]
     pub fn with_remedy(&self) -> String {
         events::with_remedy(&self.message(), self.remedy().as_deref())
@@ -127,7 +130,7 @@ impl Error {
 }
 
 impl AnyStore {
-    /// Whether others can hide what it keeps: transactions in a topic that relays share.
+    /// Returns whether another relay's open transaction can hide the latest checkpoint, as it can in a shared topic.
     #[must_use]
     pub fn can_be_hidden(&self) -> bool {
         match self {
@@ -137,11 +140,11 @@ impl AnyStore {
         }
     }
 
-    /// Waits until nothing is hidden that was written by now.
+    /// Waits until no open transaction hides a checkpoint that was written before this call.
     ///
     /// # Errors
-    /// The store cannot be read, or it is still hidden after `limit`.
-    #[cfg_attr(not(feature = "kafka"), allow(unused_variables, reason = "only in a topic anything is hidden"))]
+    /// Fails if the store cannot be read, or if such a transaction is still open after `limit`.
+    #[cfg_attr(not(feature = "kafka"), allow(unused_variables, reason = "only a topic has open transactions"))]
     pub async fn await_open_transactions(&self, limit: Duration) -> Result<(), Error> {
         match self {
             Self::Own(_) => Ok(()),
@@ -150,25 +153,25 @@ impl AnyStore {
         }
     }
 
-    /// What it holds, for a command that looks at it; and where something is hidden for longer than an operator waits, why an older checkpoint may be
-    /// seen than the last one.
+    /// Reads the checkpoint for a read-only command. If a transaction is still open after a short wait, also returns a
+    /// warning that the checkpoint may be stale.
     ///
     /// # Errors
-    /// The store cannot be read.
+    /// Fails if the store cannot be read.
     pub async fn peek(&mut self) -> Result<(Option<Checkpoint>, Option<String>), Error> {
-        let doubt = match self.await_open_transactions(LOOK_LIMIT).await {
+        let warning = match self.await_open_transactions(PEEK_TIMEOUT).await {
             Ok(()) => None,
             #[cfg(feature = "kafka")]
             Err(error @ Error::Kafka(CheckpointError::Read(ReadError::Hidden { .. }))) => Some(format!(
-                "[checkpoint_maybe_stale] there may be a newer checkpoint than the one that can be seen: {}",
+                "[checkpoint_maybe_stale] a newer checkpoint may exist but is not visible yet: {}",
                 error.message()
             )),
             Err(error) => return Err(error),
         };
-        Ok((self.load().await?, doubt))
+        Ok((self.load().await?, warning))
     }
 
-    /// Where it keeps the checkpoint, for people.
+    /// Describes where the checkpoint is stored, for use in messages.
     #[must_use]
     pub fn place(&self) -> String {
         match self {
@@ -178,7 +181,7 @@ impl AnyStore {
         }
     }
 
-    /// Whether it keeps anything of its own.
+    /// Returns whether the store keeps a position separate from the slot's.
     #[must_use]
     pub fn keeps_a_checkpoint(&self) -> bool {
         match self {
@@ -188,10 +191,10 @@ impl AnyStore {
         }
     }
 
-    /// Makes the place for checkpoints where PostgreSQL is not that place; says what it made.
+    /// Creates the checkpoint topic if the store needs one. Returns its description if this call created it.
     ///
     /// # Errors
-    /// The brokers cannot be reached, or refuse.
+    /// Fails if the brokers are unreachable or reject the request.
     pub async fn create(&self) -> Result<Option<String>, Error> {
         match self {
             Self::Own(_) => Ok(None),
@@ -200,10 +203,10 @@ impl AnyStore {
         }
     }
 
-    /// As [`Store::replace`].
+    /// Overwrites the checkpoint and returns its new epoch. See [`Store::replace`].
     ///
     /// # Errors
-    /// The store cannot be written.
+    /// Fails if the store cannot be written.
     pub async fn replace(&mut self, checkpoint: &Checkpoint) -> Result<Epoch, Error> {
         match self {
             Self::Own(store) => Ok(store.replace(checkpoint).await?),
@@ -212,10 +215,10 @@ impl AnyStore {
         }
     }
 
-    /// As [`Store::forget`].
+    /// Deletes the checkpoint and returns whether there was one. See [`Store::forget`].
     ///
     /// # Errors
-    /// The store cannot be written.
+    /// Fails if the store cannot be written.
     pub async fn forget(&mut self) -> Result<bool, Error> {
         match self {
             Self::Own(store) => Ok(store.forget().await?),
@@ -224,17 +227,17 @@ impl AnyStore {
         }
     }
 
-    /// Makes the slot's confirmed position the checkpoint, whatever was there, and the topic for it where that is gone.
+    /// Overwrites the checkpoint with the slot's confirmed position. Creates the checkpoint topic if it is missing.
     ///
     /// # Errors
-    /// The slot has no position, or the store cannot be written.
+    /// Fails if the slot has no position or the store cannot be written.
     pub async fn adopt_slot(
         &mut self,
         server: &ServerState,
         slot: &SlotState,
-        wanted: &Expected,
+        expected: &Expected,
     ) -> Result<Checkpoint, Error> {
-        let checkpoint = at_slot(server, slot, wanted)?;
+        let checkpoint = at_slot(server, slot, expected)?;
         self.create().await?;
         let epoch = self.replace(&checkpoint).await?;
         Ok(Checkpoint { epoch, ..checkpoint })
@@ -243,7 +246,7 @@ impl AnyStore {
     /// Copies the checkpoint into another store.
     ///
     /// # Errors
-    /// The one is empty or cannot be read, or the other cannot be written.
+    /// Fails if this store is empty or unreadable, or if `to` cannot be written.
     pub async fn copy_to(&mut self, to: &mut Self) -> Result<Checkpoint, Error> {
         self.await_open_transactions(SETTLE_LIMIT).await?;
         let checkpoint = self.load().await?.ok_or(checkpoint::Error::Empty)?;
@@ -299,9 +302,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_operator_may_adopt_the_slot_copy_and_forget() {
-        let folder = Scratch::new("store").unwrap();
-        let at = |name: &str| AnyStore::Own(Store::file(FileStore::new(folder.path().join(name))));
+    async fn adopts_copies_and_forgets_checkpoint() {
+        let directory = Scratch::new("store").unwrap();
+        let at = |name: &str| AnyStore::Own(Store::file(FileStore::new(directory.path().join(name))));
         let (mut store, mut other) = (at("a"), at("b"));
         let server = ServerState {
             system: SystemIdentifier(7),
@@ -322,17 +325,17 @@ mod tests {
             confirmed: Some(Lsn::new(5)),
             lost: None,
         };
-        let wanted = Expected {
+        let expected = Expected {
             relay: "relay".to_owned(),
             database: "app".to_owned(),
             slot: "walpost".to_owned(),
             plugin: "pgoutput".to_owned(),
             is_exactly_once: false,
         };
-        let adoptable = at_slot(&server, &slot, &wanted).unwrap();
+        let adoptable = at_slot(&server, &slot, &expected).unwrap();
         let older = Checkpoint { timeline: Timeline(3), position: Lsn::new(10), ..adoptable };
         store.replace(&older).await.unwrap();
-        let adopted = store.adopt_slot(&server, &slot, &wanted).await.unwrap();
+        let adopted = store.adopt_slot(&server, &slot, &expected).await.unwrap();
         assert_eq!((adopted.position, adopted.epoch, adopted.timeline), (Lsn::new(5), Epoch(2), Timeline(2)));
         assert_eq!(store.load().await.unwrap(), Some(adopted.clone()));
         store.copy_to(&mut other).await.unwrap();
@@ -342,20 +345,20 @@ mod tests {
         assert!(matches!(store.copy_to(&mut other).await, Err(Error::Own(checkpoint::Error::Empty))));
         slot.confirmed = None;
         assert!(matches!(
-            store.adopt_slot(&server, &slot, &wanted).await,
+            store.adopt_slot(&server, &slot, &expected).await,
             Err(Error::Own(checkpoint::Error::NoPosition { .. }))
         ));
-        std::fs::write(folder.path().join("a"), "damaged").unwrap();
+        std::fs::write(directory.path().join("a"), "damaged").unwrap();
         slot.confirmed = Some(Lsn::new(6));
-        store.adopt_slot(&server, &slot, &wanted).await.unwrap();
+        store.adopt_slot(&server, &slot, &expected).await.unwrap();
     }
 
     #[test]
-    fn the_code_says_whose_refusal_it_is() {
-        let away = checkpoint::Error::Postgres { source: walpost_postgres::Error::Ended };
+    fn exit_code_identifies_failed_component() {
+        let unreachable = checkpoint::Error::Postgres { source: walpost_postgres::Error::Ended };
         let value = checkpoint::Error::Value { field: "epoch", value: "-1".to_owned() };
         let cases: Vec<(Error, Exit)> = vec![
-            (away.into(), Exit::Unreachable),
+            (unreachable.into(), Exit::Unreachable),
             (
                 checkpoint::Error::NoPosition { slot: "s".to_owned(), reason: "r".to_owned() }.into(),
                 Exit::SourceRefused,
@@ -376,7 +379,7 @@ mod tests {
 
     #[cfg(feature = "kafka")]
     #[test]
-    fn what_the_broker_refuses_is_told_from_what_it_holds() {
+    fn exit_code_distinguishes_broker_errors_from_bad_content() {
         let topic = || "c".to_owned();
         let damaged =
             CheckpointError::Damaged { relay: "r".to_owned(), topic: topic(), reason: "it is empty".to_owned() };
@@ -402,23 +405,23 @@ mod tests {
     }
 
     #[test]
-    fn a_relay_under_way_goes_on_trying_where_a_start_is_refused() {
-        for (error, at_start, under_way) in [
+    fn file_errors_are_retried_while_streaming() {
+        for (error, at_start, while_streaming) in [
             (file(ErrorKind::StorageFull), true, true),
             (file(ErrorKind::ReadOnlyFilesystem), false, true),
             (file(ErrorKind::NotFound), false, true),
             (checkpoint::Error::Fenced { ours: 1, theirs: 2 }.into(), false, false),
             (checkpoint::Error::NewerFormat { found: 9 }.into(), false, false),
         ] {
-            assert_eq!((error.is_retried(), error.is_retried_while_streaming()), (at_start, under_way), "{error}");
+            assert_eq!((error.is_retried(), error.is_retried_while_streaming()), (at_start, while_streaming), "{error}");
         }
     }
 
     #[cfg(feature = "kafka")]
     #[test]
-    fn a_topic_that_is_missing_or_forbidden_is_waited_for_under_way_and_what_it_holds_is_not() {
+    fn only_topic_access_errors_become_retriable_while_streaming() {
         let topic = || "c".to_owned();
-        for (error, at_start, under_way) in [
+        for (error, at_start, while_streaming) in [
             (CheckpointError::Read(ReadError::Missing { topic: topic() }), false, true),
             (CheckpointError::Read(ReadError::Forbidden { topic: topic() }), false, true),
             (
@@ -431,7 +434,7 @@ mod tests {
             (CheckpointError::NewerFormat { found: 9 }, false, false),
         ] {
             let error = Error::from(error);
-            assert_eq!((error.is_retried(), error.is_retried_while_streaming()), (at_start, under_way), "{error}");
+            assert_eq!((error.is_retried(), error.is_retried_while_streaming()), (at_start, while_streaming), "{error}");
         }
     }
 }

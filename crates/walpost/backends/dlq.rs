@@ -1,5 +1,7 @@
-//! The store of dead letters that was configured: the table in the source database, or a topic. Where a letter keeps a reference to its row, the row is
-//! read from its table when it is to be sent; whether letters keep references today makes no difference to that.
+//! The configured DLQ store: a table in the source database, or a Kafka topic.
+//!
+//! If a dead letter stores only a reference to its row, a replay reads the row from the outbox table. This depends on
+//! the entry, not on whether the current configuration stores references.
 
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::diagnostics::finding::Finding;
@@ -17,14 +19,14 @@ use crate::config::settings::{self, Settings};
 use crate::exit::{CommandError, Exit};
 use crate::telemetry::events;
 
-/// How much is read of rows to which there are references before what was read is handed over.
+/// The number of bytes of source rows after which a batch of marked entries is returned.
 const FETCHED_BYTES: usize = 16 << 20;
 
-/// How long who only looks waits for the transactions of others.
+/// How long read-only commands wait for other producers' open transactions.
 #[cfg(feature = "kafka")]
-const HASTE: std::time::Duration = std::time::Duration::from_secs(5);
+const READ_ONLY_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
 
-/// See the module's documentation.
+/// A DLQ store of any supported kind, with a reader for the source rows of its entries.
 #[derive(Debug)]
 pub struct AnyDlq {
     store: Store,
@@ -36,14 +38,12 @@ pub struct AnyDlq {
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant, reason = "a process has one or two of them")]
 enum Store {
-    /// The table.
     Table(DlqTable),
-    /// A topic.
     #[cfg(feature = "kafka")]
     Topic(DlqTopic),
 }
 
-/// What a process knows of its letters from one connection to the next, so that a topic is read once and not at each.
+/// DLQ state that survives reconnects, so that a process reads the whole DLQ topic only once.
 #[derive(Debug)]
 pub struct AnyDlqCache {
     #[cfg(feature = "kafka")]
@@ -51,9 +51,9 @@ pub struct AnyDlqCache {
 }
 
 impl AnyDlqCache {
-    /// Of nothing yet.
+    /// Creates an empty cache.
     #[must_use]
-    #[cfg_attr(not(feature = "kafka"), allow(unused_variables, reason = "only of a topic anything is remembered"))]
+    #[cfg_attr(not(feature = "kafka"), allow(unused_variables, reason = "only a topic is cached"))]
     pub fn new(settings: &Settings) -> Self {
         Self {
             #[cfg(feature = "kafka")]
@@ -62,20 +62,20 @@ impl AnyDlqCache {
     }
 }
 
-/// Why dead letters could not be read or written.
+/// An error from reading or writing dead letters.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// As the table says.
+    /// An error from the DLQ table.
     #[error(transparent)]
     Table(#[from] dlq::Error),
-    /// As the topic says.
+    /// An error from the DLQ topic.
     #[cfg(feature = "kafka")]
     #[error(transparent)]
     Topic(#[from] DlqError),
 }
 
 impl Error {
-    /// What an operator has to do; nothing where trying again can help.
+    /// Returns what the operator must do, or `None` if a retry can help.
     #[must_use]
     pub fn remedy(&self) -> Option<String> {
         match self {
@@ -85,7 +85,7 @@ impl Error {
         }
     }
 
-    /// What follows from it where PostgreSQL said it.
+    /// Returns the class of a PostgreSQL error, or `None` for a Kafka error.
     #[must_use]
     pub fn class(&self) -> Option<Class> {
         match self {
@@ -95,7 +95,7 @@ impl Error {
         }
     }
 
-    /// Whether it is about what lies there, and not about who keeps it.
+    /// Returns whether the error is in the stored entries rather than in access to the store.
     #[must_use]
     pub fn is_about_content(&self) -> bool {
         match self {
@@ -105,8 +105,8 @@ impl Error {
         }
     }
 
-    /// Whether a relay that streamed goes on trying: a topic that it has read is missing or forbidden by now, or brokers let it in no more. In front of a first stream that is a
-    /// fault of the configuration.
+    /// Returns whether a relay that has already streamed keeps retrying: the topic is now missing or forbidden, or the
+    /// brokers reject the login. Before the first stream, these are configuration errors.
     #[must_use]
     pub fn is_retried_while_streaming(&self) -> bool {
         match self {
@@ -118,20 +118,19 @@ impl Error {
         }
     }
 
-    /// The error with its causes.
+    /// Returns the message, including its causes.
     #[must_use]
     pub fn message(&self) -> String {
         chain(self)
     }
 
-    /// The same, with what to do about it.
+    /// Returns the message followed by the remedy, if there is one.
     #[must_use]
     pub fn with_remedy(&self) -> String {
         events::with_remedy(&self.message(), self.remedy().as_deref())
     }
 }
 
-/// The end of a command that the store of dead letters did not let go on.
 impl From<Error> for CommandError {
     fn from(error: Error) -> Self {
         let exit = match &error {
@@ -153,38 +152,39 @@ impl From<Error> for CommandError {
 }
 
 impl AnyDlq {
-    /// Where this relay sets rows aside. Where its sink writes the letters itself, within the groups of events, this is how they are read.
+    /// Opens the DLQ store of a running relay. If the sink writes dead letters in its own Kafka transactions, this
+    /// store only reads them.
     #[must_use]
-    pub fn of_sink(settings: &Settings, sink: &AnySink, memory: &AnyDlqCache) -> Self {
-        Self { store: Store::of_sink(settings, sink, memory), rows: reader(settings), id_columns: id_columns(settings) }
+    pub fn of_sink(settings: &Settings, sink: &AnySink, cache: &AnyDlqCache) -> Self {
+        Self { store: Store::of_sink(settings, sink, cache), rows: reader(settings), id_columns: id_columns(settings) }
     }
 
-    /// The same for whoever has no sink that writes letters.
+    /// Opens the DLQ store for a caller without a sink that writes dead letters.
     #[must_use]
     pub fn new(settings: &Settings) -> Self {
         Self {
-            store: Store::remembering(settings, &AnyDlqCache::new(settings)),
+            store: Store::with_cache(settings, &AnyDlqCache::new(settings)),
             rows: reader(settings),
             id_columns: id_columns(settings),
         }
     }
 
-    /// The same for whoever only looks, and waits for the transactions of others no longer than an operator does.
+    /// Opens the DLQ store for a read-only command, which waits only briefly for other producers' open transactions.
     #[must_use]
     pub fn with_short_timeout(settings: &Settings) -> Self {
         let Self { store, rows, id_columns } = Self::new(settings);
         let store = match store {
             Store::Table(table) => Store::Table(table),
             #[cfg(feature = "kafka")]
-            Store::Topic(topic) => Store::Topic(topic.with_timeout(HASTE)),
+            Store::Topic(topic) => Store::Topic(topic.with_timeout(READ_ONLY_TIMEOUT)),
         };
         Self { store, rows, id_columns }
     }
 
-    /// Makes the place for letters where PostgreSQL is not that place; says what it made.
+    /// Creates the DLQ topic if the store needs one. Returns its description if this call created it.
     ///
     /// # Errors
-    /// The brokers cannot be reached, or refuse.
+    /// Fails if the brokers are unreachable or reject the request.
     pub async fn create(&self) -> Result<Option<String>, Error> {
         match &self.store {
             Store::Table(_) => Ok(None),
@@ -193,7 +193,7 @@ impl AnyDlq {
         }
     }
 
-    /// What is wrong with that place; of the table the preflight of the database tells.
+    /// Returns the problems with the DLQ topic. The database preflight checks the DLQ table.
     pub async fn check(&self) -> Vec<Finding> {
         match &self.store {
             Store::Table(_) => Vec::new(),
@@ -202,10 +202,11 @@ impl AnyDlq {
         }
     }
 
-    /// Reads what another instance writes, where letters have to be read before they can be counted: a topic.
+    /// Reads the entries that another instance has written to the DLQ topic. A table needs no catching up, because it
+    /// can be counted directly.
     ///
     /// # Errors
-    /// It cannot be read.
+    /// Fails if the topic cannot be read.
     pub async fn catch_up(&mut self) -> Result<(), Error> {
         match &mut self.store {
             Store::Table(_) => Ok(()),
@@ -214,22 +215,22 @@ impl AnyDlq {
         }
     }
 
-    /// Looks for the rows of those that keep references. Those behind what is read at once stay marked for the next look.
+    /// Fetches the source rows that these entries need. Entries beyond [`FETCHED_BYTES`] stay marked for the next poll.
     async fn fetch(&mut self, mut marked: Vec<Marked>) -> Result<Vec<Marked>, Error> {
         let mut bytes = 0;
-        for place in 0..marked.len() {
+        for index in 0..marked.len() {
             if bytes >= FETCHED_BYTES {
-                marked.truncate(place);
+                marked.truncate(index);
                 break;
             }
-            let Some(one) = marked.get_mut(place).filter(|one| one.request != Request::Drop) else { continue };
-            if one.letter.row.reference.is_some() {
-                let fetched = self.rows.fetch(&one.letter).await?;
+            let Some(entry) = marked.get_mut(index).filter(|entry| entry.request != Request::Drop) else { continue };
+            if entry.letter.row.reference.is_some() {
+                let fetched = self.rows.fetch(&entry.letter).await?;
                 bytes += fetched.as_ref().map_or(0, bytes::Bytes::len);
-                one.fetched = Some(judge(one, fetched));
-            } else if one.request == Request::ReplayChanged && one.fetched.is_none() {
-                one.fetched = self.fetch_current(one).await?;
-                bytes += one.fetched.iter().flatten().map(bytes::Bytes::len).sum::<usize>();
+                entry.fetched = Some(reject_if_changed(entry, fetched));
+            } else if entry.request == Request::ReplayChanged && entry.fetched.is_none() {
+                entry.fetched = self.fetch_current(entry).await?;
+                bytes += entry.fetched.iter().flatten().map(bytes::Bytes::len).sum::<usize>();
             }
         }
         Ok(marked)
@@ -237,17 +238,18 @@ impl AnyDlq {
 
     /// Reads the row again for `dlq replay --changed`. `None` means that the stored copy is sent.
     async fn fetch_current(&mut self, marked: &Marked) -> Result<Option<Fetched>, Error> {
-        let Marked { id, letter, .. } = marked;
-        let id_column = self.id_columns.iter().find(|(table, _)| *table == letter.table).map_or("id", |(_, name)| name);
-        let cause = match self.rows.fetch_current(letter, id_column).await? {
+        let Marked { id, letter: entry, .. } = marked;
+        let id_column = self.id_columns.iter().find(|(table, _)| *table == entry.table).map_or("id", |(_, name)| name);
+        let cause = match self.rows.fetch_current(entry, id_column).await? {
             Some(Ok(row)) => return Ok(Some(Ok(row))),
             // A replay includes the parked rows, which the application may have deleted as usual.
-            None if letter.cause == Cause::Parked => return Ok(None),
-            None => format!("it is no longer in {}", letter.table),
+            None if entry.cause == Cause::Parked => return Ok(None),
+            None => format!("it is no longer in {}", entry.table),
             Some(Err(cause)) => cause,
         };
         Ok(Some(Err(format!(
-            "[dlq_source_row_unreadable] --changed cannot read the current row: {cause}; to send the stored copy, run: walpost dlq replay --id {}",
+            "[dlq_source_row_unreadable] --changed cannot read the current row: {cause}; to send the stored copy, \
+             run: walpost dlq replay --id {}",
             id.0
         ))))
     }
@@ -258,11 +260,11 @@ fn id_columns(settings: &Settings) -> Vec<(TableName, String)> {
     outboxes.map(|outbox| (outbox.table.clone(), outbox.router.options().table_field_event_id.clone())).collect()
 }
 
-/// How many letters of this name lie open in the topic. Of one that is missing or forbidden none are known.
+/// Counts the open dead letters of `relay` in the DLQ topic. Returns 0 if the topic is missing or forbidden.
 ///
 /// # Errors
-/// The topic cannot be read.
-#[cfg_attr(not(feature = "kafka"), allow(unused_variables, clippy::unused_async, reason = "only a topic is asked"))]
+/// Fails if the topic cannot be read for another reason.
+#[cfg_attr(not(feature = "kafka"), allow(unused_variables, clippy::unused_async, reason = "only a topic is read"))]
 pub async fn open_of(settings: &Settings, relay: &str) -> Result<u64, Error> {
     match settings.dead_letter().store() {
         #[cfg(feature = "kafka")]
@@ -277,13 +279,13 @@ pub async fn open_of(settings: &Settings, relay: &str) -> Result<u64, Error> {
     }
 }
 
-/// Reads the rows to which letters keep references.
+/// Returns a reader for the source rows that dead letters refer to.
 pub fn reader(settings: &Settings) -> RowReader {
     RowReader::new(settings.source().connection().clone())
 }
 
-/// A row that was changed goes out only where that was asked for.
-fn judge(marked: &Marked, fetched: Fetched) -> Fetched {
+/// Rejects a row that has changed since it was dead-lettered, unless the replay was requested with `--changed`.
+fn reject_if_changed(marked: &Marked, fetched: Fetched) -> Fetched {
     let is_same = |row: &[u8]| marked.letter.row.reference.as_ref().is_some_and(|reference| reference.is_of(row));
     match fetched {
         Ok(row) if marked.request == Request::ReplayChanged || is_same(&row) => Ok(row),
@@ -292,16 +294,17 @@ fn judge(marked: &Marked, fetched: Fetched) -> Fetched {
     }
 }
 
-/// What to say of a letter whose row was changed since.
-pub fn changed(id: i64, letter: &DeadLetter) -> String {
+/// Returns the error message for a dead letter whose source row has changed.
+pub fn changed(id: i64, entry: &DeadLetter) -> String {
     format!(
-        "[dlq_source_row_changed] its row in {} is not what it was when it was set aside; to send it as it is now, run: walpost dlq replay --id {id} --changed",
-        letter.table
+        "[dlq_source_row_changed] the source row in {} has changed since it was dead-lettered; to send the current \
+         row, run: walpost dlq replay --id {id} --changed",
+        entry.table
     )
 }
 
 impl Store {
-    fn of_sink(settings: &Settings, sink: &AnySink, memory: &AnyDlqCache) -> Self {
+    fn of_sink(settings: &Settings, sink: &AnySink, cache: &AnyDlqCache) -> Self {
         #[cfg(feature = "kafka")]
         if let (AnySink::Transactional(sink), settings::DlqStoreKind::Kafka(kafka)) =
             (sink, settings.dead_letter().store())
@@ -310,11 +313,11 @@ impl Store {
             return Self::Topic(topic);
         }
         let _ = sink;
-        Self::remembering(settings, memory)
+        Self::with_cache(settings, cache)
     }
 
-    #[cfg_attr(not(feature = "kafka"), allow(unused_variables, reason = "only of a topic anything is remembered"))]
-    fn remembering(settings: &Settings, memory: &AnyDlqCache) -> Self {
+    #[cfg_attr(not(feature = "kafka"), allow(unused_variables, reason = "only a topic is cached"))]
+    fn with_cache(settings: &Settings, cache: &AnyDlqCache) -> Self {
         let dead_letter = settings.dead_letter();
         match dead_letter.store() {
             settings::DlqStoreKind::Postgres => {
@@ -325,7 +328,7 @@ impl Store {
             #[cfg(feature = "kafka")]
             settings::DlqStoreKind::Kafka(kafka) => {
                 let (kafka, topic, keep) = (kafka.clone(), dead_letter.topic(), dead_letter.keep_ended());
-                Self::Topic(DlqTopic::with_cache(kafka, settings.name(), topic, keep, &memory.topic))
+                Self::Topic(DlqTopic::with_cache(kafka, settings.name(), topic, keep, &cache.topic))
             }
             #[cfg(not(feature = "kafka"))]
             settings::DlqStoreKind::Kafka(never) => match *never {},
@@ -344,11 +347,11 @@ impl DeadLetters for AnyDlq {
         }
     }
 
-    async fn set_aside(&mut self, letters: &[DeadLetter]) -> Result<Vec<bool>, Error> {
+    async fn set_aside(&mut self, entries: &[DeadLetter]) -> Result<Vec<bool>, Error> {
         match &mut self.store {
-            Store::Table(table) => Ok(table.set_aside(letters).await?),
+            Store::Table(table) => Ok(table.set_aside(entries).await?),
             #[cfg(feature = "kafka")]
-            Store::Topic(topic) => Ok(topic.set_aside(letters).await?),
+            Store::Topic(topic) => Ok(topic.set_aside(entries).await?),
         }
     }
 
@@ -361,11 +364,11 @@ impl DeadLetters for AnyDlq {
         self.fetch(marked).await
     }
 
-    async fn conclude(&mut self, ends: &[(DeadLetterId, Conclusion)]) -> Result<(), Error> {
+    async fn conclude(&mut self, conclusions: &[(DeadLetterId, Conclusion)]) -> Result<(), Error> {
         match &mut self.store {
-            Store::Table(table) => Ok(table.conclude(ends).await?),
+            Store::Table(table) => Ok(table.conclude(conclusions).await?),
             #[cfg(feature = "kafka")]
-            Store::Topic(topic) => Ok(topic.conclude(ends).await?),
+            Store::Topic(topic) => Ok(topic.conclude(conclusions).await?),
         }
     }
 

@@ -1,4 +1,4 @@
-//! From the settings to the terms of the edges: which slot, which store, which tables, and who asks about them.
+//! Builds the checkpoint store and the inputs of the PostgreSQL checks from the settings.
 
 use std::path::Path;
 
@@ -13,7 +13,7 @@ use walpost_postgres::checkpoint::{FileStore, PostgresStore, SlotStore, Store};
 use crate::backends::checkpoint::AnyStore;
 use crate::config::settings::{self, Settings};
 
-/// What the comparison at start is asked about.
+/// Returns the values that the startup check expects in the slot and the checkpoint.
 #[must_use]
 pub fn wanted(settings: &Settings) -> Expected {
     Expected {
@@ -25,13 +25,13 @@ pub fn wanted(settings: &Settings) -> Expected {
     }
 }
 
-/// The checkpoint store that is configured.
+/// Returns the configured checkpoint store.
 #[must_use]
 pub fn store(settings: &Settings) -> AnyStore {
     store_of(settings, settings.checkpoint().store())
 }
 
-/// A store of this kind for this relay.
+/// Returns a checkpoint store of the given kind for this relay.
 #[must_use]
 pub fn store_of(settings: &Settings, kind: &settings::Store) -> AnyStore {
     let connection = settings.source().connection().clone();
@@ -51,7 +51,7 @@ pub fn store_of(settings: &Settings, kind: &settings::Store) -> AnyStore {
     })
 }
 
-/// The checkpoint of this relay at a position. Its epoch is still to be claimed.
+/// Returns this relay's checkpoint at `position`. Its epoch is 0 until it is claimed.
 #[must_use]
 pub fn checkpoint_at(
     settings: &Settings,
@@ -74,7 +74,7 @@ pub fn checkpoint_at(
     }
 }
 
-/// What `init` is asked for.
+/// Returns the objects that `init` must create.
 #[must_use]
 pub fn setup(settings: &Settings, with_outbox: bool) -> SetupSettings {
     SetupSettings {
@@ -88,7 +88,7 @@ pub fn setup(settings: &Settings, with_outbox: bool) -> SetupSettings {
     }
 }
 
-/// What the preflight looks at.
+/// Returns the objects that the preflight checks.
 #[must_use]
 pub fn subject(settings: &Settings) -> Subject {
     let outbox = |outbox: &walpost_core::router::outbox::Outbox| OutboxSubject {

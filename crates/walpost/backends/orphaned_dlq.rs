@@ -1,5 +1,6 @@
-//! Whether rows are set aside still that this relay no longer looks after, because it had another name, another store or another policy then: it would send
-//! what comes behind them.
+//! Finds open dead letters that were written under a previous relay name, DLQ store or policy.
+//!
+//! The relay no longer sees these entries, so it would publish later rows with the same key ahead of them.
 
 use walpost_core::diagnostics::finding::Finding;
 use walpost_postgres::Error as PostgresError;
@@ -9,53 +10,55 @@ use walpost_postgres::dlq::orphaned;
 use crate::backends::dlq;
 use crate::config::settings::{DlqStoreKind, Settings, Store};
 
-/// Why it cannot be said.
+/// An error from the search for orphaned dead letters.
 #[derive(Debug)]
 pub enum LookupError {
-    /// The database did not answer.
+    /// The database query failed.
     Postgres(PostgresError),
-    /// Nor did the store of letters.
+    /// The DLQ store could not be read.
     Letters(dlq::Error),
 }
 
-/// What stands in the way, if such letters are open.
+/// Returns an error finding if any orphaned dead letters are open.
 ///
 /// # Errors
-/// The checkpoints or the letters cannot be read.
+/// Fails if the checkpoints or the dead letters cannot be read.
 pub async fn letters(sql: &sql::Session, settings: &Settings) -> Result<Option<Finding>, LookupError> {
-    match of_a_store(sql, settings).await? {
-        None => of_a_name(sql, settings).await,
+    match in_previous_store(sql, settings).await? {
+        None => under_previous_name(sql, settings).await,
         finding => Ok(finding),
     }
 }
 
-/// Letters of this relay where it keeps none any more.
-async fn of_a_store(sql: &sql::Session, settings: &Settings) -> Result<Option<Finding>, LookupError> {
+/// Finds this relay's dead letters in a store that it no longer uses.
+async fn in_previous_store(sql: &sql::Session, settings: &Settings) -> Result<Option<Finding>, LookupError> {
     let (dead_letter, name) = (settings.dead_letter(), settings.name());
-    let left = |open: u64, place: &str| {
-        let sentence = format!(
-            "[dlq_orphaned_store] {} in {place} would be overtaken by the rows behind: as it is configured now, this relay keeps none there",
-            counted(open)
+    let orphaned_in = |open: u64, place: &str| {
+        let message = format!(
+            "[dlq_orphaned_store] later rows would overtake {} in {place}: the current configuration does not use \
+             that DLQ store",
+            count_label(open)
         );
-        let remedy = "configure it as it was (dead_letter.on_bad_row, dead_letter.store, checkpoint.store), at least until they are sent or dropped";
-        (open > 0).then(|| Finding::error("dead_letter", sentence, remedy))
+        let remedy = "restore the previous settings (dead_letter.on_bad_row, dead_letter.store, checkpoint.store), \
+                      at least until the entries are replayed or dropped";
+        (open > 0).then(|| Finding::error("dead_letter", message, remedy))
     };
     let mut finding = None;
     if !dead_letter.is_used_table() {
-        finding = left(orphaned::open_letters(sql, name).await.map_err(LookupError::Postgres)?, "walpost.dead_letter");
+        finding = orphaned_in(orphaned::open_letters(sql, name).await.map_err(LookupError::Postgres)?, "walpost.dead_letter");
     }
     if finding.is_none() && !dead_letter.is_used() {
         let open = dlq::open_of(settings, name).await.map_err(LookupError::Letters)?;
-        finding = left(open, &format!("topic \"{}\"", dead_letter.topic()));
+        finding = orphaned_in(open, &format!("topic \"{}\"", dead_letter.topic()));
     }
     Ok(finding)
 }
 
-/// Letters of a former name.
-async fn of_a_name(sql: &sql::Session, settings: &Settings) -> Result<Option<Finding>, LookupError> {
+/// Finds dead letters that were written under a previous relay name.
+async fn under_previous_name(sql: &sql::Session, settings: &Settings) -> Result<Option<Finding>, LookupError> {
     let dead_letter = settings.dead_letter();
-    // Elsewhere nothing tells whose slot it was: a file has the checkpoint of one relay, and where nothing may be published twice, a start without one
-    // is refused anyway.
+    // Only the checkpoint table shows which relay used the slot before. A file holds a single relay's checkpoint, and
+    // exactly-once mode refuses to start without a checkpoint anyway.
     if !dead_letter.is_used() || settings.checkpoint().store() != &Store::Postgres {
         return Ok(None);
     }
@@ -72,25 +75,26 @@ async fn of_a_name(sql: &sql::Session, settings: &Settings) -> Result<Option<Fin
     Ok(None)
 }
 
-fn counted(letters: u64) -> String {
-    if letters == 1 { "1 dead letter".to_owned() } else { format!("{letters} dead letters") }
+fn count_label(count: u64) -> String {
+    if count == 1 { "1 dead letter".to_owned() } else { format!("{count} dead letters") }
 }
 
-fn finding(settings: &Settings, former: &str, open: u64) -> Finding {
+fn finding(settings: &Settings, previous_name: &str, open: u64) -> Finding {
     let (name, slot) = (settings.name(), settings.source().slot());
-    let letters = counted(open);
-    let sentence = format!(
-        "[dlq_orphaned_name] the slot \"{slot}\" was read by a relay of the name \"{former}\", and {letters} of that name would be overtaken by the rows behind: this relay knows nothing of them"
+    let entries = count_label(open);
+    let message = format!(
+        "[dlq_orphaned_name] slot \"{slot}\" was previously read by relay \"{previous_name}\", which left {entries}: this \
+         relay cannot see entries of another name, so later rows would overtake them"
     );
     let quoted = |text: &str| format!("'{}'", text.replace('\'', "''"));
-    let back = format!("write name = \"{former}\", at least until they are sent or dropped");
+    let restore_name = format!("set name = \"{previous_name}\", at least until the entries are replayed or dropped");
     let remedy = match settings.dead_letter().store() {
         DlqStoreKind::Postgres => format!(
-            "{back}; or take them over by UPDATE walpost.dead_letter SET relay = {} WHERE relay = {}",
+            "{restore_name}, or take them over with: UPDATE walpost.dead_letter SET relay = {} WHERE relay = {}",
             quoted(name),
-            quoted(former)
+            quoted(previous_name)
         ),
-        DlqStoreKind::Kafka(_) => back,
+        DlqStoreKind::Kafka(_) => restore_name,
     };
-    Finding::error("name", sentence, remedy)
+    Finding::error("name", message, remedy)
 }

@@ -1,9 +1,11 @@
-//! Whether the outboxes, as the catalogue shows them now, can play the roles that their routers give them.
+//! Checks that each outbox table, as the catalog describes it now, has the columns and types that its router needs.
 //!
-//! A table that does not fit lets no row through, so a start is refused for it, and `walpost check` tells it before: what is
-//! to be mended is the configuration or the table, and nothing is lost meanwhile. Rows that are in the log from before the table
-//! was altered may have had what is missing now; they wait too. What happens to a table while the stream goes on is never looked at here:
-//! then each row is judged by the shape that it came in.
+//! A mismatch would make every row fail, so the relay refuses to start, and `walpost check` reports it in advance. No
+//! rows are lost while the operator fixes the configuration or the table. Rows written to the WAL before the table was
+//! altered also wait, even though they may still match.
+//!
+//! Schema changes during streaming are not checked here. Each row is then validated against the schema that it arrives
+//! with.
 
 use walpost_core::diagnostics::finding::Finding;
 use walpost_core::protocol::pgoutput::{Column, Relation};
@@ -17,10 +19,10 @@ use walpost_postgres::client::sql;
 use crate::backends::factory;
 use crate::config::Settings;
 
-/// Why no row of an outbox could be published, for each that exists.
+/// Returns the schema mismatches of every outbox table that exists.
 ///
 /// # Errors
-/// The catalogue cannot be read.
+/// Fails if the catalog cannot be read.
 pub async fn of_outboxes(
     sql: &sql::Session,
     settings: &Settings,
@@ -34,10 +36,10 @@ pub async fn of_outboxes(
     Ok(found)
 }
 
-/// Why dead letters could keep no reference to the rows of an outbox, where they are to.
+/// Returns a finding if dead letters are configured to store row references and an outbox does not support them.
 ///
 /// # Errors
-/// The catalogue cannot be read.
+/// Fails if the catalog cannot be read.
 pub async fn of_references(
     sql: &sql::Session,
     settings: &Settings,
@@ -53,8 +55,8 @@ pub async fn of_references(
     Ok(None)
 }
 
-/// What every row of an outbox would be refused for: columns that are not published, and those of types that cannot play
-/// their roles.
+/// Returns the mismatches that would make every row of an outbox fail: required columns that are not published or have
+/// an unsupported type.
 #[must_use]
 pub fn of_outbox(outbox: &Outbox, table: &Table, publications: &[Publication]) -> Vec<Finding> {
     let columns = table.description.columns.iter();
@@ -64,16 +66,17 @@ pub fn of_outbox(outbox: &Outbox, table: &Table, publications: &[Publication]) -
         namespace: &outbox.table.schema,
         name: &outbox.table.table,
         replica_identity: b'd',
-        columns: published.map(|column| told(column, &table.description)).collect(),
+        columns: published.map(|column| to_pgoutput_column(column, &table.description)).collect(),
     };
-    let remedy = "add the column or change the column's type, or name another column in the router's option";
+    let remedy = "add the column, change its type, or name another column in the router option";
     let subject = format!("outbox {}", outbox.table);
     let binding = outbox.router.bind(&relation, &table.description);
-    binding.errors().map(|fault| Finding::error(subject.clone(), fault.reason.clone(), remedy)).collect()
+    binding.errors().map(|error| Finding::error(subject.clone(), error.reason.clone(), remedy)).collect()
 }
 
-/// Whether a column comes with the rows of its table: it is not generated, and on the list of columns if a publication has one. (From
-/// PostgreSQL 15 on each tells one, 15 with the generated columns in it.)
+/// Returns whether the stream includes a column. It must not be generated, and it must be in a publication's column
+/// list if there is one. PostgreSQL 15 and later report a list for every table, and 15 includes generated columns in
+/// it.
 pub(crate) fn is_published(column: &str, outbox: &Outbox, table: &Table, publications: &[Publication]) -> bool {
     let inserts = publications.iter().filter(|publication| publication.inserts);
     let members = inserts.flat_map(|publication| &publication.tables).filter(|member| member.name == outbox.table);
@@ -82,8 +85,8 @@ pub(crate) fn is_published(column: &str, outbox: &Outbox, table: &Table, publica
     is_listed && table.columns.iter().any(|found| found.name == column && !found.is_generated)
 }
 
-/// A column as a catalog binds it: of a domain, with the type that it is over.
-fn told<'a>(column: &'a ColumnDescription, description: &Description) -> Column<'a> {
+/// Converts a column to the form that the router binds, with a domain resolved to its base type.
+fn to_pgoutput_column<'a>(column: &'a ColumnDescription, description: &Description) -> Column<'a> {
     let ColumnDescription { name, type_id, type_modifier, .. } = column;
     Column { flags: 0, name, type_id: description.base_of(*type_id), type_modifier: *type_modifier }
 }

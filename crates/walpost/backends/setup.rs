@@ -16,7 +16,7 @@ use walpost_core::wal::startup::StartState;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::setup::{Applied, Difference, Facts, Plan, StepKind};
 use walpost_postgres::admin::{failover, inspect, patroni, setup};
-use walpost_postgres::checkpoint::{Error as OwnError, at_slot};
+use walpost_postgres::checkpoint::{Error as StoreError, at_slot};
 use walpost_postgres::client::sql;
 
 use crate::backends::checkpoint::{AnyStore, Error as CheckpointError, SETTLE_LIMIT};
@@ -26,13 +26,13 @@ use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::telemetry::events;
 
-/// How long one statement may take, but for the slot's.
+/// The timeout for each statement, except the one that creates the slot.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// `source.create = true`: the same before a run, told by the log.
+/// Creates the missing objects before a run with `source.create = true`, and logs each step.
 ///
 /// # Errors
-/// As [`init`]; whether trying again can help is for the caller to judge.
+/// Fails if a server is unreachable or the plan cannot be applied. The caller decides whether to retry.
 pub async fn create(settings: &Settings) -> Result<(), SetupError> {
     let mut preparation = Preparation::look(settings, Asker::Relay, is_out_of_order).await?;
     // With nothing to create, the start reports the same problems.
@@ -42,10 +42,11 @@ pub async fn create(settings: &Settings) -> Result<(), SetupError> {
     create_prepared(settings, preparation).await
 }
 
-/// The same for somebody who writes another checkpoint next: it need not fit the slot that is there.
+/// Like [`create`], for a caller that is about to replace the checkpoint. The current checkpoint need not match the
+/// slot.
 ///
 /// # Errors
-/// As [`init`].
+/// Fails if a server is unreachable or the plan cannot be applied.
 pub(crate) async fn create_for_another_checkpoint(settings: &Settings) -> Result<(), SetupError> {
     create_prepared(settings, Preparation::look(settings, Asker::Relay, |_| false).await?).await
 }
@@ -53,12 +54,12 @@ pub(crate) async fn create_for_another_checkpoint(settings: &Settings) -> Result
 async fn create_prepared(settings: &Settings, mut preparation: Preparation) -> Result<(), SetupError> {
     preparation.refuse_obstacles()?;
     preparation.refuse_lacks()?;
-    if let Some(made) = create_letters(settings).await? {
-        tracing::info!(code = "dlq_topic_created", "{made}");
+    if let Some(message) = create_letters(settings).await? {
+        tracing::info!(code = "dlq_topic_created", "{message}");
     }
     if preparation.plan.is_empty() {
-        // Another relay reads the slot, and the topic of checkpoints is all that is missing.
-        return if preparation.lacks_place { preparation.make_place().await } else { Ok(()) };
+        // Another relay is reading the slot, and at most the checkpoint topic is missing.
+        return if preparation.is_topic_missing { preparation.create_checkpoint_topic().await } else { Ok(()) };
     }
     for step in &preparation.plan.steps {
         tracing::info!(code = "creating", sql = step.sql, reason = step.reason, "creating");
@@ -73,16 +74,16 @@ async fn create_prepared(settings: &Settings, mut preparation: Preparation) -> R
     Ok(())
 }
 
-/// Why the database could not be prepared.
+/// An error from creating the objects that a relay needs.
 #[derive(Debug)]
 pub enum SetupError {
-    /// It cannot be reached, or refuses.
+    /// PostgreSQL is unreachable or rejected a statement.
     Postgres(PostgresError),
-    /// The checkpoint store cannot be reached, or refuses.
+    /// The checkpoint store is unreachable or rejected a request.
     Checkpoint(CheckpointError),
-    /// The store of dead letters cannot be reached, or refuses.
+    /// The DLQ store is unreachable or rejected a request.
     Letters(DlqError),
-    /// Something is in the way.
+    /// A problem that the operator must fix prevents the setup.
     Refused(CommandError),
 }
 
@@ -104,75 +105,78 @@ impl From<DlqError> for SetupError {
     }
 }
 
-impl From<OwnError> for SetupError {
-    fn from(error: OwnError) -> Self {
+impl From<StoreError> for SetupError {
+    fn from(error: StoreError) -> Self {
         Self::Checkpoint(error.into())
     }
 }
 
 impl From<CommandError> for SetupError {
-    fn from(ended: CommandError) -> Self {
-        Self::Refused(ended)
+    fn from(error: CommandError) -> Self {
+        Self::Refused(error)
     }
 }
 
 impl From<SetupError> for CommandError {
-    fn from(hindrance: SetupError) -> Self {
-        match hindrance {
+    fn from(error: SetupError) -> Self {
+        match error {
             SetupError::Postgres(error) => postgres_refused(&error),
             SetupError::Checkpoint(error) => checkpoint_refused(&error),
             SetupError::Letters(error) => error.into(),
-            SetupError::Refused(ended) => ended,
+            SetupError::Refused(error) => error,
         }
     }
 }
 
-/// A relay that runs holds the slot; whatever else keeps it from starting is not mended by creating things.
+/// Returns whether `state` prevents a start and setup cannot fix it. A busy slot does not count, because a running
+/// relay holds its slot.
 pub(crate) fn is_out_of_order(state: &StartState) -> bool {
     state.start().is_none() && !matches!(state, StartState::Fresh { .. } | StartState::SlotBusy { .. })
 }
 
-/// For whom the database is prepared.
+/// The caller that requested the setup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Asker {
-    /// Somebody who reads what is in the way, and can have the outboxes made.
+    /// An operator running `init`, who reads the errors and may ask for the outbox tables to be created.
     Operator { with_outbox: bool },
-    /// A relay, which waits for room for its slot: base backups and subscriptions take slots for a while, and the server says so.
+    /// A starting relay. It waits for a free replication slot, because base backups and subscriptions use slots
+    /// temporarily and the server reports when none is free.
     Relay,
 }
 
-/// What was found, and what follows from it.
+/// The inspected state of the database, and the plan derived from it.
 pub(crate) struct Preparation {
     sql: sql::Session,
     pub(crate) store: AnyStore,
     setup: setup::SetupSettings,
-    asker: Asker,
+    caller: Asker,
     facts: Facts,
     checkpoint: Option<Checkpoint>,
     pub(crate) plan: Plan,
     has_checkpoint: bool,
-    /// There is no place for checkpoints yet, and PostgreSQL is not that place.
-    lacks_place: bool,
+    /// Whether the checkpoint topic still has to be created.
+    is_topic_missing: bool,
 }
 
 impl Preparation {
+    /// Inspects the database and the checkpoint, and plans the setup. Fails if `is_refused` rejects the start state.
     pub(crate) async fn look(
         settings: &Settings,
-        asker: Asker,
+        caller: Asker,
         is_refused: fn(&StartState) -> bool,
     ) -> Result<Self, SetupError> {
         let connection = settings.source().connection();
         let sql = sql::Session::connect(connection, STATEMENT_TIMEOUT).await?;
-        let setup = factory::setup(settings, asker == Asker::Operator { with_outbox: true });
+        let setup = factory::setup(settings, caller == Asker::Operator { with_outbox: true });
         let mut facts = setup::facts(&sql, &setup).await?;
         facts.role = inspect::verified_role(&sql, connection).await?;
-        if asker == Asker::Relay {
+        if caller == Asker::Relay {
             facts.no_room = None;
         }
         let mut store = factory::store(settings);
         let is_readable = !setup.with_checkpoint_table || facts.has_checkpoint_table;
-        let (checkpoint, lacks_place) = if is_readable { stored(&mut store).await? } else { (None, false) };
-        let replaces_slot = asker != Asker::Relay
+        let (checkpoint, is_topic_missing) = if is_readable { load_checkpoint(&mut store).await? } else { (None, false) };
+        let replaces_slot = caller != Asker::Relay
             && store.keeps_a_checkpoint()
             && !checkpoint.as_ref().is_some_and(Checkpoint::has_begun)
             && patroni::has_created(&sql, &setup.slot).await?;
@@ -184,20 +188,20 @@ impl Preparation {
             patroni::replace_slot(&mut plan, &setup.slot);
         }
         let server = inspect::server_state(&sql, connection).await?;
-        let wanted = factory::wanted(settings);
-        let mut state = startup::compare(&server, facts.slot.as_ref(), checkpoint.as_ref(), &wanted);
-        if is_refused(&state) && store.can_be_hidden() && !lacks_place {
-            let checkpoint = settled(&mut store).await?;
-            state = startup::compare(&server, facts.slot.as_ref(), checkpoint.as_ref(), &wanted);
+        let expected = factory::wanted(settings);
+        let mut state = startup::compare(&server, facts.slot.as_ref(), checkpoint.as_ref(), &expected);
+        if is_refused(&state) && store.can_be_hidden() && !is_topic_missing {
+            let checkpoint = load_after_open_transactions(&mut store).await?;
+            state = startup::compare(&server, facts.slot.as_ref(), checkpoint.as_ref(), &expected);
         }
-        // The plan does not know the server: of another one it would say that the slot is missing.
+        // The plan does not check the system identifier, so on the wrong server it would only report a missing slot.
         let is_of_another_system = facts.slot.is_none() && matches!(state, StartState::OtherSystem { .. });
         if is_of_another_system || is_refused(&state) && plan.obstacles.is_empty() && plan.lacks.is_empty() {
-            let sentence = events::with_remedy(&state.message(), state.remedy().as_deref());
-            return Err(CommandError::with_message(Exit::of_start(&state), sentence).into());
+            let message = events::with_remedy(&state.message(), state.remedy().as_deref());
+            return Err(CommandError::with_message(Exit::of_start(&state), message).into());
         }
         let has_checkpoint = checkpoint.as_ref().is_some_and(Checkpoint::has_begun);
-        Ok(Self { sql, store, setup, asker, facts, checkpoint, plan, has_checkpoint, lacks_place })
+        Ok(Self { sql, store, setup, caller, facts, checkpoint, plan, has_checkpoint, is_topic_missing })
     }
 
     /// Adds to the plan the problems that applying it would leave: errors as obstacles, the rest as notes.
@@ -234,8 +238,8 @@ impl Preparation {
                 Err(_) => "they could not be counted".to_owned(),
             };
             let message = format!(
-                "[rows_before_publication] rows committed to {table} before it was added to the publication are not published ({rows}); \
-                 to publish them, {FILL}"
+                "[rows_before_publication] rows committed to {table} before it was added to the publication are not \
+                 published ({rows}); to publish them, {FILL}"
             );
             warnings.push(message);
         }
@@ -243,8 +247,9 @@ impl Preparation {
         let new: Vec<String> = added.iter().chain(created).map(TableName::to_string).collect();
         if let Some(pid) = self.facts.slot.as_ref().and_then(|slot| slot.active_pid).filter(|_| !new.is_empty()) {
             let message = format!(
-                "[outbox_added_while_streaming] a relay is reading the slot \"{}\" (pid {pid}) and skips the rows of {} unless its configuration \
-                 lists them; restart it before the application writes there; to publish skipped rows, {FILL}",
+                "[outbox_added_while_streaming] a relay is reading the slot \"{}\" (pid {pid}) and skips the rows of \
+                 {} unless its configuration lists them; restart it before the application writes there; to publish \
+                 skipped rows, {FILL}",
                 settings.source().slot(),
                 new.join(", ")
             );
@@ -262,7 +267,7 @@ impl Preparation {
                 Err(error) if !added.is_empty() && writers::is_lock_conflict(&error) => {}
                 result => return Ok(result?),
             }
-            let report = |message: &str| match self.asker {
+            let report = |message: &str| match self.caller {
                 Asker::Operator { .. } => crate::output::error_line(message),
                 Asker::Relay => events::warning(message),
             };
@@ -274,7 +279,7 @@ impl Preparation {
         }
     }
 
-    /// Everything that is wrong, where the SQL would not run at all.
+    /// Fails if no role could apply the plan. The error also lists any missing privileges.
     pub(crate) fn refuse_obstacles(&self) -> Result<(), CommandError> {
         let Plan { obstacles, lacks, .. } = &self.plan;
         if obstacles.is_empty() {
@@ -283,7 +288,7 @@ impl Preparation {
         Err(CommandError::with_messages(Exit::SourceRefused, obstacles.iter().chain(lacks)))
     }
 
-    /// What keeps this role from running the SQL.
+    /// Fails if this role lacks a privilege that the plan needs.
     pub(crate) fn refuse_lacks(&self) -> Result<(), CommandError> {
         if self.plan.lacks.is_empty() {
             return Ok(());
@@ -291,14 +296,14 @@ impl Preparation {
         Err(CommandError::with_messages(Exit::SourceRefused, &self.plan.lacks))
     }
 
-    /// Applies the plan and writes the first checkpoint, if there is none; answers where it stands.
+    /// Applies the plan. If there is no checkpoint yet, writes the first one and also returns its position.
     pub(crate) async fn apply(&mut self, settings: &Settings) -> Result<(Applied, Option<Lsn>), SetupError> {
-        self.announce_slot(settings).await?;
+        self.write_placeholder_checkpoint(settings).await?;
         let applied = self.apply_statements().await?;
         if self.plan.steps.iter().any(|step| step.kind == StepKind::Carry) {
             failover::carry_over(settings.source().connection(), self.sql.endpoint(), &self.setup.slot).await?;
         }
-        self.make_place().await?;
+        self.create_checkpoint_topic().await?;
         if self.has_checkpoint || !self.store.keeps_a_checkpoint() {
             return Ok((applied, None));
         }
@@ -308,54 +313,56 @@ impl Preparation {
         Ok((applied, Some(first.position)))
     }
 
-    /// Where nothing may be published twice, a slot without a checkpoint is refused, for nobody knows what was published from it. So a checkpoint
-    /// without a position is written before the slot is made: should this be broken off between the slot and the first checkpoint, it tells that
-    /// nothing was. It is claimed, so that one that a second instance has written since the look keeps its position.
-    async fn announce_slot(&mut self, settings: &Settings) -> Result<(), SetupError> {
-        let makes_slot = self.plan.steps.iter().any(|step| step.kind == StepKind::Slot);
-        if !factory::wanted(settings).is_exactly_once || self.has_checkpoint || !makes_slot {
+    /// Writes a checkpoint without a position before the slot is created, in exactly-once mode.
+    ///
+    /// That mode rejects a slot without a checkpoint, because it cannot know what was published from it. If setup is
+    /// interrupted between creating the slot and writing the first checkpoint, this placeholder shows that nothing was
+    /// published. It is written with a claim, so that a checkpoint from a concurrent instance keeps its position.
+    async fn write_placeholder_checkpoint(&mut self, settings: &Settings) -> Result<(), SetupError> {
+        let creates_slot = self.plan.steps.iter().any(|step| step.kind == StepKind::Slot);
+        if !factory::wanted(settings).is_exactly_once || self.has_checkpoint || !creates_slot {
             return Ok(());
         }
-        self.make_place().await?;
+        self.create_checkpoint_topic().await?;
         let server = inspect::server_state(&self.sql, settings.source().connection()).await?;
-        let announced = factory::checkpoint_at(settings, Lsn::INVALID, None, None, &server);
-        self.store.claim(&announced).await?;
+        let placeholder = factory::checkpoint_at(settings, Lsn::INVALID, None, None, &server);
+        self.store.claim(&placeholder).await?;
         Ok(())
     }
 
-    async fn make_place(&self) -> Result<(), SetupError> {
+    async fn create_checkpoint_topic(&self) -> Result<(), SetupError> {
         if let Some(place) = self.store.create().await? {
             tracing::info!(
                 code = "checkpoint_topic_created",
                 place,
-                "made the topic of checkpoints, with the brokers' default number of replicas"
+                "created the checkpoint topic with the brokers' default replication factor"
             );
         }
         Ok(())
     }
 }
 
-/// Makes the topic of dead letters, where they are kept in one and any row may be set aside; answers with a sentence if it had to.
+/// Creates the DLQ topic if the configuration needs one. Returns a message if this call created it.
 pub(crate) async fn create_letters(settings: &Settings) -> Result<Option<String>, SetupError> {
     if !settings.dead_letter().is_used() {
         return Ok(None);
     }
     let place = AnyDlq::new(settings).create().await?;
     Ok(place
-        .map(|place| format!("made the topic of dead letters, with the brokers' default number of replicas: {place}")))
+        .map(|place| format!("created the DLQ topic with the brokers' default replication factor: {place}")))
 }
 
-/// What the store holds that nothing hides any more.
-async fn settled(store: &mut AnyStore) -> Result<Option<Checkpoint>, CheckpointError> {
+/// Loads the checkpoint after other producers' open transactions have ended.
+async fn load_after_open_transactions(store: &mut AnyStore) -> Result<Option<Checkpoint>, CheckpointError> {
     store.await_open_transactions(SETTLE_LIMIT).await?;
     store.load().await
 }
 
-/// What the store holds, and whether its topic is still to be made: that holds nothing.
-async fn stored(store: &mut AnyStore) -> Result<(Option<Checkpoint>, bool), CheckpointError> {
-    // Who finds none makes one.
+/// Loads the checkpoint, and also returns whether the checkpoint topic is missing.
+async fn load_checkpoint(store: &mut AnyStore) -> Result<(Option<Checkpoint>, bool), CheckpointError> {
+    // The caller writes a checkpoint if there is none, so first rule out that an open transaction hides one.
     let loaded = match store.load().await {
-        Ok(None) => settled(store).await,
+        Ok(None) => load_after_open_transactions(store).await,
         loaded => loaded,
     };
     match loaded {
@@ -367,14 +374,14 @@ async fn stored(store: &mut AnyStore) -> Result<(Option<Checkpoint>, bool), Chec
     }
 }
 
-/// The end of a command that PostgreSQL did not let go on.
+/// Converts a PostgreSQL error to a command error, with its remedy and exit code.
 pub(crate) fn postgres_refused(error: &PostgresError) -> CommandError {
-    let sentence = events::with_remedy(&chain(error), error.remedy());
-    CommandError::with_message(Exit::of_source(error.class()), sentence)
+    let message = events::with_remedy(&chain(error), error.remedy());
+    CommandError::with_message(Exit::of_source(error.class()), message)
 }
 
-/// The end of a command that a checkpoint store did not let go on.
+/// Converts a checkpoint store error to a command error, with its remedy and exit code.
 pub(crate) fn checkpoint_refused(error: &crate::backends::checkpoint::Error) -> CommandError {
-    let sentence = events::with_remedy(&error.message(), error.remedy().as_deref());
-    CommandError::with_message(error.exit(), sentence)
+    let message = events::with_remedy(&error.message(), error.remedy().as_deref());
+    CommandError::with_message(error.exit(), message)
 }

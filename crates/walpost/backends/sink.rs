@@ -1,7 +1,7 @@
-//! The sinks, and the one of them that was configured.
+//! The built-in sinks, and the selection of the configured sink.
 //!
-//! Two are embedded because they need nothing: standard output, with which anyone can look at what a relay does, and none at all, with
-//! which it can be measured. A broker is a crate of its own with the same port.
+//! Two sinks need no broker and live here: `stdout`, for inspecting what a relay publishes, and `null`, for benchmarks.
+//! A broker's sink lives in its own crate and implements the same trait.
 
 mod line;
 pub mod null;
@@ -22,26 +22,26 @@ use walpost_kafka::{Producer, Transactional};
 use crate::config::settings::{self, Settings};
 use crate::exit::Exit;
 
-/// The sink that was configured. An enum and not a trait object, for the port's futures are not boxed.
+/// The configured sink. It is an enum rather than a trait object because the trait's futures are not boxed.
 #[derive(Debug)]
 pub enum AnySink {
-    /// Kafka.
+    /// Kafka, with at-least-once delivery.
     #[cfg(feature = "kafka")]
     Kafka(Producer),
-    /// Kafka, in transactions that carry the checkpoint too.
+    /// Kafka, with transactions that also carry the checkpoint.
     #[cfg(feature = "kafka")]
     Transactional(Box<Transactional>),
     /// Standard output.
     Stdout(Stdout),
-    /// Nothing.
+    /// A sink that discards every record.
     Null(Null),
 }
 
 impl AnySink {
-    /// Makes the sink that was configured.
+    /// Opens the configured sink.
     ///
     /// # Errors
-    /// It cannot be made; trying again will not help.
+    /// Fails if the sink cannot be created. A retry will not help.
     pub fn open(settings: &Settings) -> Result<Self, Failure> {
         #[cfg(feature = "kafka")]
         if let (settings::Sink::Kafka(kafka), settings::Store::Kafka(_)) =
@@ -60,10 +60,10 @@ impl AnySink {
         Self::open_without_transactions(settings)
     }
 
-    /// The same for whoever publishes and keeps no checkpoint.
+    /// Opens the configured sink without Kafka transactions, for a caller that publishes but writes no checkpoint.
     ///
     /// # Errors
-    /// As [`open`](Self::open).
+    /// Fails if the sink cannot be created. A retry will not help.
     pub fn open_without_transactions(settings: &Settings) -> Result<Self, Failure> {
         match settings.sink() {
             settings::Sink::Stdout => Stdout::of_this_process(settings.limits()).map(Self::Stdout),
@@ -75,7 +75,7 @@ impl AnySink {
         }
     }
 
-    /// Delivers what it still has, for at most `timeout`, and ends. Answers what was not fetched before.
+    /// Flushes pending records for at most `timeout` and closes the sink. Returns the remaining delivery reports.
     pub async fn close(self, timeout: Duration) -> Vec<Delivery> {
         match self {
             #[cfg(feature = "kafka")]
@@ -87,7 +87,7 @@ impl AnySink {
         }
     }
 
-    /// The code that the process ends with when this sink is gone for good ([`Class::Configuration`]).
+    /// Returns the exit code for a permanent failure of this sink ([`Class::Configuration`]).
     #[must_use]
     pub fn exit(&self) -> Exit {
         match self {
@@ -99,9 +99,9 @@ impl AnySink {
     }
 }
 
-/// What only a sink of transactions does. Of the others nobody asks it.
+/// Operations that matter only for a transactional sink.
 impl AnySink {
-    /// Whether it keeps the checkpoint together with the records.
+    /// Returns whether the sink commits the checkpoint together with the records.
     #[must_use]
     pub fn is_transactional(&self) -> bool {
         match self {
@@ -111,10 +111,10 @@ impl AnySink {
         }
     }
 
-    /// Fences whoever wrote before us. For whoever holds the slot, and nobody else.
+    /// Initializes transactions, which fences the previous producer. Only the holder of the slot may call this.
     ///
     /// # Errors
-    /// The broker cannot be reached, or refuses.
+    /// Fails if the broker is unreachable or rejects the request.
     pub async fn open_transactions(&mut self) -> Result<(), Failure> {
         match self {
             #[cfg(feature = "kafka")]
@@ -123,7 +123,7 @@ impl AnySink {
         }
     }
 
-    /// Whether brokers refused us for somebody who came after us.
+    /// Returns whether a newer producer has fenced this one.
     #[must_use]
     pub fn is_fenced(&self) -> bool {
         match self {
@@ -133,10 +133,10 @@ impl AnySink {
         }
     }
 
-    /// Writes the first checkpoint of a session, under the next epoch; answers how it was written.
+    /// Commits a session's first checkpoint under the next epoch, and returns it as written.
     ///
     /// # Errors
-    /// As [`TransactionalSink::commit`].
+    /// Fails like [`TransactionalSink::commit`].
     pub async fn claim(&mut self, stored: Option<&Checkpoint>, offered: &Checkpoint) -> Result<Checkpoint, Failure> {
         match self {
             #[cfg(feature = "kafka")]
@@ -158,35 +158,35 @@ impl TransactionalSink for AnySink {
         }
     }
 
-    #[cfg_attr(not(feature = "kafka"), allow(unused_variables, reason = "only a sink of Kafka keeps letters"))]
-    fn set_aside(&mut self, letter: &DeadLetter) -> Result<bool, Refusal> {
+    #[cfg_attr(not(feature = "kafka"), allow(unused_variables, reason = "only the Kafka sink stores dead letters"))]
+    fn set_aside(&mut self, entry: &DeadLetter) -> Result<bool, Refusal> {
         match self {
             #[cfg(feature = "kafka")]
-            Self::Transactional(sink) => sink.set_aside(letter),
-            _ => Err(no_letters().into()),
+            Self::Transactional(sink) => sink.set_aside(entry),
+            _ => Err(dlq_not_supported().into()),
         }
     }
 
-    #[cfg_attr(not(feature = "kafka"), allow(unused_variables, reason = "only a sink of Kafka keeps letters"))]
-    fn conclude(&mut self, letter: DeadLetterId, conclusion: &Conclusion) -> Result<(), Refusal> {
+    #[cfg_attr(not(feature = "kafka"), allow(unused_variables, reason = "only the Kafka sink stores dead letters"))]
+    fn conclude(&mut self, id: DeadLetterId, conclusion: &Conclusion) -> Result<(), Refusal> {
         match self {
             #[cfg(feature = "kafka")]
-            Self::Transactional(sink) => sink.conclude(letter, conclusion),
-            _ => Err(no_letters().into()),
+            Self::Transactional(sink) => sink.conclude(id, conclusion),
+            _ => Err(dlq_not_supported().into()),
         }
     }
 }
 
-fn no_letters() -> Failure {
+fn dlq_not_supported() -> Failure {
     Failure::new(
         Class::Configuration,
-        "[dlq_not_supported] the sink keeps no dead letters; choose another dead_letter.store",
+        "[dlq_not_supported] this sink cannot store dead letters; choose another dead_letter.store",
     )
 }
 
 fn no_transactions(checkpoint: &Checkpoint) -> Failure {
     let reason = format!(
-        "[config_conflict] the sink of relay {:?} keeps no checkpoint; choose another checkpoint.store",
+        "[config_conflict] the sink of relay {:?} cannot store a checkpoint; choose another checkpoint.store",
         checkpoint.relay
     );
     Failure::new(Class::Configuration, reason)

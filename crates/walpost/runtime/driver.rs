@@ -1,9 +1,10 @@
-//! Joins a session with its edges: here is what is waited for while a session lives.
+//! The event loop of one session, which connects the session to its adapters.
 //!
-//! The session decides; the driver feeds it frames, deliveries and the time, and [performs](perform) what it says. It knows
-//! neither PostgreSQL nor Kafka, only the ports of `walpost-core`, and it never waits for one of them alone: neither a stalled
-//! sink nor one that is being reset may keep the server from hearing of us, or a stop from being heard. What may be slow (the
-//! store of checkpoints, the catalogue, the dead letters) has a task of its own.
+//! The session makes the decisions. The driver feeds it frames, delivery reports and the time, and [performs](perform)
+//! its actions. The loop uses only the ports of `walpost-core`, not PostgreSQL or Kafka directly.
+//!
+//! The driver never waits for one port alone, so a stalled or resetting sink cannot block status updates to the server
+//! or a stop request. The checkpoint store, the catalog and the DLQ store can be slow, so each has its own task.
 
 mod checkpointer;
 mod describer;
@@ -31,37 +32,38 @@ use walpost_core::wal::session::{Cause, End, Session};
 pub use crate::telemetry::clock::Clock;
 use crate::telemetry::recorder::Recorder;
 
-/// What the driver reports when a session is over.
+/// The outcome of driving a session.
 #[derive(Debug)]
 pub struct Driven<E> {
     /// How the session ended.
     pub end: End,
-    /// Why the source ended, where it did so by itself.
+    /// The error that ended the source, if it failed.
     pub source_error: Option<E>,
-    /// Why the sink will never take a record, where that was known before one was lost.
+    /// The sink's fatal error, if the sink reported one before any record failed.
     pub sink_verdict: Option<Failure>,
 }
 
-/// What reaches the driver from outside the session.
+/// Inputs from outside the session, and the recorder for its status.
 #[derive(Debug)]
 pub struct Signals<'a, Stop, Gone> {
-    /// Completes when the relay is to stop.
+    /// Completes when the relay should stop.
     pub stop: Stop,
-    /// Completes when the server ends our other session, as it does first when it shuts down: the stream is closed at once,
-    /// so that no shutdown waits for what is not settled.
+    /// Completes when the server ends the relay's SQL session, which is the first sign of a shutdown. The driver then
+    /// closes the stream immediately, so that the shutdown does not wait for unsettled records.
     pub server_gone: Gone,
-    /// Where it is written down how things stand.
+    /// Records the session's status and metrics.
     pub recorder: &'a mut Recorder,
 }
 
-/// Whom a session has beside its stream and its sink.
+/// The background tasks of a session.
 #[derive(Debug)]
 pub struct Workers {
     /// Writes checkpoints.
     pub checkpointer: Checkpointer,
-    /// Asks the catalogue.
+    /// Reads table descriptions from the catalog.
     pub describer: Describer,
-    /// Keeps the dead letters, where any may be. Where the sink takes them as one with records and position, only marks are read here.
+    /// Writes dead letters, if the policy uses a DLQ. If the sink writes them in its own transactions, this worker only
+    /// polls for marked entries.
     pub letters: Option<DlqWriter>,
 }
 
@@ -119,23 +121,23 @@ struct Driver<'a, S: Source> {
     recorder: &'a mut Recorder,
     letters: Option<DlqWriter>,
     clock: Clock,
-    /// Where the source puts what it has.
+    /// The buffer that the source reads into.
     batch: Vec<Frame>,
-    /// Taken from the source, not yet wanted by the session.
+    /// Frames that were read but that the session is not ready for.
     frames: VecDeque<Frame>,
-    /// Records that were reported undelivered, for a reason of their own, since the sink was last reset.
+    /// The number of failed deliveries since the last sink reset, excluding withdrawn records.
     failures: u64,
-    /// How many letters got a line of their own.
+    /// The number of rows dead-lettered in this session, for limiting log output.
     letters_told: u64,
     conclusion_log: ConclusionLog,
     loss_log: LossLog,
-    /// That they could not be read was told.
+    /// Whether the failure to read replay requests has been logged.
     are_marks_unread: bool,
     is_stopping: bool,
     end: Option<End>,
 }
 
-/// What is waited for besides source, sink, store and catalogue.
+/// The futures that the driver waits for besides the source, the sink and the workers.
 struct Outside<'a> {
     stop: Pin<&'a mut dyn Future<Output = ()>>,
     server_gone: Pin<&'a mut dyn Future<Output = ()>>,
@@ -167,7 +169,7 @@ impl<S: Source> Driver<'_, S> {
         }
     }
 
-    /// Waits for what is reported next, whatever becomes of the sink meanwhile. Cancel-safe, for each of its arms is.
+    /// Waits for the next event from anything but the sink. Cancel-safe, because each branch is.
     async fn next_report(&mut self, outside: &mut Outside<'_>) -> Report<S::Error> {
         let Outside { stop, server_gone, alarm } = outside;
         let wants_frames = self.frames.is_empty() && self.session.wants_frames();
@@ -203,7 +205,7 @@ impl<S: Source> Driver<'_, S> {
         }
     }
 
-    /// Closes the stream at once. What was received is still settled. The first error is the cause.
+    /// Closes the stream immediately and keeps the first error as the cause. Rows already received are still settled.
     fn lose_source(&mut self, error: Option<S::Error>) {
         self.source = None;
         self.source_error = self.source_error.take().or(error);

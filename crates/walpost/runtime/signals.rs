@@ -1,5 +1,7 @@
-//! SIGTERM and SIGINT: the first finishes what is in flight, a second ends the process at once. SIGHUP, which a terminal that is closed sends, and
-//! often twice, is as the first, unless whoever started the process has it ignored (`nohup`).
+//! Handles the signals that stop the relay.
+//!
+//! The first SIGTERM or SIGINT drains in-flight records, and a second one exits immediately. SIGHUP only ever starts a
+//! drain, because a closing terminal often sends it twice. It stays ignored if the parent process ignored it (`nohup`).
 
 use std::fs;
 
@@ -8,17 +10,17 @@ use tokio::sync::watch;
 
 use crate::exit::Exit;
 
-/// Whether the relay is to stop. Clones see the same.
+/// A handle that reports whether a stop was requested. Clones share the same state.
 #[derive(Debug, Clone)]
 pub struct Stop(watch::Receiver<bool>);
 
 impl Stop {
-    /// Listens for these signals from now on. Has to be called within a `LocalSet`.
+    /// Installs the signal handlers. Must be called within a `LocalSet`.
     ///
     /// # Errors
-    /// The system does not let us listen.
+    /// Fails if a handler cannot be installed.
     pub fn listen() -> std::io::Result<Self> {
-        let (tell, told) = watch::channel(false);
+        let (sender, receiver) = watch::channel(false);
         let mut terminate = signal(SignalKind::terminate())?;
         let mut interrupt = signal(SignalKind::interrupt())?;
         let mut hangup = if ignores_hangups() { None } else { Some(signal(SignalKind::hangup())?) };
@@ -27,43 +29,46 @@ impl Stop {
                 let name = tokio::select! {
                     _ = terminate.recv() => "SIGTERM",
                     _ = interrupt.recv() => "SIGINT",
-                    () = hung_up(&mut hangup) => {
-                        if !tell.send_replace(true) {
-                            tracing::info!(code = "stopping", "SIGHUP: finishing what is in flight; SIGTERM or SIGINT ends at once");
+                    () = next_hangup(&mut hangup) => {
+                        if !sender.send_replace(true) {
+                            tracing::info!(
+                                code = "stopping",
+                                "SIGHUP: draining in-flight records; send SIGTERM or SIGINT to exit immediately"
+                            );
                         }
                         continue;
                     }
                 };
-                if tell.send_replace(true) {
+                if sender.send_replace(true) {
                     tracing::warn!(
                         code = "stop_forced",
-                        "{name} again: ending at once; what was not checkpointed will be published again"
+                        "{name} while stopping: exiting immediately; records after the checkpoint will be sent again"
                     );
-                    // Clients of Kafka are in the midst of their work.
+                    // Kafka clients may still be running.
                     Exit::ForcedStop.end();
                 }
-                tracing::info!(code = "stopping", "{name}: finishing what is in flight; once more ends at once");
+                tracing::info!(code = "stopping", "{name}: draining in-flight records; send it again to exit immediately");
             }
         });
-        Ok(Self(told))
+        Ok(Self(receiver))
     }
 
-    /// Whether it is to stop.
+    /// Returns whether a stop was requested.
     #[must_use]
     pub fn is_asked(&self) -> bool {
         *self.0.borrow()
     }
 
-    /// Completes when it is to stop.
+    /// Waits until a stop is requested.
     pub async fn asked(&mut self) {
-        // The listening task never ends, so an error cannot be; waiting for ever would be right then too.
+        // The signal task never ends, so this cannot fail. If it did, waiting forever would still be correct.
         if self.0.wait_for(|is_asked| *is_asked).await.is_err() {
             std::future::pending::<()>().await;
         }
     }
 }
 
-async fn hung_up(hangup: &mut Option<Signal>) {
+async fn next_hangup(hangup: &mut Option<Signal>) {
     match hangup {
         Some(hangup) => {
             hangup.recv().await;
@@ -72,7 +77,7 @@ async fn hung_up(hangup: &mut Option<Signal>) {
     }
 }
 
-/// Whether SIGHUP was ignored when the process started (proc_pid_status(5)): a handler of ours would undo that.
+/// Returns whether the process inherited an ignored SIGHUP (`proc_pid_status(5)`), which a handler would override.
 fn ignores_hangups() -> bool {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));

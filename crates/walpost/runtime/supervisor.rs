@@ -1,8 +1,8 @@
-//! Makes connections, for as long as there is sense in it.
+//! The reconnect loop, which runs until the relay is stopped or an error needs an operator.
 //!
-//! Each attempt [connects](connect), which takes hold of slot and checkpoint, and [streams](stream) until its session ends.
-//! What follows from its end, the next attempt or the end of the process, is for [deciding](mod@decide). The sink outlives the
-//! attempts; so does, in [memory], how far the last one got.
+//! Each attempt [connects](connect), which acquires the slot and the checkpoint, and then [streams](stream) until the
+//! session ends. [`decide`](mod@decide) then chooses between another attempt and an exit. The sink and the last
+//! session's [progress] carry over between attempts.
 
 mod busy;
 mod bypasses;
@@ -39,10 +39,10 @@ use crate::runtime::signals::Stop;
 use crate::telemetry::lock_wait;
 use crate::telemetry::recorder::Recorder;
 
-/// The longest wait before the slot is looked at again while somebody else has it.
+/// The longest delay between checks of a slot that another process holds.
 const STAND_BY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// See the module's documentation.
+/// Runs one session after another, and keeps the state that outlives a connection.
 #[derive(Debug)]
 pub struct Supervisor {
     settings: Settings,
@@ -50,30 +50,30 @@ pub struct Supervisor {
     sink: AnySink,
     stop: Stop,
     clock: Clock,
-    /// Between attempts that fail.
+    /// The delays between failed attempts.
     backoff: Backoff,
-    /// Between two looks at a slot that somebody else has.
+    /// The delays between checks of a slot that another process holds.
     patience: Backoff,
     seed: u64,
     recorder: Recorder,
     memory: Option<Memory>,
-    /// What sessions learned of records whose failure takes a group with it.
+    /// The state of the search for records that abort a Kafka transaction.
     lessons: Bisection,
-    /// What the last session settled behind what it owed; see `memory`.
+    /// The rows that the last session settled after its first pending row. Valid only together with `last_session`.
     settled_ahead: Arc<[Identity]>,
     letter_memory: dlq::AnyDlqCache,
-    /// Reads them into that memory while another instance writes them.
+    /// Keeps `dlq_cache` up to date while another instance writes the DLQ.
     letters_of_another: Option<AnyDlq>,
     next_ticket: Ticket,
     has_streamed: bool,
-    /// What may be created was created, or was there.
+    /// Whether the setup for `source.create` has completed.
     is_prepared: bool,
-    /// Whom the log says that we wait for.
+    /// The last logged reason for waiting.
     stands_by_for: Option<String>,
-    /// By what the outboxes were published when that was last looked at.
+    /// How the outboxes were published at the last check.
     coverage: Option<Coverage>,
     bypasses: bypasses::BypassWatch,
-    /// The server's process that last read the slot for us.
+    /// The PID of the walsender that last served this relay.
     reader: Option<u32>,
     /// Why and when the relay last closed its stream because it was a synchronous standby.
     last_conflict: Option<(Conflict, Instant)>,
@@ -82,8 +82,8 @@ pub struct Supervisor {
 }
 
 impl Supervisor {
-    /// A supervisor of this relay. It stops by itself at `until`, if that is given. `seed` makes the waits of many relays
-    /// differ.
+    /// Creates a supervisor, which stops at `until` if that is given. `seed` seeds the retry jitter, so that relays do
+    /// not retry in step.
     #[must_use]
     pub fn new(
         settings: Settings,
@@ -123,10 +123,10 @@ impl Supervisor {
         }
     }
 
-    /// Connects and drives until told to stop, or until only an operator can help. `on_first_stream` is called once, when a
-    /// stream has started.
+    /// Connects and streams until a stop is requested or an error needs an operator. Calls `on_first_stream` once, when
+    /// the first stream has started.
     ///
-    /// The sink comes back with the outcome: it is for the caller to close.
+    /// Returns the sink with the outcome, and the caller must close it.
     pub async fn run(mut self, on_first_stream: impl Fn()) -> (AnySink, Outcome) {
         loop {
             let trouble = self.attempt(&on_first_stream).await;
@@ -146,7 +146,7 @@ impl Supervisor {
                         reason,
                         tries = self.backoff.tries(),
                         wait_ms,
-                        "trying again"
+                        "retrying after a delay"
                     );
                     self.wait(wait).await;
                 }
@@ -212,13 +212,13 @@ impl Supervisor {
         let letters = self.letters_of_another.get_or_insert_with(open);
         tokio::select! {
             read = letters.catch_up() => if let Err(error) = read {
-                tracing::debug!(reason = error.message(), "the dead letters are read when the slot is taken over");
+                tracing::debug!(reason = error.message(), "cannot read the DLQ on standby; it will be read at takeover");
             },
             () = self.stop.asked() => {}
         }
     }
 
-    /// Waits, but not beyond a stop; the next attempt sees it.
+    /// Sleeps for `wait` or until a stop is requested. The next attempt handles the stop.
     async fn wait(&mut self, wait: Duration) {
         tokio::select! {
             () = sleep(wait) => {}

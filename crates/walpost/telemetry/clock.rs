@@ -1,24 +1,24 @@
-//! The time that sessions are told.
+//! The source of time for sessions.
 
 use std::time::Instant;
 
 use walpost_core::time::Moment;
 
-/// The monotonic clock that sessions are told. It goes on while the process is stopped; on Linux it stands still while the
-/// machine is suspended.
+/// The monotonic clock that sessions use. It keeps running while the process is stopped, but on Linux it pauses while
+/// the machine is suspended.
 #[derive(Debug, Clone, Copy)]
 pub struct Clock {
     origin: Instant,
 }
 
 impl Clock {
-    /// A clock whose origin is now.
+    /// Starts a clock whose origin is now.
     #[must_use]
     pub fn start() -> Self {
         Self { origin: Instant::now() }
     }
 
-    /// Now.
+    /// Returns the current time.
     #[must_use]
     pub fn now(self) -> Moment {
         Moment::since_origin(self.origin.elapsed())

@@ -1,4 +1,4 @@
-//! What the relay writes into its log while it runs: one line an event of operation, never a payload, never a secret.
+//! The log events of a running relay. Each is one line, and none contains a payload or a secret.
 
 use std::sync::Once;
 use std::time::Duration;
@@ -20,12 +20,12 @@ use walpost_core::wal::startup::StartState;
 use walpost_postgres::admin::inspect::LateMember;
 use walpost_postgres::admin::preflight::Change;
 
-/// What is wrong, and what to do about it.
+/// Appends the remedy, if there is one, to an error message.
 #[must_use]
-pub fn with_remedy(sentence: &str, remedy: Option<&str>) -> String {
+pub fn with_remedy(message: &str, remedy: Option<&str>) -> String {
     match remedy {
-        Some(remedy) => format!("{sentence}; {remedy}"),
-        None => sentence.to_owned(),
+        Some(remedy) => format!("{message}; {remedy}"),
+        None => message.to_owned(),
     }
 }
 
@@ -35,39 +35,47 @@ pub(crate) fn warning(message: &str) {
     tracing::warn!(code, "{message}");
 }
 
-/// How server, slot and checkpoint stand to each other, where the relay may start.
+/// Logs the result of a startup check that allows the relay to start.
 pub fn start(state: &StartState) {
-    let sentence = state.message();
-    let (code, message) = code::split(&sentence);
+    let text = state.message();
+    let (code, message) = code::split(&text);
     match state {
         StartState::Resume { .. } => tracing::debug!("{message}"),
         _ => tracing::warn!(code, "{}", with_remedy(message, state.remedy().as_deref())),
     }
 }
 
-/// The server refused while it sent what lies between slot and checkpoint, as it does of a publication that was made in between.
+/// Logs a server error in the WAL between the slot and the checkpoint. A publication that was created within that range
+/// causes one.
 pub fn not_retraced(slot: &str, position: Lsn) {
     tracing::warn!(
         code = "checkpoint_not_reached",
-        "the stream ended before it had reached the checkpoint; unless the server was restored from an older copy, all before that is published, and this passes over it: SELECT pg_replication_slot_advance('{slot}', '{position}')"
+        "the stream ended before it reached the checkpoint; unless the server was restored from an older backup, all \
+         earlier rows are already published, and you can skip them with: \
+         SELECT pg_replication_slot_advance('{slot}', '{position}')"
     );
 }
 
-/// How an outbox is published has changed since it was last looked at.
+/// Logs that an outbox's publication has changed since the last check.
 pub fn publication_changed(table: &TableName, change: Change) {
     match change {
         Change::Broken => tracing::error!(code = "publication_interrupted",
             %table,
-            "an outbox was taken out of its publication and put back, or its publication was altered and put back or set to what it was, or table or publication were made anew: unless that was done in one transaction, rows committed in between may have been passed over; to publish them from the table, stop the relay and run: walpost repair --fill --since TIME, a time before it"
+            "outbox rows may have been skipped: the table was removed from its publication and added back, the \
+             publication was altered and restored (or set to the same values), or either was recreated; unless that \
+             happened in one transaction, stop the relay and publish the rows from the table, with a TIME before the \
+             change: walpost repair --fill --since TIME"
         ),
         Change::Altered => tracing::warn!(code = "publication_altered",
             %table,
-            "the publication of an outbox was altered, and publishes the outbox: only if that took more than one step, and it did not publish it in between, may rows have been passed over; to publish them from the table, stop the relay and run: walpost repair --fill --since TIME, a time before it"
+            "the outbox's publication was altered and still includes it; rows were skipped only if the change took \
+             several steps and left the outbox unpublished in between. In that case, stop the relay and publish them \
+             from the table, with a TIME before the change: walpost repair --fill --since TIME"
         ),
     }
 }
 
-/// Tables whose rows may not be in all of the log that the slot keeps; told of the outboxes among them.
+/// Warns about each outbox that may not have been published throughout the WAL that the slot retains.
 pub fn late_members(late: &[LateMember], outboxes: &[Outbox]) {
     for LateMember { table, is_added } in late {
         if !outboxes.iter().any(|outbox| outbox.table == *table) {
@@ -76,18 +84,23 @@ pub fn late_members(late: &[LateMember], outboxes: &[Outbox]) {
         if *is_added {
             tracing::warn!(code = "outbox_added_after_slot",
                 %table,
-                "an outbox was added to its publication after the slot's log begins: what was committed into it before is not in the stream; if it had been published before, rows that were committed while it was not are passed over, and to publish them from the table, stop the relay and run: walpost repair --fill --since TIME, a time before that"
+                "the outbox was added to its publication after the start of the slot's WAL: rows committed before \
+                 that are not in the stream; if the outbox had been published earlier, rows from the gap were \
+                 skipped. To publish them from the table, stop the relay and run, with a TIME before the gap: \
+                 walpost repair --fill --since TIME"
             );
         } else {
             tracing::warn!(code = "publication_altered_after_slot",
                 %table,
-                "the publication of an outbox was altered after the slot's log begins: if it did not publish the inserts of the outbox for a while, rows that were committed then are passed over, and to publish them from the table, stop the relay and run: walpost repair --fill --since TIME, a time before that"
+                "the outbox's publication was altered after the start of the slot's WAL: rows were skipped if it \
+                 excluded the outbox's inserts for a while; to publish them from the table, stop the relay and run, \
+                 with a TIME before the change: walpost repair --fill --since TIME"
             );
         }
     }
 }
 
-/// Row filters on the outboxes, which keep rows from this relay.
+/// Logs the row filters that exclude outbox rows from the stream.
 pub fn row_filters(filters: &[Finding]) {
     for filter in filters {
         let message = filter.without_severity();
@@ -96,16 +109,16 @@ pub fn row_filters(filters: &[Finding]) {
     }
 }
 
-/// Records were delivered. Said once a process: how long a start takes, and that something comes out at all.
+/// Logs the first delivery of this process and how long after startup it came.
 pub fn delivered(now: Moment) {
-    static SAID: Once = Once::new();
-    SAID.call_once(|| {
+    static LOGGED: Once = Once::new();
+    LOGGED.call_once(|| {
         let since_start_ms = u64::try_from(now.elapsed().as_millis()).unwrap_or(u64::MAX);
-        tracing::info!(code = "first_record_delivered", since_start_ms, "the first record is delivered");
+        tracing::info!(code = "first_record_delivered", since_start_ms, "delivered the first record");
     });
 }
 
-/// A session that is over, and what it did.
+/// Logs the summary of a session that has ended.
 pub fn ended(session: &Session, end: &End) {
     let counters = session.counters();
     tracing::info!(code = "stream_summary",
@@ -123,11 +136,11 @@ pub fn ended(session: &Session, end: &End) {
     );
 }
 
-/// Something that the preflight found.
+/// Logs a preflight finding at the level that matches its severity.
 pub fn finding(finding: &Finding) {
-    let Finding { subject, sentence, remedy, .. } = finding;
+    let Finding { subject, sentence: text, remedy, .. } = finding;
     let remedy = (!remedy.is_empty()).then_some(remedy.as_str());
-    let (code, message) = code::split(sentence);
+    let (code, message) = code::split(text);
     match finding.severity {
         Severity::Error => tracing::error!(code, subject, remedy, "{message}"),
         Severity::Warning => tracing::warn!(code, subject, remedy, "{message}"),
@@ -135,21 +148,26 @@ pub fn finding(finding: &Finding) {
     }
 }
 
-/// A record that was reported undelivered, for a reason of its own.
+/// Logs a failed delivery.
 pub fn undelivered(failure: &Failure) {
-    tracing::warn!(code = "record_retried", class = ?failure.class, reason = failure.reason, "a record was not delivered; order is kept and it is tried again");
+    tracing::warn!(
+        code = "record_retried",
+        class = ?failure.class,
+        reason = failure.reason,
+        "cannot deliver a record; retrying in order"
+    );
 }
 
-/// So many more of them as were not told one by one.
+/// Logs the number of failed deliveries that were not logged individually.
 pub fn more_undelivered(records: u64) {
     tracing::warn!(
         code = "records_retried",
         records,
-        "more records were not delivered; they are tried again in their order"
+        "more records failed delivery; retrying in order"
     );
 }
 
-/// A record that the sink did not accept.
+/// Logs a record that the sink rejected.
 pub fn refused(record: &Record, refusal: &Refusal) {
     match refusal {
         Refusal::Full => {}
@@ -161,122 +179,145 @@ pub fn refused(record: &Record, refusal: &Refusal) {
             commit_lsn = %record.identity.commit_lsn,
             ordinal = record.identity.ordinal,
             reason = failure.reason,
-            "the sink did not accept a record"
+            "the sink rejected a record"
         ),
     }
 }
 
-/// A sink that could not be made anew.
+/// Logs a failed sink reset.
 pub fn reset_failed(failure: &Failure) {
     tracing::warn!(
         code = "sink_reset_failed",
         reason = failure.reason,
-        "the sink could not be reset; it is tried again"
+        "cannot reset the sink; retrying"
     );
 }
 
-/// How many letters of a connection get a line of their own, and every how manieth of the others.
-const LETTERS_TOLD: u64 = 100;
+/// How many dead letters per connection are logged individually, and the sampling interval after that.
+const DEAD_LETTER_LOG_LIMIT: u64 = 100;
 
-/// A row that is set aside: so many were before it on this connection, it counted. Beyond the first hundred, every hundredth is told.
-pub fn set_aside(letter: &DeadLetter, count: u64) {
-    if count > LETTERS_TOLD && !count.is_multiple_of(LETTERS_TOLD) {
+/// Logs the `count`th row dead-lettered on this connection. After the first hundred, only every hundredth is logged.
+pub fn set_aside(entry: &DeadLetter, count: u64) {
+    if count > DEAD_LETTER_LOG_LIMIT && !count.is_multiple_of(DEAD_LETTER_LOG_LIMIT) {
         return;
     }
-    let reason = match &letter.cause {
+    let reason = match &entry.cause {
         Cause::Row(reason) | Cause::Route(reason) => reason.as_str(),
         Cause::Parked => "[dlq_parked] parked behind an earlier dead letter with the same key",
     };
     tracing::warn!(code = "row_dead_lettered",
-        table = %letter.table,
-        commit_lsn = %letter.identity.commit_lsn,
-        ordinal = letter.identity.ordinal,
-        id = letter.event_id.as_deref(),
+        table = %entry.table,
+        commit_lsn = %entry.identity.commit_lsn,
+        ordinal = entry.identity.ordinal,
+        id = entry.event_id.as_deref(),
         reason,
         set_aside = count,
-        "a row is set aside; look at it with walpost dlq list"
+        "moved a row to the DLQ; to inspect it, run: walpost dlq list"
     );
 }
 
-/// How a letter ended that an operator marked.
-pub fn concluded(letter: DeadLetterId, conclusion: &Conclusion) {
+/// Logs the outcome of a marked dead letter.
+pub fn concluded(id: DeadLetterId, conclusion: &Conclusion) {
     match conclusion {
-        Conclusion::Sent => tracing::info!(code = "dlq_entry_sent", letter = letter.0, "a dead letter was sent"),
+        Conclusion::Sent => tracing::info!(code = "dlq_entry_sent", letter = id.0, "replayed a dead letter"),
         Conclusion::Dropped => {
-            tracing::info!(code = "dlq_entry_dropped", letter = letter.0, "a dead letter was dropped");
+            tracing::info!(code = "dlq_entry_dropped", letter = id.0, "dropped a dead letter");
         }
         Conclusion::Returned(reason) => {
-            tracing::warn!(code = "dlq_replay_failed", letter = letter.0, reason, "a dead letter failed again");
+            tracing::warn!(code = "dlq_replay_failed", letter = id.0, reason, "the replay of a dead letter failed");
         }
     }
 }
 
-/// What an operator marked is not known, and everything else goes on.
+/// Logs that replay and drop requests cannot be read. Publishing continues.
 pub fn marks_unread(reason: &str) {
     tracing::warn!(
         code = "dlq_requests_unreadable",
         reason,
-        "it cannot be read which dead letters were marked to be sent again or dropped; it is looked again"
+        "cannot read DLQ replay and drop requests; retrying"
     );
 }
 
-/// It is known again.
+/// Logs that replay and drop requests can be read again.
 pub fn marks_read_again() {
-    tracing::info!(code = "dlq_requests_readable", "it can be read again which dead letters were marked");
+    tracing::info!(code = "dlq_requests_readable", "DLQ replay and drop requests are readable again");
 }
 
-/// The task of the letters has died.
+/// Logs that the DLQ writer's task has exited.
 pub fn letters_gone() {
     tracing::error!(
         code = "dlq_writer_exited",
-        "whoever keeps the dead letters is gone; the stream is given up and made anew"
+        "the DLQ writer exited; reconnecting"
     );
 }
 
-/// The store of the letters failed.
+/// Logs a failed DLQ store operation.
 pub fn letters_failed(reason: &str) {
     tracing::warn!(code = "dlq_store_failed", reason, "a DLQ operation failed; its rows stay pending; retrying");
 }
 
-/// What the catalogue told of an outbox; no columns where it is no more.
+/// Logs the catalog's description of an outbox. A dropped table has no columns.
 pub fn described(table: &TableName, description: &Description) {
-    tracing::debug!(code = "outbox_described", %table, columns = description.columns.len(), types = description.types.len(), "the outbox is described");
+    tracing::debug!(
+        code = "outbox_described",
+        %table,
+        columns = description.columns.len(),
+        types = description.types.len(),
+        "read the outbox's description from the catalog"
+    );
 }
 
-/// An outbox that the catalogue did not describe.
+/// Logs a failed catalog query for an outbox.
 pub fn undescribed(table: &TableName, reason: &str, tries: u32, wait: Duration) {
     let wait_ms = wait.as_millis();
-    tracing::warn!(code = "outbox_describe_failed", %table, reason, tries, wait_ms, "PostgreSQL could not be asked about the outbox; the stream waits for the answer, and the question is put again");
+    tracing::warn!(
+        code = "outbox_describe_failed",
+        %table,
+        reason,
+        tries,
+        wait_ms,
+        "cannot read the outbox's description from the catalog; retrying with the stream paused"
+    );
 }
 
-/// Something that the session noticed in the stream.
+/// Logs a notice from the session.
 pub fn notice(notice: &Notice) {
     match notice {
         Notice::Updated(table, InvalidOperation::Error) => {
-            tracing::error!(code = "outbox_updated", %table, "rows of the outbox were updated; updates are not published");
+            tracing::error!(code = "outbox_updated", %table, "outbox rows were updated; updates are not published");
         }
         Notice::Updated(table, InvalidOperation::Warn | InvalidOperation::Fatal) => {
-            tracing::warn!(code = "outbox_updated", %table, "rows of the outbox were updated; updates are not published");
+            tracing::warn!(code = "outbox_updated", %table, "outbox rows were updated; updates are not published");
         }
         Notice::Removed(table) => {
-            tracing::info!(code = "outbox_deletes_published", %table, "rows of the outbox were deleted or truncated and the publication says so; a publication of inserts alone saves that traffic");
+            tracing::info!(
+                code = "outbox_deletes_published",
+                %table,
+                "the publication sends deletes or truncates of the outbox; publish only inserts to save that traffic"
+            );
         }
         Notice::Renamed(table) => {
-            tracing::warn!(code = "outbox_renamed", %table, "the outbox was renamed, and rows are still inserted into the table that it was; they are not published: add it as an outbox if they should be");
+            tracing::warn!(
+                code = "outbox_renamed",
+                %table,
+                "the outbox was renamed, and rows inserted under its new name are not published; to publish them, \
+                 configure the new name as an outbox"
+            );
         }
         Notice::GroupOld(age, timeout) => {
             tracing::warn!(
                 code = "transaction_old",
                 age_ms = age.as_millis(),
                 timeout_ms = timeout.as_millis(),
-                "a group of events is not committed yet, and the broker gives it up once it is older than transaction.timeout.ms; if that happens, raise it"
+                "a Kafka transaction is still open, and the broker aborts it after transaction.timeout.ms; if that \
+                 happens, raise the timeout"
             );
         }
         Notice::UnknownMessage(tag) => {
             tracing::warn!(
                 code = "unknown_message_skipped",
                 tag,
-                "the server sent a kind of message that protocol version 1 does not know; it is skipped"
+                "skipped a message whose type is not in pgoutput protocol version 1"
             );
         }
     }

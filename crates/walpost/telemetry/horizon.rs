@@ -6,26 +6,26 @@ use std::time::Duration;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::time::Moment;
 
-/// The server's position may stand behind the header of a page in which no record has been written: 40 bytes at most
+/// The server's position can point past the header of an empty WAL page, which is at most 40 bytes
 /// (`SizeOfXLogLongPHD`).
 const PAGE_HEADER: u64 = 40;
 
-/// How many positions are remembered. When there are more, every other one is let go of, and they are taken half as often.
+/// The maximum number of samples. Beyond it, every other sample is dropped and the sampling rate is halved.
 const MAX_SEEN: usize = 2 * HALF as usize;
 const HALF: u32 = 128;
 
-/// At which positions the server was seen, and when, from the first that was not received on.
+/// Timed samples of the server's WAL position, starting with the first that the relay has not received.
 #[derive(Debug, Clone, Default)]
 pub struct Horizon {
     seen: VecDeque<(Moment, Lsn)>,
-    /// The least time between two.
+    /// The minimum time between two samples.
     step: Duration,
 }
 
 impl Horizon {
-    /// The server was seen at a position.
+    /// Records the server's flushed position, and drops the samples that the relay has received.
     pub fn see(&mut self, now: Moment, flushed: Lsn, received: Option<Lsn>) {
-        // A server that is behind itself is another one.
+        // A position that moves backwards belongs to a different server.
         if self.seen.back().is_some_and(|(_, last)| *last > flushed) {
             self.seen.clear();
         }
@@ -55,7 +55,7 @@ impl Horizon {
         self.step = span / HALF;
     }
 
-    /// Since when the server is known to have had more than what was received.
+    /// Returns when the server was first seen beyond `received`.
     #[must_use]
     pub fn ahead_since(&self, received: Lsn) -> Option<Moment> {
         self.seen.iter().find(|(_, seen)| is_ahead(*seen, received)).map(|(since, _)| *since)

@@ -1,14 +1,14 @@
-//! How far behind the relay is, in seconds.
+//! The relay's lag, as a duration.
 //!
-//! The time since the last settled commit would be wrong twice: after a quiet night the first row would stand for eight hours of delay, and a stream that
-//! brings nothing would look like a quiet one. So it is the longest of three waits:
+//! The time since the last settled commit would be wrong in two ways. After a quiet night, the first row would show
+//! eight hours of lag, and a stalled stream would look like an idle one. The lag is therefore the longest of:
 //!
-//! 1. of the oldest transaction that was received and is not wholly settled: the time since it committed;
-//! 2. of log that the server has and the relay has not: the time since the server was first seen beyond what was received;
-//! 3. while there is no stream: the time since there was none, for nobody knows what was committed meanwhile.
+//! 1. The time since the commit of the oldest received transaction that is not fully settled. This compares the
+//!    server's clock with ours.
+//! 2. The time since the server was first seen with WAL that the relay has not received.
+//! 3. While there is no stream, the time since it went down, because any rows may have been committed since.
 //!
-//! It is 0 when nothing is owed and the server has nothing more. A relay that stands by for another's slot is not behind anything.
-//! The first wait compares the server's clock with ours.
+//! The lag is 0 when nothing is pending and the server has no more WAL. A standby instance has no lag.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use walpost_core::time::{Moment, Timestamp};
 pub use super::horizon::Horizon;
 use super::status::{Phase, Snapshot};
 
-/// See the module's documentation. `None` while another relay has the slot.
+/// Returns the relay's lag, or `None` while another relay holds the slot.
 #[must_use]
 pub fn behind(sight: &Snapshot, now: Moment, wall: Timestamp) -> Option<Duration> {
     if matches!(sight.phase, Phase::StandingBy(_)) {

@@ -1,6 +1,6 @@
 //! Reports which lock a slow start or command is waiting for, and who holds it.
 //!
-//! A blocked session cannot ask, so a second session does. It is opened only when the work is already slow.
+//! A blocked session cannot run a query, so a second session does. It is opened only when the work is already slow.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -62,6 +62,6 @@ async fn watch(connection: &ConnectionSettings, started: Instant, report: impl F
 
 async fn check(connection: &ConnectionSettings, started: Instant) -> Result<Option<LockWait>, Error> {
     let session = sql::Session::connect(connection, STATEMENT_TIMEOUT).await?;
-    // The margin covers the query's way to the server.
+    // The margin covers the time that the query takes to reach the server.
     inspect::lock_wait(&session, started.elapsed() + INTERVAL).await
 }

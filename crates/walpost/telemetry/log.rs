@@ -1,7 +1,7 @@
-//! The log: one line per event of operation, as text or JSON on standard error. Standard output belongs to the sink.
+//! Sets up the log: one line per event, as text or JSON on standard error. Standard output belongs to the sink.
 //!
-//! No payload and no secret is ever a field of ours. Other libraries are less careful (some print a statement's parameters at
-//! `debug`), so their lines are held to `info` and above, whatever is configured.
+//! walpost never logs a payload or a secret. Some libraries log statement parameters at `debug`, so libraries are
+//! limited to `info` and above regardless of the configuration.
 
 use std::io::IsTerminal;
 
@@ -17,7 +17,7 @@ use crate::config::log_filter::{OURS, env_filter};
 pub use crate::config::log_filter::{VARIABLE, check};
 use crate::config::settings::{Log, LogFormat};
 
-/// Starts the log of this process. Only the first call does anything.
+/// Installs the global log subscriber. Only the first call has an effect.
 pub fn start(log: &Log) {
     let has_colours = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|no| no.is_empty());
     if let Some(subscriber) = subscriber(log, std::io::stderr, has_colours) {
@@ -25,15 +25,16 @@ pub fn start(log: &Log) {
     }
 }
 
-/// The subscriber; `None` when the filter is not valid, which [`check`] has ruled out.
+/// Builds the subscriber. Returns `None` if the filter is invalid, which [`check`] has ruled out.
 fn subscriber<W>(log: &Log, writer: W, has_colours: bool) -> Option<impl Subscriber + Send + Sync>
 where
     W: for<'w> MakeWriter<'w> + Send + Sync + 'static,
 {
     let filter = env_filter(log.filter()).ok()?;
     let layer = layer::<Registry, W>(log.format(), writer, has_colours);
-    // Filters of the whole, not of the layer. That kind keeps its no to a library that only asks whether a line is wanted, and drops the next of ours.
-    Some(tracing_subscriber::registry().with(layer).with(filter).with(filter_fn(is_fit_to_print)))
+    // Use global filters. A per-layer filter remembers that it rejected a library's `enabled` check, and then drops our
+    // next event.
+    Some(tracing_subscriber::registry().with(layer).with(filter).with(filter_fn(is_safe_to_log)))
 }
 
 fn layer<S, W>(format: LogFormat, writer: W, has_colours: bool) -> Box<dyn Layer<S> + Send + Sync>
@@ -48,7 +49,7 @@ where
     }
 }
 
-fn is_fit_to_print(line: &Metadata<'_>) -> bool {
+fn is_safe_to_log(line: &Metadata<'_>) -> bool {
     line.target().starts_with(OURS) || *line.level() <= tracing::Level::INFO
 }
 
@@ -63,9 +64,9 @@ mod tests {
     use crate::config::fake::Fake;
 
     #[derive(Clone, Default)]
-    struct Page(Arc<Mutex<Vec<u8>>>);
+    struct Buffer(Arc<Mutex<Vec<u8>>>);
 
-    impl Write for Page {
+    impl Write for Buffer {
         fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
             self.0.lock().unwrap().write(bytes)
         }
@@ -82,42 +83,42 @@ mod tests {
         crate::config::parse(&text, false, &Fake::default()).unwrap().settings.log().clone()
     }
 
-    fn written(section: &str, speak: impl FnOnce()) -> String {
-        let page = Page::default();
-        let writer = page.clone();
+    fn capture(section: &str, emit: impl FnOnce()) -> String {
+        let buffer = Buffer::default();
+        let writer = buffer.clone();
         let subscriber = subscriber(&log(section), move || writer.clone(), false).unwrap();
-        tracing::subscriber::with_default(subscriber, speak);
-        let bytes = page.0.lock().unwrap().clone();
+        tracing::subscriber::with_default(subscriber, emit);
+        let bytes = buffer.0.lock().unwrap().clone();
         String::from_utf8(bytes).unwrap()
     }
 
     #[test]
-    fn text_lines_have_no_colours_away_from_a_terminal() {
-        let text = written("", || tracing::info!(slot = "orders", "the stream has started"));
+    fn text_lines_have_no_colours_without_terminal() {
+        let text = capture("", || tracing::info!(slot = "orders", "the stream has started"));
         assert!(text.contains("the stream has started") && text.contains("slot=\"orders\""), "{text}");
         assert!(!text.contains('\u{1b}') && text.lines().count() == 1, "{text}");
     }
 
     #[test]
-    fn a_library_that_asks_whether_a_line_is_wanted_costs_none_of_ours() {
+    fn library_enabled_check_does_not_drop_next_event() {
         let theirs = || tracing::warn_span!(target: "rdkafka", "line").metadata();
         let theirs = tracing::subscriber::with_default(tracing_subscriber::registry(), theirs).unwrap();
-        let text = written("level = \"error\"", || {
+        let text = capture("level = \"error\"", || {
             assert!(!tracing::dispatcher::get_default(|log| log.enabled(theirs)));
             tracing::error!("ours");
         });
         assert!(text.contains("ours"), "{text}");
     }
 
-    /// rdkafka has two for each record.
+    /// This matters for performance, because rdkafka has two such log statements per record.
     #[test]
-    fn lines_below_the_level_are_dropped_where_they_arise() {
+    fn events_below_level_are_disabled_at_call_site() {
         assert_eq!(subscriber(&log(""), std::io::sink, false).unwrap().max_level_hint(), Some(LevelFilter::INFO));
     }
 
     #[test]
     fn json_lines_are_one_object_each() {
-        let text = written("format = \"json\"", || tracing::warn!(attempt = 3, "away\nagain"));
+        let text = capture("format = \"json\"", || tracing::warn!(attempt = 3, "away\nagain"));
         assert_eq!(text.lines().count(), 1);
         let line: serde_json::Value = serde_json::from_str(&text).unwrap();
         assert_eq!(
@@ -127,20 +128,20 @@ mod tests {
     }
 
     #[test]
-    fn a_bare_level_is_meant_for_walpost_and_leaves_the_libraries_their_warnings() {
-        let speak = || {
+    fn bare_level_applies_to_walpost_and_keeps_library_warnings() {
+        let emit = || {
             tracing::debug!(target: "walpost_kafka", "ours");
             tracing::info!(target: "rustls", "theirs");
             tracing::warn!(target: "rustls", "their warning");
         };
-        let text = written("level = \"debug\"", speak);
+        let text = capture("level = \"debug\"", emit);
         assert!(text.contains("ours") && text.contains("their warning") && !text.contains("theirs"), "{text}");
-        assert_eq!(written("level = \"error\"", speak), "");
+        assert_eq!(capture("level = \"error\"", emit), "");
     }
 
     #[test]
-    fn no_directive_brings_out_the_libraries_debug_lines() {
-        let text = written("level = \"trace,tokio_postgres=trace\"", || {
+    fn library_debug_events_cannot_be_enabled() {
+        let text = capture("level = \"trace,tokio_postgres=trace\"", || {
             tracing::debug!(target: "tokio_postgres::query", "parameters: secret");
             tracing::info!(target: "tokio_postgres", "notice");
             tracing::trace!(target: "walpost", "ours");
@@ -149,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_word_that_is_no_level_is_refused_instead_of_silencing_the_rest() {
+    fn rejects_unknown_level() {
         for good in ["info", "TRACE", "off", "warn,walpost=debug", "walpost[span{relay=a}]=debug,info"] {
             assert_eq!(check(good), Ok(()), "{good}");
         }

@@ -1,6 +1,6 @@
-//! The figures: each defined once, with its kind, its labels, its entry in the manual and where it is read.
+//! Prometheus metrics. Each is defined once, with its type, labels, help text and source.
 //!
-//! A figure that nobody knows is left out rather than shown as 0. Counters begin at 0 with the process.
+//! A metric with an unknown value is omitted rather than reported as 0. Counters start at 0 with the process.
 
 mod catalogue;
 
@@ -20,23 +20,23 @@ use super::status::Snapshot;
 /// The media type of [`render`]'s text.
 pub const CONTENT_TYPE: &str = TEXT_FORMAT;
 
-/// Figures of the slot that are older than this are not shown.
+/// Slot measurements older than this are omitted.
 const STALE_AFTER: std::time::Duration = std::time::Duration::from_secs(30);
 
-/// Who the relay is.
+/// The relay's identity and health thresholds.
 #[derive(Debug, Clone)]
 pub struct About {
-    /// Its name.
+    /// The relay's name.
     pub relay: Arc<str>,
-    /// Its slot.
+    /// The replication slot's name.
     pub slot: Arc<str>,
-    /// The database that it reads.
+    /// The source database's name.
     pub database: Arc<str>,
-    /// From when on standing still is a fault.
+    /// The thresholds for the health checks.
     pub limits: Limits,
 }
 
-/// All that figures are read from.
+/// The inputs from which all metrics are read.
 #[derive(Debug)]
 pub struct Facts<'a> {
     sight: &'a Snapshot,
@@ -49,7 +49,7 @@ pub struct Facts<'a> {
 }
 
 impl<'a> Facts<'a> {
-    /// The facts of this moment.
+    /// Collects the inputs for one request.
     #[must_use]
     pub fn new(sight: &'a Snapshot, about: &'a About, now: Moment, wall: Timestamp) -> Self {
         let health = judge(sight, now, about.limits);
@@ -61,19 +61,19 @@ impl<'a> Facts<'a> {
         Self { lossy_values, ..self }
     }
 
-    /// What was judged.
+    /// Returns the result of the health check.
     #[must_use]
     pub fn health(&self) -> &Health {
         &self.health
     }
 
-    /// Seconds behind.
+    /// Returns the lag in seconds, or `None` while another relay holds the slot.
     #[must_use]
     pub fn behind_seconds(&self) -> Option<f64> {
         Some(behind(self.sight, self.now, self.wall)?.as_secs_f64())
     }
 
-    /// What the server said last, unless that is long ago.
+    /// Returns the latest slot and server measurements, unless they are stale.
     #[must_use]
     pub fn usage(&self) -> Option<&Usage> {
         let (usage, at) = self.sight.server.usage.as_ref()?;
@@ -89,30 +89,30 @@ impl<'a> Facts<'a> {
     }
 }
 
-/// What kind of figure it is.
+/// The type of a metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// It only rises.
+    /// A value that only increases.
     Counter,
-    /// It rises and falls.
+    /// A value that can increase and decrease.
     Gauge,
 }
 
-/// A figure.
+/// The definition of a metric.
 #[derive(Debug)]
 pub struct Metric {
-    /// Its name.
+    /// The metric's name.
     pub name: &'static str,
-    /// Its kind.
+    /// The metric's type.
     pub kind: Kind,
-    /// Its labels.
+    /// The names of its labels.
     pub labels: &'static [&'static str],
-    /// Its entry in the manual.
+    /// The help text, which also appears in the metrics reference.
     pub help: &'static str,
     read: fn(&Facts<'_>, &mut Values<'_>),
 }
 
-/// Where the values of a figure are put.
+/// Collects the samples of one metric.
 #[derive(Debug)]
 struct Values<'a> {
     metric: &'a Metric,
@@ -153,14 +153,14 @@ impl Values<'_> {
     }
 }
 
-/// All figures in Prometheus' text format.
+/// Renders all metrics in the Prometheus text format.
 #[must_use]
 pub fn render(facts: &Facts<'_>) -> String {
     let families: Vec<_> = METRICS.iter().filter_map(|metric| family(metric, facts)).collect();
     let mut text = String::new();
-    // It refuses only a family without a name or without samples.
+    // The encoder rejects only a family without a name or without samples.
     if TextEncoder::new().encode_utf8(&families, &mut text).is_err() {
-        debug_assert!(false, "a figure could not be written");
+        debug_assert!(false, "cannot encode the metrics");
     }
     text
 }
@@ -182,8 +182,8 @@ fn family(metric: &Metric, facts: &Facts<'_>) -> Option<MetricFamily> {
     Some(family)
 }
 
-/// A count as a figure. Beyond 2^53 it is rounded, which nobody sees.
-#[allow(clippy::cast_precision_loss, reason = "the text format knows no other numbers")]
+/// Converts a count to a sample value. Rounding above 2^53 does not matter in practice.
+#[allow(clippy::cast_precision_loss, reason = "Prometheus samples are floats")]
 fn number(count: u64) -> f64 {
     count as f64
 }

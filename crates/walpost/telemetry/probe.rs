@@ -1,4 +1,4 @@
-//! Asks the server what the slot costs, over a session of its own, also and above all while there is no stream.
+//! Polls the server for slot metrics. It uses its own session, because they matter most while the stream is down.
 
 use std::time::Duration;
 
@@ -10,13 +10,13 @@ use walpost_postgres::{ConnectionSettings, SlotName};
 
 use super::status::SharedStatus;
 
-/// How often.
+/// The time between two queries.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// How long an answer may take.
+/// The timeout for one query.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Whom to ask about what.
+/// The server and slot to poll.
 #[derive(Debug, Clone)]
 pub struct Probe {
     connection: ConnectionSettings,
@@ -24,28 +24,28 @@ pub struct Probe {
 }
 
 impl Probe {
-    /// Asks this server about this slot.
+    /// Creates a probe for this server and slot.
     #[must_use]
     pub fn new(connection: ConnectionSettings, slot: SlotName) -> Self {
         Self { connection, slot }
     }
 
-    /// Asks for ever, and writes the answers down.
-    pub(super) async fn ask(self, board: &SharedStatus) {
+    /// Polls forever and stores the results in the shared status.
+    pub(super) async fn run(self, board: &SharedStatus) {
         let mut session = None;
         loop {
-            match self.ask_once(&mut session).await {
-                Ok(usage) => told(board, usage),
+            match self.query(&mut session).await {
+                Ok(usage) => record_usage(board, usage),
                 Err(error) => {
                     session = None;
-                    untold(board, chain(&error));
+                    record_failure(board, chain(&error));
                 }
             }
             tokio::time::sleep(INTERVAL).await;
         }
     }
 
-    async fn ask_once(&self, session: &mut Option<sql::Session>) -> Result<Usage, Error> {
+    async fn query(&self, session: &mut Option<sql::Session>) -> Result<Usage, Error> {
         let open = match session {
             Some(open) => open,
             None => session.insert(sql::Session::connect(&self.connection, STATEMENT_TIMEOUT).await?),
@@ -54,7 +54,7 @@ impl Probe {
     }
 }
 
-fn told(board: &SharedStatus, usage: Usage) {
+fn record_usage(board: &SharedStatus, usage: Usage) {
     let now = board.clock().now();
     let mut sight = board.sight();
     let received = sight.last.as_ref().map(|view| view.received);
@@ -63,14 +63,14 @@ fn told(board: &SharedStatus, usage: Usage) {
     sight.server.failure = None;
 }
 
-/// The stream's own attempts say it louder, so once is enough.
-fn untold(board: &SharedStatus, reason: String) {
+/// Counts a failed query. Only the first of a series is logged, because the reconnect loop reports the same outage.
+fn record_failure(board: &SharedStatus, reason: String) {
     let mut sight = board.sight();
     if sight.server.failure.is_none() {
         tracing::warn!(
             code = "slot_metrics_failed",
             reason,
-            "the figures of the slot cannot be had; they are asked for again"
+            "cannot query the slot metrics; retrying"
         );
     }
     sight.server.failures += 1;

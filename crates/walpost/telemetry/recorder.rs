@@ -1,4 +1,4 @@
-//! The loop's hand: it counts in plain numbers and copies them to the board now and then.
+//! Collects the event loop's counters without locking, and periodically copies them to the shared status.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,22 +11,22 @@ use walpost_core::wal::traffic::Traffic;
 
 use super::status::{DlqSnapshot, Phase, SharedStatus, StreamSnapshot, Totals};
 
-/// How old what is on the board may be while the loop turns.
+/// How often a running event loop updates the shared status.
 const COPY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// As above, of what may be a thousand figures.
+/// How often the per-topic counters are copied. There can be a thousand of them.
 const TRAFFIC_INTERVAL: Duration = Duration::from_secs(1);
 
-/// See the module's documentation.
+/// The event loop's handle for recording status and metrics.
 #[derive(Debug)]
 pub struct Recorder {
     board: SharedStatus,
     totals: Totals,
-    /// What the sessions before this one counted.
+    /// The counters of all earlier sessions.
     past: Counters,
     past_traffic: Traffic,
     link: Option<StreamSnapshot>,
-    /// What had been delivered when it was last looked whether anything was.
+    /// The number of delivered records at the last copy.
     delivered_before: u64,
     copied_at: Option<Moment>,
     traffic_copied_at: Option<Moment>,
@@ -37,7 +37,7 @@ pub struct Recorder {
 }
 
 impl Recorder {
-    /// One that writes to this board.
+    /// Creates a recorder that writes to `status`.
     #[must_use]
     pub fn new(board: SharedStatus) -> Self {
         Self {
@@ -56,13 +56,13 @@ impl Recorder {
         }
     }
 
-    /// Where it writes.
+    /// Returns the shared status that the recorder writes to.
     #[must_use]
     pub fn status(&self) -> &SharedStatus {
         &self.board
     }
 
-    /// The loop has turned.
+    /// Records an iteration of the event loop, and updates the shared status if that is due.
     pub fn turn(&mut self, session: &Session, now: Moment) {
         self.board.turn(now);
         if self.copied_at.is_none_or(|copied_at| now.since(copied_at) >= COPY_INTERVAL) {
@@ -70,17 +70,17 @@ impl Recorder {
         }
     }
 
-    /// The sink acknowledged a record.
+    /// Counts a record that the sink acknowledged.
     pub fn delivered(&mut self) {
         self.totals.delivered += 1;
     }
 
-    /// The sink gave a record back.
+    /// Counts a failed delivery.
     pub fn undelivered(&mut self, failure: &Failure) {
-        *self.totals.undelivered.entry(class_word(failure.class)).or_default() += 1;
+        *self.totals.undelivered.entry(class_label(failure.class)).or_default() += 1;
     }
 
-    /// The sink did not accept a record.
+    /// Counts a record that the sink did not accept.
     pub fn refused(&mut self, refusal: &Refusal) {
         match refusal {
             Refusal::Full => self.totals.full += 1,
@@ -88,13 +88,13 @@ impl Recorder {
         }
     }
 
-    /// The sink was made anew, or could not be.
+    /// Counts a successful or failed sink reset.
     pub fn reset(&mut self, is_done: bool) {
         let count = if is_done { &mut self.totals.resets } else { &mut self.totals.failed_resets };
         *count += 1;
     }
 
-    /// The sink is known to be away, for this reason, or is not.
+    /// Records why the sink is unreachable, or `None` if it is reachable.
     pub fn sink_unreachable(&mut self, reason: Option<&str>) {
         match (&mut self.sink_away, reason) {
             (Some((known, _)), Some(reason)) if known == reason => {}
@@ -103,17 +103,17 @@ impl Recorder {
         }
     }
 
-    /// It is not known which dead letters are marked, for this reason where there is one, since then; or it is.
+    /// Records why and since when DLQ replay requests have been unreadable, or `None` if they are readable.
     pub fn marks_unread(&mut self, unread: Option<(Option<Arc<str>>, Moment)>) {
         self.marks_unread = unread;
     }
 
-    /// A checkpoint is to be written.
+    /// Records that a checkpoint is due.
     pub fn checkpoint_ordered(&mut self) {
         self.checkpoint_due_since.get_or_insert(self.board.clock().now());
     }
 
-    /// A checkpoint was written, or could not be.
+    /// Counts a successful or failed checkpoint write.
     pub fn checkpoint_answered(&mut self, is_written: bool) {
         if is_written {
             self.totals.checkpoints += 1;
@@ -124,7 +124,7 @@ impl Recorder {
         }
     }
 
-    /// A session begins on a stream that has just started.
+    /// Records the start of a session.
     pub fn streaming(&mut self, session: &Session) {
         self.link = None;
         self.checkpoint_due_since = None;
@@ -133,7 +133,7 @@ impl Recorder {
         self.enter(Phase::Streaming);
     }
 
-    /// The session is over. Whether there will be another is not known yet.
+    /// Records the end of a session, before it is known whether another will follow.
     pub fn ended(&mut self, session: &Session) {
         let now = self.board.clock().now();
         self.copy(session, now);
@@ -149,19 +149,19 @@ impl Recorder {
         }
     }
 
-    /// The next attempt comes after a wait, because of this. `cause` is its word for the figures.
+    /// Records that the relay will reconnect after a delay. `cause` is the metric label for `reason`.
     pub fn reconnecting(&mut self, cause: &'static str, reason: &str) {
         *self.totals.reconnects.entry(cause).or_default() += 1;
         self.board.sight().totals.clone_from(&self.totals);
         self.enter(Phase::Reconnecting(reason.to_owned()));
     }
 
-    /// Another has the slot.
+    /// Records that another process holds the slot.
     pub fn standing_by(&mut self, reason: &str) {
         self.enter(Phase::StandingBy(reason.to_owned()));
     }
 
-    /// The relay ends.
+    /// Records that the relay is exiting.
     pub fn stopping(&mut self) {
         self.enter(Phase::Stopping);
     }
@@ -179,7 +179,7 @@ impl Recorder {
         let view = session.view();
         let has_acknowledged =
             std::mem::replace(&mut self.delivered_before, self.totals.delivered) != self.totals.delivered;
-        let link = next_link(self.link.as_ref(), view, has_acknowledged, self.checkpoint_due_since, now);
+        let link = next_snapshot(self.link.as_ref(), view, has_acknowledged, self.checkpoint_due_since, now);
         self.totals.counters = sum(self.past, link.view.counters);
         if self.traffic_copied_at.is_none_or(|copied_at| now.since(copied_at) >= TRAFFIC_INTERVAL) {
             self.traffic_copied_at = Some(now);
@@ -201,28 +201,28 @@ impl Recorder {
     }
 }
 
-/// What is known of a session now, from what was known before.
-fn next_link(
+/// Builds the next snapshot of a session from the previous one and the current view.
+fn next_snapshot(
     before: Option<&StreamSnapshot>,
     view: View,
     has_acknowledged: bool,
     checkpoint_due_since: Option<Moment>,
     now: Moment,
 ) -> StreamSnapshot {
-    let is_owed = |view: &View| view.owed.records > 0;
-    let has_long_owed = is_owed(&view) && before.is_some_and(|before| is_owed(&before.view));
+    let has_pending = |view: &View| view.owed.records > 0;
+    let was_already_pending = has_pending(&view) && before.is_some_and(|before| has_pending(&before.view));
     let progress = |view: &View| (view.received, view.counters);
     let has_progressed = before.is_none_or(|before| progress(&before.view) != progress(&view));
-    let ended = |view: &View| {
+    let dlq_counts = |view: &View| {
         let Counters { set_aside, parked, replayed, returned, given_up, .. } = view.counters;
         (set_aside, parked, replayed, returned, given_up)
     };
-    let is_same_letter = |before: &&StreamSnapshot| ended(&before.view) == ended(&view);
-    let letters_due_since = before.filter(is_same_letter).and_then(|link| link.letters_due_since);
-    let since = |is_so: bool, since: Option<Moment>| is_so.then(|| since.unwrap_or(now));
-    let kept = |moment: Option<Moment>, is_news: bool| moment.filter(|_| !is_news).unwrap_or(now);
+    let has_no_dlq_progress = |before: &&StreamSnapshot| dlq_counts(&before.view) == dlq_counts(&view);
+    let letters_due_since = before.filter(has_no_dlq_progress).and_then(|link| link.letters_due_since);
+    let since = |is_active: bool, since: Option<Moment>| is_active.then(|| since.unwrap_or(now));
+    let kept = |moment: Option<Moment>, has_changed: bool| moment.filter(|_| !has_changed).unwrap_or(now);
     StreamSnapshot {
-        acknowledged_at: kept(before.map(|link| link.acknowledged_at), has_acknowledged || !has_long_owed),
+        acknowledged_at: kept(before.map(|link| link.acknowledged_at), has_acknowledged || !was_already_pending),
         progressed_at: kept(before.map(|link| link.progressed_at), has_progressed || !view.wants_frames),
         held_since: since(view.trouble.is_some(), before.and_then(|link| link.held_since)),
         undescribed_since: since(view.awaits_description, before.and_then(|link| link.undescribed_since)),
@@ -232,9 +232,9 @@ fn next_link(
     }
 }
 
-/// The word for a class of failures.
+/// Returns the metric label for a failure class.
 #[must_use]
-pub(super) fn class_word(class: Class) -> &'static str {
+pub(super) fn class_label(class: Class) -> &'static str {
     match class {
         Class::Row => "row",
         Class::Route => "route",

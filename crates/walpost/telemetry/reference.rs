@@ -1,19 +1,19 @@
-//! Renders the table of `docs/monitoring.md` from the definitions of the figures.
+//! Renders the table of `docs/monitoring.md` from the metric definitions.
 
 use std::fmt::Write;
 
 use super::metrics::{Kind, METRICS};
 
-/// Between these two lines of the page stands what is generated.
+/// The lines that mark the start and the end of the generated table in that page.
 pub const MARKS: [&str; 2] = [
     "<!-- Generated: `walpost config metrics` prints it. A test fails when it is stale. -->\n",
     "<!-- End of what is generated. -->\n",
 ];
 
-/// The table of figures, as Markdown.
+/// Renders the table of metrics as Markdown.
 #[must_use]
 pub fn render() -> String {
-    let mut table = String::from("| figure | labels | kind | |\n|---|---|---|---|\n");
+    let mut table = String::from("| metric | labels | type | description |\n|---|---|---|---|\n");
     for metric in METRICS {
         let kind = match metric.kind {
             Kind::Counter => "counter",

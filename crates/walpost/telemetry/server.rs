@@ -1,7 +1,8 @@
-//! Answers `GET /metrics`, `/livez` and `/readyz`, on a thread of its own.
+//! Serves `GET /metrics`, `/livez` and `/readyz` on a dedicated thread.
 //!
-//! It must not live on the loop that it watches: a loop that is stuck would take the answer with it. It refuses to be kept busy: one request a
-//! connection, a few seconds for all of it, and no more connections at once than [`MAX_CONNECTIONS`].
+//! The server must not run on the event loop that it monitors, because a stuck loop could not report itself. To limit
+//! the load from clients, it serves one request per connection, closes each connection after a few seconds, and accepts
+//! at most [`MAX_CONNECTIONS`] at a time.
 
 use std::convert::Infallible;
 use std::io;
@@ -25,105 +26,105 @@ use super::metrics::{self, About, Facts};
 use super::probe::Probe;
 use super::status::SharedStatus;
 
-/// How many connections are served at once. Others wait in the system's queue.
+/// The maximum number of concurrent connections. Others wait in the listen backlog.
 const MAX_CONNECTIONS: usize = 32;
 
-/// How long a client may take to ask.
-const REQUEST_TIME: Duration = Duration::from_secs(3);
+/// How long a client may take to send its request headers.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long a connection may last.
-const CONNECTION_TIME: Duration = Duration::from_secs(6);
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// How long to wait when the system has no socket left for us.
-const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
+/// The delay after a failed `accept`, for example when the process is out of file descriptors.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Takes the address, so that whoever starts the relay learns at once that it is taken.
+/// Binds the address. This is separate from [`spawn`], so that an address in use fails the start immediately.
 ///
 /// # Errors
-/// As the system says.
+/// Fails if the address cannot be bound.
 pub fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     let listener = TcpListener::bind(address)?;
     listener.set_nonblocking(true)?;
     Ok(listener)
 }
 
-/// Serves this board, and has the server asked about the slot, until the process ends.
+/// Starts the thread that serves `status` and runs the slot probe until the process exits.
 ///
 /// # Errors
-/// The system has no thread for it.
+/// Fails if the thread or its runtime cannot be created.
 pub fn spawn(listener: TcpListener, board: SharedStatus, about: About, probe: Probe) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let serve = async move {
         match tokio::net::TcpListener::from_std(listener) {
             Ok(listener) => {
-                tokio::join!(probe.ask(&board), accept(listener, Arc::new(Answers { board: board.clone(), about })));
+                tokio::join!(probe.ask(&board), accept(listener, Arc::new(Handler { board: board.clone(), about })));
             }
-            Err(error) => tracing::error!(code = "http_listen_failed", %error, "nothing is served over HTTP"),
+            Err(error) => tracing::error!(code = "http_listen_failed", %error, "cannot start the HTTP server"),
         }
     };
     std::thread::Builder::new().name("observe".to_owned()).spawn(move || runtime.block_on(serve))?;
     Ok(())
 }
 
-async fn accept(listener: tokio::net::TcpListener, answers: Arc<Answers>) {
+async fn accept(listener: tokio::net::TcpListener, handler: Arc<Handler>) {
     let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     loop {
-        // It is never closed.
+        // The semaphore is never closed.
         let Ok(permit) = Arc::clone(&permits).acquire_owned().await else { return };
         match listener.accept().await {
             Ok((client, _)) => {
-                let answers = Arc::clone(&answers);
+                let handler = Arc::clone(&handler);
                 tokio::spawn(async move {
-                    serve(client, answers).await;
+                    serve(client, handler).await;
                     drop(permit);
                 });
             }
             Err(error) => {
-                tracing::debug!(%error, "a connection could not be accepted");
-                tokio::time::sleep(ACCEPT_AGAIN).await;
+                tracing::debug!(%error, "cannot accept an HTTP connection");
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             }
         }
     }
 }
 
-async fn serve(client: TcpStream, answers: Arc<Answers>) {
+async fn serve(client: TcpStream, handler: Arc<Handler>) {
     let service = service_fn(move |request: Request<Incoming>| {
-        let answer = answers.to(request.method(), request.uri().path());
-        async move { Ok::<_, Infallible>(answer) }
+        let response = handler.respond(request.method(), request.uri().path());
+        async move { Ok::<_, Infallible>(response) }
     });
     let connection = hyper::server::conn::http1::Builder::new()
         .timer(TokioTimer::new())
-        .header_read_timeout(REQUEST_TIME)
+        .header_read_timeout(REQUEST_TIMEOUT)
         .keep_alive(false)
         .max_buf_size(16 << 10)
         .serve_connection(TokioIo::new(client), service);
-    // A client that went away, or said what is no HTTP, has had its answer.
-    let _ = tokio::time::timeout(CONNECTION_TIME, connection).await;
+    // A disconnect or a malformed request needs no further handling.
+    let _ = tokio::time::timeout(CONNECTION_TIMEOUT, connection).await;
 }
 
-/// What there is to answer from.
-struct Answers {
+/// The state from which requests are answered.
+struct Handler {
     board: SharedStatus,
     about: About,
 }
 
-impl Answers {
-    fn to(&self, method: &Method, path: &str) -> Response<Full<Bytes>> {
+impl Handler {
+    fn respond(&self, method: &Method, path: &str) -> Response<Full<Bytes>> {
         if !matches!(path, "/metrics" | "/livez" | "/readyz") {
-            return text(StatusCode::NOT_FOUND, "there are /metrics, /livez and /readyz\n".to_owned());
+            return text(StatusCode::NOT_FOUND, "not found; use /metrics, /livez or /readyz\n".to_owned());
         }
         if !matches!(*method, Method::GET | Method::HEAD) {
-            let mut refusal = text(StatusCode::METHOD_NOT_ALLOWED, "it can only be read\n".to_owned());
-            refusal.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
-            return refusal;
+            let mut response = text(StatusCode::METHOD_NOT_ALLOWED, "method not allowed; use GET or HEAD\n".to_owned());
+            response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
+            return response;
         }
         let sight = self.board.read();
         let facts = Facts::new(&sight, &self.about, self.board.clock().now(), wall_clock());
         let facts = facts.with_lossy_values(self.board.lossy_values());
         match path {
-            "/metrics" => answer(StatusCode::OK, metrics::CONTENT_TYPE, metrics::render(&facts)),
+            "/metrics" => response(StatusCode::OK, metrics::CONTENT_TYPE, metrics::render(&facts)),
             "/livez" => match &facts.health().dead {
-                None => text(StatusCode::OK, "the loop turns\n".to_owned()),
+                None => text(StatusCode::OK, "ok\n".to_owned()),
                 Some(reason) => text(StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
             },
             _ => self.readiness(&facts),
@@ -141,24 +142,24 @@ impl Answers {
             "reasons": health.unready,
             "behind_seconds": facts.behind_seconds(),
         });
-        let status = if health.is_ready() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-        answer(status, "application/json", format!("{body}\n"))
+        let code = if health.is_ready() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+        response(code, "application/json", format!("{body}\n"))
     }
 }
 
 fn text(status: StatusCode, body: String) -> Response<Full<Bytes>> {
-    answer(status, "text/plain; charset=utf-8", body)
+    response(status, "text/plain; charset=utf-8", body)
 }
 
-fn answer(status: StatusCode, media_type: &'static str, body: String) -> Response<Full<Bytes>> {
-    let mut answer = Response::new(Full::new(Bytes::from(body)));
-    *answer.status_mut() = status;
-    answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(media_type));
-    answer.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    answer
+fn response(status: StatusCode, media_type: &'static str, body: String) -> Response<Full<Bytes>> {
+    let mut response = Response::new(Full::new(Bytes::from(body)));
+    *response.status_mut() = status;
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(media_type));
+    response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    response
 }
 
-/// The wall clock, in the server's terms.
+/// Returns the current wall-clock time as a PostgreSQL timestamp.
 #[must_use]
 pub fn wall_clock() -> Timestamp {
     let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();

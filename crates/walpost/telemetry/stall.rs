@@ -1,7 +1,8 @@
-//! Says in the log that something is owed and does not move, for whoever reads nothing else: a broker that answers and takes no record, for want of
-//! replicas, is otherwise known to `/readyz` and the figures alone.
+//! Logs stalled deliveries, for operators who watch only the log. Otherwise, a broker that responds but accepts no
+//! records because it lacks replicas would show only in `/readyz` and the metrics.
 //!
-//! It judges nothing itself, and tells of a standstill once, again when it gets another reason, and of its end.
+//! The reasons come from [`health::stalls`]. A stall is logged when it starts, when it gains a reason, and when it
+//! ends.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -9,20 +10,20 @@ use std::time::Duration;
 use super::health::{self, Limits};
 use super::status::SharedStatus;
 
-/// How often it is looked.
+/// The time between two checks.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Looks for ever.
+/// Checks for stalls forever, and logs when one starts, gains a reason or ends.
 pub async fn tell(board: SharedStatus, limits: Limits) -> Infallible {
-    let mut told = 0;
+    let mut logged_reasons = 0;
     loop {
         tokio::time::sleep(INTERVAL).await;
         let reasons = health::stalls(&board.read(), board.clock().now(), limits);
-        if reasons.len() > told {
-            tracing::warn!(code = "delivery_stalled", reason = reasons.join("; "), "what is owed does not move");
-            told = reasons.len();
-        } else if reasons.is_empty() && std::mem::take(&mut told) > 0 {
-            tracing::info!(code = "delivery_resumed", "what is owed moves again");
+        if reasons.len() > logged_reasons {
+            tracing::warn!(code = "delivery_stalled", reason = reasons.join("; "), "delivery is stalled");
+            logged_reasons = reasons.len();
+        } else if reasons.is_empty() && std::mem::take(&mut logged_reasons) > 0 {
+            tracing::info!(code = "delivery_resumed", "delivery has resumed");
         }
     }
 }

@@ -1,6 +1,6 @@
-//! Where the loop writes how it stands, and others read it.
+//! The relay's status, which the event loop writes and other threads read.
 //!
-//! The loop takes the lock at most ten times a second and never for longer than a copy; its signs of life need none.
+//! The loop takes the lock at most ten times a second, and only for the duration of a copy. Heartbeats need no lock.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,10 +15,10 @@ use walpost_postgres::admin::usage::Usage;
 use super::clock::Clock;
 use super::horizon::Horizon;
 
-/// How often the thread of the loop shows that it runs.
+/// How often the event loop's thread records a heartbeat.
 const BEAT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// See the module's documentation. Clones are the same board.
+/// A handle to the relay's status. Clones share the same state.
 #[derive(Debug, Clone)]
 pub struct SharedStatus {
     clock: Clock,
@@ -27,7 +27,7 @@ pub struct SharedStatus {
 
 #[derive(Debug)]
 struct Shared {
-    /// Milliseconds on the clock.
+    /// The time of the last heartbeat, in milliseconds since the clock's origin.
     beat_at: AtomicU64,
     turned_at: AtomicU64,
     /// Values that records did not preserve, since the process started.
@@ -35,122 +35,122 @@ struct Shared {
     sight: Mutex<Snapshot>,
 }
 
-/// How a relay stands.
+/// The relay's status at one point in time.
 #[derive(Debug, Clone)]
 pub struct Snapshot {
-    /// When the thread of the loop last ran.
+    /// When the event loop's thread last ran.
     pub beat_at: Moment,
-    /// When a session's driver last turned.
+    /// When a session's driver last ran an iteration.
     pub turned_at: Moment,
-    /// What the relay is at.
+    /// The current phase.
     pub phase: Phase,
-    /// Since when.
+    /// When the current phase began.
     pub phase_since: Moment,
-    /// The session, while one lives.
+    /// The current session, if there is one.
     pub link: Option<StreamSnapshot>,
-    /// Since when there is none. Of a relay that never had one, its start.
+    /// When the last session ended, or when the relay started if it has never streamed.
     pub down_since: Moment,
-    /// The last that was known of a session.
+    /// The latest view of the current or last session.
     pub last: Option<View>,
-    /// What was counted since the process began.
+    /// The counters since the process started.
     pub totals: Totals,
-    /// What went from which outbox to which topic.
+    /// The traffic by outbox and topic.
     pub traffic: Arc<[Flow]>,
     /// When this process last wrote a checkpoint.
     pub checkpointed_at: Option<Moment>,
-    /// What the server said of itself and the slot.
+    /// The measurements of the server and the slot.
     pub server: ServerSnapshot,
-    /// Why the sink is away, and since when that is known.
+    /// Why the sink is unreachable, and when that was first detected.
     pub sink_away: Option<(String, Moment)>,
-    /// Why it is not known which dead letters are marked, where that was told, and since when.
+    /// Why DLQ replay requests are unreadable, if the error is known, and since when.
     pub marks_unread: Option<(Option<Arc<str>>, Moment)>,
-    /// What is set aside, where anything may be.
+    /// The DLQ counts, once a session has started.
     pub letters: Option<DlqSnapshot>,
 }
 
-/// What a relay is at.
+/// The phase of a relay's life cycle.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Phase {
-    /// It has not had a stream yet.
+    /// The relay has not streamed yet.
     Starting,
-    /// Another has the slot, as this sentence says.
+    /// Another process holds the slot, as the message explains.
     StandingBy(String),
-    /// The stream is down, for this reason, and made anew.
+    /// The stream is down for the given reason, and the relay is reconnecting.
     Reconnecting(String),
-    /// A stream is there.
+    /// The relay is streaming.
     Streaming,
-    /// It was told to stop, or has to end.
+    /// The relay is exiting because of a stop request or an error.
     Stopping,
 }
 
-/// A session that lives.
+/// The status of a running session.
 #[derive(Debug, Clone)]
 pub struct StreamSnapshot {
-    /// How it stands.
+    /// The session's own view of its state.
     pub view: View,
-    /// When the sink last acknowledged something, or owed nothing.
+    /// When the sink last acknowledged a record, or last had none pending.
     pub acknowledged_at: Moment,
-    /// When the stream last brought anything, or was not listened to.
+    /// When the stream last made progress, or when reading was last paused.
     pub progressed_at: Moment,
-    /// Since when records are held.
+    /// When the current hold on records began.
     pub held_since: Option<Moment>,
-    /// Since when a checkpoint was ordered and none was written.
+    /// When the oldest unwritten checkpoint was requested.
     pub checkpoint_due_since: Option<Moment>,
-    /// Since when the catalogue is awaited.
+    /// When the session started to wait for a table description.
     pub undescribed_since: Option<Moment>,
-    /// Since when the store of the dead letters is awaited and has answered nothing.
+    /// When the current wait for a response from the DLQ store began.
     pub letters_due_since: Option<Moment>,
 }
 
-/// What was counted since the process began.
+/// The counters since the process started.
 #[derive(Debug, Clone, Default)]
 pub struct Totals {
-    /// What the sessions counted.
+    /// The sum of all sessions' counters.
     pub counters: Counters,
     /// Records that the sink acknowledged.
     pub delivered: u64,
-    /// Records that came back, by the class of the failure.
+    /// Failed deliveries, by failure class.
     pub undelivered: BTreeMap<&'static str, u64>,
-    /// How often the sink had no room.
+    /// Times that the sink's queue was full.
     pub full: u64,
-    /// How often the sink was made anew.
+    /// Successful sink resets.
     pub resets: u64,
-    /// How often it could not be.
+    /// Failed sink resets.
     pub failed_resets: u64,
     /// Checkpoints that were written.
     pub checkpoints: u64,
     /// Checkpoints that could not be written.
     pub failed_checkpoints: u64,
-    /// Attempts at a connection that ended, by what ended them, and were followed by another.
+    /// Connection attempts that ended and were retried, by cause.
     pub reconnects: BTreeMap<&'static str, u64>,
 }
 
-/// What the server said.
+/// The measurements of the server and the slot.
 #[derive(Debug, Clone, Default)]
 pub struct ServerSnapshot {
-    /// The last answer, and when it came.
+    /// The latest measurement, and when it arrived.
     pub usage: Option<(Usage, Moment)>,
-    /// Why there is no newer one.
+    /// Why the latest query failed, if it did.
     pub failure: Option<String>,
-    /// How often there was none.
+    /// The number of failed queries.
     pub failures: u64,
-    /// Which positions the server was seen at, and when.
+    /// Timed samples of the server's WAL position.
     pub horizon: Horizon,
-    /// How often an outbox was out of its publications for a moment.
+    /// Times that an outbox was temporarily missing from its publications.
     pub publication_breaks: u64,
 }
 
-/// What is set aside.
+/// The DLQ counts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DlqSnapshot {
-    /// Letters that are neither sent nor dropped.
+    /// Dead letters that have been neither replayed nor dropped.
     pub open: u64,
-    /// Keys that wait behind one.
+    /// Keys that are parked behind a dead letter.
     pub parked_keys: u64,
 }
 
 impl SharedStatus {
-    /// The board of a relay that starts now.
+    /// Creates the status of a relay that is starting now.
     #[must_use]
     pub fn new(clock: Clock) -> Self {
         let now = clock.now();
@@ -176,23 +176,23 @@ impl SharedStatus {
         Self { clock, shared: Arc::new(Shared { beat_at: stamp, turned_at, lossy_values, sight: Mutex::new(sight) }) }
     }
 
-    /// The clock of its times.
+    /// Returns the clock that all times in the status refer to.
     #[must_use]
     pub fn clock(&self) -> Clock {
         self.clock
     }
 
-    /// All that was written, as it stands.
+    /// Returns a copy of the current status.
     #[must_use]
     pub fn read(&self) -> Snapshot {
-        let mut sight = self.sight().clone();
+        let mut sight = self.lock().clone();
         let moment = |stamp: &AtomicU64| Moment::since_origin(Duration::from_millis(stamp.load(Ordering::Relaxed)));
         sight.beat_at = moment(&self.shared.beat_at);
         sight.turned_at = moment(&self.shared.turned_at);
         sight
     }
 
-    /// Shows that this thread runs, for ever. To be spawned on the loop's.
+    /// Records a heartbeat every second, forever. Spawn it on the event loop's thread.
     pub async fn beat(self) {
         loop {
             self.shared.beat_at.store(millis(self.clock.now()), Ordering::Relaxed);
@@ -200,9 +200,9 @@ impl SharedStatus {
         }
     }
 
-    /// So many outboxes were out of their publications for a moment.
+    /// Counts outboxes that were temporarily missing from their publications.
     pub fn publication_broke(&self, outboxes: usize) {
-        self.sight().server.publication_breaks += outboxes as u64;
+        self.lock().server.publication_breaks += outboxes as u64;
     }
 
     /// Counts values that records did not preserve.
@@ -214,18 +214,18 @@ impl SharedStatus {
         self.shared.lossy_values.load(Ordering::Relaxed)
     }
 
-    /// Shows that a session's driver turns.
+    /// Records an iteration of a session's driver.
     pub(super) fn turn(&self, now: Moment) {
         self.shared.turned_at.store(millis(now), Ordering::Relaxed);
     }
 
-    pub(crate) fn sight(&self) -> MutexGuard<'_, Snapshot> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Snapshot> {
         self.shared.sight.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Phase {
-    /// The word for it.
+    /// Returns the phase's name, as used in `/readyz` and the metrics.
     #[must_use]
     pub fn word(&self) -> &'static str {
         match self {

@@ -30,7 +30,7 @@ pub(super) fn is_lock_conflict(error: &Error) -> bool {
 /// Waits until the transactions that are now writing to `tables` have ended.
 ///
 /// # Errors
-/// The deadline has passed, or the session has ended.
+/// Fails if the deadline passes or the session ends.
 pub(super) async fn wait(
     sql: &sql::Session,
     tables: &[TableName],

@@ -1,7 +1,7 @@
-//! A record as a line of JSON.
+//! Encodes a record as one line of JSON.
 //!
-//! Written straight into the buffer that goes out: a payload is copied once and escaped on the way. Text that is not UTF-8 would not survive
-//! in JSON, so it becomes `{"base64":"…"}`.
+//! The line is written straight into the output buffer, so a payload is copied once and escaped as it is copied. JSON
+//! cannot hold invalid UTF-8, so such a value becomes `{"base64":"…"}`.
 
 use std::io::Write;
 
@@ -75,7 +75,7 @@ pub(in crate::backends::sink) mod tests {
 
     use super::*;
 
-    /// A record like any other.
+    /// Returns a typical record.
     pub(in crate::backends::sink) fn record() -> Record {
         Record {
             identity: Identity { timeline: Timeline(1), commit_lsn: Lsn::new(0x16B_3748), ordinal: 0 },
@@ -89,24 +89,24 @@ pub(in crate::backends::sink) mod tests {
         }
     }
 
-    fn written(record: &Record) -> String {
+    fn encode(record: &Record) -> String {
         let mut line = Vec::new();
         write(&mut line, record);
         String::from_utf8(line).unwrap()
     }
 
     #[test]
-    fn a_line_holds_every_part_of_the_record_and_its_position() {
+    fn line_contains_all_fields_and_position() {
         let expected = concat!(
             r#"{"topic":"outbox.event.order","partition":null,"key":"42","value":"{\"a\": 1}","headers":[["id","e-1"]],"#,
             r#""timestamp_ms":1700000000000,"position":{"timeline":1,"commit_lsn":"0/16B3748","ordinal":0}}"#,
             "\n"
         );
-        assert_eq!(written(&record()), expected);
+        assert_eq!(encode(&record()), expected);
     }
 
     #[test]
-    fn null_empty_odd_and_binary_contents_are_told_apart() {
+    fn distinguishes_null_empty_escaped_and_binary_values() {
         let header = |name: &str, value: Option<&'static [u8]>| Header {
             name: Arc::from(name),
             value: value.map(Bytes::from_static),
@@ -124,7 +124,7 @@ pub(in crate::backends::sink) mod tests {
             ]),
             ..record()
         };
-        let line = written(&odd);
+        let line = encode(&odd);
         assert_eq!(line.matches('\n').count(), 1, "{line}");
         let parsed: Value = serde_json::from_str(&line).unwrap();
         assert_eq!((&parsed["key"], &parsed["value"]), (&Value::Null, &json!("")));
@@ -133,7 +133,7 @@ pub(in crate::backends::sink) mod tests {
             json!([["null", null], ["binary", {"base64": "/wA="}], ["a\"b", "line\nbreak \\ \u{1} \u{2028}"]]);
         assert_eq!(parsed["headers"], headers);
         let tombstone = Record { value: None, headers: Headers::new(), ..record() };
-        let parsed: Value = serde_json::from_str(&written(&tombstone)).unwrap();
+        let parsed: Value = serde_json::from_str(&encode(&tombstone)).unwrap();
         assert_eq!((&parsed["value"], &parsed["headers"]), (&Value::Null, &json!([])));
     }
 }

@@ -1,4 +1,4 @@
-//! A sink that takes everything and keeps nothing: what the relay costs without a broker can be measured with it.
+//! A sink that discards every record, for measuring the relay without a broker.
 
 use std::future::pending;
 
@@ -6,14 +6,15 @@ use walpost_core::diagnostics::failure::Failure;
 use walpost_core::port::{Delivery, Refusal, Sink, Ticket};
 use walpost_core::record::Record;
 
-/// Settles every record at once. How many may wait for [`next_deliveries`](Sink::next_deliveries) is the caller's own limit.
+/// Acknowledges every record immediately. Only the caller limits how many reports wait for
+/// [`next_deliveries`](Sink::next_deliveries).
 #[derive(Debug, Default)]
 pub struct Null {
     settled: Vec<Ticket>,
 }
 
 impl Null {
-    /// Answers what was not fetched before.
+    /// Returns the remaining delivery reports.
     pub(super) fn close(self) -> Vec<Delivery> {
         self.settled.into_iter().map(delivered).collect()
     }
@@ -31,7 +32,7 @@ impl Sink for Null {
 
     async fn next_deliveries(&mut self, into: &mut Vec<Delivery>) {
         if self.settled.is_empty() {
-            // Only `publish` brings more, and it cannot be called while this borrows the sink.
+            // Only `publish` adds reports, and it cannot be called while this future borrows the sink.
             return pending().await;
         }
         into.extend(self.settled.drain(..).map(delivered));
@@ -48,7 +49,7 @@ mod tests {
     use crate::backends::sink::line::tests::record;
 
     #[tokio::test]
-    async fn what_is_published_is_settled_at_once_and_once() {
+    async fn acknowledges_each_record_immediately_and_once() {
         let mut sink = Null::default();
         let mut deliveries = Vec::new();
         for number in 0..3 {
@@ -60,7 +61,7 @@ mod tests {
         assert_eq!(deliveries, expected);
         tokio::select! {
             biased;
-            () = sink.next_deliveries(&mut deliveries) => panic!("there is nothing to report"),
+            () = sink.next_deliveries(&mut deliveries) => panic!("unexpected delivery report"),
             () = std::future::ready(()) => {}
         }
     }

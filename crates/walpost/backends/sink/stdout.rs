@@ -1,9 +1,10 @@
-//! Standard output as a sink: one JSON object a line.
+//! A sink that writes one JSON object per line to standard output.
 //!
-//! A pipe that nobody reads blocks whoever writes into it, so a thread of its own does the writing, fed by a queue that is bounded in records and
-//! bytes; the relay's loop only ever meets a full queue. A record settles once its line was written and flushed: the reader then has it, or the
-//! kernel keeps it for the reader. Whether the reader keeps it is the reader's affair, and a torn line is never repaired: the
-//! first error ends the sink.
+//! Writing to a pipe blocks when nothing reads it, so a dedicated thread writes, fed by a queue that is bounded in
+//! records and bytes. The relay's event loop never blocks. It only sees a full queue.
+//!
+//! A record is acknowledged once its line is written and flushed, so that the reader or the kernel has it. Durability
+//! is then up to the reader. The first write error closes the sink, and a partly written line is never repaired.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Write};
@@ -20,13 +21,13 @@ use walpost_core::record::Record;
 use super::line;
 use crate::config::settings::Limits;
 
-/// What is written at once; a reset waits for no more than this. The size of a Linux pipe.
+/// The size of one write, which is the most that a reset waits for. It matches the capacity of a Linux pipe.
 const CHUNK_BYTES: usize = 64 * 1024;
 
-/// How long to wait for a pipe that someone has made non-blocking.
+/// How long to wait before retrying a write to a full non-blocking pipe.
 const BLOCKED_PAUSE: Duration = Duration::from_millis(5);
 
-/// Lines written by a thread of its own.
+/// A sink that writes JSON lines from a dedicated thread.
 #[derive(Debug)]
 pub struct Stdout {
     shared: Arc<Shared>,
@@ -35,32 +36,32 @@ pub struct Stdout {
 }
 
 impl Stdout {
-    /// Standard output of this process.
+    /// Opens a sink for this process's standard output.
     ///
     /// # Errors
-    /// It is not open, or the thread cannot be started.
+    /// Fails if standard output is not open or the thread cannot be started.
     pub fn of_this_process(limits: Limits) -> Result<Self, Failure> {
-        // Not `io::stdout()` itself: that one buffers by line, and takes every write for a success when the descriptor is closed.
+        // `io::stdout()` is line-buffered and reports success when the descriptor is closed, so use a duplicate.
         let output = io::stdout().as_fd().try_clone_to_owned().map(File::from);
         output
             .and_then(|output| Self::into_writer(output, limits.in_flight_records(), limits.in_flight_bytes()))
             .map_err(|error| failure(&error))
     }
 
-    /// Lines for any writer. At most `max_records` lines and `max_bytes` bytes of lines are kept; a line that is larger alone is taken when
-    /// nothing else is there.
+    /// Opens a sink for any writer. The queue holds at most `max_records` lines and `max_bytes` bytes. A line larger
+    /// than `max_bytes` is accepted only when the queue is empty.
     ///
     /// # Errors
-    /// The thread cannot be started.
+    /// Fails if the thread cannot be started.
     pub fn into_writer(output: impl Write + Send + 'static, max_records: usize, max_bytes: usize) -> io::Result<Self> {
         let shared = Arc::<Shared>::default();
-        let served = Arc::clone(&shared);
-        std::thread::Builder::new().name("stdout".to_owned()).spawn(move || serve(output, &served))?;
+        let for_thread = Arc::clone(&shared);
+        std::thread::Builder::new().name("stdout".to_owned()).spawn(move || run_writer(output, &for_thread))?;
         Ok(Self { shared, max_records, max_bytes })
     }
 
-    /// Waits for at most `timeout` until everything accepted is written or given up, and ends. Answers what was not fetched
-    /// before.
+    /// Waits at most `timeout` for every accepted record to be written or to fail, and closes the sink. Returns the
+    /// remaining delivery reports.
     pub async fn close(mut self, timeout: Duration) -> Vec<Delivery> {
         let deadline = tokio::time::Instant::now() + timeout;
         let mut deliveries = Vec::new();
@@ -115,9 +116,11 @@ impl Sink for Stdout {
         }
     }
 
-    /// Waits for the lines that the thread is writing at this moment, at most [`CHUNK_BYTES`] or one line: nobody can call
-    /// them back, and a torn line would spoil the next. While a pipe stalls, so does this. A call that was dropped has to be
-    /// made again; until then the queue is full.
+    /// Withdraws the queued lines and waits for the write in progress, which is at most [`CHUNK_BYTES`] or one line.
+    /// That write cannot be cancelled, and a partial line would corrupt the next one, so a stalled pipe stalls the
+    /// reset.
+    ///
+    /// If the future is dropped, the sink reports a full queue until `reset` is called again.
     async fn reset(&mut self) -> Result<(), Failure> {
         self.shared.is_resetting.store(true, Ordering::Relaxed);
         self.shared.lock().withdraw_accepted();
@@ -135,7 +138,7 @@ impl Sink for Stdout {
 }
 
 impl Drop for Stdout {
-    /// Nothing is begun any more, and the thread ends by itself. It is not waited for, because it may be blocked for ever.
+    /// Signals the thread to exit before its next write. The thread is not joined, because it may be blocked forever.
     fn drop(&mut self) {
         self.shared.is_dropped.store(true, Ordering::Relaxed);
         drop(self.shared.lock());
@@ -143,35 +146,35 @@ impl Drop for Stdout {
     }
 }
 
-/// What the relay's loop and the thread have in common.
+/// State shared by the event loop and the writer thread.
 #[derive(Debug, Default)]
 struct Shared {
     state: Mutex<State>,
-    /// For the thread: there is something to write, or the sink was dropped.
+    /// Wakes the thread when there are lines to write or the sink was dropped.
     work: Condvar,
-    /// For the loop, which is one task: there are reports, or the thread has nothing in its hands.
+    /// Wakes the event loop's single waiting task when there are reports or the thread has finished its batch.
     changed: Notify,
-    /// Whether what the thread has in its hands and has not begun to write is to be given back.
+    /// Whether the thread must withdraw the lines of its batch that it has not started to write.
     is_resetting: AtomicBool,
     is_dropped: AtomicBool,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    /// Not in the thread's hands yet.
+    /// Lines that the thread has not taken yet.
     accepted: Lines,
-    /// Whether the thread has lines in its hands.
+    /// Whether the thread is working on a batch.
     is_writing: bool,
-    /// Accepted and not reported, wherever it is.
+    /// Records that were accepted and not yet reported, whether queued or being written.
     unsettled_records: usize,
     unsettled_bytes: usize,
-    /// Waits to be fetched.
+    /// Reports that wait for `next_deliveries`.
     reports: Vec<Delivery>,
-    /// Why nothing can be written any more.
+    /// The error that closed the sink.
     closed: Option<Failure>,
 }
 
-/// Lines in one buffer, each with its ticket and the place where it ends.
+/// Lines in one buffer, each with its ticket and end offset.
 #[derive(Debug, Default)]
 struct Lines {
     bytes: Vec<u8>,
@@ -186,17 +189,17 @@ impl Lines {
 }
 
 impl Shared {
-    /// The state. It is whole between any two statements, so a panic elsewhere does not spoil it.
+    /// Locks the state. It is consistent between any two statements, so a poisoned lock is safe to use.
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether no further line is wanted of what the thread has in its hands.
-    fn is_over(&self) -> bool {
+    /// Returns whether the thread should skip the rest of its batch.
+    fn should_stop(&self) -> bool {
         self.is_resetting.load(Ordering::Relaxed) || self.is_dropped.load(Ordering::Relaxed)
     }
 
-    /// Waits for lines and swaps them with the empty `lines`. False when there will be none any more.
+    /// Waits for lines and swaps them into the empty `lines`. Returns false once the sink is dropped.
     fn take(&self, lines: &mut Lines) -> bool {
         let mut state = self.lock();
         loop {
@@ -212,7 +215,7 @@ impl Shared {
         }
     }
 
-    /// Reports the lines that the thread has had in its hands, of which so many were written and flushed.
+    /// Reports the outcome of a batch. `written` is the number of its lines that were written and flushed.
     fn settle(&self, lines: &mut Lines, written: io::Result<usize>) {
         let mut state = self.lock();
         match written {
@@ -237,7 +240,7 @@ impl Shared {
 }
 
 impl State {
-    /// Gives back what the thread has not taken.
+    /// Withdraws the lines that the thread has not taken.
     fn withdraw_accepted(&mut self) {
         let mut accepted = std::mem::take(&mut self.accepted);
         self.report(&accepted.ends, || Err(withdrawn()));
@@ -252,37 +255,37 @@ impl State {
     }
 }
 
-/// The thread: writes all that is there, flushes once, reports all of it.
-fn serve(mut output: impl Write, shared: &Shared) {
+/// Runs the writer thread: writes all queued lines, flushes once, and reports them.
+fn run_writer(mut output: impl Write, shared: &Shared) {
     let mut lines = Lines::default();
     while shared.take(&mut lines) {
         let written = write(&mut output, &lines, shared);
         shared.settle(&mut lines, written);
         if lines.bytes.capacity() > 2 * CHUNK_BYTES {
-            // One huge row must not cost its size for ever.
+            // Do not keep the buffer of one huge row forever.
             lines = Lines::default();
         }
     }
 }
 
-/// Writes line after line until all are written or the sink is being reset or was dropped, and returns how many were.
+/// Writes lines until all are written or the sink is reset or dropped. Returns the number written.
 fn write(output: &mut impl Write, lines: &Lines, shared: &Shared) -> io::Result<usize> {
     let mut count = 0;
     let mut start = 0;
-    while count < lines.ends.len() && !shared.is_over() {
+    while count < lines.ends.len() && !shared.should_stop() {
         let (taken, end) = chunk(lines, count, start);
         write_fully(output, lines.bytes.get(start..end).unwrap_or_default(), shared)?;
         (count, start) = (count + taken, end);
     }
     loop {
         match output.flush() {
-            Err(error) if is_passing(&error, shared) => {}
+            Err(error) if should_retry(&error, shared) => {}
             flushed => return flushed.map(|()| count),
         }
     }
 }
 
-/// How many of the lines after the first `count` fit a chunk, at least one, and where the last of them ends.
+/// Returns how many lines after the first `count` fit in one chunk (at least one), and the end offset of the last.
 fn chunk(lines: &Lines, count: usize, start: usize) -> (usize, usize) {
     let mut fitting = (0, start);
     for (_, end) in lines.ends.iter().skip(count) {
@@ -294,21 +297,21 @@ fn chunk(lines: &Lines, count: usize, start: usize) -> (usize, usize) {
     fitting
 }
 
-/// `write_all`, also into a pipe that someone who shares it has made non-blocking.
+/// Like `write_all`, but also handles a pipe that another process has made non-blocking.
 fn write_fully(output: &mut impl Write, mut bytes: &[u8], shared: &Shared) -> io::Result<()> {
     while !bytes.is_empty() {
         match output.write(bytes) {
             Ok(0) => return Err(ErrorKind::WriteZero.into()),
             Ok(written) => bytes = bytes.get(written..).unwrap_or_default(),
-            Err(error) if is_passing(&error, shared) => {}
+            Err(error) if should_retry(&error, shared) => {}
             Err(error) => return Err(error),
         }
     }
     Ok(())
 }
 
-/// Whether the same may be tried again, after a pause where one is needed.
-fn is_passing(error: &io::Error, shared: &Shared) -> bool {
+/// Returns whether the write can be retried. Sleeps first if the pipe is full.
+fn should_retry(error: &io::Error, shared: &Shared) -> bool {
     match error.kind() {
         ErrorKind::Interrupted => true,
         ErrorKind::WouldBlock if !shared.is_dropped.load(Ordering::Relaxed) => {
@@ -320,17 +323,18 @@ fn is_passing(error: &io::Error, shared: &Shared) -> bool {
 }
 
 fn withdrawn() -> Failure {
-    Failure::new(Class::Withdrawn, "[record_withdrawn] the line was taken back before it was written")
+    Failure::new(Class::Withdrawn, "[record_withdrawn] the line was withdrawn before it was written")
 }
 
 fn failure(error: &io::Error) -> Failure {
-    let reason = match error.kind() {
+    let problem = match error.kind() {
         ErrorKind::BrokenPipe => {
-            "[output_closed] standard output was closed by whoever read it; start walpost again with a reader that stays, and it goes on from its checkpoint"
+            "[output_closed] the reader closed standard output; restart walpost with a reader that keeps the pipe open"
                 .to_owned()
         }
-        _ => format!("[output_failed] standard output cannot be written ({error}); put that right and start walpost again, and it goes on from its checkpoint"),
+        _ => format!("[output_failed] cannot write to standard output: {error}; fix the cause and restart walpost"),
     };
+    let reason = format!("{problem} (it resumes from its checkpoint)");
     Failure::new(Class::Configuration, reason)
 }
 

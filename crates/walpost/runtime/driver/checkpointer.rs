@@ -1,6 +1,6 @@
-//! Writes checkpoints beside the stream, one at a time, so that a slow store never blocks it.
+//! Writes checkpoints in a background task, one at a time, so that a slow store never blocks the stream.
 //!
-//! Where the sink commits them as one with the records, nothing is written here: the checkpointer only knows their form.
+//! If the sink commits checkpoints together with the records, the checkpointer only builds them.
 
 use std::convert::Infallible;
 
@@ -9,18 +9,18 @@ use walpost_core::diagnostics::failure::chain;
 use walpost_core::port::Checkpoints;
 use walpost_core::position::{Checkpoint, Epoch, Progress, SettledRows};
 
-/// See the module's documentation.
+/// A handle to the task that writes checkpoints.
 #[derive(Debug)]
 pub struct Checkpointer {
     orders: mpsc::Sender<Checkpoint>,
     answers: mpsc::Receiver<Result<(), StoreFailure>>,
-    /// What does not change from one checkpoint of a session to the next.
+    /// The fields that are the same in every checkpoint of a session.
     pattern: Checkpoint,
-    /// The task that writes has died, and that was told.
+    /// Whether the task's exit has been reported.
     is_gone: bool,
 }
 
-/// What the sink commits, nobody else saves.
+/// A no-op store, used when the sink commits the checkpoints.
 #[derive(Debug)]
 struct CommittedBySink;
 
@@ -44,14 +44,14 @@ impl Checkpoints for CommittedBySink {
 #[derive(Debug)]
 pub(super) struct StoreFailure {
     pub(super) reason: String,
-    /// No retry helps: another relay has claimed the checkpoint, or somebody has removed it.
+    /// Whether a retry cannot help, because another relay has claimed the checkpoint or it was removed.
     pub(super) is_final: bool,
 }
 
 impl Checkpointer {
-    /// Starts to write to a store whose writer we are. `pattern` is the checkpoint as it was claimed.
+    /// Starts the task for a store that this relay has claimed. `template` is the checkpoint as it was claimed.
     ///
-    /// Has to be called within a `LocalSet`. The task ends when the checkpointer is dropped.
+    /// Must be called within a `LocalSet`. The task ends when the checkpointer is dropped.
     pub fn start<C: Checkpoints + 'static>(mut store: C, pattern: Checkpoint, is_final: fn(&C::Error) -> bool) -> Self {
         let (orders, mut incoming) = mpsc::channel::<Checkpoint>(1);
         let (outgoing, answers) = mpsc::channel(1);
@@ -69,12 +69,12 @@ impl Checkpointer {
         Self { orders, answers, pattern, is_gone: false }
     }
 
-    /// For a sink that commits the checkpoints itself, in the form of this one.
+    /// Returns a checkpointer that builds checkpoints from `template` for a sink that commits them itself.
     pub fn of_sink(pattern: Checkpoint) -> Self {
         Self::start(CommittedBySink, pattern, |never| match *never {})
     }
 
-    /// Orders a checkpoint. The session orders the next one only after the answer.
+    /// Requests a checkpoint write. The session requests the next one only after the result arrives.
     pub(super) fn order(&self, progress: Progress) -> Result<(), StoreFailure> {
         self.orders.try_send(self.checkpoint_at(progress)).map_err(|_| StoreFailure::no_writer())
     }
@@ -89,7 +89,7 @@ impl Checkpointer {
         }
     }
 
-    /// The outcome of what was ordered. Cancel-safe.
+    /// Waits for the result of the requested write. Cancel-safe.
     pub(super) async fn answer(&mut self) -> Result<(), StoreFailure> {
         match self.answers.recv().await {
             Some(outcome) => outcome,
@@ -100,15 +100,15 @@ impl Checkpointer {
 }
 
 impl StoreFailure {
-    /// The task that writes has died. The next connection brings another.
+    /// Returns the failure for a task that has exited. The next connection starts a new one.
     fn no_writer() -> Self {
-        Self { reason: "[unexpected] the writer of checkpoints is gone".to_owned(), is_final: true }
+        Self { reason: "[unexpected] the checkpoint writer exited".to_owned(), is_final: true }
     }
 }
 
 #[cfg(test)]
 impl Checkpointer {
-    /// One whose task has died, or dies over the first order.
+    /// Returns a checkpointer whose task has already exited, or exits on the first request.
     pub(super) fn dead(takes_the_order: bool, pattern: Checkpoint) -> Self {
         let (orders, mut incoming) = mpsc::channel(1);
         let (outgoing, answers) = mpsc::channel(1);

@@ -1,9 +1,9 @@
-//! Asks the catalogue beside the stream, one question at a time, until there is an answer: the stream stands still meanwhile,
-//! but statuses, deliveries and checkpoints do not.
+//! Reads table descriptions from the catalog in a background task, one at a time, retrying until it succeeds. The
+//! stream pauses meanwhile, but status updates, deliveries and checkpoints continue.
 //!
-//! A server that refuses is there, and is asked again for as long as it takes. One that says nothing may be gone, and nobody
-//! else would notice: while the session takes no frame it does not take the stream's silence for the server's. So it is given up
-//! after as long a silence as on the stream, and the next connection may find another.
+//! A server that returns an error is alive, so it is retried indefinitely. A silent server may be gone, and the session
+//! does not detect silence while it is not reading frames. The describer therefore gives up after the stream's silence
+//! timeout, so that the next connection can find another server.
 
 use std::time::Duration;
 
@@ -20,12 +20,12 @@ use walpost_postgres::{Endpoint, Error as PostgresError};
 use crate::config::Settings;
 use crate::telemetry::events;
 
-/// See the module's documentation.
+/// A handle to the task that reads table descriptions.
 #[derive(Debug)]
 pub struct Describer {
     questions: mpsc::Sender<Question>,
     answers: mpsc::Receiver<Result<Answer, NoAnswer>>,
-    /// The task that asks is gone, and that was told.
+    /// Whether the task's exit has been reported.
     is_gone: bool,
 }
 
@@ -43,30 +43,30 @@ pub(super) struct Answer {
     pub(super) description: Description,
 }
 
-/// Why there is none. The next connection brings another describer.
+/// Why a description is unavailable. The next connection starts a new describer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum NoAnswer {
-    #[error("PostgreSQL did not answer when it was asked about an outbox")]
+    #[error("PostgreSQL did not respond to a catalog query for an outbox")]
     Silent,
-    #[error("whoever asks about outboxes is gone")]
+    #[error("the catalog reader exited")]
     Dead,
 }
 
-/// How long a catalogue is asked.
+/// The retry policy for catalog queries.
 #[derive(Debug)]
 pub struct DescribeTimeouts<E> {
-    /// The waits between tries.
+    /// The delays between attempts.
     pub backoff: Backoff,
-    /// For so long the server may say nothing at all.
+    /// How long the server may stay silent before the describer gives up.
     pub silence: Duration,
-    /// Whether this is an error that the server had no part in.
+    /// Returns whether an error occurred without any response from the server.
     pub is_silence: fn(&E) -> bool,
 }
 
 impl Describer {
-    /// Starts to ask this catalogue.
+    /// Starts the task for this catalog.
     ///
-    /// Has to be called within a `LocalSet`. The task ends when the describer is dropped, wherever it is by then.
+    /// Must be called within a `LocalSet`. Dropping the describer cancels the task, even during a query.
     pub fn start<D: Describe + 'static>(mut catalogue: D, mut patience: DescribeTimeouts<D::Error>) -> Self {
         let (questions, mut incoming) = mpsc::channel(1);
         let (outgoing, answers) = mpsc::channel(1);
@@ -87,12 +87,12 @@ impl Describer {
         Self { questions, answers, is_gone: false }
     }
 
-    /// Asks about a relation. The session asks again only after the answer.
+    /// Requests the description of a relation. The session requests the next one only after the result arrives.
     pub(super) fn ask(&self, relation: u32, table: &TableName) -> Result<(), NoAnswer> {
         self.questions.try_send(Question { relation, table: table.clone() }).map_err(|_| NoAnswer::Dead)
     }
 
-    /// The answer to what was asked. Cancel-safe.
+    /// Waits for the requested description. Cancel-safe.
     pub(super) async fn answer(&mut self) -> Result<Answer, NoAnswer> {
         match self.answers.recv().await {
             Some(answer) => answer,
@@ -133,7 +133,7 @@ impl<E: std::error::Error> DescribeTimeouts<E> {
 
 #[cfg(test)]
 impl Describer {
-    /// One whose task has died, or dies over the first question.
+    /// Returns a describer whose task has already exited, or exits on the first request.
     pub(super) fn dead<D: 'static>(takes_the_question: bool, catalogue: D) -> Self {
         let (questions, mut incoming) = mpsc::channel(1);
         let (outgoing, answers) = mpsc::channel(1);
@@ -147,9 +147,9 @@ impl Describer {
     }
 }
 
-/// Who asks this server what the stream does not tell of a table. A server that says nothing for as long as it would wait for us is given up.
+/// Starts a describer for this server, which gives up when the server is silent for `wal_sender_timeout`.
 ///
-/// Has to be called within a `LocalSet`.
+/// Must be called within a `LocalSet`.
 #[must_use]
 pub fn describer_for(settings: &Settings, endpoint: &Endpoint, seed: u64) -> Describer {
     let (source, retry) = (settings.source(), settings.retry());

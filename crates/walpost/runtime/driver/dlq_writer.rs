@@ -1,11 +1,13 @@
-//! Keeps the dead letters beside the stream: what the session orders is done in order, by a task that owns the store, so that a slow store
-//! never blocks anything else.
+//! Runs the session's DLQ requests in order, in a background task that owns the store, so that a slow store blocks
+//! nothing else.
 //!
-//! One batch is under way at a time, and what is ordered meanwhile makes the next: a key that fills the store costs one transaction a
-//! batch, not one a row. Where the store fails at that, all that was ordered and not answered is dropped, and the session hears of it once: it
-//! orders again from there. Where nothing but a look for marks fails, nothing is held: what was ordered meanwhile is done, and it is looked again.
+//! One batch runs at a time, and requests that arrive meanwhile form the next. A busy parked key therefore costs one
+//! transaction per batch rather than one per row.
 //!
-//! Where the sink takes letters as one with records and position, nothing is ordered here, and only marks are looked for.
+//! If a batch fails, all outstanding requests are dropped. The session is notified once and resubmits them. A failed
+//! poll for marked entries holds up nothing: queued requests still run, and the poll is repeated.
+//!
+//! If the sink writes dead letters in its own transactions, this task only polls for marked entries.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,64 +18,64 @@ use tokio::time::{Instant, sleep_until, timeout};
 use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId, Inventory, Marked};
 use walpost_core::port::{DeadLetters, Ticket};
 
-/// How often it is looked whether an operator has marked something, while nothing that was marked is under way.
+/// How often to poll for marked entries while none are being processed.
 const LOOK_FOR_MARKED: Duration = Duration::from_secs(1);
 
-/// How long a store that told of nothing but what is known is left alone at first. A commit comes into sight within a moment.
+/// The initial delay after a poll that returned only known entries. A commit normally becomes visible quickly.
 const LOOK_BEHIND: Duration = Duration::from_millis(20);
 
-/// How long a store is asked for nothing before it is told to tidy.
+/// How long the task must be idle before it runs the store's cleanup.
 const IDLE: Duration = Duration::from_secs(2);
 
-/// How many marked letters are taken at once: what one transaction of a store takes back when they have ended.
+/// The maximum number of marked entries per poll, so that one store transaction can record all their outcomes.
 const MARKED_AT_ONCE: usize = BATCH;
 
-/// How many letters are set aside in one transaction.
+/// The maximum number of dead letters written in one transaction.
 const BATCH: usize = 500;
 
-/// See the module's documentation.
+/// A handle to the task that owns the DLQ store.
 #[derive(Debug)]
 pub struct DlqWriter {
     works: mpsc::Sender<Work>,
     answers: mpsc::Receiver<Result<Answer, Failed>>,
-    /// What is ordered and not given to the task yet.
+    /// Requests that have not been passed to the task yet.
     orders: VecDeque<Order>,
     is_busy: bool,
     is_overtaking: bool,
-    /// When to look for marked letters again.
+    /// When to poll for marked entries next.
     look_at: Instant,
     look_interval: Duration,
-    /// How long a store that is behind is left alone.
+    /// The delay before the next poll if the store returns stale results.
     behind_wait: Duration,
-    /// When letters ended last: what is set aside soon after may follow them.
+    /// When outcomes were last recorded. Rows that are parked soon afterwards may be ready to follow those entries.
     ended_at: Option<Instant>,
-    /// Since when the task looks for marked letters, if that is what it does.
+    /// When the poll in progress started.
     looking_since: Option<Instant>,
     unread: Option<Unread>,
-    /// The task is gone, and that was told.
+    /// Whether the task's exit has been reported.
     is_gone: bool,
 }
 
-/// It is not known which letters are marked.
+/// A period in which the marked entries could not be read.
 #[derive(Debug, Clone)]
 pub(super) struct Unread {
     pub(super) since: Instant,
-    /// Why, where somebody said so.
+    /// The last error, or `None` if the poll has not returned yet.
     pub(super) reason: Option<Arc<str>>,
 }
 
-/// Why something was not done.
+/// A failure of the DLQ task.
 #[derive(Debug)]
 pub(super) enum Failed {
-    /// What was ordered.
+    /// A request from the session failed.
     Order(String),
-    /// It was looked for marks; `is_new` unless the look before failed too.
+    /// A poll failed. `is_new` is false if the previous poll failed too.
     Look { reason: Arc<str>, is_new: bool },
-    /// The task is gone.
+    /// The task has exited.
     Gone,
 }
 
-/// What a session orders.
+/// A request from the session.
 #[derive(Debug)]
 pub(super) enum Order {
     SetAside(Ticket, Box<DeadLetter>),
@@ -81,7 +83,7 @@ pub(super) enum Order {
     TakeInventory,
 }
 
-/// What the task does at once.
+/// One call to the store.
 #[derive(Debug)]
 enum Work {
     SetAside(Vec<Ticket>, Vec<DeadLetter>),
@@ -90,10 +92,10 @@ enum Work {
     Look(bool),
 }
 
-/// What came of it.
+/// The result of one call to the store.
 #[derive(Debug)]
 pub(super) enum Answer {
-    /// These rows are durable, each with whether its letter is new.
+    /// These rows are stored durably. Each flag says whether the entry is new.
     SetAside(Vec<(Ticket, bool)>),
     Concluded(Vec<DeadLetterId>),
     Inventory(Inventory),
@@ -101,10 +103,10 @@ pub(super) enum Answer {
 }
 
 impl DlqWriter {
-    /// Starts to keep letters in this store, whose errors are told as `describe` says. `is_overtaking` where later rows of a key do not wait
-    /// for its letters.
+    /// Starts the task for this store. `describe` formats the store's errors. `is_overtaking` is true if later rows of
+    /// a key do not wait for its dead letters.
     ///
-    /// Has to be called within a `LocalSet`. The task ends when the writer is dropped, after what it is at.
+    /// Must be called within a `LocalSet`. When the writer is dropped, the task finishes its current call and ends.
     pub fn start<L: DeadLetters + 'static>(
         store: L,
         is_overtaking: bool,
@@ -152,18 +154,18 @@ impl DlqWriter {
         }
     }
 
-    /// Orders something, behind all that was ordered before.
+    /// Queues a request after all earlier ones.
     pub(super) fn order(&mut self, order: Order) {
         self.orders.push_back(order);
     }
 
-    /// Nothing of what was found is new: the store is behind, by a moment or for longer, and is looked at again after a wait that grows.
+    /// Delays the next poll, with exponential backoff, because the store returned only entries that were known.
     pub(super) fn is_behind(&mut self) {
         self.look_at = Instant::now() + self.behind_wait;
         self.behind_wait = (self.behind_wait * 2).min(self.look_interval);
     }
 
-    /// Something of it was new.
+    /// Resets that backoff, because the store returned a new entry.
     pub(super) fn is_up_to_date(&mut self) {
         self.behind_wait = LOOK_BEHIND.min(self.look_interval);
     }
@@ -172,7 +174,7 @@ impl DlqWriter {
         self.look_at = Instant::now() + self.look_interval;
     }
 
-    /// The outcome of what was ordered, or letters that an operator has marked; looked for while the session wants them. Cancel-safe.
+    /// Waits for the result of a request, or for marked entries if `wants_marked`. Cancel-safe.
     pub(super) async fn answer(&mut self, wants_marked: bool) -> Result<Answer, Failed> {
         loop {
             self.begin(wants_marked);
@@ -185,8 +187,10 @@ impl DlqWriter {
         }
     }
 
-    /// Gives the task what there is to do, if it does nothing. A look that is due comes first: of a key that has events all the time there is always one to
-    /// be set aside, and a look at a time is enough to learn that it need not be.
+    /// Passes the next call to the task if it is idle.
+    ///
+    /// A due poll goes first. A busy parked key always has another row to write, and it takes a poll to learn that the
+    /// key no longer needs to be parked.
     fn begin(&mut self, wants_marked: bool) {
         if self.is_busy || self.is_gone {
             return;
@@ -195,12 +199,12 @@ impl DlqWriter {
         if let Some(work) = look.or_else(|| self.next_work()) {
             self.is_busy = true;
             self.looking_since = matches!(work, Work::Look(_)).then(Instant::now);
-            // Where the task is gone, its answers tell.
+            // If the task has exited, the closed response channel reports that.
             let _ = self.works.try_send(work);
         }
     }
 
-    /// The first of the orders, with all of its kind that follow.
+    /// Takes the first request and batches it with the requests of the same kind that directly follow it.
     fn next_work(&mut self) -> Option<Work> {
         Some(match self.orders.pop_front()? {
             Order::SetAside(ticket, letter) => {
@@ -234,7 +238,7 @@ impl DlqWriter {
         match &mut answer {
             Ok(Answer::Marked(marked)) => {
                 self.unread = None;
-                // Where something was marked, more may be.
+                // If any entries were marked, there may be more.
                 if marked.is_empty() { self.look_later() } else { self.look_at = Instant::now() }
             }
             Ok(Answer::Inventory(_)) => self.unread = None,
@@ -263,13 +267,14 @@ impl DlqWriter {
         answer
     }
 
-    /// Since when it is not known which letters are marked, where a look has failed or is not answered yet.
+    /// Returns since when the marked entries have been unknown, if the last poll failed or a poll is in progress.
     pub(super) fn unread(&self) -> Option<Unread> {
         self.unread.clone().or(self.looking_since.map(|since| Unread { since, reason: None }))
     }
 }
 
-/// Waits for the next work. While no letter is open there is none, and those that have ended grow old all the same.
+/// Waits for the next call, and runs the store's cleanup while idle. There are no calls while no entry is open, but
+/// finished entries still expire.
 async fn tidy_until_asked<L: DeadLetters>(store: &mut L, incoming: &mut mpsc::Receiver<Work>) -> Option<Work> {
     loop {
         match timeout(IDLE, incoming.recv()).await {

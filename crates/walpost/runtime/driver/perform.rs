@@ -1,6 +1,7 @@
-//! What the session says, done at the edges.
+//! Performs the session's actions on the adapters.
 //!
-//! Nothing here waits. What takes time is ordered from whoever has a task for it, or is the sink's [turn](super::turn).
+//! Nothing here blocks. Slow work goes to a background task or is returned as a [sink
+//! operation](super::sink_operation).
 
 use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId};
 use walpost_core::port::{Refusal, Source, Ticket, TransactionalSink};
@@ -15,7 +16,7 @@ use super::turn::Turn;
 use crate::telemetry::events;
 
 impl<S: Source> Driver<'_, S> {
-    /// Gives the session the frames that it wants and performs all that it says, up to what has to be waited for.
+    /// Feeds frames to the session and performs its actions. Stops at a sink operation that must be awaited.
     pub(super) fn advance<K: TransactionalSink>(&mut self, mut sink: Option<&mut K>) -> Option<Turn> {
         loop {
             let now = self.clock.now();
@@ -33,7 +34,7 @@ impl<S: Source> Driver<'_, S> {
         }
     }
 
-    /// Performs until there is nothing more to do, or the sink's turn comes. Without a sink nothing is published.
+    /// Performs actions until none is left or a sink operation is due. Without a sink, nothing is published.
     fn perform_all<K: TransactionalSink>(&mut self, mut sink: Option<&mut K>, now: Moment) -> Option<Turn> {
         while let Some(action) = self.session.poll(now) {
             match action {
@@ -70,7 +71,7 @@ impl<S: Source> Driver<'_, S> {
         None
     }
 
-    /// A row is set aside in the group that is open, or else in a store.
+    /// Dead-letters a row, in the open Kafka transaction if there is one and otherwise through the DLQ writer.
     fn set_aside<K: TransactionalSink>(
         &mut self,
         sink: Option<&mut K>,
@@ -96,7 +97,7 @@ impl<S: Source> Driver<'_, S> {
         events::set_aside(letter, self.letters_told);
     }
 
-    /// The same for how a letter ended.
+    /// Records the outcome of a marked entry, in the open Kafka transaction or through the DLQ writer.
     fn conclude<K: TransactionalSink>(
         &mut self,
         sink: Option<&mut K>,
@@ -126,8 +127,8 @@ impl<S: Source> Driver<'_, S> {
     fn order(&mut self, order: Order) {
         match &mut self.letters {
             Some(letters) => letters.order(order),
-            // No policy that sets rows aside goes without.
-            None => self.session.dlq_failed("nothing is set aside here", self.clock.now()),
+            // Every policy that dead-letters rows has a writer, so this should not happen.
+            None => self.session.dlq_failed("no DLQ store is configured", self.clock.now()),
         }
     }
 

@@ -1,4 +1,4 @@
-//! What the edges report, told to the session.
+//! Passes events from the adapters to the session.
 
 use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::dlq::Marked;
@@ -10,13 +10,13 @@ use super::dlq_writer::{DlqWriter, Failed, Unread};
 use super::{Driver, dlq_writer};
 use crate::telemetry::events;
 
-/// How many undelivered records get a line of their own before the sink is reset. All that is in flight to a topic that went
-/// away fails at once.
+/// How many failed deliveries are logged individually between sink resets. When a topic disappears, all its in-flight
+/// records fail at once.
 pub(super) const TOLD_APART: u64 = 10;
 
-/// What can be reported by anybody but the sink, whose deliveries come many at a time.
+/// An event from anything but the sink, whose delivery reports arrive in batches.
 pub(super) enum Report<E> {
-    /// The source has put frames into the batch, or has ended.
+    /// The source has added frames to the batch, or has failed.
     Frames(Result<(), E>),
     Checkpoint(Result<(), StoreFailure>),
     Description(Result<describer::Answer, NoAnswer>),
@@ -67,7 +67,7 @@ impl<S: Source> Driver<'_, S> {
 
     fn tell(&mut self, failure: &Failure) {
         self.recorder.undelivered(failure);
-        // The failure in front of one that was withdrawn says why.
+        // A record is withdrawn because an earlier one failed, and that failure is logged.
         if failure.class != Class::Withdrawn {
             self.failures += 1;
             if self.failures <= TOLD_APART {
@@ -76,7 +76,7 @@ impl<S: Source> Driver<'_, S> {
         }
     }
 
-    /// Ends the session in order when the sink will take nothing: no record need be lost to say so.
+    /// Stops the session cleanly when the sink reports a fatal error, without waiting for a record to fail.
     pub(super) fn heed(&mut self, verdict: Option<Failure>) {
         if verdict.is_some() && self.sink_verdict.is_none() {
             self.sink_verdict = verdict;
@@ -92,7 +92,7 @@ impl<S: Source> Driver<'_, S> {
                 tracing::warn!(
                     code = "checkpoint_write_failed",
                     reason,
-                    "the checkpoint could not be written; it is tried again"
+                    "cannot write the checkpoint; retrying"
                 );
                 self.session.checkpoint_failed(self.clock.now());
             }
@@ -100,7 +100,7 @@ impl<S: Source> Driver<'_, S> {
                 tracing::error!(
                     code = "checkpoint_fenced",
                     reason,
-                    "the checkpoint is no longer ours to write; the stream is given up"
+                    "this relay can no longer write the checkpoint; closing the stream"
                 );
                 self.session.checkpoint_failed(self.clock.now());
                 self.lose_source(None);
@@ -108,9 +108,9 @@ impl<S: Source> Driver<'_, S> {
         }
     }
 
-    /// Without a description nothing more is taken from the stream.
+    /// Closes the stream, because the session cannot read further without the description.
     pub(super) fn give_up_undescribed(&mut self, reason: NoAnswer) {
-        tracing::error!(code = "stream_abandoned", %reason, "the stream is given up");
+        tracing::error!(code = "stream_abandoned", %reason, "cannot describe an outbox; closing the stream");
         self.lose_source(None);
     }
 
@@ -135,7 +135,7 @@ impl<S: Source> Driver<'_, S> {
         let has_found = !marked.is_empty();
         self.session.replay(marked);
         match self.letters.as_mut().filter(|_| has_found) {
-            // Whatever was found, the session had it already.
+            // The session already knew every entry that the poll returned.
             Some(letters) if self.session.wants_marked() => letters.is_behind(),
             Some(letters) => letters.is_up_to_date(),
             None => {}
@@ -148,14 +148,14 @@ impl<S: Source> Driver<'_, S> {
                 events::letters_failed(&reason);
                 self.session.dlq_failed(&reason, self.clock.now());
             }
-            // Nothing is held for it: the session need not know.
+            // A failed poll holds up no rows, so the session is not notified.
             Failed::Look { reason, is_new } => {
                 self.are_marks_unread = true;
                 if is_new {
                     events::marks_unread(&reason);
                 }
             }
-            // The connection is given up, and the next brings another.
+            // The next connection starts a new writer.
             Failed::Gone => {
                 events::letters_gone();
                 self.lose_source(None);
@@ -163,7 +163,7 @@ impl<S: Source> Driver<'_, S> {
         }
     }
 
-    /// Writes down since when it is not known which letters are marked.
+    /// Records since when the marked entries have been unreadable.
     pub(super) fn record_marks(&mut self) {
         let unread = self.letters.as_ref().and_then(DlqWriter::unread);
         let unread = unread.map(|Unread { since, reason }| (reason, self.clock.moment_of(since)));

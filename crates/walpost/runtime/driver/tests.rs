@@ -1,4 +1,4 @@
-//! The driver between edges that do as they are told.
+//! Tests of the driver against fake adapters.
 
 mod catalogue;
 mod edges;
@@ -34,7 +34,7 @@ const START: u64 = 0x1000;
 const RELATION: u32 = 16_401;
 const DRAIN: Duration = Duration::from_millis(200);
 
-/// A relay's surroundings, as a test wants them.
+/// The fake adapters and settings of one test.
 struct Stage {
     seen: Rc<Seen>,
     stream: Stream,
@@ -96,7 +96,7 @@ impl Stage {
         self
     }
 
-    /// Runs a session to its end, which must come soon.
+    /// Runs a session to its end, with a timeout.
     async fn play(
         self,
         checkpointer: impl FnOnce() -> Checkpointer,
@@ -106,7 +106,7 @@ impl Stage {
         self.play_with(checkpointer, patient, stop, server_gone).await
     }
 
-    /// The same with another describer.
+    /// Like `run`, with a custom describer.
     async fn play_with(
         self,
         checkpointer: impl FnOnce() -> Checkpointer,
@@ -132,9 +132,9 @@ impl Stage {
     }
 }
 
-/// An error of the letters with what to do about it.
+/// Formats a DLQ error with a remedy.
 fn described(error: &edges::LettersAway) -> String {
-    format!("{error}; bring them back")
+    format!("{error}; restart it")
 }
 
 fn start() -> Start {
@@ -164,12 +164,12 @@ fn sound_store() -> Checkpointer {
     Checkpointer::start(Store(Ok(())), pattern(), |_| true)
 }
 
-/// Asks again at once, and gives nobody up.
+/// Returns a describer that retries almost immediately and never gives up.
 fn patient(catalogue: Catalogue) -> Describer {
     asking(catalogue, Duration::from_millis(1), Duration::MAX)
 }
 
-/// Asks again after such a wait, and gives up after such a silence.
+/// Returns a describer that retries after `wait` and gives up after `silence`.
 fn asking(catalogue: Catalogue, wait: Duration, silence: Duration) -> Describer {
     let is_silence = |Away { is_silent }: &Away| *is_silent;
     Describer::start(catalogue, DescribeTimeouts { backoff: Backoff::new(wait, wait, 0), silence, is_silence })
@@ -190,7 +190,7 @@ fn relation() -> Frame {
     frame(&Message::Relation(Relation { id: RELATION, namespace, name, replica_identity: b'd', columns }))
 }
 
-/// A transaction of one row.
+/// Returns a transaction with one row.
 fn transaction(commit_lsn: u64) -> [Frame; 3] {
     let (final_lsn, commit_time) = (Lsn::new(commit_lsn), Timestamp::default());
     let cells = [b"1".as_slice(), b"order", b"7", b"Created", b"{}"].map(pgoutput::Cell::Text).into_iter().collect();
@@ -206,13 +206,13 @@ fn one_event() -> Vec<Frame> {
     std::iter::once(relation()).chain(transaction(0x2000)).collect()
 }
 
-/// The same with the shape told within the transaction.
+/// Like `one_event`, with the Relation message inside the transaction.
 fn one_event_with_its_shape() -> Vec<Frame> {
     let [begin, insert, commit] = transaction(0x2000);
     vec![begin, relation(), insert, commit]
 }
 
-/// A stage whose sink commits records and position as one.
+/// Returns a fixture whose sink commits the records and the checkpoint in one transaction.
 fn grouping() -> Stage {
     let mut stage = Stage::new(one_event());
     let (interval, timeout) = (Duration::from_secs(60), Duration::from_secs(60));

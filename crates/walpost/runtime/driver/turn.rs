@@ -1,7 +1,8 @@
-//! The sink's turn: it commits, or is reset, while everything but publishing goes on.
+//! Awaits a sink commit or reset while everything except publishing continues.
 //!
-//! A session that ends meanwhile does not wait for it. What came of a commit, the checkpoint says then; a reset is for whoever
-//! takes the sink next ([`End::needs_reset`](walpost_core::wal::session::End::needs_reset)).
+//! A session that ends meanwhile does not wait for the operation. The stored checkpoint then shows whether the commit
+//! succeeded, and the next user of the sink must reset it
+//! ([`End::needs_reset`](walpost_core::wal::session::End::needs_reset)).
 
 use std::future::Future;
 use std::pin::pin;
@@ -14,7 +15,7 @@ use super::report::TOLD_APART;
 use super::{Driver, Outside};
 use crate::telemetry::events;
 
-/// What the sink has to do.
+/// A sink operation that must be awaited.
 pub(super) enum Turn {
     Reset,
     Commit(Progress),
@@ -42,7 +43,7 @@ impl<S: Source> Driver<'_, S> {
         }
     }
 
-    /// Waits for what the sink does while everything else goes on, or until the session ends.
+    /// Awaits `work` while handling all other events. Returns `None` if the session ends first.
     async fn meanwhile<K: TransactionalSink, T>(
         &mut self,
         work: impl Future<Output = T>,
@@ -55,7 +56,7 @@ impl<S: Source> Driver<'_, S> {
                 report = self.next_report(outside) => self.take(report),
             }
             let turn = self.advance(None::<&mut K>);
-            debug_assert!(turn.is_none(), "one thing is asked of a sink at a time");
+            debug_assert!(turn.is_none(), "only one sink operation may run at a time");
             if self.end.is_some() {
                 return None;
             }

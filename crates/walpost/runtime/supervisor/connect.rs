@@ -1,9 +1,11 @@
-//! Gets hold of the slot, of the checkpoint and of the sink's transactions, in an order in which nobody goes on unseen in our
-//! place.
+//! Acquires the slot, the sink's transactions and the checkpoint, in an order that prevents another instance from
+//! making progress unnoticed.
 //!
-//! First it only looks: slot, checkpoint and server are read and compared. Then it takes: the slot, by streaming from it; the
-//! sink's transactions, which ends those of whoever had them before; the checkpoint, which has to be what it was at the look.
-//! Only then are the dead letters read, for nobody but us adds to them any more.
+//! 1. Read and compare the slot, the checkpoint and the server, without acquiring anything.
+//! 2. Take the slot by streaming from it.
+//! 3. Initialize the sink's transactions, which ends those of the previous producer.
+//! 4. Claim the checkpoint, which must be unchanged since step 1.
+//! 5. Read the DLQ, which no other instance can add to from now on.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,48 +29,48 @@ use crate::backends::orphaned_dlq::LookupError;
 use crate::backends::{checkpoint, dlq, factory, orphaned_dlq, schema_check};
 use crate::telemetry::events;
 
-/// How long a statement may take on the session that looks at the server.
+/// The statement timeout of the SQL session that inspects the server.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A stream that has started and a checkpoint that is ours.
+/// A started stream and a claimed checkpoint.
 pub(super) struct Connection {
-    /// Tells when the server shuts down.
+    /// The SQL session, which also detects a server shutdown.
     pub(super) sql: Arc<sql::Session>,
     pub(super) stream: Stream,
     pub(super) store: AnyStore,
-    /// Where rows are set aside, if any may be.
+    /// The DLQ store, if the policy uses one.
     pub(super) letters: Option<AnyDlq>,
-    /// As it was claimed.
+    /// The checkpoint as it was claimed.
     pub(super) checkpoint: Checkpoint,
     pub(super) beginning: session::Start,
     pub(super) server: ServerState,
 }
 
-/// What was seen before anything was taken.
+/// The state that was read before anything was acquired.
 struct Look {
     sql: Arc<sql::Session>,
     store: AnyStore,
     stored: Option<Checkpoint>,
     server: ServerState,
-    /// What this process remembers, where it counts here.
+    /// The last session's progress, if it still applies.
     memory: Option<Memory>,
-    /// The stored checkpoint, moved on to what is remembered.
+    /// The stored checkpoint, advanced to the last session's progress.
     known: Option<Checkpoint>,
-    /// Where the session is to start.
+    /// The position at which the session starts.
     position: Lsn,
-    /// What the slot has confirmed.
+    /// The slot's confirmed position.
     acknowledged: Lsn,
 }
 
 impl Look {
-    /// See [`session::Start::retraces_from`].
+    /// Returns where the divergence check starts, if one is needed. See [`session::Start::retraces_from`].
     fn retraces_from(&self) -> Option<Lsn> {
         let is_dated = self.known.as_ref().is_some_and(|known| known.commit_time.is_some());
         (is_dated && self.acknowledged < self.position).then_some(self.acknowledged)
     }
 }
 
-/// What was read, and what it comes to.
+/// The checkpoint and server state, and the result of comparing them with the slot.
 struct Compared {
     stored: Option<Checkpoint>,
     server: ServerState,
@@ -77,18 +79,19 @@ struct Compared {
     state: StartState,
 }
 
-/// Whether there is no start, and another checkpoint might give one.
+/// Returns whether the relay cannot start, but might with a different checkpoint.
 fn is_about_the_checkpoint(state: &StartState) -> bool {
     state.start().is_none() && !matches!(state, StartState::SlotBusy { .. } | StartState::InRecovery)
 }
 
-/// Whether a claim left nothing but what it was to leave: it keeps what somebody wrote in the moment before it, and a session would begin behind that.
+/// Returns whether the claim stored the expected position. A claim keeps any progress that another instance wrote just
+/// before it, and this session would then start from an outdated position.
 fn is_as_expected(kept: Option<&Checkpoint>, claimed: &Checkpoint) -> bool {
     kept.is_some_and(|kept| (kept.position, kept.settled_rows) == (claimed.position, claimed.settled_rows))
 }
 
 impl Supervisor {
-    /// Gets hold of the slot and of the checkpoint.
+    /// Acquires the slot and the checkpoint.
     pub(super) async fn connect(&mut self) -> Result<Connection, Trouble> {
         self.prepare().await?;
         let mut look = self.look().await?;
@@ -126,7 +129,7 @@ impl Supervisor {
         Ok(Connection { sql, stream, store, letters, checkpoint, beginning, server })
     }
 
-    /// Creates what may be created, once.
+    /// Creates the missing objects once, if `source.create` is set.
     async fn prepare(&mut self) -> Result<(), Trouble> {
         if self.settings.source().may_create() && !self.is_prepared {
             crate::backends::setup::create(&self.settings).await?;
@@ -135,17 +138,18 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Reads slot, checkpoint and server, and compares them.
+    /// Reads and compares the slot, the checkpoint and the server.
     async fn look(&self) -> Result<Look, Trouble> {
         let source = self.settings.source();
         let sql = sql::Session::connect(source.connection(), STATEMENT_TIMEOUT).await.map_err(Trouble::Postgres)?;
         self.check_synchronous_before_connecting(&sql).await?;
         let mut store = factory::store(&self.settings);
-        // In this order: a relay that stops in between has moved only what is read later.
+        // Read the slot first: a relay that stops between the two reads then advances only the checkpoint.
         let slot = inspect::slot_state(&sql, source.slot()).await.map_err(Trouble::Postgres)?;
         let mut compared = self.compare(&sql, &mut store, slot.as_ref()).await?;
         if store.can_be_hidden() && is_about_the_checkpoint(&compared.state) {
-            // Another relay may hide our last checkpoint. It is not waited for before: what a killed relay of this name left open we end ourselves.
+            // Another relay's open transaction may hide our last checkpoint. Wait only in this case, because a
+            // transaction left by a killed relay of the same name is aborted when we initialize ours.
             self.settle(&store).await?;
             compared = self.compare(&sql, &mut store, slot.as_ref()).await?;
         }
@@ -158,7 +162,7 @@ impl Supervisor {
         Ok(Look { sql: Arc::new(sql), store, stored, server, memory, known, position, acknowledged })
     }
 
-    /// Reads checkpoint and server, and compares them with the slot.
+    /// Reads the checkpoint and the server state, and compares them with the slot.
     async fn compare(
         &self,
         sql: &sql::Session,
@@ -175,12 +179,12 @@ impl Supervisor {
         Ok(Compared { stored, server, memory, known, state })
     }
 
-    /// Waits until nobody hides a checkpoint any more.
+    /// Waits until no open transaction hides a checkpoint.
     async fn settle(&self, store: &AnyStore) -> Result<(), Trouble> {
         store.await_open_transactions(checkpoint::SETTLE_LIMIT).await.map_err(|error| self.store_trouble(error))
     }
 
-    /// What a state comes to in which there is no start, after what this process has seen.
+    /// Classifies a state that prevents a start, taking earlier connections of this process into account.
     fn no_start(&self, state: StartState) -> Trouble {
         match state {
             StartState::InRecovery if self.has_streamed => Trouble::NoPrimary(state),
@@ -189,7 +193,8 @@ impl Supervisor {
         }
     }
 
-    /// Looks whether rows of an outbox would be passed over, and before the first stream whether any could be published at all.
+    /// Checks that the publications cover the outboxes. Before the first stream, also checks their schemas and searches
+    /// for orphaned dead letters.
     async fn check_outboxes(&mut self, look: &Look) -> Result<(), Trouble> {
         let Look { sql, known, .. } = look;
         let source = self.settings.source();
@@ -210,7 +215,7 @@ impl Supervisor {
         events::row_filters(&preflight::filters(&published, &subject));
         let encoding = inspect::encoding(sql).await.map_err(Trouble::Postgres)?;
         preflight::encoding(&encoding).iter().for_each(events::finding);
-        // Of one that has published nothing yet, nothing can have been passed over since.
+        // A relay that has never published cannot have missed rows since.
         if known.as_ref().is_some_and(|known| known.commit_time.is_some()) {
             let late = inspect::late_members(sql, source.slot(), source.publications());
             events::late_members(&late.await.map_err(Trouble::Postgres)?, self.settings.outboxes());
@@ -232,7 +237,7 @@ impl Supervisor {
         }
     }
 
-    /// Starts the stream. The slot is ours from here on.
+    /// Starts the stream, which acquires the slot.
     async fn take_slot(&mut self, look: &Look) -> Result<Stream, Trouble> {
         let Look { sql, position, acknowledged, .. } = look;
         let source = self.settings.source();
@@ -246,18 +251,19 @@ impl Supervisor {
         Ok(stream)
     }
 
-    /// Becomes the one who writes the checkpoint, wherever it lies, if nobody has moved it since the look.
+    /// Claims the checkpoint, provided that it is unchanged since it was observed.
     async fn take_checkpoint(&mut self, look: &mut Look) -> Result<Checkpoint, Trouble> {
         let Look { store, stored, server, memory, known, position, acknowledged, .. } = look;
-        // Whoever had the slot before us may have gone on since we looked, and where it wrote by transactions it may have left one open,
-        // behind which nothing can be read.
+        // The previous holder of the slot may have advanced since we read the checkpoint. In exactly-once mode it may
+        // also have left a transaction open, which hides all later records.
         self.sink.open_transactions().await.map_err(Trouble::Transaction)?;
-        // What is hidden now, others hide.
+        // Any transaction that is still open belongs to another relay.
         self.settle(store).await?;
         if store.keeps_a_checkpoint() && store.load().await.map_err(|error| self.store_trouble(error))? != *stored {
             return Err(Trouble::Moved);
         }
-        // Elsewhere memory or slot tell well enough how far we got. Here they may lag behind what readers have seen, and nothing may come twice.
+        // At-least-once mode can fall back on the last session or the slot. In exactly-once mode both may lag behind
+        // what consumers have read, which would cause duplicates.
         if self.sink.is_transactional() && self.memory.is_some_and(|memory| memory.is_gone(stored.as_ref())) {
             return Err(Trouble::CheckpointGone { place: store.place(), confirmed: *acknowledged });
         }
@@ -266,7 +272,7 @@ impl Supervisor {
         let is_of_timeline = |known: &&Checkpoint| known.timeline == server.timeline;
         let settled_rows = known.as_ref().filter(is_of_timeline).and_then(|known| known.settled_rows);
         let checkpoint = factory::checkpoint_at(&self.settings, *position, commit_time, settled_rows, server);
-        // What is remembered counts on after the claim, whatever becomes of this attempt.
+        // Keep the last session's progress valid after the claim, even if this attempt fails.
         let mut remembered = self.memory.as_mut().filter(|_| memory.is_some());
         if let Some(memory) = &mut remembered {
             memory.claims(stored.as_ref(), *position);
@@ -293,7 +299,8 @@ impl Supervisor {
         Ok(Checkpoint { epoch, ..checkpoint })
     }
 
-    /// What was there may come back; what never was has to be made.
+    /// Classifies a checkpoint store error. A store that worked before may come back, but one that never worked needs
+    /// an operator.
     fn store_trouble(&self, error: checkpoint::Error) -> Trouble {
         if self.has_streamed && !error.is_retried() && error.is_retried_while_streaming() {
             return Trouble::StoreAway(error);
@@ -301,7 +308,7 @@ impl Supervisor {
         Trouble::Checkpoint(error)
     }
 
-    /// The same of letters.
+    /// Classifies a DLQ store error in the same way.
     fn letters_trouble(&self, error: dlq::Error) -> Trouble {
         if self.has_streamed && error.is_retried_while_streaming() {
             return Trouble::LettersAway(error);
@@ -309,7 +316,7 @@ impl Supervisor {
         Trouble::Letters(error)
     }
 
-    /// Where rows are set aside, if any may be, and what lies there.
+    /// Opens the DLQ store and reads its inventory, if the policy uses one.
     async fn take_inventory(&self) -> Result<(Option<AnyDlq>, Inventory), Trouble> {
         if !self.session_settings.poison.needs_store() {
             return Ok((None, Inventory::default()));
@@ -319,7 +326,7 @@ impl Supervisor {
         Ok((Some(letters), inventory))
     }
 
-    /// From where a session goes on that starts with this checkpoint.
+    /// Returns the start state of a session that resumes from this checkpoint.
     fn beginning(&self, look: &Look, checkpoint: &Checkpoint, inventory: Inventory) -> session::Start {
         let position = look.position;
         let memory = look.memory.as_ref().filter(|memory| memory.is_at(position));

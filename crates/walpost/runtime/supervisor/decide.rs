@@ -1,7 +1,7 @@
-//! What ended an attempt, and what is done about it: try again, wait for whoever has the slot, or end with a sentence and a
-//! code of its own.
+//! Decides what follows a connection attempt: retry, wait for the slot, or exit with a message and an exit code.
 //!
-//! Each edge has classified its errors; here alone it is decided what follows, and nothing is done but to write the log.
+//! The adapters classify their errors, and this module turns those classes into decisions. Its only side effect is
+//! logging.
 
 use walpost_core::diagnostics::code;
 use walpost_core::diagnostics::failure::{Class as DeliveryClass, Failure, chain};
@@ -19,66 +19,66 @@ use crate::backends::{checkpoint, dlq};
 use crate::exit::{CommandError, Exit};
 use crate::telemetry::events;
 
-/// What ended an attempt.
+/// Why a connection attempt ended.
 #[derive(Debug)]
 pub(super) enum Trouble {
-    /// The relay was told to stop while no session lived. What the last one left, if there was one.
+    /// A stop was requested between sessions. Holds the unfinished work of the last session, if any.
     StoppedBefore(Rest),
-    /// PostgreSQL could not be reached, or refused.
+    /// PostgreSQL was unreachable or returned an error.
     Postgres(PostgresError),
     /// The checkpoint store could not be read or claimed.
     Checkpoint(checkpoint::Error),
-    /// It cannot be reached any more by a relay that has streamed.
+    /// The checkpoint store became unavailable after the relay had streamed.
     StoreAway(checkpoint::Error),
-    /// The checkpoint that was written together with what it stands for is not there any more, so that nobody can tell what was published since.
+    /// The checkpoint that was committed with the records is gone, so it is unknown which records were published.
     CheckpointGone {
-        /// Where it lay.
+        /// Where the checkpoint was stored.
         place: String,
-        /// What the slot has confirmed.
+        /// The slot's confirmed position.
         confirmed: Lsn,
     },
-    /// The brokers refused us for somebody who came after us, or for a transaction that had grown too old.
+    /// The brokers fenced the producer, because a newer one started or its transaction timed out.
     Fenced(Failure),
-    /// A transaction of the sink could not begin, or was not committed.
+    /// A Kafka transaction could not be started or committed.
     Transaction(Failure),
     /// The dead letters could not be read.
     Letters(dlq::Error),
-    /// Where they lie cannot be reached any more.
+    /// The DLQ store became unavailable after the relay had streamed.
     LettersAway(dlq::Error),
-    /// Server, slot and checkpoint do not fit together.
+    /// The server, the slot and the checkpoint do not allow a start.
     Start(StartState),
-    /// The server's end of our own last connection still has the slot.
+    /// The walsender of this relay's previous connection still holds the slot.
     Lingering(StartState),
-    /// Where we streamed before is a standby now, or only a standby answers: a failover is under way.
+    /// Only a standby is reachable after the relay has streamed, which means that a failover is in progress.
     NoPrimary(StartState),
     /// The server uses the relay as a synchronous standby, or would if it connected.
     Synchronous(Conflict),
-    /// Rows of an outbox would be passed over.
+    /// Rows of an outbox would be missing from the stream.
     Unpublished(Finding),
-    /// No row of an outbox could be published; all that is wrong.
+    /// Schema mismatches would make every row of an outbox fail.
     Misfit(Vec<Finding>),
-    /// Rows lie there that were set aside under a name, or in a store, that the relay had before.
+    /// Dead letters are open under a previous relay name or in a previous store.
     FormerLetters(Finding),
-    /// The checkpoint has moved between our look at it and our hold of the slot.
+    /// The checkpoint changed between reading it and acquiring the slot.
     Moved,
     /// The server cannot decode or convert a transaction.
     Undecodable {
         error: PostgresError,
-        /// The end of what was taken in.
+        /// The position up to which the stream was received.
         received: Lsn,
-        /// Its commit, where the server has told it.
+        /// The transaction's commit LSN, if the server sent it.
         commit: Option<Lsn>,
     },
-    /// The sink will take nothing.
+    /// The sink reported a fatal error.
     Sink(Failure),
-    /// What may be created cannot be.
+    /// The setup for `source.create` was refused.
     Unprepared(CommandError),
     /// A session ended.
     Session { cause: Cause, rest: Rest, source_error: Option<PostgresError> },
 }
 
 impl Trouble {
-    /// The word for it among the figures.
+    /// Returns the `cause` label for `walpost_reconnects_total`.
     pub(super) fn word(&self) -> &'static str {
         match self {
             Self::StoppedBefore(_) => "stopped",
@@ -121,18 +121,18 @@ impl From<SetupError> for Trouble {
     }
 }
 
-/// What is done about it.
+/// What the supervisor does next.
 #[derive(Debug)]
 pub(super) enum Decision {
-    /// Try again after the next wait.
+    /// Retry after the next backoff delay.
     Again(String),
-    /// Somebody else has the slot: ask again soon, for as long as it takes. That is how a second instance stands by.
+    /// Another process holds the slot: keep checking at short intervals. This is how a second instance stands by.
     StandBy(String),
-    /// As above, but it is ourselves: nobody publishes meanwhile.
+    /// Like `StandBy`, but this relay's previous connection holds the slot, so no instance is publishing.
     Linger(String),
     /// Streaming would harm the server: stay disconnected and check again soon.
     Pause(String),
-    /// End the process.
+    /// Exit the process.
     End(Result<Exit, CommandError>),
 }
 
@@ -142,39 +142,44 @@ impl Decision {
     }
 }
 
-/// What a sentence has to know of the relay that it is for.
+/// The details of the relay that messages and exit codes depend on.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Relay<'a> {
     pub(super) slot: &'a str,
-    /// Whether a position is kept beside that of the slot.
+    /// Whether a checkpoint is stored separately from the slot.
     pub(super) keeps_a_checkpoint: bool,
-    /// What a refusal of its sink ends with.
+    /// The exit code for a fatal sink error.
     pub(super) sink_refusal: Exit,
 }
 
 impl Relay<'_> {
-    /// How to go on without a row.
+    /// Returns the hint for a row that cannot be published.
     fn skipping(self, identity: Identity) -> String {
         format!(
-            "if the configuration or the topic is at fault, correct it and start again: nothing is lost; to go on without what is not yet published of its transaction, run: {}",
+            "if the configuration or the topic is wrong, fix it and restart (nothing is lost). To skip the \
+             unpublished rows of this transaction instead, run: {}",
             self.advancing(&behind(identity.commit_lsn))
         )
     }
 
-    /// How to go on without a transaction that the server does not send. Where not even its beginning came, another plugin shows it.
+    /// Returns the hint for skipping a transaction that the server cannot send. If not even its Begin message arrived,
+    /// the operator can find its commit with another output plugin.
     fn passing(self, commit: Option<Lsn>) -> String {
-        let without = "to go on without what is not yet published of it, run:";
+        let without = "To skip its unpublished rows instead";
         match commit {
-            Some(commit) => format!("{without} {}", self.advancing(&behind(commit))),
+            Some(commit) => format!("{without}, run: {}", self.advancing(&behind(commit))),
             None => format!(
-                "to see where it ends, run in one session: SELECT pg_copy_logical_replication_slot('{}', 'walpost_look', true, 'test_decoding'), then SELECT lsn, data FROM pg_logical_slot_peek_changes('walpost_look', NULL, NULL, 'skip-empty-xacts', 'on'); {without} {}, LSN being that of its COMMIT",
+                "{without}, find the LSN of its COMMIT by running in one session: SELECT \
+                 pg_copy_logical_replication_slot('{}', 'walpost_look', true, 'test_decoding'), then SELECT lsn, data \
+                 FROM pg_logical_slot_peek_changes('walpost_look', NULL, NULL, 'skip-empty-xacts', 'on'). With that \
+                 LSN, run: {}",
                 self.slot,
                 self.advancing("'LSN'")
             ),
         }
     }
 
-    /// How the slot is moved on.
+    /// Returns the commands that advance the slot to `to`.
     fn advancing(self, to: &str) -> String {
         let Self { slot, keeps_a_checkpoint, .. } = self;
         let adopt = if keeps_a_checkpoint { ", then walpost checkpoint adopt-slot" } else { "" };
@@ -182,24 +187,26 @@ impl Relay<'_> {
     }
 }
 
-/// A position behind a transaction. The server leaves out one whose commit lies before the slot's position, so one byte after the
-/// start of its commit record is enough, and nothing of the next one is passed over.
+/// Returns an SQL expression for the position just after a transaction. The server skips transactions that commit
+/// before the slot's position, so one byte past the start of the commit record skips this transaction and no other.
 fn behind(commit: Lsn) -> String {
     format!("'{commit}'::pg_lsn + 1")
 }
 
-/// What is done about what ended an attempt: the one place that decides it.
+/// Decides what to do after an attempt has ended.
 pub(super) fn decide(trouble: Trouble, relay: Relay<'_>) -> Decision {
     let Relay { slot, sink_refusal, .. } = relay;
     match trouble {
         Trouble::StoppedBefore(rest) => stopped(rest),
-        Trouble::Moved => Decision::Again("[checkpoint_moved] the checkpoint has moved meanwhile".to_owned()),
+        Trouble::Moved => Decision::Again("[checkpoint_moved] the checkpoint changed while connecting".to_owned()),
         Trouble::Synchronous(conflict) => Decision::Pause(conflict.to_string()),
         Trouble::NoPrimary(state) => Decision::Again(state.message()),
         Trouble::Start(state @ StartState::SlotBusy { .. }) => Decision::StandBy(state.message()),
-        // A walsender that hangs, or that has not noticed yet that we are gone.
+        // The walsender is hung, or has not noticed the disconnect yet.
         Trouble::Lingering(state) => Decision::Linger(format!(
-            "[slot_held_by_own_connection] {}, which is our own last connection: the server has not noticed its end, or the process hangs; it is waited for; to end it: SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = '{slot}'",
+            "[slot_held_by_own_connection] {}, which is this relay's previous connection: the walsender is hung or \
+             has not noticed the disconnect; wait for it to exit, or terminate it with: SELECT \
+             pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = '{slot}'",
             code::split(&state.message()).1
         )),
         Trouble::Start(state) => {
@@ -215,11 +222,15 @@ pub(super) fn decide(trouble: Trouble, relay: Relay<'_>) -> Decision {
         Trouble::CheckpointGone { place, confirmed } => Decision::end_with(
             Exit::CheckpointRefused,
             format!(
-                "[checkpoint_removed] the checkpoint that this relay wrote is gone from {place}, and an older one is there: the topic was made anew, and somebody wrote one since; nothing is lost, but a start goes on from there, or from the slot's confirmed position {confirmed} where that is later, and publishes again what was published after it; to accept that, start again"
+                "[checkpoint_removed] this relay's checkpoint in {place} was replaced by an older one: the topic was \
+                 recreated and a checkpoint was written to it since; restart to resume from that checkpoint, or from \
+                 the slot's confirmed position {confirmed} if that is later (nothing is lost, but records after that \
+                 point are published again)"
             ),
         ),
         Trouble::LettersAway(error) => Decision::Again(error.with_remedy()),
-        // Whether another instance goes on in our place, the slot tells: while it has that, we wait; if nobody has, it was our own transaction.
+        // The slot shows whether another instance has taken over. While one holds it, stand by. If it is free, our own
+        // transaction timed out.
         Trouble::Fenced(failure) => Decision::StandBy(failure.reason),
         Trouble::Transaction(failure) => transaction_failed(failure, sink_refusal),
         Trouble::Letters(error) => letters_failed(&error, sink_refusal),
@@ -232,30 +243,33 @@ pub(super) fn decide(trouble: Trouble, relay: Relay<'_>) -> Decision {
     }
 }
 
-/// What is said of a transaction that the server cannot decode or convert. The log keeps rows and catalogue as they were, so that what is
-/// mended counts for the table alone, and for what is written from now on.
+/// Returns the message for a transaction that the server cannot decode or convert. Decoding uses the rows and the
+/// catalog as they were at the time, so a fix affects only the table and future writes.
 fn undecodable(error: &PostgresError, received: Lsn, commit: Option<Lsn>, relay: Relay<'_>) -> String {
     let which = match commit {
         Some(commit) => format!("the transaction that committed at {commit}"),
-        None => format!("a transaction that committed behind {received}"),
+        None => format!("a transaction that committed after {received}"),
     };
     format!(
-        "[transaction_undecodable] {}: the server cannot decode or convert {which}, now or later, and sends nothing behind it; nothing is lost, for the slot keeps all of it; correct the publication's row filter where that fails, or in the table the row that does not convert to UTF8 or is too large, then publish from the tables: walpost repair --fill --since TIME, a time before it; {}",
+        "[transaction_undecodable] the server can never decode or convert {which}, and sends nothing after it: {}; \
+         nothing is lost, because the slot retains the WAL. Fix the failing row filter of the publication, or the \
+         row that is too large or does not convert to UTF8. Then publish from the tables, with a TIME before the \
+         transaction: walpost repair --fill --since TIME. {}",
         chain(error),
         relay.passing(commit)
     )
 }
 
-/// What is done about the end of a session.
+/// Decides what to do after a session has ended.
 fn session_ended(cause: Cause, rest: Rest, source_error: Option<PostgresError>, relay: Relay<'_>) -> Decision {
     match cause {
         Cause::Stopped => stopped(rest),
         Cause::SourceLost => match source_error {
             Some(error) => judge(error.class(), &chain(&error), Exit::SourceRefused),
-            None => Decision::Again("[postgres_stream_ended] the connection was given up".to_owned()),
+            None => Decision::Again("[postgres_stream_ended] the relay closed the stream".to_owned()),
         },
         Cause::Silent => {
-            Decision::Again("[postgres_silent] the server said nothing for the whole of wal_sender_timeout".to_owned())
+            Decision::Again("[postgres_silent] the server sent nothing within wal_sender_timeout".to_owned())
         }
         Cause::Broken(error @ SessionError::Row { identity, .. }) => {
             let sentence = format!("{error}; {}", relay.skipping(identity));
@@ -267,7 +281,8 @@ fn session_ended(cause: Cause, rest: Rest, source_error: Option<PostgresError>, 
         Cause::Broken(SessionError::Diverged(diverged)) => Decision::end_with(
             Exit::Future,
             format!(
-                "{diverged}; nothing is lost, for the slot keeps them; connect source.url to the current primary; if this server is to stay, go on from its slot: walpost repair --adopt-slot --yes"
+                "{diverged}; nothing is lost, because the slot retains those rows. Point source.url at the current \
+                 primary, or keep this server and resume from its slot: walpost repair --adopt-slot --yes"
             ),
         ),
         Cause::Broken(error) => Decision::Again(chain(&error)),
@@ -276,19 +291,19 @@ fn session_ended(cause: Cause, rest: Rest, source_error: Option<PostgresError>, 
     }
 }
 
-/// The end of a relay of whose outboxes one lets no row through.
+/// Logs each schema mismatch and returns the decision to exit.
 fn misfit(findings: &[Finding]) -> Decision {
     findings.iter().for_each(events::finding);
     let sentence = match findings.len() {
-        1 => "[outbox_unroutable] a fault keeps every row of an outbox from being published".to_owned(),
-        count => format!("[outbox_unroutable] {count} faults keep every row of an outbox from being published"),
+        1 => "[outbox_unroutable] cannot publish any row of an outbox: 1 schema mismatch".to_owned(),
+        count => format!("[outbox_unroutable] cannot publish any row of an outbox: {count} schema mismatches"),
     };
     Decision::end_with(Exit::SourceRefused, sentence)
 }
 
-/// What is done about a checkpoint that could not be read or claimed.
+/// Decides what to do when the checkpoint cannot be read or claimed.
 fn checkpoint_failed(error: &checkpoint::Error) -> Decision {
-    // Like the slot: another instance has it, or the writer of our own last connection is still at it.
+    // As with a busy slot, the lock belongs to another instance or to the writer of our previous connection.
     if let checkpoint::Error::Own(error @ walpost_postgres::checkpoint::Error::Locked { .. }) = error {
         return Decision::StandBy(chain(error));
     }
@@ -299,7 +314,7 @@ fn checkpoint_failed(error: &checkpoint::Error) -> Decision {
     }
 }
 
-/// What is done about a transaction of the sink that failed: its rows come again with the next session.
+/// Decides what to do after a failed Kafka transaction. The next session receives its rows again.
 fn transaction_failed(failure: Failure, sink_refusal: Exit) -> Decision {
     match failure.class {
         DeliveryClass::Configuration => Decision::end_with(sink_refusal, failure.reason),
@@ -309,7 +324,7 @@ fn transaction_failed(failure: Failure, sink_refusal: Exit) -> Decision {
     }
 }
 
-/// What is done about dead letters that could not be read.
+/// Decides what to do when the DLQ cannot be read.
 fn letters_failed(error: &dlq::Error, sink_refusal: Exit) -> Decision {
     if error.is_about_content() {
         return Decision::end_with(Exit::CheckpointRefused, error.with_remedy());
@@ -321,24 +336,26 @@ fn letters_failed(error: &dlq::Error, sink_refusal: Exit) -> Decision {
     }
 }
 
-/// The end of a relay that was told to stop.
+/// Returns the exit for a requested stop, which is clean only if no work is unfinished.
 fn stopped(rest: Rest) -> Decision {
     if rest.is_nothing() {
         return Decision::End(Ok(Exit::Success));
     }
     let sentence = format!(
-        "[stop_incomplete] stopped with {rest}; the next start goes on from the checkpoint, and what was published after it comes again"
+        "[stop_incomplete] stopped with {rest}; the next start resumes from the checkpoint and publishes later \
+         records again"
     );
     Decision::end_with(Exit::ForcedStop, sentence)
 }
 
-/// What is done about an error of PostgreSQL, or of a checkpoint store; `refusal` is the code where only an operator can help.
+/// Decides what to do after a PostgreSQL or checkpoint store error. `refusal` is the exit code for an error that needs
+/// an operator.
 fn judge(class: Class, reason: &str, refusal: Exit) -> Decision {
     match class {
         Class::Transient | Class::ShuttingDown => Decision::Again(reason.to_owned()),
         Class::SlotBusy => Decision::StandBy(reason.to_owned()),
         Class::Unforeseen => {
-            tracing::error!(code = "unexpected", reason, "this was not foreseen");
+            tracing::error!(code = "unexpected", reason, "unexpected error");
             Decision::Again(reason.to_owned())
         }
         Class::NeedsOperator(remedy) => {
@@ -349,7 +366,7 @@ fn judge(class: Class, reason: &str, refusal: Exit) -> Decision {
     }
 }
 
-/// The end of a relay whose record the sink did not take, where nothing else may be done about it.
+/// Returns the error for a record that the sink rejected and that can be neither retried nor dead-lettered.
 fn undeliverable(identity: Identity, failure: &Failure, relay: Relay<'_>) -> CommandError {
     let row = format!("commit {}, insert {} of its transaction", identity.commit_lsn, identity.ordinal + 1);
     match failure.class {

@@ -12,7 +12,7 @@ use super::decide::{Decision, Trouble};
 use crate::telemetry::events;
 
 impl Supervisor {
-    /// The decision to retry, if `trouble` is a login failure and this relay has streamed or stood by before.
+    /// Returns the decision to retry if the attempt failed to log in and this relay has streamed or stood by before.
     pub(super) fn retry_login(&self, trouble: &Trouble) -> Option<Decision> {
         if !self.has_streamed && self.stands_by_for.is_none() {
             return None;

@@ -1,6 +1,6 @@
-//! How far the last session of this process got, which the checkpoint store may not know yet.
+//! The progress of this process's last session, which may be ahead of the checkpoint store.
 //!
-//! It counts for nothing once anybody else has touched the store, or another server answers.
+//! It is ignored once another writer has changed the store, or when the relay connects to a different server.
 
 use std::fmt;
 use std::time::Duration;
@@ -18,18 +18,19 @@ use super::Supervisor;
 use crate::backends::checkpoint::AnyStore;
 use crate::backends::{checkpoint, factory};
 
-/// How long to wait before the last checkpoint is tried again. Our own last writer may hold the file for a moment.
+/// The delay before retrying the final checkpoint. The previous session's writer may briefly hold the file lock.
 const SAVE_AGAIN: Duration = Duration::from_millis(50);
 
-/// See the module's documentation.
+/// Where the last session ended, and under which server and epoch.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Memory {
     system: SystemIdentifier,
     timeline: Timeline,
-    /// Under which our checkpoints were written. Another one in the store means that another relay went on from there.
+    /// The epoch of our checkpoints. A different epoch in the store means that another relay has taken over.
     epoch: Epoch,
-    /// What a claim was to write that nobody has answered yet. If it is what the store has, it is as we left it: a relay that claimed the very same begins
-    /// where we ended, and what is remembered of that place is as true for it.
+    /// The epoch and position of a claim whose response has not arrived. A store that holds these values counts as
+    /// unchanged: a relay that made the identical claim starts where we ended, so our state for that position is valid
+    /// for it too.
     claim: Option<(Epoch, Lsn)>,
     position: Lsn,
     commit_time: Option<Timestamp>,
@@ -37,12 +38,12 @@ pub(super) struct Memory {
     rest: Rest,
 }
 
-/// What a session left undone, as far as a stop is concerned.
+/// The work that a session left unfinished, which decides whether a stop is clean.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Rest {
     pub(super) unsettled: usize,
     pub(super) unsaved: u64,
-    /// A transaction was published in part.
+    /// Whether a transaction was only partly published.
     pub(super) is_cut: bool,
 }
 
@@ -62,16 +63,16 @@ impl fmt::Display for Rest {
         let rows = |count: u64| if count == 1 { "1 row".to_owned() } else { format!("{count} rows") };
         let unsettled = u64::try_from(unsettled).unwrap_or(u64::MAX);
         let parts = [
-            (unsettled > 0).then(|| format!("{} neither delivered nor set aside", rows(unsettled))),
-            is_cut.then(|| "a transaction that is settled in part".to_owned()),
-            (unsaved > 0).then(|| format!("{} delivered or set aside after the last checkpoint", rows(unsaved))),
+            (unsettled > 0).then(|| format!("{} neither delivered nor dead-lettered", rows(unsettled))),
+            is_cut.then(|| "a partly settled transaction".to_owned()),
+            (unsaved > 0).then(|| format!("{} delivered or dead-lettered after the last checkpoint", rows(unsaved))),
         ];
         f.write_str(&parts.into_iter().flatten().collect::<Vec<_>>().join(", "))
     }
 }
 
 impl Memory {
-    /// What is kept of a session that streamed from this server and wrote its checkpoints under this epoch.
+    /// Captures the end of a session that streamed from `server` and wrote its checkpoints under `epoch`.
     pub(super) fn of(end: &End, server: &ServerState, epoch: Epoch) -> Self {
         Self {
             system: server.system,
@@ -85,7 +86,8 @@ impl Memory {
         }
     }
 
-    /// Whether it is about this server, and the store is as we left it. An operator may have changed it, backwards too.
+    /// Returns whether this is the same server and the store is unchanged. An operator may have moved the checkpoint in
+    /// either direction.
     pub(super) fn is_of(&self, stored: Option<&Checkpoint>, server: &ServerState, store: &AnyStore) -> bool {
         let is_as_left = stored.is_some_and(|stored| !store.keeps_a_checkpoint() || self.has_written(stored));
         self.system == server.system && is_as_left
@@ -95,25 +97,25 @@ impl Memory {
         stored.epoch == self.epoch || self.claim == Some((stored.epoch, stored.position))
     }
 
-    /// Whether what we wrote is not there any more, and nothing that came after it, for epochs only grow: a topic that was made anew holds none, or that
-    /// which `walpost init` put there.
+    /// Returns whether the store has lost our checkpoint and every later one. Epochs only increase, so this means that
+    /// the topic was recreated and holds either no checkpoint or the one from `walpost init`.
     pub(super) fn is_gone(&self, stored: Option<&Checkpoint>) -> bool {
         stored.is_none_or(|stored| stored.epoch < self.epoch)
     }
 
-    /// We are about to claim the store, at this position, of which the checkpoint is that which it has now.
+    /// Records that the store, which now holds `stored`, is about to be claimed at `position`.
     pub(super) fn claims(&mut self, stored: Option<&Checkpoint>, position: Lsn) {
         let before = stored.map_or(0, |stored| stored.epoch.0);
         self.claim = Some((Epoch(before.saturating_add(1)), position));
     }
 
-    /// The claim was answered.
+    /// Records that the claim succeeded.
     pub(super) fn claimed(&mut self, epoch: Epoch) {
         self.epoch = epoch;
         self.claim = None;
     }
 
-    /// The stored checkpoint, moved on to where we are.
+    /// Returns the stored checkpoint, advanced to this session's position if that is later.
     pub(super) fn ahead_of(&self, stored: &Checkpoint) -> Checkpoint {
         if self.position < stored.position {
             return stored.clone();
@@ -126,23 +128,23 @@ impl Memory {
         }
     }
 
-    /// Whether a session that starts here goes on where the last one ended.
+    /// Returns whether a session that starts at `start` resumes exactly where this one ended.
     pub(super) fn is_at(&self, start: Lsn) -> bool {
         self.position == start
     }
 
-    /// What it has to send first, where that one told it.
+    /// Returns the first row that the next session must send, if it is known.
     pub(super) fn first_owed(&self) -> Option<Identity> {
         self.first_owed
     }
 }
 
 impl Supervisor {
-    /// Writes down what only this process knows, before it is stopped without a connection, if the store can be had in time
-    /// and is as we left it. Answers what is left undone.
+    /// Saves the last session's progress before the process exits without a connection, if the store is unchanged and
+    /// responds in time. Returns the work that remains unfinished.
     pub(super) async fn save_memory(&self) -> Rest {
         let Some(memory) = self.memory else { return Rest::default() };
-        // What a sink has not committed is in no memory.
+        // A transactional sink commits its own checkpoints, so there is no further progress to save.
         if memory.rest.unsaved == 0 || self.sink.is_transactional() {
             return memory.rest;
         }
@@ -152,7 +154,7 @@ impl Supervisor {
                     Ok(is_saved) => return is_saved,
                     Err(error) => {
                         let reason = chain(&error);
-                        tracing::debug!(reason, "the last checkpoint is not written yet");
+                        tracing::debug!(reason, "cannot write the final checkpoint; retrying");
                         sleep(SAVE_AGAIN).await;
                     }
                 }
@@ -164,7 +166,7 @@ impl Supervisor {
         }
     }
 
-    /// Whether the store was as we left it, and now has our position.
+    /// Saves the position if the store is unchanged, and returns whether it did.
     async fn try_to_save(&self, memory: Memory) -> Result<bool, checkpoint::Error> {
         let mut store = factory::store(&self.settings);
         let Some(stored) = store.load().await? else { return Ok(false) };

@@ -1,9 +1,13 @@
-//! Whether the outboxes are published while the stream goes on: the server sends nothing of what is not, with no word in the stream, so it is looked
-//! for in the catalogue. It is looked for on the session that also tells of the server's shutdown: one that hangs can do neither, and is given up.
+//! Checks during streaming that the outboxes are still published.
 //!
-//! An outbox that is out ends the relay. One that was out, and is back, does not: whether a row was committed in between, or all was one transaction,
-//! is in no catalogue, and nothing that is stopped would bring it back. It is said, and counted. A publication that is seen to be another than before
-//! was most likely altered in one step, which passes over nothing: it is said and not counted.
+//! The stream gives no sign when a table leaves a publication, so the relay polls the catalog. It uses the SQL session
+//! that also detects a server shutdown. A hung session can do neither, so it is closed.
+//!
+//! - An outbox that is no longer published stops the relay.
+//! - An outbox that was removed and added back is logged and counted. The catalog does not show whether rows were
+//!   committed in between, and stopping would not recover them.
+//! - A publication with a visibly different definition is logged but not counted. It was most likely altered in one
+//!   step, which skips no rows.
 
 use std::time::Duration;
 
@@ -23,11 +27,11 @@ use crate::config::Settings;
 use crate::telemetry::events;
 use crate::telemetry::status::SharedStatus;
 
-/// How often it is looked whether the outboxes are still published.
+/// How often to check that the outboxes are still published.
 const LOOK_AT_PUBLICATIONS: Duration = Duration::from_secs(5);
 
-/// Waits until rows of an outbox would be passed over: it was taken out of the publication, renamed, or made anew. The server
-/// sends nothing of that, and each position confirmed since lies beyond rows that nobody gets. Cancel-safe.
+/// Waits until an outbox is no longer published, because it was removed from the publication, renamed or recreated.
+/// From then on, each confirmed position may skip rows that were never sent. Cancel-safe.
 pub(super) async fn opening_gap(
     sql: &sql::Session,
     settings: &Settings,
@@ -48,15 +52,16 @@ pub(super) async fn opening_gap(
                 }
                 look_for_changes(coverage, &published, settings, board);
             }
-            // Nobody answered, not even that a lock was waited for in vain.
+            // The server did not respond at all, not even with a lock timeout.
             Err(error @ Error::Deadline { phase: Phase::Query, .. }) => sql.give_up(error),
-            // Somebody may hold a lock on the table. Of the session's end the watcher tells.
-            Err(error) => tracing::debug!(reason = chain(&error), "the publications could not be looked at"),
+            // Another session may hold a lock on the table. If this session has ended, its watcher reports that.
+            Err(error) => tracing::debug!(reason = chain(&error), "cannot read the publications"),
         }
     }
 }
 
-/// Looks at the publications, and at which outboxes are gone, after a question that no lock holds up: whoever could connect within a time can answer it within that.
+/// Reads the publications, the missing outboxes and the insert paths. It pings first, because no lock can block a ping,
+/// so a live server responds within the connect timeout.
 async fn look(
     sql: &sql::Session,
     settings: &Settings,
@@ -68,8 +73,8 @@ async fn look(
     Ok((published, missing, inspect::insert_paths(sql, &subject.outboxes).await?))
 }
 
-/// Looks whether an outbox may have been out of its publications since the last look, and says so: it goes on, for whether a row was passed over
-/// nobody knows but whoever did it.
+/// Logs each outbox that may have left its publications since the last check. The relay continues, because only the
+/// person who made the change knows whether rows were skipped.
 pub(super) fn look_for_changes(
     coverage: &mut Option<Coverage>,
     published: &[Publication],

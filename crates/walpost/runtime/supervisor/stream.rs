@@ -1,4 +1,4 @@
-//! What a connection is for: drives a session from its start to its end, and puts in order what that leaves behind.
+//! Runs one session on an established connection, and cleans up after it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,11 +25,11 @@ use crate::backends::dlq::AnyDlq;
 use crate::runtime::driver::{Checkpointer, DlqWriter, Driven, Signals, Workers, drive};
 use crate::telemetry::events;
 
-/// How long a stop waits for a sink to give back what it has.
+/// How long a stopping relay waits for the sink to reset.
 const RESET_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Supervisor {
-    /// Streams until the session ends. Answers why it did.
+    /// Streams until the session ends, and returns why it ended.
     pub(super) async fn stream(&mut self, connection: Connection, on_first_stream: &impl Fn()) -> Trouble {
         self.announce(&connection, on_first_stream);
         let Connection { sql, stream, store, letters, checkpoint, beginning, server } = connection;
@@ -51,7 +51,7 @@ impl Supervisor {
             Trouble::Session { cause: Cause::SourceLost, source_error: Some(error), .. }
                 if error.class() == Class::Undecodable =>
             {
-                // No session of this process takes up from memory any more.
+                // The process is about to exit, so no later session can use the in-memory progress.
                 self.save_memory().await;
                 Trouble::Undecodable { error, received: session.received(), commit: session.open_commit() }
             }
@@ -83,7 +83,7 @@ impl Supervisor {
         }
     }
 
-    /// Who works for the session beside the stream and the sink.
+    /// Starts the session's background tasks.
     fn staff(&self, sql: &sql::Session, store: AnyStore, checkpoint: Checkpoint, letters: Option<AnyDlq>) -> Workers {
         let checkpointer = if self.sink.is_transactional() {
             Checkpointer::of_sink(checkpoint)
@@ -96,8 +96,8 @@ impl Supervisor {
         Workers { checkpointer, describer, letters }
     }
 
-    /// Drives the session to its end. Where it was stopped because rows of an outbox would be passed over, that comes with it.
-    /// So does the conflict if the stream was closed because the relay became a synchronous standby.
+    /// Drives the session to its end. Also returns the finding if an unpublished outbox stopped it, and the conflict if
+    /// the stream was closed because the relay became a synchronous standby.
     async fn drive(
         &mut self,
         session: &mut Session,
@@ -112,7 +112,7 @@ impl Supervisor {
             tracing::warn!(
                 code = "postgres_session_lost",
                 reason,
-                "our session beside the stream is over; the stream is closed, so that no shutdown waits for us"
+                "the SQL session ended; closing the stream so that it cannot delay a server shutdown"
             );
         };
         let (source, walsender, busy_limit) = (self.settings.source(), self.reader, &mut self.busy_limit);
@@ -140,12 +140,12 @@ impl Supervisor {
         (driven, gap, conflict)
     }
 
-    /// Says how a session ended that began at `start`, and keeps what the next one needs.
+    /// Logs the end of a session that began at `start`, and keeps the state that the next one needs.
     fn look_back(&mut self, session: &Session, start: Lsn, end: &End) {
-        // A connection that brought something was a good one, if only the news that there is none for us.
-        // Where records and position are one, what was not committed comes again, and says nothing.
+        // Any progress resets the backoff, even through WAL without outbox rows. In exactly-once mode only committed
+        // progress counts, because the rest is received again.
         let reached = if self.sink.is_transactional() { session.checkpointed_position() } else { session.received() };
-        // Except for what it teaches: one bad row after another takes its group with it, and the next try is another one.
+        // Progress in the bisection counts too: each bad row aborts a transaction, and the next attempt differs.
         if reached > start || *end.lessons != self.lessons {
             self.backoff.reset();
         }
@@ -156,9 +156,8 @@ impl Supervisor {
         self.recorder.ended(session);
     }
 
-    /// Takes back what the last session left with the sink. The next one may not begin before; where a stop rules out a next
-    /// one, a sink that is stuck for good (a pipe that nobody reads) is not waited for. Answers why there is no sink any more, where
-    /// waiting would not bring it back.
+    /// Resets the sink, which must succeed before the next session starts. After a stop request, gives up on a sink
+    /// that is stuck, such as a pipe without a reader. Returns the failure if the sink has failed permanently.
     async fn reset_sink(&mut self) -> Option<Failure> {
         let mut stop = self.stop.clone();
         loop {
@@ -184,7 +183,7 @@ impl Supervisor {
     }
 }
 
-/// Which of all that a session's end brought to light is the reason for it.
+/// Picks the main cause from everything that was reported when a session ended.
 fn what_ended(
     driven: Driven<PostgresError>,
     is_fenced: bool,
@@ -197,7 +196,7 @@ fn what_ended(
         return Trouble::Fenced(failure.clone());
     }
     match (cause, lost_sink.or(sink_verdict)) {
-        // It tells more: whose record was refused.
+        // This says more than the sink's fatal error, because it identifies the rejected record.
         (cause @ Cause::Undeliverable(..), _) => Trouble::Session { cause, rest, source_error },
         (_, Some(verdict)) => Trouble::Sink(verdict),
         (cause, None) => match gap.filter(|_| cause == Cause::Stopped) {

@@ -95,7 +95,8 @@ pub(super) async fn watch(shared: &sql::Session, connection: &ConnectionSettings
     }
 }
 
-/// A role that may not read the statistics views at all can still stream; `walpost check` warns about the setting.
+/// Reads the server's standbys. A role without access to the statistics views can still stream, and `walpost check`
+/// warns about the setting.
 async fn read(sql: &sql::Session) -> Result<Option<Standbys>, Error> {
     const INSUFFICIENT_PRIVILEGE: &str = "42501";
     match Standbys::read(sql).await {

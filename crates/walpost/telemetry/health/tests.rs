@@ -1,4 +1,4 @@
-//! From how a relay stands to what is said of it.
+//! Tests of the health and the lag that are derived from a status snapshot.
 
 use std::sync::Arc;
 
@@ -47,8 +47,8 @@ fn view() -> View {
     }
 }
 
-/// A relay that streams and has nothing to do, at 100 s.
-fn well() -> Snapshot {
+/// Returns the snapshot of an idle, healthy relay at 100 s.
+fn healthy() -> Snapshot {
     let mut sight = SharedStatus::new(Clock::start()).read();
     sight.phase = Phase::Streaming;
     sight.beat_at = at(100);
@@ -70,16 +70,16 @@ fn link(sight: &mut Snapshot) -> &mut StreamSnapshot {
     sight.link.as_mut().unwrap()
 }
 
-fn owe(sight: &mut Snapshot) {
+fn add_pending(sight: &mut Snapshot) {
     link(sight).view.owed = Load { records: 3, bytes: 10 };
 }
 
-/// What is done to a relay that is well, whether it lives, and its state and the words of its reasons at 100 s.
+/// A name, a change to a healthy relay, and the expected liveness, state and reason patterns at 100 s.
 type Case = (&'static str, fn(&mut Snapshot), bool, &'static str, &'static [&'static str]);
 
 const CASES: &[Case] = &[
     ("idle", |_| {}, true, "streaming", &[]),
-    ("busy", owe, true, "streaming", &[]),
+    ("busy", add_pending, true, "streaming", &[]),
     ("starting", |s| (s.phase, s.link) = (Phase::Starting, None), true, "starting", &["starting"]),
     (
         "standing by",
@@ -95,13 +95,13 @@ const CASES: &[Case] = &[
         "reconnecting",
         &["[reconnecting] … 7 s … connection refused"],
     ),
-    ("stopping", |s| link(s).view.is_stopping = true, true, "stopping", &["ends"]),
-    ("stopped", |s| (s.phase, s.link) = (Phase::Stopping, None), true, "stopping", &["ends"]),
+    ("stopping", |s| link(s).view.is_stopping = true, true, "stopping", &["before it exits"]),
+    ("stopped", |s| (s.phase, s.link) = (Phase::Stopping, None), true, "stopping", &["is exiting"]),
     ("the thread is stuck", |s| s.beat_at = at(89), false, "streaming", &["[process_stuck] … 11 s"]),
     ("the thread was busy", |s| s.beat_at = at(91), true, "streaming", &[]),
     ("the driver is stuck", |s| s.turned_at = at(80), false, "streaming", &["[process_stuck] … 20 s"]),
     (
-        "no driver turns between sessions",
+        "no driver runs between sessions",
         |s| (s.turned_at, s.phase, s.link) = (at(0), Phase::Reconnecting("away".into()), None),
         true,
         "reconnecting",
@@ -130,7 +130,7 @@ const CASES: &[Case] = &[
     (
         "the sink is silent",
         |s| {
-            owe(s);
+            add_pending(s);
             link(s).acknowledged_at = at(88);
         },
         true,
@@ -140,7 +140,7 @@ const CASES: &[Case] = &[
     (
         "a recent outage explains a stall",
         |s| {
-            owe(s);
+            add_pending(s);
             link(s).acknowledged_at = at(88);
             s.sink_away = Some(("refused".into(), at(95)));
         },
@@ -148,42 +148,42 @@ const CASES: &[Case] = &[
         "streaming",
         &["12 s", "5 s: refused"],
     ),
-    ("a sink that went away a moment ago", |s| s.sink_away = Some(("refused".into(), at(91))), true, "streaming", &[]),
+    ("a recently unreachable sink", |s| s.sink_away = Some(("refused".into(), at(91))), true, "streaming", &[]),
     (
-        "a sink that is away though nothing is owed",
+        "an unreachable sink without pending records",
         |s| s.sink_away = Some(("refused".into(), at(90))),
         true,
         "streaming",
         &["[sink_unreachable] … 10 s … refused"],
     ),
-    ("nothing is owed by a silent sink", |s| link(s).acknowledged_at = at(0), true, "streaming", &[]),
+    ("a silent sink without pending records", |s| link(s).acknowledged_at = at(0), true, "streaming", &[]),
     ("a checkpoint is due", |s| link(s).checkpoint_due_since = Some(at(95)), true, "streaming", &[]),
     ("no checkpoint is written", |s| link(s).checkpoint_due_since = Some(at(90)), true, "streaming", &["due 10 s ago"]),
-    ("a letter is due", |s| link(s).letters_due_since = Some(at(95)), true, "streaming", &[]),
+    ("a DLQ write is due", |s| link(s).letters_due_since = Some(at(95)), true, "streaming", &[]),
     (
-        "no letter is taken",
+        "a DLQ write is stalled",
         |s| link(s).letters_due_since = Some(at(88)),
         true,
         "streaming",
         &["[dlq_writer_stalled] … 12 s"],
     ),
-    ("marks are looked for", |s| s.marks_unread = Some((None, at(95))), true, "streaming", &[]),
+    ("a DLQ poll is in progress", |s| s.marks_unread = Some((None, at(95))), true, "streaming", &[]),
     (
-        "marks cannot be read",
+        "a DLQ poll fails",
         |s| s.marks_unread = Some((Some("there is no table".into()), at(89))),
         true,
         "streaming",
         &["[dlq_requests_unreadable] … 11 s … there is no table"],
     ),
     (
-        "a look for marks is not answered",
+        "a DLQ poll hangs",
         |s| s.marks_unread = Some((None, at(89))),
         true,
         "streaming",
         &["[dlq_requests_unreadable] … 11 s"],
     ),
     (
-        "no description comes",
+        "a catalog query hangs",
         |s| link(s).undescribed_since = Some(at(85)),
         true,
         "streaming",
@@ -192,7 +192,7 @@ const CASES: &[Case] = &[
     ("the server is quiet", |s| link(s).view.heard_at = at(81), true, "streaming", &[]),
     ("the server is silent", |s| link(s).view.heard_at = at(79), true, "streaming", &["[postgres_silent] … 21 s"]),
     (
-        "we do not listen",
+        "the relay is not reading",
         |s| (link(s).view.heard_at, link(s).view.wants_frames) = (at(0), false),
         true,
         "streaming",
@@ -222,57 +222,57 @@ const CASES: &[Case] = &[
 ];
 
 #[test]
-fn each_way_to_stand_is_judged_with_a_reason() {
-    for (name, change, is_live, state, words) in CASES {
-        let mut sight = well();
+fn reports_state_and_reasons_for_each_condition() {
+    for (name, change, is_live, state, patterns) in CASES {
+        let mut sight = healthy();
         change(&mut sight);
         let health = judge(&sight, at(100), LIMITS);
         assert_eq!((health.is_live(), health.state), (*is_live, *state), "{name}: {health:?}");
-        assert_eq!(health.unready.len(), words.len(), "{name}: {health:?}");
-        for (reason, word) in health.unready.iter().zip(*words) {
-            assert!(reason.says(word), "{name}: {reason}");
+        assert_eq!(health.unready.len(), patterns.len(), "{name}: {health:?}");
+        for (reason, pattern) in health.unready.iter().zip(*patterns) {
+            assert!(reason.says(pattern), "{name}: {reason}");
         }
     }
 }
 
 #[test]
-fn how_far_behind_is_neither_high_when_idle_nor_low_when_stuck() {
+fn lag_is_zero_when_idle_and_grows_when_stuck() {
     let ago = |seconds: i64| Timestamp::from_postgres_micros(WALL.postgres_micros() - seconds * 1_000_000);
     let behind_at = |sight: &Snapshot| behind(sight, at(100), WALL).map(|wait| wait.as_secs());
-    let mut sight = well();
+    let mut sight = healthy();
     link(&mut sight).view.last_settled = Some(ago(3600));
     assert_eq!(behind_at(&sight), Some(0), "idle for an hour");
     link(&mut sight).view.oldest_unsettled = Some(ago(2));
     assert_eq!(behind_at(&sight), Some(2), "a row came after an hour");
     sight.server.horizon.see(at(60), Lsn::new(2000), Some(Lsn::new(1000)));
     sight.server.horizon.see(at(70), Lsn::new(3000), Some(Lsn::new(1000)));
-    assert_eq!(behind_at(&sight), Some(40), "the server has had more for longer");
+    assert_eq!(behind_at(&sight), Some(40), "unreceived WAL is older");
     link(&mut sight).view.received = Lsn::new(2000);
     assert_eq!(behind_at(&sight), Some(30));
     link(&mut sight).view.oldest_unsettled = Some(ago(-5));
     assert_eq!(behind_at(&sight), Some(30), "the server's clock is ahead of ours");
     link(&mut sight).view.oldest_unsettled = Some(Timestamp::from_postgres_micros(i64::MAX));
-    assert_eq!(behind_at(&sight), Some(30), "by whatever time");
+    assert_eq!(behind_at(&sight), Some(30), "by any amount");
     link(&mut sight).view.oldest_unsettled = Some(Timestamp::from_postgres_micros(-946_684_800_000_000 - 1_000_000));
-    assert_eq!(behind_at(&sight), Some(946_684_800 + 1_000_000 + 1), "it says that a row was committed before 1970");
+    assert_eq!(behind_at(&sight), Some(946_684_800 + 1_000_000 + 1), "a commit time before 1970");
     link(&mut sight).view.oldest_unsettled = Some(Timestamp::from_postgres_micros(i64::MIN));
-    assert!(behind_at(&sight) > Some(9_000_000_000_000), "and is no number below zero");
+    assert!(behind_at(&sight) > Some(9_000_000_000_000), "the lag must not overflow");
     sight.link = None;
     sight.down_since = at(20);
-    assert_eq!(behind_at(&sight), Some(80), "no stream for so long");
+    assert_eq!(behind_at(&sight), Some(80), "the time since the stream went down");
     sight.phase = Phase::StandingBy(String::new());
     assert_eq!(behind_at(&sight), None);
 }
 
 #[test]
-fn a_horizon_forgets_what_was_received_and_grows_no_further() {
+fn horizon_drops_received_positions_and_stays_bounded() {
     let mut horizon = crate::telemetry::lag::Horizon::default();
     for second in 0..10_000 {
         horizon.see(at(second), Lsn::new(1000 * second), Some(Lsn::new(5000)));
     }
-    assert_eq!(horizon.ahead_since(Lsn::new(5000)), Some(at(6)), "the first is kept");
+    assert_eq!(horizon.ahead_since(Lsn::new(5000)), Some(at(6)), "the oldest sample is kept");
     let since = horizon.ahead_since(Lsn::new(7_000_000)).unwrap();
     assert!((at(7001)..at(7100)).contains(&since), "{since:?}");
     horizon.see(at(10_000), Lsn::new(10), Some(Lsn::new(5)));
-    assert_eq!(horizon.ahead_since(Lsn::new(5)), None, "another server, and less than a header");
+    assert_eq!(horizon.ahead_since(Lsn::new(5)), None, "a different server, ahead by less than a page header");
 }

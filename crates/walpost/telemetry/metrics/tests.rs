@@ -1,4 +1,4 @@
-//! The page of figures.
+//! Tests of the rendered `/metrics` page.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,8 +26,8 @@ fn about() -> About {
     About { relay: "orders".into(), slot: "walpost".into(), database: "app".into(), limits }
 }
 
-/// A relay of which everything is known that can be.
-fn known() -> Snapshot {
+/// Returns a snapshot in which every metric has a value.
+fn full_snapshot() -> Snapshot {
     let mut sight = SharedStatus::new(Clock::start()).read();
     let view = View {
         received: Lsn::new(4000),
@@ -88,8 +88,8 @@ fn page(sight: &Snapshot, seconds: u64) -> Page {
 }
 
 #[test]
-fn every_figure_is_on_the_page_once_everything_is_known() {
-    let page = page(&known(), 100);
+fn full_snapshot_renders_every_metric() {
+    let page = page(&full_snapshot(), 100);
     let shown: BTreeSet<&str> = page.samples.iter().map(|sample| sample.name.as_str()).collect();
     let defined: BTreeSet<&str> = METRICS.iter().map(|metric| metric.name).collect();
     assert_eq!((shown, METRICS.len()), (defined.clone(), defined.len()));
@@ -101,8 +101,8 @@ fn every_figure_is_on_the_page_once_everything_is_known() {
 }
 
 #[test]
-fn each_figure_shows_what_it_says() {
-    let page = page(&known(), 100);
+fn metrics_have_expected_values() {
+    let page = page(&full_snapshot(), 100);
     type Expected = (&'static str, &'static [(&'static str, &'static str)], f64);
     let expected: &[Expected] = &[
         ("walpost_info", &[("relay", "orders"), ("slot", "walpost"), ("database", "app")], 1.0),
@@ -147,33 +147,33 @@ fn each_figure_shows_what_it_says() {
 }
 
 #[test]
-fn what_nobody_knows_is_left_out_and_old_figures_of_the_slot_are_not_shown_as_new() {
+fn omits_unknown_and_stale_metrics() {
     let fresh = page(&SharedStatus::new(Clock::start()).read(), 0);
     assert_eq!(fresh.value("walpost_state", &[("state", "starting")]), Some(1.0));
     for name in ["walpost_received_position_bytes", "walpost_slot_retained_bytes", "walpost_dead_letters_open"] {
         assert_eq!(fresh.value(name, &[]), None, "{name}");
     }
-    let stale = page(&known(), 129);
+    let stale = page(&full_snapshot(), 129);
     assert_eq!(stale.value("walpost_slot_retained_bytes", &[]), None);
     assert_eq!(stale.value("walpost_slot_figures_age_seconds", &[]), Some(30.0));
-    let mut gone = known();
+    let mut gone = full_snapshot();
     gone.server.usage = gone.server.usage.map(|(usage, at)| (Usage { slot: None, ..usage }, at));
     assert_eq!(page(&gone, 100).value("walpost_slot_wal_status", &[("status", "missing")]), Some(1.0));
 }
 
 #[test]
-fn the_manual_names_every_figure() {
+fn reference_lists_every_metric() {
     let table = reference::render();
     assert_eq!(table.lines().count(), METRICS.len() + 2);
     assert!(METRICS.iter().all(|metric| table.contains(&format!("| `{}` |", metric.name))), "{table}");
 }
 
 #[test]
-fn every_documented_label_of_a_counter_starts_at_zero() {
+fn documented_counter_labels_start_at_zero() {
     let fresh = page(&SharedStatus::new(Clock::start()).read(), 0);
     for (name, label) in [("walpost_reconnects_total", "cause"), ("walpost_undelivered_records_total", "class")] {
         let help = METRICS.iter().find(|metric| metric.name == name).unwrap().help;
-        // The values stand between backticks; a word with a dot is a configuration key.
+        // The help text puts label values in backticks. A word with a dot is a configuration key.
         for value in help.split('`').skip(1).step_by(2).filter(|word| !word.contains('.')) {
             assert_eq!(fresh.value(name, &[(label, value)]), Some(0.0), "{name} {value}");
         }

@@ -1,4 +1,4 @@
-//! What is written down of a session that lives, and of the process over several.
+//! Tests of the status that is recorded within a session and across sessions.
 
 use std::sync::Arc;
 
@@ -22,65 +22,65 @@ fn session(position: u64) -> Session {
     Session::new(Settings::default(), Outboxes::from([]), start, at(0))
 }
 
-fn owing(records: usize) -> View {
+fn with_pending(records: usize) -> View {
     View { owed: Load { records, bytes: 1 }, ..session(1000).view() }
 }
 
-/// The links of one view after another, one each second.
-fn links(views: impl IntoIterator<Item = (View, bool)>) -> Vec<StreamSnapshot> {
+/// Returns the snapshots for a series of views, one second apart.
+fn snapshots(views: impl IntoIterator<Item = (View, bool)>) -> Vec<StreamSnapshot> {
     let next = |before: &mut Option<StreamSnapshot>, (second, (view, has_acknowledged)): (u64, (View, bool))| {
-        *before = Some(next_link(before.as_ref(), view, has_acknowledged, None, at(second)));
+        *before = Some(next_snapshot(before.as_ref(), view, has_acknowledged, None, at(second)));
         before.clone()
     };
     (1..).zip(views).scan(None, next).collect()
 }
 
 #[test]
-fn a_sink_is_waited_for_since_it_acknowledged_something_or_got_something_to_do() {
+fn acknowledgement_timer_restarts_on_ack_or_first_pending_record() {
     let views = [
-        (owing(0), false),
-        (owing(5), false),
-        (owing(5), false),
-        (owing(4), true),
-        (owing(9), false),
-        (owing(0), true),
+        (with_pending(0), false),
+        (with_pending(5), false),
+        (with_pending(5), false),
+        (with_pending(4), true),
+        (with_pending(9), false),
+        (with_pending(0), true),
     ];
-    let since: Vec<_> = links(views).iter().map(|link| link.acknowledged_at).collect();
+    let since: Vec<_> = snapshots(views).iter().map(|link| link.acknowledged_at).collect();
     assert_eq!(since, [1, 2, 2, 4, 4, 6].map(at));
 }
 
 #[test]
-fn a_stream_stands_still_since_it_brought_something_or_was_not_listened_to() {
-    let moved = View { received: Lsn::new(2000), ..owing(0) };
-    let deaf = View { wants_frames: false, ..moved.clone() };
-    let views = [owing(0), owing(0), moved.clone(), moved.clone(), deaf, moved].map(|view| (view, false));
-    let since: Vec<_> = links(views).iter().map(|link| link.progressed_at).collect();
+fn progress_timer_restarts_on_data_or_paused_reading() {
+    let moved = View { received: Lsn::new(2000), ..with_pending(0) };
+    let paused = View { wants_frames: false, ..moved.clone() };
+    let views = [with_pending(0), with_pending(0), moved.clone(), moved.clone(), paused, moved].map(|view| (view, false));
+    let since: Vec<_> = snapshots(views).iter().map(|link| link.progressed_at).collect();
     assert_eq!(since, [1, 1, 3, 3, 5, 5].map(at));
 }
 
 #[test]
-fn a_hold_and_a_description_are_waited_for_since_they_began_and_forgotten_when_they_end() {
+fn hold_and_describe_timers_run_only_while_active() {
     let failure = Failure::new(Class::Route, "closed");
-    let stuck = View { trouble: Some(failure), awaits_description: true, ..owing(1) };
-    let views = [owing(1), stuck.clone(), stuck.clone(), owing(1), stuck].map(|view| (view, false));
-    let links = links(views);
-    let since: Vec<_> = links.iter().map(|link| (link.held_since, link.undescribed_since)).collect();
+    let stuck = View { trouble: Some(failure), awaits_description: true, ..with_pending(1) };
+    let views = [with_pending(1), stuck.clone(), stuck.clone(), with_pending(1), stuck].map(|view| (view, false));
+    let snapshots = snapshots(views);
+    let since: Vec<_> = snapshots.iter().map(|link| (link.held_since, link.undescribed_since)).collect();
     assert_eq!(since, [None, Some(2), Some(2), None, Some(5)].map(|second| (second.map(at), second.map(at))));
 }
 
 #[test]
-fn the_store_of_the_letters_is_waited_for_since_it_answered_for_one() {
-    let asked = |parked| {
+fn dlq_timer_restarts_on_each_completed_write() {
+    let awaiting_dlq = |parked| {
         let counters = Counters { parked, ..Counters::default() };
-        View { awaits_letters: true, counters, ..owing(1) }
+        View { awaits_letters: true, counters, ..with_pending(1) }
     };
-    let views = [owing(1), asked(0), asked(0), asked(3), asked(3), owing(1)].map(|view| (view, true));
-    let since: Vec<_> = links(views).iter().map(|link| link.letters_due_since).collect();
+    let views = [with_pending(1), awaiting_dlq(0), awaiting_dlq(0), awaiting_dlq(3), awaiting_dlq(3), with_pending(1)].map(|view| (view, true));
+    let since: Vec<_> = snapshots(views).iter().map(|link| link.letters_due_since).collect();
     assert_eq!(since, [None, Some(2), Some(2), Some(4), Some(4), None].map(|second| second.map(at)));
 }
 
 #[test]
-fn a_sink_is_away_since_that_was_known_first_whatever_the_reasons_are() {
+fn unreachable_timer_survives_change_of_reason() {
     let board = SharedStatus::new(Clock::start());
     let mut recorder = Recorder::new(board);
     recorder.sink_unreachable(Some("refused"));
@@ -93,7 +93,7 @@ fn a_sink_is_away_since_that_was_known_first_whatever_the_reasons_are() {
 }
 
 #[test]
-fn what_was_counted_outlives_a_session_and_its_phase_is_told() {
+fn totals_survive_sessions_and_phase_is_updated() {
     let board = SharedStatus::new(Clock::start());
     let mut recorder = Recorder::new(board.clone());
     assert_eq!(board.read().phase.word(), "starting");
@@ -112,7 +112,7 @@ fn what_was_counted_outlives_a_session_and_its_phase_is_told() {
     let sight = board.read();
     let link = sight.link.unwrap();
     assert_eq!((sight.phase.word(), link.view.received), ("streaming", Lsn::new(3000)));
-    assert_eq!(link.checkpoint_due_since, None, "what was due died with the session");
+    assert_eq!(link.checkpoint_due_since, None, "a due checkpoint must not carry over to the next session");
     assert_eq!((sight.totals.delivered, sight.totals.full, sight.totals.failed_checkpoints), (1, 1, 1));
     assert_eq!((sight.totals.undelivered["sink"], sight.totals.reconnects["source_lost"]), (1, 1));
     recorder.stopping();

@@ -1,4 +1,4 @@
-//! The server, asked by clients good and bad.
+//! Tests of the HTTP server with well-behaved and misbehaving clients.
 
 use std::io::{Read, Write};
 use std::time::Instant;
@@ -11,11 +11,11 @@ use super::*;
 use crate::telemetry::clock::Clock;
 use crate::telemetry::health::Limits;
 
-/// Twice as long as a loop rests between two beats.
+/// Twice the heartbeat interval of the event loop.
 const STUCK_AFTER: Duration = Duration::from_secs(2);
 
-/// A server of a board, whose probe finds nobody.
-fn served(board: &SharedStatus) -> SocketAddr {
+/// Starts a server for `status`, with a probe that cannot connect.
+fn start_server(board: &SharedStatus) -> SocketAddr {
     let listener = bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let address = listener.local_addr().unwrap();
     let limits = Limits { stuck_after: STUCK_AFTER, stalled_after: STUCK_AFTER, silence_timeout: STUCK_AFTER };
@@ -26,8 +26,8 @@ fn served(board: &SharedStatus) -> SocketAddr {
 }
 
 #[test]
-fn each_path_is_answered_and_nothing_else() {
-    let address = served(&SharedStatus::new(Clock::start()));
+fn serves_only_known_paths_and_methods() {
+    let address = start_server(&SharedStatus::new(Clock::start()));
     let cases = [
         ("GET", "/metrics", 200, "text/plain; version=0.0.4"),
         ("GET", "/metrics?x=y", 200, "text/plain; version=0.0.4"),
@@ -52,24 +52,24 @@ fn each_path_is_answered_and_nothing_else() {
 }
 
 #[test]
-fn head_has_the_length_and_no_body() {
-    let address = served(&SharedStatus::new(Clock::start()));
+fn head_returns_length_without_body() {
+    let address = start_server(&SharedStatus::new(Clock::start()));
     let answer = ask(address, "HEAD", "/livez").unwrap();
     assert_eq!((answer.status, answer.body.as_str()), (200, ""));
-    assert!(answer.head.contains("content-length: 15"), "{answer:?}");
+    assert!(answer.head.contains("content-length: 3"), "{answer:?}");
 }
 
 #[test]
-fn a_loop_that_is_blocked_is_seen_not_to_live() {
+fn blocked_event_loop_fails_liveness() {
     let board = SharedStatus::new(Clock::start());
-    let address = served(&board);
+    let address = start_server(&board);
     let livez = || ask(address, "GET", "/livez").unwrap();
-    let loops = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let blocked = loops.block_on(async {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let blocked = runtime.block_on(async {
         tokio::spawn(board.clone().beat());
         tokio::time::sleep(2 * STUCK_AFTER).await;
-        assert_eq!(livez().status, 200, "it turns");
-        // From here on the thread waits, and no task of it runs.
+        assert_eq!(livez().status, 200, "the event loop is running");
+        // From here on the thread is blocked, so the heartbeat task cannot run.
         let (since, mut answer) = (Instant::now(), livez());
         while answer.status == 200 && since.elapsed() < 10 * STUCK_AFTER {
             answer = livez();
@@ -82,27 +82,27 @@ fn a_loop_that_is_blocked_is_seen_not_to_live() {
 }
 
 #[test]
-fn clients_that_say_nothing_or_nonsense_do_not_keep_others_out() {
-    let address = served(&SharedStatus::new(Clock::start()));
+fn idle_and_malformed_clients_do_not_block_others() {
+    let address = start_server(&SharedStatus::new(Clock::start()));
     let silent: Vec<_> = (0..MAX_CONNECTIONS).map(|_| std::net::TcpStream::connect(address).unwrap()).collect();
     let since = Instant::now();
-    // Behind them in the queue; it gets its turn when their time is over.
+    // This connection waits in the backlog until the idle ones time out.
     let mut last = std::net::TcpStream::connect(address).unwrap();
     write!(last, "GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n").unwrap();
     let mut answer = String::new();
     last.read_to_string(&mut answer).unwrap();
-    assert!(answer.starts_with("HTTP/1.1 200") && since.elapsed() < CONNECTION_TIME, "{answer}");
+    assert!(answer.starts_with("HTTP/1.1 200") && since.elapsed() < CONNECTION_TIMEOUT, "{answer}");
     drop(silent);
-    let mut rude = std::net::TcpStream::connect(address).unwrap();
-    rude.write_all(b"\x16\x03\x01 no http at all\r\n\r\n").unwrap();
+    let mut malformed = std::net::TcpStream::connect(address).unwrap();
+    malformed.write_all(b"\x16\x03\x01 no http at all\r\n\r\n").unwrap();
     let mut answer = String::new();
-    rude.read_to_string(&mut answer).unwrap();
+    malformed.read_to_string(&mut answer).unwrap();
     assert!(answer.starts_with("HTTP/1.1 400"), "{answer}");
     assert_eq!(ask(address, "GET", "/metrics").unwrap().status, 200);
 }
 
 #[test]
-fn an_address_that_is_taken_is_refused() {
+fn bind_fails_if_address_is_in_use() {
     let taken = bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let error = bind(taken.local_addr().unwrap()).unwrap_err();
     assert_eq!(error.kind(), std::io::ErrorKind::AddrInUse);

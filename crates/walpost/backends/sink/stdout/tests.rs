@@ -9,9 +9,9 @@ use bytes::Bytes;
 use super::*;
 use crate::backends::sink::line::tests::record;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A record whose ordinal is the number of its ticket.
+/// Returns a record with the given ordinal, which the tests also use as its ticket.
 fn numbered(number: u64) -> Record {
     let mut record = record();
     record.identity.ordinal = number;
@@ -38,18 +38,18 @@ fn fill(sink: &mut Stdout) -> u64 {
     }
 }
 
-/// Waits for so many deliveries.
+/// Waits for `count` delivery reports.
 async fn deliveries(sink: &mut Stdout, count: usize) -> Vec<Delivery> {
     let mut deliveries = Vec::new();
     while deliveries.len() < count {
-        tokio::time::timeout(PATIENCE, sink.next_deliveries(&mut deliveries)).await.expect("no delivery in time");
+        tokio::time::timeout(TIMEOUT, sink.next_deliveries(&mut deliveries)).await.expect("no delivery in time");
     }
     assert_eq!(deliveries.len(), count);
     deliveries
 }
 
-/// Whether nothing is reported as things are.
-async fn is_silent(sink: &mut Stdout) -> bool {
+/// Returns whether no delivery report is ready.
+async fn has_no_reports(sink: &mut Stdout) -> bool {
     let mut reported = Vec::new();
     let mut next = pin!(sink.next_deliveries(&mut reported));
     std::future::poll_fn(|context| Poll::Ready(next.as_mut().poll(context).is_pending())).await
@@ -63,15 +63,15 @@ fn ordinals(lines: &[String]) -> Vec<u64> {
     lines.iter().map(ordinal).collect()
 }
 
-/// Reads everything that comes until the writer is gone.
-fn reading(output: PipeReader) -> std::thread::JoinHandle<Vec<String>> {
+/// Reads lines until the writer closes the pipe.
+fn spawn_reader(output: PipeReader) -> std::thread::JoinHandle<Vec<String>> {
     std::thread::spawn(move || BufReader::new(output).lines().map(Result::unwrap).collect())
 }
 
 #[tokio::test]
-async fn lines_come_out_whole_and_in_the_order_of_publishing() {
+async fn writes_complete_lines_in_order() {
     let (reader, writer) = io::pipe().unwrap();
-    let reader = reading(reader);
+    let reader = spawn_reader(reader);
     let mut sink = Stdout::into_writer(writer, 10_000, 1 << 30).unwrap();
     publish(&mut sink, 0..5000);
     let deliveries = deliveries(&mut sink, 5000).await;
@@ -82,68 +82,68 @@ async fn lines_come_out_whole_and_in_the_order_of_publishing() {
     assert_eq!(ordinals(&reader.join().unwrap()), (0..5000).collect::<Vec<_>>());
 }
 
-/// A writer that says when it is asked to flush, and does so when it is let.
-struct Gate {
-    asked: Sender<()>,
-    let_through: Receiver<()>,
+/// A writer that signals each flush and blocks until the test releases it.
+struct BlockingFlush {
+    flush_started: Sender<()>,
+    released: Receiver<()>,
 }
 
-impl Write for Gate {
+impl Write for BlockingFlush {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         Ok(bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.asked.send(()).unwrap();
-        self.let_through.recv().map_err(io::Error::other)
+        self.flush_started.send(()).unwrap();
+        self.released.recv().map_err(io::Error::other)
     }
 }
 
 #[tokio::test]
-async fn a_line_settles_once_it_is_flushed_and_not_before() {
-    let (asked, was_asked) = channel();
-    let (open, let_through) = channel();
-    let mut sink = Stdout::into_writer(Gate { asked, let_through }, 10, 1 << 20).unwrap();
+async fn acknowledges_line_only_after_flush() {
+    let (flush_started, flushes) = channel();
+    let (release, released) = channel();
+    let mut sink = Stdout::into_writer(BlockingFlush { flush_started, released }, 10, 1 << 20).unwrap();
     publish(&mut sink, 0..1);
-    was_asked.recv_timeout(PATIENCE).unwrap();
-    assert!(is_silent(&mut sink).await);
-    open.send(()).unwrap();
+    flushes.recv_timeout(TIMEOUT).unwrap();
+    assert!(has_no_reports(&mut sink).await);
+    release.send(()).unwrap();
     assert_eq!(deliveries(&mut sink, 1).await, [Delivery { ticket: Ticket(0), outcome: Ok(()) }]);
 }
 
 #[tokio::test]
-async fn what_piled_up_during_a_flush_is_flushed_once() {
-    let (asked, was_asked) = channel();
-    let (open, let_through) = channel();
-    let mut sink = Stdout::into_writer(Gate { asked, let_through }, 100, 1 << 20).unwrap();
+async fn lines_queued_during_flush_share_one_flush() {
+    let (flush_started, flushes) = channel();
+    let (release, released) = channel();
+    let mut sink = Stdout::into_writer(BlockingFlush { flush_started, released }, 100, 1 << 20).unwrap();
     publish(&mut sink, 0..1);
-    was_asked.recv_timeout(PATIENCE).unwrap();
+    flushes.recv_timeout(TIMEOUT).unwrap();
     publish(&mut sink, 1..100);
-    open.send(()).unwrap();
-    open.send(()).unwrap();
+    release.send(()).unwrap();
+    release.send(()).unwrap();
     deliveries(&mut sink, 100).await;
-    assert_eq!(was_asked.try_iter().count(), 1);
+    assert_eq!(flushes.try_iter().count(), 1);
 }
 
 #[tokio::test]
-async fn a_closed_pipe_fails_what_is_out_and_what_comes_after() {
+async fn closed_pipe_fails_pending_and_later_records() {
     let (reader, writer) = io::pipe().unwrap();
     drop(reader);
     let mut sink = Stdout::into_writer(writer, 10, 1 << 20).unwrap();
     publish(&mut sink, 0..1);
     let [Delivery { ticket: Ticket(0), outcome: Err(failure) }] = &deliveries(&mut sink, 1).await[..] else {
-        panic!("the record was not failed");
+        panic!("the record did not fail");
     };
     assert_eq!(failure.class, Class::Configuration);
     assert!(failure.reason.contains("[output_closed]"), "{failure}");
     let refusal = sink.publish(Ticket(1), &record()).unwrap_err();
     assert_eq!(refusal, Refusal::Failed(failure.clone()));
     assert_eq!(sink.reset().await, Err(failure.clone()));
-    assert!(is_silent(&mut sink).await, "a record was reported twice");
+    assert!(has_no_reports(&mut sink).await, "a record was reported twice");
 }
 
 #[tokio::test]
-async fn a_pipe_that_is_closed_while_it_stalls_fails_all_that_is_out() {
+async fn closing_stalled_pipe_fails_all_pending_records() {
     let (reader, writer) = io::pipe().unwrap();
     let mut sink = Stdout::into_writer(writer, 5000, 1 << 30).unwrap();
     let accepted = fill(&mut sink);
@@ -151,20 +151,20 @@ async fn a_pipe_that_is_closed_while_it_stalls_fails_all_that_is_out() {
     let deliveries = deliveries(&mut sink, usize::try_from(accepted).unwrap()).await;
     let failed: BTreeSet<_> =
         deliveries.iter().filter(|delivery| delivery.outcome.is_err()).map(|delivery| delivery.ticket.0).collect();
-    // What a batch of its own put into the pipe has been delivered, as far as anyone can tell; a pipe holds some hundred lines.
+    // Earlier batches that fit in the pipe count as delivered. A pipe holds a few hundred lines.
     let first = *failed.first().unwrap();
     assert!(first < 1000, "{first}");
     assert_eq!(failed, (first..accepted).collect(), "a record was delivered after a failed one");
 }
 
 #[tokio::test]
-async fn a_pipe_that_nobody_reads_fills_the_queue_and_loses_nothing() {
+async fn unread_pipe_fills_queue_without_loss() {
     for (max_records, max_bytes) in [(3000, usize::MAX), (usize::MAX, 1 << 20)] {
         let (reader, writer) = io::pipe().unwrap();
         let mut sink = Stdout::into_writer(writer, max_records, max_bytes).unwrap();
         let accepted = fill(&mut sink);
         assert!(sink.shared.lock().unsettled_bytes <= max_bytes);
-        let reader = reading(reader);
+        let reader = spawn_reader(reader);
         let deliveries = deliveries(&mut sink, usize::try_from(accepted).unwrap()).await;
         assert!(deliveries.iter().all(|delivery| delivery.outcome.is_ok()));
         drop(sink);
@@ -172,21 +172,21 @@ async fn a_pipe_that_nobody_reads_fills_the_queue_and_loses_nothing() {
     }
 }
 
-/// A writer that stalls at one write until it is let on.
-struct Valve {
+/// A writer that blocks in one write until the test releases it.
+struct StallingWriter {
     calls: usize,
     stalls_at: usize,
     stalled: Sender<()>,
-    let_on: Receiver<()>,
+    released: Receiver<()>,
     output: Arc<Mutex<Vec<u8>>>,
 }
 
-impl Write for Valve {
+impl Write for StallingWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.calls += 1;
         if self.calls == self.stalls_at {
             self.stalled.send(()).unwrap();
-            self.let_on.recv().map_err(io::Error::other)?;
+            self.released.recv().map_err(io::Error::other)?;
         }
         self.output.lock().unwrap().extend_from_slice(bytes);
         Ok(bytes.len())
@@ -198,20 +198,20 @@ impl Write for Valve {
 }
 
 /// A sink whose writer stalls at one write.
-struct Valved {
+struct StallingSink {
     sink: Stdout,
     has_stalled: Receiver<()>,
-    on: Sender<()>,
+    release: Sender<()>,
     output: Arc<Mutex<Vec<u8>>>,
 }
 
-fn valved(stalls_at: usize, max_records: usize, max_bytes: usize) -> Valved {
+fn stalling_sink(stalls_at: usize, max_records: usize, max_bytes: usize) -> StallingSink {
     let (stalled, has_stalled) = channel();
-    let (on, let_on) = channel();
+    let (release, released) = channel();
     let output = Arc::new(Mutex::new(Vec::new()));
-    let valve = Valve { calls: 0, stalls_at, stalled, let_on, output: Arc::clone(&output) };
-    let sink = Stdout::into_writer(valve, max_records, max_bytes).unwrap();
-    Valved { sink, has_stalled, on, output }
+    let writer = StallingWriter { calls: 0, stalls_at, stalled, released, output: Arc::clone(&output) };
+    let sink = Stdout::into_writer(writer, max_records, max_bytes).unwrap();
+    StallingSink { sink, has_stalled, release, output }
 }
 
 fn lines(output: &Mutex<Vec<u8>>) -> Vec<String> {
@@ -219,14 +219,14 @@ fn lines(output: &Mutex<Vec<u8>>) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_stalled_writer_makes_the_queue_full_and_blocks_nobody() {
-    let Valved { mut sink, has_stalled, on, output } = valved(1, 100, usize::MAX);
+async fn stalled_writer_fills_queue_without_blocking() {
+    let StallingSink { mut sink, has_stalled, release, output } = stalling_sink(1, 100, usize::MAX);
     publish(&mut sink, 0..1);
-    has_stalled.recv_timeout(PATIENCE).unwrap();
+    has_stalled.recv_timeout(TIMEOUT).unwrap();
     publish(&mut sink, 1..100);
     assert_eq!(sink.publish(Ticket(100), &record()), Err(Refusal::Full));
-    assert!(is_silent(&mut sink).await);
-    on.send(()).unwrap();
+    assert!(has_no_reports(&mut sink).await);
+    release.send(()).unwrap();
     deliveries(&mut sink, 100).await;
     publish(&mut sink, 100..101);
     deliveries(&mut sink, 1).await;
@@ -234,22 +234,22 @@ async fn a_stalled_writer_makes_the_queue_full_and_blocks_nobody() {
 }
 
 #[tokio::test]
-async fn a_reset_gives_back_what_is_not_written_and_each_record_is_reported_once() {
-    // At the first write one line is on its way out, at the second the first chunk of all the others.
+async fn reset_withdraws_unwritten_lines_and_reports_each_once() {
+    // The first write holds one line. The second holds the first chunk of the remaining lines.
     for stalls_at in [1, 2] {
-        let Valved { mut sink, has_stalled, on, output } = valved(stalls_at, 5000, usize::MAX);
+        let StallingSink { mut sink, has_stalled, release, output } = stalling_sink(stalls_at, 5000, usize::MAX);
         publish(&mut sink, 0..1);
         let mut settled = if stalls_at == 1 { Vec::new() } else { deliveries(&mut sink, 1).await };
         publish(&mut sink, 1..5000);
-        has_stalled.recv_timeout(PATIENCE).unwrap();
+        has_stalled.recv_timeout(TIMEOUT).unwrap();
         {
             let mut reset = pin!(sink.reset());
             let first = std::future::poll_fn(|context| Poll::Ready(reset.as_mut().poll(context))).await;
-            assert_eq!(first, Poll::Pending, "what is being written was given up");
+            assert_eq!(first, Poll::Pending, "the reset did not wait for the write in progress");
         }
         assert_eq!(sink.publish(Ticket(5000), &record()), Err(Refusal::Full), "accepted during a reset");
-        on.send(()).unwrap();
-        tokio::time::timeout(PATIENCE, sink.reset()).await.unwrap().unwrap();
+        release.send(()).unwrap();
+        tokio::time::timeout(TIMEOUT, sink.reset()).await.unwrap().unwrap();
         publish(&mut sink, 9000..9001);
         let missing = 5001 - settled.len();
         settled.extend(deliveries(&mut sink, missing).await);
@@ -262,26 +262,26 @@ async fn a_reset_gives_back_what_is_not_written_and_each_record_is_reported_once
         assert!(withdrawn.len() > 4000, "{}", withdrawn.len());
         let mut delivered: Vec<_> = delivered.iter().map(|delivery| delivery.ticket.0).collect();
         delivered.sort_unstable();
-        assert_eq!(ordinals(&lines(&output)), delivered, "what was written and what was reported differ");
+        assert_eq!(ordinals(&lines(&output)), delivered, "written lines differ from acknowledged records");
     }
 }
 
 #[tokio::test]
-async fn a_line_larger_than_the_whole_queue_goes_out_alone() {
+async fn oversized_line_is_written_alone() {
     let huge = Record { value: Some(Bytes::from(vec![b'x'; 1 << 20])), ..record() };
-    let Valved { mut sink, has_stalled, on, output } = valved(1, 10, 1000);
+    let StallingSink { mut sink, has_stalled, release, output } = stalling_sink(1, 10, 1000);
     sink.publish(Ticket(0), &huge).unwrap();
-    has_stalled.recv_timeout(PATIENCE).unwrap();
-    assert_eq!(sink.publish(Ticket(1), &record()), Err(Refusal::Full), "taken beside a huge line");
-    on.send(()).unwrap();
+    has_stalled.recv_timeout(TIMEOUT).unwrap();
+    assert_eq!(sink.publish(Ticket(1), &record()), Err(Refusal::Full), "accepted while a huge line was pending");
+    release.send(()).unwrap();
     deliveries(&mut sink, 1).await;
     assert_eq!(lines(&output).len(), 1);
 
-    let Valved { mut sink, has_stalled, on, output } = valved(1, 10, 1000);
+    let StallingSink { mut sink, has_stalled, release, output } = stalling_sink(1, 10, 1000);
     publish(&mut sink, 0..1);
-    has_stalled.recv_timeout(PATIENCE).unwrap();
-    assert_eq!(sink.publish(Ticket(1), &huge), Err(Refusal::Full), "a huge line was taken beside another");
-    on.send(()).unwrap();
+    has_stalled.recv_timeout(TIMEOUT).unwrap();
+    assert_eq!(sink.publish(Ticket(1), &huge), Err(Refusal::Full), "accepted a huge line into a non-empty queue");
+    release.send(()).unwrap();
     deliveries(&mut sink, 1).await;
     sink.publish(Ticket(1), &huge).unwrap();
     deliveries(&mut sink, 1).await;
@@ -289,30 +289,30 @@ async fn a_line_larger_than_the_whole_queue_goes_out_alone() {
 }
 
 #[tokio::test]
-async fn closing_waits_for_what_is_out_but_not_longer_than_it_is_told() {
-    let Valved { mut sink, has_stalled, on, output } = valved(1, 100, usize::MAX);
+async fn close_waits_for_pending_lines_until_timeout() {
+    let StallingSink { mut sink, has_stalled, release, output } = stalling_sink(1, 100, usize::MAX);
     publish(&mut sink, 0..1);
-    has_stalled.recv_timeout(PATIENCE).unwrap();
+    has_stalled.recv_timeout(TIMEOUT).unwrap();
     publish(&mut sink, 1..9);
     assert_eq!(sink.close(Duration::from_millis(10)).await, [], "a stalled line was reported");
-    on.send(()).unwrap();
+    release.send(()).unwrap();
 
-    let Valved { mut sink, has_stalled, on, .. } = valved(1, 100, usize::MAX);
+    let StallingSink { mut sink, has_stalled, release, .. } = stalling_sink(1, 100, usize::MAX);
     publish(&mut sink, 0..1);
-    has_stalled.recv_timeout(PATIENCE).unwrap();
+    has_stalled.recv_timeout(TIMEOUT).unwrap();
     publish(&mut sink, 1..9);
-    on.send(()).unwrap();
-    assert_eq!(sink.close(PATIENCE).await.len(), 9);
+    release.send(()).unwrap();
+    assert_eq!(sink.close(TIMEOUT).await.len(), 9);
     assert!(ordinals(&lines(&output)).len() <= 1, "a line was written after its sink was dropped");
 }
 
-/// A writer that takes a few bytes at a time and now and then none.
-struct Hesitant {
+/// A writer that accepts a few bytes at a time and sometimes fails with a transient error.
+struct FlakyWriter {
     calls: usize,
     output: Arc<Mutex<Vec<u8>>>,
 }
 
-impl Write for Hesitant {
+impl Write for FlakyWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.calls += 1;
         match self.calls % 7 {
@@ -333,9 +333,9 @@ impl Write for Hesitant {
 }
 
 #[tokio::test]
-async fn short_interrupted_and_blocked_writes_neither_tear_nor_repeat_a_line() {
+async fn partial_and_interrupted_writes_keep_lines_intact() {
     let output = Arc::new(Mutex::new(Vec::new()));
-    let mut sink = Stdout::into_writer(Hesitant { calls: 0, output: Arc::clone(&output) }, 100, 1 << 20).unwrap();
+    let mut sink = Stdout::into_writer(FlakyWriter { calls: 0, output: Arc::clone(&output) }, 100, 1 << 20).unwrap();
     publish(&mut sink, 0..20);
     assert!(deliveries(&mut sink, 20).await.iter().all(|delivery| delivery.outcome.is_ok()));
     let text = String::from_utf8(output.lock().unwrap().clone()).unwrap();
@@ -357,7 +357,7 @@ impl Write for Full {
 }
 
 #[tokio::test]
-async fn any_other_error_ends_the_sink_with_its_reason() {
+async fn other_write_errors_close_sink_with_cause() {
     let mut sink = Stdout::into_writer(Full, 100, 1 << 20).unwrap();
     publish(&mut sink, 0..1);
     let failure = deliveries(&mut sink, 1).await.remove(0).outcome.unwrap_err();

@@ -1,9 +1,9 @@
-//! A catalogue that is slow, silent or away.
+//! Tests with a slow, silent or failing catalog.
 
 use super::*;
 
 #[tokio::test]
-async fn a_catalogue_that_fails_is_asked_again_and_nothing_is_published_before_it_answers() {
+async fn retries_catalog_and_publishes_only_after_it_responds() {
     let mut stage = Stage::new(one_event_with_its_shape());
     stage.catalogue.failures = 3;
     let seen = Rc::clone(&stage.seen);
@@ -19,7 +19,7 @@ async fn a_catalogue_that_fails_is_asked_again_and_nothing_is_published_before_i
 }
 
 #[tokio::test]
-async fn while_the_catalogue_does_not_answer_the_server_hears_of_us_and_a_stop_is_heard() {
+async fn status_updates_and_stop_work_while_catalog_hangs() {
     let mut stage = Stage::new(one_event_with_its_shape()).with_a_catalogue_that_never_answers();
     stage.settings.feedback.status_interval = Duration::from_millis(1);
     let seen = Rc::clone(&stage.seen);
@@ -32,8 +32,8 @@ async fn while_the_catalogue_does_not_answer_the_server_hears_of_us_and_a_stop_i
 }
 
 #[tokio::test]
-async fn a_catalogue_that_does_not_answer_is_let_go_with_the_connection() {
-    // It hangs, or it fails and is waited for. That it is dropped is awaited by every play.
+async fn catalog_query_is_cancelled_with_connection() {
+    // The catalog either hangs or fails and waits to retry. `run_with` checks that it is dropped.
     for answers in [false, true] {
         let mut stage = Stage::new(one_event_with_its_shape());
         (stage.catalogue.answers, stage.catalogue.failures) = (answers, u32::MAX);
@@ -46,8 +46,8 @@ async fn a_catalogue_that_does_not_answer_is_let_go_with_the_connection() {
 }
 
 #[tokio::test]
-async fn a_catalogue_without_a_word_is_given_up_with_the_connection_and_one_that_refuses_is_not() {
-    // A hundred tries take longer.
+async fn gives_up_on_silent_catalog_but_not_on_errors() {
+    // Shorter than a hundred attempts take.
     let silence = Duration::from_millis(20);
     for is_silent in [false, true] {
         let mut stage = Stage::new(one_event_with_its_shape());
@@ -62,8 +62,8 @@ async fn a_catalogue_without_a_word_is_given_up_with_the_connection_and_one_that
 }
 
 #[tokio::test]
-async fn a_describer_that_died_ends_the_connection() {
-    // Either before it was asked, or over the question.
+async fn describer_exit_ends_connection() {
+    // The task exits either before the request or while handling it.
     for takes_the_question in [false, true] {
         let stage = Stage::new(one_event());
         let dead = |catalogue| Describer::dead(takes_the_question, catalogue);

@@ -1,4 +1,4 @@
-//! Edges that do as they are told, and write down what they saw.
+//! Fake adapters that follow a script and record their calls.
 
 use std::cell::{Cell, RefCell};
 use std::future::pending;
@@ -13,15 +13,16 @@ use walpost_core::table::description::Description;
 
 use super::*;
 
-/// What the edges saw.
+/// The calls that the fakes recorded.
 #[derive(Debug, Default)]
 pub(super) struct Seen {
     pub(super) confirmed: RefCell<Vec<u64>>,
     pub(super) published: RefCell<Vec<u64>>,
     /// The position of each commit, and how many records were published before it.
     pub(super) committed: RefCell<Vec<(u64, usize)>>,
-    /// What a sink of transactions set aside, and what it was told of ends, in the order of both.
+    /// The rows that the transactional sink dead-lettered, in order.
     pub(super) set_aside: RefCell<Vec<u64>>,
+    /// The outcomes that the transactional sink recorded, in order.
     pub(super) concluded: RefCell<Vec<(DeadLetterId, Conclusion)>>,
     pub(super) resets: Cell<u32>,
     pub(super) taken: Cell<usize>,
@@ -31,17 +32,17 @@ pub(super) struct Seen {
     pub(super) is_catalogue_dropped: Cell<bool>,
 }
 
-/// A stream that has so many frames, and then nothing more or its end.
+/// A stream that yields its frames and then either blocks or ends.
 pub(super) struct Stream {
     pub(super) seen: Rc<Seen>,
     pub(super) frames: VecDeque<Frame>,
     pub(super) ends: bool,
-    /// More frames, once a reset is under way.
+    /// Frames that are yielded only after a sink reset has started.
     pub(super) during_reset: VecDeque<Frame>,
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("the stream has run dry")]
+#[error("the stream has ended")]
 pub(super) struct Dry;
 
 impl Source for Stream {
@@ -80,7 +81,7 @@ impl Drop for Stream {
     }
 }
 
-/// A broker that gives one outcome to all, and whose reset ends or does not.
+/// A sink that reports the same outcome for every record, and whose reset or commit can hang.
 pub(super) struct Broker {
     pub(super) seen: Rc<Seen>,
     pub(super) outcome: Result<(), Failure>,
@@ -88,7 +89,7 @@ pub(super) struct Broker {
     pub(super) reset_ends: bool,
     pub(super) commit_ends: bool,
     pub(super) commit_failure: Option<Failure>,
-    /// So often it has no room for a letter, or for the end of one.
+    /// The number of DLQ writes to refuse with a full queue.
     pub(super) full_for: u32,
     pub(super) letter_failure: Option<Failure>,
     pub(super) verdict: Option<Failure>,
@@ -154,12 +155,12 @@ impl Broker {
     }
 }
 
-/// A store that takes everything, or says why not.
+/// A checkpoint store that returns the same result for every write.
 pub(super) struct Store(pub(super) Result<(), StoreError>);
 
 #[derive(Debug, Clone, Copy, thiserror::Error)]
 pub(super) enum StoreError {
-    #[error("another has it")]
+    #[error("another relay claimed the checkpoint")]
     Fenced,
 }
 
@@ -179,17 +180,17 @@ impl Checkpoints for Store {
     }
 }
 
-/// A catalogue that fails so often before it describes, or never answers at all.
+/// A catalog that fails `failures` times before it responds, or never responds.
 pub(super) struct Catalogue {
     pub(super) seen: Rc<Seen>,
     pub(super) failures: u32,
     pub(super) answers: bool,
-    /// It fails without a word.
+    /// Whether its errors count as silence from the server.
     pub(super) is_silent: bool,
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("the catalogue is away")]
+#[error("the catalog is unreachable")]
 pub(super) struct Away {
     pub(super) is_silent: bool,
 }
@@ -214,23 +215,23 @@ impl Drop for Catalogue {
     }
 }
 
-/// Dead letters in memory, which fail so often before they are kept.
+/// An in-memory DLQ store that fails `failures` times before it works.
 #[derive(Clone, Default)]
 pub(super) struct Letters {
     pub(super) kept: Rc<RefCell<Vec<DeadLetter>>>,
     pub(super) batches: Rc<Cell<u32>>,
     pub(super) marked: Rc<RefCell<Vec<Marked>>>,
-    /// It offers what was marked again and again.
+    /// Whether every poll returns the same marked entries.
     pub(super) is_behind: bool,
     pub(super) looks: Rc<Cell<u32>>,
     pub(super) ended: Rc<RefCell<Vec<(DeadLetterId, Conclusion)>>>,
     pub(super) failures: Rc<Cell<u32>>,
-    /// So many looks for marks fail.
+    /// The number of polls that fail.
     pub(super) failing_looks: Rc<Cell<u32>>,
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("the letters are away")]
+#[error("the DLQ store is unreachable")]
 pub(super) struct LettersAway;
 
 impl Letters {

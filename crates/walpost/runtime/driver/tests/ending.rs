@@ -1,4 +1,4 @@
-//! What ends a session, and what goes on until it has ended: the stream, a stop, the sink, the store of checkpoints.
+//! Tests of how a session ends: through the stream, a stop request, the sink or the checkpoint store.
 
 use tokio::sync::oneshot;
 
@@ -6,7 +6,7 @@ use super::edges::StoreError;
 use super::*;
 
 #[tokio::test]
-async fn a_stop_delivers_checkpoints_confirms_and_closes_the_stream_in_good_order() {
+async fn stop_delivers_checkpoints_confirms_and_closes_stream() {
     let stage = Stage::new(one_event());
     let seen = Rc::clone(&stage.seen);
     let published = Rc::clone(&stage.seen);
@@ -16,7 +16,7 @@ async fn a_stop_delivers_checkpoints_confirms_and_closes_the_stream_in_good_orde
 }
 
 #[tokio::test]
-async fn a_stream_that_ends_gives_its_cause_and_is_not_finished() {
+async fn failed_stream_reports_cause_and_skips_finish() {
     let mut stage = Stage::new(one_event());
     stage.stream.ends = true;
     let seen = Rc::clone(&stage.seen);
@@ -26,12 +26,12 @@ async fn a_stream_that_ends_gives_its_cause_and_is_not_finished() {
 }
 
 #[tokio::test]
-async fn a_server_that_shuts_down_is_let_go_while_the_sink_is_being_reset() {
+async fn server_shutdown_closes_stream_during_sink_reset() {
     let stage = Stage::new(one_event()).failing(Class::Sink).with_a_reset_that_never_ends();
     let seen = Rc::clone(&stage.seen);
     let (resetting, closed) = (Rc::clone(&seen), Rc::clone(&seen));
     let (tell, told) = oneshot::channel();
-    // The stop comes only once the stream is closed, so the stream was closed while the reset went on.
+    // The stop is sent only after the stream is closed, which proves that it closed during the reset.
     let stop = async {
         until(move || closed.is_closed.get()).await;
         tell.send(()).unwrap();
@@ -42,7 +42,7 @@ async fn a_server_that_shuts_down_is_let_go_while_the_sink_is_being_reset() {
 }
 
 #[tokio::test]
-async fn a_stop_waits_for_a_reset_no_longer_than_for_anything_else() {
+async fn stop_does_not_wait_for_hanging_reset() {
     let stage = Stage::new(one_event()).failing(Class::Sink).with_a_reset_that_never_ends();
     let resetting = Rc::clone(&stage.seen);
     let driven = stage.play(sound_store, until(move || resetting.resets.get() > 0), pending()).await;
@@ -50,7 +50,7 @@ async fn a_stop_waits_for_a_reset_no_longer_than_for_anything_else() {
 }
 
 #[tokio::test]
-async fn the_stream_is_read_while_the_sink_is_being_reset() {
+async fn reads_stream_during_sink_reset() {
     let mut stage = Stage::new(one_event()).failing(Class::Sink).with_a_reset_that_never_ends();
     stage.stream.during_reset = transaction(0x3000).into();
     let taken = Rc::clone(&stage.seen);
@@ -59,7 +59,7 @@ async fn the_stream_is_read_while_the_sink_is_being_reset() {
 }
 
 #[tokio::test]
-async fn what_failed_goes_again_after_the_reset() {
+async fn resends_failed_records_after_reset() {
     let stage = Stage::new(one_event()).failing(Class::Sink);
     let seen = Rc::clone(&stage.seen);
     let confirmed = Rc::clone(&stage.seen);
@@ -70,7 +70,7 @@ async fn what_failed_goes_again_after_the_reset() {
 }
 
 #[tokio::test]
-async fn a_checkpoint_that_another_relay_has_claimed_ends_the_connection() {
+async fn fenced_checkpoint_ends_connection() {
     let stage = Stage::new(one_event());
     let seen = Rc::clone(&stage.seen);
     let store = || Checkpointer::start(Store(Err(StoreError::Fenced)), pattern(), |_| true);
@@ -80,8 +80,8 @@ async fn a_checkpoint_that_another_relay_has_claimed_ends_the_connection() {
 }
 
 #[tokio::test]
-async fn a_writer_of_checkpoints_that_died_ends_the_connection() {
-    // Either before it took the order, or with it in its hands.
+async fn checkpoint_writer_exit_ends_connection() {
+    // The task exits either before the request or while handling it.
     for takes_the_order in [false, true] {
         let stage = Stage::new(one_event());
         let dead = || Checkpointer::dead(takes_the_order, pattern());
@@ -91,7 +91,7 @@ async fn a_writer_of_checkpoints_that_died_ends_the_connection() {
 }
 
 #[tokio::test]
-async fn a_sink_that_will_take_nothing_ends_the_session_before_a_record_was_tried() {
+async fn fatal_sink_error_ends_session_before_any_record() {
     let mut stage = Stage::new([relation()]);
     stage.broker.verdict = Some(Failure::new(Class::Configuration, "a wrong password"));
     let driven = stage.play(sound_store, pending(), pending()).await;

@@ -1,9 +1,9 @@
-//! A sink that commits records and position as one.
+//! Tests with a sink that commits the records and the checkpoint in one transaction.
 
 use super::*;
 
 #[tokio::test]
-async fn a_sink_of_transactions_commits_records_and_position_as_one_and_the_position_is_confirmed_after_it() {
+async fn confirms_position_after_transaction_commits() {
     let stage = grouping();
     let seen = Rc::clone(&stage.seen);
     let committed = Rc::clone(&stage.seen);
@@ -14,7 +14,7 @@ async fn a_sink_of_transactions_commits_records_and_position_as_one_and_the_posi
 }
 
 #[tokio::test]
-async fn a_commit_that_fails_ends_the_session_and_confirms_nothing() {
+async fn failed_commit_ends_session_and_confirms_nothing() {
     let mut stage = grouping();
     stage.broker.commit_failure = Some(Failure::new(Class::Sink, "no answer"));
     let seen = Rc::clone(&stage.seen);
@@ -25,7 +25,7 @@ async fn a_commit_that_fails_ends_the_session_and_confirms_nothing() {
 }
 
 #[tokio::test]
-async fn a_session_that_is_stopped_within_a_commit_waits_for_it_no_longer_than_it_may() {
+async fn stop_does_not_wait_for_hanging_commit() {
     let mut stage = grouping();
     stage.broker.commit_ends = false;
     let committed = Rc::clone(&stage.seen);

@@ -1,4 +1,4 @@
-//! Rows that are set aside, in a store or within a group, and letters that were marked.
+//! Tests of dead-lettering, through a store or in a Kafka transaction, and of marked entries.
 
 use walpost_core::dlq;
 use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId, Marked, Request};
@@ -7,7 +7,7 @@ use walpost_core::record::{Headers, Record};
 
 use super::*;
 
-/// One transaction of rows without a key column: none of them can become a record.
+/// Returns one transaction of rows that have no key column and so cannot become records.
 fn bad_rows(count: usize) -> Vec<Frame> {
     let [begin, _, commit] = transaction(0x2000);
     let new = Tuple { cells: [pgoutput::Cell::Text(b"7")].into_iter().collect() };
@@ -16,7 +16,7 @@ fn bad_rows(count: usize) -> Vec<Frame> {
 }
 
 #[tokio::test]
-async fn bad_rows_are_set_aside_in_one_batch_before_anything_behind_them_is_confirmed() {
+async fn batches_dead_letters_before_confirming_position() {
     for failures in [0, 3] {
         let mut stage = Stage::new(bad_rows(20));
         let letters = Letters::default();
@@ -39,7 +39,7 @@ async fn bad_rows_are_set_aside_in_one_batch_before_anything_behind_them_is_conf
 }
 
 #[tokio::test]
-async fn where_a_sink_commits_all_as_one_it_sets_rows_aside_itself_and_is_asked_again_when_it_has_no_room() {
+async fn transactional_sink_writes_dead_letters_and_retries_when_full() {
     let mut stage = grouping();
     stage.stream.frames = bad_rows(20).into();
     stage.broker.full_for = 3;
@@ -52,11 +52,11 @@ async fn where_a_sink_commits_all_as_one_it_sets_rows_aside_itself_and_is_asked_
     assert_eq!((driven.end.cause, driven.end.unsettled), (Cause::Stopped, 0));
     assert_eq!(*seen.set_aside.borrow(), (0..20).collect::<Vec<_>>());
     assert_eq!(seen.committed.borrow().iter().map(|(position, _)| *position).collect::<Vec<_>>(), [0x2030]);
-    assert!(letters.kept.borrow().is_empty(), "the store is for reading alone");
+    assert!(letters.kept.borrow().is_empty(), "the store must only be read");
 }
 
 #[tokio::test]
-async fn a_sink_that_cannot_set_a_row_aside_has_its_group_given_up() {
+async fn failed_dlq_write_aborts_transaction() {
     let mut stage = grouping();
     stage.stream.frames = bad_rows(1).into();
     stage.broker.letter_failure = Some(Failure::new(Class::Sink, "no room on the disk"));
@@ -66,7 +66,7 @@ async fn a_sink_that_cannot_set_a_row_aside_has_its_group_given_up() {
 }
 
 #[tokio::test]
-async fn a_store_that_is_behind_is_not_asked_again_and_again() {
+async fn backs_off_when_store_returns_stale_requests() {
     let mut stage = grouping();
     stage.stream.frames = bad_rows(2).into();
     stage.settings.feedback.status_interval = Duration::from_millis(1);
@@ -87,12 +87,12 @@ async fn a_store_that_is_behind_is_not_asked_again_and_again() {
     });
     let driven = stage.play(|| Checkpointer::of_sink(pattern()), stop, pending()).await;
     assert_eq!(driven.end.cause, Cause::Stopped);
-    assert_eq!(*seen.concluded.borrow(), [(DeadLetterId(1), Conclusion::Dropped)], "once");
-    assert!(letters.looks.get() < 20, "{} looks, after waits that double", letters.looks.get());
+    assert_eq!(*seen.concluded.borrow(), [(DeadLetterId(1), Conclusion::Dropped)], "the entry must be dropped once");
+    assert!(letters.looks.get() < 20, "{} polls despite the backoff", letters.looks.get());
 }
 
 #[tokio::test]
-async fn marks_that_cannot_be_read_keep_nothing_from_being_set_aside_and_it_is_told_until_they_can() {
+async fn unreadable_requests_are_reported_and_do_not_block_writes() {
     for is_grouping in [false, true] {
         let mut stage = if is_grouping { grouping() } else { Stage::new([]) };
         stage.stream.frames = bad_rows(3).into();
@@ -105,9 +105,9 @@ async fn marks_that_cannot_be_read_keep_nothing_from_being_set_aside_and_it_is_t
         let stop = until(move || {
             let sight = board.read();
             let unread = sight.marks_unread.and_then(|(reason, _)| reason);
-            if unread.as_deref() == Some("the letters are away; bring them back") {
+            if unread.as_deref() == Some("the DLQ store is unreachable; restart it") {
                 let link = sight.link.unwrap();
-                assert_eq!(link.view.trouble, None, "nothing is held for it");
+                assert_eq!(link.view.trouble, None, "a failed poll must not hold rows");
                 operator.failing_looks.set(0);
             }
             let is_read_again = operator.failing_looks.get() == 0 && unread.is_none();
@@ -123,7 +123,7 @@ async fn marks_that_cannot_be_read_keep_nothing_from_being_set_aside_and_it_is_t
 }
 
 #[tokio::test]
-async fn what_a_store_needs_of_an_operator_is_told_with_what_holds_the_rows() {
+async fn hold_reason_includes_store_remedy() {
     let mut stage = Stage::new(bad_rows(1));
     let letters = Letters::default();
     letters.failures.set(u32::MAX);
@@ -133,7 +133,7 @@ async fn what_a_store_needs_of_an_operator_is_told_with_what_holds_the_rows() {
         let trouble = board.read().link.and_then(|link| link.view.trouble);
         trouble.is_some_and(|failure| {
             failure.reason.starts_with("[dlq_store_failed]")
-                && failure.reason.ends_with("the letters are away; bring them back")
+                && failure.reason.ends_with("the DLQ store is unreachable; restart it")
         })
     };
     let driven = stage.play(sound_store, until(is_told), pending()).await;
@@ -141,7 +141,7 @@ async fn what_a_store_needs_of_an_operator_is_told_with_what_holds_the_rows() {
 }
 
 #[tokio::test]
-async fn a_letter_that_is_marked_is_dropped_or_sent_and_the_store_hears_of_it() {
+async fn records_outcome_of_marked_entries() {
     let mut stage = Stage::new(bad_rows(2));
     let letters = Letters::default();
     stage.letters = Some(letters.clone());

@@ -1,4 +1,4 @@
-//! What is decided about each trouble, and what is said.
+//! Tests of the decision and the message for each way in which an attempt can end.
 
 use std::io::ErrorKind;
 
@@ -53,7 +53,7 @@ fn row_refused(sqlstate: &str) -> StoreError {
     StoreError::Postgres { source: refused(sqlstate) }
 }
 
-/// The code, `again`, `stand by` or `linger`, and what is said.
+/// Returns the decision (an exit code, `retry`, `stand by`, `linger` or `pause`) and its message.
 fn decided(trouble: Trouble) -> (String, String) {
     decided_with(trouble, true)
 }
@@ -61,7 +61,7 @@ fn decided(trouble: Trouble) -> (String, String) {
 fn decided_with(trouble: Trouble, keeps_a_checkpoint: bool) -> (String, String) {
     let relay = Relay { slot: "orders", keeps_a_checkpoint, sink_refusal: Exit::SinkRefused };
     match decide(trouble, relay) {
-        Decision::Again(reason) => ("again".to_owned(), reason),
+        Decision::Again(reason) => ("retry".to_owned(), reason),
         Decision::StandBy(reason) => ("stand by".to_owned(), reason),
         Decision::Linger(reason) => ("linger".to_owned(), reason),
         Decision::Pause(reason) => ("pause".to_owned(), reason),
@@ -75,29 +75,29 @@ fn aborted(class: DeliveryClass) -> Trouble {
 }
 
 #[test]
-fn what_ends_an_attempt_leads_to_a_new_one_to_waiting_or_to_a_code_of_its_own() {
+fn maps_each_attempt_end_to_its_decision() {
     const FILE: &str = "[checkpoint_file_failed]";
     let slot = || "orders".to_owned();
     let finding = Finding::error("outbox", "unpublished", "run: walpost init");
-    let renamed = Finding::error("name", "letters of another name", "write name = \"former\"");
-    let misfits = ["no key", "no route"].map(|sentence| Finding::error("outbox", sentence, "mend it"));
+    let renamed = Finding::error("name", "dead letters under another name", "set name = \"former\"");
+    let misfits = ["no key", "no route"].map(|sentence| Finding::error("outbox", sentence, "fix it"));
     let cases = [
-        ("told to stop before", Trouble::StoppedBefore(NOTHING_LEFT), "0", ""),
-        ("told to stop", ended(Cause::Stopped), "0", ""),
-        ("moved", Trouble::Moved, "again", "[checkpoint_moved]"),
+        ("stopped between sessions", Trouble::StoppedBefore(NOTHING_LEFT), "0", ""),
+        ("stopped", ended(Cause::Stopped), "0", ""),
+        ("moved", Trouble::Moved, "retry", "[checkpoint_moved]"),
         ("busy", Trouble::Start(busy(false)), "stand by", "[slot_busy] … 7"),
         ("in creation", Trouble::Start(busy(true)), "stand by", "[slot_being_created] … 7"),
-        ("busy with ourselves", Trouble::Lingering(busy(false)), "linger", "[slot_held_by_own_connection]"),
+        ("held by own connection", Trouble::Lingering(busy(false)), "linger", "[slot_held_by_own_connection]"),
         ("fresh", Trouble::Start(StartState::Fresh { slot: slot() }), "20", "walpost init"),
         ("a standby at the start", Trouble::Start(StartState::InRecovery), "35", "standby"),
-        ("a standby in a failover", Trouble::NoPrimary(StartState::InRecovery), "again", "standby"),
+        ("a standby in a failover", Trouble::NoPrimary(StartState::InRecovery), "retry", "standby"),
         ("unpublished", Trouble::Unpublished(finding), "4", "walpost init"),
-        ("renamed", Trouble::FormerLetters(renamed), "11", "write name"),
-        ("misfits", Trouble::Misfit(misfits.into()), "4", "[outbox_unroutable] … 2"),
-        ("starting up", Trouble::Postgres(refused("57P03")), "again", "57P03"),
-        ("cut", lost(PostgresError::Ended), "again", "[postgres_stream_ended]"),
-        ("no such right", Trouble::Postgres(refused("42501")), "4", "walpost check"),
-        ("unheard of", lost(refused("XX000")), "again", "XX000"),
+        ("renamed", Trouble::FormerLetters(renamed), "11", "set name"),
+        ("schema mismatches", Trouble::Misfit(misfits.into()), "4", "[outbox_unroutable] … 2"),
+        ("starting up", Trouble::Postgres(refused("57P03")), "retry", "57P03"),
+        ("connection lost", lost(PostgresError::Ended), "retry", "[postgres_stream_ended]"),
+        ("missing privilege", Trouble::Postgres(refused("42501")), "4", "walpost check"),
+        ("unknown SQLSTATE", lost(refused("XX000")), "retry", "XX000"),
         (
             "held",
             Trouble::Checkpoint(StoreError::Locked { path: "c".into() }.into()),
@@ -107,41 +107,41 @@ fn what_ends_an_attempt_leads_to_a_new_one_to_waiting_or_to_a_code_of_its_own() 
         ("too new", Trouble::Checkpoint(StoreError::NewerFormat { found: 9 }.into()), "11", "format 9"),
         ("damaged", Trouble::Checkpoint(file_damaged().into()), "11", "walpost checkpoint adopt-slot"),
         ("read-only", Trouble::Checkpoint(file_refused(ErrorKind::ReadOnlyFilesystem).into()), "11", "checkpoint.path"),
-        ("a full disk", Trouble::Checkpoint(file_refused(ErrorKind::StorageFull).into()), "again", FILE),
-        ("a disk that went", Trouble::StoreAway(file_refused(ErrorKind::NotFound).into()), "again", FILE),
+        ("a full disk", Trouble::Checkpoint(file_refused(ErrorKind::StorageFull).into()), "retry", FILE),
+        ("a missing directory", Trouble::StoreAway(file_refused(ErrorKind::NotFound).into()), "retry", FILE),
         (
             "a checkpoint that is gone",
             Trouble::CheckpointGone { place: "topic c".to_owned(), confirmed: Lsn::new(0x10) },
             "11",
             "[checkpoint_removed] … topic c … 0/10",
         ),
-        ("no right to the row", Trouble::Checkpoint(row_refused("42501").into()), "4", "walpost check"),
-        ("given up", ended(Cause::SourceLost), "again", "[postgres_stream_ended]"),
-        ("silent", ended(Cause::Silent), "again", "wal_sender_timeout"),
-        ("unreadable", ended(Cause::Broken(SessionError::NotReady)), "again", "[unexpected]"),
+        ("no privilege on the checkpoint table", Trouble::Checkpoint(row_refused("42501").into()), "4", "walpost check"),
+        ("closed by the relay", ended(Cause::SourceLost), "retry", "[postgres_stream_ended]"),
+        ("silent", ended(Cause::Silent), "retry", "wal_sender_timeout"),
+        ("unreadable", ended(Cause::Broken(SessionError::NotReady)), "retry", "[unexpected]"),
         (
             "a bad row",
             ended(Cause::Broken(bad_row())),
             "7",
             "[row_unpublishable] … 7 … 0/10 … 4 … it is bad … pg_replication_slot_advance",
         ),
-        ("a row for no broker", undelivered(DeliveryClass::Row), "7", "commit 0/10, insert 4"),
+        ("a record that the broker rejects", undelivered(DeliveryClass::Row), "7", "commit 0/10, insert 4"),
         ("a wrong password", undelivered(DeliveryClass::Configuration), "6", "too large"),
         ("fenced", Trouble::Fenced(Failure::new(DeliveryClass::Configuration, "taken over")), "stand by", "taken over"),
-        ("a commit without an answer", aborted(DeliveryClass::Sink), "again", "too large"),
-        ("a commit that is forbidden", aborted(DeliveryClass::Configuration), "6", "too large"),
-        ("no broker", Trouble::Sink(Failure::new(DeliveryClass::Configuration, "no entry")), "6", "no entry"),
+        ("an unacknowledged commit", aborted(DeliveryClass::Sink), "retry", "too large"),
+        ("an unauthorized commit", aborted(DeliveryClass::Configuration), "6", "too large"),
+        ("a fatal sink error", Trouble::Sink(Failure::new(DeliveryClass::Configuration, "no entry")), "6", "no entry"),
     ];
     for (what, trouble, decision, words) in cases {
         let (decided, said) = decided(trouble);
         assert_eq!(decided, decision, "{what}: {said}");
         assert!(said.says(words), "{what}: {said}");
-        assert!(!said.contains("error:"), "the log says itself that it is one: {said}");
+        assert!(!said.contains("error:"), "the message must not repeat the severity: {said}");
     }
 }
 
 #[test]
-fn a_transaction_that_the_server_cannot_send_ends_the_relay_with_where_it_is_and_every_way_on() {
+fn undecodable_transaction_exits_with_position_and_recovery_options() {
     let trouble = |commit| Trouble::Undecodable { error: refused("22012"), received: Lsn::new(0x20), commit };
     let advance = "SELECT pg_replication_slot_advance('orders', ";
     for (commit, place, way) in [
@@ -161,7 +161,7 @@ fn a_transaction_that_the_server_cannot_send_ends_the_relay_with_where_it_is_and
 
 #[cfg(feature = "kafka")]
 #[test]
-fn a_topic_of_ours_that_is_gone_or_forbidden_ends_the_first_start_and_is_waited_for_under_way() {
+fn inaccessible_topic_exits_at_startup_and_retries_after_streaming() {
     use walpost_kafka::{CheckpointError, DlqError, ReadError};
 
     for (read, remedy) in [
@@ -173,9 +173,9 @@ fn a_topic_of_ours_that_is_gone_or_forbidden_ends_the_first_start_and_is_waited_
         let letters = || dlq::Error::from(DlqError::Read(read()));
         for (trouble, decision) in [
             (Trouble::Checkpoint(checkpoint()), "6"),
-            (Trouble::StoreAway(checkpoint()), "again"),
+            (Trouble::StoreAway(checkpoint()), "retry"),
             (Trouble::Letters(letters()), "6"),
-            (Trouble::LettersAway(letters()), "again"),
+            (Trouble::LettersAway(letters()), "retry"),
         ] {
             let (decided, said) = decided(trouble);
             assert_eq!(decided, decision, "{said}");
@@ -185,7 +185,7 @@ fn a_topic_of_ours_that_is_gone_or_forbidden_ends_the_first_start_and_is_waited_
 }
 
 #[test]
-fn who_goes_on_without_a_row_is_told_to_adopt_the_slot_only_where_there_is_another_position() {
+fn skip_hint_mentions_adopt_slot_only_with_separate_checkpoint() {
     let advance = "pg_replication_slot_advance('orders', '0/10'::pg_lsn + 1)";
     for (keeps_a_checkpoint, end) in
         [(true, format!("{advance}, then walpost checkpoint adopt-slot")), (false, advance.to_owned())]
@@ -198,7 +198,7 @@ fn who_goes_on_without_a_row_is_told_to_adopt_the_slot_only_where_there_is_anoth
 }
 
 #[test]
-fn a_stop_is_clean_only_when_the_next_start_publishes_nothing_again() {
+fn stop_with_unfinished_work_exits_with_code_9() {
     let rests = [
         Rest { unsettled: 3, ..NOTHING_LEFT },
         Rest { unsaved: 2, ..NOTHING_LEFT },

@@ -1,4 +1,4 @@
-//! What a memory counts for, and what it makes of a checkpoint.
+//! Tests of when the last session's progress applies, and how it advances a checkpoint.
 
 use walpost_postgres::checkpoint::{FileStore, SlotStore, Store};
 use walpost_postgres::{ConnectionSettings, Endpoint, SlotName};
@@ -46,16 +46,16 @@ fn stored(position: u64, epoch: u64) -> Checkpoint {
 }
 
 #[test]
-fn memory_counts_only_for_the_same_server_and_a_store_that_nobody_has_touched() {
+fn applies_only_to_same_server_and_unchanged_store() {
     let file = AnyStore::Own(Store::file(FileStore::new("unused")));
     let connection = ConnectionSettings::new(Endpoint::new("h", 1), "u", "d");
     let slot = AnyStore::Own(Store::slot(SlotStore::new(connection, "r", SlotName::new("s").unwrap())));
     let cases = [
-        ("as we left it", Some(stored(0x100, 5)), SERVER, &file, true),
-        ("claimed by another, or replaced by an operator", Some(stored(0x100, 6)), SERVER, &file, false),
+        ("unchanged", Some(stored(0x100, 5)), SERVER, &file, true),
+        ("claimed by another relay, or replaced by an operator", Some(stored(0x100, 6)), SERVER, &file, false),
         ("forgotten", None, SERVER, &file, false),
         ("another server", Some(stored(0x100, 5)), SystemIdentifier(8), &file, false),
-        ("a slot knows no epoch", Some(stored(0x100, 0)), SERVER, &slot, true),
+        ("the slot store has no epoch", Some(stored(0x100, 0)), SERVER, &slot, true),
         ("no slot", None, SERVER, &slot, false),
     ];
     for (what, stored, system, store, expected) in cases {
@@ -64,40 +64,40 @@ fn memory_counts_only_for_the_same_server_and_a_store_that_nobody_has_touched() 
 }
 
 #[test]
-fn a_checkpoint_is_gone_where_there_is_none_or_one_that_was_begun_anew() {
+fn checkpoint_is_gone_when_missing_or_recreated() {
     for (what, stored, expected) in [
-        ("as we left it", Some(stored(0x200, 5)), false),
-        ("claimed by another, or replaced by an operator", Some(stored(0x100, 6)), false),
-        ("a topic without one", None, true),
-        ("a topic that was made anew by init", Some(stored(0x200, 1)), true),
+        ("unchanged", Some(stored(0x200, 5)), false),
+        ("claimed by another relay, or replaced by an operator", Some(stored(0x100, 6)), false),
+        ("an empty topic", None, true),
+        ("a topic recreated by init", Some(stored(0x200, 1)), true),
     ] {
         assert_eq!(memory().is_gone(stored.as_ref()), expected, "{what}");
     }
 }
 
 #[test]
-fn memory_outlives_our_own_claim_whether_it_is_answered_or_not() {
+fn survives_own_claim_with_or_without_response() {
     let file = AnyStore::Own(Store::file(FileStore::new("unused")));
     let before = stored(0x100, 5);
     let mut memory = memory();
     memory.claims(Some(&before), memory.position);
     let cases = [
         ("not written", before, true),
-        ("written, and the answer lost", stored(0x200, 6), true),
-        ("another claimed where the store stood", stored(0x100, 6), false),
-        ("another claimed and went on", stored(0x300, 6), false),
-        ("another claimed after it", stored(0x200, 7), false),
+        ("written, but the response was lost", stored(0x200, 6), true),
+        ("another relay claimed the stored position", stored(0x100, 6), false),
+        ("another relay claimed and advanced", stored(0x300, 6), false),
+        ("another relay claimed after us", stored(0x200, 7), false),
     ];
     for (what, stored, expected) in cases {
         assert_eq!(memory.is_of(Some(&stored), &server(SERVER), &file), expected, "{what}");
     }
     memory.claimed(Epoch(6));
-    assert!(memory.is_of(Some(&stored(0x200, 6)), &server(SERVER), &file), "answered");
-    assert!(!memory.is_of(Some(&stored(0x100, 5)), &server(SERVER), &file), "set back by an operator");
+    assert!(memory.is_of(Some(&stored(0x200, 6)), &server(SERVER), &file), "claim confirmed");
+    assert!(!memory.is_of(Some(&stored(0x100, 5)), &server(SERVER), &file), "rewound by an operator");
 }
 
 #[test]
-fn memory_goes_on_where_the_store_is_behind_and_never_back() {
+fn advances_checkpoint_but_never_rewinds_it() {
     let ahead = memory().ahead_of(&stored(0x100, 5));
     assert_eq!(
         (ahead.position, ahead.epoch, ahead.commit_time),
@@ -107,13 +107,14 @@ fn memory_goes_on_where_the_store_is_behind_and_never_back() {
 }
 
 #[test]
-fn what_a_stop_leaves_undone_is_told_as_it_is_and_what_is_not_so_is_not_told() {
+fn describes_only_nonzero_unfinished_work() {
     let said = |unsettled, unsaved, is_cut| Rest { unsettled, unsaved, is_cut }.to_string();
-    assert_eq!(said(2, 0, false), "2 rows neither delivered nor set aside");
-    assert_eq!(said(0, 1, false), "1 row delivered or set aside after the last checkpoint");
-    assert_eq!(said(0, 0, true), "a transaction that is settled in part");
+    assert_eq!(said(2, 0, false), "2 rows neither delivered nor dead-lettered");
+    assert_eq!(said(0, 1, false), "1 row delivered or dead-lettered after the last checkpoint");
+    assert_eq!(said(0, 0, true), "a partly settled transaction");
     assert_eq!(
         said(1, 3, true),
-        "1 row neither delivered nor set aside, a transaction that is settled in part, 3 rows delivered or set aside after the last checkpoint"
+        "1 row neither delivered nor dead-lettered, a partly settled transaction, 3 rows delivered or dead-lettered \
+         after the last checkpoint"
     );
 }
