@@ -388,7 +388,7 @@ mod tests {
                 CheckpointError::Read(ReadError::Unreachable { servers: "h:1".to_owned(), reason: "r".to_owned() }),
                 Exit::Unreachable,
             ),
-            (CheckpointError::Write(Failure::new(FailureClass::Sink, "away")), Exit::Unreachable),
+            (CheckpointError::Write(Failure::new(FailureClass::Sink, "unreachable")), Exit::Unreachable),
             (CheckpointError::Write(Failure::new(FailureClass::Configuration, "no right")), Exit::SinkRefused),
             (CheckpointError::Read(ReadError::Missing { topic: topic() }), Exit::SinkRefused),
             (CheckpointError::Read(ReadError::Forbidden { topic: topic() }), Exit::SinkRefused),
@@ -406,14 +406,14 @@ mod tests {
 
     #[test]
     fn file_errors_are_retried_while_streaming() {
-        for (error, at_start, while_streaming) in [
+        for (error, at_start, streaming) in [
             (file(ErrorKind::StorageFull), true, true),
             (file(ErrorKind::ReadOnlyFilesystem), false, true),
             (file(ErrorKind::NotFound), false, true),
             (checkpoint::Error::Fenced { ours: 1, theirs: 2 }.into(), false, false),
             (checkpoint::Error::NewerFormat { found: 9 }.into(), false, false),
         ] {
-            assert_eq!((error.is_retried(), error.is_retried_while_streaming()), (at_start, while_streaming), "{error}");
+            assert_eq!((error.is_retried(), error.is_retried_while_streaming()), (at_start, streaming), "{error}");
         }
     }
 
@@ -421,7 +421,7 @@ mod tests {
     #[test]
     fn only_topic_access_errors_become_retriable_while_streaming() {
         let topic = || "c".to_owned();
-        for (error, at_start, while_streaming) in [
+        for (error, at_start, streaming) in [
             (CheckpointError::Read(ReadError::Missing { topic: topic() }), false, true),
             (CheckpointError::Read(ReadError::Forbidden { topic: topic() }), false, true),
             (
@@ -434,7 +434,7 @@ mod tests {
             (CheckpointError::NewerFormat { found: 9 }, false, false),
         ] {
             let error = Error::from(error);
-            assert_eq!((error.is_retried(), error.is_retried_while_streaming()), (at_start, while_streaming), "{error}");
+            assert_eq!((error.is_retried(), error.is_retried_while_streaming()), (at_start, streaming), "{error}");
         }
     }
 }

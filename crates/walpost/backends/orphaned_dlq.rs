@@ -45,7 +45,8 @@ async fn in_previous_store(sql: &sql::Session, settings: &Settings) -> Result<Op
     };
     let mut finding = None;
     if !dead_letter.is_used_table() {
-        finding = orphaned_in(orphaned::open_letters(sql, name).await.map_err(LookupError::Postgres)?, "walpost.dead_letter");
+        let open = orphaned::open_letters(sql, name).await.map_err(LookupError::Postgres)?;
+        finding = orphaned_in(open, "walpost.dead_letter");
     }
     if finding.is_none() && !dead_letter.is_used() {
         let open = dlq::open_of(settings, name).await.map_err(LookupError::Letters)?;
@@ -83,8 +84,8 @@ fn finding(settings: &Settings, previous_name: &str, open: u64) -> Finding {
     let (name, slot) = (settings.name(), settings.source().slot());
     let entries = count_label(open);
     let message = format!(
-        "[dlq_orphaned_name] slot \"{slot}\" was previously read by relay \"{previous_name}\", which left {entries}: this \
-         relay cannot see entries of another name, so later rows would overtake them"
+        "[dlq_orphaned_name] slot \"{slot}\" was previously read by relay \"{previous_name}\", which left {entries}: \
+         this relay cannot see entries of another name, so later rows would overtake them"
     );
     let quoted = |text: &str| format!("'{}'", text.replace('\'', "''"));
     let restore_name = format!("set name = \"{previous_name}\", at least until the entries are replayed or dropped");

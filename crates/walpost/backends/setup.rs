@@ -175,7 +175,8 @@ impl Preparation {
         }
         let mut store = factory::store(settings);
         let is_readable = !setup.with_checkpoint_table || facts.has_checkpoint_table;
-        let (checkpoint, is_topic_missing) = if is_readable { load_checkpoint(&mut store).await? } else { (None, false) };
+        let (checkpoint, is_topic_missing) =
+            if is_readable { load_checkpoint(&mut store).await? } else { (None, false) };
         let replaces_slot = caller != Asker::Relay
             && store.keeps_a_checkpoint()
             && !checkpoint.as_ref().is_some_and(Checkpoint::has_begun)
@@ -348,8 +349,7 @@ pub(crate) async fn create_letters(settings: &Settings) -> Result<Option<String>
         return Ok(None);
     }
     let place = AnyDlq::new(settings).create().await?;
-    Ok(place
-        .map(|place| format!("created the DLQ topic with the brokers' default replication factor: {place}")))
+    Ok(place.map(|place| format!("created the DLQ topic with the brokers' default replication factor: {place}")))
 }
 
 /// Loads the checkpoint after other producers' open transactions have ended.

@@ -11,8 +11,8 @@ mod describer;
 mod dlq_writer;
 mod perform;
 mod report;
+mod sink_operation;
 mod throttled_log;
-mod turn;
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -72,7 +72,7 @@ pub async fn drive<S, K, Stop, Gone>(
     session: &mut Session,
     source: S,
     sink: &mut K,
-    staff: Workers,
+    workers: Workers,
     signals: Signals<'_, Stop, Gone>,
     clock: Clock,
 ) -> Driven<S::Error>
@@ -83,43 +83,43 @@ where
     Gone: Future<Output = ()>,
 {
     let Signals { stop, server_gone, recorder } = signals;
-    let outside = Outside {
+    let inputs = Inputs {
         stop: std::pin::pin!(stop),
         server_gone: std::pin::pin!(server_gone),
-        alarm: std::pin::pin!(sleep_until(tokio::time::Instant::now())),
+        timer: std::pin::pin!(sleep_until(tokio::time::Instant::now())),
     };
     let driver = Driver {
         session,
         source: Some(source),
         source_error: None,
-        sink_verdict: None,
-        checkpointer: staff.checkpointer,
-        describer: staff.describer,
-        letters: staff.letters,
+        sink_error: None,
+        checkpointer: workers.checkpointer,
+        describer: workers.describer,
+        dlq_writer: workers.letters,
         recorder,
         clock,
         batch: Vec::new(),
         frames: VecDeque::new(),
         failures: 0,
-        letters_told: 0,
+        dead_letter_count: 0,
         conclusion_log: ConclusionLog::default(),
         loss_log: LossLog::default(),
-        are_marks_unread: false,
+        has_logged_poll_failure: false,
         is_stopping: false,
         end: None,
     };
-    driver.run(sink, outside).await
+    driver.run(sink, inputs).await
 }
 
 struct Driver<'a, S: Source> {
     session: &'a mut Session,
     source: Option<S>,
     source_error: Option<S::Error>,
-    sink_verdict: Option<Failure>,
+    sink_error: Option<Failure>,
     checkpointer: Checkpointer,
     describer: Describer,
     recorder: &'a mut Recorder,
-    letters: Option<DlqWriter>,
+    dlq_writer: Option<DlqWriter>,
     clock: Clock,
     /// The buffer that the source reads into.
     batch: Vec<Frame>,
@@ -128,28 +128,28 @@ struct Driver<'a, S: Source> {
     /// The number of failed deliveries since the last sink reset, excluding withdrawn records.
     failures: u64,
     /// The number of rows dead-lettered in this session, for limiting log output.
-    letters_told: u64,
+    dead_letter_count: u64,
     conclusion_log: ConclusionLog,
     loss_log: LossLog,
     /// Whether the failure to read replay requests has been logged.
-    are_marks_unread: bool,
+    has_logged_poll_failure: bool,
     is_stopping: bool,
     end: Option<End>,
 }
 
 /// The futures that the driver waits for besides the source, the sink and the workers.
-struct Outside<'a> {
+struct Inputs<'a> {
     stop: Pin<&'a mut dyn Future<Output = ()>>,
     server_gone: Pin<&'a mut dyn Future<Output = ()>>,
-    alarm: Pin<&'a mut Sleep>,
+    timer: Pin<&'a mut Sleep>,
 }
 
 impl<S: Source> Driver<'_, S> {
-    async fn run<K: TransactionalSink>(mut self, sink: &mut K, mut outside: Outside<'_>) -> Driven<S::Error> {
+    async fn run<K: TransactionalSink>(mut self, sink: &mut K, mut inputs: Inputs<'_>) -> Driven<S::Error> {
         let mut deliveries = Vec::new();
         loop {
-            while let Some(turn) = self.advance(Some(sink)) {
-                self.give_turn(turn, sink, &mut outside).await;
+            while let Some(operation) = self.advance(Some(sink)) {
+                self.run_sink_operation(operation, sink, &mut inputs).await;
             }
             self.report_throttled();
             if let Some(end) = self.end.take() {
@@ -157,31 +157,31 @@ impl<S: Source> Driver<'_, S> {
                 return self.close(end).await;
             }
             self.recorder.sink_unreachable(sink.away());
-            self.record_marks();
+            self.record_unreadable_requests();
             self.recorder.turn(self.session, self.clock.now());
             tokio::select! {
-                report = self.next_report(&mut outside) => self.take(report),
+                report = self.next_report(&mut inputs) => self.handle(report),
                 () = sink.next_deliveries(&mut deliveries) => {
                     self.settle(&mut deliveries);
-                    self.heed(sink.verdict());
+                    self.stop_on_fatal_error(sink.verdict());
                 }
             }
         }
     }
 
     /// Waits for the next event from anything but the sink. Cancel-safe, because each branch is.
-    async fn next_report(&mut self, outside: &mut Outside<'_>) -> Report<S::Error> {
-        let Outside { stop, server_gone, alarm } = outside;
+    async fn next_report(&mut self, inputs: &mut Inputs<'_>) -> Report<S::Error> {
+        let Inputs { stop, server_gone, timer } = inputs;
         let wants_frames = self.frames.is_empty() && self.session.wants_frames();
         let has_source = self.source.is_some();
         let wants_marked = self.session.wants_marked();
-        self.arm(alarm.as_mut());
+        self.set_timer(timer.as_mut());
         tokio::select! {
             received = next_frames(self.source.as_mut(), &mut self.batch), if wants_frames => Report::Frames(received),
-            outcome = self.checkpointer.answer() => Report::Checkpoint(outcome),
-            answer = self.describer.answer() => Report::Description(answer),
-            answer = letters_answer(self.letters.as_mut(), wants_marked) => Report::Letters(answer),
-            () = alarm.as_mut() => Report::Deadline,
+            outcome = self.checkpointer.response() => Report::Checkpoint(outcome),
+            response = self.describer.response() => Report::Description(response),
+            response = dlq_response(self.dlq_writer.as_mut(), wants_marked) => Report::Dlq(response),
+            () = timer.as_mut() => Report::Deadline,
             () = stop.as_mut(), if !self.is_stopping => Report::Stop,
             () = server_gone.as_mut(), if has_source => Report::ServerGone,
         }
@@ -198,10 +198,10 @@ impl<S: Source> Driver<'_, S> {
         self.conclusion_log.tick(now);
     }
 
-    fn arm(&self, mut alarm: Pin<&mut Sleep>) {
+    fn set_timer(&self, mut timer: Pin<&mut Sleep>) {
         let deadline = self.clock.instant_of(self.session.deadline(self.clock.now()));
-        if alarm.deadline() != deadline {
-            alarm.as_mut().reset(deadline);
+        if timer.deadline() != deadline {
+            timer.as_mut().reset(deadline);
         }
     }
 
@@ -219,7 +219,7 @@ impl<S: Source> Driver<'_, S> {
         {
             source.finish().await;
         }
-        Driven { end, source_error: self.source_error, sink_verdict: self.sink_verdict }
+        Driven { end, source_error: self.source_error, sink_verdict: self.sink_error }
     }
 }
 
@@ -230,12 +230,12 @@ async fn next_frames<S: Source>(source: Option<&mut S>, into: &mut Vec<Frame>) -
     }
 }
 
-async fn letters_answer(
-    letters: Option<&mut DlqWriter>,
+async fn dlq_response(
+    dlq_writer: Option<&mut DlqWriter>,
     wants_marked: bool,
-) -> Result<dlq_writer::Answer, dlq_writer::Failed> {
-    match letters {
-        Some(letters) => letters.answer(wants_marked).await,
+) -> Result<dlq_writer::Response, dlq_writer::Failed> {
+    match dlq_writer {
+        Some(dlq_writer) => dlq_writer.response(wants_marked).await,
         None => std::future::pending().await,
     }
 }

@@ -47,7 +47,10 @@ impl Stop {
                     // Kafka clients may still be running.
                     Exit::ForcedStop.end();
                 }
-                tracing::info!(code = "stopping", "{name}: draining in-flight records; send it again to exit immediately");
+                tracing::info!(
+                    code = "stopping",
+                    "{name}: draining in-flight records; send it again to exit immediately"
+                );
             }
         });
         Ok(Self(receiver))

@@ -17,8 +17,8 @@ mod synchronous;
 use std::sync::Arc;
 use std::time::Duration;
 
-use decide::{Decision, Trouble, decide};
-use progress::Memory;
+use decide::{AttemptEnd, Decision, decide};
+use progress::LastSession;
 use tokio::time::{Instant, sleep};
 use walpost_core::port::Ticket;
 use walpost_core::position::Identity;
@@ -53,28 +53,28 @@ pub struct Supervisor {
     /// The delays between failed attempts.
     backoff: Backoff,
     /// The delays between checks of a slot that another process holds.
-    patience: Backoff,
+    standby_backoff: Backoff,
     seed: u64,
     recorder: Recorder,
-    memory: Option<Memory>,
+    last_session: Option<LastSession>,
     /// The state of the search for records that abort a Kafka transaction.
-    lessons: Bisection,
+    bisection: Bisection,
     /// The rows that the last session settled after its first pending row. Valid only together with `last_session`.
     settled_ahead: Arc<[Identity]>,
-    letter_memory: dlq::AnyDlqCache,
+    dlq_cache: dlq::AnyDlqCache,
     /// Keeps `dlq_cache` up to date while another instance writes the DLQ.
-    letters_of_another: Option<AnyDlq>,
+    standby_dlq: Option<AnyDlq>,
     next_ticket: Ticket,
     has_streamed: bool,
     /// Whether the setup for `source.create` has completed.
     is_prepared: bool,
     /// The last logged reason for waiting.
-    stands_by_for: Option<String>,
+    wait_reason: Option<String>,
     /// How the outboxes were published at the last check.
     coverage: Option<Coverage>,
     bypasses: bypasses::BypassWatch,
     /// The PID of the walsender that last served this relay.
-    reader: Option<u32>,
+    walsender_pid: Option<u32>,
     /// Why and when the relay last closed its stream because it was a synchronous standby.
     last_conflict: Option<(Conflict, Instant)>,
     /// How long a busy walsender may stay silent.
@@ -97,27 +97,27 @@ impl Supervisor {
         let session_settings = session::Settings { stop_at: until, ..settings.session() };
         let (initial, ceiling) = (session_settings.retry_initial, session_settings.retry_ceiling);
         Self {
-            letter_memory: dlq::AnyDlqCache::new(&settings),
-            letters_of_another: None,
+            dlq_cache: dlq::AnyDlqCache::new(&settings),
+            standby_dlq: None,
             settings,
             session_settings,
             sink,
             stop,
             clock,
             backoff: Backoff::new(initial, ceiling, seed),
-            patience: Backoff::new(initial.min(STAND_BY_INTERVAL), STAND_BY_INTERVAL, seed),
+            standby_backoff: Backoff::new(initial.min(STAND_BY_INTERVAL), STAND_BY_INTERVAL, seed),
             seed,
             recorder,
-            memory: None,
-            lessons: Bisection::default(),
+            last_session: None,
+            bisection: Bisection::default(),
             settled_ahead: Arc::default(),
             next_ticket: Ticket(0),
             has_streamed: false,
             is_prepared: false,
-            stands_by_for: None,
+            wait_reason: None,
             coverage: None,
             bypasses: bypasses::BypassWatch::default(),
-            reader: None,
+            walsender_pid: None,
             last_conflict: None,
             busy_limit: busy::INITIAL_LIMIT,
         }
@@ -129,15 +129,15 @@ impl Supervisor {
     /// Returns the sink with the outcome, and the caller must close it.
     pub async fn run(mut self, on_first_stream: impl Fn()) -> (AnySink, Outcome) {
         loop {
-            let trouble = self.attempt(&on_first_stream).await;
-            let cause = trouble.word();
-            let is_fenced = matches!(trouble, Trouble::Fenced(_));
-            match self.retry_login(&trouble).unwrap_or_else(|| decide(trouble, self.relay())) {
+            let ending = self.attempt(&on_first_stream).await;
+            let cause = ending.metric_label();
+            let is_fenced = matches!(ending, AttemptEnd::Fenced(_));
+            match self.retry_login(&ending).unwrap_or_else(|| decide(ending, self.relay())) {
                 Decision::End(outcome) => {
                     self.recorder.stopping();
                     return (self.sink, outcome);
                 }
-                Decision::Again(reason) => {
+                Decision::Retry(reason) => {
                     self.recorder.reconnecting(cause, &reason);
                     let wait = self.backoff.next_wait();
                     let wait_ms = wait.as_millis();
@@ -159,7 +159,7 @@ impl Supervisor {
                         tracing::warn!(code = "standing_by", reason, "standing by");
                     }
                     self.wait_for_slot().await;
-                    self.read_along().await;
+                    self.catch_up_dlq().await;
                 }
                 Decision::Pause(reason) => {
                     self.recorder.reconnecting(cause, &reason);
@@ -193,26 +193,26 @@ impl Supervisor {
 
     /// Records the reason for a wait, and returns whether it has changed, so that each reason is logged once.
     fn is_new_reason(&mut self, reason: &str) -> bool {
-        self.stands_by_for.replace(reason.to_owned()).is_none_or(|previous| previous != reason)
+        self.wait_reason.replace(reason.to_owned()).is_none_or(|previous| previous != reason)
     }
 
     /// Waits briefly for the slot. Resets the backoff, so that a long wait for the slot does not delay later retries.
     async fn wait_for_slot(&mut self) {
         self.backoff.reset();
-        let wait = self.patience.next_wait();
+        let wait = self.standby_backoff.next_wait();
         self.wait(wait).await;
     }
 
     /// Keeps up with the dead letters while standing by, so that a takeover does not take longer the more there are.
-    async fn read_along(&mut self) {
+    async fn catch_up_dlq(&mut self) {
         if !self.session_settings.poison.needs_store() {
             return;
         }
-        let open = || AnyDlq::of_sink(&self.settings, &self.sink, &self.letter_memory);
-        let letters = self.letters_of_another.get_or_insert_with(open);
+        let open = || AnyDlq::of_sink(&self.settings, &self.sink, &self.dlq_cache);
+        let dlq_store = self.standby_dlq.get_or_insert_with(open);
         tokio::select! {
-            read = letters.catch_up() => if let Err(error) = read {
-                tracing::debug!(reason = error.message(), "cannot read the DLQ on standby; it will be read at takeover");
+            read = dlq_store.catch_up() => if let Err(error) = read {
+                tracing::debug!(reason = error.message(), "cannot read the DLQ on standby; will read it at takeover");
             },
             () = self.stop.asked() => {}
         }
@@ -226,16 +226,17 @@ impl Supervisor {
         }
     }
 
-    async fn attempt(&mut self, on_first_stream: &impl Fn()) -> Trouble {
+    async fn attempt(&mut self, on_first_stream: &impl Fn()) -> AttemptEnd {
         let mut stop = self.stop.clone();
-        let (source, board) = (self.settings.source().connection().clone(), self.recorder.status().clone());
+        let (source, status) = (self.settings.source().connection().clone(), self.recorder.status().clone());
+        let report = |wait: &_| lock_wait::record(&status, wait);
         let connected = tokio::select! {
-            connected = lock_wait::reporting(&source, |wait| lock_wait::record(&board, wait), self.connect()) => connected,
-            () = stop.asked() => Err(Trouble::StoppedBefore(self.save_memory().await)),
+            connected = lock_wait::reporting(&source, report, self.connect()) => connected,
+            () = stop.asked() => Err(AttemptEnd::StoppedBefore(self.save_progress().await)),
         };
         match connected {
             Ok(connection) => self.stream(connection, on_first_stream).await,
-            Err(trouble) => trouble,
+            Err(ending) => ending,
         }
     }
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use walpost_core::time::Moment;
 
-use super::recorder::class_word;
+use super::recorder::class_label;
 use super::status::{Phase, Snapshot, StreamSnapshot};
 use crate::config::Settings;
 
@@ -72,86 +72,89 @@ impl Health {
 
 /// Evaluates the health of a relay from its status.
 #[must_use]
-pub fn judge(sight: &Snapshot, now: Moment, limits: Limits) -> Health {
-    let dead = dead(sight, now, limits.stuck_after);
+pub fn judge(snapshot: &Snapshot, now: Moment, limits: Limits) -> Health {
+    let dead = dead(snapshot, now, limits.stuck_after);
     let mut unready: Vec<String> = dead.clone().into_iter().collect();
-    unready.extend(phase_reason(sight, now));
-    let mut state = sight.phase.word();
-    if let Some(link) = &sight.link {
-        let hold = held(link, now);
+    unready.extend(phase_reason(snapshot, now));
+    let mut state = snapshot.phase.word();
+    if let Some(stream) = &snapshot.link {
+        let hold = held(stream, now);
         if hold.is_some() && state == Phase::Streaming.word() {
             state = "holding";
         }
         unready.extend(hold);
-        if link.view.is_stopping && sight.phase == Phase::Streaming {
+        if stream.view.is_stopping && snapshot.phase == Phase::Streaming {
             state = Phase::Stopping.word();
             unready.push("[stopping] the relay is draining in-flight records before it exits".to_owned());
         }
-        unready.extend(stall_reasons(sight, link, now, limits));
+        unready.extend(stall_reasons(snapshot, stream, now, limits));
     }
     Health { dead, unready, state }
 }
 
-fn dead(sight: &Snapshot, now: Moment, limit: Duration) -> Option<String> {
+fn dead(snapshot: &Snapshot, now: Moment, limit: Duration) -> Option<String> {
     let stuck = |since: Moment| Some(now.since(since)).filter(|age| *age >= limit);
-    if let Some(age) = stuck(sight.beat_at) {
-        return Some(format!("[process_stuck] the process is stuck: its event loop has not run for {} s", age.as_secs()));
+    if let Some(age) = stuck(snapshot.beat_at) {
+        return Some(format!(
+            "[process_stuck] the process is stuck: its event loop has not run for {} s",
+            age.as_secs()
+        ));
     }
-    let age = stuck(sight.turned_at).filter(|_| sight.link.is_some())?;
+    let age = stuck(snapshot.turned_at).filter(|_| snapshot.link.is_some())?;
     Some(format!("[process_stuck] the process is stuck: the stream driver has not run for {} s", age.as_secs()))
 }
 
-fn phase_reason(sight: &Snapshot, now: Moment) -> Option<String> {
-    match &sight.phase {
+fn phase_reason(snapshot: &Snapshot, now: Moment) -> Option<String> {
+    match &snapshot.phase {
         Phase::Streaming => None,
         Phase::Starting => Some("[starting] the relay is starting and has not streamed yet".to_owned()),
         Phase::StandingBy(reason) => Some(format!("[standing_by] standing by: {reason}")),
         Phase::Reconnecting(reason) => {
-            let since = now.since(sight.down_since).as_secs();
+            let since = now.since(snapshot.down_since).as_secs();
             Some(format!("[reconnecting] the stream has been down for {since} s: {reason}"))
         }
         Phase::Stopping => Some("[stopping] the relay is exiting".to_owned()),
     }
 }
 
-fn held(link: &StreamSnapshot, now: Moment) -> Option<String> {
-    let (failure, since) = (link.view.trouble.as_ref()?, now.since(link.held_since?).as_secs());
-    let class = class_word(failure.class);
+fn held(stream: &StreamSnapshot, now: Moment) -> Option<String> {
+    let (failure, since) = (stream.view.trouble.as_ref()?, now.since(stream.held_since?).as_secs());
+    let class = class_label(failure.class);
     Some(format!("[rows_held] rows have been held for {since} s ({class}): {}", failure.reason))
 }
 
 /// Returns the reasons why a streaming relay is stalled. If it is stalled and rows are held, that reason comes first.
 #[must_use]
-pub fn stalls(sight: &Snapshot, now: Moment, limits: Limits) -> Vec<String> {
-    let Some(link) = &sight.link else { return Vec::new() };
-    let stalls = stall_reasons(sight, link, now, limits);
-    held(link, now).filter(|_| !stalls.is_empty()).into_iter().chain(stalls).collect()
+pub fn stalls(snapshot: &Snapshot, now: Moment, limits: Limits) -> Vec<String> {
+    let Some(stream) = &snapshot.link else { return Vec::new() };
+    let stalls = stall_reasons(snapshot, stream, now, limits);
+    held(stream, now).filter(|_| !stalls.is_empty()).into_iter().chain(stalls).collect()
 }
 
-fn stall_reasons(sight: &Snapshot, link: &StreamSnapshot, now: Moment, limits: Limits) -> Vec<String> {
+fn stall_reasons(snapshot: &Snapshot, stream: &StreamSnapshot, now: Moment, limits: Limits) -> Vec<String> {
     let stalled = |since: Moment| Some(now.since(since)).filter(|age| *age >= limits.stalled_after);
     let mut reasons = Vec::new();
-    if let Some(age) = stalled(link.acknowledged_at).filter(|_| link.view.owed.records > 0) {
-        let (age, records) = (age.as_secs(), link.view.owed.records);
+    if let Some(age) = stalled(stream.acknowledged_at).filter(|_| stream.view.owed.records > 0) {
+        let (age, records) = (age.as_secs(), stream.view.owed.records);
         reasons.push(format!(
             "[sink_stalled] the sink has not acknowledged anything for {age} s, and {records} records are pending"
         ));
     }
     // An outage is detected some seconds after the last acknowledgement, but it explains a stall from the start.
     let is_delivery_stalled = !reasons.is_empty();
-    if let Some((reason, since)) = &sight.sink_away
+    if let Some((reason, since)) = &snapshot.sink_away
         && (is_delivery_stalled || stalled(*since).is_some())
     {
         let age = now.since(*since).as_secs();
         reasons.push(format!("[sink_unreachable] the sink has been unreachable for {age} s: {reason}"));
     }
-    if let Some(age) = link.checkpoint_due_since.and_then(stalled) {
+    if let Some(age) = stream.checkpoint_due_since.and_then(stalled) {
         let age = age.as_secs();
         reasons.push(format!(
             "[checkpoint_overdue] a checkpoint that was due {age} s ago has not been written; see the log"
         ));
     }
-    if let Some(age) = link.undescribed_since.and_then(stalled) {
+    if let Some(age) = stream.undescribed_since.and_then(stalled) {
         let age = age.as_secs();
         reasons.push(format!(
             "[outbox_describe_failed] the stream has been paused for {age} s, waiting for an outbox's description \
@@ -159,26 +162,26 @@ fn stall_reasons(sight: &Snapshot, link: &StreamSnapshot, now: Moment, limits: L
         ));
     }
     // Rows with other keys may still be delivered meanwhile.
-    if let Some(age) = link.letters_due_since.and_then(stalled) {
+    if let Some(age) = stream.letters_due_since.and_then(stalled) {
         let age = age.as_secs();
         reasons.push(format!(
             "[dlq_writer_stalled] the DLQ store has not responded for {age} s, so rows for the DLQ stay pending; check \
              for locks on walpost.dead_letter, or that the brokers of dead_letter.topic respond"
         ));
     }
-    reasons.extend(sight.marks_unread.as_ref().and_then(|(reason, since)| {
+    reasons.extend(snapshot.marks_unread.as_ref().and_then(|(reason, since)| {
         let reason = reason.as_deref().unwrap_or("the DLQ store has not responded");
         let age = stalled(*since)?.as_secs();
         Some(format!("[dlq_requests_unreadable] DLQ replay requests have been unreadable for {age} s: {reason}"))
     }));
-    reasons.extend(silence(link, now, limits).or_else(|| unsent(sight, link, now, limits)));
+    reasons.extend(silence(stream, now, limits).or_else(|| unsent(snapshot, stream, now, limits)));
     reasons
 }
 
-fn silence(link: &StreamSnapshot, now: Moment, limits: Limits) -> Option<String> {
+fn silence(stream: &StreamSnapshot, now: Moment, limits: Limits) -> Option<String> {
     let half = limits.silence_timeout / 2;
-    let silence = now.since(link.view.heard_at);
-    let is_silent = link.view.wants_frames && silence >= half + ANSWER_TIME.min(half / 2);
+    let silence = now.since(stream.view.heard_at);
+    let is_silent = stream.view.wants_frames && silence >= half + ANSWER_TIME.min(half / 2);
     let timeout = limits.silence_timeout.as_secs();
     is_silent.then(|| {
         format!(
@@ -188,16 +191,16 @@ fn silence(link: &StreamSnapshot, now: Moment, limits: Limits) -> Option<String>
     })
 }
 
-fn unsent(sight: &Snapshot, link: &StreamSnapshot, now: Moment, limits: Limits) -> Option<String> {
-    let ahead = now.since(sight.server.horizon.ahead_since(link.view.received)?);
-    let idle = now.since(link.progressed_at);
-    if !link.view.wants_frames || ahead < limits.stalled_after || idle < limits.stalled_after {
+fn unsent(snapshot: &Snapshot, stream: &StreamSnapshot, now: Moment, limits: Limits) -> Option<String> {
+    let ahead = now.since(snapshot.server.horizon.ahead_since(stream.view.received)?);
+    let idle = now.since(stream.progressed_at);
+    if !stream.view.wants_frames || ahead < limits.stalled_after || idle < limits.stalled_after {
         return None;
     }
     Some(format!(
         "[wal_not_sent] the server has had WAL after {} for {} s but has sent nothing for {} s: it is decoding a large \
          transaction, or a slot in synchronized_standby_slots is lagging",
-        link.view.received,
+        stream.view.received,
         ahead.as_secs(),
         idle.as_secs()
     ))

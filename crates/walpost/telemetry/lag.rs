@@ -19,15 +19,15 @@ use super::status::{Phase, Snapshot};
 
 /// Returns the relay's lag, or `None` while another relay holds the slot.
 #[must_use]
-pub fn behind(sight: &Snapshot, now: Moment, wall: Timestamp) -> Option<Duration> {
-    if matches!(sight.phase, Phase::StandingBy(_)) {
+pub fn behind(snapshot: &Snapshot, now: Moment, wall: Timestamp) -> Option<Duration> {
+    if matches!(snapshot.phase, Phase::StandingBy(_)) {
         return None;
     }
-    let Some(link) = &sight.link else { return Some(now.since(sight.down_since)) };
-    let unsettled = link.view.oldest_unsettled.map(|committed| {
+    let Some(stream) = &snapshot.link else { return Some(now.since(snapshot.down_since)) };
+    let unsettled = stream.view.oldest_unsettled.map(|committed| {
         let micros = wall.unix_micros().saturating_sub(committed.unix_micros());
         Duration::from_micros(u64::try_from(micros).unwrap_or(0))
     });
-    let unreceived = sight.server.horizon.ahead_since(link.view.received).map(|since| now.since(since));
+    let unreceived = snapshot.server.horizon.ahead_since(stream.view.received).map(|since| now.since(since));
     Some(unsettled.max(unreceived).unwrap_or_default())
 }

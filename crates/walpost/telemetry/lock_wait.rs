@@ -32,17 +32,17 @@ pub(crate) async fn reporting<T>(
 }
 
 /// Logs a relay's wait and shows it in `/readyz` and `walpost status`.
-pub(crate) fn record(board: &SharedStatus, wait: &LockWait) {
+pub(crate) fn record(status: &SharedStatus, wait: &LockWait) {
     let table = wait.relation.as_ref().map(ToString::to_string);
     let message = wait.to_string();
     let (code, message) = walpost_core::diagnostics::code::split(&message);
     tracing::warn!(code, table, blockers = ?wait.blockers, "{message}");
-    let mut sight = board.sight();
-    if sight.phase == Phase::Starting {
-        sight.phase_since = board.clock().now();
+    let mut snapshot = status.lock();
+    if snapshot.phase == Phase::Starting {
+        snapshot.phase_since = status.clock().now();
     }
-    if matches!(sight.phase, Phase::Starting | Phase::Reconnecting(_)) {
-        sight.phase = Phase::Reconnecting(wait.to_string());
+    if matches!(snapshot.phase, Phase::Starting | Phase::Reconnecting(_)) {
+        snapshot.phase = Phase::Reconnecting(wait.to_string());
     }
 }
 

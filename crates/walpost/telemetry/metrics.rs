@@ -39,7 +39,7 @@ pub struct About {
 /// The inputs from which all metrics are read.
 #[derive(Debug)]
 pub struct Facts<'a> {
-    sight: &'a Snapshot,
+    snapshot: &'a Snapshot,
     about: &'a About,
     now: Moment,
     wall: Timestamp,
@@ -51,9 +51,9 @@ pub struct Facts<'a> {
 impl<'a> Facts<'a> {
     /// Collects the inputs for one request.
     #[must_use]
-    pub fn new(sight: &'a Snapshot, about: &'a About, now: Moment, wall: Timestamp) -> Self {
-        let health = judge(sight, now, about.limits);
-        Self { sight, about, now, wall, health, process: process::read(), lossy_values: 0 }
+    pub fn new(snapshot: &'a Snapshot, about: &'a About, now: Moment, wall: Timestamp) -> Self {
+        let health = judge(snapshot, now, about.limits);
+        Self { snapshot, about, now, wall, health, process: process::read(), lossy_values: 0 }
     }
 
     /// Sets the number of values that records did not preserve.
@@ -70,13 +70,13 @@ impl<'a> Facts<'a> {
     /// Returns the lag in seconds, or `None` while another relay holds the slot.
     #[must_use]
     pub fn behind_seconds(&self) -> Option<f64> {
-        Some(behind(self.sight, self.now, self.wall)?.as_secs_f64())
+        Some(behind(self.snapshot, self.now, self.wall)?.as_secs_f64())
     }
 
     /// Returns the latest slot and server measurements, unless they are stale.
     #[must_use]
     pub fn usage(&self) -> Option<&Usage> {
-        let (usage, at) = self.sight.server.usage.as_ref()?;
+        let (usage, at) = self.snapshot.server.usage.as_ref()?;
         (self.now.since(*at) < STALE_AFTER).then_some(usage)
     }
 

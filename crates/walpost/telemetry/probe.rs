@@ -31,14 +31,14 @@ impl Probe {
     }
 
     /// Polls forever and stores the results in the shared status.
-    pub(super) async fn run(self, board: &SharedStatus) {
+    pub(super) async fn run(self, status: &SharedStatus) {
         let mut session = None;
         loop {
             match self.query(&mut session).await {
-                Ok(usage) => record_usage(board, usage),
+                Ok(usage) => record_usage(status, usage),
                 Err(error) => {
                     session = None;
-                    record_failure(board, chain(&error));
+                    record_failure(status, chain(&error));
                 }
             }
             tokio::time::sleep(INTERVAL).await;
@@ -54,25 +54,21 @@ impl Probe {
     }
 }
 
-fn record_usage(board: &SharedStatus, usage: Usage) {
-    let now = board.clock().now();
-    let mut sight = board.sight();
-    let received = sight.last.as_ref().map(|view| view.received);
-    sight.server.horizon.see(now, usage.flushed, received);
-    sight.server.usage = Some((usage, now));
-    sight.server.failure = None;
+fn record_usage(status: &SharedStatus, usage: Usage) {
+    let now = status.clock().now();
+    let mut snapshot = status.lock();
+    let received = snapshot.last.as_ref().map(|view| view.received);
+    snapshot.server.horizon.see(now, usage.flushed, received);
+    snapshot.server.usage = Some((usage, now));
+    snapshot.server.failure = None;
 }
 
 /// Counts a failed query. Only the first of a series is logged, because the reconnect loop reports the same outage.
-fn record_failure(board: &SharedStatus, reason: String) {
-    let mut sight = board.sight();
-    if sight.server.failure.is_none() {
-        tracing::warn!(
-            code = "slot_metrics_failed",
-            reason,
-            "cannot query the slot metrics; retrying"
-        );
+fn record_failure(status: &SharedStatus, reason: String) {
+    let mut snapshot = status.lock();
+    if snapshot.server.failure.is_none() {
+        tracing::warn!(code = "slot_metrics_failed", reason, "cannot query the slot metrics; retrying");
     }
-    sight.server.failures += 1;
-    sight.server.failure = Some(reason);
+    snapshot.server.failures += 1;
+    snapshot.server.failure = Some(reason);
 }

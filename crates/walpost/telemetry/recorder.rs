@@ -20,51 +20,51 @@ const TRAFFIC_INTERVAL: Duration = Duration::from_secs(1);
 /// The event loop's handle for recording status and metrics.
 #[derive(Debug)]
 pub struct Recorder {
-    board: SharedStatus,
+    status: SharedStatus,
     totals: Totals,
     /// The counters of all earlier sessions.
     past: Counters,
     past_traffic: Traffic,
-    link: Option<StreamSnapshot>,
+    stream: Option<StreamSnapshot>,
     /// The number of delivered records at the last copy.
     delivered_before: u64,
     copied_at: Option<Moment>,
     traffic_copied_at: Option<Moment>,
     checkpoint_due_since: Option<Moment>,
     checkpointed_at: Option<Moment>,
-    sink_away: Option<(String, Moment)>,
-    marks_unread: Option<(Option<Arc<str>>, Moment)>,
+    sink_outage: Option<(String, Moment)>,
+    unreadable_requests: Option<(Option<Arc<str>>, Moment)>,
 }
 
 impl Recorder {
     /// Creates a recorder that writes to `status`.
     #[must_use]
-    pub fn new(board: SharedStatus) -> Self {
+    pub fn new(status: SharedStatus) -> Self {
         Self {
-            board,
+            status,
             totals: Totals::default(),
             past: Counters::default(),
             past_traffic: Traffic::default(),
-            link: None,
+            stream: None,
             delivered_before: 0,
             copied_at: None,
             traffic_copied_at: None,
             checkpoint_due_since: None,
             checkpointed_at: None,
-            sink_away: None,
-            marks_unread: None,
+            sink_outage: None,
+            unreadable_requests: None,
         }
     }
 
     /// Returns the shared status that the recorder writes to.
     #[must_use]
     pub fn status(&self) -> &SharedStatus {
-        &self.board
+        &self.status
     }
 
     /// Records an iteration of the event loop, and updates the shared status if that is due.
     pub fn turn(&mut self, session: &Session, now: Moment) {
-        self.board.turn(now);
+        self.status.turn(now);
         if self.copied_at.is_none_or(|copied_at| now.since(copied_at) >= COPY_INTERVAL) {
             self.copy(session, now);
         }
@@ -96,21 +96,21 @@ impl Recorder {
 
     /// Records why the sink is unreachable, or `None` if it is reachable.
     pub fn sink_unreachable(&mut self, reason: Option<&str>) {
-        match (&mut self.sink_away, reason) {
+        match (&mut self.sink_outage, reason) {
             (Some((known, _)), Some(reason)) if known == reason => {}
             (Some((known, _)), Some(reason)) => reason.clone_into(known),
-            (known, reason) => *known = reason.map(|reason| (reason.to_owned(), self.board.clock().now())),
+            (known, reason) => *known = reason.map(|reason| (reason.to_owned(), self.status.clock().now())),
         }
     }
 
     /// Records why and since when DLQ replay requests have been unreadable, or `None` if they are readable.
     pub fn marks_unread(&mut self, unread: Option<(Option<Arc<str>>, Moment)>) {
-        self.marks_unread = unread;
+        self.unreadable_requests = unread;
     }
 
     /// Records that a checkpoint is due.
     pub fn checkpoint_ordered(&mut self) {
-        self.checkpoint_due_since.get_or_insert(self.board.clock().now());
+        self.checkpoint_due_since.get_or_insert(self.status.clock().now());
     }
 
     /// Counts a successful or failed checkpoint write.
@@ -118,7 +118,7 @@ impl Recorder {
         if is_written {
             self.totals.checkpoints += 1;
             self.checkpoint_due_since = None;
-            self.checkpointed_at = Some(self.board.clock().now());
+            self.checkpointed_at = Some(self.status.clock().now());
         } else {
             self.totals.failed_checkpoints += 1;
         }
@@ -126,25 +126,25 @@ impl Recorder {
 
     /// Records the start of a session.
     pub fn streaming(&mut self, session: &Session) {
-        self.link = None;
+        self.stream = None;
         self.checkpoint_due_since = None;
-        self.marks_unread = None;
-        self.copy(session, self.board.clock().now());
+        self.unreadable_requests = None;
+        self.copy(session, self.status.clock().now());
         self.enter(Phase::Streaming);
     }
 
     /// Records the end of a session, before it is known whether another will follow.
     pub fn ended(&mut self, session: &Session) {
-        let now = self.board.clock().now();
+        let now = self.status.clock().now();
         self.copy(session, now);
         self.past = sum(self.past, session.counters());
         self.past_traffic.absorb(session.traffic());
-        self.board.sight().traffic = Arc::from(self.past_traffic.flows());
-        self.link = None;
-        self.board.sight().link = None;
+        self.status.lock().traffic = Arc::from(self.past_traffic.flows());
+        self.stream = None;
+        self.status.lock().link = None;
         // The reason may have been reported before the session finished draining.
-        if !matches!(self.board.sight().phase, Phase::Reconnecting(_)) {
-            self.board.sight().down_since = now;
+        if !matches!(self.status.lock().phase, Phase::Reconnecting(_)) {
+            self.status.lock().down_since = now;
             self.enter(Phase::Reconnecting("the connection has just ended".to_owned()));
         }
     }
@@ -152,7 +152,7 @@ impl Recorder {
     /// Records that the relay will reconnect after a delay. `cause` is the metric label for `reason`.
     pub fn reconnecting(&mut self, cause: &'static str, reason: &str) {
         *self.totals.reconnects.entry(cause).or_default() += 1;
-        self.board.sight().totals.clone_from(&self.totals);
+        self.status.lock().totals.clone_from(&self.totals);
         self.enter(Phase::Reconnecting(reason.to_owned()));
     }
 
@@ -167,11 +167,11 @@ impl Recorder {
     }
 
     fn enter(&self, phase: Phase) {
-        let mut sight = self.board.sight();
-        if sight.phase.word() != phase.word() {
-            sight.phase_since = self.board.clock().now();
+        let mut snapshot = self.status.lock();
+        if snapshot.phase.word() != phase.word() {
+            snapshot.phase_since = self.status.clock().now();
         }
-        sight.phase = phase;
+        snapshot.phase = phase;
     }
 
     fn copy(&mut self, session: &Session, now: Moment) {
@@ -179,25 +179,25 @@ impl Recorder {
         let view = session.view();
         let has_acknowledged =
             std::mem::replace(&mut self.delivered_before, self.totals.delivered) != self.totals.delivered;
-        let link = next_snapshot(self.link.as_ref(), view, has_acknowledged, self.checkpoint_due_since, now);
-        self.totals.counters = sum(self.past, link.view.counters);
+        let stream = next_snapshot(self.stream.as_ref(), view, has_acknowledged, self.checkpoint_due_since, now);
+        self.totals.counters = sum(self.past, stream.view.counters);
         if self.traffic_copied_at.is_none_or(|copied_at| now.since(copied_at) >= TRAFFIC_INTERVAL) {
             self.traffic_copied_at = Some(now);
             let mut all = self.past_traffic.clone();
             all.absorb(session.traffic());
-            self.board.sight().traffic = Arc::from(all.flows());
+            self.status.lock().traffic = Arc::from(all.flows());
         }
-        let letters = DlqSnapshot { open: session.open_dead_letters(), parked_keys: session.parked_keys() as u64 };
-        let mut sight = self.board.sight();
-        sight.letters = Some(letters);
-        sight.totals.clone_from(&self.totals);
-        sight.checkpointed_at = self.checkpointed_at;
-        sight.sink_away.clone_from(&self.sink_away);
-        sight.marks_unread.clone_from(&self.marks_unread);
-        sight.last = Some(link.view.clone());
-        sight.link = Some(link.clone());
-        drop(sight);
-        self.link = Some(link);
+        let dlq = DlqSnapshot { open: session.open_dead_letters(), parked_keys: session.parked_keys() as u64 };
+        let mut snapshot = self.status.lock();
+        snapshot.letters = Some(dlq);
+        snapshot.totals.clone_from(&self.totals);
+        snapshot.checkpointed_at = self.checkpointed_at;
+        snapshot.sink_away.clone_from(&self.sink_outage);
+        snapshot.marks_unread.clone_from(&self.unreadable_requests);
+        snapshot.last = Some(stream.view.clone());
+        snapshot.link = Some(stream.clone());
+        drop(snapshot);
+        self.stream = Some(stream);
     }
 }
 
@@ -218,14 +218,14 @@ fn next_snapshot(
         (set_aside, parked, replayed, returned, given_up)
     };
     let has_no_dlq_progress = |before: &&StreamSnapshot| dlq_counts(&before.view) == dlq_counts(&view);
-    let letters_due_since = before.filter(has_no_dlq_progress).and_then(|link| link.letters_due_since);
+    let letters_due_since = before.filter(has_no_dlq_progress).and_then(|stream| stream.letters_due_since);
     let since = |is_active: bool, since: Option<Moment>| is_active.then(|| since.unwrap_or(now));
     let kept = |moment: Option<Moment>, has_changed: bool| moment.filter(|_| !has_changed).unwrap_or(now);
     StreamSnapshot {
-        acknowledged_at: kept(before.map(|link| link.acknowledged_at), has_acknowledged || !was_already_pending),
-        progressed_at: kept(before.map(|link| link.progressed_at), has_progressed || !view.wants_frames),
-        held_since: since(view.trouble.is_some(), before.and_then(|link| link.held_since)),
-        undescribed_since: since(view.awaits_description, before.and_then(|link| link.undescribed_since)),
+        acknowledged_at: kept(before.map(|stream| stream.acknowledged_at), has_acknowledged || !was_already_pending),
+        progressed_at: kept(before.map(|stream| stream.progressed_at), has_progressed || !view.wants_frames),
+        held_since: since(view.trouble.is_some(), before.and_then(|stream| stream.held_since)),
+        undescribed_since: since(view.awaits_description, before.and_then(|stream| stream.undescribed_since)),
         letters_due_since: since(view.awaits_letters, letters_due_since),
         checkpoint_due_since,
         view,

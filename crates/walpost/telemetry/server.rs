@@ -52,12 +52,12 @@ pub fn bind(address: SocketAddr) -> io::Result<TcpListener> {
 ///
 /// # Errors
 /// Fails if the thread or its runtime cannot be created.
-pub fn spawn(listener: TcpListener, board: SharedStatus, about: About, probe: Probe) -> io::Result<()> {
+pub fn spawn(listener: TcpListener, status: SharedStatus, about: About, probe: Probe) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let serve = async move {
         match tokio::net::TcpListener::from_std(listener) {
             Ok(listener) => {
-                tokio::join!(probe.ask(&board), accept(listener, Arc::new(Handler { board: board.clone(), about })));
+                tokio::join!(probe.run(&status), accept(listener, Arc::new(Handler { status: status.clone(), about })));
             }
             Err(error) => tracing::error!(code = "http_listen_failed", %error, "cannot start the HTTP server"),
         }
@@ -104,7 +104,7 @@ async fn serve(client: TcpStream, handler: Arc<Handler>) {
 
 /// The state from which requests are answered.
 struct Handler {
-    board: SharedStatus,
+    status: SharedStatus,
     about: About,
 }
 
@@ -118,9 +118,9 @@ impl Handler {
             response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
             return response;
         }
-        let sight = self.board.read();
-        let facts = Facts::new(&sight, &self.about, self.board.clock().now(), wall_clock());
-        let facts = facts.with_lossy_values(self.board.lossy_values());
+        let snapshot = self.status.read();
+        let facts = Facts::new(&snapshot, &self.about, self.status.clock().now(), wall_clock());
+        let facts = facts.with_lossy_values(self.status.lossy_values());
         match path {
             "/metrics" => response(StatusCode::OK, metrics::CONTENT_TYPE, metrics::render(&facts)),
             "/livez" => match &facts.health().dead {

@@ -14,11 +14,11 @@ use super::status::SharedStatus;
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Checks for stalls forever, and logs when one starts, gains a reason or ends.
-pub async fn tell(board: SharedStatus, limits: Limits) -> Infallible {
+pub async fn tell(status: SharedStatus, limits: Limits) -> Infallible {
     let mut logged_reasons = 0;
     loop {
         tokio::time::sleep(INTERVAL).await;
-        let reasons = health::stalls(&board.read(), board.clock().now(), limits);
+        let reasons = health::stalls(&status.read(), status.clock().now(), limits);
         if reasons.len() > logged_reasons {
             tracing::warn!(code = "delivery_stalled", reason = reasons.join("; "), "delivery is stalled");
             logged_reasons = reasons.len();

@@ -32,7 +32,7 @@ struct Shared {
     turned_at: AtomicU64,
     /// Values that records did not preserve, since the process started.
     lossy_values: AtomicU64,
-    sight: Mutex<Snapshot>,
+    snapshot: Mutex<Snapshot>,
 }
 
 /// The relay's status at one point in time.
@@ -154,7 +154,7 @@ impl SharedStatus {
     #[must_use]
     pub fn new(clock: Clock) -> Self {
         let now = clock.now();
-        let sight = Snapshot {
+        let snapshot = Snapshot {
             beat_at: now,
             turned_at: now,
             phase: Phase::Starting,
@@ -173,7 +173,10 @@ impl SharedStatus {
         let stamp = AtomicU64::new(millis(now));
         let turned_at = AtomicU64::new(millis(now));
         let lossy_values = AtomicU64::new(0);
-        Self { clock, shared: Arc::new(Shared { beat_at: stamp, turned_at, lossy_values, sight: Mutex::new(sight) }) }
+        Self {
+            clock,
+            shared: Arc::new(Shared { beat_at: stamp, turned_at, lossy_values, snapshot: Mutex::new(snapshot) }),
+        }
     }
 
     /// Returns the clock that all times in the status refer to.
@@ -185,11 +188,11 @@ impl SharedStatus {
     /// Returns a copy of the current status.
     #[must_use]
     pub fn read(&self) -> Snapshot {
-        let mut sight = self.lock().clone();
+        let mut snapshot = self.lock().clone();
         let moment = |stamp: &AtomicU64| Moment::since_origin(Duration::from_millis(stamp.load(Ordering::Relaxed)));
-        sight.beat_at = moment(&self.shared.beat_at);
-        sight.turned_at = moment(&self.shared.turned_at);
-        sight
+        snapshot.beat_at = moment(&self.shared.beat_at);
+        snapshot.turned_at = moment(&self.shared.turned_at);
+        snapshot
     }
 
     /// Records a heartbeat every second, forever. Spawn it on the event loop's thread.
@@ -220,7 +223,7 @@ impl SharedStatus {
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, Snapshot> {
-        self.shared.sight.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.snapshot.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -12,12 +12,12 @@ use walpost_core::position::{Checkpoint, Epoch, Progress, SettledRows};
 /// A handle to the task that writes checkpoints.
 #[derive(Debug)]
 pub struct Checkpointer {
-    orders: mpsc::Sender<Checkpoint>,
-    answers: mpsc::Receiver<Result<(), StoreFailure>>,
+    requests: mpsc::Sender<Checkpoint>,
+    responses: mpsc::Receiver<Result<(), StoreFailure>>,
     /// The fields that are the same in every checkpoint of a session.
-    pattern: Checkpoint,
+    template: Checkpoint,
     /// Whether the task's exit has been reported.
-    is_gone: bool,
+    has_exited: bool,
 }
 
 /// A no-op store, used when the sink commits the checkpoints.
@@ -52,9 +52,13 @@ impl Checkpointer {
     /// Starts the task for a store that this relay has claimed. `template` is the checkpoint as it was claimed.
     ///
     /// Must be called within a `LocalSet`. The task ends when the checkpointer is dropped.
-    pub fn start<C: Checkpoints + 'static>(mut store: C, pattern: Checkpoint, is_final: fn(&C::Error) -> bool) -> Self {
-        let (orders, mut incoming) = mpsc::channel::<Checkpoint>(1);
-        let (outgoing, answers) = mpsc::channel(1);
+    pub fn start<C: Checkpoints + 'static>(
+        mut store: C,
+        template: Checkpoint,
+        is_final: fn(&C::Error) -> bool,
+    ) -> Self {
+        let (requests, mut incoming) = mpsc::channel::<Checkpoint>(1);
+        let (outgoing, responses) = mpsc::channel(1);
         tokio::task::spawn_local(async move {
             while let Some(checkpoint) = incoming.recv().await {
                 let outcome = store
@@ -66,34 +70,34 @@ impl Checkpointer {
                 }
             }
         });
-        Self { orders, answers, pattern, is_gone: false }
+        Self { requests, responses, template, has_exited: false }
     }
 
     /// Returns a checkpointer that builds checkpoints from `template` for a sink that commits them itself.
-    pub fn of_sink(pattern: Checkpoint) -> Self {
-        Self::start(CommittedBySink, pattern, |never| match *never {})
+    pub fn of_sink(template: Checkpoint) -> Self {
+        Self::start(CommittedBySink, template, |never| match *never {})
     }
 
     /// Requests a checkpoint write. The session requests the next one only after the result arrives.
-    pub(super) fn order(&self, progress: Progress) -> Result<(), StoreFailure> {
-        self.orders.try_send(self.checkpoint_at(progress)).map_err(|_| StoreFailure::no_writer())
+    pub(super) fn request(&self, progress: Progress) -> Result<(), StoreFailure> {
+        self.requests.try_send(self.checkpoint_at(progress)).map_err(|_| StoreFailure::no_writer())
     }
 
     pub(super) fn checkpoint_at(&self, progress: Progress) -> Checkpoint {
         let is_ahead = |rows: &SettledRows| rows.commit_lsn >= progress.position;
         Checkpoint {
             position: progress.position,
-            settled_rows: self.pattern.settled_rows.filter(is_ahead),
-            commit_time: progress.commit_time.or(self.pattern.commit_time),
-            ..self.pattern.clone()
+            settled_rows: self.template.settled_rows.filter(is_ahead),
+            commit_time: progress.commit_time.or(self.template.commit_time),
+            ..self.template.clone()
         }
     }
 
     /// Waits for the result of the requested write. Cancel-safe.
-    pub(super) async fn answer(&mut self) -> Result<(), StoreFailure> {
-        match self.answers.recv().await {
+    pub(super) async fn response(&mut self) -> Result<(), StoreFailure> {
+        match self.responses.recv().await {
             Some(outcome) => outcome,
-            None if std::mem::replace(&mut self.is_gone, true) => std::future::pending().await,
+            None if std::mem::replace(&mut self.has_exited, true) => std::future::pending().await,
             None => Err(StoreFailure::no_writer()),
         }
     }
@@ -109,15 +113,15 @@ impl StoreFailure {
 #[cfg(test)]
 impl Checkpointer {
     /// Returns a checkpointer whose task has already exited, or exits on the first request.
-    pub(super) fn dead(takes_the_order: bool, pattern: Checkpoint) -> Self {
-        let (orders, mut incoming) = mpsc::channel(1);
-        let (outgoing, answers) = mpsc::channel(1);
-        if takes_the_order {
+    pub(super) fn dead(receives_request: bool, template: Checkpoint) -> Self {
+        let (requests, mut incoming) = mpsc::channel(1);
+        let (outgoing, responses) = mpsc::channel(1);
+        if receives_request {
             tokio::task::spawn_local(async move {
                 incoming.recv().await;
                 drop(outgoing);
             });
         }
-        Self { orders, answers, pattern, is_gone: false }
+        Self { requests, responses, template, has_exited: false }
     }
 }

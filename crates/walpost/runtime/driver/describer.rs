@@ -23,14 +23,14 @@ use crate::telemetry::events;
 /// A handle to the task that reads table descriptions.
 #[derive(Debug)]
 pub struct Describer {
-    questions: mpsc::Sender<Question>,
-    answers: mpsc::Receiver<Result<Answer, NoAnswer>>,
+    requests: mpsc::Sender<Request>,
+    responses: mpsc::Receiver<Result<Response, DescribeError>>,
     /// Whether the task's exit has been reported.
-    is_gone: bool,
+    has_exited: bool,
 }
 
 #[derive(Debug)]
-struct Question {
+struct Request {
     relation: u32,
     /// For the log.
     table: TableName,
@@ -38,18 +38,18 @@ struct Question {
 
 /// A description of a relation.
 #[derive(Debug)]
-pub(super) struct Answer {
+pub(super) struct Response {
     pub(super) relation: u32,
     pub(super) description: Description,
 }
 
 /// Why a description is unavailable. The next connection starts a new describer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(super) enum NoAnswer {
+pub(super) enum DescribeError {
     #[error("PostgreSQL did not respond to a catalog query for an outbox")]
     Silent,
     #[error("the catalog reader exited")]
-    Dead,
+    Exited,
 }
 
 /// The retry policy for catalog queries.
@@ -67,14 +67,14 @@ impl Describer {
     /// Starts the task for this catalog.
     ///
     /// Must be called within a `LocalSet`. Dropping the describer cancels the task, even during a query.
-    pub fn start<D: Describe + 'static>(mut catalogue: D, mut patience: DescribeTimeouts<D::Error>) -> Self {
-        let (questions, mut incoming) = mpsc::channel(1);
-        let (outgoing, answers) = mpsc::channel(1);
+    pub fn start<D: Describe + 'static>(mut catalog: D, mut timeouts: DescribeTimeouts<D::Error>) -> Self {
+        let (requests, mut incoming) = mpsc::channel(1);
+        let (outgoing, responses) = mpsc::channel(1);
         tokio::task::spawn_local(async move {
             let work = async {
-                while let Some(question) = incoming.recv().await {
-                    let answer = patience.ask(&mut catalogue, &question).await;
-                    if outgoing.send(answer).await.is_err() {
+                while let Some(request) = incoming.recv().await {
+                    let response = timeouts.describe_with_retries(&mut catalog, &request).await;
+                    if outgoing.send(response).await.is_err() {
                         break;
                     }
                 }
@@ -84,37 +84,37 @@ impl Describer {
                 () = outgoing.closed() => {}
             }
         });
-        Self { questions, answers, is_gone: false }
+        Self { requests, responses, has_exited: false }
     }
 
     /// Requests the description of a relation. The session requests the next one only after the result arrives.
-    pub(super) fn ask(&self, relation: u32, table: &TableName) -> Result<(), NoAnswer> {
-        self.questions.try_send(Question { relation, table: table.clone() }).map_err(|_| NoAnswer::Dead)
+    pub(super) fn request(&self, relation: u32, table: &TableName) -> Result<(), DescribeError> {
+        self.requests.try_send(Request { relation, table: table.clone() }).map_err(|_| DescribeError::Exited)
     }
 
     /// Waits for the requested description. Cancel-safe.
-    pub(super) async fn answer(&mut self) -> Result<Answer, NoAnswer> {
-        match self.answers.recv().await {
-            Some(answer) => answer,
-            None if std::mem::replace(&mut self.is_gone, true) => std::future::pending().await,
-            None => Err(NoAnswer::Dead),
+    pub(super) async fn response(&mut self) -> Result<Response, DescribeError> {
+        match self.responses.recv().await {
+            Some(response) => response,
+            None if std::mem::replace(&mut self.has_exited, true) => std::future::pending().await,
+            None => Err(DescribeError::Exited),
         }
     }
 }
 
 impl<E: std::error::Error> DescribeTimeouts<E> {
-    async fn ask<D: Describe<Error = E>>(
+    async fn describe_with_retries<D: Describe<Error = E>>(
         &mut self,
-        catalogue: &mut D,
-        &Question { relation, ref table }: &Question,
-    ) -> Result<Answer, NoAnswer> {
+        catalog: &mut D,
+        &Request { relation, ref table }: &Request,
+    ) -> Result<Response, DescribeError> {
         let mut heard_at = Instant::now();
         loop {
-            let error = match catalogue.describe(relation).await {
+            let error = match catalog.describe(relation).await {
                 Ok(description) => {
                     self.backoff.reset();
                     events::described(table, &description);
-                    return Ok(Answer { relation, description });
+                    return Ok(Response { relation, description });
                 }
                 Err(error) => error,
             };
@@ -124,7 +124,7 @@ impl<E: std::error::Error> DescribeTimeouts<E> {
             let wait = self.backoff.next_wait();
             events::undescribed(table, &chain(&error), self.backoff.tries(), wait);
             if heard_at.elapsed() >= self.silence {
-                return Err(NoAnswer::Silent);
+                return Err(DescribeError::Silent);
             }
             sleep(wait).await;
         }
@@ -134,16 +134,16 @@ impl<E: std::error::Error> DescribeTimeouts<E> {
 #[cfg(test)]
 impl Describer {
     /// Returns a describer whose task has already exited, or exits on the first request.
-    pub(super) fn dead<D: 'static>(takes_the_question: bool, catalogue: D) -> Self {
-        let (questions, mut incoming) = mpsc::channel(1);
-        let (outgoing, answers) = mpsc::channel(1);
-        if takes_the_question {
+    pub(super) fn dead<D: 'static>(receives_request: bool, catalog: D) -> Self {
+        let (requests, mut incoming) = mpsc::channel(1);
+        let (outgoing, responses) = mpsc::channel(1);
+        if receives_request {
             tokio::task::spawn_local(async move {
                 incoming.recv().await;
-                drop((outgoing, catalogue));
+                drop((outgoing, catalog));
             });
         }
-        Self { questions, answers, is_gone: false }
+        Self { requests, responses, has_exited: false }
     }
 }
 
@@ -153,8 +153,8 @@ impl Describer {
 #[must_use]
 pub fn describer_for(settings: &Settings, endpoint: &Endpoint, seed: u64) -> Describer {
     let (source, retry) = (settings.source(), settings.retry());
-    let catalogue = CatalogReader::new(source.connection().clone(), endpoint.clone());
+    let catalog = CatalogReader::new(source.connection().clone(), endpoint.clone());
     let backoff = Backoff::new(retry.initial(), retry.max(), seed);
     let is_silence = |error: &PostgresError| !matches!(error, PostgresError::Server { .. });
-    Describer::start(catalogue, DescribeTimeouts { backoff, silence: source.wal_sender_timeout(), is_silence })
+    Describer::start(catalog, DescribeTimeouts { backoff, silence: source.wal_sender_timeout(), is_silence })
 }

@@ -19,16 +19,16 @@ use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId, Inventory, Marked}
 use walpost_core::port::{DeadLetters, Ticket};
 
 /// How often to poll for marked entries while none are being processed.
-const LOOK_FOR_MARKED: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The initial delay after a poll that returned only known entries. A commit normally becomes visible quickly.
-const LOOK_BEHIND: Duration = Duration::from_millis(20);
+const STALE_POLL_DELAY: Duration = Duration::from_millis(20);
 
 /// How long the task must be idle before it runs the store's cleanup.
 const IDLE: Duration = Duration::from_secs(2);
 
 /// The maximum number of marked entries per poll, so that one store transaction can record all their outcomes.
-const MARKED_AT_ONCE: usize = BATCH;
+const POLL_LIMIT: usize = BATCH;
 
 /// The maximum number of dead letters written in one transaction.
 const BATCH: usize = 500;
@@ -36,29 +36,29 @@ const BATCH: usize = 500;
 /// A handle to the task that owns the DLQ store.
 #[derive(Debug)]
 pub struct DlqWriter {
-    works: mpsc::Sender<Work>,
-    answers: mpsc::Receiver<Result<Answer, Failed>>,
+    calls: mpsc::Sender<Call>,
+    responses: mpsc::Receiver<Result<Response, Failed>>,
     /// Requests that have not been passed to the task yet.
-    orders: VecDeque<Order>,
+    requests: VecDeque<Request>,
     is_busy: bool,
     is_overtaking: bool,
     /// When to poll for marked entries next.
-    look_at: Instant,
-    look_interval: Duration,
+    poll_at: Instant,
+    poll_interval: Duration,
     /// The delay before the next poll if the store returns stale results.
-    behind_wait: Duration,
+    stale_delay: Duration,
     /// When outcomes were last recorded. Rows that are parked soon afterwards may be ready to follow those entries.
     ended_at: Option<Instant>,
     /// When the poll in progress started.
-    looking_since: Option<Instant>,
-    unread: Option<Unread>,
+    polling_since: Option<Instant>,
+    unread: Option<UnreadableRequests>,
     /// Whether the task's exit has been reported.
-    is_gone: bool,
+    has_exited: bool,
 }
 
 /// A period in which the marked entries could not be read.
 #[derive(Debug, Clone)]
-pub(super) struct Unread {
+pub(super) struct UnreadableRequests {
     pub(super) since: Instant,
     /// The last error, or `None` if the poll has not returned yet.
     pub(super) reason: Option<Arc<str>>,
@@ -68,16 +68,16 @@ pub(super) struct Unread {
 #[derive(Debug)]
 pub(super) enum Failed {
     /// A request from the session failed.
-    Order(String),
+    Request(String),
     /// A poll failed. `is_new` is false if the previous poll failed too.
-    Look { reason: Arc<str>, is_new: bool },
+    Poll { reason: Arc<str>, is_new: bool },
     /// The task has exited.
-    Gone,
+    Exited,
 }
 
 /// A request from the session.
 #[derive(Debug)]
-pub(super) enum Order {
+pub(super) enum Request {
     SetAside(Ticket, Box<DeadLetter>),
     Conclude(DeadLetterId, Conclusion),
     TakeInventory,
@@ -85,16 +85,16 @@ pub(super) enum Order {
 
 /// One call to the store.
 #[derive(Debug)]
-enum Work {
+enum Call {
     SetAside(Vec<Ticket>, Vec<DeadLetter>),
     Conclude(Vec<(DeadLetterId, Conclusion)>),
     TakeInventory,
-    Look(bool),
+    Poll(bool),
 }
 
 /// The result of one call to the store.
 #[derive(Debug)]
-pub(super) enum Answer {
+pub(super) enum Response {
     /// These rows are stored durably. Each flag says whether the entry is new.
     SetAside(Vec<(Ticket, bool)>),
     Concluded(Vec<DeadLetterId>),
@@ -112,76 +112,76 @@ impl DlqWriter {
         is_overtaking: bool,
         describe: impl Fn(&L::Error) -> String + 'static,
     ) -> Self {
-        Self::looking_every(LOOK_FOR_MARKED, store, is_overtaking, describe)
+        Self::with_poll_interval(POLL_INTERVAL, store, is_overtaking, describe)
     }
 
-    pub(super) fn looking_every<L: DeadLetters + 'static>(
-        look_interval: Duration,
+    pub(super) fn with_poll_interval<L: DeadLetters + 'static>(
+        poll_interval: Duration,
         mut store: L,
         is_overtaking: bool,
         describe: impl Fn(&L::Error) -> String + 'static,
     ) -> Self {
-        let (works, mut incoming) = mpsc::channel(1);
-        let (outgoing, answers) = mpsc::channel(1);
+        let (calls, mut incoming) = mpsc::channel(1);
+        let (outgoing, responses) = mpsc::channel(1);
         tokio::task::spawn_local(async move {
-            while let Some(work) = tidy_until_asked(&mut store, &mut incoming).await {
-                let is_look = matches!(work, Work::Look(_));
+            while let Some(call) = tidy_while_idle(&mut store, &mut incoming).await {
+                let is_poll = matches!(call, Call::Poll(_));
                 let failed = |error| match describe(&error) {
-                    reason if is_look => Failed::Look { reason: reason.into(), is_new: true },
-                    reason => Failed::Order(reason),
+                    reason if is_poll => Failed::Poll { reason: reason.into(), is_new: true },
+                    reason => Failed::Request(reason),
                 };
-                let answer = perform(&mut store, work).await.map_err(failed);
-                if outgoing.send(answer).await.is_err() {
+                let response = perform(&mut store, call).await.map_err(failed);
+                if outgoing.send(response).await.is_err() {
                     break;
                 }
             }
         });
-        let (orders, look_at) = (VecDeque::new(), Instant::now());
-        let behind_wait = LOOK_BEHIND.min(look_interval);
+        let (requests, poll_at) = (VecDeque::new(), Instant::now());
+        let stale_delay = STALE_POLL_DELAY.min(poll_interval);
         Self {
-            works,
-            answers,
-            orders,
+            calls,
+            responses,
+            requests,
             is_busy: false,
             is_overtaking,
-            look_at,
-            look_interval,
-            behind_wait,
+            poll_at,
+            poll_interval,
+            stale_delay,
             ended_at: None,
-            looking_since: None,
+            polling_since: None,
             unread: None,
-            is_gone: false,
+            has_exited: false,
         }
     }
 
     /// Queues a request after all earlier ones.
-    pub(super) fn order(&mut self, order: Order) {
-        self.orders.push_back(order);
+    pub(super) fn request(&mut self, request: Request) {
+        self.requests.push_back(request);
     }
 
     /// Delays the next poll, with exponential backoff, because the store returned only entries that were known.
-    pub(super) fn is_behind(&mut self) {
-        self.look_at = Instant::now() + self.behind_wait;
-        self.behind_wait = (self.behind_wait * 2).min(self.look_interval);
+    pub(super) fn on_stale_poll(&mut self) {
+        self.poll_at = Instant::now() + self.stale_delay;
+        self.stale_delay = (self.stale_delay * 2).min(self.poll_interval);
     }
 
     /// Resets that backoff, because the store returned a new entry.
-    pub(super) fn is_up_to_date(&mut self) {
-        self.behind_wait = LOOK_BEHIND.min(self.look_interval);
+    pub(super) fn on_fresh_poll(&mut self) {
+        self.stale_delay = STALE_POLL_DELAY.min(self.poll_interval);
     }
 
-    fn look_later(&mut self) {
-        self.look_at = Instant::now() + self.look_interval;
+    fn schedule_poll(&mut self) {
+        self.poll_at = Instant::now() + self.poll_interval;
     }
 
     /// Waits for the result of a request, or for marked entries if `wants_marked`. Cancel-safe.
-    pub(super) async fn answer(&mut self, wants_marked: bool) -> Result<Answer, Failed> {
+    pub(super) async fn response(&mut self, wants_marked: bool) -> Result<Response, Failed> {
         loop {
-            self.begin(wants_marked);
-            let look_at = self.look_at;
+            self.dispatch(wants_marked);
+            let poll_at = self.poll_at;
             tokio::select! {
-                answer = self.answers.recv(), if !self.is_gone => return self.on_answer(answer),
-                () = sleep_until(look_at), if wants_marked && !self.is_busy => {}
+                response = self.responses.recv(), if !self.has_exited => return self.on_response(response),
+                () = sleep_until(poll_at), if wants_marked && !self.is_busy => {}
                 else => std::future::pending().await,
             }
         }
@@ -191,110 +191,110 @@ impl DlqWriter {
     ///
     /// A due poll goes first. A busy parked key always has another row to write, and it takes a poll to learn that the
     /// key no longer needs to be parked.
-    fn begin(&mut self, wants_marked: bool) {
-        if self.is_busy || self.is_gone {
+    fn dispatch(&mut self, wants_marked: bool) {
+        if self.is_busy || self.has_exited {
             return;
         }
-        let look = (wants_marked && Instant::now() >= self.look_at).then_some(Work::Look(self.is_overtaking));
-        if let Some(work) = look.or_else(|| self.next_work()) {
+        let poll = (wants_marked && Instant::now() >= self.poll_at).then_some(Call::Poll(self.is_overtaking));
+        if let Some(call) = poll.or_else(|| self.next_call()) {
             self.is_busy = true;
-            self.looking_since = matches!(work, Work::Look(_)).then(Instant::now);
+            self.polling_since = matches!(call, Call::Poll(_)).then(Instant::now);
             // If the task has exited, the closed response channel reports that.
-            let _ = self.works.try_send(work);
+            let _ = self.calls.try_send(call);
         }
     }
 
     /// Takes the first request and batches it with the requests of the same kind that directly follow it.
-    fn next_work(&mut self) -> Option<Work> {
-        Some(match self.orders.pop_front()? {
-            Order::SetAside(ticket, letter) => {
-                let (mut tickets, mut letters) = (vec![ticket], vec![*letter]);
-                while letters.len() < BATCH
-                    && let Some(Order::SetAside(..)) = self.orders.front()
-                    && let Some(Order::SetAside(ticket, letter)) = self.orders.pop_front()
+    fn next_call(&mut self) -> Option<Call> {
+        Some(match self.requests.pop_front()? {
+            Request::SetAside(ticket, entry) => {
+                let (mut tickets, mut entries) = (vec![ticket], vec![*entry]);
+                while entries.len() < BATCH
+                    && let Some(Request::SetAside(..)) = self.requests.front()
+                    && let Some(Request::SetAside(ticket, entry)) = self.requests.pop_front()
                 {
                     tickets.push(ticket);
-                    letters.push(*letter);
+                    entries.push(*entry);
                 }
-                Work::SetAside(tickets, letters)
+                Call::SetAside(tickets, entries)
             }
-            Order::Conclude(letter, conclusion) => {
-                let mut ends = vec![(letter, conclusion)];
-                while let Some(Order::Conclude(..)) = self.orders.front()
-                    && let Some(Order::Conclude(letter, conclusion)) = self.orders.pop_front()
+            Request::Conclude(id, conclusion) => {
+                let mut conclusions = vec![(id, conclusion)];
+                while let Some(Request::Conclude(..)) = self.requests.front()
+                    && let Some(Request::Conclude(id, conclusion)) = self.requests.pop_front()
                 {
-                    ends.push((letter, conclusion));
+                    conclusions.push((id, conclusion));
                 }
-                Work::Conclude(ends)
+                Call::Conclude(conclusions)
             }
-            Order::TakeInventory => Work::TakeInventory,
+            Request::TakeInventory => Call::TakeInventory,
         })
     }
 
-    fn on_answer(&mut self, answer: Option<Result<Answer, Failed>>) -> Result<Answer, Failed> {
+    fn on_response(&mut self, response: Option<Result<Response, Failed>>) -> Result<Response, Failed> {
         self.is_busy = false;
-        let looked_since = self.looking_since.take();
-        let mut answer = answer.unwrap_or(Err(Failed::Gone));
-        match &mut answer {
-            Ok(Answer::Marked(marked)) => {
+        let polled_since = self.polling_since.take();
+        let mut response = response.unwrap_or(Err(Failed::Exited));
+        match &mut response {
+            Ok(Response::Marked(marked)) => {
                 self.unread = None;
                 // If any entries were marked, there may be more.
-                if marked.is_empty() { self.look_later() } else { self.look_at = Instant::now() }
+                if marked.is_empty() { self.schedule_poll() } else { self.poll_at = Instant::now() }
             }
-            Ok(Answer::Inventory(_)) => self.unread = None,
-            Ok(Answer::Concluded(_)) => self.ended_at = Some(Instant::now()),
-            Ok(Answer::SetAside(_)) => {
-                if self.ended_at.is_some_and(|ended_at| ended_at.elapsed() < self.look_interval) {
-                    self.look_at = Instant::now();
+            Ok(Response::Inventory(_)) => self.unread = None,
+            Ok(Response::Concluded(_)) => self.ended_at = Some(Instant::now()),
+            Ok(Response::SetAside(_)) => {
+                if self.ended_at.is_some_and(|ended_at| ended_at.elapsed() < self.poll_interval) {
+                    self.poll_at = Instant::now();
                 }
             }
-            Err(Failed::Look { reason, is_new }) => {
+            Err(Failed::Poll { reason, is_new }) => {
                 let since = self.unread.as_ref().map(|unread| unread.since);
                 *is_new = since.is_none();
-                let since = since.or(looked_since).unwrap_or_else(Instant::now);
-                self.unread = Some(Unread { since, reason: Some(Arc::clone(reason)) });
-                self.look_later();
+                let since = since.or(polled_since).unwrap_or_else(Instant::now);
+                self.unread = Some(UnreadableRequests { since, reason: Some(Arc::clone(reason)) });
+                self.schedule_poll();
             }
-            Err(Failed::Order(_)) => {
-                self.orders.clear();
-                self.look_later();
+            Err(Failed::Request(_)) => {
+                self.requests.clear();
+                self.schedule_poll();
             }
-            Err(Failed::Gone) => {
-                self.is_gone = true;
-                self.orders.clear();
+            Err(Failed::Exited) => {
+                self.has_exited = true;
+                self.requests.clear();
             }
         }
-        answer
+        response
     }
 
     /// Returns since when the marked entries have been unknown, if the last poll failed or a poll is in progress.
-    pub(super) fn unread(&self) -> Option<Unread> {
-        self.unread.clone().or(self.looking_since.map(|since| Unread { since, reason: None }))
+    pub(super) fn unread(&self) -> Option<UnreadableRequests> {
+        self.unread.clone().or(self.polling_since.map(|since| UnreadableRequests { since, reason: None }))
     }
 }
 
 /// Waits for the next call, and runs the store's cleanup while idle. There are no calls while no entry is open, but
 /// finished entries still expire.
-async fn tidy_until_asked<L: DeadLetters>(store: &mut L, incoming: &mut mpsc::Receiver<Work>) -> Option<Work> {
+async fn tidy_while_idle<L: DeadLetters>(store: &mut L, incoming: &mut mpsc::Receiver<Call>) -> Option<Call> {
     loop {
         match timeout(IDLE, incoming.recv()).await {
-            Ok(work) => return work,
+            Ok(call) => return call,
             Err(_) => store.tidy().await,
         }
     }
 }
 
-async fn perform<L: DeadLetters>(store: &mut L, work: Work) -> Result<Answer, L::Error> {
-    Ok(match work {
-        Work::SetAside(tickets, letters) => {
-            let new = store.set_aside(&letters).await?;
-            Answer::SetAside(tickets.into_iter().zip(new).collect())
+async fn perform<L: DeadLetters>(store: &mut L, call: Call) -> Result<Response, L::Error> {
+    Ok(match call {
+        Call::SetAside(tickets, entries) => {
+            let new = store.set_aside(&entries).await?;
+            Response::SetAside(tickets.into_iter().zip(new).collect())
         }
-        Work::Conclude(ends) => {
-            store.conclude(&ends).await?;
-            Answer::Concluded(ends.into_iter().map(|(letter, _)| letter).collect())
+        Call::Conclude(conclusions) => {
+            store.conclude(&conclusions).await?;
+            Response::Concluded(conclusions.into_iter().map(|(id, _)| id).collect())
         }
-        Work::TakeInventory => Answer::Inventory(store.inventory().await?),
-        Work::Look(is_overtaking) => Answer::Marked(store.marked(MARKED_AT_ONCE, is_overtaking).await?),
+        Call::TakeInventory => Response::Inventory(store.inventory().await?),
+        Call::Poll(is_overtaking) => Response::Marked(store.marked(POLL_LIMIT, is_overtaking).await?),
     })
 }

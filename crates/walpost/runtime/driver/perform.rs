@@ -11,13 +11,13 @@ use walpost_core::time::Moment;
 use walpost_core::wal::session::Action;
 
 use super::Driver;
-use super::dlq_writer::Order;
-use super::turn::Turn;
+use super::dlq_writer::Request;
+use super::sink_operation::SinkOperation;
 use crate::telemetry::events;
 
 impl<S: Source> Driver<'_, S> {
     /// Feeds frames to the session and performs its actions. Stops at a sink operation that must be awaited.
-    pub(super) fn advance<K: TransactionalSink>(&mut self, mut sink: Option<&mut K>) -> Option<Turn> {
+    pub(super) fn advance<K: TransactionalSink>(&mut self, mut sink: Option<&mut K>) -> Option<SinkOperation> {
         loop {
             let now = self.clock.now();
             while self.session.wants_frames()
@@ -25,8 +25,8 @@ impl<S: Source> Driver<'_, S> {
             {
                 self.session.receive(&frame, now);
             }
-            if let Some(turn) = self.perform_all(sink.as_deref_mut(), now) {
-                return Some(turn);
+            if let Some(operation) = self.perform_all(sink.as_deref_mut(), now) {
+                return Some(operation);
             }
             if self.end.is_some() || self.frames.is_empty() || !self.session.wants_frames() {
                 return None;
@@ -35,7 +35,7 @@ impl<S: Source> Driver<'_, S> {
     }
 
     /// Performs actions until none is left or a sink operation is due. Without a sink, nothing is published.
-    fn perform_all<K: TransactionalSink>(&mut self, mut sink: Option<&mut K>, now: Moment) -> Option<Turn> {
+    fn perform_all<K: TransactionalSink>(&mut self, mut sink: Option<&mut K>, now: Moment) -> Option<SinkOperation> {
         while let Some(action) = self.session.poll(now) {
             match action {
                 Action::Publish(ticket, record) => {
@@ -47,19 +47,19 @@ impl<S: Source> Driver<'_, S> {
                     }
                 }
                 Action::Describe(relation, table) => {
-                    if let Err(reason) = self.describer.ask(relation, table) {
-                        self.give_up_undescribed(reason);
+                    if let Err(reason) = self.describer.request(relation, table) {
+                        self.on_describe_failed(reason);
                     }
                 }
-                Action::SetAside(ticket, letter) => self.set_aside(sink.as_deref_mut(), ticket, letter, now),
-                Action::Conclude(letter, conclusion) => self.conclude(sink.as_deref_mut(), letter, conclusion, now),
-                Action::TakeInventory => self.order(Order::TakeInventory),
-                Action::ResetSink => return Some(Turn::Reset),
+                Action::SetAside(ticket, entry) => self.set_aside(sink.as_deref_mut(), ticket, entry, now),
+                Action::Conclude(id, conclusion) => self.conclude(sink.as_deref_mut(), id, conclusion, now),
+                Action::TakeInventory => self.request(Request::TakeInventory),
+                Action::ResetSink => return Some(SinkOperation::Reset),
                 Action::Commit(progress) => {
                     self.recorder.checkpoint_ordered();
-                    return Some(Turn::Commit(progress));
+                    return Some(SinkOperation::Commit(progress));
                 }
-                Action::Checkpoint(progress) => self.order_checkpoint(progress),
+                Action::Checkpoint(progress) => self.request_checkpoint(progress),
                 Action::Confirm(status) => self.confirm(status),
                 Action::Notice(notice) => events::notice(&notice),
                 Action::End(end) => {
@@ -76,65 +76,65 @@ impl<S: Source> Driver<'_, S> {
         &mut self,
         sink: Option<&mut K>,
         ticket: Ticket,
-        letter: Box<DeadLetter>,
+        entry: Box<DeadLetter>,
         now: Moment,
     ) {
         if self.session.is_transactional() {
-            let is_new = match sink.map_or(Err(Refusal::Full), |sink| sink.set_aside(&letter)) {
+            let is_new = match sink.map_or(Err(Refusal::Full), |sink| sink.set_aside(&entry)) {
                 Ok(is_new) => is_new,
-                Err(refusal) => return self.letter_refused(refusal, now),
+                Err(refusal) => return self.on_dlq_write_refused(refusal, now),
             };
-            self.tell_set_aside(&letter);
+            self.log_dead_letter(&entry);
             self.session.dead_lettered(ticket, is_new);
         } else {
-            self.tell_set_aside(&letter);
-            self.order(Order::SetAside(ticket, letter));
+            self.log_dead_letter(&entry);
+            self.request(Request::SetAside(ticket, entry));
         }
     }
 
-    fn tell_set_aside(&mut self, letter: &DeadLetter) {
-        self.letters_told += 1;
-        events::set_aside(letter, self.letters_told);
+    fn log_dead_letter(&mut self, entry: &DeadLetter) {
+        self.dead_letter_count += 1;
+        events::set_aside(entry, self.dead_letter_count);
     }
 
     /// Records the outcome of a marked entry, in the open Kafka transaction or through the DLQ writer.
     fn conclude<K: TransactionalSink>(
         &mut self,
         sink: Option<&mut K>,
-        letter: DeadLetterId,
+        id: DeadLetterId,
         conclusion: Conclusion,
         now: Moment,
     ) {
         if self.session.is_transactional() {
-            if let Err(refusal) = sink.map_or(Err(Refusal::Full), |sink| sink.conclude(letter, &conclusion)) {
-                return self.letter_refused(refusal, now);
+            if let Err(refusal) = sink.map_or(Err(Refusal::Full), |sink| sink.conclude(id, &conclusion)) {
+                return self.on_dlq_write_refused(refusal, now);
             }
-            self.conclusion_log.record(letter, &conclusion, now);
-            self.session.concluded(letter);
+            self.conclusion_log.record(id, &conclusion, now);
+            self.session.concluded(id);
         } else {
-            self.conclusion_log.record(letter, &conclusion, now);
-            self.order(Order::Conclude(letter, conclusion));
+            self.conclusion_log.record(id, &conclusion, now);
+            self.request(Request::Conclude(id, conclusion));
         }
     }
 
-    fn letter_refused(&mut self, refusal: Refusal, now: Moment) {
+    fn on_dlq_write_refused(&mut self, refusal: Refusal, now: Moment) {
         if let Refusal::Failed(failure) = &refusal {
             events::undelivered(failure);
         }
         self.session.dlq_write_refused(refusal, now);
     }
 
-    fn order(&mut self, order: Order) {
-        match &mut self.letters {
-            Some(letters) => letters.order(order),
+    fn request(&mut self, request: Request) {
+        match &mut self.dlq_writer {
+            Some(dlq_writer) => dlq_writer.request(request),
             // Every policy that dead-letters rows has a writer, so this should not happen.
             None => self.session.dlq_failed("no DLQ store is configured", self.clock.now()),
         }
     }
 
-    fn order_checkpoint(&mut self, progress: Progress) {
+    fn request_checkpoint(&mut self, progress: Progress) {
         self.recorder.checkpoint_ordered();
-        if let Err(failure) = self.checkpointer.order(progress) {
+        if let Err(failure) = self.checkpointer.request(progress) {
             self.on_checkpoint(Err(failure));
         }
     }

@@ -5,29 +5,29 @@ use walpost_core::dlq::Marked;
 use walpost_core::port::{Delivery, Source};
 
 use super::checkpointer::StoreFailure;
-use super::describer::{self, NoAnswer};
-use super::dlq_writer::{DlqWriter, Failed, Unread};
+use super::describer::{self, DescribeError};
+use super::dlq_writer::{DlqWriter, Failed, UnreadableRequests};
 use super::{Driver, dlq_writer};
 use crate::telemetry::events;
 
 /// How many failed deliveries are logged individually between sink resets. When a topic disappears, all its in-flight
 /// records fail at once.
-pub(super) const TOLD_APART: u64 = 10;
+pub(super) const FAILURE_LOG_LIMIT: u64 = 10;
 
 /// An event from anything but the sink, whose delivery reports arrive in batches.
 pub(super) enum Report<E> {
     /// The source has added frames to the batch, or has failed.
     Frames(Result<(), E>),
     Checkpoint(Result<(), StoreFailure>),
-    Description(Result<describer::Answer, NoAnswer>),
-    Letters(Result<dlq_writer::Answer, Failed>),
+    Description(Result<describer::Response, DescribeError>),
+    Dlq(Result<dlq_writer::Response, Failed>),
     Deadline,
     Stop,
     ServerGone,
 }
 
 impl<S: Source> Driver<'_, S> {
-    pub(super) fn take(&mut self, report: Report<S::Error>) {
+    pub(super) fn handle(&mut self, report: Report<S::Error>) {
         match report {
             Report::Frames(received) => {
                 self.frames.extend(self.batch.drain(..));
@@ -37,11 +37,11 @@ impl<S: Source> Driver<'_, S> {
                 }
             }
             Report::Checkpoint(outcome) => self.on_checkpoint(outcome),
-            Report::Description(Ok(describer::Answer { relation, description })) => {
+            Report::Description(Ok(describer::Response { relation, description })) => {
                 self.session.described(relation, &description);
             }
-            Report::Description(Err(reason)) => self.give_up_undescribed(reason),
-            Report::Letters(answer) => self.on_letters(answer),
+            Report::Description(Err(reason)) => self.on_describe_failed(reason),
+            Report::Dlq(response) => self.on_dlq_response(response),
             Report::Deadline => {}
             Report::Stop => {
                 self.is_stopping = true;
@@ -59,27 +59,27 @@ impl<S: Source> Driver<'_, S> {
                     events::delivered(now);
                     self.recorder.delivered();
                 }
-                Err(failure) => self.tell(failure),
+                Err(failure) => self.record_failure(failure),
             }
             self.session.delivery_reported(delivery, now);
         }
     }
 
-    fn tell(&mut self, failure: &Failure) {
+    fn record_failure(&mut self, failure: &Failure) {
         self.recorder.undelivered(failure);
         // A record is withdrawn because an earlier one failed, and that failure is logged.
         if failure.class != Class::Withdrawn {
             self.failures += 1;
-            if self.failures <= TOLD_APART {
+            if self.failures <= FAILURE_LOG_LIMIT {
                 events::undelivered(failure);
             }
         }
     }
 
     /// Stops the session cleanly when the sink reports a fatal error, without waiting for a record to fail.
-    pub(super) fn heed(&mut self, verdict: Option<Failure>) {
-        if verdict.is_some() && self.sink_verdict.is_none() {
-            self.sink_verdict = verdict;
+    pub(super) fn stop_on_fatal_error(&mut self, fatal_error: Option<Failure>) {
+        if fatal_error.is_some() && self.sink_error.is_none() {
+            self.sink_error = fatal_error;
             self.session.stop(self.clock.now());
         }
     }
@@ -89,11 +89,7 @@ impl<S: Source> Driver<'_, S> {
         match outcome {
             Ok(()) => self.session.checkpointed(),
             Err(StoreFailure { reason, is_final: false }) => {
-                tracing::warn!(
-                    code = "checkpoint_write_failed",
-                    reason,
-                    "cannot write the checkpoint; retrying"
-                );
+                tracing::warn!(code = "checkpoint_write_failed", reason, "cannot write the checkpoint; retrying");
                 self.session.checkpoint_failed(self.clock.now());
             }
             Err(StoreFailure { reason, is_final: true }) => {
@@ -109,54 +105,54 @@ impl<S: Source> Driver<'_, S> {
     }
 
     /// Closes the stream, because the session cannot read further without the description.
-    pub(super) fn give_up_undescribed(&mut self, reason: NoAnswer) {
+    pub(super) fn on_describe_failed(&mut self, reason: DescribeError) {
         tracing::error!(code = "stream_abandoned", %reason, "cannot describe an outbox; closing the stream");
         self.lose_source(None);
     }
 
-    fn on_letters(&mut self, answer: Result<dlq_writer::Answer, Failed>) {
-        match answer {
-            Ok(dlq_writer::Answer::SetAside(rows)) => {
+    fn on_dlq_response(&mut self, response: Result<dlq_writer::Response, Failed>) {
+        match response {
+            Ok(dlq_writer::Response::SetAside(rows)) => {
                 rows.into_iter().for_each(|(ticket, is_new)| self.session.dead_lettered(ticket, is_new));
             }
-            Ok(dlq_writer::Answer::Concluded(letters)) => {
-                letters.into_iter().for_each(|letter| self.session.concluded(letter));
+            Ok(dlq_writer::Response::Concluded(ids)) => {
+                ids.into_iter().for_each(|id| self.session.concluded(id));
             }
-            Ok(dlq_writer::Answer::Inventory(inventory)) => self.session.inventoried(inventory),
-            Ok(dlq_writer::Answer::Marked(marked)) => self.on_marked(marked),
-            Err(failed) => self.on_letters_failed(failed),
+            Ok(dlq_writer::Response::Inventory(inventory)) => self.session.inventoried(inventory),
+            Ok(dlq_writer::Response::Marked(marked)) => self.on_marked(marked),
+            Err(failed) => self.on_dlq_failure(failed),
         }
     }
 
     fn on_marked(&mut self, marked: Vec<Marked>) {
-        if std::mem::take(&mut self.are_marks_unread) {
+        if std::mem::take(&mut self.has_logged_poll_failure) {
             events::marks_read_again();
         }
         let has_found = !marked.is_empty();
         self.session.replay(marked);
-        match self.letters.as_mut().filter(|_| has_found) {
+        match self.dlq_writer.as_mut().filter(|_| has_found) {
             // The session already knew every entry that the poll returned.
-            Some(letters) if self.session.wants_marked() => letters.is_behind(),
-            Some(letters) => letters.is_up_to_date(),
+            Some(writer) if self.session.wants_marked() => writer.on_stale_poll(),
+            Some(writer) => writer.on_fresh_poll(),
             None => {}
         }
     }
 
-    fn on_letters_failed(&mut self, failed: Failed) {
+    fn on_dlq_failure(&mut self, failed: Failed) {
         match failed {
-            Failed::Order(reason) => {
+            Failed::Request(reason) => {
                 events::letters_failed(&reason);
                 self.session.dlq_failed(&reason, self.clock.now());
             }
             // A failed poll holds up no rows, so the session is not notified.
-            Failed::Look { reason, is_new } => {
-                self.are_marks_unread = true;
+            Failed::Poll { reason, is_new } => {
+                self.has_logged_poll_failure = true;
                 if is_new {
                     events::marks_unread(&reason);
                 }
             }
             // The next connection starts a new writer.
-            Failed::Gone => {
+            Failed::Exited => {
                 events::letters_gone();
                 self.lose_source(None);
             }
@@ -164,9 +160,9 @@ impl<S: Source> Driver<'_, S> {
     }
 
     /// Records since when the marked entries have been unreadable.
-    pub(super) fn record_marks(&mut self) {
-        let unread = self.letters.as_ref().and_then(DlqWriter::unread);
-        let unread = unread.map(|Unread { since, reason }| (reason, self.clock.moment_of(since)));
+    pub(super) fn record_unreadable_requests(&mut self) {
+        let unread = self.dlq_writer.as_ref().and_then(DlqWriter::unread);
+        let unread = unread.map(|UnreadableRequests { since, reason }| (reason, self.clock.moment_of(since)));
         self.recorder.marks_unread(unread);
     }
 }

@@ -1,10 +1,10 @@
 //! Tests of the driver against fake adapters.
 
-mod catalogue;
-mod edges;
+mod catalog;
+mod dlq;
 mod ending;
-mod groups;
-mod letters;
+mod fakes;
+mod transactions;
 
 use std::future::{Future, pending};
 use std::rc::Rc;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use edges::{Away, Broker, Catalogue, Dry, Letters, Seen, Store, Stream};
+use fakes::{Broker, CatalogError, FakeCatalog, FakeDlq, Seen, Store, Stream, StreamEnded};
 use tokio::task::LocalSet;
 use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::position::{Checkpoint, Epoch, SystemIdentifier, Timeline};
@@ -35,18 +35,18 @@ const RELATION: u32 = 16_401;
 const DRAIN: Duration = Duration::from_millis(200);
 
 /// The fake adapters and settings of one test.
-struct Stage {
+struct Fixture {
     seen: Rc<Seen>,
     stream: Stream,
     broker: Broker,
-    catalogue: Catalogue,
-    letters: Option<Letters>,
-    look_interval: Duration,
-    board: SharedStatus,
+    catalog: FakeCatalog,
+    dlq_store: Option<FakeDlq>,
+    poll_interval: Duration,
+    status: SharedStatus,
     settings: Settings,
 }
 
-impl Stage {
+impl Fixture {
     fn new(frames: impl IntoIterator<Item = Frame>) -> Self {
         let seen = Rc::<Seen>::default();
         Self {
@@ -64,13 +64,13 @@ impl Stage {
                 commit_ends: true,
                 commit_failure: None,
                 full_for: 0,
-                letter_failure: None,
+                dlq_failure: None,
                 verdict: None,
             },
-            catalogue: Catalogue { seen: Rc::clone(&seen), failures: 0, answers: true, is_silent: false },
-            letters: None,
-            look_interval: Duration::from_millis(1),
-            board: SharedStatus::new(Clock::start()),
+            catalog: FakeCatalog { seen: Rc::clone(&seen), failures: 0, answers: true, is_silent: false },
+            dlq_store: None,
+            poll_interval: Duration::from_millis(1),
+            status: SharedStatus::new(Clock::start()),
             settings: Settings {
                 drain_timeout: DRAIN,
                 retry_initial: Duration::from_millis(1),
@@ -86,54 +86,55 @@ impl Stage {
         self
     }
 
-    fn with_a_reset_that_never_ends(mut self) -> Self {
+    fn with_hanging_reset(mut self) -> Self {
         self.broker.reset_ends = false;
         self
     }
 
-    fn with_a_catalogue_that_never_answers(mut self) -> Self {
-        self.catalogue.answers = false;
+    fn with_hanging_catalog(mut self) -> Self {
+        self.catalog.answers = false;
         self
     }
 
     /// Runs a session to its end, with a timeout.
-    async fn play(
+    async fn run(
         self,
         checkpointer: impl FnOnce() -> Checkpointer,
         stop: impl Future<Output = ()>,
         server_gone: impl Future<Output = ()>,
-    ) -> Driven<Dry> {
-        self.play_with(checkpointer, patient, stop, server_gone).await
+    ) -> Driven<StreamEnded> {
+        self.run_with(checkpointer, patient_describer, stop, server_gone).await
     }
 
     /// Like `run`, with a custom describer.
-    async fn play_with(
+    async fn run_with(
         self,
         checkpointer: impl FnOnce() -> Checkpointer,
-        describer: impl FnOnce(Catalogue) -> Describer,
+        describer: impl FnOnce(FakeCatalog) -> Describer,
         stop: impl Future<Output = ()>,
         server_gone: impl Future<Output = ()>,
-    ) -> Driven<Dry> {
-        let Self { seen, stream, mut broker, catalogue, letters, look_interval, board, settings } = self;
-        let clock = board.clock();
+    ) -> Driven<StreamEnded> {
+        let Self { seen, stream, mut broker, catalog, dlq_store, poll_interval, status, settings } = self;
+        let clock = status.clock();
         let mut session = Session::new(settings, outboxes(), start(), clock.now());
-        let run = async {
-            let mut recorder = Recorder::new(board);
+        let task = async {
+            let mut recorder = Recorder::new(status);
             let signals = Signals { stop, server_gone, recorder: &mut recorder };
-            let describer = describer(catalogue);
-            let letters = letters.map(|store| DlqWriter::looking_every(look_interval, store, false, described));
-            let staff = Workers { checkpointer: checkpointer(), describer, letters };
-            let driven = drive(&mut session, stream, &mut broker, staff, signals, clock).await;
-            until(|| seen.is_catalogue_dropped.get()).await;
+            let describer = describer(catalog);
+            let dlq_store =
+                dlq_store.map(|store| DlqWriter::with_poll_interval(poll_interval, store, false, with_remedy));
+            let workers = Workers { checkpointer: checkpointer(), describer, letters: dlq_store };
+            let driven = drive(&mut session, stream, &mut broker, workers, signals, clock).await;
+            until(|| seen.is_catalog_dropped.get()).await;
             driven
         };
-        let limit = tokio::time::timeout(Duration::from_secs(20), LocalSet::new().run_until(run)).await;
+        let limit = tokio::time::timeout(Duration::from_secs(20), LocalSet::new().run_until(task)).await;
         limit.expect("the session ends")
     }
 }
 
 /// Formats a DLQ error with a remedy.
-fn described(error: &edges::LettersAway) -> String {
+fn with_remedy(error: &fakes::DlqError) -> String {
     format!("{error}; restart it")
 }
 
@@ -146,7 +147,7 @@ fn outboxes() -> Outboxes {
     Arc::from([Outbox { table, router: Router::new(Options::default()).unwrap() }])
 }
 
-fn pattern() -> Checkpoint {
+fn template() -> Checkpoint {
     Checkpoint {
         relay: "relay".to_owned(),
         system: SystemIdentifier(1),
@@ -160,19 +161,19 @@ fn pattern() -> Checkpoint {
     }
 }
 
-fn sound_store() -> Checkpointer {
-    Checkpointer::start(Store(Ok(())), pattern(), |_| true)
+fn healthy_store() -> Checkpointer {
+    Checkpointer::start(Store(Ok(())), template(), |_| true)
 }
 
 /// Returns a describer that retries almost immediately and never gives up.
-fn patient(catalogue: Catalogue) -> Describer {
-    asking(catalogue, Duration::from_millis(1), Duration::MAX)
+fn patient_describer(catalog: FakeCatalog) -> Describer {
+    retrying_describer(catalog, Duration::from_millis(1), Duration::MAX)
 }
 
 /// Returns a describer that retries after `wait` and gives up after `silence`.
-fn asking(catalogue: Catalogue, wait: Duration, silence: Duration) -> Describer {
-    let is_silence = |Away { is_silent }: &Away| *is_silent;
-    Describer::start(catalogue, DescribeTimeouts { backoff: Backoff::new(wait, wait, 0), silence, is_silence })
+fn retrying_describer(catalog: FakeCatalog, wait: Duration, silence: Duration) -> Describer {
+    let is_silence = |CatalogError { is_silent }: &CatalogError| *is_silent;
+    Describer::start(catalog, DescribeTimeouts { backoff: Backoff::new(wait, wait, 0), silence, is_silence })
 }
 
 fn frame(message: &Message<'_>) -> Frame {
@@ -207,17 +208,17 @@ fn one_event() -> Vec<Frame> {
 }
 
 /// Like `one_event`, with the Relation message inside the transaction.
-fn one_event_with_its_shape() -> Vec<Frame> {
+fn one_event_with_inner_relation() -> Vec<Frame> {
     let [begin, insert, commit] = transaction(0x2000);
     vec![begin, relation(), insert, commit]
 }
 
 /// Returns a fixture whose sink commits the records and the checkpoint in one transaction.
-fn grouping() -> Stage {
-    let mut stage = Stage::new(one_event());
+fn transactional() -> Fixture {
+    let mut fixture = Fixture::new(one_event());
     let (interval, timeout) = (Duration::from_secs(60), Duration::from_secs(60));
-    stage.settings.grouping = Some(TransactionLimits { interval, max_records: 1000, max_bytes: 1 << 20, timeout });
-    stage
+    fixture.settings.grouping = Some(TransactionLimits { interval, max_records: 1000, max_bytes: 1 << 20, timeout });
+    fixture
 }
 
 /// Completes once the condition holds.

@@ -57,7 +57,7 @@ pub(super) struct ConclusionLog {
 }
 
 impl ConclusionLog {
-    pub(super) fn record(&mut self, letter: DeadLetterId, conclusion: &Conclusion, now: Moment) {
+    pub(super) fn record(&mut self, id: DeadLetterId, conclusion: &Conclusion, now: Moment) {
         self.tick(now);
         self.started_at.get_or_insert(now);
         match conclusion {
@@ -66,7 +66,7 @@ impl ConclusionLog {
             Conclusion::Returned(_) => self.failed += 1,
         }
         if self.total() <= LINES_PER_INTERVAL {
-            events::concluded(letter, conclusion);
+            events::concluded(id, conclusion);
         }
     }
 

@@ -20,8 +20,8 @@ use walpost_postgres::admin::{inspect, preflight};
 use walpost_postgres::client::sql;
 use walpost_postgres::wal::stream::Stream;
 
-use super::decide::Trouble;
-use super::progress::Memory;
+use super::decide::AttemptEnd;
+use super::progress::LastSession;
 use super::{Supervisor, publications, synchronous};
 use crate::backends::checkpoint::AnyStore;
 use crate::backends::dlq::AnyDlq;
@@ -39,7 +39,7 @@ pub(super) struct Connection {
     pub(super) stream: Stream,
     pub(super) store: AnyStore,
     /// The DLQ store, if the policy uses one.
-    pub(super) letters: Option<AnyDlq>,
+    pub(super) dlq_store: Option<AnyDlq>,
     /// The checkpoint as it was claimed.
     pub(super) checkpoint: Checkpoint,
     pub(super) beginning: session::Start,
@@ -47,13 +47,13 @@ pub(super) struct Connection {
 }
 
 /// The state that was read before anything was acquired.
-struct Look {
+struct Observed {
     sql: Arc<sql::Session>,
     store: AnyStore,
     stored: Option<Checkpoint>,
     server: ServerState,
     /// The last session's progress, if it still applies.
-    memory: Option<Memory>,
+    last_session: Option<LastSession>,
     /// The stored checkpoint, advanced to the last session's progress.
     known: Option<Checkpoint>,
     /// The position at which the session starts.
@@ -62,7 +62,7 @@ struct Look {
     acknowledged: Lsn,
 }
 
-impl Look {
+impl Observed {
     /// Returns where the divergence check starts, if one is needed. See [`session::Start::retraces_from`].
     fn retraces_from(&self) -> Option<Lsn> {
         let is_dated = self.known.as_ref().is_some_and(|known| known.commit_time.is_some());
@@ -74,13 +74,13 @@ impl Look {
 struct Compared {
     stored: Option<Checkpoint>,
     server: ServerState,
-    memory: Option<Memory>,
+    last_session: Option<LastSession>,
     known: Option<Checkpoint>,
     state: StartState,
 }
 
 /// Returns whether the relay cannot start, but might with a different checkpoint.
-fn is_about_the_checkpoint(state: &StartState) -> bool {
+fn may_depend_on_checkpoint(state: &StartState) -> bool {
     state.start().is_none() && !matches!(state, StartState::SlotBusy { .. } | StartState::InRecovery)
 }
 
@@ -92,24 +92,24 @@ fn is_as_expected(kept: Option<&Checkpoint>, claimed: &Checkpoint) -> bool {
 
 impl Supervisor {
     /// Acquires the slot and the checkpoint.
-    pub(super) async fn connect(&mut self) -> Result<Connection, Trouble> {
+    pub(super) async fn connect(&mut self) -> Result<Connection, AttemptEnd> {
         self.prepare().await?;
-        let mut look = self.look().await?;
-        self.check_outboxes(&look).await?;
-        let stream = self.take_slot(&look).await?;
-        let (sql, walsender) = (Arc::clone(&look.sql), self.reader);
+        let mut observed = self.observe().await?;
+        self.check_outboxes(&observed).await?;
+        let stream = self.take_slot(&observed).await?;
+        let (sql, walsender) = (Arc::clone(&observed.sql), self.walsender_pid);
         // Before the claim, whose commit would wait for this relay.
-        if let Some(conflict) = synchronous::check(&sql, walsender).await.map_err(Trouble::Postgres)? {
+        if let Some(conflict) = synchronous::check(&sql, walsender).await.map_err(AttemptEnd::Postgres)? {
             return Err(self.pause_for(conflict));
         }
         let (connection, is_transactional) =
             (self.settings.source().connection().clone(), self.sink.is_transactional());
         let taken = {
             let mut take = std::pin::pin!(async {
-                let checkpoint = self.take_checkpoint(&mut look).await?;
-                self.letters_of_another = None;
+                let checkpoint = self.take_checkpoint(&mut observed).await?;
+                self.standby_dlq = None;
                 // After the claim, the DLQ includes the entries of other instances and of unanswered transactions.
-                Ok::<_, Trouble>((checkpoint, self.take_inventory().await?))
+                Ok::<_, AttemptEnd>((checkpoint, self.take_inventory().await?))
             });
             tokio::select! {
                 taken = &mut take => Ok((stream, taken?)),
@@ -123,14 +123,14 @@ impl Supervisor {
                 }
             }
         };
-        let (stream, (checkpoint, (letters, inventory))) = taken.map_err(|conflict| self.pause_for(conflict))?;
-        let beginning = self.beginning(&look, &checkpoint, inventory);
-        let Look { sql, store, server, .. } = look;
-        Ok(Connection { sql, stream, store, letters, checkpoint, beginning, server })
+        let (stream, (checkpoint, (dlq_store, inventory))) = taken.map_err(|conflict| self.pause_for(conflict))?;
+        let beginning = self.session_start(&observed, &checkpoint, inventory);
+        let Observed { sql, store, server, .. } = observed;
+        Ok(Connection { sql, stream, store, dlq_store, checkpoint, beginning, server })
     }
 
     /// Creates the missing objects once, if `source.create` is set.
-    async fn prepare(&mut self) -> Result<(), Trouble> {
+    async fn prepare(&mut self) -> Result<(), AttemptEnd> {
         if self.settings.source().may_create() && !self.is_prepared {
             crate::backends::setup::create(&self.settings).await?;
             self.is_prepared = true;
@@ -139,27 +139,27 @@ impl Supervisor {
     }
 
     /// Reads and compares the slot, the checkpoint and the server.
-    async fn look(&self) -> Result<Look, Trouble> {
+    async fn observe(&self) -> Result<Observed, AttemptEnd> {
         let source = self.settings.source();
-        let sql = sql::Session::connect(source.connection(), STATEMENT_TIMEOUT).await.map_err(Trouble::Postgres)?;
+        let sql = sql::Session::connect(source.connection(), STATEMENT_TIMEOUT).await.map_err(AttemptEnd::Postgres)?;
         self.check_synchronous_before_connecting(&sql).await?;
         let mut store = factory::store(&self.settings);
         // Read the slot first: a relay that stops between the two reads then advances only the checkpoint.
-        let slot = inspect::slot_state(&sql, source.slot()).await.map_err(Trouble::Postgres)?;
+        let slot = inspect::slot_state(&sql, source.slot()).await.map_err(AttemptEnd::Postgres)?;
         let mut compared = self.compare(&sql, &mut store, slot.as_ref()).await?;
-        if store.can_be_hidden() && is_about_the_checkpoint(&compared.state) {
+        if store.can_be_hidden() && may_depend_on_checkpoint(&compared.state) {
             // Another relay's open transaction may hide our last checkpoint. Wait only in this case, because a
             // transaction left by a killed relay of the same name is aborted when we initialize ours.
-            self.settle(&store).await?;
+            self.await_open_transactions(&store).await?;
             compared = self.compare(&sql, &mut store, slot.as_ref()).await?;
         }
-        let Compared { stored, server, memory, known, state } = compared;
+        let Compared { stored, server, last_session, known, state } = compared;
         let (Some(position), Some(slot)) = (state.start(), slot) else {
             return Err(self.no_start(state));
         };
         events::start(&state);
         let acknowledged = slot.confirmed.unwrap_or(position);
-        Ok(Look { sql: Arc::new(sql), store, stored, server, memory, known, position, acknowledged })
+        Ok(Observed { sql: Arc::new(sql), store, stored, server, last_session, known, position, acknowledged })
     }
 
     /// Reads the checkpoint and the server state, and compares them with the slot.
@@ -168,104 +168,113 @@ impl Supervisor {
         sql: &sql::Session,
         store: &mut AnyStore,
         slot: Option<&SlotState>,
-    ) -> Result<Compared, Trouble> {
-        let stored = store.load().await.map_err(|error| self.store_trouble(error))?;
+    ) -> Result<Compared, AttemptEnd> {
+        let stored = store.load().await.map_err(|error| self.classify_store_error(error))?;
         let connection = self.settings.source().connection();
-        let server = inspect::server_state(sql, connection).await.map_err(Trouble::Postgres)?;
-        let memory = self.memory.filter(|memory| memory.is_of(stored.as_ref(), &server, store));
-        let known =
-            stored.clone().map(|stored| memory.map_or_else(|| stored.clone(), |memory| memory.ahead_of(&stored)));
+        let server = inspect::server_state(sql, connection).await.map_err(AttemptEnd::Postgres)?;
+        let last_session =
+            self.last_session.filter(|last_session| last_session.applies_to(stored.as_ref(), &server, store));
+        let known = stored
+            .clone()
+            .map(|stored| last_session.map_or_else(|| stored.clone(), |last_session| last_session.advance(&stored)));
         let state = startup::compare(&server, slot, known.as_ref(), &factory::wanted(&self.settings));
-        Ok(Compared { stored, server, memory, known, state })
+        Ok(Compared { stored, server, last_session, known, state })
     }
 
     /// Waits until no open transaction hides a checkpoint.
-    async fn settle(&self, store: &AnyStore) -> Result<(), Trouble> {
-        store.await_open_transactions(checkpoint::SETTLE_LIMIT).await.map_err(|error| self.store_trouble(error))
+    async fn await_open_transactions(&self, store: &AnyStore) -> Result<(), AttemptEnd> {
+        store.await_open_transactions(checkpoint::SETTLE_LIMIT).await.map_err(|error| self.classify_store_error(error))
     }
 
     /// Classifies a state that prevents a start, taking earlier connections of this process into account.
-    fn no_start(&self, state: StartState) -> Trouble {
+    fn no_start(&self, state: StartState) -> AttemptEnd {
         match state {
-            StartState::InRecovery if self.has_streamed => Trouble::NoPrimary(state),
-            StartState::SlotBusy { pid: Some(pid), .. } if self.reader == Some(pid) => Trouble::Lingering(state),
-            state => Trouble::Start(state),
+            StartState::InRecovery if self.has_streamed => AttemptEnd::NoPrimary(state),
+            StartState::SlotBusy { pid: Some(pid), .. } if self.walsender_pid == Some(pid) => {
+                AttemptEnd::Lingering(state)
+            }
+            state => AttemptEnd::Start(state),
         }
     }
 
     /// Checks that the publications cover the outboxes. Before the first stream, also checks their schemas and searches
     /// for orphaned dead letters.
-    async fn check_outboxes(&mut self, look: &Look) -> Result<(), Trouble> {
-        let Look { sql, known, .. } = look;
+    async fn check_outboxes(&mut self, observed: &Observed) -> Result<(), AttemptEnd> {
+        let Observed { sql, known, .. } = observed;
         let source = self.settings.source();
-        let published = inspect::publications(sql, source.publications()).await.map_err(Trouble::Postgres)?;
+        let published = inspect::publications(sql, source.publications()).await.map_err(AttemptEnd::Postgres)?;
         let subject = factory::subject(&self.settings);
-        let missing = inspect::missing_tables(sql, &subject.outboxes).await.map_err(Trouble::Postgres)?;
-        let paths = inspect::insert_paths(sql, &subject.outboxes).await.map_err(Trouble::Postgres)?;
+        let missing = inspect::missing_tables(sql, &subject.outboxes).await.map_err(AttemptEnd::Postgres)?;
+        let paths = inspect::insert_paths(sql, &subject.outboxes).await.map_err(AttemptEnd::Postgres)?;
         if let Some(finding) = self.bypasses.check(paths, &published) {
-            return Err(Trouble::Unpublished(finding));
+            return Err(AttemptEnd::Unpublished(finding));
         }
         if let Some(finding) = preflight::gap(&published, &missing, &subject) {
-            return Err(Trouble::Unpublished(finding));
+            return Err(AttemptEnd::Unpublished(finding));
         }
-        publications::look_for_changes(&mut self.coverage, &published, &self.settings, self.recorder.status());
+        publications::report_changes(&mut self.coverage, &published, &self.settings, self.recorder.status());
         if self.has_streamed {
             return Ok(());
         }
         events::row_filters(&preflight::filters(&published, &subject));
-        let encoding = inspect::encoding(sql).await.map_err(Trouble::Postgres)?;
+        let encoding = inspect::encoding(sql).await.map_err(AttemptEnd::Postgres)?;
         preflight::encoding(&encoding).iter().for_each(events::finding);
         // A relay that has never published cannot have missed rows since.
         if known.as_ref().is_some_and(|known| known.commit_time.is_some()) {
             let late = inspect::late_members(sql, source.slot(), source.publications());
-            events::late_members(&late.await.map_err(Trouble::Postgres)?, self.settings.outboxes());
+            events::late_members(&late.await.map_err(AttemptEnd::Postgres)?, self.settings.outboxes());
         }
-        let misfits = schema_check::of_outboxes(sql, &self.settings, &published).await.map_err(Trouble::Postgres)?;
-        if !misfits.is_empty() {
-            return Err(Trouble::Misfit(misfits));
+        let mismatches =
+            schema_check::of_outboxes(sql, &self.settings, &published).await.map_err(AttemptEnd::Postgres)?;
+        if !mismatches.is_empty() {
+            return Err(AttemptEnd::SchemaMismatch(mismatches));
         }
         let unreferable =
-            schema_check::of_references(sql, &self.settings, &published).await.map_err(Trouble::Postgres)?;
+            schema_check::of_references(sql, &self.settings, &published).await.map_err(AttemptEnd::Postgres)?;
         if let Some(finding) = unreferable {
-            return Err(Trouble::Unpublished(finding));
+            return Err(AttemptEnd::Unpublished(finding));
         }
         match orphaned_dlq::letters(sql, &self.settings).await {
             Ok(None) => Ok(()),
-            Ok(Some(finding)) => Err(Trouble::FormerLetters(finding)),
-            Err(LookupError::Postgres(error)) => Err(Trouble::Postgres(error)),
-            Err(LookupError::Letters(error)) => Err(self.letters_trouble(error)),
+            Ok(Some(finding)) => Err(AttemptEnd::OrphanedDlq(finding)),
+            Err(LookupError::Postgres(error)) => Err(AttemptEnd::Postgres(error)),
+            Err(LookupError::Letters(error)) => Err(self.classify_dlq_error(error)),
         }
     }
 
     /// Starts the stream, which acquires the slot.
-    async fn take_slot(&mut self, look: &Look) -> Result<Stream, Trouble> {
-        let Look { sql, position, acknowledged, .. } = look;
+    async fn take_slot(&mut self, observed: &Observed) -> Result<Stream, AttemptEnd> {
+        let Observed { sql, position, acknowledged, .. } = observed;
         let source = self.settings.source();
-        let version = inspect::version(sql).await.map_err(Trouble::Postgres)?;
+        let version = inspect::version(sql).await.map_err(AttemptEnd::Postgres)?;
         let settings =
-            source.stream(look.retraces_from().unwrap_or(*position), *acknowledged).with_server_version(version);
+            source.stream(observed.retraces_from().unwrap_or(*position), *acknowledged).with_server_version(version);
         let stream =
-            Stream::connect(source.connection(), sql.endpoint(), &settings).await.map_err(Trouble::Postgres)?;
-        let reading = inspect::slot_state(sql, source.slot()).await.map_err(Trouble::Postgres)?;
-        self.reader = reading.and_then(|slot| slot.active_pid);
+            Stream::connect(source.connection(), sql.endpoint(), &settings).await.map_err(AttemptEnd::Postgres)?;
+        let reading = inspect::slot_state(sql, source.slot()).await.map_err(AttemptEnd::Postgres)?;
+        self.walsender_pid = reading.and_then(|slot| slot.active_pid);
         Ok(stream)
     }
 
     /// Claims the checkpoint, provided that it is unchanged since it was observed.
-    async fn take_checkpoint(&mut self, look: &mut Look) -> Result<Checkpoint, Trouble> {
-        let Look { store, stored, server, memory, known, position, acknowledged, .. } = look;
+    async fn take_checkpoint(&mut self, observed: &mut Observed) -> Result<Checkpoint, AttemptEnd> {
+        let Observed { store, stored, server, last_session, known, position, acknowledged, .. } = observed;
         // The previous holder of the slot may have advanced since we read the checkpoint. In exactly-once mode it may
         // also have left a transaction open, which hides all later records.
-        self.sink.open_transactions().await.map_err(Trouble::Transaction)?;
+        self.sink.open_transactions().await.map_err(AttemptEnd::Transaction)?;
         // Any transaction that is still open belongs to another relay.
-        self.settle(store).await?;
-        if store.keeps_a_checkpoint() && store.load().await.map_err(|error| self.store_trouble(error))? != *stored {
-            return Err(Trouble::Moved);
+        self.await_open_transactions(store).await?;
+        if store.keeps_a_checkpoint()
+            && store.load().await.map_err(|error| self.classify_store_error(error))? != *stored
+        {
+            return Err(AttemptEnd::CheckpointMoved);
         }
         // At-least-once mode can fall back on the last session or the slot. In exactly-once mode both may lag behind
         // what consumers have read, which would cause duplicates.
-        if self.sink.is_transactional() && self.memory.is_some_and(|memory| memory.is_gone(stored.as_ref())) {
-            return Err(Trouble::CheckpointGone { place: store.place(), confirmed: *acknowledged });
+        if self.sink.is_transactional()
+            && self.last_session.is_some_and(|last_session| last_session.is_gone(stored.as_ref()))
+        {
+            return Err(AttemptEnd::CheckpointGone { place: store.place(), confirmed: *acknowledged });
         }
         let commit_time = known.as_ref().and_then(|known| known.commit_time);
         // On another timeline the same LSN may belong to another transaction.
@@ -273,27 +282,27 @@ impl Supervisor {
         let settled_rows = known.as_ref().filter(is_of_timeline).and_then(|known| known.settled_rows);
         let checkpoint = factory::checkpoint_at(&self.settings, *position, commit_time, settled_rows, server);
         // Keep the last session's progress valid after the claim, even if this attempt fails.
-        let mut remembered = self.memory.as_mut().filter(|_| memory.is_some());
-        if let Some(memory) = &mut remembered {
-            memory.claims(stored.as_ref(), *position);
+        let mut remembered = self.last_session.as_mut().filter(|_| last_session.is_some());
+        if let Some(last_session) = &mut remembered {
+            last_session.begin_claim(stored.as_ref(), *position);
         }
         let epoch = if self.sink.is_transactional() {
-            self.sink.claim(stored.as_ref(), &checkpoint).await.map_err(Trouble::Transaction)?.epoch
+            self.sink.claim(stored.as_ref(), &checkpoint).await.map_err(AttemptEnd::Transaction)?.epoch
         } else {
             match store.claim(&checkpoint).await {
                 Ok(epoch) => epoch,
-                Err(error) => return Err(self.store_trouble(error)),
+                Err(error) => return Err(self.classify_store_error(error)),
             }
         };
-        if let Some(memory) = &mut self.memory
-            && look.memory.is_some()
+        if let Some(last_session) = &mut self.last_session
+            && observed.last_session.is_some()
         {
-            memory.claimed(epoch);
+            last_session.claimed(epoch);
         }
         if !self.sink.is_transactional() && store.keeps_a_checkpoint() {
-            let kept = store.load().await.map_err(|error| self.store_trouble(error))?;
+            let kept = store.load().await.map_err(|error| self.classify_store_error(error))?;
             if !is_as_expected(kept.as_ref(), &checkpoint.claimed(stored.as_ref())) {
-                return Err(Trouble::Moved);
+                return Err(AttemptEnd::CheckpointMoved);
             }
         }
         Ok(Checkpoint { epoch, ..checkpoint })
@@ -301,47 +310,47 @@ impl Supervisor {
 
     /// Classifies a checkpoint store error. A store that worked before may come back, but one that never worked needs
     /// an operator.
-    fn store_trouble(&self, error: checkpoint::Error) -> Trouble {
+    fn classify_store_error(&self, error: checkpoint::Error) -> AttemptEnd {
         if self.has_streamed && !error.is_retried() && error.is_retried_while_streaming() {
-            return Trouble::StoreAway(error);
+            return AttemptEnd::CheckpointUnavailable(error);
         }
-        Trouble::Checkpoint(error)
+        AttemptEnd::Checkpoint(error)
     }
 
     /// Classifies a DLQ store error in the same way.
-    fn letters_trouble(&self, error: dlq::Error) -> Trouble {
+    fn classify_dlq_error(&self, error: dlq::Error) -> AttemptEnd {
         if self.has_streamed && error.is_retried_while_streaming() {
-            return Trouble::LettersAway(error);
+            return AttemptEnd::DlqUnavailable(error);
         }
-        Trouble::Letters(error)
+        AttemptEnd::Dlq(error)
     }
 
     /// Opens the DLQ store and reads its inventory, if the policy uses one.
-    async fn take_inventory(&self) -> Result<(Option<AnyDlq>, Inventory), Trouble> {
+    async fn take_inventory(&self) -> Result<(Option<AnyDlq>, Inventory), AttemptEnd> {
         if !self.session_settings.poison.needs_store() {
             return Ok((None, Inventory::default()));
         }
-        let mut letters = AnyDlq::of_sink(&self.settings, &self.sink, &self.letter_memory);
-        let inventory = letters.inventory().await.map_err(|error| self.letters_trouble(error))?;
-        Ok((Some(letters), inventory))
+        let mut dlq_store = AnyDlq::of_sink(&self.settings, &self.sink, &self.dlq_cache);
+        let inventory = dlq_store.inventory().await.map_err(|error| self.classify_dlq_error(error))?;
+        Ok((Some(dlq_store), inventory))
     }
 
     /// Returns the start state of a session that resumes from this checkpoint.
-    fn beginning(&self, look: &Look, checkpoint: &Checkpoint, inventory: Inventory) -> session::Start {
-        let position = look.position;
-        let memory = look.memory.as_ref().filter(|memory| memory.is_at(position));
+    fn session_start(&self, observed: &Observed, checkpoint: &Checkpoint, inventory: Inventory) -> session::Start {
+        let position = observed.position;
+        let last_session = observed.last_session.as_ref().filter(|last_session| last_session.is_at(position));
         session::Start {
             position,
             // The claim wrote it.
             checkpointed: position,
-            timeline: look.server.timeline,
+            timeline: observed.server.timeline,
             commit_time: checkpoint.commit_time,
-            retraces_from: look.retraces_from(),
+            retraces_from: observed.retraces_from(),
             relations: self.coverage.as_ref().map(preflight::Coverage::relations).unwrap_or_default(),
-            first_owed: memory.and_then(Memory::first_owed),
-            settled_ahead: memory.map(|_| Arc::clone(&self.settled_ahead)).unwrap_or_default(),
+            first_owed: last_session.and_then(LastSession::first_pending),
+            settled_ahead: last_session.map(|_| Arc::clone(&self.settled_ahead)).unwrap_or_default(),
             settled_rows: checkpoint.settled_rows,
-            lessons: self.lessons.clone(),
+            lessons: self.bisection.clone(),
             inventory,
             first_ticket: self.next_ticket,
             seed: self.seed ^ self.next_ticket.0,

@@ -13,7 +13,7 @@ use walpost_core::wal::startup::StartState;
 use walpost_postgres::admin::synchronous::Conflict;
 use walpost_postgres::client::error::{Class, Error as PostgresError};
 
-use super::progress::Rest;
+use super::progress::Unfinished;
 use crate::backends::setup::SetupError;
 use crate::backends::{checkpoint, dlq};
 use crate::exit::{CommandError, Exit};
@@ -21,15 +21,15 @@ use crate::telemetry::events;
 
 /// Why a connection attempt ended.
 #[derive(Debug)]
-pub(super) enum Trouble {
+pub(super) enum AttemptEnd {
     /// A stop was requested between sessions. Holds the unfinished work of the last session, if any.
-    StoppedBefore(Rest),
+    StoppedBefore(Unfinished),
     /// PostgreSQL was unreachable or returned an error.
     Postgres(PostgresError),
     /// The checkpoint store could not be read or claimed.
     Checkpoint(checkpoint::Error),
     /// The checkpoint store became unavailable after the relay had streamed.
-    StoreAway(checkpoint::Error),
+    CheckpointUnavailable(checkpoint::Error),
     /// The checkpoint that was committed with the records is gone, so it is unknown which records were published.
     CheckpointGone {
         /// Where the checkpoint was stored.
@@ -42,9 +42,9 @@ pub(super) enum Trouble {
     /// A Kafka transaction could not be started or committed.
     Transaction(Failure),
     /// The dead letters could not be read.
-    Letters(dlq::Error),
+    Dlq(dlq::Error),
     /// The DLQ store became unavailable after the relay had streamed.
-    LettersAway(dlq::Error),
+    DlqUnavailable(dlq::Error),
     /// The server, the slot and the checkpoint do not allow a start.
     Start(StartState),
     /// The walsender of this relay's previous connection still holds the slot.
@@ -56,11 +56,11 @@ pub(super) enum Trouble {
     /// Rows of an outbox would be missing from the stream.
     Unpublished(Finding),
     /// Schema mismatches would make every row of an outbox fail.
-    Misfit(Vec<Finding>),
+    SchemaMismatch(Vec<Finding>),
     /// Dead letters are open under a previous relay name or in a previous store.
-    FormerLetters(Finding),
+    OrphanedDlq(Finding),
     /// The checkpoint changed between reading it and acquiring the slot.
-    Moved,
+    CheckpointMoved,
     /// The server cannot decode or convert a transaction.
     Undecodable {
         error: PostgresError,
@@ -72,32 +72,32 @@ pub(super) enum Trouble {
     /// The sink reported a fatal error.
     Sink(Failure),
     /// The setup for `source.create` was refused.
-    Unprepared(CommandError),
+    SetupRefused(CommandError),
     /// A session ended.
-    Session { cause: Cause, rest: Rest, source_error: Option<PostgresError> },
+    Session { cause: Cause, unfinished: Unfinished, source_error: Option<PostgresError> },
 }
 
-impl Trouble {
+impl AttemptEnd {
     /// Returns the `cause` label for `walpost_reconnects_total`.
-    pub(super) fn word(&self) -> &'static str {
+    pub(super) fn metric_label(&self) -> &'static str {
         match self {
             Self::StoppedBefore(_) => "stopped",
             Self::Postgres(_) => "postgres",
-            Self::Checkpoint(_) | Self::StoreAway(_) | Self::CheckpointGone { .. } => "checkpoint",
+            Self::Checkpoint(_) | Self::CheckpointUnavailable(_) | Self::CheckpointGone { .. } => "checkpoint",
             Self::Fenced(_) => "fenced",
             Self::Transaction(_) => "transaction",
-            Self::Letters(_) | Self::LettersAway(_) => "dead_letters",
+            Self::Dlq(_) | Self::DlqUnavailable(_) => "dead_letters",
             Self::Start(_) => "start",
             Self::Lingering(_) => "lingering",
             Self::NoPrimary(_) => "no_primary",
             Self::Synchronous(_) => "synchronous_standby",
             Self::Unpublished(_) => "unpublished",
-            Self::Misfit(_) => "misfit",
-            Self::FormerLetters(_) => "renamed",
-            Self::Moved => "checkpoint_moved",
+            Self::SchemaMismatch(_) => "misfit",
+            Self::OrphanedDlq(_) => "renamed",
+            Self::CheckpointMoved => "checkpoint_moved",
             Self::Undecodable { .. } => "undecodable",
             Self::Sink(_) => "sink",
-            Self::Unprepared(_) => "unprepared",
+            Self::SetupRefused(_) => "unprepared",
             Self::Session { cause, .. } => match cause {
                 Cause::Stopped => "stopped",
                 Cause::SourceLost => "source_lost",
@@ -110,13 +110,13 @@ impl Trouble {
     }
 }
 
-impl From<SetupError> for Trouble {
-    fn from(hindrance: SetupError) -> Self {
-        match hindrance {
+impl From<SetupError> for AttemptEnd {
+    fn from(error: SetupError) -> Self {
+        match error {
             SetupError::Postgres(error) => Self::Postgres(error),
             SetupError::Checkpoint(error) => Self::Checkpoint(error),
-            SetupError::Letters(error) => Self::Letters(error),
-            SetupError::Refused(ended) => Self::Unprepared(ended),
+            SetupError::Letters(error) => Self::Dlq(error),
+            SetupError::Refused(error) => Self::SetupRefused(error),
         }
     }
 }
@@ -125,7 +125,7 @@ impl From<SetupError> for Trouble {
 #[derive(Debug)]
 pub(super) enum Decision {
     /// Retry after the next backoff delay.
-    Again(String),
+    Retry(String),
     /// Another process holds the slot: keep checking at short intervals. This is how a second instance stands by.
     StandBy(String),
     /// Like `StandBy`, but this relay's previous connection holds the slot, so no instance is publishing.
@@ -137,8 +137,8 @@ pub(super) enum Decision {
 }
 
 impl Decision {
-    fn end_with(exit: Exit, sentence: impl Into<String>) -> Self {
-        Self::End(Err(CommandError::with_message(exit, sentence)))
+    fn end_with(exit: Exit, message: impl Into<String>) -> Self {
+        Self::End(Err(CommandError::with_message(exit, message)))
     }
 }
 
@@ -154,33 +154,33 @@ pub(super) struct Relay<'a> {
 
 impl Relay<'_> {
     /// Returns the hint for a row that cannot be published.
-    fn skipping(self, identity: Identity) -> String {
+    fn skip_row_hint(self, identity: Identity) -> String {
         format!(
             "if the configuration or the topic is wrong, fix it and restart (nothing is lost). To skip the \
              unpublished rows of this transaction instead, run: {}",
-            self.advancing(&behind(identity.commit_lsn))
+            self.advance_commands(&position_after(identity.commit_lsn))
         )
     }
 
     /// Returns the hint for skipping a transaction that the server cannot send. If not even its Begin message arrived,
     /// the operator can find its commit with another output plugin.
-    fn passing(self, commit: Option<Lsn>) -> String {
-        let without = "To skip its unpublished rows instead";
+    fn skip_transaction_hint(self, commit: Option<Lsn>) -> String {
+        let intro = "To skip its unpublished rows instead";
         match commit {
-            Some(commit) => format!("{without}, run: {}", self.advancing(&behind(commit))),
+            Some(commit) => format!("{intro}, run: {}", self.advance_commands(&position_after(commit))),
             None => format!(
-                "{without}, find the LSN of its COMMIT by running in one session: SELECT \
+                "{intro}, find the LSN of its COMMIT by running in one session: SELECT \
                  pg_copy_logical_replication_slot('{}', 'walpost_look', true, 'test_decoding'), then SELECT lsn, data \
                  FROM pg_logical_slot_peek_changes('walpost_look', NULL, NULL, 'skip-empty-xacts', 'on'). With that \
                  LSN, run: {}",
                 self.slot,
-                self.advancing("'LSN'")
+                self.advance_commands("'LSN'")
             ),
         }
     }
 
     /// Returns the commands that advance the slot to `to`.
-    fn advancing(self, to: &str) -> String {
+    fn advance_commands(self, to: &str) -> String {
         let Self { slot, keeps_a_checkpoint, .. } = self;
         let adopt = if keeps_a_checkpoint { ", then walpost checkpoint adopt-slot" } else { "" };
         format!("SELECT pg_replication_slot_advance('{slot}', {to}){adopt}")
@@ -189,37 +189,39 @@ impl Relay<'_> {
 
 /// Returns an SQL expression for the position just after a transaction. The server skips transactions that commit
 /// before the slot's position, so one byte past the start of the commit record skips this transaction and no other.
-fn behind(commit: Lsn) -> String {
+fn position_after(commit: Lsn) -> String {
     format!("'{commit}'::pg_lsn + 1")
 }
 
 /// Decides what to do after an attempt has ended.
-pub(super) fn decide(trouble: Trouble, relay: Relay<'_>) -> Decision {
+pub(super) fn decide(ending: AttemptEnd, relay: Relay<'_>) -> Decision {
     let Relay { slot, sink_refusal, .. } = relay;
-    match trouble {
-        Trouble::StoppedBefore(rest) => stopped(rest),
-        Trouble::Moved => Decision::Again("[checkpoint_moved] the checkpoint changed while connecting".to_owned()),
-        Trouble::Synchronous(conflict) => Decision::Pause(conflict.to_string()),
-        Trouble::NoPrimary(state) => Decision::Again(state.message()),
-        Trouble::Start(state @ StartState::SlotBusy { .. }) => Decision::StandBy(state.message()),
+    match ending {
+        AttemptEnd::StoppedBefore(unfinished) => stopped(unfinished),
+        AttemptEnd::CheckpointMoved => {
+            Decision::Retry("[checkpoint_moved] the checkpoint changed while connecting".to_owned())
+        }
+        AttemptEnd::Synchronous(conflict) => Decision::Pause(conflict.to_string()),
+        AttemptEnd::NoPrimary(state) => Decision::Retry(state.message()),
+        AttemptEnd::Start(state @ StartState::SlotBusy { .. }) => Decision::StandBy(state.message()),
         // The walsender is hung, or has not noticed the disconnect yet.
-        Trouble::Lingering(state) => Decision::Linger(format!(
+        AttemptEnd::Lingering(state) => Decision::Linger(format!(
             "[slot_held_by_own_connection] {}, which is this relay's previous connection: the walsender is hung or \
              has not noticed the disconnect; wait for it to exit, or terminate it with: SELECT \
              pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = '{slot}'",
             code::split(&state.message()).1
         )),
-        Trouble::Start(state) => {
-            let sentence = events::with_remedy(&state.message(), state.remedy().as_deref());
-            Decision::end_with(Exit::of_start(&state), sentence)
+        AttemptEnd::Start(state) => {
+            let message = events::with_remedy(&state.message(), state.remedy().as_deref());
+            Decision::end_with(Exit::of_start(&state), message)
         }
-        Trouble::Unpublished(finding) => Decision::end_with(Exit::SourceRefused, finding.without_severity()),
-        Trouble::Misfit(findings) => misfit(&findings),
-        Trouble::FormerLetters(finding) => Decision::end_with(Exit::CheckpointRefused, finding.without_severity()),
-        Trouble::Postgres(error) => judge(error.class(), &chain(&error), Exit::SourceRefused),
-        Trouble::Checkpoint(error) => checkpoint_failed(&error),
-        Trouble::StoreAway(error) => Decision::Again(error.with_remedy()),
-        Trouble::CheckpointGone { place, confirmed } => Decision::end_with(
+        AttemptEnd::Unpublished(finding) => Decision::end_with(Exit::SourceRefused, finding.without_severity()),
+        AttemptEnd::SchemaMismatch(findings) => schema_mismatch(&findings),
+        AttemptEnd::OrphanedDlq(finding) => Decision::end_with(Exit::CheckpointRefused, finding.without_severity()),
+        AttemptEnd::Postgres(error) => decide_by_class(error.class(), &chain(&error), Exit::SourceRefused),
+        AttemptEnd::Checkpoint(error) => checkpoint_failed(&error),
+        AttemptEnd::CheckpointUnavailable(error) => Decision::Retry(error.with_remedy()),
+        AttemptEnd::CheckpointGone { place, confirmed } => Decision::end_with(
             Exit::CheckpointRefused,
             format!(
                 "[checkpoint_removed] this relay's checkpoint in {place} was replaced by an older one: the topic was \
@@ -228,18 +230,20 @@ pub(super) fn decide(trouble: Trouble, relay: Relay<'_>) -> Decision {
                  point are published again)"
             ),
         ),
-        Trouble::LettersAway(error) => Decision::Again(error.with_remedy()),
+        AttemptEnd::DlqUnavailable(error) => Decision::Retry(error.with_remedy()),
         // The slot shows whether another instance has taken over. While one holds it, stand by. If it is free, our own
         // transaction timed out.
-        Trouble::Fenced(failure) => Decision::StandBy(failure.reason),
-        Trouble::Transaction(failure) => transaction_failed(failure, sink_refusal),
-        Trouble::Letters(error) => letters_failed(&error, sink_refusal),
-        Trouble::Unprepared(ended) => Decision::End(Err(ended)),
-        Trouble::Sink(verdict) => Decision::end_with(sink_refusal, verdict.reason),
-        Trouble::Undecodable { error, received, commit } => {
+        AttemptEnd::Fenced(failure) => Decision::StandBy(failure.reason),
+        AttemptEnd::Transaction(failure) => transaction_failed(failure, sink_refusal),
+        AttemptEnd::Dlq(error) => dlq_failed(&error, sink_refusal),
+        AttemptEnd::SetupRefused(error) => Decision::End(Err(error)),
+        AttemptEnd::Sink(failure) => Decision::end_with(sink_refusal, failure.reason),
+        AttemptEnd::Undecodable { error, received, commit } => {
             Decision::end_with(Exit::SourceRefused, undecodable(&error, received, commit, relay))
         }
-        Trouble::Session { cause, rest, source_error } => session_ended(cause, rest, source_error, relay),
+        AttemptEnd::Session { cause, unfinished, source_error } => {
+            session_ended(cause, unfinished, source_error, relay)
+        }
     }
 }
 
@@ -256,24 +260,29 @@ fn undecodable(error: &PostgresError, received: Lsn, commit: Option<Lsn>, relay:
          row that is too large or does not convert to UTF8. Then publish from the tables, with a TIME before the \
          transaction: walpost repair --fill --since TIME. {}",
         chain(error),
-        relay.passing(commit)
+        relay.skip_transaction_hint(commit)
     )
 }
 
 /// Decides what to do after a session has ended.
-fn session_ended(cause: Cause, rest: Rest, source_error: Option<PostgresError>, relay: Relay<'_>) -> Decision {
+fn session_ended(
+    cause: Cause,
+    unfinished: Unfinished,
+    source_error: Option<PostgresError>,
+    relay: Relay<'_>,
+) -> Decision {
     match cause {
-        Cause::Stopped => stopped(rest),
+        Cause::Stopped => stopped(unfinished),
         Cause::SourceLost => match source_error {
-            Some(error) => judge(error.class(), &chain(&error), Exit::SourceRefused),
-            None => Decision::Again("[postgres_stream_ended] the relay closed the stream".to_owned()),
+            Some(error) => decide_by_class(error.class(), &chain(&error), Exit::SourceRefused),
+            None => Decision::Retry("[postgres_stream_ended] the relay closed the stream".to_owned()),
         },
         Cause::Silent => {
-            Decision::Again("[postgres_silent] the server sent nothing within wal_sender_timeout".to_owned())
+            Decision::Retry("[postgres_silent] the server sent nothing within wal_sender_timeout".to_owned())
         }
         Cause::Broken(error @ SessionError::Row { identity, .. }) => {
-            let sentence = format!("{error}; {}", relay.skipping(identity));
-            Decision::end_with(Exit::BadRow, sentence)
+            let message = format!("{error}; {}", relay.skip_row_hint(identity));
+            Decision::end_with(Exit::BadRow, message)
         }
         Cause::Broken(error @ SessionError::Updated(_)) => {
             Decision::End(Err(CommandError::because(Exit::BadRow, error)))
@@ -285,20 +294,20 @@ fn session_ended(cause: Cause, rest: Rest, source_error: Option<PostgresError>, 
                  primary, or keep this server and resume from its slot: walpost repair --adopt-slot --yes"
             ),
         ),
-        Cause::Broken(error) => Decision::Again(chain(&error)),
+        Cause::Broken(error) => Decision::Retry(chain(&error)),
         Cause::Aborted(_, failure) => transaction_failed(failure, relay.sink_refusal),
         Cause::Undeliverable(identity, failure) => Decision::End(Err(undeliverable(identity, &failure, relay))),
     }
 }
 
 /// Logs each schema mismatch and returns the decision to exit.
-fn misfit(findings: &[Finding]) -> Decision {
+fn schema_mismatch(findings: &[Finding]) -> Decision {
     findings.iter().for_each(events::finding);
-    let sentence = match findings.len() {
+    let message = match findings.len() {
         1 => "[outbox_unroutable] cannot publish any row of an outbox: 1 schema mismatch".to_owned(),
         count => format!("[outbox_unroutable] cannot publish any row of an outbox: {count} schema mismatches"),
     };
-    Decision::end_with(Exit::SourceRefused, sentence)
+    Decision::end_with(Exit::SourceRefused, message)
 }
 
 /// Decides what to do when the checkpoint cannot be read or claimed.
@@ -308,8 +317,8 @@ fn checkpoint_failed(error: &checkpoint::Error) -> Decision {
         return Decision::StandBy(chain(error));
     }
     match error.class() {
-        Some(class) => judge(class, &error.message(), error.exit()),
-        None if error.is_retried() => Decision::Again(error.message()),
+        Some(class) => decide_by_class(class, &error.message(), error.exit()),
+        None if error.is_retried() => Decision::Retry(error.message()),
         None => Decision::end_with(error.exit(), error.with_remedy()),
     }
 }
@@ -319,48 +328,48 @@ fn transaction_failed(failure: Failure, sink_refusal: Exit) -> Decision {
     match failure.class {
         DeliveryClass::Configuration => Decision::end_with(sink_refusal, failure.reason),
         DeliveryClass::Row | DeliveryClass::Route | DeliveryClass::Sink | DeliveryClass::Withdrawn => {
-            Decision::Again(failure.reason)
+            Decision::Retry(failure.reason)
         }
     }
 }
 
 /// Decides what to do when the DLQ cannot be read.
-fn letters_failed(error: &dlq::Error, sink_refusal: Exit) -> Decision {
+fn dlq_failed(error: &dlq::Error, sink_refusal: Exit) -> Decision {
     if error.is_about_content() {
         return Decision::end_with(Exit::CheckpointRefused, error.with_remedy());
     }
     match (error.class(), error.remedy()) {
-        (Some(class), _) => judge(class, &error.message(), Exit::SourceRefused),
-        (None, None) => Decision::Again(error.message()),
+        (Some(class), _) => decide_by_class(class, &error.message(), Exit::SourceRefused),
+        (None, None) => Decision::Retry(error.message()),
         (None, Some(_)) => Decision::end_with(sink_refusal, error.with_remedy()),
     }
 }
 
 /// Returns the exit for a requested stop, which is clean only if no work is unfinished.
-fn stopped(rest: Rest) -> Decision {
-    if rest.is_nothing() {
+fn stopped(unfinished: Unfinished) -> Decision {
+    if unfinished.is_empty() {
         return Decision::End(Ok(Exit::Success));
     }
-    let sentence = format!(
-        "[stop_incomplete] stopped with {rest}; the next start resumes from the checkpoint and publishes later \
+    let message = format!(
+        "[stop_incomplete] stopped with {unfinished}; the next start resumes from the checkpoint and publishes later \
          records again"
     );
-    Decision::end_with(Exit::ForcedStop, sentence)
+    Decision::end_with(Exit::ForcedStop, message)
 }
 
 /// Decides what to do after a PostgreSQL or checkpoint store error. `refusal` is the exit code for an error that needs
 /// an operator.
-fn judge(class: Class, reason: &str, refusal: Exit) -> Decision {
+fn decide_by_class(class: Class, reason: &str, refusal: Exit) -> Decision {
     match class {
-        Class::Transient | Class::ShuttingDown => Decision::Again(reason.to_owned()),
+        Class::Transient | Class::ShuttingDown => Decision::Retry(reason.to_owned()),
         Class::SlotBusy => Decision::StandBy(reason.to_owned()),
         Class::Unforeseen => {
             tracing::error!(code = "unexpected", reason, "unexpected error");
-            Decision::Again(reason.to_owned())
+            Decision::Retry(reason.to_owned())
         }
         Class::NeedsOperator(remedy) => {
-            let sentence = events::with_remedy(reason, Some(remedy));
-            Decision::end_with(refusal, sentence)
+            let message = events::with_remedy(reason, Some(remedy));
+            Decision::end_with(refusal, message)
         }
         Class::Undecodable => Decision::end_with(refusal, reason),
     }
@@ -372,7 +381,7 @@ fn undeliverable(identity: Identity, failure: &Failure, relay: Relay<'_>) -> Com
     match failure.class {
         DeliveryClass::Configuration => CommandError::with_message(relay.sink_refusal, format!("{row}: {failure}")),
         DeliveryClass::Row | DeliveryClass::Route | DeliveryClass::Sink | DeliveryClass::Withdrawn => {
-            CommandError::with_message(Exit::BadRow, format!("{row}: {failure}; {}", relay.skipping(identity)))
+            CommandError::with_message(Exit::BadRow, format!("{row}: {failure}; {}", relay.skip_row_hint(identity)))
         }
     }
 }

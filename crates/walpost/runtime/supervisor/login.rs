@@ -8,27 +8,28 @@ use walpost_core::wal::session::Cause;
 use walpost_postgres::Class;
 
 use super::Supervisor;
-use super::decide::{Decision, Trouble};
+use super::decide::{AttemptEnd, Decision};
 use crate::telemetry::events;
 
 impl Supervisor {
     /// Returns the decision to retry if the attempt failed to log in and this relay has streamed or stood by before.
-    pub(super) fn retry_login(&self, trouble: &Trouble) -> Option<Decision> {
-        if !self.has_streamed && self.stands_by_for.is_none() {
+    pub(super) fn retry_login(&self, ending: &AttemptEnd) -> Option<Decision> {
+        if !self.has_streamed && self.wait_reason.is_none() {
             return None;
         }
-        let (class, reason) = match trouble {
-            Trouble::Postgres(error) | Trouble::Session { cause: Cause::SourceLost, source_error: Some(error), .. } => {
+        let (class, reason) = match ending {
+            AttemptEnd::Postgres(error)
+            | AttemptEnd::Session { cause: Cause::SourceLost, source_error: Some(error), .. } => {
                 (error.class(), chain(error))
             }
-            Trouble::Checkpoint(error) => (error.class()?, error.message()),
-            Trouble::Letters(error) => (error.class()?, error.message()),
+            AttemptEnd::Checkpoint(error) => (error.class()?, error.message()),
+            AttemptEnd::Dlq(error) => (error.class()?, error.message()),
             _ => return None,
         };
         match class {
             Class::NeedsOperator(remedy) if class.is_login_failure() => {
                 tracing::error!(code = "login_failed", reason, "cannot log in to PostgreSQL; retrying");
-                Some(Decision::Again(events::with_remedy(&reason, Some(remedy))))
+                Some(Decision::Retry(events::with_remedy(&reason, Some(remedy))))
             }
             _ => None,
         }

@@ -19,11 +19,11 @@ use crate::backends::checkpoint::AnyStore;
 use crate::backends::{checkpoint, factory};
 
 /// The delay before retrying the final checkpoint. The previous session's writer may briefly hold the file lock.
-const SAVE_AGAIN: Duration = Duration::from_millis(50);
+const SAVE_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Where the last session ended, and under which server and epoch.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Memory {
+pub(super) struct LastSession {
     system: SystemIdentifier,
     timeline: Timeline,
     /// The epoch of our checkpoints. A different epoch in the store means that another relay has taken over.
@@ -34,44 +34,44 @@ pub(super) struct Memory {
     claim: Option<(Epoch, Lsn)>,
     position: Lsn,
     commit_time: Option<Timestamp>,
-    first_owed: Option<Identity>,
-    rest: Rest,
+    first_pending: Option<Identity>,
+    unfinished: Unfinished,
 }
 
 /// The work that a session left unfinished, which decides whether a stop is clean.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Rest {
+pub(super) struct Unfinished {
     pub(super) unsettled: usize,
     pub(super) unsaved: u64,
     /// Whether a transaction was only partly published.
-    pub(super) is_cut: bool,
+    pub(super) is_mid_transaction: bool,
 }
 
-impl Rest {
+impl Unfinished {
     pub(super) fn of(end: &End) -> Self {
-        Self { unsettled: end.unsettled, unsaved: end.unsaved, is_cut: end.is_within_transaction() }
+        Self { unsettled: end.unsettled, unsaved: end.unsaved, is_mid_transaction: end.is_within_transaction() }
     }
 
-    pub(super) fn is_nothing(self) -> bool {
+    pub(super) fn is_empty(self) -> bool {
         self == Self::default()
     }
 }
 
-impl fmt::Display for Rest {
+impl fmt::Display for Unfinished {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { unsettled, unsaved, is_cut } = *self;
+        let Self { unsettled, unsaved, is_mid_transaction } = *self;
         let rows = |count: u64| if count == 1 { "1 row".to_owned() } else { format!("{count} rows") };
         let unsettled = u64::try_from(unsettled).unwrap_or(u64::MAX);
         let parts = [
             (unsettled > 0).then(|| format!("{} neither delivered nor dead-lettered", rows(unsettled))),
-            is_cut.then(|| "a partly settled transaction".to_owned()),
+            is_mid_transaction.then(|| "a partly settled transaction".to_owned()),
             (unsaved > 0).then(|| format!("{} delivered or dead-lettered after the last checkpoint", rows(unsaved))),
         ];
         f.write_str(&parts.into_iter().flatten().collect::<Vec<_>>().join(", "))
     }
 }
 
-impl Memory {
+impl LastSession {
     /// Captures the end of a session that streamed from `server` and wrote its checkpoints under `epoch`.
     pub(super) fn of(end: &End, server: &ServerState, epoch: Epoch) -> Self {
         Self {
@@ -81,16 +81,16 @@ impl Memory {
             claim: None,
             position: end.position,
             commit_time: end.commit_time,
-            first_owed: end.first_owed,
-            rest: Rest::of(end),
+            first_pending: end.first_owed,
+            unfinished: Unfinished::of(end),
         }
     }
 
     /// Returns whether this is the same server and the store is unchanged. An operator may have moved the checkpoint in
     /// either direction.
-    pub(super) fn is_of(&self, stored: Option<&Checkpoint>, server: &ServerState, store: &AnyStore) -> bool {
-        let is_as_left = stored.is_some_and(|stored| !store.keeps_a_checkpoint() || self.has_written(stored));
-        self.system == server.system && is_as_left
+    pub(super) fn applies_to(&self, stored: Option<&Checkpoint>, server: &ServerState, store: &AnyStore) -> bool {
+        let is_unchanged = stored.is_some_and(|stored| !store.keeps_a_checkpoint() || self.has_written(stored));
+        self.system == server.system && is_unchanged
     }
 
     fn has_written(&self, stored: &Checkpoint) -> bool {
@@ -104,7 +104,7 @@ impl Memory {
     }
 
     /// Records that the store, which now holds `stored`, is about to be claimed at `position`.
-    pub(super) fn claims(&mut self, stored: Option<&Checkpoint>, position: Lsn) {
+    pub(super) fn begin_claim(&mut self, stored: Option<&Checkpoint>, position: Lsn) {
         let before = stored.map_or(0, |stored| stored.epoch.0);
         self.claim = Some((Epoch(before.saturating_add(1)), position));
     }
@@ -116,7 +116,7 @@ impl Memory {
     }
 
     /// Returns the stored checkpoint, advanced to this session's position if that is later.
-    pub(super) fn ahead_of(&self, stored: &Checkpoint) -> Checkpoint {
+    pub(super) fn advance(&self, stored: &Checkpoint) -> Checkpoint {
         if self.position < stored.position {
             return stored.clone();
         }
@@ -134,46 +134,46 @@ impl Memory {
     }
 
     /// Returns the first row that the next session must send, if it is known.
-    pub(super) fn first_owed(&self) -> Option<Identity> {
-        self.first_owed
+    pub(super) fn first_pending(&self) -> Option<Identity> {
+        self.first_pending
     }
 }
 
 impl Supervisor {
     /// Saves the last session's progress before the process exits without a connection, if the store is unchanged and
     /// responds in time. Returns the work that remains unfinished.
-    pub(super) async fn save_memory(&self) -> Rest {
-        let Some(memory) = self.memory else { return Rest::default() };
+    pub(super) async fn save_progress(&self) -> Unfinished {
+        let Some(last_session) = self.last_session else { return Unfinished::default() };
         // A transactional sink commits its own checkpoints, so there is no further progress to save.
-        if memory.rest.unsaved == 0 || self.sink.is_transactional() {
-            return memory.rest;
+        if last_session.unfinished.unsaved == 0 || self.sink.is_transactional() {
+            return last_session.unfinished;
         }
         let saved = timeout(self.settings.stop_timeout(), async {
             loop {
-                match self.try_to_save(memory).await {
+                match self.try_to_save(last_session).await {
                     Ok(is_saved) => return is_saved,
                     Err(error) => {
                         let reason = chain(&error);
                         tracing::debug!(reason, "cannot write the final checkpoint; retrying");
-                        sleep(SAVE_AGAIN).await;
+                        sleep(SAVE_RETRY_DELAY).await;
                     }
                 }
             }
         });
         match saved.await {
-            Ok(true) => Rest { unsaved: 0, ..memory.rest },
-            Ok(false) | Err(_) => memory.rest,
+            Ok(true) => Unfinished { unsaved: 0, ..last_session.unfinished },
+            Ok(false) | Err(_) => last_session.unfinished,
         }
     }
 
     /// Saves the position if the store is unchanged, and returns whether it did.
-    async fn try_to_save(&self, memory: Memory) -> Result<bool, checkpoint::Error> {
+    async fn try_to_save(&self, last_session: LastSession) -> Result<bool, checkpoint::Error> {
         let mut store = factory::store(&self.settings);
         let Some(stored) = store.load().await? else { return Ok(false) };
-        if !store.keeps_a_checkpoint() || !memory.has_written(&stored) || stored.system != memory.system {
+        if !store.keeps_a_checkpoint() || !last_session.has_written(&stored) || stored.system != last_session.system {
             return Ok(false);
         }
-        store.claim(&memory.ahead_of(&stored)).await?;
+        store.claim(&last_session.advance(&stored)).await?;
         Ok(true)
     }
 }

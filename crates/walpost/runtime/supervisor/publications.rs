@@ -28,21 +28,21 @@ use crate::telemetry::events;
 use crate::telemetry::status::SharedStatus;
 
 /// How often to check that the outboxes are still published.
-const LOOK_AT_PUBLICATIONS: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Waits until an outbox is no longer published, because it was removed from the publication, renamed or recreated.
 /// From then on, each confirmed position may skip rows that were never sent. Cancel-safe.
-pub(super) async fn opening_gap(
+pub(super) async fn watch_for_gap(
     sql: &sql::Session,
     settings: &Settings,
     coverage: &mut Option<Coverage>,
     bypasses: &mut BypassWatch,
-    board: &SharedStatus,
+    status: &SharedStatus,
 ) -> Finding {
     let subject = factory::subject(settings);
     loop {
-        sleep(LOOK_AT_PUBLICATIONS).await;
-        match look(sql, settings, &subject).await {
+        sleep(CHECK_INTERVAL).await;
+        match read_catalog(sql, settings, &subject).await {
             Ok((published, missing, paths)) => {
                 if let Some(finding) = bypasses.check(paths, &published) {
                     return finding;
@@ -50,7 +50,7 @@ pub(super) async fn opening_gap(
                 if let Some(finding) = preflight::gap(&published, &missing, &subject) {
                     return finding;
                 }
-                look_for_changes(coverage, &published, settings, board);
+                report_changes(coverage, &published, settings, status);
             }
             // The server did not respond at all, not even with a lock timeout.
             Err(error @ Error::Deadline { phase: Phase::Query, .. }) => sql.give_up(error),
@@ -62,7 +62,7 @@ pub(super) async fn opening_gap(
 
 /// Reads the publications, the missing outboxes and the insert paths. It pings first, because no lock can block a ping,
 /// so a live server responds within the connect timeout.
-async fn look(
+async fn read_catalog(
     sql: &sql::Session,
     settings: &Settings,
     subject: &Subject,
@@ -75,16 +75,16 @@ async fn look(
 
 /// Logs each outbox that may have left its publications since the last check. The relay continues, because only the
 /// person who made the change knows whether rows were skipped.
-pub(super) fn look_for_changes(
+pub(super) fn report_changes(
     coverage: &mut Option<Coverage>,
     published: &[Publication],
     settings: &Settings,
-    board: &SharedStatus,
+    status: &SharedStatus,
 ) {
     let now = Coverage::of(published, &factory::subject(settings));
     if let Some(before) = &*coverage {
         let changes = now.changes_since(before);
-        board.publication_broke(changes.iter().filter(|(_, change)| *change == Change::Broken).count());
+        status.publication_broke(changes.iter().filter(|(_, change)| *change == Change::Broken).count());
         changes.iter().for_each(|(table, change)| events::publication_changed(table, *change));
     }
     *coverage = Some(now);

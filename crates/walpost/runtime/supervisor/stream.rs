@@ -16,8 +16,8 @@ use walpost_postgres::client::sql;
 use walpost_postgres::wal::stream::Stream;
 
 use super::connect::Connection;
-use super::decide::Trouble;
-use super::progress::{Memory, Rest};
+use super::decide::AttemptEnd;
+use super::progress::{LastSession, Unfinished};
 use super::{Supervisor, busy, publications, synchronous};
 use crate::backends::checkpoint::AnyStore;
 use crate::backends::dlq;
@@ -30,38 +30,38 @@ const RESET_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Supervisor {
     /// Streams until the session ends, and returns why it ended.
-    pub(super) async fn stream(&mut self, connection: Connection, on_first_stream: &impl Fn()) -> Trouble {
+    pub(super) async fn stream(&mut self, connection: Connection, on_first_stream: &impl Fn()) -> AttemptEnd {
         self.announce(&connection, on_first_stream);
-        let Connection { sql, stream, store, letters, checkpoint, beginning, server } = connection;
+        let Connection { sql, stream, store, dlq_store, checkpoint, beginning, server } = connection;
         let (start, epoch) = (beginning.position, checkpoint.epoch);
-        let staff = self.staff(&sql, store, checkpoint, letters);
+        let workers = self.start_workers(&sql, store, checkpoint, dlq_store);
         let mut session =
             Session::new(self.session_settings.clone(), self.settings.outboxes().clone(), beginning, self.clock.now());
         self.recorder.streaming(&session);
-        let (driven, gap, conflict) = self.drive(&mut session, stream, staff, &sql).await;
+        let (driven, gap, conflict) = self.drive(&mut session, stream, workers, &sql).await;
         let is_fenced = self.sink.is_fenced();
-        self.look_back(&session, start, &driven.end);
+        self.finish_session(&session, start, &driven.end);
         let is_refusal = |error: &PostgresError| matches!(error.class(), Class::NeedsOperator(_) | Class::Undecodable);
         if session.confirmed() < start && driven.source_error.as_ref().is_some_and(is_refusal) {
             events::not_retraced(self.settings.source().slot().as_str(), start);
         }
-        self.memory = Some(Memory::of(&driven.end, &server, epoch));
+        self.last_session = Some(LastSession::of(&driven.end, &server, epoch));
         let lost_sink = if driven.end.needs_reset { self.reset_sink().await } else { None };
-        match what_ended(driven, is_fenced, lost_sink, gap) {
-            Trouble::Session { cause: Cause::SourceLost, source_error: Some(error), .. }
+        match main_cause(driven, is_fenced, lost_sink, gap) {
+            AttemptEnd::Session { cause: Cause::SourceLost, source_error: Some(error), .. }
                 if error.class() == Class::Undecodable =>
             {
                 // The process is about to exit, so no later session can use the in-memory progress.
-                self.save_memory().await;
-                Trouble::Undecodable { error, received: session.received(), commit: session.open_commit() }
+                self.save_progress().await;
+                AttemptEnd::Undecodable { error, received: session.received(), commit: session.open_commit() }
             }
-            trouble => match (trouble, conflict) {
-                (Trouble::Session { cause: Cause::SourceLost, .. }, Some(conflict)) => {
+            ending => match (ending, conflict) {
+                (AttemptEnd::Session { cause: Cause::SourceLost, .. }, Some(conflict)) => {
                     // `drive` has logged it.
-                    self.stands_by_for = Some(conflict.to_string());
+                    self.wait_reason = Some(conflict.to_string());
                     self.pause_for(conflict)
                 }
-                (trouble, _) => trouble,
+                (ending, _) => ending,
             },
         }
     }
@@ -75,25 +75,31 @@ impl Supervisor {
             checkpoint = store.place(),
             "streaming"
         );
-        self.stands_by_for = None;
+        self.wait_reason = None;
         self.last_conflict = None;
-        self.patience.reset();
+        self.standby_backoff.reset();
         if !std::mem::replace(&mut self.has_streamed, true) {
             on_first_stream();
         }
     }
 
     /// Starts the session's background tasks.
-    fn staff(&self, sql: &sql::Session, store: AnyStore, checkpoint: Checkpoint, letters: Option<AnyDlq>) -> Workers {
+    fn start_workers(
+        &self,
+        sql: &sql::Session,
+        store: AnyStore,
+        checkpoint: Checkpoint,
+        dlq_store: Option<AnyDlq>,
+    ) -> Workers {
         let checkpointer = if self.sink.is_transactional() {
             Checkpointer::of_sink(checkpoint)
         } else {
             Checkpointer::start(store, checkpoint, |error| !error.is_retried_while_streaming())
         };
         let is_overtaking = !self.session_settings.poison.is_parking();
-        let letters = letters.map(|store| DlqWriter::start(store, is_overtaking, dlq::Error::with_remedy));
+        let dlq_writer = dlq_store.map(|store| DlqWriter::start(store, is_overtaking, dlq::Error::with_remedy));
         let describer = crate::runtime::driver::describer_for(&self.settings, sql.endpoint(), self.seed);
-        Workers { checkpointer, describer, letters }
+        Workers { checkpointer, describer, letters: dlq_writer }
     }
 
     /// Drives the session to its end. Also returns the finding if an unpublished outbox stopped it, and the conflict if
@@ -102,7 +108,7 @@ impl Supervisor {
         &mut self,
         session: &mut Session,
         stream: Stream,
-        staff: Workers,
+        workers: Workers,
         sql: &sql::Session,
     ) -> (Driven<PostgresError>, Option<Finding>, Option<Conflict>) {
         let mut stop = self.stop.clone();
@@ -115,15 +121,17 @@ impl Supervisor {
                 "the SQL session ended; closing the stream so that it cannot delay a server shutdown"
             );
         };
-        let (source, walsender, busy_limit) = (self.settings.source(), self.reader, &mut self.busy_limit);
+        let (source, walsender, busy_limit) = (self.settings.source(), self.walsender_pid, &mut self.busy_limit);
         let monitor = busy::Monitor::default();
         let mut conflict = None;
-        let board = self.recorder.status().clone();
+        let status = self.recorder.status().clone();
         // The driver closes the stream as soon as this completes.
         let server_gone = async {
             tokio::select! {
                 () = session_ended => {}
-                found = synchronous::watch(sql, source.connection(), walsender) => synchronous::report(&board, conflict.insert(found)),
+                found = synchronous::watch(sql, source.connection(), walsender) => {
+                    synchronous::report(&status, conflict.insert(found));
+                }
                 never = monitor.run(sql, walsender, source.wal_sender_timeout(), busy_limit) => match never {},
             }
         };
@@ -132,24 +140,26 @@ impl Supervisor {
         let stopped_or_gap = async {
             tokio::select! {
                 () = stop.asked() => {}
-                finding = publications::opening_gap(sql, &self.settings, coverage, &mut self.bypasses, &board) => gap = Some(finding),
+                finding = publications::watch_for_gap(sql, &self.settings, coverage, &mut self.bypasses, &status) => {
+                    gap = Some(finding);
+                }
             }
         };
         let signals = Signals { stop: stopped_or_gap, server_gone, recorder: &mut self.recorder };
-        let driven = drive(session, monitor.wrap(stream), &mut self.sink, staff, signals, self.clock).await;
+        let driven = drive(session, monitor.wrap(stream), &mut self.sink, workers, signals, self.clock).await;
         (driven, gap, conflict)
     }
 
     /// Logs the end of a session that began at `start`, and keeps the state that the next one needs.
-    fn look_back(&mut self, session: &Session, start: Lsn, end: &End) {
+    fn finish_session(&mut self, session: &Session, start: Lsn, end: &End) {
         // Any progress resets the backoff, even through WAL without outbox rows. In exactly-once mode only committed
         // progress counts, because the rest is received again.
         let reached = if self.sink.is_transactional() { session.checkpointed_position() } else { session.received() };
         // Progress in the bisection counts too: each bad row aborts a transaction, and the next attempt differs.
-        if reached > start || *end.lessons != self.lessons {
+        if reached > start || *end.lessons != self.bisection {
             self.backoff.reset();
         }
-        self.lessons.clone_from(&end.lessons);
+        self.bisection.clone_from(&end.lessons);
         self.settled_ahead = Arc::clone(&end.settled_ahead);
         self.next_ticket = end.next_ticket;
         events::ended(session, end);
@@ -184,24 +194,24 @@ impl Supervisor {
 }
 
 /// Picks the main cause from everything that was reported when a session ended.
-fn what_ended(
+fn main_cause(
     driven: Driven<PostgresError>,
     is_fenced: bool,
     lost_sink: Option<Failure>,
     gap: Option<Finding>,
-) -> Trouble {
-    let rest = Rest::of(&driven.end);
+) -> AttemptEnd {
+    let unfinished = Unfinished::of(&driven.end);
     let Driven { end: End { cause, .. }, source_error, sink_verdict } = driven;
     if let (Cause::Aborted(_, failure), true) = (&cause, is_fenced) {
-        return Trouble::Fenced(failure.clone());
+        return AttemptEnd::Fenced(failure.clone());
     }
     match (cause, lost_sink.or(sink_verdict)) {
         // This says more than the sink's fatal error, because it identifies the rejected record.
-        (cause @ Cause::Undeliverable(..), _) => Trouble::Session { cause, rest, source_error },
-        (_, Some(verdict)) => Trouble::Sink(verdict),
+        (cause @ Cause::Undeliverable(..), _) => AttemptEnd::Session { cause, unfinished, source_error },
+        (_, Some(failure)) => AttemptEnd::Sink(failure),
         (cause, None) => match gap.filter(|_| cause == Cause::Stopped) {
-            Some(finding) => Trouble::Unpublished(finding),
-            None => Trouble::Session { cause, rest, source_error },
+            Some(finding) => AttemptEnd::Unpublished(finding),
+            None => AttemptEnd::Session { cause, unfinished, source_error },
         },
     }
 }

@@ -11,7 +11,7 @@ use walpost_postgres::client::sql;
 use walpost_postgres::{ConnectionSettings, Error};
 
 use super::Supervisor;
-use super::decide::Trouble;
+use super::decide::AttemptEnd;
 use crate::telemetry::status::{Phase, SharedStatus};
 
 /// The time between two checks of a streaming relay, and the time that a check waits for the shared session.
@@ -25,24 +25,24 @@ const STATEMENT_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Supervisor {
     /// Fails if a new connection is expected to become a synchronous standby.
-    pub(super) async fn check_synchronous_before_connecting(&self, sql: &sql::Session) -> Result<(), Trouble> {
-        let Some(standbys) = read(sql).await.map_err(Trouble::Postgres)? else { return Ok(()) };
-        let relay = Walsender::Disconnected(self.reader);
+    pub(super) async fn check_synchronous_before_connecting(&self, sql: &sql::Session) -> Result<(), AttemptEnd> {
+        let Some(standbys) = read(sql).await.map_err(AttemptEnd::Postgres)? else { return Ok(()) };
+        let relay = Walsender::Disconnected(self.walsender_pid);
         let conflict = standbys.conflict(relay);
         let is_unchanged = self
             .last_conflict
             .as_ref()
             .is_some_and(|(last, at)| *last == conflict && at.elapsed() < RETRY_UNCHANGED_AFTER);
         if is_unchanged || standbys.is_relay_chosen(relay) {
-            return Err(Trouble::Synchronous(conflict));
+            return Err(AttemptEnd::Synchronous(conflict));
         }
         Ok(())
     }
 
     /// Records that the relay closed its stream because of this conflict.
-    pub(super) fn pause_for(&mut self, conflict: Conflict) -> Trouble {
+    pub(super) fn pause_for(&mut self, conflict: Conflict) -> AttemptEnd {
         self.last_conflict = Some((conflict.clone(), Instant::now()));
-        Trouble::Synchronous(conflict)
+        AttemptEnd::Synchronous(conflict)
     }
 }
 
@@ -51,12 +51,12 @@ pub(super) fn log_pause(reason: &str) {
 }
 
 /// Logs the conflict and shows it in `/readyz` at once, because a blocked sink can delay the end of the session.
-pub(super) fn report(board: &SharedStatus, conflict: &Conflict) {
+pub(super) fn report(status: &SharedStatus, conflict: &Conflict) {
     let reason = conflict.to_string();
     log_pause(&reason);
-    let mut sight = board.sight();
-    sight.down_since = board.clock().now();
-    sight.phase = Phase::Reconnecting(reason);
+    let mut snapshot = status.lock();
+    snapshot.down_since = status.clock().now();
+    snapshot.phase = Phase::Reconnecting(reason);
 }
 
 /// Checks once whether the server has chosen this walsender.

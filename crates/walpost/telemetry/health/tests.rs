@@ -49,12 +49,12 @@ fn view() -> View {
 
 /// Returns the snapshot of an idle, healthy relay at 100 s.
 fn healthy() -> Snapshot {
-    let mut sight = SharedStatus::new(Clock::start()).read();
-    sight.phase = Phase::Streaming;
-    sight.beat_at = at(100);
-    sight.turned_at = at(100);
-    sight.traffic = Arc::new([]);
-    sight.link = Some(StreamSnapshot {
+    let mut snapshot = SharedStatus::new(Clock::start()).read();
+    snapshot.phase = Phase::Streaming;
+    snapshot.beat_at = at(100);
+    snapshot.turned_at = at(100);
+    snapshot.traffic = Arc::new([]);
+    snapshot.link = Some(StreamSnapshot {
         view: view(),
         acknowledged_at: at(100),
         progressed_at: at(100),
@@ -63,15 +63,15 @@ fn healthy() -> Snapshot {
         undescribed_since: None,
         letters_due_since: None,
     });
-    sight
+    snapshot
 }
 
-fn link(sight: &mut Snapshot) -> &mut StreamSnapshot {
-    sight.link.as_mut().unwrap()
+fn stream(snapshot: &mut Snapshot) -> &mut StreamSnapshot {
+    snapshot.link.as_mut().unwrap()
 }
 
-fn add_pending(sight: &mut Snapshot) {
-    link(sight).view.owed = Load { records: 3, bytes: 10 };
+fn add_pending(snapshot: &mut Snapshot) {
+    stream(snapshot).view.owed = Load { records: 3, bytes: 10 };
 }
 
 /// A name, a change to a healthy relay, and the expected liveness, state and reason patterns at 100 s.
@@ -95,23 +95,23 @@ const CASES: &[Case] = &[
         "reconnecting",
         &["[reconnecting] … 7 s … connection refused"],
     ),
-    ("stopping", |s| link(s).view.is_stopping = true, true, "stopping", &["before it exits"]),
+    ("stopping", |s| stream(s).view.is_stopping = true, true, "stopping", &["before it exits"]),
     ("stopped", |s| (s.phase, s.link) = (Phase::Stopping, None), true, "stopping", &["is exiting"]),
     ("the thread is stuck", |s| s.beat_at = at(89), false, "streaming", &["[process_stuck] … 11 s"]),
     ("the thread was busy", |s| s.beat_at = at(91), true, "streaming", &[]),
     ("the driver is stuck", |s| s.turned_at = at(80), false, "streaming", &["[process_stuck] … 20 s"]),
     (
         "no driver runs between sessions",
-        |s| (s.turned_at, s.phase, s.link) = (at(0), Phase::Reconnecting("away".into()), None),
+        |s| (s.turned_at, s.phase, s.link) = (at(0), Phase::Reconnecting("refused".into()), None),
         true,
         "reconnecting",
-        &["away"],
+        &["refused"],
     ),
     (
         "a closed route",
         |s| {
-            link(s).view.trouble = Some(Failure::new(Class::Route, "topic \"a\" is missing"));
-            link(s).held_since = Some(at(98));
+            stream(s).view.trouble = Some(Failure::new(Class::Route, "topic \"a\" is missing"));
+            stream(s).held_since = Some(at(98));
         },
         true,
         "holding",
@@ -120,8 +120,8 @@ const CASES: &[Case] = &[
     (
         "held by dead letters",
         |s| {
-            link(s).view.trouble = Some(Failure::new(Class::Row, "100 dead letters"));
-            link(s).held_since = Some(at(98));
+            stream(s).view.trouble = Some(Failure::new(Class::Row, "100 dead letters"));
+            stream(s).held_since = Some(at(98));
         },
         true,
         "holding",
@@ -131,7 +131,7 @@ const CASES: &[Case] = &[
         "the sink is silent",
         |s| {
             add_pending(s);
-            link(s).acknowledged_at = at(88);
+            stream(s).acknowledged_at = at(88);
         },
         true,
         "streaming",
@@ -141,7 +141,7 @@ const CASES: &[Case] = &[
         "a recent outage explains a stall",
         |s| {
             add_pending(s);
-            link(s).acknowledged_at = at(88);
+            stream(s).acknowledged_at = at(88);
             s.sink_away = Some(("refused".into(), at(95)));
         },
         true,
@@ -156,13 +156,19 @@ const CASES: &[Case] = &[
         "streaming",
         &["[sink_unreachable] … 10 s … refused"],
     ),
-    ("a silent sink without pending records", |s| link(s).acknowledged_at = at(0), true, "streaming", &[]),
-    ("a checkpoint is due", |s| link(s).checkpoint_due_since = Some(at(95)), true, "streaming", &[]),
-    ("no checkpoint is written", |s| link(s).checkpoint_due_since = Some(at(90)), true, "streaming", &["due 10 s ago"]),
-    ("a DLQ write is due", |s| link(s).letters_due_since = Some(at(95)), true, "streaming", &[]),
+    ("a silent sink without pending records", |s| stream(s).acknowledged_at = at(0), true, "streaming", &[]),
+    ("a checkpoint is due", |s| stream(s).checkpoint_due_since = Some(at(95)), true, "streaming", &[]),
+    (
+        "no checkpoint is written",
+        |s| stream(s).checkpoint_due_since = Some(at(90)),
+        true,
+        "streaming",
+        &["due 10 s ago"],
+    ),
+    ("a DLQ write is due", |s| stream(s).letters_due_since = Some(at(95)), true, "streaming", &[]),
     (
         "a DLQ write is stalled",
-        |s| link(s).letters_due_since = Some(at(88)),
+        |s| stream(s).letters_due_since = Some(at(88)),
         true,
         "streaming",
         &["[dlq_writer_stalled] … 12 s"],
@@ -184,16 +190,16 @@ const CASES: &[Case] = &[
     ),
     (
         "a catalog query hangs",
-        |s| link(s).undescribed_since = Some(at(85)),
+        |s| stream(s).undescribed_since = Some(at(85)),
         true,
         "streaming",
         &["[outbox_describe_failed]"],
     ),
-    ("the server is quiet", |s| link(s).view.heard_at = at(81), true, "streaming", &[]),
-    ("the server is silent", |s| link(s).view.heard_at = at(79), true, "streaming", &["[postgres_silent] … 21 s"]),
+    ("the server is quiet", |s| stream(s).view.heard_at = at(81), true, "streaming", &[]),
+    ("the server is silent", |s| stream(s).view.heard_at = at(79), true, "streaming", &["[postgres_silent] … 21 s"]),
     (
         "the relay is not reading",
-        |s| (link(s).view.heard_at, link(s).view.wants_frames) = (at(0), false),
+        |s| (stream(s).view.heard_at, stream(s).view.wants_frames) = (at(0), false),
         true,
         "streaming",
         &[],
@@ -202,7 +208,7 @@ const CASES: &[Case] = &[
         "the server sends nothing",
         |s| {
             s.server.horizon.see(at(80), Lsn::new(5000), None);
-            link(s).progressed_at = at(70);
+            stream(s).progressed_at = at(70);
         },
         true,
         "streaming",
@@ -213,7 +219,7 @@ const CASES: &[Case] = &[
         "only the header of a page is ahead",
         |s| {
             s.server.horizon.see(at(80), Lsn::new(1040), None);
-            link(s).progressed_at = at(70);
+            stream(s).progressed_at = at(70);
         },
         true,
         "streaming",
@@ -224,9 +230,9 @@ const CASES: &[Case] = &[
 #[test]
 fn reports_state_and_reasons_for_each_condition() {
     for (name, change, is_live, state, patterns) in CASES {
-        let mut sight = healthy();
-        change(&mut sight);
-        let health = judge(&sight, at(100), LIMITS);
+        let mut snapshot = healthy();
+        change(&mut snapshot);
+        let health = judge(&snapshot, at(100), LIMITS);
         assert_eq!((health.is_live(), health.state), (*is_live, *state), "{name}: {health:?}");
         assert_eq!(health.unready.len(), patterns.len(), "{name}: {health:?}");
         for (reason, pattern) in health.unready.iter().zip(*patterns) {
@@ -238,30 +244,31 @@ fn reports_state_and_reasons_for_each_condition() {
 #[test]
 fn lag_is_zero_when_idle_and_grows_when_stuck() {
     let ago = |seconds: i64| Timestamp::from_postgres_micros(WALL.postgres_micros() - seconds * 1_000_000);
-    let behind_at = |sight: &Snapshot| behind(sight, at(100), WALL).map(|wait| wait.as_secs());
-    let mut sight = healthy();
-    link(&mut sight).view.last_settled = Some(ago(3600));
-    assert_eq!(behind_at(&sight), Some(0), "idle for an hour");
-    link(&mut sight).view.oldest_unsettled = Some(ago(2));
-    assert_eq!(behind_at(&sight), Some(2), "a row came after an hour");
-    sight.server.horizon.see(at(60), Lsn::new(2000), Some(Lsn::new(1000)));
-    sight.server.horizon.see(at(70), Lsn::new(3000), Some(Lsn::new(1000)));
-    assert_eq!(behind_at(&sight), Some(40), "unreceived WAL is older");
-    link(&mut sight).view.received = Lsn::new(2000);
-    assert_eq!(behind_at(&sight), Some(30));
-    link(&mut sight).view.oldest_unsettled = Some(ago(-5));
-    assert_eq!(behind_at(&sight), Some(30), "the server's clock is ahead of ours");
-    link(&mut sight).view.oldest_unsettled = Some(Timestamp::from_postgres_micros(i64::MAX));
-    assert_eq!(behind_at(&sight), Some(30), "by any amount");
-    link(&mut sight).view.oldest_unsettled = Some(Timestamp::from_postgres_micros(-946_684_800_000_000 - 1_000_000));
-    assert_eq!(behind_at(&sight), Some(946_684_800 + 1_000_000 + 1), "a commit time before 1970");
-    link(&mut sight).view.oldest_unsettled = Some(Timestamp::from_postgres_micros(i64::MIN));
-    assert!(behind_at(&sight) > Some(9_000_000_000_000), "the lag must not overflow");
-    sight.link = None;
-    sight.down_since = at(20);
-    assert_eq!(behind_at(&sight), Some(80), "the time since the stream went down");
-    sight.phase = Phase::StandingBy(String::new());
-    assert_eq!(behind_at(&sight), None);
+    let behind_at = |snapshot: &Snapshot| behind(snapshot, at(100), WALL).map(|wait| wait.as_secs());
+    let mut snapshot = healthy();
+    stream(&mut snapshot).view.last_settled = Some(ago(3600));
+    assert_eq!(behind_at(&snapshot), Some(0), "idle for an hour");
+    stream(&mut snapshot).view.oldest_unsettled = Some(ago(2));
+    assert_eq!(behind_at(&snapshot), Some(2), "a row came after an hour");
+    snapshot.server.horizon.see(at(60), Lsn::new(2000), Some(Lsn::new(1000)));
+    snapshot.server.horizon.see(at(70), Lsn::new(3000), Some(Lsn::new(1000)));
+    assert_eq!(behind_at(&snapshot), Some(40), "unreceived WAL is older");
+    stream(&mut snapshot).view.received = Lsn::new(2000);
+    assert_eq!(behind_at(&snapshot), Some(30));
+    stream(&mut snapshot).view.oldest_unsettled = Some(ago(-5));
+    assert_eq!(behind_at(&snapshot), Some(30), "the server's clock is ahead of ours");
+    stream(&mut snapshot).view.oldest_unsettled = Some(Timestamp::from_postgres_micros(i64::MAX));
+    assert_eq!(behind_at(&snapshot), Some(30), "by any amount");
+    stream(&mut snapshot).view.oldest_unsettled =
+        Some(Timestamp::from_postgres_micros(-946_684_800_000_000 - 1_000_000));
+    assert_eq!(behind_at(&snapshot), Some(946_684_800 + 1_000_000 + 1), "a commit time before 1970");
+    stream(&mut snapshot).view.oldest_unsettled = Some(Timestamp::from_postgres_micros(i64::MIN));
+    assert!(behind_at(&snapshot) > Some(9_000_000_000_000), "the lag must not overflow");
+    snapshot.link = None;
+    snapshot.down_since = at(20);
+    assert_eq!(behind_at(&snapshot), Some(80), "the time since the stream went down");
+    snapshot.phase = Phase::StandingBy(String::new());
+    assert_eq!(behind_at(&snapshot), None);
 }
 
 #[test]

@@ -7,7 +7,7 @@ use walpost_core::protocol::lsn::Lsn;
 use walpost_core::wal::session::View;
 
 use super::{Facts, Kind, Metric, Values, number};
-use crate::telemetry::recorder::class_word;
+use crate::telemetry::recorder::class_label;
 use crate::telemetry::status::StreamSnapshot;
 
 /// The values of `wal_status`, and `missing` for a slot that does not exist.
@@ -64,7 +64,7 @@ metrics! {
     /// relay's previous connection still holds the slot), `checkpoint`, `checkpoint_moved`, `dead_letters`,
     /// `transaction`, `fenced`, `sink`, `unprepared` (setup for `source.create`).
     Counter "walpost_reconnects_total" ["cause"] = |facts, to| {
-        from_zero(to, &RECONNECT_CAUSES, &facts.sight.totals.reconnects);
+        from_zero(to, &RECONNECT_CAUSES, &facts.snapshot.totals.reconnects);
     };
 
     /// The relay's lag in seconds. It is the longest of: the age of the oldest received transaction that is not fully
@@ -74,7 +74,7 @@ metrics! {
     Gauge "walpost_behind_seconds" [] = |facts, to| to.put_known(facts.behind_seconds());
     /// Commit time of the last settled transaction, as a Unix timestamp. An old value is normal for an idle outbox.
     Gauge "walpost_last_settled_commit_time_seconds" [] = |facts, to| {
-        let micros = facts.sight.last.as_ref().and_then(|view| view.last_settled).map(|time| time.unix_micros());
+        let micros = facts.snapshot.last.as_ref().and_then(|view| view.last_settled).map(|time| time.unix_micros());
         to.put_known(micros.and_then(|micros| u64::try_from(micros).ok()).map(|micros| number(micros) / 1e6));
     };
     /// WAL position up to which the stream was received, as a byte offset.
@@ -89,109 +89,114 @@ metrics! {
     /// Rows read from the WAL that became records, by outbox and topic. Rows that were unsettled at a disconnect are
     /// read and counted again. After 1000 outbox and topic pairs, new topics count as `other`.
     Counter "walpost_events_total" ["outbox", "topic"] = |facts, to| {
-        for flow in facts.sight.traffic.iter() {
+        for flow in facts.snapshot.traffic.iter() {
             to.of(&[&flow.table.to_string(), &flow.topic], number(flow.events));
         }
     };
     /// Bytes in the keys and values of the records, by outbox and topic.
     Counter "walpost_event_bytes_total" ["outbox", "topic"] = |facts, to| {
-        for flow in facts.sight.traffic.iter() {
+        for flow in facts.snapshot.traffic.iter() {
             to.of(&[&flow.table.to_string(), &flow.topic], number(flow.bytes));
         }
     };
     /// Transactions received in full, including those without outbox rows.
-    Counter "walpost_transactions_total" [] = |facts, to| to.put(number(facts.sight.totals.counters.transactions));
+    Counter "walpost_transactions_total" [] = |facts, to| to.put(number(facts.snapshot.totals.counters.transactions));
     /// Inserts received for tables that are not outboxes. A narrower publication would avoid this traffic.
-    Counter "walpost_other_inserts_total" [] = |facts, to| to.put(number(facts.sight.totals.counters.other_inserts));
+    Counter "walpost_other_inserts_total" [] = |facts, to| to.put(number(facts.snapshot.totals.counters.other_inserts));
     /// Rows that were received again and skipped because they were already settled.
-    Counter "walpost_skipped_rows_total" [] = |facts, to| to.put(number(facts.sight.totals.counters.skipped_rows));
+    Counter "walpost_skipped_rows_total" [] = |facts, to| to.put(number(facts.snapshot.totals.counters.skipped_rows));
     /// Column values that were published as null, as the column's DEFAULT or as a different value, because Debezium's
     /// format cannot represent them. The log event `value_lost` names the column.
     Counter "walpost_lossy_values_total" [] = |facts, to| to.put(number(facts.lossy_values));
 
     /// Records that the sink acknowledged. Each counts once, even if it was retried.
-    Counter "walpost_delivered_records_total" [] = |facts, to| to.put(number(facts.sight.totals.delivered));
+    Counter "walpost_delivered_records_total" [] = |facts, to| to.put(number(facts.snapshot.totals.delivered));
     /// Records that the sink rejected or failed to deliver, by class: `row`, `route` (the topic is missing, is
     /// forbidden, or rejects records of this age), `sink` (the broker is unreachable), `withdrawn` (an earlier record
     /// failed), `configuration`. These records are retried.
     Counter "walpost_undelivered_records_total" ["class"] = |facts, to| {
-        from_zero(to, &FAILURE_CLASSES.map(class_word), &facts.sight.totals.undelivered);
+        from_zero(to, &FAILURE_CLASSES.map(class_label), &facts.snapshot.totals.undelivered);
     };
     /// Times that the sink applied backpressure, because its queue was full or it was waiting for a partition's first
     /// record or for the last batch. A steady increase is normal under load.
-    Counter "walpost_sink_full_total" [] = |facts, to| to.put(number(facts.sight.totals.full));
+    Counter "walpost_sink_full_total" [] = |facts, to| to.put(number(facts.snapshot.totals.full));
     /// Sink resets after a failed delivery, by outcome: `done` or `failed`.
     Counter "walpost_sink_resets_total" ["outcome"] = |facts, to| {
-        to.of(&["done"], number(facts.sight.totals.resets));
-        to.of(&["failed"], number(facts.sight.totals.failed_resets));
+        to.of(&["done"], number(facts.snapshot.totals.resets));
+        to.of(&["failed"], number(facts.snapshot.totals.failed_resets));
     };
     /// Pending records: read from the WAL but not yet settled.
-    Gauge "walpost_owed_records" [] = |facts, to| while_streaming(facts, to, |link| number(link.view.owed.records as u64));
+    Gauge "walpost_owed_records" [] = |facts, to| {
+        of_stream(facts, to, |stream| number(stream.view.owed.records as u64));
+    };
     /// Size of the pending records in bytes, as `limits.in_flight_bytes` counts it.
-    Gauge "walpost_owed_bytes" [] = |facts, to| while_streaming(facts, to, |link| number(link.view.owed.bytes as u64));
+    Gauge "walpost_owed_bytes" [] = |facts, to| of_stream(facts, to, |stream| number(stream.view.owed.bytes as u64));
     /// Pending records that have been passed to the sink.
-    Gauge "walpost_in_flight_records" [] = |facts, to| while_streaming(facts, to, |link| number(link.view.out as u64));
+    Gauge "walpost_in_flight_records" [] = |facts, to| of_stream(facts, to, |stream| number(stream.view.out as u64));
     /// Seconds since the sink's last acknowledgement while records are pending, otherwise 0.
     Gauge "walpost_unacknowledged_seconds" [] = |facts, to| {
-        while_streaming(facts, to, |link| match link.view.owed.records {
+        of_stream(facts, to, |stream| match stream.view.owed.records {
             0 => 0.0,
-            _ => facts.seconds_since(link.acknowledged_at),
+            _ => facts.seconds_since(stream.acknowledged_at),
         });
     };
     /// Seconds since the sink became unreachable, otherwise 0. Brokers are probed after two seconds without a response.
     Gauge "walpost_sink_away_seconds" [] = |facts, to| {
-        while_streaming(facts, to, |_| facts.sight.sink_away.as_ref().map_or(0.0, |(_, since)| facts.seconds_since(*since)));
+        let outage = facts.snapshot.sink_away.as_ref();
+        of_stream(facts, to, |_| outage.map_or(0.0, |(_, since)| facts.seconds_since(*since)));
     };
     /// Seconds for which rows have been held after a failed delivery or because the DLQ is full, by class. Omitted
     /// while no rows are held.
     Gauge "walpost_held_seconds" ["class"] = |facts, to| {
-        let link = facts.sight.link.as_ref();
-        if let Some((trouble, since)) = link.and_then(|link| link.view.trouble.as_ref().zip(link.held_since)) {
-            to.of(&[class_word(trouble.class)], facts.seconds_since(since));
+        let stream = facts.snapshot.link.as_ref();
+        if let Some((failure, since)) = stream.and_then(|stream| stream.view.trouble.as_ref().zip(stream.held_since)) {
+            to.of(&[class_label(failure.class)], facts.seconds_since(since));
         }
     };
 
     /// Rows moved to the DLQ, by cause: `own` (the row failed) or `parked` (an earlier row with its key is in the DLQ).
     Counter "walpost_dead_letters_total" ["cause"] = |facts, to| {
-        to.of(&["own"], number(facts.sight.totals.counters.set_aside));
-        to.of(&["parked"], number(facts.sight.totals.counters.parked));
+        to.of(&["own"], number(facts.snapshot.totals.counters.set_aside));
+        to.of(&["parked"], number(facts.snapshot.totals.counters.parked));
     };
     /// Marked dead letters that were processed, by outcome: `sent`, `returned` (the replay failed) or `dropped`.
     Counter "walpost_dead_letters_ended_total" ["outcome"] = |facts, to| {
-        to.of(&["sent"], number(facts.sight.totals.counters.replayed));
-        to.of(&["returned"], number(facts.sight.totals.counters.returned));
-        to.of(&["dropped"], number(facts.sight.totals.counters.given_up));
+        to.of(&["sent"], number(facts.snapshot.totals.counters.replayed));
+        to.of(&["returned"], number(facts.snapshot.totals.counters.returned));
+        to.of(&["dropped"], number(facts.snapshot.totals.counters.given_up));
     };
     /// Dead letters that have been neither replayed nor dropped.
     Gauge "walpost_dead_letters_open" [] = |facts, to| {
-        to.put_known(facts.sight.letters.as_ref().map(|letters| number(letters.open)));
+        to.put_known(facts.snapshot.letters.as_ref().map(|dlq| number(dlq.open)));
     };
     /// Keys whose later events are parked behind a dead letter.
     Gauge "walpost_parked_keys" [] = |facts, to| {
-        to.put_known(facts.sight.letters.as_ref().map(|letters| number(letters.parked_keys)));
+        to.put_known(facts.snapshot.letters.as_ref().map(|dlq| number(dlq.parked_keys)));
     };
     /// Seconds for which DLQ replay and drop requests have been unreadable, otherwise 0. Publishing is not affected.
     Gauge "walpost_marks_unread_seconds" [] = |facts, to| {
-        let unread = facts.sight.marks_unread.as_ref();
-        while_streaming(facts, to, |_| unread.map_or(0.0, |(_, since)| facts.seconds_since(*since)));
+        let unread = facts.snapshot.marks_unread.as_ref();
+        of_stream(facts, to, |_| unread.map_or(0.0, |(_, since)| facts.seconds_since(*since)));
     };
 
     /// Times that an outbox was removed from its publication and added back, its publication was altered and restored,
     /// or either was recreated. Rows committed in between may have been skipped, unless the change was one transaction.
-    Counter "walpost_publication_breaks_total" [] = |facts, to| to.put(number(facts.sight.server.publication_breaks));
+    Counter "walpost_publication_breaks_total" [] = |facts, to| {
+        to.put(number(facts.snapshot.server.publication_breaks));
+    };
 
     /// Checkpoint writes, by outcome: `written` or `failed`.
     Counter "walpost_checkpoints_total" ["outcome"] = |facts, to| {
-        to.of(&["written"], number(facts.sight.totals.checkpoints));
-        to.of(&["failed"], number(facts.sight.totals.failed_checkpoints));
+        to.of(&["written"], number(facts.snapshot.totals.checkpoints));
+        to.of(&["failed"], number(facts.snapshot.totals.failed_checkpoints));
     };
     /// Seconds since this process last wrote a checkpoint. A high value is normal on an idle server.
     Gauge "walpost_checkpoint_age_seconds" [] = |facts, to| {
-        to.put_known(facts.sight.checkpointed_at.map(|at| facts.seconds_since(at)));
+        to.put_known(facts.snapshot.checkpointed_at.map(|at| facts.seconds_since(at)));
     };
     /// Seconds for which a due checkpoint has remained unwritten, otherwise 0.
     Gauge "walpost_checkpoint_due_seconds" [] = |facts, to| {
-        while_streaming(facts, to, |link| link.checkpoint_due_since.map_or(0.0, |since| facts.seconds_since(since)));
+        of_stream(facts, to, |stream| stream.checkpoint_due_since.map_or(0.0, |since| facts.seconds_since(since)));
     };
 
     /// Bytes of WAL that the slot retains on the server's disk (after `restart_lsn`).
@@ -232,10 +237,10 @@ metrics! {
     };
     /// Age in seconds of the slot and server metrics, which are omitted once they are 30 s old.
     Gauge "walpost_slot_figures_age_seconds" [] = |facts, to| {
-        to.put_known(facts.sight.server.usage.as_ref().map(|(_, at)| facts.seconds_since(*at)));
+        to.put_known(facts.snapshot.server.usage.as_ref().map(|(_, at)| facts.seconds_since(*at)));
     };
     /// Failed queries for the slot and server metrics.
-    Counter "walpost_slot_query_failures_total" [] = |facts, to| to.put(number(facts.sight.server.failures));
+    Counter "walpost_slot_query_failures_total" [] = |facts, to| to.put(number(facts.snapshot.server.failures));
 
     /// Resident memory of the process in bytes.
     Gauge "process_resident_memory_bytes" [] = |facts, to| {
@@ -264,10 +269,10 @@ fn one_of(to: &mut Values<'_>, all: &[&str], current: &str) {
 
 /// Writes a position of the current session, or of the last one.
 fn position(facts: &Facts<'_>, to: &mut Values<'_>, which: fn(&View) -> Lsn) {
-    to.put_known(facts.sight.last.as_ref().map(|view| number(which(view).get())));
+    to.put_known(facts.snapshot.last.as_ref().map(|view| number(which(view).get())));
 }
 
 /// Writes a value of the current session, or nothing if there is no stream.
-fn while_streaming(facts: &Facts<'_>, to: &mut Values<'_>, value: impl Fn(&StreamSnapshot) -> f64) {
-    to.put_known(facts.sight.link.as_ref().map(value));
+fn of_stream(facts: &Facts<'_>, to: &mut Values<'_>, value: impl Fn(&StreamSnapshot) -> f64) {
+    to.put_known(facts.snapshot.link.as_ref().map(value));
 }

@@ -28,7 +28,7 @@ fn about() -> About {
 
 /// Returns a snapshot in which every metric has a value.
 fn full_snapshot() -> Snapshot {
-    let mut sight = SharedStatus::new(Clock::start()).read();
+    let mut snapshot = SharedStatus::new(Clock::start()).read();
     let view = View {
         received: Lsn::new(4000),
         watermark: Lsn::new(3000),
@@ -46,10 +46,10 @@ fn full_snapshot() -> Snapshot {
         is_stopping: false,
         trouble: Some(Failure::new(Class::Route, "closed")),
     };
-    sight.phase = Phase::Streaming;
-    (sight.beat_at, sight.turned_at) = (at(100), at(100));
-    sight.last = Some(view.clone());
-    sight.link = Some(StreamSnapshot {
+    snapshot.phase = Phase::Streaming;
+    (snapshot.beat_at, snapshot.turned_at) = (at(100), at(100));
+    snapshot.last = Some(view.clone());
+    snapshot.link = Some(StreamSnapshot {
         view,
         acknowledged_at: at(93),
         progressed_at: at(100),
@@ -58,14 +58,14 @@ fn full_snapshot() -> Snapshot {
         undescribed_since: None,
         letters_due_since: None,
     });
-    sight.sink_away = Some(("refused".to_owned(), at(94)));
-    sight.marks_unread = Some((None, at(95)));
-    sight.totals.delivered = 17;
-    sight.totals.undelivered = BTreeMap::from([("route", 2)]);
-    sight.totals.reconnects = BTreeMap::from([("source_lost", 3)]);
+    snapshot.sink_away = Some(("refused".to_owned(), at(94)));
+    snapshot.marks_unread = Some((None, at(95)));
+    snapshot.totals.delivered = 17;
+    snapshot.totals.undelivered = BTreeMap::from([("route", 2)]);
+    snapshot.totals.reconnects = BTreeMap::from([("source_lost", 3)]);
     let table = Arc::new(TableName { schema: "public".to_owned(), table: "Out \"box\"".to_owned() });
-    sight.traffic = Arc::new([Flow { table, topic: "a\\b\nc".into(), events: 9, bytes: 90 }]);
-    sight.checkpointed_at = Some(at(90));
+    snapshot.traffic = Arc::new([Flow { table, topic: "a\\b\nc".into(), events: 9, bytes: 90 }]);
+    snapshot.checkpointed_at = Some(at(90));
     let slot = SlotUsage {
         active_pid: Some(77),
         restart: Some(Lsn::new(500)),
@@ -75,15 +75,15 @@ fn full_snapshot() -> Snapshot {
         catalog_age: Some(12),
     };
     let usage = Usage { flushed: Lsn::new(4500), limit: Some(1 << 20), oldest_writer_s: Some(1.5), slot: Some(slot) };
-    sight.server.usage = Some((usage, at(99)));
-    sight.letters = Some(DlqSnapshot { open: 3, parked_keys: 2 });
-    sight
+    snapshot.server.usage = Some((usage, at(99)));
+    snapshot.letters = Some(DlqSnapshot { open: 3, parked_keys: 2 });
+    snapshot
 }
 
-fn page(sight: &Snapshot, seconds: u64) -> Page {
+fn page(snapshot: &Snapshot, seconds: u64) -> Page {
     let about = about();
     let wall = Timestamp::from_postgres_micros(8_000_000);
-    let text = render(&Facts::new(sight, &about, at(seconds), wall));
+    let text = render(&Facts::new(snapshot, &about, at(seconds), wall));
     Page::parse(&text).unwrap_or_else(|reason| panic!("{reason}\n{text}"))
 }
 

@@ -45,7 +45,7 @@ fn acknowledgement_timer_restarts_on_ack_or_first_pending_record() {
         (with_pending(9), false),
         (with_pending(0), true),
     ];
-    let since: Vec<_> = snapshots(views).iter().map(|link| link.acknowledged_at).collect();
+    let since: Vec<_> = snapshots(views).iter().map(|stream| stream.acknowledged_at).collect();
     assert_eq!(since, [1, 2, 2, 4, 4, 6].map(at));
 }
 
@@ -53,8 +53,9 @@ fn acknowledgement_timer_restarts_on_ack_or_first_pending_record() {
 fn progress_timer_restarts_on_data_or_paused_reading() {
     let moved = View { received: Lsn::new(2000), ..with_pending(0) };
     let paused = View { wants_frames: false, ..moved.clone() };
-    let views = [with_pending(0), with_pending(0), moved.clone(), moved.clone(), paused, moved].map(|view| (view, false));
-    let since: Vec<_> = snapshots(views).iter().map(|link| link.progressed_at).collect();
+    let views =
+        [with_pending(0), with_pending(0), moved.clone(), moved.clone(), paused, moved].map(|view| (view, false));
+    let since: Vec<_> = snapshots(views).iter().map(|stream| stream.progressed_at).collect();
     assert_eq!(since, [1, 1, 3, 3, 5, 5].map(at));
 }
 
@@ -64,7 +65,7 @@ fn hold_and_describe_timers_run_only_while_active() {
     let stuck = View { trouble: Some(failure), awaits_description: true, ..with_pending(1) };
     let views = [with_pending(1), stuck.clone(), stuck.clone(), with_pending(1), stuck].map(|view| (view, false));
     let snapshots = snapshots(views);
-    let since: Vec<_> = snapshots.iter().map(|link| (link.held_since, link.undescribed_since)).collect();
+    let since: Vec<_> = snapshots.iter().map(|stream| (stream.held_since, stream.undescribed_since)).collect();
     assert_eq!(since, [None, Some(2), Some(2), None, Some(5)].map(|second| (second.map(at), second.map(at))));
 }
 
@@ -74,29 +75,30 @@ fn dlq_timer_restarts_on_each_completed_write() {
         let counters = Counters { parked, ..Counters::default() };
         View { awaits_letters: true, counters, ..with_pending(1) }
     };
-    let views = [with_pending(1), awaiting_dlq(0), awaiting_dlq(0), awaiting_dlq(3), awaiting_dlq(3), with_pending(1)].map(|view| (view, true));
-    let since: Vec<_> = snapshots(views).iter().map(|link| link.letters_due_since).collect();
+    let views = [with_pending(1), awaiting_dlq(0), awaiting_dlq(0), awaiting_dlq(3), awaiting_dlq(3), with_pending(1)]
+        .map(|view| (view, true));
+    let since: Vec<_> = snapshots(views).iter().map(|stream| stream.letters_due_since).collect();
     assert_eq!(since, [None, Some(2), Some(2), Some(4), Some(4), None].map(|second| second.map(at)));
 }
 
 #[test]
 fn unreachable_timer_survives_change_of_reason() {
-    let board = SharedStatus::new(Clock::start());
-    let mut recorder = Recorder::new(board);
+    let status = SharedStatus::new(Clock::start());
+    let mut recorder = Recorder::new(status);
     recorder.sink_unreachable(Some("refused"));
-    let (_, since) = recorder.sink_away.clone().unwrap();
+    let (_, since) = recorder.sink_outage.clone().unwrap();
     recorder.sink_unreachable(Some("refused"));
     recorder.sink_unreachable(Some("no answer"));
-    assert_eq!(recorder.sink_away, Some(("no answer".to_owned(), since)));
+    assert_eq!(recorder.sink_outage, Some(("no answer".to_owned(), since)));
     recorder.sink_unreachable(None);
-    assert_eq!(recorder.sink_away, None);
+    assert_eq!(recorder.sink_outage, None);
 }
 
 #[test]
 fn totals_survive_sessions_and_phase_is_updated() {
-    let board = SharedStatus::new(Clock::start());
-    let mut recorder = Recorder::new(board.clone());
-    assert_eq!(board.read().phase.word(), "starting");
+    let status = SharedStatus::new(Clock::start());
+    let mut recorder = Recorder::new(status.clone());
+    assert_eq!(status.read().phase.word(), "starting");
     let first = session(1000);
     recorder.streaming(&first);
     recorder.delivered();
@@ -105,18 +107,18 @@ fn totals_survive_sessions_and_phase_is_updated() {
     recorder.checkpoint_ordered();
     recorder.checkpoint_answered(false);
     recorder.ended(&first);
-    assert_eq!((board.read().link.is_none(), board.read().phase.word()), (true, "reconnecting"));
+    assert_eq!((status.read().link.is_none(), status.read().phase.word()), (true, "reconnecting"));
     recorder.reconnecting("source_lost", "cut");
     let second = session(3000);
     recorder.streaming(&second);
-    let sight = board.read();
-    let link = sight.link.unwrap();
-    assert_eq!((sight.phase.word(), link.view.received), ("streaming", Lsn::new(3000)));
-    assert_eq!(link.checkpoint_due_since, None, "a due checkpoint must not carry over to the next session");
-    assert_eq!((sight.totals.delivered, sight.totals.full, sight.totals.failed_checkpoints), (1, 1, 1));
-    assert_eq!((sight.totals.undelivered["sink"], sight.totals.reconnects["source_lost"]), (1, 1));
+    let snapshot = status.read();
+    let stream = snapshot.link.unwrap();
+    assert_eq!((snapshot.phase.word(), stream.view.received), ("streaming", Lsn::new(3000)));
+    assert_eq!(stream.checkpoint_due_since, None, "a due checkpoint must not carry over to the next session");
+    assert_eq!((snapshot.totals.delivered, snapshot.totals.full, snapshot.totals.failed_checkpoints), (1, 1, 1));
+    assert_eq!((snapshot.totals.undelivered["sink"], snapshot.totals.reconnects["source_lost"]), (1, 1));
     recorder.stopping();
-    let sight = board.read();
-    assert_eq!((sight.letters, sight.phase), (Some(DlqSnapshot { open: 2, parked_keys: 0 }), Phase::Stopping));
-    assert_eq!(Arc::as_ref(&sight.traffic), []);
+    let snapshot = status.read();
+    assert_eq!((snapshot.letters, snapshot.phase), (Some(DlqSnapshot { open: 2, parked_keys: 0 }), Phase::Stopping));
+    assert_eq!(Arc::as_ref(&snapshot.traffic), []);
 }

@@ -15,13 +15,13 @@ use crate::telemetry::health::Limits;
 const STUCK_AFTER: Duration = Duration::from_secs(2);
 
 /// Starts a server for `status`, with a probe that cannot connect.
-fn start_server(board: &SharedStatus) -> SocketAddr {
+fn start_server(status: &SharedStatus) -> SocketAddr {
     let listener = bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let address = listener.local_addr().unwrap();
     let limits = Limits { stuck_after: STUCK_AFTER, stalled_after: STUCK_AFTER, silence_timeout: STUCK_AFTER };
     let about = About { relay: "orders".into(), slot: "walpost".into(), database: "app".into(), limits };
     let nowhere = ConnectionSettings::new(Endpoint::new("127.0.0.1", 1), "u", "d");
-    spawn(listener, board.clone(), about, Probe::new(nowhere, SlotName::new("walpost").unwrap())).unwrap();
+    spawn(listener, status.clone(), about, Probe::new(nowhere, SlotName::new("walpost").unwrap())).unwrap();
     address
 }
 
@@ -61,12 +61,12 @@ fn head_returns_length_without_body() {
 
 #[test]
 fn blocked_event_loop_fails_liveness() {
-    let board = SharedStatus::new(Clock::start());
-    let address = start_server(&board);
+    let status = SharedStatus::new(Clock::start());
+    let address = start_server(&status);
     let livez = || ask(address, "GET", "/livez").unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let blocked = runtime.block_on(async {
-        tokio::spawn(board.clone().beat());
+        tokio::spawn(status.clone().beat());
         tokio::time::sleep(2 * STUCK_AFTER).await;
         assert_eq!(livez().status, 200, "the event loop is running");
         // From here on the thread is blocked, so the heartbeat task cannot run.

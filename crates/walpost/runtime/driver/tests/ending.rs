@@ -2,79 +2,79 @@
 
 use tokio::sync::oneshot;
 
-use super::edges::StoreError;
+use super::fakes::StoreError;
 use super::*;
 
 #[tokio::test]
 async fn stop_delivers_checkpoints_confirms_and_closes_stream() {
-    let stage = Stage::new(one_event());
-    let seen = Rc::clone(&stage.seen);
-    let published = Rc::clone(&stage.seen);
-    let driven = stage.play(sound_store, until(move || !published.published.borrow().is_empty()), pending()).await;
+    let fixture = Fixture::new(one_event());
+    let seen = Rc::clone(&fixture.seen);
+    let published = Rc::clone(&fixture.seen);
+    let driven = fixture.run(healthy_store, until(move || !published.published.borrow().is_empty()), pending()).await;
     assert_eq!((driven.end.cause, driven.end.unsettled), (Cause::Stopped, 0));
     assert_eq!((seen.confirmed.borrow().last(), seen.is_finished.get()), (Some(&0x2030), true));
 }
 
 #[tokio::test]
 async fn failed_stream_reports_cause_and_skips_finish() {
-    let mut stage = Stage::new(one_event());
-    stage.stream.ends = true;
-    let seen = Rc::clone(&stage.seen);
-    let driven = stage.play(sound_store, pending(), pending()).await;
-    assert!(matches!((driven.end.cause, driven.source_error), (Cause::SourceLost, Some(Dry))));
+    let mut fixture = Fixture::new(one_event());
+    fixture.stream.ends = true;
+    let seen = Rc::clone(&fixture.seen);
+    let driven = fixture.run(healthy_store, pending(), pending()).await;
+    assert!(matches!((driven.end.cause, driven.source_error), (Cause::SourceLost, Some(StreamEnded))));
     assert!(seen.is_closed.get() && !seen.is_finished.get());
 }
 
 #[tokio::test]
 async fn server_shutdown_closes_stream_during_sink_reset() {
-    let stage = Stage::new(one_event()).failing(Class::Sink).with_a_reset_that_never_ends();
-    let seen = Rc::clone(&stage.seen);
+    let fixture = Fixture::new(one_event()).failing(Class::Sink).with_hanging_reset();
+    let seen = Rc::clone(&fixture.seen);
     let (resetting, closed) = (Rc::clone(&seen), Rc::clone(&seen));
-    let (tell, told) = oneshot::channel();
+    let (sender, receiver) = oneshot::channel();
     // The stop is sent only after the stream is closed, which proves that it closed during the reset.
     let stop = async {
         until(move || closed.is_closed.get()).await;
-        tell.send(()).unwrap();
+        sender.send(()).unwrap();
     };
-    let driven = stage.play(sound_store, stop, until(move || resetting.resets.get() > 0)).await;
-    told.await.unwrap();
+    let driven = fixture.run(healthy_store, stop, until(move || resetting.resets.get() > 0)).await;
+    receiver.await.unwrap();
     assert_eq!((driven.end.unsettled, driven.end.needs_reset), (1, true));
 }
 
 #[tokio::test]
 async fn stop_does_not_wait_for_hanging_reset() {
-    let stage = Stage::new(one_event()).failing(Class::Sink).with_a_reset_that_never_ends();
-    let resetting = Rc::clone(&stage.seen);
-    let driven = stage.play(sound_store, until(move || resetting.resets.get() > 0), pending()).await;
+    let fixture = Fixture::new(one_event()).failing(Class::Sink).with_hanging_reset();
+    let resetting = Rc::clone(&fixture.seen);
+    let driven = fixture.run(healthy_store, until(move || resetting.resets.get() > 0), pending()).await;
     assert_eq!((driven.end.cause, driven.end.unsettled, driven.end.needs_reset), (Cause::Stopped, 1, true));
 }
 
 #[tokio::test]
 async fn reads_stream_during_sink_reset() {
-    let mut stage = Stage::new(one_event()).failing(Class::Sink).with_a_reset_that_never_ends();
-    stage.stream.during_reset = transaction(0x3000).into();
-    let taken = Rc::clone(&stage.seen);
-    let driven = stage.play(sound_store, until(move || taken.taken.get() == 7), pending()).await;
+    let mut fixture = Fixture::new(one_event()).failing(Class::Sink).with_hanging_reset();
+    fixture.stream.during_reset = transaction(0x3000).into();
+    let taken = Rc::clone(&fixture.seen);
+    let driven = fixture.run(healthy_store, until(move || taken.taken.get() == 7), pending()).await;
     assert_eq!((driven.end.unsettled, driven.end.position), (2, Lsn::new(START)));
 }
 
 #[tokio::test]
 async fn resends_failed_records_after_reset() {
-    let stage = Stage::new(one_event()).failing(Class::Sink);
-    let seen = Rc::clone(&stage.seen);
-    let confirmed = Rc::clone(&stage.seen);
+    let fixture = Fixture::new(one_event()).failing(Class::Sink);
+    let seen = Rc::clone(&fixture.seen);
+    let confirmed = Rc::clone(&fixture.seen);
     let has_arrived = move || confirmed.confirmed.borrow().contains(&0x2030);
-    let driven = stage.play(sound_store, until(has_arrived), pending()).await;
+    let driven = fixture.run(healthy_store, until(has_arrived), pending()).await;
     assert_eq!((driven.end.unsettled, seen.resets.get()), (0, 1));
     assert_eq!(*seen.published.borrow(), [0, 0]);
 }
 
 #[tokio::test]
 async fn fenced_checkpoint_ends_connection() {
-    let stage = Stage::new(one_event());
-    let seen = Rc::clone(&stage.seen);
-    let store = || Checkpointer::start(Store(Err(StoreError::Fenced)), pattern(), |_| true);
-    let driven = stage.play(store, pending(), pending()).await;
+    let fixture = Fixture::new(one_event());
+    let seen = Rc::clone(&fixture.seen);
+    let store = || Checkpointer::start(Store(Err(StoreError::Fenced)), template(), |_| true);
+    let driven = fixture.run(store, pending(), pending()).await;
     assert_eq!((driven.end.cause, driven.end.unsettled), (Cause::SourceLost, 0));
     assert!(seen.confirmed.borrow().iter().all(|confirmed| *confirmed == START));
 }
@@ -82,19 +82,19 @@ async fn fenced_checkpoint_ends_connection() {
 #[tokio::test]
 async fn checkpoint_writer_exit_ends_connection() {
     // The task exits either before the request or while handling it.
-    for takes_the_order in [false, true] {
-        let stage = Stage::new(one_event());
-        let dead = || Checkpointer::dead(takes_the_order, pattern());
-        let driven = stage.play(dead, pending(), pending()).await;
-        assert_eq!(driven.end.cause, Cause::SourceLost, "{takes_the_order}");
+    for receives_request in [false, true] {
+        let fixture = Fixture::new(one_event());
+        let dead = || Checkpointer::dead(receives_request, template());
+        let driven = fixture.run(dead, pending(), pending()).await;
+        assert_eq!(driven.end.cause, Cause::SourceLost, "{receives_request}");
     }
 }
 
 #[tokio::test]
 async fn fatal_sink_error_ends_session_before_any_record() {
-    let mut stage = Stage::new([relation()]);
-    stage.broker.verdict = Some(Failure::new(Class::Configuration, "a wrong password"));
-    let driven = stage.play(sound_store, pending(), pending()).await;
+    let mut fixture = Fixture::new([relation()]);
+    fixture.broker.verdict = Some(Failure::new(Class::Configuration, "a wrong password"));
+    let driven = fixture.run(healthy_store, pending(), pending()).await;
     assert_eq!(driven.end.cause, Cause::Stopped);
     assert_eq!(driven.sink_verdict.map(|verdict| verdict.reason).as_deref(), Some("a wrong password"));
 }

@@ -11,7 +11,7 @@ use walpost_testkit::relay::Says;
 
 use super::*;
 
-const NOTHING_LEFT: Rest = Rest { unsettled: 0, unsaved: 0, is_cut: false };
+const NOTHING_LEFT: Unfinished = Unfinished { unsettled: 0, unsaved: 0, is_mid_transaction: false };
 const IDENTITY: Identity = Identity { timeline: Timeline(1), commit_lsn: Lsn::new(0x10), ordinal: 3 };
 
 fn refused(sqlstate: &str) -> PostgresError {
@@ -20,15 +20,15 @@ fn refused(sqlstate: &str) -> PostgresError {
     PostgresError::Server { phase: Phase::Streaming, error }
 }
 
-fn ended(cause: Cause) -> Trouble {
-    Trouble::Session { cause, rest: NOTHING_LEFT, source_error: None }
+fn ended(cause: Cause) -> AttemptEnd {
+    AttemptEnd::Session { cause, unfinished: NOTHING_LEFT, source_error: None }
 }
 
-fn lost(error: PostgresError) -> Trouble {
-    Trouble::Session { cause: Cause::SourceLost, rest: NOTHING_LEFT, source_error: Some(error) }
+fn lost(error: PostgresError) -> AttemptEnd {
+    AttemptEnd::Session { cause: Cause::SourceLost, unfinished: NOTHING_LEFT, source_error: Some(error) }
 }
 
-fn undelivered(class: DeliveryClass) -> Trouble {
+fn undelivered(class: DeliveryClass) -> AttemptEnd {
     ended(Cause::Undeliverable(IDENTITY, Failure::new(class, "too large")))
 }
 
@@ -54,14 +54,14 @@ fn row_refused(sqlstate: &str) -> StoreError {
 }
 
 /// Returns the decision (an exit code, `retry`, `stand by`, `linger` or `pause`) and its message.
-fn decided(trouble: Trouble) -> (String, String) {
-    decided_with(trouble, true)
+fn decided(ending: AttemptEnd) -> (String, String) {
+    decided_with(ending, true)
 }
 
-fn decided_with(trouble: Trouble, keeps_a_checkpoint: bool) -> (String, String) {
+fn decided_with(ending: AttemptEnd, keeps_a_checkpoint: bool) -> (String, String) {
     let relay = Relay { slot: "orders", keeps_a_checkpoint, sink_refusal: Exit::SinkRefused };
-    match decide(trouble, relay) {
-        Decision::Again(reason) => ("retry".to_owned(), reason),
+    match decide(ending, relay) {
+        Decision::Retry(reason) => ("retry".to_owned(), reason),
         Decision::StandBy(reason) => ("stand by".to_owned(), reason),
         Decision::Linger(reason) => ("linger".to_owned(), reason),
         Decision::Pause(reason) => ("pause".to_owned(), reason),
@@ -70,52 +70,53 @@ fn decided_with(trouble: Trouble, keeps_a_checkpoint: bool) -> (String, String) 
     }
 }
 
-fn aborted(class: DeliveryClass) -> Trouble {
+fn aborted(class: DeliveryClass) -> AttemptEnd {
     ended(Cause::Aborted(None, Failure::new(class, "too large")))
 }
 
 #[test]
 fn maps_each_attempt_end_to_its_decision() {
+    type End = AttemptEnd;
     const FILE: &str = "[checkpoint_file_failed]";
     let slot = || "orders".to_owned();
     let finding = Finding::error("outbox", "unpublished", "run: walpost init");
     let renamed = Finding::error("name", "dead letters under another name", "set name = \"former\"");
-    let misfits = ["no key", "no route"].map(|sentence| Finding::error("outbox", sentence, "fix it"));
+    let mismatches = ["no key", "no route"].map(|message| Finding::error("outbox", message, "fix it"));
     let cases = [
-        ("stopped between sessions", Trouble::StoppedBefore(NOTHING_LEFT), "0", ""),
+        ("stopped between sessions", End::StoppedBefore(NOTHING_LEFT), "0", ""),
         ("stopped", ended(Cause::Stopped), "0", ""),
-        ("moved", Trouble::Moved, "retry", "[checkpoint_moved]"),
-        ("busy", Trouble::Start(busy(false)), "stand by", "[slot_busy] … 7"),
-        ("in creation", Trouble::Start(busy(true)), "stand by", "[slot_being_created] … 7"),
-        ("held by own connection", Trouble::Lingering(busy(false)), "linger", "[slot_held_by_own_connection]"),
-        ("fresh", Trouble::Start(StartState::Fresh { slot: slot() }), "20", "walpost init"),
-        ("a standby at the start", Trouble::Start(StartState::InRecovery), "35", "standby"),
-        ("a standby in a failover", Trouble::NoPrimary(StartState::InRecovery), "retry", "standby"),
-        ("unpublished", Trouble::Unpublished(finding), "4", "walpost init"),
-        ("renamed", Trouble::FormerLetters(renamed), "11", "set name"),
-        ("schema mismatches", Trouble::Misfit(misfits.into()), "4", "[outbox_unroutable] … 2"),
-        ("starting up", Trouble::Postgres(refused("57P03")), "retry", "57P03"),
+        ("moved", End::CheckpointMoved, "retry", "[checkpoint_moved]"),
+        ("busy", End::Start(busy(false)), "stand by", "[slot_busy] … 7"),
+        ("in creation", End::Start(busy(true)), "stand by", "[slot_being_created] … 7"),
+        ("held by own connection", End::Lingering(busy(false)), "linger", "[slot_held_by_own_connection]"),
+        ("fresh", End::Start(StartState::Fresh { slot: slot() }), "20", "walpost init"),
+        ("a standby at the start", End::Start(StartState::InRecovery), "35", "standby"),
+        ("a standby in a failover", End::NoPrimary(StartState::InRecovery), "retry", "standby"),
+        ("unpublished", End::Unpublished(finding), "4", "walpost init"),
+        ("renamed", End::OrphanedDlq(renamed), "11", "set name"),
+        ("schema mismatches", End::SchemaMismatch(mismatches.into()), "4", "[outbox_unroutable] … 2"),
+        ("starting up", End::Postgres(refused("57P03")), "retry", "57P03"),
         ("connection lost", lost(PostgresError::Ended), "retry", "[postgres_stream_ended]"),
-        ("missing privilege", Trouble::Postgres(refused("42501")), "4", "walpost check"),
+        ("missing privilege", End::Postgres(refused("42501")), "4", "walpost check"),
         ("unknown SQLSTATE", lost(refused("XX000")), "retry", "XX000"),
         (
             "held",
-            Trouble::Checkpoint(StoreError::Locked { path: "c".into() }.into()),
+            End::Checkpoint(StoreError::Locked { path: "c".into() }.into()),
             "stand by",
             "[checkpoint_file_locked]",
         ),
-        ("too new", Trouble::Checkpoint(StoreError::NewerFormat { found: 9 }.into()), "11", "format 9"),
-        ("damaged", Trouble::Checkpoint(file_damaged().into()), "11", "walpost checkpoint adopt-slot"),
-        ("read-only", Trouble::Checkpoint(file_refused(ErrorKind::ReadOnlyFilesystem).into()), "11", "checkpoint.path"),
-        ("a full disk", Trouble::Checkpoint(file_refused(ErrorKind::StorageFull).into()), "retry", FILE),
-        ("a missing directory", Trouble::StoreAway(file_refused(ErrorKind::NotFound).into()), "retry", FILE),
+        ("too new", End::Checkpoint(StoreError::NewerFormat { found: 9 }.into()), "11", "format 9"),
+        ("damaged", End::Checkpoint(file_damaged().into()), "11", "walpost checkpoint adopt-slot"),
+        ("read-only", End::Checkpoint(file_refused(ErrorKind::ReadOnlyFilesystem).into()), "11", "checkpoint.path"),
+        ("a full disk", End::Checkpoint(file_refused(ErrorKind::StorageFull).into()), "retry", FILE),
+        ("a missing directory", End::CheckpointUnavailable(file_refused(ErrorKind::NotFound).into()), "retry", FILE),
         (
             "a checkpoint that is gone",
-            Trouble::CheckpointGone { place: "topic c".to_owned(), confirmed: Lsn::new(0x10) },
+            End::CheckpointGone { place: "topic c".to_owned(), confirmed: Lsn::new(0x10) },
             "11",
             "[checkpoint_removed] … topic c … 0/10",
         ),
-        ("no privilege on the checkpoint table", Trouble::Checkpoint(row_refused("42501").into()), "4", "walpost check"),
+        ("no table privilege", End::Checkpoint(row_refused("42501").into()), "4", "walpost check"),
         ("closed by the relay", ended(Cause::SourceLost), "retry", "[postgres_stream_ended]"),
         ("silent", ended(Cause::Silent), "retry", "wal_sender_timeout"),
         ("unreadable", ended(Cause::Broken(SessionError::NotReady)), "retry", "[unexpected]"),
@@ -127,35 +128,35 @@ fn maps_each_attempt_end_to_its_decision() {
         ),
         ("a record that the broker rejects", undelivered(DeliveryClass::Row), "7", "commit 0/10, insert 4"),
         ("a wrong password", undelivered(DeliveryClass::Configuration), "6", "too large"),
-        ("fenced", Trouble::Fenced(Failure::new(DeliveryClass::Configuration, "taken over")), "stand by", "taken over"),
+        ("fenced", End::Fenced(Failure::new(DeliveryClass::Configuration, "taken over")), "stand by", "taken over"),
         ("an unacknowledged commit", aborted(DeliveryClass::Sink), "retry", "too large"),
         ("an unauthorized commit", aborted(DeliveryClass::Configuration), "6", "too large"),
-        ("a fatal sink error", Trouble::Sink(Failure::new(DeliveryClass::Configuration, "no entry")), "6", "no entry"),
+        ("a fatal sink error", End::Sink(Failure::new(DeliveryClass::Configuration, "no entry")), "6", "no entry"),
     ];
-    for (what, trouble, decision, words) in cases {
-        let (decided, said) = decided(trouble);
-        assert_eq!(decided, decision, "{what}: {said}");
-        assert!(said.says(words), "{what}: {said}");
-        assert!(!said.contains("error:"), "the message must not repeat the severity: {said}");
+    for (what, ending, decision, words) in cases {
+        let (decided, message) = decided(ending);
+        assert_eq!(decided, decision, "{what}: {message}");
+        assert!(message.says(words), "{what}: {message}");
+        assert!(!message.contains("error:"), "the message must not repeat the severity: {message}");
     }
 }
 
 #[test]
 fn undecodable_transaction_exits_with_position_and_recovery_options() {
-    let trouble = |commit| Trouble::Undecodable { error: refused("22012"), received: Lsn::new(0x20), commit };
+    let ending = |commit| AttemptEnd::Undecodable { error: refused("22012"), received: Lsn::new(0x20), commit };
     let advance = "SELECT pg_replication_slot_advance('orders', ";
     for (commit, place, way) in [
         (Some(Lsn::new(0x30)), "0/30", format!("{advance}'0/30'::pg_lsn + 1)")),
         (None, "0/20", format!("{advance}'LSN')")),
     ] {
-        let (code, said) = decided(trouble(commit));
-        assert_eq!(code, "4", "{said}");
+        let (code, message) = decided(ending(commit));
+        assert_eq!(code, "4", "{message}");
         let words =
             ["no [SQLSTATE 22012]", place, "[transaction_undecodable]", "walpost repair --fill --since TIME", &way];
-        assert!(words.iter().all(|word| said.says(word)), "{said}");
-        assert!(said.contains("walpost checkpoint adopt-slot"), "{said}");
-        assert_eq!(said.contains("pg_copy_logical_replication_slot('orders'"), commit.is_none(), "{said}");
-        assert!(!decided_with(trouble(commit), false).1.contains("adopt-slot"), "{said}");
+        assert!(words.iter().all(|word| message.says(word)), "{message}");
+        assert!(message.contains("walpost checkpoint adopt-slot"), "{message}");
+        assert_eq!(message.contains("pg_copy_logical_replication_slot('orders'"), commit.is_none(), "{message}");
+        assert!(!decided_with(ending(commit), false).1.contains("adopt-slot"), "{message}");
     }
 }
 
@@ -170,16 +171,16 @@ fn inaccessible_topic_exits_at_startup_and_retries_after_streaming() {
     ] as [(fn() -> ReadError, &str); 2]
     {
         let checkpoint = || checkpoint::Error::from(CheckpointError::Read(read()));
-        let letters = || dlq::Error::from(DlqError::Read(read()));
-        for (trouble, decision) in [
-            (Trouble::Checkpoint(checkpoint()), "6"),
-            (Trouble::StoreAway(checkpoint()), "retry"),
-            (Trouble::Letters(letters()), "6"),
-            (Trouble::LettersAway(letters()), "retry"),
+        let dlq_store = || dlq::Error::from(DlqError::Read(read()));
+        for (ending, decision) in [
+            (AttemptEnd::Checkpoint(checkpoint()), "6"),
+            (AttemptEnd::CheckpointUnavailable(checkpoint()), "retry"),
+            (AttemptEnd::Dlq(dlq_store()), "6"),
+            (AttemptEnd::DlqUnavailable(dlq_store()), "retry"),
         ] {
-            let (decided, said) = decided(trouble);
-            assert_eq!(decided, decision, "{said}");
-            assert!(said.contains("topic c ") && said.contains(remedy), "{said}");
+            let (decided, message) = decided(ending);
+            assert_eq!(decided, decision, "{message}");
+            assert!(message.contains("topic c ") && message.contains(remedy), "{message}");
         }
     }
 }
@@ -190,27 +191,28 @@ fn skip_hint_mentions_adopt_slot_only_with_separate_checkpoint() {
     for (keeps_a_checkpoint, end) in
         [(true, format!("{advance}, then walpost checkpoint adopt-slot")), (false, advance.to_owned())]
     {
-        for trouble in [ended(Cause::Broken(bad_row())), undelivered(DeliveryClass::Row)] {
-            let (_, said) = decided_with(trouble, keeps_a_checkpoint);
-            assert!(said.ends_with(&end), "{said}");
+        for ending in [ended(Cause::Broken(bad_row())), undelivered(DeliveryClass::Row)] {
+            let (_, message) = decided_with(ending, keeps_a_checkpoint);
+            assert!(message.ends_with(&end), "{message}");
         }
     }
 }
 
 #[test]
 fn stop_with_unfinished_work_exits_with_code_9() {
-    let rests = [
-        Rest { unsettled: 3, ..NOTHING_LEFT },
-        Rest { unsaved: 2, ..NOTHING_LEFT },
-        Rest { is_cut: true, ..NOTHING_LEFT },
+    let cases = [
+        Unfinished { unsettled: 3, ..NOTHING_LEFT },
+        Unfinished { unsaved: 2, ..NOTHING_LEFT },
+        Unfinished { is_mid_transaction: true, ..NOTHING_LEFT },
     ];
-    for rest in rests {
-        for trouble in
-            [Trouble::StoppedBefore(rest), Trouble::Session { cause: Cause::Stopped, rest, source_error: None }]
-        {
-            let (code, said) = decided(trouble);
-            assert_eq!(code, "9", "{rest:?}");
-            assert!(said.contains(&rest.to_string()) && said.contains("[stop_incomplete]"), "{said}");
+    for unfinished in cases {
+        for ending in [
+            AttemptEnd::StoppedBefore(unfinished),
+            AttemptEnd::Session { cause: Cause::Stopped, unfinished, source_error: None },
+        ] {
+            let (code, message) = decided(ending);
+            assert_eq!(code, "9", "{unfinished:?}");
+            assert!(message.contains(&unfinished.to_string()) && message.contains("[stop_incomplete]"), "{message}");
         }
     }
 }

@@ -7,16 +7,16 @@ use super::*;
 
 const SERVER: SystemIdentifier = SystemIdentifier(7);
 
-fn memory() -> Memory {
-    Memory {
+fn last_session() -> LastSession {
+    LastSession {
         system: SERVER,
         timeline: Timeline(1),
         epoch: Epoch(5),
         claim: None,
         position: Lsn::new(0x200),
         commit_time: None,
-        first_owed: None,
-        rest: Rest::default(),
+        first_pending: None,
+        unfinished: Unfinished::default(),
     }
 }
 
@@ -59,7 +59,7 @@ fn applies_only_to_same_server_and_unchanged_store() {
         ("no slot", None, SERVER, &slot, false),
     ];
     for (what, stored, system, store, expected) in cases {
-        assert_eq!(memory().is_of(stored.as_ref(), &server(system), store), expected, "{what}");
+        assert_eq!(last_session().applies_to(stored.as_ref(), &server(system), store), expected, "{what}");
     }
 }
 
@@ -71,7 +71,7 @@ fn checkpoint_is_gone_when_missing_or_recreated() {
         ("an empty topic", None, true),
         ("a topic recreated by init", Some(stored(0x200, 1)), true),
     ] {
-        assert_eq!(memory().is_gone(stored.as_ref()), expected, "{what}");
+        assert_eq!(last_session().is_gone(stored.as_ref()), expected, "{what}");
     }
 }
 
@@ -79,8 +79,8 @@ fn checkpoint_is_gone_when_missing_or_recreated() {
 fn survives_own_claim_with_or_without_response() {
     let file = AnyStore::Own(Store::file(FileStore::new("unused")));
     let before = stored(0x100, 5);
-    let mut memory = memory();
-    memory.claims(Some(&before), memory.position);
+    let mut last_session = last_session();
+    last_session.begin_claim(Some(&before), last_session.position);
     let cases = [
         ("not written", before, true),
         ("written, but the response was lost", stored(0x200, 6), true),
@@ -89,31 +89,32 @@ fn survives_own_claim_with_or_without_response() {
         ("another relay claimed after us", stored(0x200, 7), false),
     ];
     for (what, stored, expected) in cases {
-        assert_eq!(memory.is_of(Some(&stored), &server(SERVER), &file), expected, "{what}");
+        assert_eq!(last_session.applies_to(Some(&stored), &server(SERVER), &file), expected, "{what}");
     }
-    memory.claimed(Epoch(6));
-    assert!(memory.is_of(Some(&stored(0x200, 6)), &server(SERVER), &file), "claim confirmed");
-    assert!(!memory.is_of(Some(&stored(0x100, 5)), &server(SERVER), &file), "rewound by an operator");
+    last_session.claimed(Epoch(6));
+    assert!(last_session.applies_to(Some(&stored(0x200, 6)), &server(SERVER), &file), "claim confirmed");
+    assert!(!last_session.applies_to(Some(&stored(0x100, 5)), &server(SERVER), &file), "rewound by an operator");
 }
 
 #[test]
 fn advances_checkpoint_but_never_rewinds_it() {
-    let ahead = memory().ahead_of(&stored(0x100, 5));
+    let ahead = last_session().advance(&stored(0x100, 5));
     assert_eq!(
         (ahead.position, ahead.epoch, ahead.commit_time),
         (Lsn::new(0x200), Epoch(5), Some(Timestamp::default()))
     );
-    assert_eq!(memory().ahead_of(&stored(0x300, 5)), stored(0x300, 5));
+    assert_eq!(last_session().advance(&stored(0x300, 5)), stored(0x300, 5));
 }
 
 #[test]
 fn describes_only_nonzero_unfinished_work() {
-    let said = |unsettled, unsaved, is_cut| Rest { unsettled, unsaved, is_cut }.to_string();
-    assert_eq!(said(2, 0, false), "2 rows neither delivered nor dead-lettered");
-    assert_eq!(said(0, 1, false), "1 row delivered or dead-lettered after the last checkpoint");
-    assert_eq!(said(0, 0, true), "a partly settled transaction");
+    let describe =
+        |unsettled, unsaved, is_mid_transaction| Unfinished { unsettled, unsaved, is_mid_transaction }.to_string();
+    assert_eq!(describe(2, 0, false), "2 rows neither delivered nor dead-lettered");
+    assert_eq!(describe(0, 1, false), "1 row delivered or dead-lettered after the last checkpoint");
+    assert_eq!(describe(0, 0, true), "a partly settled transaction");
     assert_eq!(
-        said(1, 3, true),
+        describe(1, 3, true),
         "1 row neither delivered nor dead-lettered, a partly settled transaction, 3 rows delivered or dead-lettered \
          after the last checkpoint"
     );

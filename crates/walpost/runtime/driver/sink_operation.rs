@@ -11,32 +11,32 @@ use walpost_core::diagnostics::failure::Failure;
 use walpost_core::port::{Source, TransactionalSink};
 use walpost_core::position::Progress;
 
-use super::report::TOLD_APART;
-use super::{Driver, Outside};
+use super::report::FAILURE_LOG_LIMIT;
+use super::{Driver, Inputs};
 use crate::telemetry::events;
 
 /// A sink operation that must be awaited.
-pub(super) enum Turn {
+pub(super) enum SinkOperation {
     Reset,
     Commit(Progress),
 }
 
 impl<S: Source> Driver<'_, S> {
-    pub(super) async fn give_turn<K: TransactionalSink>(
+    pub(super) async fn run_sink_operation<K: TransactionalSink>(
         &mut self,
-        turn: Turn,
+        operation: SinkOperation,
         sink: &mut K,
-        outside: &mut Outside<'_>,
+        inputs: &mut Inputs<'_>,
     ) {
-        match turn {
-            Turn::Reset => {
-                if let Some(outcome) = self.meanwhile::<K, _>(sink.reset(), outside).await {
+        match operation {
+            SinkOperation::Reset => {
+                if let Some(outcome) = self.await_with_events::<K, _>(sink.reset(), inputs).await {
                     self.on_reset(outcome);
                 }
             }
-            Turn::Commit(progress) => {
+            SinkOperation::Commit(progress) => {
                 let checkpoint = self.checkpointer.checkpoint_at(progress);
-                if let Some(outcome) = self.meanwhile::<K, _>(sink.commit(&checkpoint), outside).await {
+                if let Some(outcome) = self.await_with_events::<K, _>(sink.commit(&checkpoint), inputs).await {
                     self.on_commit(outcome);
                 }
             }
@@ -44,19 +44,19 @@ impl<S: Source> Driver<'_, S> {
     }
 
     /// Awaits `work` while handling all other events. Returns `None` if the session ends first.
-    async fn meanwhile<K: TransactionalSink, T>(
+    async fn await_with_events<K: TransactionalSink, T>(
         &mut self,
         work: impl Future<Output = T>,
-        outside: &mut Outside<'_>,
+        inputs: &mut Inputs<'_>,
     ) -> Option<T> {
         let mut work = pin!(work);
         loop {
             tokio::select! {
                 outcome = &mut work => return Some(outcome),
-                report = self.next_report(outside) => self.take(report),
+                report = self.next_report(inputs) => self.handle(report),
             }
-            let turn = self.advance(None::<&mut K>);
-            debug_assert!(turn.is_none(), "only one sink operation may run at a time");
+            let operation = self.advance(None::<&mut K>);
+            debug_assert!(operation.is_none(), "only one sink operation may run at a time");
             if self.end.is_some() {
                 return None;
             }
@@ -78,8 +78,8 @@ impl<S: Source> Driver<'_, S> {
             events::reset_failed(failure);
         }
         let failures = std::mem::take(&mut self.failures);
-        if failures > TOLD_APART {
-            events::more_undelivered(failures - TOLD_APART);
+        if failures > FAILURE_LOG_LIMIT {
+            events::more_undelivered(failures - FAILURE_LOG_LIMIT);
         }
         self.session.sink_reset(outcome, self.clock.now());
     }

@@ -28,8 +28,8 @@ pub(super) struct Seen {
     pub(super) taken: Cell<usize>,
     pub(super) is_closed: Cell<bool>,
     pub(super) is_finished: Cell<bool>,
-    pub(super) questions: Cell<u32>,
-    pub(super) is_catalogue_dropped: Cell<bool>,
+    pub(super) queries: Cell<u32>,
+    pub(super) is_catalog_dropped: Cell<bool>,
 }
 
 /// A stream that yields its frames and then either blocks or ends.
@@ -43,12 +43,12 @@ pub(super) struct Stream {
 
 #[derive(Debug, thiserror::Error)]
 #[error("the stream has ended")]
-pub(super) struct Dry;
+pub(super) struct StreamEnded;
 
 impl Source for Stream {
-    type Error = Dry;
+    type Error = StreamEnded;
 
-    async fn next_frames(&mut self, into: &mut Vec<Frame>) -> Result<(), Dry> {
+    async fn next_frames(&mut self, into: &mut Vec<Frame>) -> Result<(), StreamEnded> {
         loop {
             let is_resetting = self.seen.resets.get() > 0;
             let next =
@@ -59,13 +59,13 @@ impl Source for Stream {
                     into.push(frame);
                     return Ok(());
                 }
-                None if self.ends => return Err(Dry),
+                None if self.ends => return Err(StreamEnded),
                 None => pending().await,
             }
         }
     }
 
-    fn confirm(&mut self, status: StatusUpdate) -> Result<(), Dry> {
+    fn confirm(&mut self, status: StatusUpdate) -> Result<(), StreamEnded> {
         self.seen.confirmed.borrow_mut().push(status.confirmed.get());
         Ok(())
     }
@@ -91,7 +91,7 @@ pub(super) struct Broker {
     pub(super) commit_failure: Option<Failure>,
     /// The number of DLQ writes to refuse with a full queue.
     pub(super) full_for: u32,
-    pub(super) letter_failure: Option<Failure>,
+    pub(super) dlq_failure: Option<Failure>,
     pub(super) verdict: Option<Failure>,
 }
 
@@ -132,26 +132,26 @@ impl TransactionalSink for Broker {
         self.commit_failure.clone().map_or(Ok(()), Err)
     }
 
-    fn set_aside(&mut self, letter: &DeadLetter) -> Result<bool, Refusal> {
-        self.take_letter()?;
-        self.seen.set_aside.borrow_mut().push(letter.identity.ordinal);
+    fn set_aside(&mut self, entry: &DeadLetter) -> Result<bool, Refusal> {
+        self.accept_dlq_write()?;
+        self.seen.set_aside.borrow_mut().push(entry.identity.ordinal);
         Ok(true)
     }
 
-    fn conclude(&mut self, letter: DeadLetterId, conclusion: &Conclusion) -> Result<(), Refusal> {
-        self.take_letter()?;
-        self.seen.concluded.borrow_mut().push((letter, conclusion.clone()));
+    fn conclude(&mut self, id: DeadLetterId, conclusion: &Conclusion) -> Result<(), Refusal> {
+        self.accept_dlq_write()?;
+        self.seen.concluded.borrow_mut().push((id, conclusion.clone()));
         Ok(())
     }
 }
 
 impl Broker {
-    fn take_letter(&mut self) -> Result<(), Refusal> {
+    fn accept_dlq_write(&mut self) -> Result<(), Refusal> {
         if self.full_for > 0 {
             self.full_for -= 1;
             return Err(Refusal::Full);
         }
-        self.letter_failure.clone().map_or(Ok(()), |failure| Err(failure.into()))
+        self.dlq_failure.clone().map_or(Ok(()), |failure| Err(failure.into()))
     }
 }
 
@@ -181,7 +181,7 @@ impl Checkpoints for Store {
 }
 
 /// A catalog that fails `failures` times before it responds, or never responds.
-pub(super) struct Catalogue {
+pub(super) struct FakeCatalog {
     pub(super) seen: Rc<Seen>,
     pub(super) failures: u32,
     pub(super) answers: bool,
@@ -191,84 +191,84 @@ pub(super) struct Catalogue {
 
 #[derive(Debug, thiserror::Error)]
 #[error("the catalog is unreachable")]
-pub(super) struct Away {
+pub(super) struct CatalogError {
     pub(super) is_silent: bool,
 }
 
-impl Describe for Catalogue {
-    type Error = Away;
+impl Describe for FakeCatalog {
+    type Error = CatalogError;
 
-    async fn describe(&mut self, relation: u32) -> Result<Description, Away> {
+    async fn describe(&mut self, relation: u32) -> Result<Description, CatalogError> {
         assert_eq!(relation, RELATION);
-        self.seen.questions.set(self.seen.questions.get() + 1);
+        self.seen.queries.set(self.seen.queries.get() + 1);
         if !self.answers {
             pending::<()>().await;
         }
-        let is_away = self.seen.questions.get() <= self.failures;
-        if is_away { Err(Away { is_silent: self.is_silent }) } else { Ok(Description::default()) }
+        let is_failing = self.seen.queries.get() <= self.failures;
+        if is_failing { Err(CatalogError { is_silent: self.is_silent }) } else { Ok(Description::default()) }
     }
 }
 
-impl Drop for Catalogue {
+impl Drop for FakeCatalog {
     fn drop(&mut self) {
-        self.seen.is_catalogue_dropped.set(true);
+        self.seen.is_catalog_dropped.set(true);
     }
 }
 
 /// An in-memory DLQ store that fails `failures` times before it works.
 #[derive(Clone, Default)]
-pub(super) struct Letters {
+pub(super) struct FakeDlq {
     pub(super) kept: Rc<RefCell<Vec<DeadLetter>>>,
     pub(super) batches: Rc<Cell<u32>>,
     pub(super) marked: Rc<RefCell<Vec<Marked>>>,
     /// Whether every poll returns the same marked entries.
-    pub(super) is_behind: bool,
-    pub(super) looks: Rc<Cell<u32>>,
+    pub(super) is_stale: bool,
+    pub(super) polls: Rc<Cell<u32>>,
     pub(super) ended: Rc<RefCell<Vec<(DeadLetterId, Conclusion)>>>,
     pub(super) failures: Rc<Cell<u32>>,
     /// The number of polls that fail.
-    pub(super) failing_looks: Rc<Cell<u32>>,
+    pub(super) failing_polls: Rc<Cell<u32>>,
 }
 
 #[derive(Debug, thiserror::Error)]
 #[error("the DLQ store is unreachable")]
-pub(super) struct LettersAway;
+pub(super) struct DlqError;
 
-impl Letters {
-    fn attempt(failures: &Cell<u32>) -> Result<(), LettersAway> {
+impl FakeDlq {
+    fn attempt(failures: &Cell<u32>) -> Result<(), DlqError> {
         match failures.get() {
             0 => Ok(()),
             count => {
                 failures.set(count - 1);
-                Err(LettersAway)
+                Err(DlqError)
             }
         }
     }
 }
 
-impl DeadLetters for Letters {
-    type Error = LettersAway;
+impl DeadLetters for FakeDlq {
+    type Error = DlqError;
 
-    async fn inventory(&mut self) -> Result<Inventory, LettersAway> {
+    async fn inventory(&mut self) -> Result<Inventory, DlqError> {
         Self::attempt(&self.failures).map(|()| Inventory::default())
     }
 
-    async fn set_aside(&mut self, letters: &[DeadLetter]) -> Result<Vec<bool>, LettersAway> {
+    async fn set_aside(&mut self, entries: &[DeadLetter]) -> Result<Vec<bool>, DlqError> {
         Self::attempt(&self.failures)?;
         self.batches.set(self.batches.get() + 1);
-        self.kept.borrow_mut().extend_from_slice(letters);
-        Ok(vec![true; letters.len()])
+        self.kept.borrow_mut().extend_from_slice(entries);
+        Ok(vec![true; entries.len()])
     }
 
-    async fn marked(&mut self, _: usize, _: bool) -> Result<Vec<Marked>, LettersAway> {
-        self.looks.set(self.looks.get() + 1);
-        let marked = || if self.is_behind { self.marked.borrow().clone() } else { self.marked.take() };
-        Self::attempt(&self.failing_looks).map(|()| marked())
+    async fn marked(&mut self, _: usize, _: bool) -> Result<Vec<Marked>, DlqError> {
+        self.polls.set(self.polls.get() + 1);
+        let marked = || if self.is_stale { self.marked.borrow().clone() } else { self.marked.take() };
+        Self::attempt(&self.failing_polls).map(|()| marked())
     }
 
     async fn tidy(&mut self) {}
 
-    async fn conclude(&mut self, ends: &[(DeadLetterId, Conclusion)]) -> Result<(), LettersAway> {
+    async fn conclude(&mut self, ends: &[(DeadLetterId, Conclusion)]) -> Result<(), DlqError> {
         Self::attempt(&self.failures).map(|()| self.ended.borrow_mut().extend_from_slice(ends))
     }
 }
