@@ -1,17 +1,18 @@
-//! Joins a session with its edges: here is what is waited for while a session lives.
+//! The event loop of one session, which connects the session to its adapters.
 //!
-//! The session decides; the driver feeds it frames, deliveries and the time, and [performs](perform) what it says. It knows
-//! neither PostgreSQL nor Kafka, only the ports of `walpost-core`, and it never waits for one of them alone: neither a stalled
-//! sink nor one that is being reset may keep the server from hearing of us, or a stop from being heard. What may be slow (the
-//! store of checkpoints, the catalogue, the dead letters) has a task of its own.
+//! The session makes the decisions. The driver feeds it frames, delivery reports and the time, and [performs](perform)
+//! its actions. The loop uses only the ports of `walpost-core`, not PostgreSQL or Kafka directly.
+//!
+//! The driver never waits for one port alone, so a stalled or resetting sink cannot block status updates to the server
+//! or a stop request. The checkpoint store, the catalog and the DLQ store can be slow, so each has its own task.
 
 mod checkpointer;
 mod describer;
 mod dlq_writer;
 mod perform;
 mod report;
+mod sink_operation;
 mod throttled_log;
-mod turn;
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -31,37 +32,38 @@ use walpost_core::wal::session::{Cause, End, Session};
 pub use crate::telemetry::clock::Clock;
 use crate::telemetry::recorder::Recorder;
 
-/// What the driver reports when a session is over.
+/// The outcome of driving a session.
 #[derive(Debug)]
 pub struct Driven<E> {
     /// How the session ended.
     pub end: End,
-    /// Why the source ended, where it did so by itself.
+    /// The error that ended the source, if it failed.
     pub source_error: Option<E>,
-    /// Why the sink will never take a record, where that was known before one was lost.
+    /// The sink's fatal error, if the sink reported one before any record failed.
     pub sink_verdict: Option<Failure>,
 }
 
-/// What reaches the driver from outside the session.
+/// Inputs from outside the session, and the recorder for its status.
 #[derive(Debug)]
 pub struct Signals<'a, Stop, Gone> {
-    /// Completes when the relay is to stop.
+    /// Completes when the relay should stop.
     pub stop: Stop,
-    /// Completes when the server ends our other session, as it does first when it shuts down: the stream is closed at once,
-    /// so that no shutdown waits for what is not settled.
+    /// Completes when the server ends the relay's SQL session, which is the first sign of a shutdown. The driver then
+    /// closes the stream immediately, so that the shutdown does not wait for unsettled records.
     pub server_gone: Gone,
-    /// Where it is written down how things stand.
+    /// Records the session's status and metrics.
     pub recorder: &'a mut Recorder,
 }
 
-/// Whom a session has beside its stream and its sink.
+/// The background tasks of a session.
 #[derive(Debug)]
 pub struct Workers {
     /// Writes checkpoints.
     pub checkpointer: Checkpointer,
-    /// Asks the catalogue.
+    /// Reads table descriptions from the catalog.
     pub describer: Describer,
-    /// Keeps the dead letters, where any may be. Where the sink takes them as one with records and position, only marks are read here.
+    /// Writes dead letters, if the policy uses a DLQ. If the sink writes them in its own transactions, this worker only
+    /// polls for marked entries.
     pub letters: Option<DlqWriter>,
 }
 
@@ -70,7 +72,7 @@ pub async fn drive<S, K, Stop, Gone>(
     session: &mut Session,
     source: S,
     sink: &mut K,
-    staff: Workers,
+    workers: Workers,
     signals: Signals<'_, Stop, Gone>,
     clock: Clock,
 ) -> Driven<S::Error>
@@ -81,73 +83,73 @@ where
     Gone: Future<Output = ()>,
 {
     let Signals { stop, server_gone, recorder } = signals;
-    let outside = Outside {
+    let inputs = Inputs {
         stop: std::pin::pin!(stop),
         server_gone: std::pin::pin!(server_gone),
-        alarm: std::pin::pin!(sleep_until(tokio::time::Instant::now())),
+        timer: std::pin::pin!(sleep_until(tokio::time::Instant::now())),
     };
     let driver = Driver {
         session,
         source: Some(source),
         source_error: None,
-        sink_verdict: None,
-        checkpointer: staff.checkpointer,
-        describer: staff.describer,
-        letters: staff.letters,
+        sink_error: None,
+        checkpointer: workers.checkpointer,
+        describer: workers.describer,
+        dlq_writer: workers.letters,
         recorder,
         clock,
         batch: Vec::new(),
         frames: VecDeque::new(),
         failures: 0,
-        letters_told: 0,
+        dead_letter_count: 0,
         conclusion_log: ConclusionLog::default(),
         loss_log: LossLog::default(),
-        are_marks_unread: false,
+        has_logged_poll_failure: false,
         is_stopping: false,
         end: None,
     };
-    driver.run(sink, outside).await
+    driver.run(sink, inputs).await
 }
 
 struct Driver<'a, S: Source> {
     session: &'a mut Session,
     source: Option<S>,
     source_error: Option<S::Error>,
-    sink_verdict: Option<Failure>,
+    sink_error: Option<Failure>,
     checkpointer: Checkpointer,
     describer: Describer,
     recorder: &'a mut Recorder,
-    letters: Option<DlqWriter>,
+    dlq_writer: Option<DlqWriter>,
     clock: Clock,
-    /// Where the source puts what it has.
+    /// The buffer that the source reads into.
     batch: Vec<Frame>,
-    /// Taken from the source, not yet wanted by the session.
+    /// Frames that were read but that the session is not ready for.
     frames: VecDeque<Frame>,
-    /// Records that were reported undelivered, for a reason of their own, since the sink was last reset.
+    /// The number of failed deliveries since the last sink reset, excluding withdrawn records.
     failures: u64,
-    /// How many letters got a line of their own.
-    letters_told: u64,
+    /// The number of rows dead-lettered in this session, for limiting log output.
+    dead_letter_count: u64,
     conclusion_log: ConclusionLog,
     loss_log: LossLog,
-    /// That they could not be read was told.
-    are_marks_unread: bool,
+    /// Whether the failure to read replay requests has been logged.
+    has_logged_poll_failure: bool,
     is_stopping: bool,
     end: Option<End>,
 }
 
-/// What is waited for besides source, sink, store and catalogue.
-struct Outside<'a> {
+/// The futures that the driver waits for besides the source, the sink and the workers.
+struct Inputs<'a> {
     stop: Pin<&'a mut dyn Future<Output = ()>>,
     server_gone: Pin<&'a mut dyn Future<Output = ()>>,
-    alarm: Pin<&'a mut Sleep>,
+    timer: Pin<&'a mut Sleep>,
 }
 
 impl<S: Source> Driver<'_, S> {
-    async fn run<K: TransactionalSink>(mut self, sink: &mut K, mut outside: Outside<'_>) -> Driven<S::Error> {
+    async fn run<K: TransactionalSink>(mut self, sink: &mut K, mut inputs: Inputs<'_>) -> Driven<S::Error> {
         let mut deliveries = Vec::new();
         loop {
-            while let Some(turn) = self.advance(Some(sink)) {
-                self.give_turn(turn, sink, &mut outside).await;
+            while let Some(operation) = self.advance(Some(sink)) {
+                self.run_sink_operation(operation, sink, &mut inputs).await;
             }
             self.report_throttled();
             if let Some(end) = self.end.take() {
@@ -155,31 +157,31 @@ impl<S: Source> Driver<'_, S> {
                 return self.close(end).await;
             }
             self.recorder.sink_unreachable(sink.away());
-            self.record_marks();
+            self.record_unreadable_requests();
             self.recorder.turn(self.session, self.clock.now());
             tokio::select! {
-                report = self.next_report(&mut outside) => self.take(report),
+                report = self.next_report(&mut inputs) => self.handle(report),
                 () = sink.next_deliveries(&mut deliveries) => {
                     self.settle(&mut deliveries);
-                    self.heed(sink.verdict());
+                    self.stop_on_fatal_error(sink.verdict());
                 }
             }
         }
     }
 
-    /// Waits for what is reported next, whatever becomes of the sink meanwhile. Cancel-safe, for each of its arms is.
-    async fn next_report(&mut self, outside: &mut Outside<'_>) -> Report<S::Error> {
-        let Outside { stop, server_gone, alarm } = outside;
+    /// Waits for the next event from anything but the sink. Cancel-safe, because each branch is.
+    async fn next_report(&mut self, inputs: &mut Inputs<'_>) -> Report<S::Error> {
+        let Inputs { stop, server_gone, timer } = inputs;
         let wants_frames = self.frames.is_empty() && self.session.wants_frames();
         let has_source = self.source.is_some();
         let wants_marked = self.session.wants_marked();
-        self.arm(alarm.as_mut());
+        self.set_timer(timer.as_mut());
         tokio::select! {
             received = next_frames(self.source.as_mut(), &mut self.batch), if wants_frames => Report::Frames(received),
-            outcome = self.checkpointer.answer() => Report::Checkpoint(outcome),
-            answer = self.describer.answer() => Report::Description(answer),
-            answer = letters_answer(self.letters.as_mut(), wants_marked) => Report::Letters(answer),
-            () = alarm.as_mut() => Report::Deadline,
+            outcome = self.checkpointer.response() => Report::Checkpoint(outcome),
+            response = self.describer.response() => Report::Description(response),
+            response = dlq_response(self.dlq_writer.as_mut(), wants_marked) => Report::Dlq(response),
+            () = timer.as_mut() => Report::Deadline,
             () = stop.as_mut(), if !self.is_stopping => Report::Stop,
             () = server_gone.as_mut(), if has_source => Report::ServerGone,
         }
@@ -196,14 +198,14 @@ impl<S: Source> Driver<'_, S> {
         self.conclusion_log.tick(now);
     }
 
-    fn arm(&self, mut alarm: Pin<&mut Sleep>) {
+    fn set_timer(&self, mut timer: Pin<&mut Sleep>) {
         let deadline = self.clock.instant_of(self.session.deadline(self.clock.now()));
-        if alarm.deadline() != deadline {
-            alarm.as_mut().reset(deadline);
+        if timer.deadline() != deadline {
+            timer.as_mut().reset(deadline);
         }
     }
 
-    /// Closes the stream at once. What was received is still settled. The first error is the cause.
+    /// Closes the stream immediately and keeps the first error as the cause. Rows already received are still settled.
     fn lose_source(&mut self, error: Option<S::Error>) {
         self.source = None;
         self.source_error = self.source_error.take().or(error);
@@ -217,7 +219,7 @@ impl<S: Source> Driver<'_, S> {
         {
             source.finish().await;
         }
-        Driven { end, source_error: self.source_error, sink_verdict: self.sink_verdict }
+        Driven { end, source_error: self.source_error, sink_verdict: self.sink_error }
     }
 }
 
@@ -228,12 +230,12 @@ async fn next_frames<S: Source>(source: Option<&mut S>, into: &mut Vec<Frame>) -
     }
 }
 
-async fn letters_answer(
-    letters: Option<&mut DlqWriter>,
+async fn dlq_response(
+    dlq_writer: Option<&mut DlqWriter>,
     wants_marked: bool,
-) -> Result<dlq_writer::Answer, dlq_writer::Failed> {
-    match letters {
-        Some(letters) => letters.answer(wants_marked).await,
+) -> Result<dlq_writer::Response, dlq_writer::Failed> {
+    match dlq_writer {
+        Some(dlq_writer) => dlq_writer.response(wants_marked).await,
         None => std::future::pending().await,
     }
 }

@@ -1,8 +1,8 @@
-//! Makes connections, for as long as there is sense in it.
+//! The reconnect loop, which runs until the relay is stopped or an error needs an operator.
 //!
-//! Each attempt [connects](connect), which takes hold of slot and checkpoint, and [streams](stream) until its session ends.
-//! What follows from its end, the next attempt or the end of the process, is for [deciding](mod@decide). The sink outlives the
-//! attempts; so does, in [memory], how far the last one got.
+//! Each attempt [connects](connect), which acquires the slot and the checkpoint, and then [streams](stream) until the
+//! session ends. [`decide`](mod@decide) then chooses between another attempt and an exit. The sink and the last
+//! session's [progress] carry over between attempts.
 
 mod busy;
 mod bypasses;
@@ -17,8 +17,8 @@ mod synchronous;
 use std::sync::Arc;
 use std::time::Duration;
 
-use decide::{Decision, Trouble, decide};
-use progress::Memory;
+use decide::{AttemptEnd, Decision, decide};
+use progress::LastSession;
 use tokio::time::{Instant, sleep};
 use walpost_core::port::Ticket;
 use walpost_core::position::Identity;
@@ -39,10 +39,10 @@ use crate::runtime::signals::Stop;
 use crate::telemetry::lock_wait;
 use crate::telemetry::recorder::Recorder;
 
-/// The longest wait before the slot is looked at again while somebody else has it.
+/// The longest delay between checks of a slot that another process holds.
 const STAND_BY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// See the module's documentation.
+/// Runs one session after another, and keeps the state that outlives a connection.
 #[derive(Debug)]
 pub struct Supervisor {
     settings: Settings,
@@ -50,31 +50,31 @@ pub struct Supervisor {
     sink: AnySink,
     stop: Stop,
     clock: Clock,
-    /// Between attempts that fail.
+    /// The delays between failed attempts.
     backoff: Backoff,
-    /// Between two looks at a slot that somebody else has.
-    patience: Backoff,
+    /// The delays between checks of a slot that another process holds.
+    standby_backoff: Backoff,
     seed: u64,
     recorder: Recorder,
-    memory: Option<Memory>,
-    /// What sessions learned of records whose failure takes a group with it.
-    lessons: Bisection,
-    /// What the last session settled behind what it owed; see `memory`.
+    last_session: Option<LastSession>,
+    /// The state of the search for records that abort a Kafka transaction.
+    bisection: Bisection,
+    /// The rows that the last session settled after its first pending row. Valid only together with `last_session`.
     settled_ahead: Arc<[Identity]>,
-    letter_memory: dlq::AnyDlqCache,
-    /// Reads them into that memory while another instance writes them.
-    letters_of_another: Option<AnyDlq>,
+    dlq_cache: dlq::AnyDlqCache,
+    /// Keeps `dlq_cache` up to date while another instance writes the DLQ.
+    standby_dlq: Option<AnyDlq>,
     next_ticket: Ticket,
     has_streamed: bool,
-    /// What may be created was created, or was there.
+    /// Whether the setup for `source.create` has completed.
     is_prepared: bool,
-    /// Whom the log says that we wait for.
-    stands_by_for: Option<String>,
-    /// By what the outboxes were published when that was last looked at.
+    /// The last logged reason for waiting.
+    wait_reason: Option<String>,
+    /// How the outboxes were published at the last check.
     coverage: Option<Coverage>,
     bypasses: bypasses::BypassWatch,
-    /// The server's process that last read the slot for us.
-    reader: Option<u32>,
+    /// The PID of the walsender that last served this relay.
+    walsender_pid: Option<u32>,
     /// Why and when the relay last closed its stream because it was a synchronous standby.
     last_conflict: Option<(Conflict, Instant)>,
     /// How long a busy walsender may stay silent.
@@ -82,8 +82,8 @@ pub struct Supervisor {
 }
 
 impl Supervisor {
-    /// A supervisor of this relay. It stops by itself at `until`, if that is given. `seed` makes the waits of many relays
-    /// differ.
+    /// Creates a supervisor, which stops at `until` if that is given. `seed` seeds the retry jitter, so that relays do
+    /// not retry in step.
     #[must_use]
     pub fn new(
         settings: Settings,
@@ -97,47 +97,47 @@ impl Supervisor {
         let session_settings = session::Settings { stop_at: until, ..settings.session() };
         let (initial, ceiling) = (session_settings.retry_initial, session_settings.retry_ceiling);
         Self {
-            letter_memory: dlq::AnyDlqCache::new(&settings),
-            letters_of_another: None,
+            dlq_cache: dlq::AnyDlqCache::new(&settings),
+            standby_dlq: None,
             settings,
             session_settings,
             sink,
             stop,
             clock,
             backoff: Backoff::new(initial, ceiling, seed),
-            patience: Backoff::new(initial.min(STAND_BY_INTERVAL), STAND_BY_INTERVAL, seed),
+            standby_backoff: Backoff::new(initial.min(STAND_BY_INTERVAL), STAND_BY_INTERVAL, seed),
             seed,
             recorder,
-            memory: None,
-            lessons: Bisection::default(),
+            last_session: None,
+            bisection: Bisection::default(),
             settled_ahead: Arc::default(),
             next_ticket: Ticket(0),
             has_streamed: false,
             is_prepared: false,
-            stands_by_for: None,
+            wait_reason: None,
             coverage: None,
             bypasses: bypasses::BypassWatch::default(),
-            reader: None,
+            walsender_pid: None,
             last_conflict: None,
             busy_limit: busy::INITIAL_LIMIT,
         }
     }
 
-    /// Connects and drives until told to stop, or until only an operator can help. `on_first_stream` is called once, when a
-    /// stream has started.
+    /// Connects and streams until a stop is requested or an error needs an operator. Calls `on_first_stream` once, when
+    /// the first stream has started.
     ///
-    /// The sink comes back with the outcome: it is for the caller to close.
+    /// Returns the sink with the outcome, and the caller must close it.
     pub async fn run(mut self, on_first_stream: impl Fn()) -> (AnySink, Outcome) {
         loop {
-            let trouble = self.attempt(&on_first_stream).await;
-            let cause = trouble.word();
-            let is_fenced = matches!(trouble, Trouble::Fenced(_));
-            match self.retry_login(&trouble).unwrap_or_else(|| decide(trouble, self.relay())) {
+            let ending = self.attempt(&on_first_stream).await;
+            let cause = ending.metric_label();
+            let is_fenced = matches!(ending, AttemptEnd::Fenced(_));
+            match self.retry_login(&ending).unwrap_or_else(|| decide(ending, self.relay())) {
                 Decision::End(outcome) => {
                     self.recorder.stopping();
                     return (self.sink, outcome);
                 }
-                Decision::Again(reason) => {
+                Decision::Retry(reason) => {
                     self.recorder.reconnecting(cause, &reason);
                     let wait = self.backoff.next_wait();
                     let wait_ms = wait.as_millis();
@@ -146,7 +146,7 @@ impl Supervisor {
                         reason,
                         tries = self.backoff.tries(),
                         wait_ms,
-                        "trying again"
+                        "retrying after a delay"
                     );
                     self.wait(wait).await;
                 }
@@ -159,7 +159,7 @@ impl Supervisor {
                         tracing::warn!(code = "standing_by", reason, "standing by");
                     }
                     self.wait_for_slot().await;
-                    self.read_along().await;
+                    self.catch_up_dlq().await;
                 }
                 Decision::Pause(reason) => {
                     self.recorder.reconnecting(cause, &reason);
@@ -193,32 +193,32 @@ impl Supervisor {
 
     /// Records the reason for a wait, and returns whether it has changed, so that each reason is logged once.
     fn is_new_reason(&mut self, reason: &str) -> bool {
-        self.stands_by_for.replace(reason.to_owned()).is_none_or(|previous| previous != reason)
+        self.wait_reason.replace(reason.to_owned()).is_none_or(|previous| previous != reason)
     }
 
     /// Waits briefly for the slot. Resets the backoff, so that a long wait for the slot does not delay later retries.
     async fn wait_for_slot(&mut self) {
         self.backoff.reset();
-        let wait = self.patience.next_wait();
+        let wait = self.standby_backoff.next_wait();
         self.wait(wait).await;
     }
 
     /// Keeps up with the dead letters while standing by, so that a takeover does not take longer the more there are.
-    async fn read_along(&mut self) {
+    async fn catch_up_dlq(&mut self) {
         if !self.session_settings.poison.needs_store() {
             return;
         }
-        let open = || AnyDlq::of_sink(&self.settings, &self.sink, &self.letter_memory);
-        let letters = self.letters_of_another.get_or_insert_with(open);
+        let open = || AnyDlq::of_sink(&self.settings, &self.sink, &self.dlq_cache);
+        let dlq_store = self.standby_dlq.get_or_insert_with(open);
         tokio::select! {
-            read = letters.catch_up() => if let Err(error) = read {
-                tracing::debug!(reason = error.message(), "the dead letters are read when the slot is taken over");
+            read = dlq_store.catch_up() => if let Err(error) = read {
+                tracing::debug!(reason = error.message(), "cannot read the DLQ on standby; will read it at takeover");
             },
             () = self.stop.asked() => {}
         }
     }
 
-    /// Waits, but not beyond a stop; the next attempt sees it.
+    /// Sleeps for `wait` or until a stop is requested. The next attempt handles the stop.
     async fn wait(&mut self, wait: Duration) {
         tokio::select! {
             () = sleep(wait) => {}
@@ -226,16 +226,17 @@ impl Supervisor {
         }
     }
 
-    async fn attempt(&mut self, on_first_stream: &impl Fn()) -> Trouble {
+    async fn attempt(&mut self, on_first_stream: &impl Fn()) -> AttemptEnd {
         let mut stop = self.stop.clone();
-        let (source, board) = (self.settings.source().connection().clone(), self.recorder.status().clone());
+        let (source, status) = (self.settings.source().connection().clone(), self.recorder.status().clone());
+        let report = |wait: &_| lock_wait::record(&status, wait);
         let connected = tokio::select! {
-            connected = lock_wait::reporting(&source, |wait| lock_wait::record(&board, wait), self.connect()) => connected,
-            () = stop.asked() => Err(Trouble::StoppedBefore(self.save_memory().await)),
+            connected = lock_wait::reporting(&source, report, self.connect()) => connected,
+            () = stop.asked() => Err(AttemptEnd::StoppedBefore(self.save_progress().await)),
         };
         match connected {
             Ok(connection) => self.stream(connection, on_first_stream).await,
-            Err(trouble) => trouble,
+            Err(ending) => ending,
         }
     }
 }

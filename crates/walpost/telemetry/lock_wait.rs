@@ -1,6 +1,6 @@
 //! Reports which lock a slow start or command is waiting for, and who holds it.
 //!
-//! A blocked session cannot ask, so a second session does. It is opened only when the work is already slow.
+//! A blocked session cannot run a query, so a second session does. It is opened only when the work is already slow.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -32,17 +32,17 @@ pub(crate) async fn reporting<T>(
 }
 
 /// Logs a relay's wait and shows it in `/readyz` and `walpost status`.
-pub(crate) fn record(board: &SharedStatus, wait: &LockWait) {
+pub(crate) fn record(status: &SharedStatus, wait: &LockWait) {
     let table = wait.relation.as_ref().map(ToString::to_string);
     let message = wait.to_string();
     let (code, message) = walpost_core::diagnostics::code::split(&message);
     tracing::warn!(code, table, blockers = ?wait.blockers, "{message}");
-    let mut sight = board.sight();
-    if sight.phase == Phase::Starting {
-        sight.phase_since = board.clock().now();
+    let mut snapshot = status.lock();
+    if snapshot.phase == Phase::Starting {
+        snapshot.phase_since = status.clock().now();
     }
-    if matches!(sight.phase, Phase::Starting | Phase::Reconnecting(_)) {
-        sight.phase = Phase::Reconnecting(wait.to_string());
+    if matches!(snapshot.phase, Phase::Starting | Phase::Reconnecting(_)) {
+        snapshot.phase = Phase::Reconnecting(wait.to_string());
     }
 }
 
@@ -62,6 +62,6 @@ async fn watch(connection: &ConnectionSettings, started: Instant, report: impl F
 
 async fn check(connection: &ConnectionSettings, started: Instant) -> Result<Option<LockWait>, Error> {
     let session = sql::Session::connect(connection, STATEMENT_TIMEOUT).await?;
-    // The margin covers the query's way to the server.
+    // The margin covers the time that the query takes to reach the server.
     inspect::lock_wait(&session, started.elapsed() + INTERVAL).await
 }

@@ -1,6 +1,6 @@
-//! Writes checkpoints beside the stream, one at a time, so that a slow store never blocks it.
+//! Writes checkpoints in a background task, one at a time, so that a slow store never blocks the stream.
 //!
-//! Where the sink commits them as one with the records, nothing is written here: the checkpointer only knows their form.
+//! If the sink commits checkpoints together with the records, the checkpointer only builds them.
 
 use std::convert::Infallible;
 
@@ -9,18 +9,18 @@ use walpost_core::diagnostics::failure::chain;
 use walpost_core::port::Checkpoints;
 use walpost_core::position::{Checkpoint, Epoch, Progress, SettledRows};
 
-/// See the module's documentation.
+/// A handle to the task that writes checkpoints.
 #[derive(Debug)]
 pub struct Checkpointer {
-    orders: mpsc::Sender<Checkpoint>,
-    answers: mpsc::Receiver<Result<(), StoreFailure>>,
-    /// What does not change from one checkpoint of a session to the next.
-    pattern: Checkpoint,
-    /// The task that writes has died, and that was told.
-    is_gone: bool,
+    requests: mpsc::Sender<Checkpoint>,
+    responses: mpsc::Receiver<Result<(), StoreFailure>>,
+    /// The fields that are the same in every checkpoint of a session.
+    template: Checkpoint,
+    /// Whether the task's exit has been reported.
+    has_exited: bool,
 }
 
-/// What the sink commits, nobody else saves.
+/// A no-op store, used when the sink commits the checkpoints.
 #[derive(Debug)]
 struct CommittedBySink;
 
@@ -44,17 +44,21 @@ impl Checkpoints for CommittedBySink {
 #[derive(Debug)]
 pub(super) struct StoreFailure {
     pub(super) reason: String,
-    /// No retry helps: another relay has claimed the checkpoint, or somebody has removed it.
+    /// Whether a retry cannot help, because another relay has claimed the checkpoint or it was removed.
     pub(super) is_final: bool,
 }
 
 impl Checkpointer {
-    /// Starts to write to a store whose writer we are. `pattern` is the checkpoint as it was claimed.
+    /// Starts the task for a store that this relay has claimed. `template` is the checkpoint as it was claimed.
     ///
-    /// Has to be called within a `LocalSet`. The task ends when the checkpointer is dropped.
-    pub fn start<C: Checkpoints + 'static>(mut store: C, pattern: Checkpoint, is_final: fn(&C::Error) -> bool) -> Self {
-        let (orders, mut incoming) = mpsc::channel::<Checkpoint>(1);
-        let (outgoing, answers) = mpsc::channel(1);
+    /// Must be called within a `LocalSet`. The task ends when the checkpointer is dropped.
+    pub fn start<C: Checkpoints + 'static>(
+        mut store: C,
+        template: Checkpoint,
+        is_final: fn(&C::Error) -> bool,
+    ) -> Self {
+        let (requests, mut incoming) = mpsc::channel::<Checkpoint>(1);
+        let (outgoing, responses) = mpsc::channel(1);
         tokio::task::spawn_local(async move {
             while let Some(checkpoint) = incoming.recv().await {
                 let outcome = store
@@ -66,58 +70,58 @@ impl Checkpointer {
                 }
             }
         });
-        Self { orders, answers, pattern, is_gone: false }
+        Self { requests, responses, template, has_exited: false }
     }
 
-    /// For a sink that commits the checkpoints itself, in the form of this one.
-    pub fn of_sink(pattern: Checkpoint) -> Self {
-        Self::start(CommittedBySink, pattern, |never| match *never {})
+    /// Returns a checkpointer that builds checkpoints from `template` for a sink that commits them itself.
+    pub fn of_sink(template: Checkpoint) -> Self {
+        Self::start(CommittedBySink, template, |never| match *never {})
     }
 
-    /// Orders a checkpoint. The session orders the next one only after the answer.
-    pub(super) fn order(&self, progress: Progress) -> Result<(), StoreFailure> {
-        self.orders.try_send(self.checkpoint_at(progress)).map_err(|_| StoreFailure::no_writer())
+    /// Requests a checkpoint write. The session requests the next one only after the result arrives.
+    pub(super) fn request(&self, progress: Progress) -> Result<(), StoreFailure> {
+        self.requests.try_send(self.checkpoint_at(progress)).map_err(|_| StoreFailure::no_writer())
     }
 
     pub(super) fn checkpoint_at(&self, progress: Progress) -> Checkpoint {
         let is_ahead = |rows: &SettledRows| rows.commit_lsn >= progress.position;
         Checkpoint {
             position: progress.position,
-            settled_rows: self.pattern.settled_rows.filter(is_ahead),
-            commit_time: progress.commit_time.or(self.pattern.commit_time),
-            ..self.pattern.clone()
+            settled_rows: self.template.settled_rows.filter(is_ahead),
+            commit_time: progress.commit_time.or(self.template.commit_time),
+            ..self.template.clone()
         }
     }
 
-    /// The outcome of what was ordered. Cancel-safe.
-    pub(super) async fn answer(&mut self) -> Result<(), StoreFailure> {
-        match self.answers.recv().await {
+    /// Waits for the result of the requested write. Cancel-safe.
+    pub(super) async fn response(&mut self) -> Result<(), StoreFailure> {
+        match self.responses.recv().await {
             Some(outcome) => outcome,
-            None if std::mem::replace(&mut self.is_gone, true) => std::future::pending().await,
+            None if std::mem::replace(&mut self.has_exited, true) => std::future::pending().await,
             None => Err(StoreFailure::no_writer()),
         }
     }
 }
 
 impl StoreFailure {
-    /// The task that writes has died. The next connection brings another.
+    /// Returns the failure for a task that has exited. The next connection starts a new one.
     fn no_writer() -> Self {
-        Self { reason: "[unexpected] the writer of checkpoints is gone".to_owned(), is_final: true }
+        Self { reason: "[unexpected] the checkpoint writer exited".to_owned(), is_final: true }
     }
 }
 
 #[cfg(test)]
 impl Checkpointer {
-    /// One whose task has died, or dies over the first order.
-    pub(super) fn dead(takes_the_order: bool, pattern: Checkpoint) -> Self {
-        let (orders, mut incoming) = mpsc::channel(1);
-        let (outgoing, answers) = mpsc::channel(1);
-        if takes_the_order {
+    /// Returns a checkpointer whose task has already exited, or exits on the first request.
+    pub(super) fn dead(receives_request: bool, template: Checkpoint) -> Self {
+        let (requests, mut incoming) = mpsc::channel(1);
+        let (outgoing, responses) = mpsc::channel(1);
+        if receives_request {
             tokio::task::spawn_local(async move {
                 incoming.recv().await;
                 drop(outgoing);
             });
         }
-        Self { orders, answers, pattern, is_gone: false }
+        Self { requests, responses, template, has_exited: false }
     }
 }

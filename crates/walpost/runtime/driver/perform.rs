@@ -1,6 +1,7 @@
-//! What the session says, done at the edges.
+//! Performs the session's actions on the adapters.
 //!
-//! Nothing here waits. What takes time is ordered from whoever has a task for it, or is the sink's [turn](super::turn).
+//! Nothing here blocks. Slow work goes to a background task or is returned as a [sink
+//! operation](super::sink_operation).
 
 use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId};
 use walpost_core::port::{Refusal, Source, Ticket, TransactionalSink};
@@ -10,13 +11,13 @@ use walpost_core::time::Moment;
 use walpost_core::wal::session::Action;
 
 use super::Driver;
-use super::dlq_writer::Order;
-use super::turn::Turn;
+use super::dlq_writer::Request;
+use super::sink_operation::SinkOperation;
 use crate::telemetry::events;
 
 impl<S: Source> Driver<'_, S> {
-    /// Gives the session the frames that it wants and performs all that it says, up to what has to be waited for.
-    pub(super) fn advance<K: TransactionalSink>(&mut self, mut sink: Option<&mut K>) -> Option<Turn> {
+    /// Feeds frames to the session and performs its actions. Stops at a sink operation that must be awaited.
+    pub(super) fn advance<K: TransactionalSink>(&mut self, mut sink: Option<&mut K>) -> Option<SinkOperation> {
         loop {
             let now = self.clock.now();
             while self.session.wants_frames()
@@ -24,8 +25,8 @@ impl<S: Source> Driver<'_, S> {
             {
                 self.session.receive(&frame, now);
             }
-            if let Some(turn) = self.perform_all(sink.as_deref_mut(), now) {
-                return Some(turn);
+            if let Some(operation) = self.perform_all(sink.as_deref_mut(), now) {
+                return Some(operation);
             }
             if self.end.is_some() || self.frames.is_empty() || !self.session.wants_frames() {
                 return None;
@@ -33,8 +34,8 @@ impl<S: Source> Driver<'_, S> {
         }
     }
 
-    /// Performs until there is nothing more to do, or the sink's turn comes. Without a sink nothing is published.
-    fn perform_all<K: TransactionalSink>(&mut self, mut sink: Option<&mut K>, now: Moment) -> Option<Turn> {
+    /// Performs actions until none is left or a sink operation is due. Without a sink, nothing is published.
+    fn perform_all<K: TransactionalSink>(&mut self, mut sink: Option<&mut K>, now: Moment) -> Option<SinkOperation> {
         while let Some(action) = self.session.poll(now) {
             match action {
                 Action::Publish(ticket, record) => {
@@ -46,19 +47,19 @@ impl<S: Source> Driver<'_, S> {
                     }
                 }
                 Action::Describe(relation, table) => {
-                    if let Err(reason) = self.describer.ask(relation, table) {
-                        self.give_up_undescribed(reason);
+                    if let Err(reason) = self.describer.request(relation, table) {
+                        self.on_describe_failed(reason);
                     }
                 }
-                Action::SetAside(ticket, letter) => self.set_aside(sink.as_deref_mut(), ticket, letter, now),
-                Action::Conclude(letter, conclusion) => self.conclude(sink.as_deref_mut(), letter, conclusion, now),
-                Action::TakeInventory => self.order(Order::TakeInventory),
-                Action::ResetSink => return Some(Turn::Reset),
+                Action::SetAside(ticket, entry) => self.set_aside(sink.as_deref_mut(), ticket, entry, now),
+                Action::Conclude(id, conclusion) => self.conclude(sink.as_deref_mut(), id, conclusion, now),
+                Action::TakeInventory => self.request(Request::TakeInventory),
+                Action::ResetSink => return Some(SinkOperation::Reset),
                 Action::Commit(progress) => {
                     self.recorder.checkpoint_ordered();
-                    return Some(Turn::Commit(progress));
+                    return Some(SinkOperation::Commit(progress));
                 }
-                Action::Checkpoint(progress) => self.order_checkpoint(progress),
+                Action::Checkpoint(progress) => self.request_checkpoint(progress),
                 Action::Confirm(status) => self.confirm(status),
                 Action::Notice(notice) => events::notice(&notice),
                 Action::End(end) => {
@@ -70,70 +71,70 @@ impl<S: Source> Driver<'_, S> {
         None
     }
 
-    /// A row is set aside in the group that is open, or else in a store.
+    /// Dead-letters a row, in the open Kafka transaction if there is one and otherwise through the DLQ writer.
     fn set_aside<K: TransactionalSink>(
         &mut self,
         sink: Option<&mut K>,
         ticket: Ticket,
-        letter: Box<DeadLetter>,
+        entry: Box<DeadLetter>,
         now: Moment,
     ) {
         if self.session.is_transactional() {
-            let is_new = match sink.map_or(Err(Refusal::Full), |sink| sink.set_aside(&letter)) {
+            let is_new = match sink.map_or(Err(Refusal::Full), |sink| sink.set_aside(&entry)) {
                 Ok(is_new) => is_new,
-                Err(refusal) => return self.letter_refused(refusal, now),
+                Err(refusal) => return self.on_dlq_write_refused(refusal, now),
             };
-            self.tell_set_aside(&letter);
+            self.log_dead_letter(&entry);
             self.session.dead_lettered(ticket, is_new);
         } else {
-            self.tell_set_aside(&letter);
-            self.order(Order::SetAside(ticket, letter));
+            self.log_dead_letter(&entry);
+            self.request(Request::SetAside(ticket, entry));
         }
     }
 
-    fn tell_set_aside(&mut self, letter: &DeadLetter) {
-        self.letters_told += 1;
-        events::set_aside(letter, self.letters_told);
+    fn log_dead_letter(&mut self, entry: &DeadLetter) {
+        self.dead_letter_count += 1;
+        events::set_aside(entry, self.dead_letter_count);
     }
 
-    /// The same for how a letter ended.
+    /// Records the outcome of a marked entry, in the open Kafka transaction or through the DLQ writer.
     fn conclude<K: TransactionalSink>(
         &mut self,
         sink: Option<&mut K>,
-        letter: DeadLetterId,
+        id: DeadLetterId,
         conclusion: Conclusion,
         now: Moment,
     ) {
         if self.session.is_transactional() {
-            if let Err(refusal) = sink.map_or(Err(Refusal::Full), |sink| sink.conclude(letter, &conclusion)) {
-                return self.letter_refused(refusal, now);
+            if let Err(refusal) = sink.map_or(Err(Refusal::Full), |sink| sink.conclude(id, &conclusion)) {
+                return self.on_dlq_write_refused(refusal, now);
             }
-            self.conclusion_log.record(letter, &conclusion, now);
-            self.session.concluded(letter);
+            self.conclusion_log.record(id, &conclusion, now);
+            self.session.concluded(id);
         } else {
-            self.conclusion_log.record(letter, &conclusion, now);
-            self.order(Order::Conclude(letter, conclusion));
+            self.conclusion_log.record(id, &conclusion, now);
+            self.request(Request::Conclude(id, conclusion));
         }
     }
 
-    fn letter_refused(&mut self, refusal: Refusal, now: Moment) {
+    fn on_dlq_write_refused(&mut self, refusal: Refusal, now: Moment) {
         if let Refusal::Failed(failure) = &refusal {
             events::undelivered(failure);
         }
         self.session.dlq_write_refused(refusal, now);
     }
 
-    fn order(&mut self, order: Order) {
-        match &mut self.letters {
-            Some(letters) => letters.order(order),
-            // No policy that sets rows aside goes without.
-            None => self.session.dlq_failed("nothing is set aside here", self.clock.now()),
+    fn request(&mut self, request: Request) {
+        match &mut self.dlq_writer {
+            Some(dlq_writer) => dlq_writer.request(request),
+            // Every policy that dead-letters rows has a writer, so this should not happen.
+            None => self.session.dlq_failed("no DLQ store is configured", self.clock.now()),
         }
     }
 
-    fn order_checkpoint(&mut self, progress: Progress) {
+    fn request_checkpoint(&mut self, progress: Progress) {
         self.recorder.checkpoint_ordered();
-        if let Err(failure) = self.checkpointer.order(progress) {
+        if let Err(failure) = self.checkpointer.request(progress) {
             self.on_checkpoint(Err(failure));
         }
     }

@@ -1,4 +1,4 @@
-//! The page of figures.
+//! Tests of the rendered `/metrics` page.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use walpost_core::wal::traffic::Flow;
 use walpost_testkit::exposition::Page;
 
 use super::*;
-use crate::runtime::driver::Clock;
+use crate::telemetry::clock::Clock;
 use crate::telemetry::reference;
 use crate::telemetry::status::{DlqSnapshot, Phase, SharedStatus, StreamSnapshot};
 
@@ -26,9 +26,9 @@ fn about() -> About {
     About { relay: "orders".into(), slot: "walpost".into(), database: "app".into(), limits }
 }
 
-/// A relay of which everything is known that can be.
-fn known() -> Snapshot {
-    let mut sight = SharedStatus::new(Clock::start()).read();
+/// Returns a snapshot in which every metric has a value.
+fn full_snapshot() -> Snapshot {
+    let mut snapshot = SharedStatus::new(Clock::start()).read();
     let view = View {
         received: Lsn::new(4000),
         watermark: Lsn::new(3000),
@@ -46,10 +46,10 @@ fn known() -> Snapshot {
         is_stopping: false,
         trouble: Some(Failure::new(Class::Route, "closed")),
     };
-    sight.phase = Phase::Streaming;
-    (sight.beat_at, sight.turned_at) = (at(100), at(100));
-    sight.last = Some(view.clone());
-    sight.link = Some(StreamSnapshot {
+    snapshot.phase = Phase::Streaming;
+    (snapshot.beat_at, snapshot.turned_at) = (at(100), at(100));
+    snapshot.last = Some(view.clone());
+    snapshot.link = Some(StreamSnapshot {
         view,
         acknowledged_at: at(93),
         progressed_at: at(100),
@@ -58,14 +58,14 @@ fn known() -> Snapshot {
         undescribed_since: None,
         letters_due_since: None,
     });
-    sight.sink_away = Some(("refused".to_owned(), at(94)));
-    sight.marks_unread = Some((None, at(95)));
-    sight.totals.delivered = 17;
-    sight.totals.undelivered = BTreeMap::from([("route", 2)]);
-    sight.totals.reconnects = BTreeMap::from([("source_lost", 3)]);
+    snapshot.sink_away = Some(("refused".to_owned(), at(94)));
+    snapshot.marks_unread = Some((None, at(95)));
+    snapshot.totals.delivered = 17;
+    snapshot.totals.undelivered = BTreeMap::from([("route", 2)]);
+    snapshot.totals.reconnects = BTreeMap::from([("source_lost", 3)]);
     let table = Arc::new(TableName { schema: "public".to_owned(), table: "Out \"box\"".to_owned() });
-    sight.traffic = Arc::new([Flow { table, topic: "a\\b\nc".into(), events: 9, bytes: 90 }]);
-    sight.checkpointed_at = Some(at(90));
+    snapshot.traffic = Arc::new([Flow { table, topic: "a\\b\nc".into(), events: 9, bytes: 90 }]);
+    snapshot.checkpointed_at = Some(at(90));
     let slot = SlotUsage {
         active_pid: Some(77),
         restart: Some(Lsn::new(500)),
@@ -75,21 +75,21 @@ fn known() -> Snapshot {
         catalog_age: Some(12),
     };
     let usage = Usage { flushed: Lsn::new(4500), limit: Some(1 << 20), oldest_writer_s: Some(1.5), slot: Some(slot) };
-    sight.server.usage = Some((usage, at(99)));
-    sight.letters = Some(DlqSnapshot { open: 3, parked_keys: 2 });
-    sight
+    snapshot.server.usage = Some((usage, at(99)));
+    snapshot.letters = Some(DlqSnapshot { open: 3, parked_keys: 2 });
+    snapshot
 }
 
-fn page(sight: &Snapshot, seconds: u64) -> Page {
+fn page(snapshot: &Snapshot, seconds: u64) -> Page {
     let about = about();
     let wall = Timestamp::from_postgres_micros(8_000_000);
-    let text = render(&Facts::new(sight, &about, at(seconds), wall));
+    let text = render(&Facts::new(snapshot, &about, at(seconds), wall));
     Page::parse(&text).unwrap_or_else(|reason| panic!("{reason}\n{text}"))
 }
 
 #[test]
-fn every_figure_is_on_the_page_once_everything_is_known() {
-    let page = page(&known(), 100);
+fn full_snapshot_renders_every_metric() {
+    let page = page(&full_snapshot(), 100);
     let shown: BTreeSet<&str> = page.samples.iter().map(|sample| sample.name.as_str()).collect();
     let defined: BTreeSet<&str> = METRICS.iter().map(|metric| metric.name).collect();
     assert_eq!((shown, METRICS.len()), (defined.clone(), defined.len()));
@@ -101,8 +101,8 @@ fn every_figure_is_on_the_page_once_everything_is_known() {
 }
 
 #[test]
-fn each_figure_shows_what_it_says() {
-    let page = page(&known(), 100);
+fn metrics_have_expected_values() {
+    let page = page(&full_snapshot(), 100);
     type Expected = (&'static str, &'static [(&'static str, &'static str)], f64);
     let expected: &[Expected] = &[
         ("walpost_info", &[("relay", "orders"), ("slot", "walpost"), ("database", "app")], 1.0),
@@ -147,33 +147,33 @@ fn each_figure_shows_what_it_says() {
 }
 
 #[test]
-fn what_nobody_knows_is_left_out_and_old_figures_of_the_slot_are_not_shown_as_new() {
+fn omits_unknown_and_stale_metrics() {
     let fresh = page(&SharedStatus::new(Clock::start()).read(), 0);
     assert_eq!(fresh.value("walpost_state", &[("state", "starting")]), Some(1.0));
     for name in ["walpost_received_position_bytes", "walpost_slot_retained_bytes", "walpost_dead_letters_open"] {
         assert_eq!(fresh.value(name, &[]), None, "{name}");
     }
-    let stale = page(&known(), 129);
+    let stale = page(&full_snapshot(), 129);
     assert_eq!(stale.value("walpost_slot_retained_bytes", &[]), None);
     assert_eq!(stale.value("walpost_slot_figures_age_seconds", &[]), Some(30.0));
-    let mut gone = known();
+    let mut gone = full_snapshot();
     gone.server.usage = gone.server.usage.map(|(usage, at)| (Usage { slot: None, ..usage }, at));
     assert_eq!(page(&gone, 100).value("walpost_slot_wal_status", &[("status", "missing")]), Some(1.0));
 }
 
 #[test]
-fn the_manual_names_every_figure() {
+fn reference_lists_every_metric() {
     let table = reference::render();
     assert_eq!(table.lines().count(), METRICS.len() + 2);
     assert!(METRICS.iter().all(|metric| table.contains(&format!("| `{}` |", metric.name))), "{table}");
 }
 
 #[test]
-fn every_documented_label_of_a_counter_starts_at_zero() {
+fn documented_counter_labels_start_at_zero() {
     let fresh = page(&SharedStatus::new(Clock::start()).read(), 0);
     for (name, label) in [("walpost_reconnects_total", "cause"), ("walpost_undelivered_records_total", "class")] {
         let help = METRICS.iter().find(|metric| metric.name == name).unwrap().help;
-        // The values stand between backticks; a word with a dot is a configuration key.
+        // The help text puts label values in backticks. A word with a dot is a configuration key.
         for value in help.split('`').skip(1).step_by(2).filter(|word| !word.contains('.')) {
             assert_eq!(fresh.value(name, &[(label, value)]), Some(0.0), "{name} {value}");
         }

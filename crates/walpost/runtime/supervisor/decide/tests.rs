@@ -1,4 +1,4 @@
-//! What is decided about each trouble, and what is said.
+//! Tests of the decision and the message for each way in which an attempt can end.
 
 use std::io::ErrorKind;
 
@@ -11,7 +11,7 @@ use walpost_testkit::relay::Says;
 
 use super::*;
 
-const NOTHING_LEFT: Rest = Rest { unsettled: 0, unsaved: 0, is_cut: false };
+const NOTHING_LEFT: Unfinished = Unfinished { unsettled: 0, unsaved: 0, is_mid_transaction: false };
 const IDENTITY: Identity = Identity { timeline: Timeline(1), commit_lsn: Lsn::new(0x10), ordinal: 3 };
 
 fn refused(sqlstate: &str) -> PostgresError {
@@ -20,15 +20,15 @@ fn refused(sqlstate: &str) -> PostgresError {
     PostgresError::Server { phase: Phase::Streaming, error }
 }
 
-fn ended(cause: Cause) -> Trouble {
-    Trouble::Session { cause, rest: NOTHING_LEFT, source_error: None }
+fn ended(cause: Cause) -> AttemptEnd {
+    AttemptEnd::Session { cause, unfinished: NOTHING_LEFT, source_error: None }
 }
 
-fn lost(error: PostgresError) -> Trouble {
-    Trouble::Session { cause: Cause::SourceLost, rest: NOTHING_LEFT, source_error: Some(error) }
+fn lost(error: PostgresError) -> AttemptEnd {
+    AttemptEnd::Session { cause: Cause::SourceLost, unfinished: NOTHING_LEFT, source_error: Some(error) }
 }
 
-fn undelivered(class: DeliveryClass) -> Trouble {
+fn undelivered(class: DeliveryClass) -> AttemptEnd {
     ended(Cause::Undeliverable(IDENTITY, Failure::new(class, "too large")))
 }
 
@@ -53,15 +53,15 @@ fn row_refused(sqlstate: &str) -> StoreError {
     StoreError::Postgres { source: refused(sqlstate) }
 }
 
-/// The code, `again`, `stand by` or `linger`, and what is said.
-fn decided(trouble: Trouble) -> (String, String) {
-    decided_with(trouble, true)
+/// Returns the decision (an exit code, `retry`, `stand by`, `linger` or `pause`) and its message.
+fn decided(ending: AttemptEnd) -> (String, String) {
+    decided_with(ending, true)
 }
 
-fn decided_with(trouble: Trouble, keeps_a_checkpoint: bool) -> (String, String) {
+fn decided_with(ending: AttemptEnd, keeps_a_checkpoint: bool) -> (String, String) {
     let relay = Relay { slot: "orders", keeps_a_checkpoint, sink_refusal: Exit::SinkRefused };
-    match decide(trouble, relay) {
-        Decision::Again(reason) => ("again".to_owned(), reason),
+    match decide(ending, relay) {
+        Decision::Retry(reason) => ("retry".to_owned(), reason),
         Decision::StandBy(reason) => ("stand by".to_owned(), reason),
         Decision::Linger(reason) => ("linger".to_owned(), reason),
         Decision::Pause(reason) => ("pause".to_owned(), reason),
@@ -70,98 +70,99 @@ fn decided_with(trouble: Trouble, keeps_a_checkpoint: bool) -> (String, String) 
     }
 }
 
-fn aborted(class: DeliveryClass) -> Trouble {
+fn aborted(class: DeliveryClass) -> AttemptEnd {
     ended(Cause::Aborted(None, Failure::new(class, "too large")))
 }
 
 #[test]
-fn what_ends_an_attempt_leads_to_a_new_one_to_waiting_or_to_a_code_of_its_own() {
+fn maps_each_attempt_end_to_its_decision() {
+    type End = AttemptEnd;
     const FILE: &str = "[checkpoint_file_failed]";
     let slot = || "orders".to_owned();
     let finding = Finding::error("outbox", "unpublished", "run: walpost init");
-    let renamed = Finding::error("name", "letters of another name", "write name = \"former\"");
-    let misfits = ["no key", "no route"].map(|sentence| Finding::error("outbox", sentence, "mend it"));
+    let renamed = Finding::error("name", "dead letters under another name", "set name = \"former\"");
+    let mismatches = ["no key", "no route"].map(|message| Finding::error("outbox", message, "fix it"));
     let cases = [
-        ("told to stop before", Trouble::StoppedBefore(NOTHING_LEFT), "0", ""),
-        ("told to stop", ended(Cause::Stopped), "0", ""),
-        ("moved", Trouble::Moved, "again", "[checkpoint_moved]"),
-        ("busy", Trouble::Start(busy(false)), "stand by", "[slot_busy] … 7"),
-        ("in creation", Trouble::Start(busy(true)), "stand by", "[slot_being_created] … 7"),
-        ("busy with ourselves", Trouble::Lingering(busy(false)), "linger", "[slot_held_by_own_connection]"),
-        ("fresh", Trouble::Start(StartState::Fresh { slot: slot() }), "20", "walpost init"),
-        ("a standby at the start", Trouble::Start(StartState::InRecovery), "35", "standby"),
-        ("a standby in a failover", Trouble::NoPrimary(StartState::InRecovery), "again", "standby"),
-        ("unpublished", Trouble::Unpublished(finding), "4", "walpost init"),
-        ("renamed", Trouble::FormerLetters(renamed), "11", "write name"),
-        ("misfits", Trouble::Misfit(misfits.into()), "4", "[outbox_unroutable] … 2"),
-        ("starting up", Trouble::Postgres(refused("57P03")), "again", "57P03"),
-        ("cut", lost(PostgresError::Ended), "again", "[postgres_stream_ended]"),
-        ("no such right", Trouble::Postgres(refused("42501")), "4", "walpost check"),
-        ("unheard of", lost(refused("XX000")), "again", "XX000"),
+        ("stopped between sessions", End::StoppedBefore(NOTHING_LEFT), "0", ""),
+        ("stopped", ended(Cause::Stopped), "0", ""),
+        ("moved", End::CheckpointMoved, "retry", "[checkpoint_moved]"),
+        ("busy", End::Start(busy(false)), "stand by", "[slot_busy] … 7"),
+        ("in creation", End::Start(busy(true)), "stand by", "[slot_being_created] … 7"),
+        ("held by own connection", End::Lingering(busy(false)), "linger", "[slot_held_by_own_connection]"),
+        ("fresh", End::Start(StartState::Fresh { slot: slot() }), "20", "walpost init"),
+        ("a standby at the start", End::Start(StartState::InRecovery), "35", "standby"),
+        ("a standby in a failover", End::NoPrimary(StartState::InRecovery), "retry", "standby"),
+        ("unpublished", End::Unpublished(finding), "4", "walpost init"),
+        ("renamed", End::OrphanedDlq(renamed), "11", "set name"),
+        ("schema mismatches", End::SchemaMismatch(mismatches.into()), "4", "[outbox_unroutable] … 2"),
+        ("starting up", End::Postgres(refused("57P03")), "retry", "57P03"),
+        ("connection lost", lost(PostgresError::Ended), "retry", "[postgres_stream_ended]"),
+        ("missing privilege", End::Postgres(refused("42501")), "4", "walpost check"),
+        ("unknown SQLSTATE", lost(refused("XX000")), "retry", "XX000"),
         (
             "held",
-            Trouble::Checkpoint(StoreError::Locked { path: "c".into() }.into()),
+            End::Checkpoint(StoreError::Locked { path: "c".into() }.into()),
             "stand by",
             "[checkpoint_file_locked]",
         ),
-        ("too new", Trouble::Checkpoint(StoreError::NewerFormat { found: 9 }.into()), "11", "format 9"),
-        ("damaged", Trouble::Checkpoint(file_damaged().into()), "11", "walpost checkpoint adopt-slot"),
-        ("read-only", Trouble::Checkpoint(file_refused(ErrorKind::ReadOnlyFilesystem).into()), "11", "checkpoint.path"),
-        ("a full disk", Trouble::Checkpoint(file_refused(ErrorKind::StorageFull).into()), "again", FILE),
-        ("a disk that went", Trouble::StoreAway(file_refused(ErrorKind::NotFound).into()), "again", FILE),
+        ("too new", End::Checkpoint(StoreError::NewerFormat { found: 9 }.into()), "11", "format 9"),
+        ("damaged", End::Checkpoint(file_damaged().into()), "11", "walpost checkpoint adopt-slot"),
+        ("read-only", End::Checkpoint(file_refused(ErrorKind::ReadOnlyFilesystem).into()), "11", "checkpoint.path"),
+        ("a full disk", End::Checkpoint(file_refused(ErrorKind::StorageFull).into()), "retry", FILE),
+        ("a missing directory", End::CheckpointUnavailable(file_refused(ErrorKind::NotFound).into()), "retry", FILE),
         (
             "a checkpoint that is gone",
-            Trouble::CheckpointGone { place: "topic c".to_owned(), confirmed: Lsn::new(0x10) },
+            End::CheckpointGone { place: "topic c".to_owned(), confirmed: Lsn::new(0x10) },
             "11",
             "[checkpoint_removed] … topic c … 0/10",
         ),
-        ("no right to the row", Trouble::Checkpoint(row_refused("42501").into()), "4", "walpost check"),
-        ("given up", ended(Cause::SourceLost), "again", "[postgres_stream_ended]"),
-        ("silent", ended(Cause::Silent), "again", "wal_sender_timeout"),
-        ("unreadable", ended(Cause::Broken(SessionError::NotReady)), "again", "[unexpected]"),
+        ("no table privilege", End::Checkpoint(row_refused("42501").into()), "4", "walpost check"),
+        ("closed by the relay", ended(Cause::SourceLost), "retry", "[postgres_stream_ended]"),
+        ("silent", ended(Cause::Silent), "retry", "wal_sender_timeout"),
+        ("unreadable", ended(Cause::Broken(SessionError::NotReady)), "retry", "[unexpected]"),
         (
             "a bad row",
             ended(Cause::Broken(bad_row())),
             "7",
             "[row_unpublishable] … 7 … 0/10 … 4 … it is bad … pg_replication_slot_advance",
         ),
-        ("a row for no broker", undelivered(DeliveryClass::Row), "7", "commit 0/10, insert 4"),
+        ("a record that the broker rejects", undelivered(DeliveryClass::Row), "7", "commit 0/10, insert 4"),
         ("a wrong password", undelivered(DeliveryClass::Configuration), "6", "too large"),
-        ("fenced", Trouble::Fenced(Failure::new(DeliveryClass::Configuration, "taken over")), "stand by", "taken over"),
-        ("a commit without an answer", aborted(DeliveryClass::Sink), "again", "too large"),
-        ("a commit that is forbidden", aborted(DeliveryClass::Configuration), "6", "too large"),
-        ("no broker", Trouble::Sink(Failure::new(DeliveryClass::Configuration, "no entry")), "6", "no entry"),
+        ("fenced", End::Fenced(Failure::new(DeliveryClass::Configuration, "taken over")), "stand by", "taken over"),
+        ("an unacknowledged commit", aborted(DeliveryClass::Sink), "retry", "too large"),
+        ("an unauthorized commit", aborted(DeliveryClass::Configuration), "6", "too large"),
+        ("a fatal sink error", End::Sink(Failure::new(DeliveryClass::Configuration, "no entry")), "6", "no entry"),
     ];
-    for (what, trouble, decision, words) in cases {
-        let (decided, said) = decided(trouble);
-        assert_eq!(decided, decision, "{what}: {said}");
-        assert!(said.says(words), "{what}: {said}");
-        assert!(!said.contains("error:"), "the log says itself that it is one: {said}");
+    for (what, ending, decision, words) in cases {
+        let (decided, message) = decided(ending);
+        assert_eq!(decided, decision, "{what}: {message}");
+        assert!(message.says(words), "{what}: {message}");
+        assert!(!message.contains("error:"), "the message must not repeat the severity: {message}");
     }
 }
 
 #[test]
-fn a_transaction_that_the_server_cannot_send_ends_the_relay_with_where_it_is_and_every_way_on() {
-    let trouble = |commit| Trouble::Undecodable { error: refused("22012"), received: Lsn::new(0x20), commit };
+fn undecodable_transaction_exits_with_position_and_recovery_options() {
+    let ending = |commit| AttemptEnd::Undecodable { error: refused("22012"), received: Lsn::new(0x20), commit };
     let advance = "SELECT pg_replication_slot_advance('orders', ";
     for (commit, place, way) in [
         (Some(Lsn::new(0x30)), "0/30", format!("{advance}'0/30'::pg_lsn + 1)")),
         (None, "0/20", format!("{advance}'LSN')")),
     ] {
-        let (code, said) = decided(trouble(commit));
-        assert_eq!(code, "4", "{said}");
+        let (code, message) = decided(ending(commit));
+        assert_eq!(code, "4", "{message}");
         let words =
             ["no [SQLSTATE 22012]", place, "[transaction_undecodable]", "walpost repair --fill --since TIME", &way];
-        assert!(words.iter().all(|word| said.says(word)), "{said}");
-        assert!(said.contains("walpost checkpoint adopt-slot"), "{said}");
-        assert_eq!(said.contains("pg_copy_logical_replication_slot('orders'"), commit.is_none(), "{said}");
-        assert!(!decided_with(trouble(commit), false).1.contains("adopt-slot"), "{said}");
+        assert!(words.iter().all(|word| message.says(word)), "{message}");
+        assert!(message.contains("walpost checkpoint adopt-slot"), "{message}");
+        assert_eq!(message.contains("pg_copy_logical_replication_slot('orders'"), commit.is_none(), "{message}");
+        assert!(!decided_with(ending(commit), false).1.contains("adopt-slot"), "{message}");
     }
 }
 
 #[cfg(feature = "kafka")]
 #[test]
-fn a_topic_of_ours_that_is_gone_or_forbidden_ends_the_first_start_and_is_waited_for_under_way() {
+fn inaccessible_topic_exits_at_startup_and_retries_after_streaming() {
     use walpost_kafka::{CheckpointError, DlqError, ReadError};
 
     for (read, remedy) in [
@@ -170,47 +171,48 @@ fn a_topic_of_ours_that_is_gone_or_forbidden_ends_the_first_start_and_is_waited_
     ] as [(fn() -> ReadError, &str); 2]
     {
         let checkpoint = || checkpoint::Error::from(CheckpointError::Read(read()));
-        let letters = || dlq::Error::from(DlqError::Read(read()));
-        for (trouble, decision) in [
-            (Trouble::Checkpoint(checkpoint()), "6"),
-            (Trouble::StoreAway(checkpoint()), "again"),
-            (Trouble::Letters(letters()), "6"),
-            (Trouble::LettersAway(letters()), "again"),
+        let dlq_store = || dlq::Error::from(DlqError::Read(read()));
+        for (ending, decision) in [
+            (AttemptEnd::Checkpoint(checkpoint()), "6"),
+            (AttemptEnd::CheckpointUnavailable(checkpoint()), "retry"),
+            (AttemptEnd::Dlq(dlq_store()), "6"),
+            (AttemptEnd::DlqUnavailable(dlq_store()), "retry"),
         ] {
-            let (decided, said) = decided(trouble);
-            assert_eq!(decided, decision, "{said}");
-            assert!(said.contains("topic c ") && said.contains(remedy), "{said}");
+            let (decided, message) = decided(ending);
+            assert_eq!(decided, decision, "{message}");
+            assert!(message.contains("topic c ") && message.contains(remedy), "{message}");
         }
     }
 }
 
 #[test]
-fn who_goes_on_without_a_row_is_told_to_adopt_the_slot_only_where_there_is_another_position() {
+fn skip_hint_mentions_adopt_slot_only_with_separate_checkpoint() {
     let advance = "pg_replication_slot_advance('orders', '0/10'::pg_lsn + 1)";
     for (keeps_a_checkpoint, end) in
         [(true, format!("{advance}, then walpost checkpoint adopt-slot")), (false, advance.to_owned())]
     {
-        for trouble in [ended(Cause::Broken(bad_row())), undelivered(DeliveryClass::Row)] {
-            let (_, said) = decided_with(trouble, keeps_a_checkpoint);
-            assert!(said.ends_with(&end), "{said}");
+        for ending in [ended(Cause::Broken(bad_row())), undelivered(DeliveryClass::Row)] {
+            let (_, message) = decided_with(ending, keeps_a_checkpoint);
+            assert!(message.ends_with(&end), "{message}");
         }
     }
 }
 
 #[test]
-fn a_stop_is_clean_only_when_the_next_start_publishes_nothing_again() {
-    let rests = [
-        Rest { unsettled: 3, ..NOTHING_LEFT },
-        Rest { unsaved: 2, ..NOTHING_LEFT },
-        Rest { is_cut: true, ..NOTHING_LEFT },
+fn stop_with_unfinished_work_exits_with_code_9() {
+    let cases = [
+        Unfinished { unsettled: 3, ..NOTHING_LEFT },
+        Unfinished { unsaved: 2, ..NOTHING_LEFT },
+        Unfinished { is_mid_transaction: true, ..NOTHING_LEFT },
     ];
-    for rest in rests {
-        for trouble in
-            [Trouble::StoppedBefore(rest), Trouble::Session { cause: Cause::Stopped, rest, source_error: None }]
-        {
-            let (code, said) = decided(trouble);
-            assert_eq!(code, "9", "{rest:?}");
-            assert!(said.contains(&rest.to_string()) && said.contains("[stop_incomplete]"), "{said}");
+    for unfinished in cases {
+        for ending in [
+            AttemptEnd::StoppedBefore(unfinished),
+            AttemptEnd::Session { cause: Cause::Stopped, unfinished, source_error: None },
+        ] {
+            let (code, message) = decided(ending);
+            assert_eq!(code, "9", "{unfinished:?}");
+            assert!(message.contains(&unfinished.to_string()) && message.contains("[stop_incomplete]"), "{message}");
         }
     }
 }

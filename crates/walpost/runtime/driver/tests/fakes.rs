@@ -1,4 +1,4 @@
-//! Edges that do as they are told, and write down what they saw.
+//! Fake adapters that follow a script and record their calls.
 
 use std::cell::{Cell, RefCell};
 use std::future::pending;
@@ -13,41 +13,42 @@ use walpost_core::table::description::Description;
 
 use super::*;
 
-/// What the edges saw.
+/// The calls that the fakes recorded.
 #[derive(Debug, Default)]
 pub(super) struct Seen {
     pub(super) confirmed: RefCell<Vec<u64>>,
     pub(super) published: RefCell<Vec<u64>>,
     /// The position of each commit, and how many records were published before it.
     pub(super) committed: RefCell<Vec<(u64, usize)>>,
-    /// What a sink of transactions set aside, and what it was told of ends, in the order of both.
+    /// The rows that the transactional sink dead-lettered, in order.
     pub(super) set_aside: RefCell<Vec<u64>>,
+    /// The outcomes that the transactional sink recorded, in order.
     pub(super) concluded: RefCell<Vec<(DeadLetterId, Conclusion)>>,
     pub(super) resets: Cell<u32>,
     pub(super) taken: Cell<usize>,
     pub(super) is_closed: Cell<bool>,
     pub(super) is_finished: Cell<bool>,
-    pub(super) questions: Cell<u32>,
-    pub(super) is_catalogue_dropped: Cell<bool>,
+    pub(super) queries: Cell<u32>,
+    pub(super) is_catalog_dropped: Cell<bool>,
 }
 
-/// A stream that has so many frames, and then nothing more or its end.
+/// A stream that yields its frames and then either blocks or ends.
 pub(super) struct Stream {
     pub(super) seen: Rc<Seen>,
     pub(super) frames: VecDeque<Frame>,
     pub(super) ends: bool,
-    /// More frames, once a reset is under way.
+    /// Frames that are yielded only after a sink reset has started.
     pub(super) during_reset: VecDeque<Frame>,
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("the stream has run dry")]
-pub(super) struct Dry;
+#[error("the stream has ended")]
+pub(super) struct StreamEnded;
 
 impl Source for Stream {
-    type Error = Dry;
+    type Error = StreamEnded;
 
-    async fn next_frames(&mut self, into: &mut Vec<Frame>) -> Result<(), Dry> {
+    async fn next_frames(&mut self, into: &mut Vec<Frame>) -> Result<(), StreamEnded> {
         loop {
             let is_resetting = self.seen.resets.get() > 0;
             let next =
@@ -58,13 +59,13 @@ impl Source for Stream {
                     into.push(frame);
                     return Ok(());
                 }
-                None if self.ends => return Err(Dry),
+                None if self.ends => return Err(StreamEnded),
                 None => pending().await,
             }
         }
     }
 
-    fn confirm(&mut self, status: StatusUpdate) -> Result<(), Dry> {
+    fn confirm(&mut self, status: StatusUpdate) -> Result<(), StreamEnded> {
         self.seen.confirmed.borrow_mut().push(status.confirmed.get());
         Ok(())
     }
@@ -80,7 +81,7 @@ impl Drop for Stream {
     }
 }
 
-/// A broker that gives one outcome to all, and whose reset ends or does not.
+/// A sink that reports the same outcome for every record, and whose reset or commit can hang.
 pub(super) struct Broker {
     pub(super) seen: Rc<Seen>,
     pub(super) outcome: Result<(), Failure>,
@@ -88,9 +89,9 @@ pub(super) struct Broker {
     pub(super) reset_ends: bool,
     pub(super) commit_ends: bool,
     pub(super) commit_failure: Option<Failure>,
-    /// So often it has no room for a letter, or for the end of one.
+    /// The number of DLQ writes to refuse with a full queue.
     pub(super) full_for: u32,
-    pub(super) letter_failure: Option<Failure>,
+    pub(super) dlq_failure: Option<Failure>,
     pub(super) verdict: Option<Failure>,
 }
 
@@ -131,35 +132,35 @@ impl TransactionalSink for Broker {
         self.commit_failure.clone().map_or(Ok(()), Err)
     }
 
-    fn set_aside(&mut self, letter: &DeadLetter) -> Result<bool, Refusal> {
-        self.take_letter()?;
-        self.seen.set_aside.borrow_mut().push(letter.identity.ordinal);
+    fn set_aside(&mut self, entry: &DeadLetter) -> Result<bool, Refusal> {
+        self.accept_dlq_write()?;
+        self.seen.set_aside.borrow_mut().push(entry.identity.ordinal);
         Ok(true)
     }
 
-    fn conclude(&mut self, letter: DeadLetterId, conclusion: &Conclusion) -> Result<(), Refusal> {
-        self.take_letter()?;
-        self.seen.concluded.borrow_mut().push((letter, conclusion.clone()));
+    fn conclude(&mut self, id: DeadLetterId, conclusion: &Conclusion) -> Result<(), Refusal> {
+        self.accept_dlq_write()?;
+        self.seen.concluded.borrow_mut().push((id, conclusion.clone()));
         Ok(())
     }
 }
 
 impl Broker {
-    fn take_letter(&mut self) -> Result<(), Refusal> {
+    fn accept_dlq_write(&mut self) -> Result<(), Refusal> {
         if self.full_for > 0 {
             self.full_for -= 1;
             return Err(Refusal::Full);
         }
-        self.letter_failure.clone().map_or(Ok(()), |failure| Err(failure.into()))
+        self.dlq_failure.clone().map_or(Ok(()), |failure| Err(failure.into()))
     }
 }
 
-/// A store that takes everything, or says why not.
+/// A checkpoint store that returns the same result for every write.
 pub(super) struct Store(pub(super) Result<(), StoreError>);
 
 #[derive(Debug, Clone, Copy, thiserror::Error)]
 pub(super) enum StoreError {
-    #[error("another has it")]
+    #[error("another relay claimed the checkpoint")]
     Fenced,
 }
 
@@ -179,95 +180,95 @@ impl Checkpoints for Store {
     }
 }
 
-/// A catalogue that fails so often before it describes, or never answers at all.
-pub(super) struct Catalogue {
+/// A catalog that fails `failures` times before it responds, or never responds.
+pub(super) struct FakeCatalog {
     pub(super) seen: Rc<Seen>,
     pub(super) failures: u32,
     pub(super) answers: bool,
-    /// It fails without a word.
+    /// Whether its errors count as silence from the server.
     pub(super) is_silent: bool,
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("the catalogue is away")]
-pub(super) struct Away {
+#[error("the catalog is unreachable")]
+pub(super) struct CatalogError {
     pub(super) is_silent: bool,
 }
 
-impl Describe for Catalogue {
-    type Error = Away;
+impl Describe for FakeCatalog {
+    type Error = CatalogError;
 
-    async fn describe(&mut self, relation: u32) -> Result<Description, Away> {
+    async fn describe(&mut self, relation: u32) -> Result<Description, CatalogError> {
         assert_eq!(relation, RELATION);
-        self.seen.questions.set(self.seen.questions.get() + 1);
+        self.seen.queries.set(self.seen.queries.get() + 1);
         if !self.answers {
             pending::<()>().await;
         }
-        let is_away = self.seen.questions.get() <= self.failures;
-        if is_away { Err(Away { is_silent: self.is_silent }) } else { Ok(Description::default()) }
+        let is_failing = self.seen.queries.get() <= self.failures;
+        if is_failing { Err(CatalogError { is_silent: self.is_silent }) } else { Ok(Description::default()) }
     }
 }
 
-impl Drop for Catalogue {
+impl Drop for FakeCatalog {
     fn drop(&mut self) {
-        self.seen.is_catalogue_dropped.set(true);
+        self.seen.is_catalog_dropped.set(true);
     }
 }
 
-/// Dead letters in memory, which fail so often before they are kept.
+/// An in-memory DLQ store that fails `failures` times before it works.
 #[derive(Clone, Default)]
-pub(super) struct Letters {
+pub(super) struct FakeDlq {
     pub(super) kept: Rc<RefCell<Vec<DeadLetter>>>,
     pub(super) batches: Rc<Cell<u32>>,
     pub(super) marked: Rc<RefCell<Vec<Marked>>>,
-    /// It offers what was marked again and again.
-    pub(super) is_behind: bool,
-    pub(super) looks: Rc<Cell<u32>>,
+    /// Whether every poll returns the same marked entries.
+    pub(super) is_stale: bool,
+    pub(super) polls: Rc<Cell<u32>>,
     pub(super) ended: Rc<RefCell<Vec<(DeadLetterId, Conclusion)>>>,
     pub(super) failures: Rc<Cell<u32>>,
-    /// So many looks for marks fail.
-    pub(super) failing_looks: Rc<Cell<u32>>,
+    /// The number of polls that fail.
+    pub(super) failing_polls: Rc<Cell<u32>>,
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("the letters are away")]
-pub(super) struct LettersAway;
+#[error("the DLQ store is unreachable")]
+pub(super) struct DlqError;
 
-impl Letters {
-    fn attempt(failures: &Cell<u32>) -> Result<(), LettersAway> {
+impl FakeDlq {
+    fn attempt(failures: &Cell<u32>) -> Result<(), DlqError> {
         match failures.get() {
             0 => Ok(()),
             count => {
                 failures.set(count - 1);
-                Err(LettersAway)
+                Err(DlqError)
             }
         }
     }
 }
 
-impl DeadLetters for Letters {
-    type Error = LettersAway;
+impl DeadLetters for FakeDlq {
+    type Error = DlqError;
 
-    async fn inventory(&mut self) -> Result<Inventory, LettersAway> {
+    async fn inventory(&mut self) -> Result<Inventory, DlqError> {
         Self::attempt(&self.failures).map(|()| Inventory::default())
     }
 
-    async fn set_aside(&mut self, letters: &[DeadLetter]) -> Result<Vec<bool>, LettersAway> {
+    async fn set_aside(&mut self, entries: &[DeadLetter]) -> Result<Vec<bool>, DlqError> {
         Self::attempt(&self.failures)?;
         self.batches.set(self.batches.get() + 1);
-        self.kept.borrow_mut().extend_from_slice(letters);
-        Ok(vec![true; letters.len()])
+        self.kept.borrow_mut().extend_from_slice(entries);
+        Ok(vec![true; entries.len()])
     }
 
-    async fn marked(&mut self, _: usize, _: bool) -> Result<Vec<Marked>, LettersAway> {
-        self.looks.set(self.looks.get() + 1);
-        let marked = || if self.is_behind { self.marked.borrow().clone() } else { self.marked.take() };
-        Self::attempt(&self.failing_looks).map(|()| marked())
+    async fn marked(&mut self, _: usize, _: bool) -> Result<Vec<Marked>, DlqError> {
+        self.polls.set(self.polls.get() + 1);
+        let marked = || if self.is_stale { self.marked.borrow().clone() } else { self.marked.take() };
+        Self::attempt(&self.failing_polls).map(|()| marked())
     }
 
     async fn tidy(&mut self) {}
 
-    async fn conclude(&mut self, ends: &[(DeadLetterId, Conclusion)]) -> Result<(), LettersAway> {
+    async fn conclude(&mut self, ends: &[(DeadLetterId, Conclusion)]) -> Result<(), DlqError> {
         Self::attempt(&self.failures).map(|()| self.ended.borrow_mut().extend_from_slice(ends))
     }
 }
