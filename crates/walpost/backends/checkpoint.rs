@@ -298,7 +298,7 @@ mod tests {
     use super::*;
 
     fn file(kind: ErrorKind) -> Error {
-        checkpoint::Error::File { path: "c".into(), action: "written", source: kind.into() }.into()
+        checkpoint::Error::File { path: "c".into(), action: "write", source: kind.into() }.into()
     }
 
     #[tokio::test]

@@ -184,11 +184,11 @@ impl Preparation {
         if replaces_slot {
             (facts.slot, facts.no_room) = (None, None);
         }
-        let mut plan = setup::plan(&setup, &facts, checkpoint.as_ref());
+        let server = inspect::server_state(&sql, connection).await?;
+        let mut plan = setup::plan_for_database(&setup, &facts, checkpoint.as_ref(), &server.database);
         if replaces_slot {
             patroni::replace_slot(&mut plan, &setup.slot);
         }
-        let server = inspect::server_state(&sql, connection).await?;
         let expected = factory::wanted(settings);
         let mut state = startup::compare(&server, facts.slot.as_ref(), checkpoint.as_ref(), &expected);
         if is_refused(&state) && store.can_be_hidden() && !is_topic_missing {

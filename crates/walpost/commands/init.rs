@@ -1,23 +1,26 @@
-//! `walpost init`: prepares the database, and shows what it does.
+//! `walpost init`: creates the missing database objects and the first checkpoint.
 
+use walpost_postgres::admin::setup::Plan;
+
+use super::hint;
 use crate::backends::setup::{Asker, Preparation, create_letters, is_out_of_order};
 use crate::config::Settings;
 use crate::exit::{Exit, Outcome};
 use crate::telemetry::lock_wait;
 
-/// How `walpost init` goes about it.
+/// The options of `walpost init`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Init {
-    /// Create the outbox tables too.
+    /// Also create the outbox tables.
     pub with_outbox: bool,
-    /// Print the SQL and run nothing.
+    /// Print the SQL without running it.
     pub is_dry_run: bool,
 }
 
-/// Creates what is missing in the database.
+/// Creates the missing database objects and prints a summary, or prints the SQL in a dry run.
 ///
 /// # Errors
-/// The database cannot be reached, or refuses, or something is in the way.
+/// The database is unreachable, the role lacks a privilege, or an existing object conflicts with the configuration.
 pub async fn init(settings: Settings, options: Init) -> Outcome {
     lock_wait::reporting(settings.source().connection(), |wait| complain!("{wait}"), prepare(&settings, options)).await
 }
@@ -29,26 +32,44 @@ async fn prepare(settings: &Settings, options: Init) -> Outcome {
     preparation.refuse_obstacles()?;
     if options.is_dry_run {
         say!("{}", preparation.plan.to_string().trim_end());
-        say!("-- nothing was run");
+        say!("-- dry run: nothing was changed");
         preparation.refuse_lacks()?;
         return Ok(Exit::Success);
     }
     preparation.refuse_lacks()?;
-    say!("{}", preparation.plan.to_string().trim_end());
-    if let Some(made) = create_letters(settings).await? {
-        say!("-- {made}");
+    print_summary(&preparation.plan);
+    if let Some(created) = create_letters(settings).await? {
+        say!("{created}");
     }
     let (applied, position) = preparation.apply(settings).await?;
     for unpublished in &applied.unpublished {
-        say!("-- note: {unpublished}");
+        say!("note: {unpublished}");
     }
     for warning in preparation.warnings(settings).await {
-        say!("-- note: {warning}");
+        say!("note: {warning}");
     }
     match position {
-        Some(position) => say!("-- first checkpoint at {position}, in {}", preparation.store.place()),
-        None => say!("-- the checkpoint stays as it is"),
+        Some(position) => say!("stored the first checkpoint at {position} in {}", preparation.store.place()),
+        None => say!("the checkpoint is unchanged"),
     }
-    say!("-- done; to publish, run: walpost run");
+    say!("done; to start publishing, run: {}", hint::command("run"));
     Ok(Exit::Success)
+}
+
+/// Prints one line for each step before it runs, because creating the slot can wait for a long time.
+fn print_summary(plan: &Plan) {
+    if plan.is_empty() {
+        say!("the database is already set up");
+    } else {
+        say!("setting up the database, which:");
+    }
+    for step in &plan.steps {
+        say!("  - {}", step.reason);
+    }
+    for difference in &plan.differences {
+        say!("note: {}", difference.sentence);
+        if let Some(sql) = &difference.sql {
+            say!("  left unchanged; to change it, run: {sql};");
+        }
+    }
 }

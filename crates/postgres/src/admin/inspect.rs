@@ -7,7 +7,6 @@ mod insert_path;
 mod locks;
 mod publication;
 mod server;
-mod slot;
 mod table;
 
 pub use insert_path::{InsertPath, insert_paths};
@@ -16,7 +15,7 @@ pub use locks::{LockWait, Writer, describe_processes, lock_wait, writers};
 pub use publication::{Entry, LateMember, Publication, PublishedTable, late_members, publications};
 pub(crate) use server::read_server;
 pub use server::{Role, Server, encoding, is_walsender_busy, role, server_state, verified_role, version};
-pub use slot::slot_state;
+pub use crate::wal::slot::slot_state;
 pub use table::{InspectedTable, OwnTable, Table, TableColumn, count_rows, inspect_table, missing_tables};
 use tokio_postgres::Row;
 use tokio_postgres::types::PgLsn;
@@ -90,7 +89,7 @@ pub async fn inspect(session: &Session, settings: &ConnectionSettings, subject: 
     let (mut server, pid) = read_server(session).await?;
     let mut role = role(session).await?;
     let slot = slot_state(session, &subject.slot).await?;
-    let slot_names = slot::slot_names(session).await?;
+    let slot_names = slot_names(session).await?;
     let publication_names = publication::publication_names(session).await?;
     let checkpoint_table = table::checkpoint_table(session).await?;
     let dead_letter_table = table::dead_letter_table(session).await?;
@@ -127,7 +126,13 @@ async fn names(session: &Session, query: &str) -> Result<Vec<String>, Error> {
     rows.iter().map(|row| field(row, "name")).collect()
 }
 
-fn lsn(row: &Row, column: &str) -> Result<Option<Lsn>, Error> {
-    let lsn: Option<PgLsn> = field(row, column)?;
-    Ok(lsn.map(|lsn| Lsn::new(lsn.into())))
+
+const SLOT_NAMES: &str = "
+SELECT slot_name::text AS name FROM pg_replication_slots
+WHERE plugin = 'pgoutput' AND database = current_database() AND NOT temporary ORDER BY 1 LIMIT 10000";
+
+/// Returns the names of this database's `pgoutput` slots.
+async fn slot_names(session: &Session) -> Result<Vec<String>, Error> {
+    names(session, SLOT_NAMES).await
 }
+

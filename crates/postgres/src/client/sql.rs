@@ -13,6 +13,8 @@
 
 mod transport;
 
+use walpost_core::protocol::lsn::Lsn;
+use tokio_postgres::types::PgLsn;
 use std::fmt::Display;
 use std::future::Future;
 use std::sync::Arc;
@@ -277,6 +279,12 @@ fn config(settings: &ConnectionSettings, statement_timeout: Duration) -> Config 
 /// Reads a column of a row by name or index.
 pub(crate) fn field<'a, T: FromSql<'a>>(row: &'a Row, column: impl RowIndex + Display) -> Result<T, Error> {
     row.try_get(column).map_err(|error| Error::from_sql(error, Phase::Query))
+}
+
+/// Reads a nullable `pg_lsn` column.
+pub(crate) fn lsn(row: &Row, column: &str) -> Result<Option<Lsn>, Error> {
+    let lsn: Option<PgLsn> = field(row, column)?;
+    Ok(lsn.map(|lsn| Lsn::new(lsn.into())))
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use walpost_core::position::{SystemIdentifier, Timeline};
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::wal::startup::ServerState;
 
-use super::lsn;
+use crate::client::sql::lsn;
 use crate::client::connection::ConnectionSettings;
 use crate::client::error::Error;
 use crate::client::replication;

@@ -147,14 +147,14 @@ fn lock_out_writers(settings: &SetupSettings, facts: &Facts, plan: &mut Plan) {
 fn create_publication(name: &str, tables: &[&TableName], plan: &mut Plan) {
     plan.schema(
         publication_sql::create(name, tables),
-        "publishes only inserts into the outboxes, using the root table's name for partitions",
+        "creates the publication for inserts into the outboxes",
     );
 }
 
 fn add_tables(name: &str, tables: &[&TableName], plan: &mut Plan) {
     plan.schema(
         format!("ALTER PUBLICATION {} ADD TABLE {}", quote_identifier(name), table_list(tables)),
-        "publishes the newly configured outboxes; rows committed before this are not published",
+        "adds the new outboxes to the publication; rows committed before this are not published",
     );
 }
 
@@ -321,7 +321,8 @@ fn enable_failover(name: &SlotName, slot: &SlotState, plan: &mut Plan) {
 fn privileges(settings: &SetupSettings, facts: &Facts, database: Option<&str>, plan: &mut Plan) {
     let Facts { role, .. } = facts;
     let (name, quoted) = (&role.name, quote_identifier(&role.name));
-    let creates = |step: &Step| step.kind == StepKind::Schema && !step.sql.starts_with("ALTER") && !step.is_lock();
+    let alters = |step: &Step| step.sql.starts_with("ALTER") || step.sql == SETTLED_ROWS;
+    let creates = |step: &Step| step.kind == StepKind::Schema && !alters(step) && !step.is_lock();
     if !role.may_create && plan.steps.iter().any(creates) {
         let database = database.map_or_else(|| "…".to_owned(), quote_identifier);
         plan.lacks.push(format!(

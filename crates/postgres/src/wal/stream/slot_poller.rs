@@ -5,7 +5,7 @@ use std::time::Duration;
 use walpost_core::protocol::lsn::Lsn;
 
 use super::{FINISH_TIMEOUT, StreamSettings};
-use crate::admin::inspect;
+use crate::wal::slot::slot_state;
 use crate::client::connection::{ConnectionSettings, Endpoint};
 use crate::client::error::Error;
 use crate::client::identifier::SlotName;
@@ -28,7 +28,7 @@ impl SlotPoller {
     pub(super) async fn wait_until_confirmed(&self, position: Lsn) -> Result<(), Error> {
         let session = Session::connect_to(&self.connection, &self.endpoint, FINISH_TIMEOUT).await?;
         loop {
-            let slot = inspect::slot_state(&session, &self.slot).await?;
+            let slot = slot_state(&session, &self.slot).await?;
             if slot.and_then(|slot| slot.confirmed).is_none_or(|confirmed| confirmed >= position) {
                 return Ok(());
             }

@@ -46,7 +46,7 @@ fn file_damaged() -> StoreError {
 }
 
 fn file_refused(kind: ErrorKind) -> StoreError {
-    StoreError::File { path: "c".into(), action: "written", source: kind.into() }
+    StoreError::File { path: "c".into(), action: "write", source: kind.into() }
 }
 
 fn row_refused(sqlstate: &str) -> StoreError {

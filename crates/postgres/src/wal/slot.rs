@@ -1,12 +1,11 @@
-//! Reads the state of a slot and the names of other slots.
+//! Reads the state of a replication slot.
 
 use tokio_postgres::Row;
 use walpost_core::wal::startup::{SlotKind, SlotState};
 
-use super::{lsn, names};
 use crate::client::error::Error;
 use crate::client::identifier::SlotName;
-use crate::client::sql::{Session, field};
+use crate::client::sql::{Session, field, lsn};
 
 const SLOT: &str = "
 SELECT slot_name::text AS name, slot_type AS kind, temporary, plugin::text AS plugin, database::text AS database,
@@ -17,9 +16,6 @@ SELECT slot_name::text AS name, slot_type AS kind, temporary, plugin::text AS pl
                 CASE WHEN wal_status = 'lost' THEN 'wal_status is lost' END) AS lost
 FROM pg_replication_slots s WHERE slot_name = $1";
 
-const SLOT_NAMES: &str = "
-SELECT slot_name::text AS name FROM pg_replication_slots
-WHERE plugin = 'pgoutput' AND database = current_database() AND NOT temporary ORDER BY 1 LIMIT 10000";
 
 /// Reads the state of the slot. Returns `None` if it does not exist.
 ///
@@ -46,7 +42,3 @@ fn slot_from(row: &Row) -> Result<SlotState, Error> {
     })
 }
 
-/// Returns the names of this database's `pgoutput` slots.
-pub(super) async fn slot_names(session: &Session) -> Result<Vec<String>, Error> {
-    names(session, SLOT_NAMES).await
-}
