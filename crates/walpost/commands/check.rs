@@ -1,4 +1,4 @@
-//! `walpost check`: everything that would keep the relay from running, all at once, and nothing changed.
+//! `walpost check`: reports every problem that would stop the relay from running, without changing anything.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -25,14 +25,14 @@ use crate::telemetry::{events, lock_wait};
 
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Looks for everything that would keep the relay from running. That the database cannot be asked is one finding of several.
+/// Runs all checks and prints the findings. An unreachable database is one finding, and the other checks still run.
 ///
 /// # Errors
-/// None so far: whatever goes wrong is a finding.
+/// None at present: every failure is reported as a finding.
 pub async fn check(settings: Settings) -> Outcome {
     let source = source_findings(&settings, true);
     let source = lock_wait::reporting(settings.source().connection(), |wait| complain!("{wait}"), source).await;
-    let mut findings = source.unwrap_or_else(|error| vec![unasked(&error)]);
+    let mut findings = source.unwrap_or_else(|error| vec![connection_finding(&error)]);
     findings.extend(sink_findings(&settings).await);
     findings.sort_by_key(|finding| Reverse(finding.severity));
     for finding in &findings {
@@ -40,26 +40,25 @@ pub async fn check(settings: Settings) -> Outcome {
     }
     let errors = findings.iter().filter(|finding| finding.severity == Severity::Error).count();
     if errors > 0 {
-        let have = if errors == 1 { "has" } else { "have" };
-        say!("{errors} of {} findings {have} to be put right first", findings.len());
+        say!("check failed: fix {errors} of {} findings before starting the relay", findings.len());
         return Ok(Exit::Findings);
     }
-    say!("nothing keeps relay {:?} from running", settings.name());
+    say!("check passed: relay {:?} is ready to run", settings.name());
     Ok(Exit::Success)
 }
 
-/// The same while the relay runs, into its log.
+/// Runs the checks while the relay is streaming, and logs the findings.
 pub(super) async fn beside_the_stream(settings: &Settings) {
     match source_findings(settings, false).await {
         Ok(findings) => findings.iter().for_each(events::finding),
         Err(error) => {
-            tracing::warn!(code = "check_failed", reason = chain(&error), "the database could not be checked");
+            tracing::warn!(code = "check_failed", reason = chain(&error), "cannot check the database");
         }
     }
     sink_findings(settings).await.iter().for_each(events::finding);
 }
 
-/// What the database has to say; `with_start` also whether slot and checkpoint let a relay start.
+/// Checks the source database. With `with_start`, also checks that the slot and the checkpoint allow a start.
 async fn source_findings(settings: &Settings, with_start: bool) -> Result<Vec<Finding>, PostgresError> {
     let connection = settings.source().connection();
     let subject = factory::subject(settings);
@@ -67,9 +66,9 @@ async fn source_findings(settings: &Settings, with_start: bool) -> Result<Vec<Fi
     let inspection = inspect::inspect(&sql, connection, &subject).await?;
     let mut findings = preflight::findings(&inspection, &subject);
     let outboxes = settings.outboxes().iter().zip(&inspection.tables);
-    findings.extend(outboxes.flat_map(|outbox| misfits(outbox, &inspection.publications)));
-    let carried = failover::look(&sql, &subject.slot).await?;
-    findings.extend(failover::findings(&carried, settings.source().is_for_standbys()));
+    findings.extend(outboxes.flat_map(|outbox| schema_mismatches(outbox, &inspection.publications)));
+    let failover_state = failover::look(&sql, &subject.slot).await?;
+    findings.extend(failover::findings(&failover_state, settings.source().is_for_standbys()));
     findings.extend(walpost_postgres::admin::synchronous::name_finding(&sql).await?);
     findings.extend(walpost_postgres::admin::patroni::finding(&sql, &subject.slot).await?);
     if with_start {
@@ -78,30 +77,30 @@ async fn source_findings(settings: &Settings, with_start: bool) -> Result<Vec<Fi
         let bypasses = preflight::bypasses(&paths, &inspection.publications).into_iter();
         findings.extend(bypasses.filter(|bypass| !bypass.is_among_findings()).map(|bypass| bypass.finding));
         findings.extend(start_finding(settings, &sql, &inspection).await?);
-        findings.extend(former_letters(settings, &sql).await);
+        findings.extend(orphaned_dead_letters(settings, &sql).await);
     }
     Ok(findings)
 }
 
-/// Letters of a name, or in a store, that the relay had before. What keeps them from being read is told elsewhere.
-async fn former_letters(settings: &Settings, sql: &sql::Session) -> Option<Finding> {
-    orphaned_dlq::letters(sql, settings).await.unwrap_or_else(|unknown| {
-        tracing::debug!(?unknown, "letters of a former name could not be looked for");
+/// Looks for dead letters left under a previous relay name or in a previous store. Other checks report read failures.
+async fn orphaned_dead_letters(settings: &Settings, sql: &sql::Session) -> Option<Finding> {
+    orphaned_dlq::letters(sql, settings).await.unwrap_or_else(|error| {
+        tracing::debug!(unknown = ?error, "cannot look for orphaned dead letters");
         None
     })
 }
 
-/// Columns of types that cannot play their roles. What is missing altogether has been said.
-fn misfits((outbox, inspected): (&Outbox, &InspectedTable), publications: &[Publication]) -> Vec<Finding> {
+/// Reports columns whose types the router cannot use. The preflight checks have already reported missing columns.
+fn schema_mismatches((outbox, inspected): (&Outbox, &InspectedTable), publications: &[Publication]) -> Vec<Finding> {
     let Some(table) = &inspected.found else { return Vec::new() };
-    let has = |wanted: &&str| table.columns.iter().any(|column| column.name == **wanted);
+    let has = |required: &&str| table.columns.iter().any(|column| column.name == **required);
     if !outbox.router.required_columns().iter().all(has) {
         return Vec::new();
     }
     schema_check::of_outbox(outbox, table, publications)
 }
 
-/// Why a relay would refuse to start, if it would.
+/// Returns the reason why the relay would refuse to start, if there is one.
 async fn start_finding(
     settings: &Settings,
     sql: &sql::Session,
@@ -109,14 +108,14 @@ async fn start_finding(
 ) -> Result<Option<Finding>, PostgresError> {
     let mut store = factory::store(settings);
     let has_table = inspection.checkpoint_table.as_ref();
-    let (stored, doubt) = match settings.checkpoint().store() {
+    let (stored, stale_warning) = match settings.checkpoint().store() {
         settings::Store::Postgres if has_table.is_none() => (None, None),
-        // The preflight says so.
+        // The preflight checks already report this.
         settings::Store::Postgres if has_table.is_some_and(|table| !table.is_reachable || !table.is_writable) => {
             return Ok(None);
         }
         _ => match store.peek().await {
-            Ok(looked) => looked,
+            Ok(peeked) => peeked,
             Err(error) => {
                 let remedy = error.remedy().unwrap_or_else(|| "try again".to_owned());
                 return Ok(Some(Finding::error("checkpoint.store", error.message(), remedy)));
@@ -125,8 +124,8 @@ async fn start_finding(
     };
     let has_no_table = settings.checkpoint().store() == &settings::Store::Postgres && has_table.is_none();
     if has_no_table && inspection.slot.is_some() && !settings.source().may_create() {
-        let remedy = "run: walpost init, which begins where the slot stands; after another relay, import its position first: walpost \
-                      import debezium with --offsets or --checkpoint";
+        let remedy = "run: walpost init, which starts at the slot's position. If you are replacing another relay, \
+                      first import its position: walpost import debezium with --offsets or --checkpoint";
         return Ok(Some(Finding::error(
             "walpost.checkpoint",
             "[checkpoint_table_missing] the table does not exist",
@@ -135,10 +134,10 @@ async fn start_finding(
     }
     let server = inspect::server_state(sql, settings.source().connection()).await?;
     let state = startup::compare(&server, inspection.slot.as_ref(), stored.as_ref(), &factory::wanted(settings));
-    // A slot in use is waited for, and it may be the relay's own.
+    // A busy slot is not an error: the relay waits for it, and this relay may be the one using it.
     let is_refused = state.start().is_none() && !matches!(state, StartState::SlotBusy { .. });
-    if let Some(doubt) = doubt.filter(|_| is_refused) {
-        return Ok(Some(Finding::error("checkpoint.store", doubt, "try again")));
+    if let Some(stale_warning) = stale_warning.filter(|_| is_refused) {
+        return Ok(Some(Finding::error("checkpoint.store", stale_warning, "try again")));
     }
     let remedy = state.remedy().unwrap_or_default();
     let remedy = match inspection.slot {
@@ -148,16 +147,16 @@ async fn start_finding(
     Ok(is_refused.then(|| Finding::error("source.slot", state.message(), remedy)))
 }
 
-fn unasked(error: &PostgresError) -> Finding {
+fn connection_finding(error: &PostgresError) -> Finding {
     let remedy = match error {
-        // Its sentence has the remedy.
+        // The error message already includes the next step.
         PostgresError::Unreachable { .. } => "",
         error => error.remedy().unwrap_or("try again"),
     };
     Finding::error("source.url", chain(error), remedy)
 }
 
-/// What the broker has to say. Of the topics only those are known beforehand that no row chooses.
+/// Checks the Kafka sink. Only topics whose names do not depend on a row can be checked in advance.
 async fn sink_findings(settings: &Settings) -> Vec<Finding> {
     match settings.sink() {
         Sink::Stdout | Sink::Null => Vec::new(),

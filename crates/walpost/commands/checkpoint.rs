@@ -1,4 +1,4 @@
-//! `walpost checkpoint`: looks after the checkpoint, while no relay runs or to fence one that does.
+//! `walpost checkpoint`: shows or changes the checkpoint, either while no relay runs or to fence a running one.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -19,34 +19,34 @@ use crate::telemetry::events;
 
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What `walpost checkpoint` does.
+/// A `walpost checkpoint` subcommand.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Checkpoint {
-    /// Print it, and where the slot stands.
+    /// Print the checkpoint and the slot's position.
     Show,
-    /// Go on from where the slot stands.
+    /// Set the checkpoint to the slot's confirmed position.
     AdoptSlot,
-    /// Delete it.
+    /// Delete the checkpoint.
     Forget,
-    /// Copy it into another store.
+    /// Copy the checkpoint to another store.
     Copy(Target),
 }
 
-/// A store that a checkpoint can be copied into.
+/// The destination of `walpost checkpoint copy`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Target {
-    /// The row in the source database.
+    /// The checkpoint table in the source database.
     Postgres,
-    /// This file.
+    /// The file at this path.
     File(PathBuf),
-    /// The topic of `checkpoint.topic`, on the brokers of the sink.
+    /// The topic named by `checkpoint.topic`, on the sink's brokers.
     Kafka,
 }
 
 impl Target {
     #[cfg_attr(
         not(feature = "kafka"),
-        expect(unreachable_code, reason = "there are no settings of a sink that is not built in")
+        expect(unreachable_code, reason = "Kafka settings cannot exist without the kafka feature")
     )]
     fn store(&self, settings: &Settings) -> Result<StoreKind, CommandError> {
         match self {
@@ -55,18 +55,19 @@ impl Target {
             Self::Kafka => match settings.sink() {
                 Sink::Kafka(kafka) => Ok(StoreKind::Kafka(kafka.clone())),
                 Sink::Stdout | Sink::Null => {
-                    let sentence = "[config_conflict] the store kafka lies on the brokers of the sink, and the sink is another; write type = \"kafka\" under [sink]";
-                    Err(CommandError::with_message(Exit::Configuration, sentence))
+                    let message = "[config_conflict] cannot copy the checkpoint to Kafka: the store uses the sink's \
+                                   brokers, and the sink is not Kafka; set type = \"kafka\" under [sink]";
+                    Err(CommandError::with_message(Exit::Configuration, message))
                 }
             },
         }
     }
 }
 
-/// Looks after the checkpoint.
+/// Runs a `walpost checkpoint` subcommand.
 ///
 /// # Errors
-/// A store or the database cannot be reached, or refuses.
+/// A checkpoint store or the database is unreachable or rejects the request.
 pub async fn checkpoint(settings: Settings, action: Checkpoint) -> Outcome {
     match action {
         Checkpoint::Show => show(&settings).await,
@@ -77,10 +78,10 @@ pub async fn checkpoint(settings: Settings, action: Checkpoint) -> Outcome {
 }
 
 async fn show(settings: &Settings) -> Outcome {
-    let (server, slot) = look(settings).await?;
+    let (server, slot) = server_and_slot(settings).await?;
     let mut store = factory::store(settings);
-    let (stored, doubt) = store.peek().await.map_err(|error| checkpoint_refused(&error))?;
-    doubt.iter().for_each(|doubt| complain!("{doubt}"));
+    let (stored, stale_warning) = store.peek().await.map_err(|error| checkpoint_refused(&error))?;
+    stale_warning.iter().for_each(|stale_warning| complain!("{stale_warning}"));
     say!("store:      {}", store.place());
     match &stored {
         Some(stored) => print_checkpoint(stored),
@@ -88,14 +89,14 @@ async fn show(settings: &Settings) -> Outcome {
     }
     match &slot {
         Some(slot) => {
-            let (confirmed, restart) = (written(slot.confirmed), written(slot.restart));
-            say!("slot:       {}, confirmed {confirmed}, restart {restart}", slot.name);
+            let (confirmed, restart) = (lsn_or_none(slot.confirmed), lsn_or_none(slot.restart));
+            say!("slot:       {}, confirmed_flush_lsn {confirmed}, restart_lsn {restart}", slot.name);
         }
         None => say!("slot:       [slot_missing] {} does not exist", settings.source().slot()),
     }
-    say!("server:     system {}, timeline {}, flushed {}", server.system.0, server.timeline.0, server.flushed);
+    say!("server:     system {}, timeline {}, WAL flushed to {}", server.system.0, server.timeline.0, server.flushed);
     let state = startup::compare(&server, slot.as_ref(), stored.as_ref(), &factory::wanted(settings));
-    say!("start:      {}", events::with_remedy(&state.message(), state.remedy().as_deref()));
+    say!("next start: {}", events::with_remedy(&state.message(), state.remedy().as_deref()));
     Ok(Exit::Success)
 }
 
@@ -104,7 +105,7 @@ fn print_checkpoint(stored: &Stored) {
     say!("            database {}, slot {}, epoch {}", stored.database, stored.slot, stored.epoch.0);
     if let Some(rows) = stored.settled_rows {
         say!(
-            "            of the transaction that commits at {} the rows up to {} are settled",
+            "            the transaction that commits at {} is partly settled, up to the row at {}",
             rows.commit_lsn,
             rows.through
         );
@@ -115,21 +116,21 @@ fn print_checkpoint(stored: &Stored) {
 }
 
 async fn adopt_slot(settings: &Settings) -> Outcome {
-    let (server, slot) = look(settings).await?;
+    let (server, slot) = server_and_slot(settings).await?;
     let Some(slot) = slot else {
-        let sentence =
-            format!("[slot_missing] the slot {} does not exist; run: walpost init", settings.source().slot());
-        return Err(CommandError::with_message(Exit::SourceRefused, sentence));
+        let message = format!("[slot_missing] the slot {} does not exist; run: walpost init", settings.source().slot());
+        return Err(CommandError::with_message(Exit::SourceRefused, message));
     };
     let mut store = factory::store(settings);
     let adopted = store
         .adopt_slot(&server, &slot, &factory::wanted(settings))
         .await
         .map_err(|error| checkpoint_refused(&error))?;
-    say!("the checkpoint of relay {:?} now stands at the slot's {}", adopted.relay, adopted.position);
+    say!("set the checkpoint of relay {:?} to the slot's position, {}", adopted.relay, adopted.position);
     if let Some(pid) = slot.active_pid {
         say!(
-            "note: process {pid} reads the slot and starts anew; should it end because the slot is ahead, run this once more"
+            "note: process {pid} is using the slot and will restart its stream; if it exits because the slot is ahead \
+             of the checkpoint, run this command again"
         );
     }
     Ok(Exit::Success)
@@ -137,9 +138,11 @@ async fn adopt_slot(settings: &Settings) -> Outcome {
 
 async fn forget(settings: &Settings) -> Outcome {
     let mut store = factory::store(settings);
-    let had_one = store.forget().await.map_err(|error| checkpoint_refused(&error))?;
-    let was = if had_one { "is forgotten" } else { "was not there" };
-    say!("the checkpoint in {} {was}", store.place());
+    if store.forget().await.map_err(|error| checkpoint_refused(&error))? {
+        say!("deleted the checkpoint in {}", store.place());
+    } else {
+        say!("there is no checkpoint to delete in {}", store.place());
+    }
     Ok(Exit::Success)
 }
 
@@ -147,11 +150,11 @@ async fn copy(settings: &Settings, to: &Target) -> Outcome {
     let (mut from, mut to) = (factory::store(settings), factory::store_of(settings, &to.store(settings)?));
     to.create().await.map_err(|error| checkpoint_refused(&error))?;
     let copied = from.copy_to(&mut to).await.map_err(|error| checkpoint_refused(&error))?;
-    say!("the checkpoint at {} was copied from {} to {}", copied.position, from.place(), to.place());
+    say!("copied the checkpoint at {} from {} to {}", copied.position, from.place(), to.place());
     Ok(Exit::Success)
 }
 
-async fn look(settings: &Settings) -> Result<(ServerState, Option<SlotState>), CommandError> {
+async fn server_and_slot(settings: &Settings) -> Result<(ServerState, Option<SlotState>), CommandError> {
     let connection = settings.source().connection();
     let sql = sql::Session::connect(connection, STATEMENT_TIMEOUT).await.map_err(|error| postgres_refused(&error))?;
     let slot = inspect::slot_state(&sql, settings.source().slot()).await.map_err(|error| postgres_refused(&error))?;
@@ -159,6 +162,6 @@ async fn look(settings: &Settings) -> Result<(ServerState, Option<SlotState>), C
     Ok((server, slot))
 }
 
-fn written(position: Option<walpost_core::protocol::lsn::Lsn>) -> String {
-    position.map_or_else(|| "nothing".to_owned(), |position| position.to_string())
+fn lsn_or_none(position: Option<walpost_core::protocol::lsn::Lsn>) -> String {
+    position.map_or_else(|| "none".to_owned(), |position| position.to_string())
 }

@@ -17,7 +17,7 @@ pub(crate) fn set_config_file(path: &Path) {
     }
 }
 
-/// A complete command line. `arguments` must already be quoted for the shell.
+/// Returns a complete command line. `arguments` must already be quoted for the shell.
 pub(super) fn command(arguments: &str) -> String {
     format!("walpost {arguments}{}", CONFIG_OPTION.get().map_or("", String::as_str))
 }

@@ -1,8 +1,10 @@
-//! `walpost import debezium`: makes a walpost.toml of a connector's configuration, and on request takes over how far the connector got.
+//! `walpost import debezium`: converts a connector's configuration to a walpost.toml, and optionally imports the
+//! connector's position.
 //!
-//! Each option that was given appears in what comes out: as a key, or in a comment that says why there is none. What nobody knows is named too.
-//! What cannot be had and changes what consumers get stands there as a line that walpost refuses, so that nobody runs the file unread.
-//! Passwords are never printed. Nothing in Kafka Connect is touched, and in the database nothing but the checkpoint, on request.
+//! Every input option appears in the output, either as a key or in a comment that explains why it has none. Unknown
+//! options are listed too. An unsupported option that changes what consumers receive becomes a line that walpost
+//! rejects, so the file cannot be used without review. Passwords are never printed. The command changes nothing in
+//! Kafka Connect, and in the database it writes only the checkpoint, on request.
 
 mod offsets;
 
@@ -21,37 +23,37 @@ use crate::debezium::import::{connector, given};
 use crate::exit::{CommandError, Exit};
 use crate::input;
 
-/// A configuration is some kilobytes.
+/// A generous limit: a real configuration is a few kilobytes.
 const MAX_FILE_BYTES: u64 = 16 << 20;
 
-/// What is imported, and where to.
+/// The arguments of `walpost import debezium`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Import {
-    /// Connectors, and workers whose defaults they have.
+    /// The configuration files of the connectors, and of the workers that supply their defaults.
     pub files: Vec<PathBuf>,
-    /// A folder for one file a connector; standard output without it.
+    /// The directory in which to write one file per connector. `None` writes to standard output.
     pub folder: Option<PathBuf>,
-    /// The relay whose checkpoint the position becomes; without it that of the configuration that is made.
+    /// The relay whose checkpoint receives the position. `None` uses the generated configuration.
     pub into: Option<Settings>,
-    /// Which Debezium runs the connectors, where the configuration does not tell.
+    /// The Debezium version that runs the connectors, if their configuration does not reveal it.
     pub version: Option<Version>,
-    /// What becomes the checkpoint, if anything does.
+    /// The position to import as the checkpoint, if any.
     pub position: Option<Position>,
 }
 
-/// Where to go on.
+/// The source of an imported position.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Position {
-    /// Where the slot is confirmed.
+    /// The slot's confirmed position.
     Slot,
-    /// Where Connect's stored offset is.
+    /// The offset stored by Kafka Connect.
     Offsets(Offsets),
 }
 
 /// Imports connectors.
 ///
 /// # Errors
-/// A file cannot be read or written, or nothing in it can be imported.
+/// A file cannot be read or written, or the files contain no connector that can be imported.
 pub async fn import(import: Import) -> Outcome {
     let everything = read(&import.files)?;
     let mut imported = Vec::new();
@@ -59,66 +61,69 @@ pub async fn import(import: Import) -> Outcome {
         match connector::import(connector, &everything, import.version) {
             Ok(done) => imported.push(done),
             Err(reason) => complain!(
-                "[import_connector_skipped] {}: connector {:?} is not imported: {reason}",
+                "[import_connector_skipped] {}: skipping connector {:?}: {reason}",
                 connector.file,
                 connector.name
             ),
         }
     }
     if imported.is_empty() {
-        let sentence = "[import_no_connector] there is nothing to import; name the configuration of a connector for PostgreSQL that has an outbox event router";
-        return Err(CommandError::with_message(Exit::Configuration, sentence));
+        let message = "[import_no_connector] there is nothing to import; pass the configuration of a PostgreSQL \
+                       connector that uses the outbox event router";
+        return Err(CommandError::with_message(Exit::Configuration, message));
     }
     if import.folder.is_none() && imported.len() > 1 {
-        // A slot has one reader, so that two connectors never become one relay.
+        // A slot has only one consumer, so two connectors can never be merged into one relay.
         let count = imported.len();
-        let sentence = format!(
-            "[import_several_connectors] {count} connectors become {count} files, and standard output is one; name a folder for them: -o DIR"
+        let message = format!(
+            "[import_several_connectors] cannot write {count} configurations to standard output: each connector needs \
+             its own file; choose a directory with -o DIR"
         );
-        return Err(CommandError::with_message(Exit::Usage, sentence));
+        return Err(CommandError::with_message(Exit::Usage, message));
     }
     if import.into.is_some() && imported.len() > 1 {
-        let sentence = "[import_several_connectors] one configuration is one relay, and these are several connectors; name the files of the one that became it";
-        return Err(CommandError::with_message(Exit::Usage, sentence));
+        let message = "[import_several_connectors] cannot import several connectors into one relay's configuration; \
+                       pass only the files of the connector that this relay replaces";
+        return Err(CommandError::with_message(Exit::Usage, message));
     }
     match &import.folder {
         None if import.into.is_some() => {}
-        Some(folder) => imported.iter().try_for_each(|imported| write(folder, imported))?,
+        Some(directory) => imported.iter().try_for_each(|imported| write(directory, imported))?,
         None => imported.iter().for_each(|imported| say!("{}", imported.toml.trim_end())),
     }
     if let Some(position) = &import.position {
         for imported in &imported {
-            take_over(imported, import.into.clone(), position).await?;
+            import_position(imported, import.into.clone(), position).await?;
         }
     }
     Ok(Exit::Success)
 }
 
-/// Makes how far the connector got the checkpoint of the relay that was made of it.
-async fn take_over(imported: &Imported, into: Option<Settings>, position: &Position) -> Result<(), CommandError> {
+/// Stores the connector's position as the checkpoint of the relay that replaces it.
+async fn import_position(imported: &Imported, into: Option<Settings>, position: &Position) -> Result<(), CommandError> {
     let settings = match into {
         Some(settings) => settings,
-        None => made(imported)?,
+        None => generated_settings(imported)?,
     };
     match position {
-        Position::Slot => offsets::take_slot(&settings).await,
+        Position::Slot => offsets::import_slot_position(&settings).await,
         Position::Offsets(from) => {
             let owner = offsets::Owner { connector: &imported.name, prefix: &imported.prefix };
-            offsets::take_offset(&settings, from, owner).await
+            offsets::import_offset(&settings, from, owner).await
         }
     }
 }
 
-/// The settings of what was made of a connector.
-fn made(imported: &Imported) -> Result<Settings, CommandError> {
-    let loaded = config::parse(&imported.without_undecided(), false, &Process).map_err(|faults| {
-        let faults: Vec<String> = faults.iter().map(ToString::to_string).collect();
-        let sentence = format!(
-            "[import_position_refused] the position of {} cannot be taken over yet: {}",
+/// Parses the configuration that was generated for a connector.
+fn generated_settings(imported: &Imported) -> Result<Settings, CommandError> {
+    let loaded = config::parse(&imported.without_undecided(), false, &Process).map_err(|errors| {
+        let errors: Vec<String> = errors.iter().map(ToString::to_string).collect();
+        let message = format!(
+            "[import_position_refused] cannot import the position of {} yet: {}",
             imported.name,
-            faults.join("; ")
+            errors.join("; ")
         );
-        CommandError::with_message(Exit::Configuration, sentence)
+        CommandError::with_message(Exit::Configuration, message)
     })?;
     Ok(loaded.settings)
 }
@@ -131,22 +136,22 @@ fn read(files: &[PathBuf]) -> Result<Everything, CommandError> {
             CommandError::with_message(Exit::Configuration, format!("[import_file_invalid] {name}: {reason}"))
         };
         let bytes = input::read_argument(path, MAX_FILE_BYTES)
-            .map_err(|error| refused(format!("it cannot be read: {error}")))?;
+            .map_err(|error| refused(format!("cannot read the file: {error}")))?;
         given::decoded(bytes).and_then(|text| everything.read(&name, &text)).map_err(refused)?;
     }
     Ok(everything)
 }
 
-/// Writes a file that is not there yet.
-fn write(folder: &Path, imported: &Imported) -> Result<(), CommandError> {
-    let path = folder.join(file_name(&imported.name));
-    let written = fs::create_dir_all(folder)
+/// Writes the configuration to a new file in `directory`. Never overwrites a file.
+fn write(directory: &Path, imported: &Imported) -> Result<(), CommandError> {
+    let path = directory.join(file_name(&imported.name));
+    let written = fs::create_dir_all(directory)
         .and_then(|()| File::create_new(&path))
         .and_then(|mut file| file.write_all(imported.toml.as_bytes()));
     written.map_err(|error| {
         CommandError::with_message(
             Exit::Configuration,
-            format!("[output_failed] {} cannot be written: {error}", path.display()),
+            format!("[output_failed] cannot write {}: {error}", path.display()),
         )
     })?;
     say!("{}", path.display());

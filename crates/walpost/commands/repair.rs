@@ -1,7 +1,9 @@
-//! `walpost repair`: what is wrong between server, slot and checkpoint, every way out of it, and the ways themselves.
+//! `walpost repair`: diagnoses a mismatch between the server, the slot and the checkpoint, lists the recovery options,
+//! and runs one of them.
 //!
-//! It shows and does nothing unless it is told which way, and `--yes`. What each way loses or repeats is said before it is gone. It does not
-//! run beside a relay: whoever reads the slot, or holds the checkpoint file, is named, and nothing is done.
+//! The command changes nothing unless it is given an option and `--yes`. It prints what an option loses or duplicates
+//! before running it. It never runs alongside a relay: if a process is using the slot or holds the checkpoint file, the
+//! command names that process and stops.
 
 mod dead_letters;
 mod fill;
@@ -31,45 +33,45 @@ use crate::backends::setup::{checkpoint_refused, postgres_refused};
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 
-/// Counting the rows of a large outbox takes its time.
+/// Long, because counting the rows of a large outbox table is slow.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// How `walpost repair` goes about it.
+/// The arguments of `walpost repair`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Repair {
-    /// Which way is gone; none: all are shown.
+    /// The recovery option to run. `None` lists all options.
     pub way: Option<RecoveryOption>,
-    /// How a gap is filled, or would be.
+    /// The settings for filling the gap, which also apply to previews.
     pub fill: Fill,
-    /// Shown as JSON.
+    /// Whether to print the report as JSON.
     pub is_json: bool,
-    /// It is done, and not only shown.
+    /// Whether to apply the option (`--yes`) instead of previewing it.
     pub is_agreed: bool,
 }
 
-/// A way out.
+/// A way to recover when the relay refuses to start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RecoveryOption {
-    /// Go on from where the slot stands.
+    /// Continue from the slot's confirmed position.
     AdoptSlot,
-    /// Make the slot anew, and accept the gap.
+    /// Recreate the slot and accept the loss of the rows in the gap.
     Recreate,
-    /// Make the slot anew, and fill the gap from the table.
+    /// Recreate the slot and publish the rows in the gap from the outbox tables.
     Fill,
 }
 
-/// How a gap is filled.
+/// The settings of `walpost repair --fill`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fill {
-    /// How much earlier than the checkpoint's time it begins.
+    /// How long before the checkpoint's commit time the fill starts.
     pub margin: Duration,
-    /// When it begins at the latest.
+    /// The latest time at which the fill may start.
     pub since: Option<Timestamp>,
-    /// The column that tells when a row came.
+    /// The column that holds each row's insert time.
     pub by: Option<String>,
-    /// The operator knows that no row was deleted.
+    /// Whether to skip the check for deleted rows, because the operator knows that none were deleted.
     pub rows_are_kept: bool,
-    /// Rows that cannot be published are passed over.
+    /// Whether to skip rows that cannot be published.
     pub skips_bad: bool,
 }
 
@@ -80,52 +82,54 @@ impl Default for Fill {
     }
 }
 
-/// Shows, or mends.
+/// Prints the diagnosis, or previews or runs a recovery option.
 ///
 /// # Errors
-/// The database cannot be reached, or the way is not possible.
-pub async fn repair(settings: Settings, asked: Repair) -> Outcome {
-    LocalSet::new().run_until(go(settings, asked)).await
+/// The database is unreachable, or the chosen option is not possible.
+pub async fn repair(settings: Settings, request: Repair) -> Outcome {
+    LocalSet::new().run_until(run(settings, request)).await
 }
 
-async fn go(settings: Settings, asked: Repair) -> Outcome {
-    let mut found = Found::look(&settings).await?;
-    match &found.doubt {
-        Some(doubt) if asked.way.is_some() => return Err(CommandError::with_message(Exit::Unreachable, doubt)),
-        doubt => doubt.iter().for_each(|doubt| complain!("{doubt}")),
+async fn run(settings: Settings, request: Repair) -> Outcome {
+    let mut diagnosis = Diagnosis::read(&settings).await?;
+    match &diagnosis.stale_warning {
+        Some(stale_warning) if request.way.is_some() => {
+            return Err(CommandError::with_message(Exit::Unreachable, stale_warning));
+        }
+        stale_warning => stale_warning.iter().for_each(|stale_warning| complain!("{stale_warning}")),
     }
-    match asked.way {
-        None => show::everything(&settings, &found, &asked).await,
-        Some(RecoveryOption::AdoptSlot) => recreate::adopt(&settings, &mut found, asked.is_agreed).await,
-        Some(RecoveryOption::Recreate) => recreate::recreate(&settings, &mut found, asked.is_agreed).await,
-        Some(RecoveryOption::Fill) => fill::fill(&settings, found, &asked).await,
+    match request.way {
+        None => show::report(&settings, &diagnosis, &request).await,
+        Some(RecoveryOption::AdoptSlot) => recreate::adopt(&settings, &mut diagnosis, request.is_agreed).await,
+        Some(RecoveryOption::Recreate) => recreate::recreate(&settings, &mut diagnosis, request.is_agreed).await,
+        Some(RecoveryOption::Fill) => fill::fill(&settings, diagnosis, &request).await,
     }
 }
 
-/// What was found.
-struct Found {
+/// The state of the server, the slot and the checkpoint, with the connections used to read it.
+struct Diagnosis {
     sql: sql::Session,
     store: AnyStore,
     facts: Facts,
     server: ServerState,
     slot: Option<SlotState>,
     stored: Option<Checkpoint>,
-    /// Why there may be a newer one.
-    doubt: Option<String>,
+    /// Why a newer checkpoint than `stored` may exist.
+    stale_warning: Option<String>,
     state: StartState,
-    /// There is a table for the checkpoint, or none is needed.
-    can_keep: bool,
+    /// Whether the checkpoint table exists or is not needed.
+    can_store_checkpoint: bool,
 }
 
-impl Found {
-    /// Why the stream would pass over rows of an outbox, if it would.
-    fn gap(&self, settings: &Settings) -> Option<Finding> {
-        let gone = self.facts.tables.iter().filter(|table| table.found.is_none());
-        let missing: Vec<TableName> = gone.map(|table| table.subject.table.clone()).collect();
+impl Diagnosis {
+    /// Returns the reason why the stream would miss rows of an outbox, if there is one.
+    fn publication_problem(&self, settings: &Settings) -> Option<Finding> {
+        let dropped = self.facts.tables.iter().filter(|table| table.found.is_none());
+        let missing: Vec<TableName> = dropped.map(|table| table.subject.table.clone()).collect();
         preflight::gap(&self.facts.publications, &missing, &factory::subject(settings))
     }
 
-    async fn look(settings: &Settings) -> Result<Self, CommandError> {
+    async fn read(settings: &Settings) -> Result<Self, CommandError> {
         let connection = settings.source().connection();
         let refused = |error| postgres_refused(&error);
         let sql = sql::Session::connect(connection, STATEMENT_TIMEOUT).await.map_err(refused)?;
@@ -133,18 +137,18 @@ impl Found {
         let facts = setup::facts(&sql, &setup).await.map_err(refused)?;
         let slot = inspect::slot_state(&sql, settings.source().slot()).await.map_err(refused)?;
         let mut store = factory::store(settings);
-        let can_keep = !setup.with_checkpoint_table || facts.has_checkpoint_table;
-        let (stored, doubt) = match can_keep {
+        let can_store_checkpoint = !setup.with_checkpoint_table || facts.has_checkpoint_table;
+        let (stored, stale_warning) = match can_store_checkpoint {
             true => store.peek().await.map_err(|error| checkpoint_refused(&error))?,
             false => (None, None),
         };
         let server = inspect::server_state(&sql, connection).await.map_err(refused)?;
         let state = startup::compare(&server, slot.as_ref(), stored.as_ref(), &factory::wanted(settings));
-        Ok(Self { sql, store, facts, server, slot, stored, doubt, state, can_keep })
+        Ok(Self { sql, store, facts, server, slot, stored, stale_warning, state, can_store_checkpoint })
     }
 
-    /// The checkpoint, unless it tells of another log than this server's.
-    fn on_our_log(&self) -> Option<&Checkpoint> {
+    /// Returns the checkpoint, unless it belongs to a WAL history other than this server's.
+    fn checkpoint_in_this_history(&self) -> Option<&Checkpoint> {
         let is_elsewhere = matches!(
             self.state,
             StartState::Future { .. }
@@ -156,16 +160,16 @@ impl Found {
         self.stored.as_ref().filter(|_| !is_elsewhere)
     }
 
-    /// The slot is to be one that standbys have too, and can be.
+    /// Returns whether to create a failover slot: the configuration asks for one and the server supports it.
     fn is_for_standbys(&self, settings: &Settings) -> bool {
         settings.source().is_for_standbys() && self.facts.version >= failover::FIRST_VERSION
     }
 
-    /// Why the slot may not be touched, whichever way is gone.
-    fn hands_off(&self) -> Option<String> {
+    /// Returns the reason why no recovery option may change the slot, if there is one.
+    fn slot_blocker(&self) -> Option<String> {
         let slot = match &self.state {
             StartState::SlotBusy { in_creation: true, .. } => {
-                return Some(format!("{}; wait for its end", self.state.message()));
+                return Some(format!("{}; wait until the slot has been created", self.state.message()));
             }
             StartState::SlotBusy { .. } => {
                 return Some(format!("{}; stop it first", self.state.message()));
@@ -173,45 +177,45 @@ impl Found {
             StartState::InRecovery | StartState::WrongDatabase { .. } => return Some(self.state.message()),
             StartState::SlotPhysical { .. } | StartState::SlotTemporary { .. } | StartState::WrongPlugin { .. } => {
                 return Some(format!(
-                    "{}, so it is somebody else's; name another in source.slot",
+                    "{}, so it belongs to another application; set source.slot to a different name",
                     self.state.message()
                 ));
             }
             _ => self.slot.as_ref()?,
         };
-        // The checkpoint is judged first, so the slot may still be in use.
+        // `startup::compare` reports checkpoint problems first, so the slot may be in use in other states too.
         slot.active_pid.map(|pid| {
-            format!("[slot_busy] the slot \"{}\" is read by process {pid} of the server; stop it first", slot.name)
+            format!("[slot_busy] the slot \"{}\" is in use by server process {pid}; stop it first", slot.name)
         })
     }
 
-    /// The end of a command that may not touch the slot.
-    fn refuse_hands_off(&self) -> Result<(), CommandError> {
-        match self.hands_off() {
+    /// Fails if the slot must not be changed.
+    fn ensure_slot_can_change(&self) -> Result<(), CommandError> {
+        match self.slot_blocker() {
             None => Ok(()),
-            Some(sentence) if self.state.start().is_some() || self.state.exit_code() == 0 => {
-                Err(CommandError::with_message(Exit::SlotBusy, sentence))
+            Some(message) if self.state.start().is_some() || self.state.exit_code() == 0 => {
+                Err(CommandError::with_message(Exit::SlotBusy, message))
             }
-            Some(sentence) => Err(CommandError::with_message(Exit::of_start(&self.state), sentence)),
+            Some(message) => Err(CommandError::with_message(Exit::of_start(&self.state), message)),
         }
     }
 
-    /// Keeps other repairs of this slot away.
+    /// Takes the lock that excludes other repairs of this slot.
     async fn lock(&self, settings: &Settings) -> Result<(), CommandError> {
         let slot = settings.source().slot();
         let locked =
             walpost_postgres::admin::repair::lock(&self.sql, slot).await.map_err(|error| postgres_refused(&error))?;
         locked.map_err(|pid| {
-            let process = pid.map(|pid| format!(" (process {pid} of the server)")).unwrap_or_default();
+            let process = pid.map(|pid| format!(" (server process {pid})")).unwrap_or_default();
             CommandError::with_message(
                 Exit::SlotBusy,
-                format!("[repair_in_progress] the slot \"{slot}\" is being repaired by another session{process}"),
+                format!("[repair_in_progress] another session{process} is repairing the slot \"{slot}\""),
             )
         })
     }
 }
 
-/// The end of a way that is not possible.
-fn impossible(sentences: &[String]) -> CommandError {
-    CommandError::with_messages(Exit::SourceRefused, sentences)
+/// Returns the error for a recovery option that is not possible.
+fn impossible(reasons: &[String]) -> CommandError {
+    CommandError::with_messages(Exit::SourceRefused, reasons)
 }

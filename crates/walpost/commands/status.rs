@@ -1,6 +1,7 @@
-//! `walpost status`: how things stand, asked from outside: of the database, and of the relay where it answers over HTTP.
+//! `walpost status`: reports health from outside the relay, by querying the database and the relay's HTTP endpoint.
 //!
-//! It works while no relay runs, and changes nothing. Whatever cannot be asked is one more thing that is not well, and not the end of it.
+//! The command works while no relay is running, and changes nothing. A failed query becomes a finding, and the rest of
+//! the report is still printed.
 
 mod dlq;
 mod relay;
@@ -8,8 +9,8 @@ mod report;
 
 use std::time::Duration;
 
-use dlq::Letters;
-use relay::Answer;
+use dlq::DlqStatus;
+use relay::Readiness;
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::diagnostics::finding::Finding;
 use walpost_core::position::Checkpoint;
@@ -28,96 +29,112 @@ use crate::telemetry::events;
 
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A tenth of the WAL that may be kept is left: time to look.
+/// The slot is reported as near its limit when less than 1/`SAFE_SHARE` of `max_slot_wal_keep_size` remains.
 const SAFE_SHARE: u64 = 10;
 
-/// How `walpost status` prints.
+/// The output format of `walpost status`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StatusFormat {
-    /// For people.
+    /// Human-readable text.
     Table,
     /// One JSON object.
     Json,
 }
 
-/// All that was learnt.
+/// Everything that the report shows.
 struct Status {
     database: Result<Database, String>,
-    relay: Answer,
-    /// What is not well, a sentence each.
+    relay: Readiness,
+    /// One message per problem. Empty if the relay is healthy.
     findings: Vec<String>,
-    /// What is well, if it is meant.
+    /// Settings that are harmless if they are intentional.
     notes: Vec<String>,
 }
 
-/// What the database said.
+/// The results of querying the database and the stores.
 struct Database {
     usage: Usage,
     server: ServerState,
     stored: Result<Option<Checkpoint>, String>,
-    /// Why there may be a newer one.
-    doubt: Option<String>,
+    /// Why a newer checkpoint than `stored` may exist.
+    stale_warning: Option<String>,
     store: String,
     start: Option<StartState>,
-    /// What is wrong with the publication.
-    gap: Option<String>,
-    /// Columns that an outbox or its publication keeps from its router.
-    misfits: Vec<String>,
+    /// Why outbox rows would not reach the relay through the publications.
+    publication_problem: Option<String>,
+    /// Columns that a router needs but cannot get from its outbox table or publication.
+    schema_mismatches: Vec<String>,
     /// The row filters of the outboxes.
     filters: Vec<String>,
-    /// What is wrong with the role.
+    /// Why the role cannot replicate.
     role: Option<String>,
-    letters: Letters,
+    dlq: DlqStatus,
 }
 
-/// Looks, prints, and answers whether all is well.
+/// Prints the status report. Returns [`Exit::Unwell`] if it has any findings.
 ///
 /// # Errors
-/// None so far: whatever goes wrong is printed.
-pub async fn status(settings: Settings, form: StatusFormat) -> Outcome {
-    let (database, relay) = tokio::join!(ask_database(&settings), relay::ask(&settings));
+/// None at present: every failure is reported as a finding.
+pub async fn status(settings: Settings, format: StatusFormat) -> Outcome {
+    let (database, relay) = tokio::join!(query_database(&settings), relay::query(&settings));
     let database = database.map_err(|error| chain(&error));
     let findings = findings(&settings, &database, &relay);
     let notes = database.as_ref().map(|database| database.filters.clone()).unwrap_or_default();
     let status = Status { database, relay, findings, notes };
-    match form {
+    match format {
         StatusFormat::Table => report::table(&settings, &status),
         StatusFormat::Json => report::json(&settings, &status),
     }
     Ok(if status.findings.is_empty() { Exit::Success } else { Exit::Unwell })
 }
 
-async fn ask_database(settings: &Settings) -> Result<Database, Error> {
+async fn query_database(settings: &Settings) -> Result<Database, Error> {
     let source = settings.source();
     let sql = sql::Session::connect(source.connection(), STATEMENT_TIMEOUT).await?;
     let mut store = crate::backends::factory::store(settings);
-    // In this order, as the relay itself looks: what it moves in between is read later.
+    // Read the slot, the checkpoint and the server in the same order as the relay does. A position that a running relay
+    // advances in the meantime is then read later, so the slot does not appear to be ahead.
     let slot = inspect::slot_state(&sql, source.slot()).await?;
-    let looked = store.peek().await.map_err(|error| events::with_remedy(&error.message(), error.remedy().as_deref()));
-    let (stored, doubt) = looked.map_or_else(|reason| (Err(reason), None), |(stored, doubt)| (Ok(stored), doubt));
+    let peeked = store.peek().await.map_err(|error| events::with_remedy(&error.message(), error.remedy().as_deref()));
+    let (stored, stale_warning) =
+        peeked.map_or_else(|reason| (Err(reason), None), |(stored, stale_warning)| (Ok(stored), stale_warning));
     let server = inspect::server_state(&sql, source.connection()).await?;
     let usage = usage(&sql, source.slot()).await?;
     let published = inspect::publications(&sql, source.publications()).await?;
     let subject = crate::backends::factory::subject(settings);
     let missing = inspect::missing_tables(&sql, &subject.outboxes).await?;
     let is_prepared = slot.is_some() || matches!(stored, Ok(Some(_)));
-    let look = if is_prepared { preflight::gap } else { preflight::unprepared };
+    let check_publications = if is_prepared { preflight::gap } else { preflight::unprepared };
     let bypasses = preflight::bypasses(&inspect::insert_paths(&sql, &subject.outboxes).await?, &published);
     let bypass = bypasses.into_iter().find(preflight::Bypass::is_error).map(|bypass| bypass.finding);
-    let gap = bypass.or_else(|| look(&published, &missing, &subject)).map(|finding| finding.to_string());
-    let misfits = match schema_check::of_outboxes(&sql, settings, &published).await {
-        Ok(misfits) => misfits.iter().map(Finding::to_string).collect(),
-        Err(error) => vec![format!("[check_failed] the outboxes cannot be looked at: {}", chain(&error))],
+    let publication_problem =
+        bypass.or_else(|| check_publications(&published, &missing, &subject)).map(|finding| finding.to_string());
+    let schema_mismatches = match schema_check::of_outboxes(&sql, settings, &published).await {
+        Ok(schema_mismatches) => schema_mismatches.iter().map(Finding::to_string).collect(),
+        Err(error) => vec![format!("[check_failed] cannot inspect the outbox tables: {}", chain(&error))],
     };
     let filters = preflight::filters(&published, &subject).iter().map(Finding::without_severity).collect();
     let role = preflight::no_replication(&inspect::verified_role(&sql, source.connection()).await?)
         .map(|finding| finding.to_string());
-    let letters = dlq::ask(&sql, settings).await;
+    let dlq = dlq::query(&sql, settings).await;
     let start = stored.as_ref().ok().map(|stored| compare(settings, &server, slot, stored.as_ref()));
-    Ok(Database { usage, server, stored, doubt, store: store.place(), start, gap, misfits, filters, role, letters })
+    Ok(Database {
+        usage,
+        server,
+        stored,
+        stale_warning,
+        store: store.place(),
+        start,
+        publication_problem,
+        schema_mismatches,
+        filters,
+        role,
+        dlq,
+    })
 }
 
-/// How slot and checkpoint stand to each other, whoever reads the slot. One that is just being made is not there yet.
+/// Compares the slot with the checkpoint as if no process were using the slot. A slot that is still being created
+/// counts as busy.
 fn compare(
     settings: &Settings,
     server: &ServerState,
@@ -128,45 +145,51 @@ fn compare(
     startup::compare(server, idle.as_ref(), stored, &crate::backends::factory::wanted(settings))
 }
 
-fn findings(settings: &Settings, database: &Result<Database, String>, relay: &Answer) -> Vec<String> {
+fn findings(settings: &Settings, database: &Result<Database, String>, relay: &Readiness) -> Vec<String> {
     let mut findings = Vec::new();
     match database {
-        Ok(database) => of_database(settings, database, relay, &mut findings),
-        Err(reason) => findings.push(format!("[database_unavailable] the database cannot be asked: {reason}")),
+        Ok(database) => add_database_findings(settings, database, relay, &mut findings),
+        Err(reason) => findings.push(format!("[database_unavailable] cannot query the database: {reason}")),
     }
     findings.extend(relay.reasons());
     findings
 }
 
-fn of_database(settings: &Settings, database: &Database, relay: &Answer, findings: &mut Vec<String>) {
+fn add_database_findings(settings: &Settings, database: &Database, relay: &Readiness, findings: &mut Vec<String>) {
     if let Err(reason) = &database.stored {
         findings.push(reason.clone());
     }
-    findings.extend(database.doubt.clone());
+    findings.extend(database.stale_warning.clone());
     let refusal = database.start.as_ref().filter(|state| state.start().is_none());
     findings.extend(refusal.map(|state| events::with_remedy(&state.message(), state.remedy().as_deref())));
-    match &database.gap {
-        // Of what is not published at all, no column is.
-        Some(gap) => findings.push(gap.clone()),
-        None => findings.extend(database.misfits.iter().cloned()),
+    match &database.publication_problem {
+        // If a table is not published at all, reporting each of its columns adds nothing.
+        Some(publication_problem) => findings.push(publication_problem.clone()),
+        None => findings.extend(database.schema_mismatches.iter().cloned()),
     }
     findings.extend(database.role.clone());
-    findings.extend(database.letters.finding(settings));
+    findings.extend(database.dlq.finding(settings));
     let Some(slot) = &database.usage.slot else { return };
-    // A relay that answers and is not ready gives its own reason.
+    // A relay that responds but is not ready reports its own reason.
     if slot.active_pid.is_none() && refusal.is_none() && relay.reasons().is_empty() {
-        findings
-            .push(format!("[slot_inactive] no relay reads the slot {}; run: walpost run", settings.source().slot()));
+        findings.push(format!(
+            "[slot_inactive] no relay is reading the slot {}; run: walpost run",
+            settings.source().slot()
+        ));
     }
     if slot.wal_status.as_deref() == Some("unreserved") {
-        findings
-            .push("[slot_unreserved] the server may remove WAL that the slot needs at its next checkpoint".to_owned());
+        findings.push(
+            "[slot_unreserved] the slot is about to be invalidated: PostgreSQL may remove WAL that the slot needs at \
+             the server's next checkpoint"
+                .to_owned(),
+        );
     } else if let Some((safe, limit)) = slot.safe_bytes.zip(database.usage.limit)
         && u64::try_from(safe).unwrap_or_default() < limit / SAFE_SHARE
     {
         let left = report::bytes(u64::try_from(safe).unwrap_or_default());
         findings.push(format!(
-            "[slot_near_limit] {left} of WAL until max_slot_wal_keep_size is reached and the slot may be lost"
+            "[slot_near_limit] the slot may be invalidated after {left} more WAL, when it reaches \
+             max_slot_wal_keep_size"
         ));
     }
 }

@@ -1,4 +1,4 @@
-//! The letters as an operator sees them, wherever they are kept.
+//! Administrative access to the DLQ, independent of its store.
 
 use walpost_core::dlq::DeadLetter;
 use walpost_core::dlq::admin::{Affected, Filter, Listed, Mark, Selection, Unreadable};
@@ -9,102 +9,102 @@ use walpost_postgres::dlq::admin::DlqAdmin as Table;
 use crate::backends::dlq::Error;
 use crate::config::settings::{DlqStoreKind, Settings};
 
-/// See the module's documentation.
+/// The admin client for the configured DLQ store.
 #[derive(Debug)]
-#[allow(clippy::large_enum_variant, reason = "a process has one of them")]
-pub(in crate::commands) enum Desk {
-    /// In the table.
+#[allow(clippy::large_enum_variant, reason = "a process creates only one")]
+pub(in crate::commands) enum AnyDlqAdmin {
+    /// The PostgreSQL table.
     Table(Table),
-    /// In a topic.
+    /// The Kafka topic.
     #[cfg(feature = "kafka")]
     Topic(Topic),
 }
 
-impl Desk {
-    /// Looks where the configuration says.
+impl AnyDlqAdmin {
+    /// Connects to the configured store.
     pub(in crate::commands) async fn open(settings: &Settings) -> Result<Self, Error> {
         match settings.dead_letter().store() {
             DlqStoreKind::Postgres => {
-                let letters = Table::connect(settings.source().connection(), settings.name()).await;
-                Ok(Self::Table(letters?))
+                let admin = Table::connect(settings.source().connection(), settings.name()).await;
+                Ok(Self::Table(admin?))
             }
             #[cfg(feature = "kafka")]
             DlqStoreKind::Kafka(kafka) => {
-                let letters = Topic::open(kafka, settings.name(), settings.dead_letter().topic()).await?;
-                Ok(Self::Topic(letters))
+                let admin = Topic::open(kafka, settings.name(), settings.dead_letter().topic()).await?;
+                Ok(Self::Topic(admin))
             }
             #[cfg(not(feature = "kafka"))]
             DlqStoreKind::Kafka(never) => match *never {},
         }
     }
 
-    /// What lies there and is not shown: nobody can understand it, or it is hidden.
-    pub(super) fn left_out(&self) -> Vec<String> {
+    /// Returns warnings about records that a listing omits, because they cannot be parsed or are not visible yet.
+    pub(super) fn warnings(&self) -> Vec<String> {
         match self {
             Self::Table(_) => Vec::new(),
             #[cfg(feature = "kafka")]
-            Self::Topic(letters) => letters.left_out(),
+            Self::Topic(admin) => admin.left_out(),
         }
     }
 
-    /// The letters that cannot be read.
+    /// Returns the dead letters that cannot be decoded.
     pub(in crate::commands) fn unreadable(&self) -> Vec<Unreadable> {
         match self {
             Self::Table(_) => Vec::new(),
             #[cfg(feature = "kafka")]
-            Self::Topic(letters) => letters.unreadable(),
+            Self::Topic(admin) => admin.unreadable(),
         }
     }
 
-    /// Deletes those of these numbers; answers how many.
-    #[cfg_attr(not(feature = "kafka"), allow(unused_variables, reason = "only in a topic any cannot be read"))]
-    pub(super) async fn give_up(&mut self, ids: &[i64]) -> Result<usize, Error> {
+    /// Deletes the unreadable dead letters with these IDs, and returns how many it deleted.
+    #[cfg_attr(not(feature = "kafka"), allow(unused_variables, reason = "only a topic can hold unreadable entries"))]
+    pub(super) async fn delete_unreadable(&mut self, ids: &[i64]) -> Result<usize, Error> {
         match self {
             Self::Table(_) => Ok(0),
             #[cfg(feature = "kafka")]
-            Self::Topic(letters) => Ok(letters.give_up(ids).await?),
+            Self::Topic(admin) => Ok(admin.give_up(ids).await?),
         }
     }
 
-    /// The letters that fit, in order, from behind this number on.
-    pub(in crate::commands) async fn list(&self, filter: &Filter, behind: i64) -> Result<Vec<Listed>, Error> {
+    /// Returns the matching dead letters with IDs greater than `after_id`, in ID order.
+    pub(in crate::commands) async fn list(&self, filter: &Filter, after_id: i64) -> Result<Vec<Listed>, Error> {
         match self {
-            Self::Table(letters) => Ok(letters.list(filter, behind).await?),
+            Self::Table(admin) => Ok(admin.list(filter, after_id).await?),
             #[cfg(feature = "kafka")]
-            Self::Topic(letters) => Ok(letters.list(filter, behind)),
+            Self::Topic(admin) => Ok(admin.list(filter, after_id)),
         }
     }
 
-    /// How many letters fit, with those beyond the limit.
+    /// Counts the matching dead letters, ignoring the filter's limit.
     pub(in crate::commands) async fn count(&self, filter: &Filter) -> Result<i64, Error> {
         match self {
-            Self::Table(letters) => Ok(letters.count(filter).await?),
+            Self::Table(admin) => Ok(admin.count(filter).await?),
             #[cfg(feature = "kafka")]
-            Self::Topic(letters) => Ok(letters.count(filter)),
+            Self::Topic(admin) => Ok(admin.count(filter)),
         }
     }
 
     pub(in crate::commands) async fn show(&mut self, id: i64) -> Result<Option<(Listed, DeadLetter)>, Error> {
         match self {
-            Self::Table(letters) => Ok(letters.show(id).await?),
+            Self::Table(admin) => Ok(admin.show(id).await?),
             #[cfg(feature = "kafka")]
-            Self::Topic(letters) => Ok(letters.show(id).await?),
+            Self::Topic(admin) => Ok(admin.show(id).await?),
         }
     }
 
     pub(super) async fn preview(&self, selection: &Selection) -> Result<Vec<Affected>, Error> {
         match self {
-            Self::Table(letters) => Ok(letters.preview(selection).await?),
+            Self::Table(admin) => Ok(admin.preview(selection).await?),
             #[cfg(feature = "kafka")]
-            Self::Topic(letters) => Ok(letters.preview(selection)),
+            Self::Topic(admin) => Ok(admin.preview(selection)),
         }
     }
 
     pub(super) async fn mark(&mut self, selection: &Selection, mark: Mark, by: &str) -> Result<i64, Error> {
         match self {
-            Self::Table(letters) => Ok(letters.mark(selection, mark, by).await?),
+            Self::Table(admin) => Ok(admin.mark(selection, mark, by).await?),
             #[cfg(feature = "kafka")]
-            Self::Topic(letters) => Ok(letters.mark(selection, mark, by).await?),
+            Self::Topic(admin) => Ok(admin.mark(selection, mark, by).await?),
         }
     }
 }

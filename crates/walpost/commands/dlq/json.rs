@@ -13,7 +13,7 @@ use super::{show, table};
 pub(super) fn line(value: &Value) -> String {
     let mut line = String::new();
     for character in value.to_string().chars() {
-        if table::moves(character) {
+        if table::is_terminal_control(character) {
             line.push_str(&format!("\\u{:04x}", u32::from(character)));
         } else {
             line.push(character);
@@ -23,43 +23,43 @@ pub(super) fn line(value: &Value) -> String {
 }
 
 /// A letter without its content.
-pub(super) fn listed(letter: &Listed) -> Value {
+pub(super) fn listed(entry: &Listed) -> Value {
     json!({
-        "id": letter.id,
-        "state": letter.state,
-        "cause": letter.cause,
-        "reason": letter.reason,
-        "attempts": letter.attempts,
-        "outbox": letter.outbox.to_string(),
-        "event_id": letter.event_id,
-        "route": letter.route,
-        "key": letter.key,
-        "topic": letter.topic,
-        "timeline": letter.timeline,
-        "commit_lsn": letter.commit_lsn.to_string(),
-        "ordinal": letter.ordinal,
-        "commit_time": letter.commit_time,
-        "first_at": letter.first_at,
-        "last_at": letter.last_at,
-        "marked_by": letter.marked_by,
-        "marked_at": letter.marked_at,
-        "ended_at": letter.ended_at,
-        "bytes": letter.bytes,
+        "id": entry.id,
+        "state": entry.state,
+        "cause": entry.cause,
+        "reason": entry.reason,
+        "attempts": entry.attempts,
+        "outbox": entry.outbox.to_string(),
+        "event_id": entry.event_id,
+        "route": entry.route,
+        "key": entry.key,
+        "topic": entry.topic,
+        "timeline": entry.timeline,
+        "commit_lsn": entry.commit_lsn.to_string(),
+        "ordinal": entry.ordinal,
+        "commit_time": entry.commit_time,
+        "first_at": entry.first_at,
+        "last_at": entry.last_at,
+        "marked_by": entry.marked_by,
+        "marked_at": entry.marked_at,
+        "ended_at": entry.ended_at,
+        "bytes": entry.bytes,
     })
 }
 
 /// A letter that cannot be read.
-pub(super) fn unreadable(letter: &Unreadable) -> Value {
-    json!({ "id": letter.id, "state": "unreadable", "record_key": letter.key, "reason": letter.reason })
+pub(super) fn unreadable(entry: &Unreadable) -> Value {
+    json!({ "id": entry.id, "state": "unreadable", "record_key": entry.key, "reason": entry.reason })
 }
 
 /// All of a letter: its record, where there is one, and its row.
-pub(super) fn shown(listed: &Listed, letter: &DeadLetter) -> Value {
+pub(super) fn shown(listed: &Listed, entry: &DeadLetter) -> Value {
     let mut all = self::listed(listed);
     if let Value::Object(members) = &mut all {
-        members.insert("record".to_owned(), letter.record.as_ref().map_or(Value::Null, record));
-        members.insert("row".to_owned(), row(letter));
-        let keeps = if letter.row.reference.is_some() { "reference" } else { "row" };
+        members.insert("record".to_owned(), entry.record.as_ref().map_or(Value::Null, record));
+        members.insert("row".to_owned(), row(entry));
+        let keeps = if entry.row.reference.is_some() { "reference" } else { "row" };
         members.insert("keeps".to_owned(), keeps.into());
     }
     all
@@ -78,8 +78,8 @@ fn record(record: &Record) -> Value {
 }
 
 /// Pairs of column and value, for two columns of an odd catalogue may have one name.
-fn row(letter: &DeadLetter) -> Value {
-    let Some(cells) = show::cells(letter) else { return Value::Null };
+fn row(entry: &DeadLetter) -> Value {
+    let Some(cells) = show::cells(entry) else { return Value::Null };
     cells.into_iter().map(|(column, value)| json!([column, bytes(value)])).collect()
 }
 

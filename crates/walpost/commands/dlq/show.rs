@@ -1,4 +1,4 @@
-//! All of one letter, for people.
+//! Formats one dead letter as text for `walpost dlq show`.
 
 use walpost_core::dlq::DeadLetter;
 use walpost_core::dlq::admin::Listed;
@@ -8,41 +8,41 @@ use walpost_core::record::Record;
 use super::table::{age, printable};
 use crate::commands::hint::command;
 
-/// How much of a payload is printed.
+/// The maximum number of payload bytes to print.
 const PAYLOAD_BYTES: usize = 2 << 10;
 
-/// How much of one column, key or header is printed.
+/// The maximum number of bytes to print for a column, key or header.
 const VALUE_BYTES: usize = 200;
 
-/// The lines.
-pub(super) fn lines(listed: &Listed, letter: &DeadLetter) -> Vec<String> {
-    let mut lines = about(listed);
-    if let Some(record) = &letter.record {
-        lines.extend(of_record(record, letter.row.reference.is_some(), listed.id));
+/// Returns the lines that describe the dead letter, its record and its row.
+pub(super) fn lines(listed: &Listed, entry: &DeadLetter) -> Vec<String> {
+    let mut lines = metadata_lines(listed);
+    if let Some(record) = &entry.record {
+        lines.extend(record_lines(record, entry.row.reference.is_some(), listed.id));
     }
-    lines.extend(of_row(letter));
-    if letter.row.reference.is_some() {
+    lines.extend(row_lines(entry));
+    if entry.row.reference.is_some() {
         lines.push(format!(
-            "kept:       a reference; the rest of the row is in {}, if it is there still; to read it, run: {}",
-            printable(&letter.table.to_string()),
+            "kept:       a reference only; to read the full row from {}, if it still exists, run: {}",
+            printable(&entry.table.to_string()),
             command(&format!("dlq show {} --fetch", listed.id))
         ));
     }
     lines
 }
 
-fn about(listed: &Listed) -> Vec<String> {
+fn metadata_lines(listed: &Listed) -> Vec<String> {
     let text =
         |text: &Option<String>| text.as_deref().map_or_else(|| "none".to_owned(), |text| value(Some(text.as_bytes())));
     let mut lines = vec![
-        format!("letter:     {}", listed.id),
+        format!("dlq entry:  {}", listed.id),
         format!("state:      {}", listed.state),
         match &listed.reason {
             Some(reason) => format!("cause:      {}: {}", listed.cause, printable(reason)),
-            None => format!("cause:      {}: it waits for a letter of its key", listed.cause),
+            None => format!("cause:      {}: waits for an earlier entry with this key", listed.cause),
         },
         format!(
-            "set aside:  {} ({} ago), tried {}, last at {}",
+            "added:      {} ({} ago), tried {}, last attempt {}",
             listed.first_at,
             age(listed.age),
             times(listed.attempts),
@@ -54,7 +54,7 @@ fn about(listed: &Listed) -> Vec<String> {
         format!("key:        {}", text(&listed.key)),
         format!("committed:  {}", listed.commit_time),
         format!(
-            "log:        insert {} of the transaction that commits at {} on timeline {}",
+            "position:   insert {} of the transaction that commits at {} on timeline {}",
             listed.ordinal, listed.commit_lsn, listed.timeline
         ),
     ];
@@ -72,8 +72,8 @@ fn times(count: i32) -> String {
     if count == 1 { "once".to_owned() } else { format!("{count} times") }
 }
 
-fn of_record(record: &Record, is_reference: bool, id: i64) -> Vec<String> {
-    let partition = record.partition.map_or_else(|| "by its key".to_owned(), |partition| partition.to_string());
+fn record_lines(record: &Record, is_reference: bool, id: i64) -> Vec<String> {
+    let partition = record.partition.map_or_else(|| "chosen by key".to_owned(), |partition| partition.to_string());
     let mut lines = vec![
         "record:".to_owned(),
         format!("  topic:      {}", printable(&record.topic)),
@@ -86,31 +86,35 @@ fn of_record(record: &Record, is_reference: bool, id: i64) -> Vec<String> {
     }
     match record.value.as_deref() {
         None if is_reference => lines.push("  payload:    not kept".to_owned()),
-        None => lines.push("  payload:    none: a tombstone".to_owned()),
-        Some(payload) => lines.extend(of_payload(payload, id)),
+        None => lines.push("  payload:    none (tombstone)".to_owned()),
+        Some(payload) => lines.extend(payload_lines(payload, id)),
     }
     lines
 }
 
-/// The start of the payload on one escaped line, so that it cannot imitate our own lines.
-fn of_payload(payload: &[u8], id: i64) -> Vec<String> {
+/// Formats the start of the payload as one escaped line, so that it cannot imitate the report's own lines.
+fn payload_lines(payload: &[u8], id: i64) -> Vec<String> {
     let shown = payload.get(..PAYLOAD_BYTES).unwrap_or(payload);
     let cut = if shown.len() < payload.len() {
-        format!(", of which {} are shown; for all, run: {}", shown.len(), command(&format!("dlq show {id} --payload")))
+        format!(
+            ", showing the first {}; to see all of it, run: {}",
+            shown.len(),
+            command(&format!("dlq show {id} --payload"))
+        )
     } else {
         String::new()
     };
     vec![format!("  payload:    {} bytes{cut}", payload.len()), format!("    {}", printable(&text_or_hex(shown)))]
 }
 
-/// The whole payload, line by line, with control characters escaped.
+/// Returns the whole payload, line by line, with control characters escaped.
 pub(super) fn payload_for_terminal(payload: &[u8]) -> Vec<String> {
     text_or_hex(payload).split('\n').map(printable).collect()
 }
 
-fn of_row(letter: &DeadLetter) -> Vec<String> {
-    let Some(cells) = cells(letter) else {
-        return vec!["row:        it cannot be read".to_owned()];
+fn row_lines(entry: &DeadLetter) -> Vec<String> {
+    let Some(cells) = cells(entry) else {
+        return vec!["row:        cannot be decoded".to_owned()];
     };
     let column = |(name, bytes): NamedCell<'_>| format!("  {}: {}", printable(name), value(bytes));
     std::iter::once("row:".to_owned()).chain(cells.into_iter().map(column)).collect()
@@ -119,16 +123,17 @@ fn of_row(letter: &DeadLetter) -> Vec<String> {
 /// A column's name and its value.
 type NamedCell<'a> = (&'a str, Option<&'a [u8]>);
 
-/// The columns of the row, in order; of one to which there is a reference, those of its key. `None` where the row is not what pgoutput tells.
-pub(super) fn cells(letter: &DeadLetter) -> Option<Vec<NamedCell<'_>>> {
-    let Ok(Message::Relation(relation)) = &Message::parse(&letter.row.relation) else { return None };
-    let Ok(Message::Insert(insert)) = &Message::parse(&letter.row.insert) else { return None };
+/// Returns the row's columns in order, or only its key columns if the dead letter stores a reference. Returns `None` if
+/// the stored row is not valid pgoutput.
+pub(super) fn cells(entry: &DeadLetter) -> Option<Vec<NamedCell<'_>>> {
+    let Ok(Message::Relation(relation)) = &Message::parse(&entry.row.relation) else { return None };
+    let Ok(Message::Insert(insert)) = &Message::parse(&entry.row.insert) else { return None };
     let cells = relation.columns.iter().zip(&insert.new.cells);
     let is_kept = |(_, cell): &(_, &Cell<'_>)| **cell != Cell::Unchanged;
     Some(cells.filter(is_kept).map(|(column, cell)| (column.name, cell.bytes())).collect())
 }
 
-/// A value on one line, cut where it is long.
+/// Formats a value on one line, truncated to `VALUE_BYTES`.
 fn value(bytes: Option<&[u8]>) -> String {
     let Some(bytes) = bytes else { return "NULL".to_owned() };
     match bytes.get(..VALUE_BYTES) {
@@ -139,7 +144,7 @@ fn value(bytes: Option<&[u8]>) -> String {
     }
 }
 
-/// Text where it is text, but for a character that was cut at the end; else `bytea`'s form.
+/// Formats valid UTF-8 as text, dropping an incomplete final character. Formats anything else in `bytea` hex format.
 fn text_or_hex(bytes: &[u8]) -> String {
     match std::str::from_utf8(bytes) {
         Ok(text) => text.to_owned(),
@@ -155,12 +160,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_payload_for_a_terminal_keeps_line_breaks_and_escapes_other_controls() {
+    fn terminal_payload_keeps_newlines_and_escapes_other_controls() {
         assert_eq!(payload_for_terminal(b"a\x1b[2J\nb\r"), [r"a\u{1b}[2J", r"b\r"]);
     }
 
     #[test]
-    fn values_are_text_where_they_are_and_cut_where_they_are_long() {
+    fn values_are_text_or_hex_and_truncated_when_long() {
         let long = "ä".repeat(150);
         for (bytes, expected) in [
             (None, "NULL".to_owned()),
@@ -171,7 +176,7 @@ mod tests {
         ] {
             assert_eq!(value(bytes), expected);
         }
-        // A whole text in front of half a character.
+        // Valid text followed by an incomplete character.
         assert_eq!(text_or_hex(b"ab\xc3"), "ab");
     }
 }

@@ -1,38 +1,39 @@
-//! Letters as a table that fits a terminal of 120 columns.
+//! Formats dead letters as a table for a 120-column terminal.
 
 use std::time::Duration;
 
 use walpost_core::dlq::admin::{Affected, Listed};
 
-/// What a line may take.
+/// The maximum width of a line.
 const WIDTH: usize = 120;
 
-/// What a name or a key may take of it.
+/// The maximum width of an outbox name or a key.
 const NAME_WIDTH: usize = 24;
 
-/// What the end of a key takes of that, where the whole is too wide.
+/// How much of `NAME_WIDTH` shows the end of a key that is too long.
 const KEY_END_WIDTH: usize = 7;
 
 const GAP: &str = "  ";
 
-/// A table of letters that comes in pages: columns only grow from one to the next.
+/// A table of dead letters that is printed page by page. Columns may widen between pages, but never shrink.
 #[derive(Debug)]
-pub(super) struct Letters {
+pub(super) struct EntryTable {
     widths: Vec<usize>,
     is_terminal: bool,
 }
 
-impl Letters {
-    /// On a terminal a long reason gets its own lines. In a pipe each dead letter is one line with its whole reason.
+impl EntryTable {
+    /// Creates an empty table. On a terminal, a long reason wraps onto its own lines. In a pipe, each dead letter is
+    /// one line with its whole reason.
     pub(super) fn new(is_terminal: bool) -> Self {
         Self { widths: Vec::new(), is_terminal }
     }
 
-    /// The lines of the next page; the first has the titles.
-    pub(super) fn lines(&mut self, letters: &[Listed]) -> Vec<String> {
-        let titles = ["ID", "STATE", "CAUSE", "AGE", "TRIES", "OUTBOX", "KEY", "REASON"];
-        let titles = self.widths.is_empty().then(|| titles.map(str::to_owned).to_vec());
-        self.layout(titles.into_iter().chain(letters.iter().map(row)))
+    /// Returns the lines of the next page. The first page starts with the headings.
+    pub(super) fn lines(&mut self, entries: &[Listed]) -> Vec<String> {
+        let headings = ["ID", "STATE", "CAUSE", "AGE", "ATTEMPTS", "OUTBOX", "KEY", "REASON"];
+        let headings = self.widths.is_empty().then(|| headings.map(str::to_owned).to_vec());
+        self.layout(headings.into_iter().chain(entries.iter().map(row)))
     }
 
     fn layout(&mut self, rows: impl Iterator<Item = Vec<String>>) -> Vec<String> {
@@ -63,21 +64,21 @@ fn wrapped(text: &str) -> Vec<String> {
     lines
 }
 
-fn row(letter: &Listed) -> Vec<String> {
-    let reason = letter.reason.as_deref().unwrap_or("waits for a letter of its key");
+fn row(entry: &Listed) -> Vec<String> {
+    let reason = entry.reason.as_deref().unwrap_or("waits for an earlier entry with this key");
     vec![
-        letter.id.to_string(),
-        letter.state.clone(),
-        letter.cause.clone(),
-        age(letter.age),
-        letter.attempts.to_string(),
-        cut(&printable(&letter.outbox.to_string()), NAME_WIDTH),
-        shortened(&printable(letter.key.as_deref().unwrap_or("-"))),
+        entry.id.to_string(),
+        entry.state.clone(),
+        entry.cause.clone(),
+        age(entry.age),
+        entry.attempts.to_string(),
+        cut(&printable(&entry.outbox.to_string()), NAME_WIDTH),
+        shortened(&printable(entry.key.as_deref().unwrap_or("-"))),
         reason.to_owned(),
     ]
 }
 
-/// A table of keys whose letters are marked.
+/// Formats the preview of a marking command, with one row per key.
 pub(super) fn affected(affected: &[Affected]) -> Vec<String> {
     let row = |affected: &Affected| {
         vec![
@@ -89,17 +90,18 @@ pub(super) fn affected(affected: &[Affected]) -> Vec<String> {
             affected.key.clone().unwrap_or_else(|| "-".to_owned()),
         ]
     };
-    let titles = ["LETTERS", "FIRST", "IN FRONT", "BEHIND", "OUTBOX", "KEY"].map(str::to_owned).to_vec();
-    aligned(std::iter::once(titles).chain(affected.iter().map(row)), &mut Vec::new())
+    let headings =
+        ["SELECTED", "FIRST ID", "UNMARKED BEFORE", "UNMARKED AFTER", "OUTBOX", "KEY"].map(str::to_owned).to_vec();
+    aligned(std::iter::once(headings).chain(affected.iter().map(row)), &mut Vec::new())
 }
 
-/// Lines whose columns are aligned, each at least so wide; the last column takes what is left.
+/// Aligns rows into columns of at least `widths`. The last column is truncated to fit the line.
 fn aligned(rows: impl Iterator<Item = Vec<String>>, widths: &mut Vec<usize>) -> Vec<String> {
     let fit = |(start, last): (String, String)| format!("{start}{}", cut(&last, WIDTH.saturating_sub(width(&start))));
     padded(rows, widths).into_iter().map(fit).collect()
 }
 
-/// For each row, the aligned cells before the last one, and the last cell.
+/// Returns two parts for each row: the padded cells before the last one, and the last cell.
 fn padded(rows: impl Iterator<Item = Vec<String>>, widths: &mut Vec<usize>) -> Vec<(String, String)> {
     let rows: Vec<Vec<String>> = rows.map(|row| row.iter().map(|cell| printable(cell)).collect()).collect();
     for row in &rows {
@@ -122,32 +124,36 @@ fn line(row: &[String], widths: &[usize]) -> (String, String) {
     (line, last.clone())
 }
 
-/// A text on one line, without what would move the cursor or turn the direction of what follows.
+/// Escapes characters that would break the line, move the cursor or change the text direction.
 pub(in crate::commands) fn printable(text: &str) -> String {
     let mut printable = String::with_capacity(text.len());
     for character in text.chars() {
-        if moves(character) { printable.extend(character.escape_default()) } else { printable.push(character) }
+        if is_terminal_control(character) {
+            printable.extend(character.escape_default());
+        } else {
+            printable.push(character);
+        }
     }
     printable
 }
 
-/// Control characters, the two that break lines, and those of Unicode's bidirectional algorithm.
-pub(super) fn moves(character: char) -> bool {
+/// Returns whether this is a control character, a line or paragraph separator, or a bidirectional formatting character.
+pub(super) fn is_terminal_control(character: char) -> bool {
     let is_format =
         matches!(u32::from(character), 0x061C | 0x200E | 0x200F | 0x2028 | 0x2029 | 0x202A..=0x202E | 0x2066..=0x2069);
     character.is_control() || is_format
 }
 
-/// A text that takes no more than this, with a mark where it was cut.
-fn cut(text: &str, most: usize) -> String {
-    if width(text) <= most {
+/// Truncates text to `max_width` columns, ending it with an ellipsis if it was too long.
+fn cut(text: &str, max_width: usize) -> String {
+    if width(text) <= max_width {
         return text.to_owned();
     }
     let mut short = String::new();
     let mut taken = 1;
     for character in text.chars() {
         taken += width_of(character);
-        if taken > most {
+        if taken > max_width {
             break;
         }
         short.push(character);
@@ -156,7 +162,7 @@ fn cut(text: &str, most: usize) -> String {
     short
 }
 
-/// A key with its beginning and its end: those of one kind often differ in their last characters alone.
+/// Shortens a key to its start and its end, because similar keys often differ only in their last characters.
 fn shortened(key: &str) -> String {
     if width(key) <= NAME_WIDTH {
         return key.to_owned();
@@ -173,7 +179,7 @@ fn shortened(key: &str) -> String {
     format!("{}{end}", cut(key, NAME_WIDTH - KEY_END_WIDTH))
 }
 
-/// How many columns a terminal gives a text.
+/// Returns the number of terminal columns that the text occupies.
 fn width(text: &str) -> usize {
     text.chars().map(width_of).sum()
 }
@@ -195,7 +201,7 @@ fn width_of(character: char) -> usize {
     }
 }
 
-/// A duration in its largest unit.
+/// Formats a duration in its largest unit.
 pub(in crate::commands) fn age(age: Duration) -> String {
     let seconds = age.as_secs();
     match seconds {
@@ -211,7 +217,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ages_are_told_in_their_largest_unit() {
+    fn age_uses_the_largest_unit() {
         for (seconds, expected) in
             [(0, "0s"), (59, "59s"), (60, "1m"), (3599, "59m"), (3600, "1h"), (86_399, "23h"), (864_000, "10d")]
         {
@@ -220,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_differ_in_their_ends_alone_are_told_apart_within_their_width() {
+    fn shortened_keys_keep_their_ends_and_fit_the_column() {
         let (first, second) = ("customer-0000000000000000-eu-0001", "customer-0000000000000000-eu-0002");
         assert!(shortened(first).starts_with("customer-0000") && shortened(first).ends_with("…eu-0001"));
         assert_ne!(shortened(first), shortened(second));
@@ -231,9 +237,10 @@ mod tests {
     }
 
     #[test]
-    fn a_long_reason_is_whole_in_a_pipe_and_wrapped_up_to_its_cause_on_a_terminal() {
+    fn long_reason_is_whole_in_a_pipe_and_wrapped_on_a_terminal() {
         let reason = format!("{}the cause; the next step", "word ".repeat(40));
-        let lines = |is_terminal| Letters::new(is_terminal).layout([vec!["1".to_owned(), reason.clone()]].into_iter());
+        let lines =
+            |is_terminal| EntryTable::new(is_terminal).layout([vec!["1".to_owned(), reason.clone()]].into_iter());
         assert_eq!(lines(false), [format!("1  {reason}")]);
         let terminal = lines(true);
         assert!(terminal.iter().all(|line| width(line) <= WIDTH), "{terminal:?}");
@@ -241,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn columns_are_aligned_whatever_the_script_and_no_line_is_too_long() {
+    fn aligns_wide_characters_and_limits_line_width() {
         let long = "reason ".repeat(40);
         let rows = [["1", "größe", &long], ["100", "東京", "short"], ["7", "a\nb\u{1b}[2J", "…"]];
         let cells = |row: [&str; 3]| row.map(str::to_owned).to_vec();
@@ -254,6 +261,6 @@ mod tests {
         assert_eq!(lines[2], "100  東京           short");
         assert_eq!(lines[3], r"7    a\nb\u{1b}[2J  …");
         let next = aligned([["2", "\u{202e}c", "x"]].into_iter().map(cells), &mut widths);
-        assert_eq!(next, [r"2    \u{202e}c      x"], "the next page stands below the first");
+        assert_eq!(next, [r"2    \u{202e}c      x"], "the next page lines up with the first");
     }
 }

@@ -1,19 +1,21 @@
-//! How far a connector got, by the offset that Connect stored for it.
+//! Derives a checkpoint from the offset that Kafka Connect stored for a connector.
 //!
-//! What the fields mean in Debezium (`PostgresOffsetContext`, `PostgresStreamingChangeEventSource`, `WalPositionLocator`), where `L` is what the
-//! server puts into the header of a frame: of a row the start of its record in the log, of COMMIT the end of the commit's record
-//! (`change_cb_wrapper` and `commit_cb_wrapper` in PostgreSQL's logical.c).
+//! The table gives the meaning of Debezium's offset fields (see `PostgresOffsetContext`,
+//! `PostgresStreamingChangeEventSource` and `WalPositionLocator`). `L` is the LSN in the header of an `XLogData` frame:
+//! for a row, the start of its WAL record; for a COMMIT, the end of the commit record (see `change_cb_wrapper` and
+//! `commit_cb_wrapper` in PostgreSQL's logical.c).
 //!
-//! | field | is |
+//! | field | meaning |
 //! |---|---|
-//! | `lsn_commit` | `L` of the last COMMIT that was read before the record: `Commit.end_lsn`, and so a position of walpost |
-//! | `lsn_proc` | `L` of the record's row; of a heartbeat the last row or COMMIT that was read before it |
-//! | `messageType` | what was read last before the record was made: INSERT and its like for a row, COMMIT or BEGIN for a heartbeat |
-//! | `lsn_events_processed` | from 3.7 on: how many changes with this very `L` were read, which rows of one COPY share |
+//! | `lsn_commit` | `L` of the last COMMIT before the record: its `end_lsn`, and so a walpost position |
+//! | `lsn_proc` | `L` of the record's row; for a heartbeat, `L` of the last row or COMMIT read before it |
+//! | `messageType` | the last message read: INSERT or another change for a row, COMMIT or BEGIN for a heartbeat |
+//! | `lsn_events_processed` | since 3.7: the number of changes read at this `L`, which the rows of one COPY share |
 //!
-//! Connect stores the offset of the last record of which all before it are acknowledged. So everything before `lsn_commit` is published,
-//! and of the transaction after it the rows up to `lsn_proc`. Whether that transaction has more rows no offset tells: the slot is asked,
-//! by a stream that confirms nothing. Where something cannot be known, rows are published again and never left out.
+//! Connect stores a record's offset only when all earlier records are acknowledged. So everything before `lsn_commit`
+//! is published, as are the rows of the next transaction up to `lsn_proc`. The offset does not show whether that
+//! transaction has more rows, so the import reads it from the slot without confirming anything. When in doubt, the
+//! import duplicates rows and never skips them.
 
 mod java;
 mod resume;
@@ -38,19 +40,19 @@ use crate::exit::{CommandError, Exit};
 
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A file with offsets is some kilobytes.
+/// A generous limit: a real offsets file is a few kilobytes.
 const MAX_FILE_BYTES: u64 = 64 << 20;
 
-/// Where Connect keeps its offsets.
+/// The location of Kafka Connect's offsets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Offsets {
     /// The file of a standalone worker or of Debezium Server.
     File(PathBuf),
-    /// The topic of distributed workers, on the brokers of the configuration or on these.
+    /// The offsets topic of distributed workers.
     Topic {
-        /// Its name.
+        /// The name of the topic.
         topic: String,
-        /// Brokers, if other ones.
+        /// The bootstrap servers, if they differ from the sink's.
         servers: Option<String>,
     },
 }
@@ -60,40 +62,44 @@ impl FromStr for Offsets {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let Some(topic) = text.strip_prefix("kafka:") else {
-            return if text.is_empty() { Err("name a file".to_owned()) } else { Ok(Self::File(PathBuf::from(text))) };
+            return if text.is_empty() {
+                Err("expected a file path".to_owned())
+            } else {
+                Ok(Self::File(PathBuf::from(text)))
+            };
         };
         let (topic, servers) = match topic.split_once('@') {
             Some((topic, servers)) => (topic, Some(servers.to_owned())),
             None => (topic, None),
         };
         if topic.is_empty() || servers.as_deref() == Some("") {
-            return Err("write kafka:TOPIC or kafka:TOPIC@HOST:PORT".to_owned());
+            return Err("expected kafka:TOPIC or kafka:TOPIC@HOST:PORT".to_owned());
         }
         Ok(Self::Topic { topic: topic.to_owned(), servers })
     }
 }
 
-/// Whose offset is looked for.
+/// Identifies the connector whose offset to find.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Owner<'a> {
     /// The connector's name.
     pub(super) connector: &'a str,
-    /// Its `topic.prefix`.
+    /// The connector's `topic.prefix`.
     pub(super) prefix: &'a str,
 }
 
-/// How long it is waited for the transactions of others, such as one that a worker left open when it was killed, before an offset is taken
-/// over.
+/// How long to wait for other producers' open transactions before reading the offset. A killed worker may have left one
+/// open.
 #[cfg(feature = "kafka")]
-const SETTLE_LIMIT: std::time::Duration = std::time::Duration::from_secs(10);
+const OPEN_TRANSACTION_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
-/// Makes the slot's confirmed position the checkpoint.
+/// Sets the checkpoint to the slot's confirmed position.
 ///
 /// # Errors
-/// The slot is in use or not there, or the checkpoint cannot be written.
-pub(super) async fn take_slot(settings: &Settings) -> Result<(), CommandError> {
-    let (server, slot) = look(settings).await?;
-    // The checkpoint's table, which a connector has no use for. Slot and publication are there and stay as they are.
+/// The slot is in use or missing, or the checkpoint cannot be written.
+pub(super) async fn import_slot_position(settings: &Settings) -> Result<(), CommandError> {
+    let (server, slot) = server_and_idle_slot(settings).await?;
+    // Create the checkpoint table, which the connector did not need. The slot and the publication are left unchanged.
     create_for_another_checkpoint(settings).await?;
     let mut store = factory::store(settings);
     let adopted = store
@@ -101,21 +107,27 @@ pub(super) async fn take_slot(settings: &Settings) -> Result<(), CommandError> {
         .await
         .map_err(|error| checkpoint_refused(&error))?;
     let place = store.place();
-    complain!("the checkpoint of relay {:?} stands at the slot's {}, in {place}", adopted.relay, adopted.position);
-    complain!("what the connector published after it is published again, with the same ids");
+    complain!(
+        "set the checkpoint of relay {:?} to the slot's position, {}, in {place}",
+        adopted.relay,
+        adopted.position
+    );
+    complain!(
+        "the relay will duplicate any events that the connector published after that position, with the same IDs"
+    );
     Ok(())
 }
 
-/// Makes what Connect stored the checkpoint.
+/// Sets the checkpoint from the offset that Kafka Connect stored.
 ///
 /// # Errors
-/// There is no such offset, the slot is in use or does not fit it, or the checkpoint cannot be written.
-pub(super) async fn take_offset(settings: &Settings, from: &Offsets, owner: Owner<'_>) -> Result<(), CommandError> {
+/// The offset is missing, the slot is in use or does not match the offset, or the checkpoint cannot be written.
+pub(super) async fn import_offset(settings: &Settings, from: &Offsets, owner: Owner<'_>) -> Result<(), CommandError> {
     let refused = |reason: String| CommandError::with_message(Exit::Configuration, reason);
     let offset = read(settings, from, owner)?;
-    let resume = offset.resume().map_err(|reason| refused(format!("{reason}; run it with --checkpoint instead")))?;
-    let (server, slot) = look(settings).await?;
-    // The checkpoint's table, which a connector has no use for. Slot and publication are there and stay as they are.
+    let resume = offset.resume().map_err(|reason| refused(format!("{reason}; use --checkpoint instead")))?;
+    let (server, slot) = server_and_idle_slot(settings).await?;
+    // Create the checkpoint table, which the connector did not need. The slot and the publication are left unchanged.
     create_for_another_checkpoint(settings).await?;
     let base = checkpoint::at_slot(&server, &slot, &factory::wanted(settings))
         .map_err(|error| checkpoint_refused(&error.into()))?;
@@ -123,8 +135,9 @@ pub(super) async fn take_offset(settings: &Settings, from: &Offsets, owner: Owne
         return Err(CommandError::with_message(
             Exit::SlotAhead,
             format!(
-                "[import_slot_ahead] the slot {:?} is confirmed up to {}, beyond the stored offset {}: somebody else moved it, or the offset is an old one; nothing \
-                 before the slot's position can be read any more. To go on from there, run it with --checkpoint instead",
+                "[import_slot_ahead] the slot {:?} is confirmed up to {}, beyond the stored offset {}: another client \
+                 advanced the slot or the offset is out of date, and the WAL before the slot's position can no longer \
+                 be read; to continue from the slot's position, use --checkpoint instead",
                 slot.name,
                 base.position,
                 resume.commit()
@@ -133,17 +146,19 @@ pub(super) async fn take_offset(settings: &Settings, from: &Offsets, owner: Owne
     }
     if resume.commit() > server.flushed {
         let state = StartState::Future { position: resume.commit(), flushed: server.flushed };
-        let sentence = format!(
-            "[import_offset_beyond_wal] the stored offset {} lies beyond the server's log, which ends at {}: the offset is that of another server, or this one was \
-             restored from older data; nothing was taken over",
+        let message = format!(
+            "[import_offset_beyond_wal] the stored offset {} is beyond the end of the server's WAL at {}, so it was \
+             not imported: the offset belongs to another server, or this server was restored from older data",
             resume.commit(),
             server.flushed
         );
-        return Err(CommandError::with_message(Exit::of_start(&state), sentence));
+        return Err(CommandError::with_message(Exit::of_start(&state), message));
     }
     let resumed = match resume {
         Resume::At(commit) if commit == base.position => Resumed::at(commit),
-        Resume::At(_) | Resume::Within { .. } => resume::look(settings, &server, base.position, resume).await?,
+        Resume::At(_) | Resume::Within { .. } => {
+            resume::find_position(settings, &server, base.position, resume).await?
+        }
     };
     let checkpoint = Checkpoint {
         position: resumed.position,
@@ -155,29 +170,30 @@ pub(super) async fn take_offset(settings: &Settings, from: &Offsets, owner: Owne
     let mut store = factory::store(settings);
     store.replace(&checkpoint).await.map_err(|error| checkpoint_refused(&error))?;
     let (place, Checkpoint { relay, position, .. }) = (store.place(), &checkpoint);
-    complain!("the checkpoint of relay {relay:?} stands at {position}, in {place}: {}", resumed.sentence);
+    complain!("set the checkpoint of relay {relay:?} to {position}, in {place}: {}", resumed.message);
     Ok(())
 }
 
-/// Server and slot, of which nobody else may have hold.
-async fn look(settings: &Settings) -> Result<(ServerState, SlotState), CommandError> {
+/// Reads the state of the server and the slot. Fails if the slot is missing or in use.
+async fn server_and_idle_slot(settings: &Settings) -> Result<(ServerState, SlotState), CommandError> {
     let connection = settings.source().connection();
     let sql = sql::Session::connect(connection, STATEMENT_TIMEOUT).await.map_err(|error| postgres_refused(&error))?;
     let slot = inspect::slot_state(&sql, settings.source().slot()).await.map_err(|error| postgres_refused(&error))?;
     let server = inspect::server_state(&sql, connection).await.map_err(|error| postgres_refused(&error))?;
     let Some(slot) = slot else {
-        let sentence = format!(
-            "[slot_missing] the slot {} does not exist, so that there is nothing to take over",
+        let message = format!(
+            "[slot_missing] cannot import the connector's position: the slot {} does not exist",
             settings.source().slot()
         );
-        return Err(CommandError::with_message(Exit::SourceRefused, sentence));
+        return Err(CommandError::with_message(Exit::SourceRefused, message));
     };
     if let Some(pid) = slot.active_pid {
-        let sentence = format!(
-            "[slot_busy] the slot {:?} is in use (process {pid}): the connector still runs; stop it first, so that its last offset is stored",
+        let message = format!(
+            "[slot_busy] the slot {:?} is in use by process {pid}: the connector is still running; stop it first, so \
+             that it stores its final offset",
             slot.name
         );
-        return Err(CommandError::with_message(Exit::SlotBusy, sentence));
+        return Err(CommandError::with_message(Exit::SlotBusy, message));
     }
     Ok((server, slot))
 }
@@ -197,7 +213,7 @@ fn read(settings: &Settings, from: &Offsets, owner: Owner<'_>) -> Result<Offset,
 fn read_file(path: &Path) -> Result<java::Pairs, String> {
     let refused = |reason: String| format!("{}: {reason}", path.display());
     let bytes = crate::input::read_binary_argument(path, MAX_FILE_BYTES)
-        .map_err(|error| refused(format!("it cannot be read: {error}")))?;
+        .map_err(|error| refused(format!("cannot read the file: {error}")))?;
     java::parse(&bytes).map_err(refused)
 }
 
@@ -205,28 +221,32 @@ fn read_file(path: &Path) -> Result<java::Pairs, String> {
 fn read_topic(settings: &Settings, topic: &str, servers: Option<&str>) -> Result<java::Pairs, CommandError> {
     use crate::config::settings::Sink;
     let Sink::Kafka(kafka) = settings.sink() else {
-        let sentence = "[config_conflict] the configuration names no broker whose topic could be read";
-        return Err(CommandError::with_message(Exit::Configuration, sentence));
+        let message = "[config_conflict] cannot read the offsets topic: the configuration has no Kafka sink";
+        return Err(CommandError::with_message(Exit::Configuration, message));
     };
     let refused = |error: walpost_kafka::ReadError| {
         let exit = if error.is_retried() { Exit::Unreachable } else { Exit::Configuration };
-        let doubt = match error {
+        let cause = walpost_core::diagnostics::failure::chain(&error);
+        let message = match error {
             walpost_kafka::ReadError::Hidden { .. } => {
-                "[import_offset_hidden] there may be a newer offset than the one that can be seen; try again later: "
+                format!(
+                    "[import_offset_hidden] a newer offset may exist that is not visible yet: {cause}; try again \
+                     later"
+                )
             }
-            _ => "",
+            _ => cause,
         };
-        CommandError::with_message(exit, format!("{doubt}{}", walpost_core::diagnostics::failure::chain(&error)))
+        CommandError::with_message(exit, message)
     };
-    // Who goes on from an older offset than the last publishes again what lies between the two.
-    walpost_kafka::settle_topic(kafka, servers, topic, SETTLE_LIMIT).map_err(refused)?;
+    // Resuming from an older offset would duplicate every event between it and the latest one.
+    walpost_kafka::settle_topic(kafka, servers, topic, OPEN_TRANSACTION_TIMEOUT).map_err(refused)?;
     walpost_kafka::read_topic(kafka, servers, topic).map_err(refused)
 }
 
 #[cfg(not(feature = "kafka"))]
 fn read_topic(_: &Settings, _: &str, _: Option<&str>) -> Result<java::Pairs, CommandError> {
-    let sentence = "[kafka_not_built_in] this walpost was built without Kafka and cannot read a topic";
-    Err(CommandError::with_sentence(Exit::Configuration, sentence))
+    let message = "[kafka_not_built_in] cannot read the offsets topic: this walpost was built without Kafka support";
+    Err(CommandError::with_message(Exit::Configuration, message))
 }
 
 #[cfg(test)]
@@ -234,7 +254,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn offsets_are_in_a_file_or_in_a_topic() {
+    fn parses_file_and_topic_locations() {
         let topic = |topic: &str, servers: Option<&str>| {
             Ok(Offsets::Topic { topic: topic.to_owned(), servers: servers.map(str::to_owned) })
         };

@@ -1,8 +1,8 @@
-//! What the outboxes still hold of a gap, and whether it can be filled from them.
+//! Determines which rows of a gap the outbox tables still hold, and whether the gap can be filled from them.
 //!
-//! What speaks against it is of two kinds. An obstacle cannot be argued away: the rows cannot be read, or nothing tells when they came. A doubt is
-//! about rows that may have been deleted: the table cannot show what it no longer has, so an operator who knows better may say so
-//! (`--rows-are-kept`).
+//! Two kinds of problem prevent a fill. An *obstacle* cannot be overridden: the rows cannot be read, or nothing records
+//! when they were inserted. A *deletion risk* is a sign that rows may have been deleted. A table cannot show which rows
+//! it has lost, so an operator who knows that none are missing can override this with `--rows-are-kept`.
 
 use std::time::Duration;
 
@@ -21,149 +21,155 @@ use walpost_postgres::client::identifier::quote_identifier;
 use walpost_postgres::snapshot::{Table, TableColumn, Time};
 
 use super::order::{BY_COMMIT, Candidate, Choice};
-use super::{Fill, Found, StartState};
+use super::{Diagnosis, Fill, StartState};
 use crate::backends::schema_check;
 use crate::config::Settings;
 
-/// How long statistics are waited for.
+/// How many times to poll for up-to-date table statistics.
 const STATISTICS_TRIES: u32 = 20;
 const STATISTICS_STEP: Duration = Duration::from_millis(100);
 
-/// What was found out.
+/// The result of analyzing the gap.
 #[derive(Debug, Default)]
-pub(super) struct Survey {
-    /// When the gap begins, less the margin.
+pub(super) struct GapAnalysis {
+    /// The start of the gap, minus the margin.
     pub(super) since: Option<Timestamp>,
-    /// The outboxes that can be read, with their rows where a time is known to count from.
-    pub(super) outboxes: Vec<Surveyed>,
-    /// There are others.
+    /// The readable outboxes, with their row counts if the start time is known.
+    pub(super) outboxes: Vec<OutboxAnalysis>,
+    /// Whether some outboxes are missing from `outboxes`.
     is_partial: bool,
     pub(super) obstacles: Vec<String>,
-    pub(super) doubts: Vec<String>,
-    /// What the operator should know although nothing is refused.
+    pub(super) deletion_risks: Vec<String>,
+    /// Information for the operator that does not prevent the fill.
     pub(super) notes: Vec<String>,
     /// The notes about the order of updated rows, which are printed even when standard output carries records.
     pub(super) order_notes: Vec<String>,
 }
 
-/// An outbox and its rows.
+/// An outbox table and the count of its rows in the gap.
 #[derive(Debug)]
-pub(super) struct Surveyed {
+pub(super) struct OutboxAnalysis {
     pub(super) table: Table,
     pub(super) tally: Option<Tally>,
 }
 
-impl Survey {
-    /// Looks at every outbox.
-    pub(super) async fn make(settings: &Settings, found: &Found, fill: &Fill) -> Result<Self, PostgresError> {
-        let mut survey = Self { since: since(found, fill), ..Self::default() };
-        if let Some(finding) = found.gap(settings) {
-            survey.obstacles.push(finding.without_severity());
+impl GapAnalysis {
+    /// Analyzes every outbox.
+    pub(super) async fn run(settings: &Settings, diagnosis: &Diagnosis, fill: &Fill) -> Result<Self, PostgresError> {
+        let mut analysis = Self { since: since(diagnosis, fill), ..Self::default() };
+        if let Some(finding) = diagnosis.publication_problem(settings) {
+            analysis.obstacles.push(finding.without_severity());
         }
-        if survey.since.is_none() {
-            survey.obstacles.push(format!("{}; say it with --since TIME", no_beginning(found)));
+        if analysis.since.is_none() {
+            analysis
+                .obstacles
+                .push(format!("{}; give the start time with --since TIME", unknown_start_reason(diagnosis)));
         }
-        if let Some((asked, settled)) = fill.since.zip(settled(found)).filter(|_| survey.since != fill.since) {
-            survey.notes.push(format!(
-                "[fill_older_rows] the rows begin before {}, for by the checkpoint all is owed since {} less the margin, and what the slot keeps goes with it; to have your time count all the same, run first: walpost checkpoint forget",
-                asked.to_rfc3339(),
+        if let Some((requested, settled)) = fill.since.zip(settled(diagnosis)).filter(|_| analysis.since != fill.since)
+        {
+            analysis.notes.push(format!(
+                "[fill_older_rows] the fill starts earlier than {}: the checkpoint shows that rows may be unpublished \
+                 since {} minus the margin, and recreating the slot discards the WAL that it retains; to use your \
+                 time anyway, first run: walpost checkpoint forget",
+                requested.to_rfc3339(),
                 settled.to_rfc3339()
             ));
         }
-        let tracked = repair::tracks_commits(&found.sql).await?;
+        let tracked = repair::tracks_commits(&diagnosis.sql).await?;
         for outbox in settings.outboxes().iter() {
-            match survey.outbox(found, outbox, fill, tracked).await? {
-                Some(surveyed) => survey.outboxes.push(surveyed),
-                None => survey.is_partial = true,
+            match analysis.outbox(diagnosis, outbox, fill, tracked).await? {
+                Some(analyzed) => analysis.outboxes.push(analyzed),
+                None => analysis.is_partial = true,
             }
         }
-        Ok(survey)
+        Ok(analysis)
     }
 
-    /// Everything that keeps the gap from being filled.
+    /// Returns every reason why the gap cannot be filled.
     pub(super) fn reasons(&self, fill: &Fill) -> Vec<String> {
-        let doubts = self.doubts.iter().filter(|_| !fill.rows_are_kept);
-        let doubts = doubts.map(|doubt| format!("{doubt}; if you know that none is missing, add --rows-are-kept"));
-        self.obstacles.iter().cloned().chain(doubts).collect()
+        let deletion_risks = self.deletion_risks.iter().filter(|_| !fill.rows_are_kept);
+        let deletion_risks = deletion_risks
+            .map(|risk| format!("{risk}; if you know that no row of the gap is missing, add --rows-are-kept"));
+        self.obstacles.iter().cloned().chain(deletion_risks).collect()
     }
 
-    /// How many rows lie in the gap, where that is known of every outbox.
+    /// Returns the number of rows in the gap, if it is known for every outbox.
     pub(super) fn rows(&self) -> Option<i64> {
         if self.is_partial {
             return None;
         }
-        self.outboxes.iter().map(|surveyed| surveyed.tally.as_ref().map(|tally| tally.rows)).sum()
+        self.outboxes.iter().map(|analyzed| analyzed.tally.as_ref().map(|tally| tally.rows)).sum()
     }
 
-    /// How many rows lie before the gap of which no checkpoint tells that they were published.
-    pub(super) fn unvouched(&self, found: &Found) -> i64 {
-        let older = self.outboxes.iter().filter_map(|surveyed| surveyed.tally.as_ref()).map(|tally| tally.older);
-        if settled(found).is_some() { 0 } else { older.sum() }
+    /// Counts the rows before the gap that no checkpoint shows to have been published.
+    pub(super) fn unverified_older_rows(&self, diagnosis: &Diagnosis) -> i64 {
+        let older = self.outboxes.iter().filter_map(|analyzed| analyzed.tally.as_ref()).map(|tally| tally.older);
+        if settled(diagnosis).is_some() { 0 } else { older.sum() }
     }
 
     async fn outbox(
         &mut self,
-        found: &Found,
+        diagnosis: &Diagnosis,
         outbox: &Outbox,
         fill: &Fill,
         tracked: TracksCommits,
-    ) -> Result<Option<Surveyed>, PostgresError> {
+    ) -> Result<Option<OutboxAnalysis>, PostgresError> {
         let subject = OutboxSubject { table: outbox.table.clone(), columns: Vec::new() };
-        let shape = inspect::inspect_table(&found.sql, &subject).await?.found;
-        let there = self.readable(found, outbox).await?;
+        let shape = inspect::inspect_table(&diagnosis.sql, &subject).await?.found;
+        let access = self.readable(diagnosis, outbox).await?;
         // Without SELECT the remaining checks still run, so that the operator sees every requirement at once.
         let Some(shape) = shape else { return Ok(None) };
-        let publications = &found.facts.publications;
+        let publications = &diagnosis.facts.publications;
         self.obstacles
             .extend(schema_check::of_outbox(outbox, &shape, publications).iter().map(Finding::without_severity));
         let fallback =
-            outbox.router.options().table_field_event_timestamp.as_deref().and_then(|name| telling(name, &shape));
+            outbox.router.options().table_field_event_timestamp.as_deref().and_then(|name| time_column(name, &shape));
         let name = &outbox.table;
-        let by = fill.by.as_deref().filter(|by| *by != BY_COMMIT).map(|by| telling(by, &shape).ok_or(by));
-        let time = match time_of(name, by, tracked, fallback.as_ref()) {
+        let by = fill.by.as_deref().filter(|by| *by != BY_COMMIT).map(|by| time_column(by, &shape).ok_or(by));
+        let time = match time_source(name, by, tracked, fallback.as_ref()) {
             Ok(time) => time,
             Err(obstacle) => {
                 self.obstacles.push(obstacle);
                 return Ok(None);
             }
         };
-        let Some(there) = there else { return Ok(None) };
-        let mut surveyed = Surveyed { table: table(outbox, &there, &shape, publications, time), tally: None };
-        let Some(since) = self.since else { return Ok(Some(surveyed)) };
+        let Some(access) = access else { return Ok(None) };
+        let mut analyzed = OutboxAnalysis { table: table(outbox, &access, &shape, publications, time), tally: None };
+        let Some(since) = self.since else { return Ok(Some(analyzed)) };
         let id = &outbox.router.options().table_field_event_id;
-        let mut tally = repair::tally(&found.sql, &surveyed.table, id, since).await?;
-        if surveyed.table.time == Time::Commit && tally.unknown > 0 && tally.older == 0 && !tracked.reaches(since) {
+        let mut tally = repair::tally(&diagnosis.sql, &analyzed.table, id, since).await?;
+        if analyzed.table.time == Time::Commit && tally.unknown > 0 && tally.older == 0 && !tracked.reaches(since) {
             let unknown = format!(
-                "[fill_commit_times_unknown] the server does not know when {} of {name} were committed: track_commit_timestamp was not on for the whole of the gap",
+                "[fill_commit_times_unknown] the server has no commit time for {} of {name}: track_commit_timestamp \
+                 was off during part of the gap",
                 rows(tally.unknown)
             );
             let Some(time) = fallback.clone() else {
-                self.obstacles
-                    .push(format!("{unknown}; name the column that tells when a row was made with --by COLUMN"));
-                return Ok(Some(surveyed));
+                self.obstacles.push(format!("{unknown}; name the column that holds the insert time with --by COLUMN"));
+                return Ok(Some(analyzed));
             };
             self.notes.push(unknown);
-            surveyed.table.time = time;
-            tally = repair::tally(&found.sql, &surveyed.table, id, since).await?;
+            analyzed.table.time = time;
+            tally = repair::tally(&diagnosis.sql, &analyzed.table, id, since).await?;
         }
-        let changes = told(found, outbox, &tally).await?.unwrap_or(there.changes);
-        if surveyed.table.time == Time::Commit && fill.by.is_none() && tally.rows > 0 {
-            let (table, rows) = (&surveyed.table, tally.older + tally.unknown + tally.rows);
+        let changes = current_changes(diagnosis, outbox, &tally).await?.unwrap_or(access.changes);
+        if analyzed.table.time == Time::Commit && fill.by.is_none() && tally.rows > 0 {
+            let (table, rows) = (&analyzed.table, tally.older + tally.unknown + tally.rows);
             let candidate = Candidate { outbox, shape: &shape, table, configured: fallback.as_ref(), changes, rows };
-            match candidate.choose(&found.sql, since).await? {
+            match candidate.choose(&diagnosis.sql, since).await? {
                 Choice::Commit => {}
                 Choice::Column(time, note) => {
-                    surveyed.table.time = time;
-                    tally = repair::tally(&found.sql, &surveyed.table, id, since).await?;
+                    analyzed.table.time = time;
+                    tally = repair::tally(&diagnosis.sql, &analyzed.table, id, since).await?;
                     self.note_order(note);
                 }
                 Choice::Unverified(note) => self.note_order(note),
                 Choice::Refused(obstacle) => self.obstacles.push(obstacle),
             }
         }
-        self.judge(&surveyed.table, &tally, changes);
-        surveyed.tally = Some(tally);
-        Ok(Some(surveyed))
+        self.assess(&analyzed.table, &tally, changes);
+        analyzed.tally = Some(tally);
+        Ok(Some(analyzed))
     }
 
     fn note_order(&mut self, note: String) {
@@ -171,91 +177,106 @@ impl Survey {
         self.order_notes.push(note);
     }
 
-    /// The outbox, if all of its rows can be read.
-    async fn readable(&mut self, found: &Found, outbox: &Outbox) -> Result<Option<repair::Outbox>, PostgresError> {
-        let (name, role) = (&outbox.table, &found.facts.role.name);
-        let there = repair::outbox(&found.sql, name).await?;
-        let may_use_schema = repair::may_use_schema(&found.sql, &name.schema).await?;
-        let obstacle = match &there {
+    /// Returns the outbox table if the role can read all of its rows. Otherwise records an obstacle.
+    async fn readable(
+        &mut self,
+        diagnosis: &Diagnosis,
+        outbox: &Outbox,
+    ) -> Result<Option<repair::Outbox>, PostgresError> {
+        let (name, role) = (&outbox.table, &diagnosis.facts.role.name);
+        let access = repair::outbox(&diagnosis.sql, name).await?;
+        let may_use_schema = repair::may_use_schema(&diagnosis.sql, &name.schema).await?;
+        let obstacle = match &access {
             None => format!("[outbox_table_missing] the outbox table {name} does not exist"),
             Some(_) if !may_use_schema => format!(
-                "[outbox_select_denied] the role \"{role}\" may not use the schema of {name}; \
-                 run GRANT USAGE ON SCHEMA {} TO {grantee}; GRANT SELECT ON {name} TO {grantee}",
+                "[outbox_select_denied] the role \"{role}\" lacks the USAGE privilege on the schema of {name}; run \
+                 GRANT USAGE ON SCHEMA {} TO {grantee}; GRANT SELECT ON {name} TO {grantee}",
                 quote_identifier(&name.schema),
                 grantee = quote_identifier(role)
             ),
-            Some(there) if !there.may_be_read => {
+            Some(access) if !access.may_be_read => {
                 format!(
-                    "[outbox_select_denied] the role \"{role}\" may not read {name}; run GRANT SELECT ON {name} TO {}",
+                    "[outbox_select_denied] the role \"{role}\" lacks the SELECT privilege on {name}; run GRANT \
+                     SELECT ON {name} TO {}",
                     quote_identifier(role)
                 )
             }
-            Some(there) if there.hides_rows => format!(
-                "[fill_row_security] row-level security hides rows of {name} from the role \"{role}\"; let the table's owner run this, or a role with BYPASSRLS"
+            Some(access) if access.hides_rows => format!(
+                "[fill_row_security] row-level security hides rows of {name} from the role \"{role}\"; run this \
+                 command as the table's owner or as a role with BYPASSRLS"
             ),
-            Some(_) => return Ok(there),
+            Some(_) => return Ok(access),
         };
         self.obstacles.push(obstacle);
         Ok(None)
     }
 
-    /// Whether the rows of the gap are likely to be there still.
-    fn judge(&mut self, table: &Table, tally: &Tally, changes: repair::Changes) {
+    /// Records notes, obstacles and deletion risks for one table, based on its row counts and statistics.
+    fn assess(&mut self, table: &Table, tally: &Tally, changes: repair::Changes) {
         let name = &table.name;
         match &table.time {
             Time::Column(column) => {
                 self.notes.push(format!(
-                    "[fill_ordered_by_column] the rows of {name} are taken by their column \"{column}\": a transaction that took longer than the margin between that time and its commit is missed, the column's order is theirs, and its time is the records'"
+                    "[fill_ordered_by_column] the fill selects and orders the rows of {name} by the column \
+                     \"{column}\", which also becomes the record timestamp. It can miss a row whose transaction \
+                     committed more than the margin after that time"
                 ));
                 if tally.unknown > 0 {
                     self.obstacles.push(format!(
-                        "[fill_time_null] {} of {name} have no time in \"{column}\"; name another with --by COLUMN",
+                        "[fill_time_null] \"{column}\" is NULL in {} of {name}; choose another column with --by COLUMN",
                         rows(tally.unknown)
                     ));
                 }
             }
             Time::Commit if tally.unknown > 0 => self.notes.push(format!(
-                "[fill_commit_times_unknown] {} of {name} were committed before the server kept the times of commits, and so before the gap",
+                "[fill_commit_times_unknown] the fill excludes {} of {name} committed before the server tracked \
+                 commit times, and therefore before the gap",
                 rows(tally.unknown)
             )),
             Time::Commit => {}
         }
         if changes.updates > 0 {
             let effect = match table.time {
-                Time::Commit => "counts as of its update",
-                Time::Column(_) => "may change places with rows of the same time unless the table has a serial column",
+                Time::Commit => "is selected and ordered by the time of its update",
+                Time::Column(_) => "may swap places with rows of the same time unless the table has a serial column",
             };
             self.notes.push(format!(
-                "[fill_rows_updated] {} updates of {name} were counted: a row that was updated {effect}, and is published as it is now",
+                "[fill_rows_updated] the statistics show {} updates of {name}: an updated row {effect}, and is \
+                 published with its current values",
                 changes.updates
             ));
         }
         let (older, all) = (tally.older + tally.unknown, tally.older + tally.unknown + tally.rows);
         if changes.deletes > 0 {
-            self.doubts.push(format!(
-                "[fill_rows_deleted] rows of {name} are deleted ({} since the statistics were reset)",
+            self.deletion_risks.push(format!(
+                "[fill_rows_deleted] rows have been deleted from {name} ({} since the statistics were reset)",
                 changes.deletes
             ));
         } else if older == 0 && changes.inserts != all {
-            self.doubts.push(format!(
-                "[fill_rows_maybe_deleted] {name} holds no row from before the gap, and the statistics do not show that all {} were kept",
+            self.deletion_risks.push(format!(
+                "[fill_rows_maybe_deleted] rows may have been deleted from {name}: it has no row from before the gap, \
+                 and the statistics do not confirm that it still has all {}",
                 if changes.inserts > all {
-                    format!("of the {} that were inserted", changes.inserts)
+                    format!("{} inserted rows", changes.inserts)
                 } else {
-                    "rows".to_owned()
+                    "inserted rows".to_owned()
                 }
             ));
         }
     }
 }
 
-/// How often an outbox was changed, as soon as the statistics know of all that is there. Sessions tell of their changes with a delay: of a
-/// second mostly.
-async fn told(found: &Found, outbox: &Outbox, tally: &Tally) -> Result<Option<repair::Changes>, PostgresError> {
+/// Returns an outbox's change counts, after waiting for the statistics to include every row in the table. Backends
+/// report their statistics with a delay, usually of about a second.
+async fn current_changes(
+    diagnosis: &Diagnosis,
+    outbox: &Outbox,
+    tally: &Tally,
+) -> Result<Option<repair::Changes>, PostgresError> {
     let all = tally.older + tally.unknown + tally.rows;
     let mut changes = None;
     for _ in 0..STATISTICS_TRIES {
-        changes = repair::outbox(&found.sql, &outbox.table).await?.map(|there| there.changes);
+        changes = repair::outbox(&diagnosis.sql, &outbox.table).await?.map(|access| access.changes);
         if changes.is_none_or(|changes| changes.inserts >= all) {
             break;
         }
@@ -264,8 +285,9 @@ async fn told(found: &Found, outbox: &Outbox, tally: &Tally) -> Result<Option<re
     Ok(changes)
 }
 
-/// What tells when the rows of this table came: the column that was asked for, the commit, or the column of the records' time.
-fn time_of(
+/// Chooses the source of row times, in order of preference: the `--by` column, the commit timestamp, the router's
+/// timestamp column.
+fn time_source(
     name: &TableName,
     by: Option<Result<Time, &str>>,
     tracked: TracksCommits,
@@ -274,27 +296,29 @@ fn time_of(
     match (by, tracked, fallback) {
         (Some(Ok(time)), _, _) => Ok(time),
         (Some(Err(by)), _, _) => Err(format!(
-            "[fill_time_column_invalid] {name} has no column \"{by}\" of type timestamp or timestamptz; name another with --by COLUMN"
+            "[fill_time_column_invalid] {name} has no column \"{by}\" of type timestamp or timestamptz; choose \
+             another column with --by COLUMN"
         )),
         (None, TracksCommits::Since(_), _) => Ok(Time::Commit),
         (None, TracksCommits::No, Some(time)) => Ok(time.clone()),
         (None, TracksCommits::No, None) => Err(format!(
-            "[fill_time_column_needed] nothing tells when the rows of {name} were committed: track_commit_timestamp is off; name the column that tells when a row was made with --by COLUMN"
+            "[fill_time_column_needed] cannot determine when the rows of {name} were committed: \
+             track_commit_timestamp is off; name the column that holds the insert time with --by COLUMN"
         )),
     }
 }
 
-/// The column, if it tells when a row was made.
-fn telling(name: &str, shape: &inspect::Table) -> Option<Time> {
+/// Returns the column as a source of row times, if it exists and has a timestamp type.
+fn time_column(name: &str, shape: &inspect::Table) -> Option<Time> {
     let column = shape.description.column(name)?;
     let kind = Kind::of(shape.description.base_of(column.type_id));
     matches!(kind, Kind::Timestamp | Kind::Timestamptz).then(|| Time::Column(name.to_owned()))
 }
 
-/// The outbox as the stream would tell of it.
+/// Describes the outbox table as the replication stream would, with only its published columns and rows.
 fn table(
     outbox: &Outbox,
-    there: &repair::Outbox,
+    access: &repair::Outbox,
     shape: &inspect::Table,
     publications: &[Publication],
     time: Time,
@@ -308,21 +332,22 @@ fn table(
     };
     Table {
         name: outbox.table.clone(),
-        id: there.id,
-        is_partitioned: there.is_partitioned,
+        id: access.id,
+        is_partitioned: access.is_partitioned,
         columns: published.map(column).collect(),
         filter: filter(outbox, publications),
         time,
     }
 }
 
-/// When the gap begins, less the margin. The slot goes with all that it keeps, so no later time counts than the checkpoint gives.
-fn since(found: &Found, fill: &Fill) -> Option<Timestamp> {
-    let Some(settled) = settled(found).map(Timestamp::postgres_micros) else { return fill.since };
+/// Returns the start of the gap, minus the margin. Dropping the slot discards the WAL that it retains, so `--since`
+/// cannot move the start later than the checkpoint's time.
+fn since(diagnosis: &Diagnosis, fill: &Fill) -> Option<Timestamp> {
+    let Some(settled) = settled(diagnosis).map(Timestamp::postgres_micros) else { return fill.since };
     let margin = i64::try_from(fill.margin.as_micros()).unwrap_or(i64::MAX);
     let begins = Timestamp::from_postgres_micros(settled.saturating_sub(margin));
-    match (fill.since, &found.state) {
-        (Some(asked), _) => Some(asked.min(begins)),
+    match (fill.since, &diagnosis.state) {
+        (Some(requested), _) => Some(requested.min(begins)),
         (
             None,
             StartState::SlotMissing { .. }
@@ -334,36 +359,40 @@ fn since(found: &Found, fill: &Fill) -> Option<Timestamp> {
     }
 }
 
-/// When the last transaction committed that is known to be settled on this server's log.
-fn settled(found: &Found) -> Option<Timestamp> {
-    found.on_our_log()?.commit_time
+/// Returns the commit time of the last transaction that is known to be settled in this server's WAL history.
+fn settled(diagnosis: &Diagnosis) -> Option<Timestamp> {
+    diagnosis.checkpoint_in_this_history()?.commit_time
 }
 
-/// Why it is not known when the gap begins.
-fn no_beginning(found: &Found) -> &'static str {
-    match &found.state {
+/// Explains why the start of the gap is unknown.
+fn unknown_start_reason(diagnosis: &Diagnosis) -> &'static str {
+    match &diagnosis.state {
         StartState::Resume { .. } | StartState::ResumePromoted { .. } => {
-            "[fill_no_gap] nothing is missing as far as slot and checkpoint tell, so it has to be said since when rows are to be published again"
+            "[fill_no_gap] there is no gap to fill: the slot and the checkpoint show no missing rows, so republishing \
+             rows needs a start time"
         }
         StartState::Promoted { .. } => {
-            "[fill_since_needed] the checkpoint's time is that of the former primary; since the promotion this server has had rows of its own, so it has to be said when that was"
+            "[fill_since_needed] the fill needs the time of the promotion: the checkpoint's time comes from the \
+             former primary, and this server has committed its own rows since it was promoted"
         }
         StartState::Future { .. }
         | StartState::TimelineBehind { .. }
         | StartState::OtherSystem { .. }
         | StartState::OtherCheckpoint { .. } => {
-            "[fill_since_needed] the checkpoint's time is that of another history, so it has to be said when this server's began"
+            "[fill_since_needed] the fill needs the time at which this server's history began: the checkpoint's time \
+             comes from a different WAL history"
         }
-        _ if found.stored.is_none() => {
-            "[fill_since_needed] there is no checkpoint, so it is not known when the gap begins"
+        _ if diagnosis.stored.is_none() => {
+            "[fill_since_needed] the start of the gap is unknown: there is no checkpoint"
         }
         _ => {
-            "[fill_since_needed] the checkpoint does not say when its last row was committed, for none was settled yet"
+            "[fill_since_needed] the start of the gap is unknown: no row has been settled yet, so the checkpoint has \
+             no commit time"
         }
     }
 }
 
-/// What the publications publish of an outbox: a row comes if one of them has it.
+/// Combines the row filters of the outbox's publications. A row is published if any publication includes it.
 fn filter(outbox: &Outbox, publications: &[Publication]) -> Option<String> {
     let tables =
         publications.iter().filter(|publication| publication.inserts).flat_map(|publication| &publication.tables);
@@ -374,7 +403,7 @@ fn filter(outbox: &Outbox, publications: &[Publication]) -> Option<String> {
     filters.filter(|filters| !filters.is_empty()).map(|filters| filters.join(" OR "))
 }
 
-/// So many rows.
+/// Formats a row count, such as "1 row" or "2 rows".
 pub(super) fn rows(count: i64) -> String {
     if count == 1 { "1 row".to_owned() } else { format!("{count} rows") }
 }

@@ -1,98 +1,101 @@
-//! Every way out of a state: what it loses, what it repeats, or why it is not one.
+//! The recovery options for a state: what each one loses or duplicates, or why it is not possible.
 
 use walpost_core::wal::startup::StartState;
 
-use super::gap::{Survey, rows};
-use super::{Fill, Found};
+use super::gap::{GapAnalysis, rows};
+use super::{Diagnosis, Fill};
 
-/// A way out.
+/// A recovery option, evaluated against the current state.
 #[derive(Debug)]
-pub(super) struct WayOut {
-    /// Its name, for scripts.
+pub(super) struct EvaluatedOption {
+    /// A stable name for scripts.
     pub(super) name: &'static str,
-    /// How it is gone.
+    /// The command that runs the option.
     pub(super) command: String,
-    /// Whether it gives up rows that a fill could publish.
+    /// Whether the option loses rows that a fill could publish.
     pub(super) loses_rows: bool,
-    /// What it comes to; or why it is not possible, a sentence each.
-    pub(super) prospect: Result<String, Vec<String>>,
+    /// What the option loses and duplicates, or the reasons why it is not possible.
+    pub(super) outcome: Result<String, Vec<String>>,
 }
 
-/// All of them, in the order in which they are to be considered. None where nothing is wrong.
-pub(super) fn ways_out(found: &Found, survey: &Survey, fill: &Fill) -> Vec<WayOut> {
-    if found.state.start().is_some() {
+/// Returns all options, in order of preference. Returns none if the relay can start.
+pub(super) fn evaluate(diagnosis: &Diagnosis, analysis: &GapAnalysis, fill: &Fill) -> Vec<EvaluatedOption> {
+    if diagnosis.state.start().is_some() {
         return Vec::new();
     }
-    let fresh = matches!(found.state, StartState::Fresh { .. });
-    let init = fresh.then(|| WayOut {
+    let fresh = matches!(diagnosis.state, StartState::Fresh { .. });
+    let init = fresh.then(|| EvaluatedOption {
         name: "init",
         loses_rows: false,
         command: "walpost init".to_owned(),
-        prospect: Ok("begins here: rows that stand in the outboxes already are not published".to_owned()),
+        outcome: Ok("starts at the current WAL position; does not publish rows that are already in the outbox tables"
+            .to_owned()),
     });
-    let hands_off = |prospect: Result<String, Vec<String>>| match found.hands_off() {
+    let unless_blocked = |outcome: Result<String, Vec<String>>| match diagnosis.slot_blocker() {
         Some(reason) => Err(vec![reason]),
-        None => prospect,
+        None => outcome,
     };
-    let adopt = WayOut {
+    let adopt = EvaluatedOption {
         name: "adopt-slot",
-        loses_rows: !is_adoption_lossless(found),
+        loses_rows: !is_adoption_lossless(diagnosis),
         command: "walpost repair --adopt-slot --yes".to_owned(),
-        prospect: hands_off(adopting(found)),
+        outcome: unless_blocked(adopting(diagnosis)),
     };
-    let filling = WayOut {
+    let filling = EvaluatedOption {
         name: "fill",
         loses_rows: false,
-        command: filling_command(survey, fill),
-        prospect: hands_off(filling(found, survey, fill)),
+        command: filling_command(analysis, fill),
+        outcome: unless_blocked(filling(diagnosis, analysis, fill)),
     };
-    let recreate = WayOut {
+    let recreate = EvaluatedOption {
         name: "recreate",
         loses_rows: true,
         command: "walpost repair --recreate --accept-gap --yes".to_owned(),
-        prospect: hands_off(Ok(recreating(found, survey))),
+        outcome: unless_blocked(Ok(recreating(diagnosis, analysis))),
     };
     init.into_iter().chain([adopt, filling, recreate]).collect()
 }
 
-/// What it comes to when the relay goes on from where the slot stands.
-pub(super) fn adopting(found: &Found) -> Result<String, Vec<String>> {
-    let Some(slot) = &found.slot else { return Err(vec!["[slot_missing] there is no slot".to_owned()]) };
+/// Describes the outcome of continuing from the slot's position.
+pub(super) fn adopting(diagnosis: &Diagnosis) -> Result<String, Vec<String>> {
+    let Some(slot) = &diagnosis.slot else { return Err(vec!["[slot_missing] the slot does not exist".to_owned()]) };
     if let Some(reason) = &slot.lost {
         return Err(vec![format!("[slot_lost] the server has invalidated the slot ({reason})")]);
     }
     let Some(confirmed) = slot.confirmed.filter(|position| position.is_valid()) else {
         return Err(vec!["[slot_unfinished] the slot has no confirmed position".to_owned()]);
     };
-    if confirmed > found.server.flushed {
+    if confirmed > diagnosis.server.flushed {
         return Err(vec![format!(
-            "[position_beyond_wal] the slot's {confirmed} lies beyond the server's log, which ends at {}",
-            found.server.flushed
+            "[position_beyond_wal] the slot's position {confirmed} is beyond the end of the server's WAL at {}",
+            diagnosis.server.flushed
         )]);
     }
     let loses_nothing = format!(
-        "loses nothing that this server has: the WAL from {confirmed} on is kept; repeats what was published after it"
+        "loses nothing that this server has, because the WAL from {confirmed} on is retained; duplicates any rows \
+         already published after that position"
     );
-    if is_adoption_lossless(found) {
+    if is_adoption_lossless(diagnosis) {
         return Ok(loses_nothing);
     }
-    Ok(match &found.state {
+    Ok(match &diagnosis.state {
         StartState::SlotAhead { position, .. } => {
-            format!(
-                "LOSES what was committed between {position} and {confirmed} and is not published yet; repeats nothing"
-            )
+            format!("LOSES the unpublished rows committed between {position} and {confirmed}; duplicates nothing")
         }
         StartState::Promoted { switch: Some(switch), .. } => format!(
-            "LOSES what this server committed between its promotion at {switch} and {confirmed}; repeats what was published after it"
+            "LOSES the rows that this server committed between its promotion at {switch} and {confirmed}; duplicates \
+             any rows already published after that position"
         ),
-        _ => format!("goes on at {confirmed}: LOSES what this server committed before and nobody published"),
+        _ => format!(
+            "LOSES the unpublished rows that this server committed before {confirmed}, and continues from there"
+        ),
     })
 }
 
-/// Whether the slot still holds every row that this server has and the relay has not published.
-fn is_adoption_lossless(found: &Found) -> bool {
-    let confirmed = found.slot.as_ref().and_then(|slot| slot.confirmed);
-    match &found.state {
+/// Returns whether the slot still retains every row that this server has and the relay has not published.
+fn is_adoption_lossless(diagnosis: &Diagnosis) -> bool {
+    let confirmed = diagnosis.slot.as_ref().and_then(|slot| slot.confirmed);
+    match &diagnosis.state {
         StartState::Promoted { switch: Some(switch), .. } => confirmed.is_some_and(|confirmed| confirmed <= *switch),
         StartState::Resume { .. }
         | StartState::ResumePromoted { .. }
@@ -102,56 +105,61 @@ fn is_adoption_lossless(found: &Found) -> bool {
     }
 }
 
-/// What it comes to when the slot is made anew and that is all.
-pub(super) fn recreating(found: &Found, survey: &Survey) -> String {
-    let lost = match survey.rows() {
-        Some(count) if survey.since.is_some() => {
-            format!("they are among {} since {}", rows(count), written(survey))
+/// Describes the outcome of recreating the slot without a fill.
+pub(super) fn recreating(diagnosis: &Diagnosis, analysis: &GapAnalysis) -> String {
+    let lost = match analysis.rows() {
+        Some(count) if analysis.since.is_some() => {
+            format!("among the {} since {}", rows(count), start_time(analysis))
         }
-        _ => "no one knows how many".to_owned(),
+        _ => "count unknown".to_owned(),
     };
-    let from = found.stored.as_ref().map(|stored| format!(" after {}", stored.position)).unwrap_or_default();
-    format!("LOSES what was committed{from} and is not published yet ({lost}); repeats nothing")
+    let from =
+        diagnosis.stored.as_ref().map_or_else(|| " so far".to_owned(), |stored| format!(" after {}", stored.position));
+    format!("LOSES the unpublished rows committed{from} ({lost}); duplicates nothing")
 }
 
-/// What it comes to when the gap is filled.
-pub(super) fn filling(found: &Found, survey: &Survey, fill: &Fill) -> Result<String, Vec<String>> {
-    let mut reasons = survey.reasons(fill);
-    if !found.store.keeps_a_checkpoint() {
+/// Describes the outcome of filling the gap.
+pub(super) fn filling(diagnosis: &Diagnosis, analysis: &GapAnalysis, fill: &Fill) -> Result<String, Vec<String>> {
+    let mut reasons = analysis.reasons(fill);
+    if !diagnosis.store.keeps_a_checkpoint() {
         reasons.push(NO_STORE.to_owned());
-    } else if !found.can_keep {
+    } else if !diagnosis.can_store_checkpoint {
         reasons.push(NO_TABLE.to_owned());
     }
     if !reasons.is_empty() {
         return Err(reasons);
     }
-    let count = survey.rows().map_or_else(|| "the rows".to_owned(), rows);
-    let loses = match survey.unvouched(found) {
-        0 => "loses nothing that still stands in its table".to_owned(),
+    let count = analysis.rows().map_or_else(|| "the rows".to_owned(), rows);
+    let loses = match analysis.unverified_older_rows(diagnosis) {
+        0 => "loses no row that is still in its table".to_owned(),
         older => format!(
-            "LOSES what is not published yet of {} from before that time, of which no checkpoint tells",
+            "LOSES any unpublished rows among the {} from before the start time, which no checkpoint covers",
             rows(older)
         ),
     };
     Ok(format!(
-        "{loses}: publishes {count} since {}, then the stream goes on behind them; repeats what was published since then; order is that of their times",
-        written(survey)
+        "{loses}; publishes {count} since {} in time order, and streaming resumes after them; duplicates any rows \
+         already published since then",
+        start_time(analysis)
     ))
 }
 
-/// Why a slot alone is not enough.
-const NO_STORE: &str = "[checkpoint_store_is_slot] checkpoint.store = \"slot\" keeps nothing by which a fill that was broken off is told from one that is done; set checkpoint.store to postgres or file, and run walpost repair --fill with --since TIME";
+/// Why a fill needs a checkpoint store other than the slot.
+const NO_STORE: &str = "[checkpoint_store_is_slot] cannot fill with checkpoint.store = \"slot\": the slot alone \
+                        cannot distinguish an interrupted fill from a completed one; set checkpoint.store to postgres \
+                        or file, then run walpost repair --fill with --since TIME";
 
-/// Why the row cannot be written.
-const NO_TABLE: &str = "[checkpoint_table_missing] the table walpost.checkpoint does not exist; run walpost init first, then walpost repair --fill with --since TIME";
+/// Why a fill cannot write its checkpoint.
+const NO_TABLE: &str = "[checkpoint_table_missing] the table walpost.checkpoint does not exist; run walpost init \
+                        first, then walpost repair --fill with --since TIME";
 
-fn written(survey: &Survey) -> String {
-    survey.since.map_or_else(|| "the beginning".to_owned(), |since| since.to_rfc3339())
+fn start_time(analysis: &GapAnalysis) -> String {
+    analysis.since.map_or_else(|| "the beginning".to_owned(), |since| since.to_rfc3339())
 }
 
-fn filling_command(survey: &Survey, fill: &Fill) -> String {
+fn filling_command(analysis: &GapAnalysis, fill: &Fill) -> String {
     let mut command = "walpost repair --fill".to_owned();
-    if survey.since.is_none() {
+    if analysis.since.is_none() {
         command.push_str(" --since TIME");
     } else if let Some(since) = fill.since {
         command.push_str(&format!(" --since {}", since.to_rfc3339()));
@@ -160,7 +168,7 @@ fn filling_command(survey: &Survey, fill: &Fill) -> String {
         command.push_str(&format!(" --margin {}s", fill.margin.as_millis().div_ceil(1000)));
     }
     if let Some(by) = &fill.by {
-        let is_plain = by.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '_');
+        let is_plain = by.chars().all(|character| character.is_ascii_alphanumeric() || character == '_');
         let word = if is_plain { by.clone() } else { format!("'{}'", by.replace('\'', r"'\''")) };
         command.push_str(&format!(" --by {word}"));
     }

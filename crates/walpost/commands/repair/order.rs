@@ -50,15 +50,16 @@ impl Candidate<'_> {
         let may_have_moved = self.table.is_partitioned && self.changes.deletes > 0;
         if updates == 0 && self.changes.inserts >= self.rows && !may_have_moved && reordered > 0 {
             return Ok(Choice::Unverified(format!(
-                "[fill_order_differs] the commit order of {reordered} rows of {name} contradicts their timestamp or id \
-                 within a key; the fill keeps commit order, which is correct for concurrent writers; if the rows were \
-                 just updated or the table was rewritten, order them with --by COLUMN"
+                "[fill_order_differs] the commit order of {reordered} rows of {name} contradicts their timestamp or \
+                 id within a key: the fill keeps commit order, which is correct for concurrent writers; if the rows \
+                 were just updated or the table was rewritten, order them with --by COLUMN"
             )));
         }
         let cause = match (updates, reordered) {
             (0, 0) => return Ok(Choice::Commit),
             (0, _) => format!(
-                "[fill_rows_updated] rows of {name} appear to have been updated ({reordered} out of order within their key)"
+                "[fill_rows_updated] rows of {name} appear to have been updated ({reordered} out of order within \
+                 their key)"
             ),
             _ => format!(
                 "[fill_rows_updated] rows of {name} have been updated ({updates} since the statistics were reset)"
@@ -69,8 +70,8 @@ impl Candidate<'_> {
             if let Some((count, earliest)) = repair::backdated_rows(sql, self.table, time, since).await? {
                 return Ok(Choice::Refused(format!(
                     "{cause}; [fill_rows_left_out] selecting by \"{column}\" would leave out {count} rows that were \
-                     committed during the gap with an earlier timestamp; to publish them too, add --by {by} --since {}; \
-                     if they are only old rows that were updated, add --by {by}",
+                     committed during the gap with an earlier timestamp; to publish them too, add --by {by} --since \
+                     {}; if they are only old rows that were updated, add --by {by}",
                     earliest.to_rfc3339(),
                     by = crate::commands::dlq::quoted(column)
                 )));
@@ -85,10 +86,10 @@ impl Candidate<'_> {
                 columns.join(", ")
             )),
             (true, 0) => Choice::Unverified(format!(
-                "{cause}; the table has no timestamp column, so an updated row may follow later rows of its key"
+                "{cause}. The table has no timestamp column, so an updated row may follow later rows of its key"
             )),
             (true, _) => Choice::Refused(format!(
-                "{cause}; that would reorder events of a key, and the table has no timestamp column; {accept}"
+                "{cause}. That would reorder the events of a key, and the table has no timestamp column; {accept}"
             )),
         })
     }

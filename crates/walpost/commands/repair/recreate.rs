@@ -1,60 +1,60 @@
-//! The two ways that fill nothing: go on from where the slot stands, or make it anew.
+//! The two recovery options that publish nothing: adopting the slot's position, and recreating the slot.
 
 use walpost_postgres::admin::{inspect, repair};
 
-use super::gap::Survey;
-use super::{Fill, Found, Outcome, checkpoint_refused, impossible, options, postgres_refused};
+use super::gap::GapAnalysis;
+use super::{Diagnosis, Fill, Outcome, checkpoint_refused, impossible, options, postgres_refused};
 use crate::backends::factory;
 use crate::config::Settings;
 use crate::exit::Exit;
 
-/// Makes the slot's position the checkpoint.
-pub(super) async fn adopt(settings: &Settings, found: &mut Found, is_agreed: bool) -> Outcome {
-    found.refuse_hands_off()?;
-    let prospect = options::adopting(found).map_err(|reasons| impossible(&reasons))?;
-    say!("adopting the slot {prospect}");
+/// Sets the checkpoint to the slot's confirmed position.
+pub(super) async fn adopt(settings: &Settings, diagnosis: &mut Diagnosis, is_agreed: bool) -> Outcome {
+    diagnosis.ensure_slot_can_change()?;
+    let outcome = options::adopting(diagnosis).map_err(|reasons| impossible(&reasons))?;
+    say!("adopting the slot {outcome}");
     if !is_agreed {
-        say!("nothing was done; to do it, run: walpost repair --adopt-slot --yes");
+        say!("dry run, nothing was changed; to apply, run: walpost repair --adopt-slot --yes");
         return Ok(Exit::Success);
     }
-    found.lock(settings).await?;
-    let Some(slot) = &found.slot else { return Ok(Exit::SlotMissing) };
-    let adopted = found.store.adopt_slot(&found.server, slot, &factory::wanted(settings)).await;
+    diagnosis.lock(settings).await?;
+    let Some(slot) = &diagnosis.slot else { return Ok(Exit::SlotMissing) };
+    let adopted = diagnosis.store.adopt_slot(&diagnosis.server, slot, &factory::wanted(settings)).await;
     let adopted = adopted.map_err(|error| checkpoint_refused(&error))?;
     say!(
-        "the checkpoint of relay {:?} now stands at the slot's {}; to publish, run: walpost run",
+        "set the checkpoint of relay {:?} to the slot's position, {}; to resume streaming, run: walpost run",
         adopted.relay,
         adopted.position
     );
     Ok(Exit::Success)
 }
 
-/// Makes the slot anew and begins where it does.
-pub(super) async fn recreate(settings: &Settings, found: &mut Found, is_agreed: bool) -> Outcome {
-    found.refuse_hands_off()?;
+/// Recreates the slot and sets the checkpoint to the new slot's position.
+pub(super) async fn recreate(settings: &Settings, diagnosis: &mut Diagnosis, is_agreed: bool) -> Outcome {
+    diagnosis.ensure_slot_can_change()?;
     let fill = Fill { rows_are_kept: true, ..Fill::default() };
-    let survey = Survey::make(settings, found, &fill).await.map_err(|error| postgres_refused(&error))?;
-    say!("making the slot anew {}", options::recreating(found, &survey));
+    let analysis = GapAnalysis::run(settings, diagnosis, &fill).await.map_err(|error| postgres_refused(&error))?;
+    say!("recreating the slot {}", options::recreating(diagnosis, &analysis));
     if !is_agreed {
-        say!("nothing was done; to do it, run: walpost repair --recreate --accept-gap --yes");
+        say!("dry run, nothing was changed; to apply, run: walpost repair --recreate --accept-gap --yes");
         return Ok(Exit::Success);
     }
     let refused = |error| postgres_refused(&error);
-    found.lock(settings).await?;
+    diagnosis.lock(settings).await?;
     let name = settings.source().slot();
-    if found.slot.is_some() {
-        repair::drop_slot(&found.sql, name).await.map_err(refused)?;
+    if diagnosis.slot.is_some() {
+        repair::drop_slot(&diagnosis.sql, name).await.map_err(refused)?;
     }
-    let for_standbys = found.is_for_standbys(settings);
-    repair::create_slot(&mut found.sql, name, for_standbys).await.map_err(refused)?;
-    let server = inspect::server_state(&found.sql, settings.source().connection()).await.map_err(refused)?;
-    let slot = inspect::slot_state(&found.sql, name).await.map_err(refused)?;
-    if let Some(slot) = slot.filter(|_| found.store.keeps_a_checkpoint()) {
+    let for_standbys = diagnosis.is_for_standbys(settings);
+    repair::create_slot(&mut diagnosis.sql, name, for_standbys).await.map_err(refused)?;
+    let server = inspect::server_state(&diagnosis.sql, settings.source().connection()).await.map_err(refused)?;
+    let slot = inspect::slot_state(&diagnosis.sql, name).await.map_err(refused)?;
+    if let Some(slot) = slot.filter(|_| diagnosis.store.keeps_a_checkpoint()) {
         let wanted = factory::wanted(settings);
-        let adopted = found.store.adopt_slot(&server, &slot, &wanted);
+        let adopted = diagnosis.store.adopt_slot(&server, &slot, &wanted);
         let adopted = adopted.await.map_err(|error| checkpoint_refused(&error))?;
-        say!("the slot {name} and the checkpoint of relay {:?} now stand at {}", adopted.relay, adopted.position);
+        say!("recreated the slot {name} and set the checkpoint of relay {:?} to {}", adopted.relay, adopted.position);
     }
-    say!("to publish, run: walpost run");
+    say!("to resume streaming, run: walpost run");
     Ok(Exit::Success)
 }

@@ -1,53 +1,54 @@
-//! `walpost repair` without a way: what is wrong, what is known of the gap, and every way out.
+//! The report of `walpost repair` without an option: the problem, the extent of the gap, and the recovery options.
 
 use serde_json::{Value, json};
 use walpost_core::diagnostics::finding::Finding;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::wal::startup::StartState;
 
-use super::gap::{Survey, Surveyed, rows};
-use super::options::{WayOut, ways_out};
-use super::{Found, Outcome, Repair, postgres_refused};
+use super::gap::{GapAnalysis, OutboxAnalysis, rows};
+use super::options::{EvaluatedOption, evaluate};
+use super::{Diagnosis, Outcome, Repair, postgres_refused};
 use crate::config::Settings;
 use crate::exit::Exit;
 
-/// Shows everything. Ends with 0 where the relay may start, else with the code that its start would end with.
-pub(super) async fn everything(settings: &Settings, found: &Found, asked: &Repair) -> Outcome {
-    let is_surveyed = found.state.start().is_none() && !found.server.in_recovery;
-    let survey = match is_surveyed {
-        true => Survey::make(settings, found, &asked.fill).await.map_err(|error| postgres_refused(&error))?,
-        false => Survey::default(),
+/// Prints the report. Exits with 0 if the relay can start, and otherwise with the code that `walpost run` would exit
+/// with.
+pub(super) async fn report(settings: &Settings, diagnosis: &Diagnosis, request: &Repair) -> Outcome {
+    let needs_analysis = diagnosis.state.start().is_none() && !diagnosis.server.in_recovery;
+    let analysis = match needs_analysis {
+        true => GapAnalysis::run(settings, diagnosis, &request.fill).await.map_err(|error| postgres_refused(&error))?,
+        false => GapAnalysis::default(),
     };
-    let ways = ways_out(found, &survey, &asked.fill);
-    // A relay that would start otherwise is refused for this too.
-    let gap = found.state.start().and_then(|_| found.gap(settings));
-    if asked.is_json {
-        say!("{:#}", as_json(found, gap.as_ref(), &survey, &ways));
+    let options = evaluate(diagnosis, &analysis, &request.fill);
+    // A publication problem also prevents a start, even if the slot and the checkpoint agree.
+    let problem = diagnosis.state.start().and_then(|_| diagnosis.publication_problem(settings));
+    if request.is_json {
+        say!("{:#}", as_json(diagnosis, problem.as_ref(), &analysis, &options));
     } else {
-        say_state(settings, found);
-        if let Some(gap) = &gap {
-            say!("but:        {}", gap.without_severity());
+        print_state(settings, diagnosis);
+        if let Some(problem) = &problem {
+            say!("problem:    {}", problem.without_severity());
         }
-        say_gap(found, &survey);
-        say_ways(&ways);
+        print_gap(diagnosis, &analysis);
+        print_options(&options);
     }
-    Ok(match (found.state.exit_code(), &gap) {
+    Ok(match (diagnosis.state.exit_code(), &problem) {
         (0, None) => Exit::Success,
         (0, Some(_)) => Exit::SourceRefused,
-        _ => Exit::of_start(&found.state),
+        _ => Exit::of_start(&diagnosis.state),
     })
 }
 
-fn say_state(settings: &Settings, found: &Found) {
-    let Found { state, stored, slot, server, .. } = found;
+fn print_state(settings: &Settings, diagnosis: &Diagnosis) {
+    let Diagnosis { state, stored, slot, server, .. } = diagnosis;
     say!("state:      {} (exit code {})", state.name(), state.exit_code());
     say!("            {}", state.message());
     match slot {
         Some(slot) => say!(
-            "slot:       {}, confirmed {}, restart {}",
+            "slot:       {}, confirmed_flush_lsn {}, restart_lsn {}",
             slot.name,
-            position(slot.confirmed),
-            position(slot.restart)
+            lsn_or_none(slot.confirmed),
+            lsn_or_none(slot.restart)
         ),
         None => say!("slot:       {} does not exist", settings.source().slot()),
     }
@@ -58,28 +59,28 @@ fn say_state(settings: &Settings, found: &Found) {
         }
         None => say!("checkpoint: none"),
     }
-    say!("server:     system {}, timeline {}, flushed {}", server.system.0, server.timeline.0, server.flushed);
+    say!("server:     system {}, timeline {}, WAL flushed to {}", server.system.0, server.timeline.0, server.flushed);
 }
 
-fn say_gap(found: &Found, survey: &Survey) {
-    if found.state.start().is_some() {
+fn print_gap(diagnosis: &Diagnosis, analysis: &GapAnalysis) {
+    if diagnosis.state.start().is_some() {
         return;
     }
-    if let Some((from, to)) = span(found) {
-        say!("gap:        {} bytes of log, from {from} to {to}", to.get() - from.get());
+    if let Some((from, to)) = span(diagnosis) {
+        say!("gap:        {} bytes of WAL, from {from} to {to}", to.get() - from.get());
     }
-    for surveyed in &survey.outboxes {
-        say_tally(survey, surveyed);
+    for outbox in &analysis.outboxes {
+        print_tally(analysis, outbox);
     }
-    for note in &survey.notes {
+    for note in &analysis.notes {
         say!("            note: {note}");
     }
 }
 
-/// The rows of an outbox that lie in the gap.
-pub(super) fn say_tally(survey: &Survey, surveyed: &Surveyed) {
-    let (Some(since), Some(tally)) = (survey.since, &surveyed.tally) else { return };
-    let name = &surveyed.table.name;
+/// Prints how many rows of an outbox are in the gap, with their time and ID ranges.
+pub(super) fn print_tally(analysis: &GapAnalysis, outbox: &OutboxAnalysis) {
+    let (Some(since), Some(tally)) = (analysis.since, &outbox.tally) else { return };
+    let name = &outbox.table.name;
     say!("            {} of {name} since {}", rows(tally.rows), since.to_rfc3339());
     if let Some((first, last)) = tally.span {
         say!("              from {} to {}", first.to_rfc3339(), last.to_rfc3339());
@@ -89,37 +90,37 @@ pub(super) fn say_tally(survey: &Survey, surveyed: &Surveyed) {
     }
 }
 
-fn say_ways(ways: &[WayOut]) {
-    // If the slot may be recreated, a fill only has requirements left. It must not hide below a way that loses rows.
-    let can_recreate = ways.iter().any(|way| way.name == "recreate" && way.prospect.is_ok());
-    let is_offered = |way: &&WayOut| way.prospect.is_ok() || way.name == "fill" && can_recreate;
-    let (mut possible, impossible): (Vec<_>, Vec<_>) = ways.iter().partition(is_offered);
-    possible.sort_by_key(|way| way.loses_rows);
-    for (place, way) in possible.iter().enumerate() {
-        say!("{}{}", if place == 0 { "ways out:   " } else { "            " }, way.command);
-        match &way.prospect {
-            Ok(prospect) => say!("              {prospect}"),
+fn print_options(options: &[EvaluatedOption]) {
+    // If the slot can be recreated, a fill is only missing prerequisites. List it above the options that lose rows.
+    let can_recreate = options.iter().any(|option| option.name == "recreate" && option.outcome.is_ok());
+    let is_offered = |option: &&EvaluatedOption| option.outcome.is_ok() || option.name == "fill" && can_recreate;
+    let (mut possible, impossible): (Vec<_>, Vec<_>) = options.iter().partition(is_offered);
+    possible.sort_by_key(|option| option.loses_rows);
+    for (index, option) in possible.iter().enumerate() {
+        say!("{}{}", if index == 0 { "options:    " } else { "            " }, option.command);
+        match &option.outcome {
+            Ok(outcome) => say!("              {outcome}"),
             Err(requirements) => {
-                say!("              publishes the missed rows from the outbox tables, once this is resolved:");
+                say!("              publishes the missed rows from the outbox tables, once you resolve the following:");
                 requirements.iter().for_each(|requirement| say!("              - {requirement}"));
             }
         }
     }
-    for (place, way) in impossible.iter().enumerate() {
-        say!("{}{}", if place == 0 { "not now:    " } else { "            " }, way.command);
-        for reason in way.prospect.as_ref().err().into_iter().flatten() {
+    for (index, option) in impossible.iter().enumerate() {
+        say!("{}{}", if index == 0 { "blocked:    " } else { "            " }, option.command);
+        for reason in option.outcome.as_ref().err().into_iter().flatten() {
             say!("              {reason}");
         }
     }
 }
 
-/// The log of the gap, where it is known from where to where it goes.
-fn span(found: &Found) -> Option<(Lsn, Lsn)> {
-    let stored = found.stored.as_ref()?;
-    match &found.state {
-        StartState::SlotMissing { position, .. } => Some((*position, found.server.flushed)),
+/// Returns the WAL range of the gap, if both ends are known.
+fn span(diagnosis: &Diagnosis) -> Option<(Lsn, Lsn)> {
+    let stored = diagnosis.stored.as_ref()?;
+    match &diagnosis.state {
+        StartState::SlotMissing { position, .. } => Some((*position, diagnosis.server.flushed)),
         StartState::SlotLost { .. } | StartState::SlotUnfinished { .. } => {
-            Some((stored.position, found.server.flushed))
+            Some((stored.position, diagnosis.server.flushed))
         }
         StartState::SlotAhead { confirmed, position, .. } => Some((*position, *confirmed)),
         _ => None,
@@ -127,15 +128,24 @@ fn span(found: &Found) -> Option<(Lsn, Lsn)> {
     .filter(|(from, to)| from <= to)
 }
 
-fn as_json(found: &Found, gap: Option<&Finding>, survey: &Survey, ways: &[WayOut]) -> Value {
-    let Found { state, stored, slot, server, .. } = found;
+fn as_json(
+    diagnosis: &Diagnosis,
+    problem: Option<&Finding>,
+    analysis: &GapAnalysis,
+    options: &[EvaluatedOption],
+) -> Value {
+    let Diagnosis { state, stored, slot, server, .. } = diagnosis;
     let time = |time: walpost_core::time::Timestamp| time.to_rfc3339();
-    let outboxes: Vec<Value> = survey.outboxes.iter().map(tally_as_json).collect();
-    let ways: Vec<Value> = ways
+    let outboxes: Vec<Value> = analysis.outboxes.iter().map(tally_as_json).collect();
+    let options: Vec<Value> = options
         .iter()
-        .map(|way| match &way.prospect {
-            Ok(prospect) => json!({ "name": way.name, "command": way.command, "possible": true, "prospect": prospect }),
-            Err(reasons) => json!({ "name": way.name, "command": way.command, "possible": false, "reasons": reasons }),
+        .map(|option| match &option.outcome {
+            Ok(outcome) => {
+                json!({ "name": option.name, "command": option.command, "possible": true, "prospect": outcome })
+            }
+            Err(reasons) => {
+                json!({ "name": option.name, "command": option.command, "possible": false, "reasons": reasons })
+            }
         })
         .collect();
     json!({
@@ -143,7 +153,7 @@ fn as_json(found: &Found, gap: Option<&Finding>, survey: &Survey, ways: &[WayOut
         "exit": state.exit_code(),
         "sentence": state.message(),
         "remedy": state.remedy(),
-        "publication": gap.map(Finding::without_severity),
+        "publication": problem.map(Finding::without_severity),
         "slot": slot.as_ref().map(|slot| json!({
             "name": slot.name,
             "confirmed": slot.confirmed.map(|position| position.to_string()),
@@ -162,23 +172,23 @@ fn as_json(found: &Found, gap: Option<&Finding>, survey: &Survey, ways: &[WayOut
             "flushed": server.flushed.to_string(),
         },
         "gap": {
-            "since": survey.since.map(time),
-            "from": span(found).map(|(from, _)| from.to_string()),
-            "to": span(found).map(|(_, to)| to.to_string()),
-            "bytes": span(found).map(|(from, to)| to.get() - from.get()),
+            "since": analysis.since.map(time),
+            "from": span(diagnosis).map(|(from, _)| from.to_string()),
+            "to": span(diagnosis).map(|(_, to)| to.to_string()),
+            "bytes": span(diagnosis).map(|(from, to)| to.get() - from.get()),
             "outboxes": outboxes,
-            "notes": survey.notes,
+            "notes": analysis.notes,
         },
-        "ways": ways,
+        "ways": options,
     })
 }
 
-fn tally_as_json(surveyed: &Surveyed) -> Value {
-    let tally = surveyed.tally.as_ref();
+fn tally_as_json(outbox: &OutboxAnalysis) -> Value {
+    let tally = outbox.tally.as_ref();
     let span = tally.and_then(|tally| tally.span);
     let ids = tally.and_then(|tally| tally.ids.as_ref());
     json!({
-        "table": surveyed.table.name.to_string(),
+        "table": outbox.table.name.to_string(),
         "rows": tally.map(|tally| tally.rows),
         "first": span.map(|(first, _)| first.to_rfc3339()),
         "last": span.map(|(_, last)| last.to_rfc3339()),
@@ -187,6 +197,6 @@ fn tally_as_json(surveyed: &Surveyed) -> Value {
     })
 }
 
-fn position(position: Option<Lsn>) -> String {
-    position.map_or_else(|| "nothing".to_owned(), |position| position.to_string())
+fn lsn_or_none(position: Option<Lsn>) -> String {
+    position.map_or_else(|| "none".to_owned(), |position| position.to_string())
 }

@@ -1,4 +1,4 @@
-//! The dead letters in a line: how many there are, and whether there may be more.
+//! The DLQ part of `walpost status`: counts of open dead letters, and whether they have reached the flood limit.
 
 use std::time::Duration;
 
@@ -15,91 +15,93 @@ use walpost_postgres::dlq::admin::{Summary, summary};
 use super::report::bytes;
 use crate::backends::dlq;
 use crate::backends::dlq::AnyDlq;
-use crate::commands::dlq::admin::Desk;
+use crate::commands::dlq::admin::AnyDlqAdmin;
 use crate::commands::dlq::age;
 use crate::config::Settings;
 use crate::config::settings::DlqStoreKind;
 use crate::telemetry::events;
 
-/// How long brokers may take to tell.
-const BROKER_TIME: Duration = Duration::from_secs(15);
+/// How long to wait for the brokers.
+const BROKER_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// What was learnt of them.
+/// The result of querying the DLQ.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Letters {
-    /// Nobody has made the table. Where rows are set aside, the relay says so itself.
+pub(super) enum DlqStatus {
+    /// The DLQ table does not exist. A relay that needs the table reports that itself.
     NoTable,
-    /// This many lie there.
-    Lying(Summary),
-    /// They cannot be read.
-    Unread(String),
+    /// The counts of open dead letters.
+    Open(Summary),
+    /// The DLQ cannot be read, for this reason.
+    Unreadable(String),
 }
 
-pub(super) async fn ask(sql: &sql::Session, settings: &Settings) -> Letters {
+pub(super) async fn query(sql: &sql::Session, settings: &Settings) -> DlqStatus {
     match settings.dead_letter().store() {
         DlqStoreKind::Postgres => match summary(sql, settings.name()).await {
-            Ok(summary) => Letters::Lying(summary),
-            Err(Error::NoTable) => Letters::NoTable,
-            Err(error) => Letters::Unread(chain(&error)),
+            Ok(summary) => DlqStatus::Open(summary),
+            Err(Error::NoTable) => DlqStatus::NoTable,
+            Err(error) => DlqStatus::Unreadable(chain(&error)),
         },
-        DlqStoreKind::Kafka(_) => match timeout(BROKER_TIME, ask_topic(settings)).await {
-            Ok(Ok(summary)) => Letters::Lying(summary),
-            Ok(Err(error)) => Letters::Unread(events::with_remedy(&error.message(), error.remedy().as_deref())),
-            Err(_) => Letters::Unread(format!("the brokers do not answer within {} s", BROKER_TIME.as_secs())),
+        DlqStoreKind::Kafka(_) => match timeout(BROKER_TIMEOUT, query_topic(settings)).await {
+            Ok(Ok(summary)) => DlqStatus::Open(summary),
+            Ok(Err(error)) => DlqStatus::Unreadable(events::with_remedy(&error.message(), error.remedy().as_deref())),
+            Err(_) => {
+                DlqStatus::Unreadable(format!("the brokers did not respond within {} s", BROKER_TIMEOUT.as_secs()))
+            }
         },
     }
 }
 
-/// What the relay counts, and beside it what only an operator wants to know.
-async fn ask_topic(settings: &Settings) -> Result<Summary, dlq::Error> {
+/// Combines the relay's own inventory of the topic with the counts that only `status` shows.
+async fn query_topic(settings: &Settings) -> Result<Summary, dlq::Error> {
     let Inventory { letters, parked, roots, parked_bytes } = AnyDlq::with_short_timeout(settings).inventory().await?;
     let states = State::OPEN.to_vec();
-    let open = Desk::open(settings).await?.list(&Filter { states, ..Filter::default() }, -1).await?;
+    let open = AnyDlqAdmin::open(settings).await?.list(&Filter { states, ..Filter::default() }, -1).await?;
     let count = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
     Ok(Summary {
         letters: count(letters),
         roots: count(roots),
         keys: count(parked.len() as u64),
         parked_bytes: count(parked_bytes),
-        marked: count(open.iter().filter(|letter| letter.state != "waiting").count() as u64),
-        oldest: open.iter().map(|letter| letter.age).max(),
+        marked: count(open.iter().filter(|entry| entry.state != "waiting").count() as u64),
+        oldest: open.iter().map(|entry| entry.age).max(),
     })
 }
 
-impl Letters {
-    /// What is not well. Where rows are not set aside, it is not the business of this relay.
+impl DlqStatus {
+    /// Returns the problem to report, if any. A relay that does not use the DLQ has none.
     pub(super) fn finding(&self, settings: &Settings) -> Option<String> {
         if !settings.dead_letter().is_used() {
             return None;
         }
         match self {
             Self::NoTable => None,
-            Self::Lying(summary) => flood(summary, settings.dead_letter().policy().flood_limit),
-            Self::Unread(reason) => Some(format!("[dlq_unreadable] the dead letters cannot be read: {reason}")),
+            Self::Open(summary) => flood_finding(summary, settings.dead_letter().policy().flood_limit),
+            Self::Unreadable(reason) => Some(format!("[dlq_unreadable] cannot read the dead letters: {reason}")),
         }
     }
 
-    /// How many dead letters are known to be open.
+    /// Returns the number of dead letters that are known to be open.
     pub(super) fn open(&self) -> i64 {
         match self {
-            Self::Lying(summary) => summary.letters,
-            Self::NoTable | Self::Unread(_) => 0,
+            Self::Open(summary) => summary.letters,
+            Self::NoTable | Self::Unreadable(_) => 0,
         }
     }
 
     pub(super) fn text(&self) -> String {
         match self {
             Self::NoTable => "[dlq_table_missing] the table walpost.dead_letter does not exist".to_owned(),
-            Self::Lying(Summary { letters: 0, .. }) => "none".to_owned(),
-            Self::Lying(summary) => text(summary),
-            Self::Unread(_) => "not known".to_owned(),
+            Self::Open(Summary { letters: 0, .. }) => "none".to_owned(),
+            Self::Open(summary) => text(summary),
+            Self::Unreadable(_) => "unknown".to_owned(),
         }
     }
 
     pub(super) fn json(&self) -> Value {
         match self {
             Self::NoTable => json!({ "exists": false }),
-            Self::Lying(summary) => json!({
+            Self::Open(summary) => json!({
                 "exists": true,
                 "letters": summary.letters,
                 "roots": summary.roots,
@@ -108,26 +110,29 @@ impl Letters {
                 "marked": summary.marked,
                 "oldest_seconds": summary.oldest.map(|oldest| oldest.as_secs()),
             }),
-            Self::Unread(_) => Value::Null,
+            Self::Unreadable(_) => Value::Null,
         }
     }
 }
 
 fn text(summary: &Summary) -> String {
-    let Summary { letters, roots, keys, parked_bytes, marked, oldest } = *summary;
-    let parked = bytes(u64::try_from(parked_bytes).unwrap_or_default());
+    let Summary { letters: open, roots: failed, keys, parked_bytes, marked, oldest } = *summary;
+    let parked = open.saturating_sub(failed);
+    let size = bytes(u64::try_from(parked_bytes).unwrap_or_default());
     let oldest = age(oldest.unwrap_or_default());
     format!(
-        "{letters}, of these {roots} for a reason of their own and {parked} behind them; keys {keys}, marked {marked}, the oldest {oldest} old"
+        "{open} open ({failed} failed, {parked} parked using {size}), blocked keys {keys}, marked {marked}, oldest \
+         {oldest}"
     )
 }
 
-fn flood(summary: &Summary, limit: u64) -> Option<String> {
+fn flood_finding(summary: &Summary, limit: u64) -> Option<String> {
     let is_full = u64::try_from(summary.roots).is_ok_and(|roots| roots >= limit);
     is_full.then(|| {
         format!(
-            "[dlq_flood_limit] {} dead letters lie there for a reason of their own and dead_letter.flood_limit is {limit}: the stream is held in front of the next row that \
-             cannot be published; look at them with `walpost dlq list` and replay or drop them, or raise dead_letter.flood_limit",
+            "[dlq_flood_limit] the stream will pause at the next row that cannot be published: {} dead letters have \
+             failed, and dead_letter.flood_limit is {limit}; list them with `walpost dlq list` and replay or drop \
+             them, or raise dead_letter.flood_limit",
             summary.roots
         )
     })
@@ -137,7 +142,7 @@ fn flood(summary: &Summary, limit: u64) -> Option<String> {
 mod tests {
     use super::*;
 
-    const SOME: Summary = Summary {
+    const SUMMARY: Summary = Summary {
         letters: 5,
         roots: 2,
         keys: 2,
@@ -147,32 +152,35 @@ mod tests {
     };
 
     #[test]
-    fn what_lies_there_is_told_in_a_line_and_as_an_object() {
-        let line =
-            "5, of these 2 for a reason of their own and 1.5 KiB behind them; keys 2, marked 3, the oldest 2h old";
+    fn formats_the_summary_as_text_and_json() {
+        let line = "5 open (2 failed, 3 parked using 1.5 KiB), blocked keys 2, marked 3, oldest 2h";
         let object = json!({
-            "exists": true, "letters": 5, "roots": 2, "keys": 2, "parked_bytes": 1536, "marked": 3, "oldest_seconds": 7300
+            "exists": true, "letters": 5, "roots": 2, "keys": 2, "parked_bytes": 1536, "marked": 3,
+            "oldest_seconds": 7300
         });
-        for (letters, text, json) in [
-            (Letters::Lying(SOME), line, object),
+        for (status, text, json) in [
+            (DlqStatus::Open(SUMMARY), line, object),
             (
-                Letters::NoTable,
+                DlqStatus::NoTable,
                 "[dlq_table_missing] the table walpost.dead_letter does not exist",
                 json!({ "exists": false }),
             ),
-            (Letters::Unread("no".to_owned()), "not known", Value::Null),
+            (DlqStatus::Unreadable("no".to_owned()), "unknown", Value::Null),
         ] {
-            assert_eq!((letters.text().as_str(), letters.json()), (text, json));
+            assert_eq!((status.text().as_str(), status.json()), (text, json));
         }
-        assert_eq!(Letters::Lying(Summary::default()).text(), "none");
+        assert_eq!(DlqStatus::Open(Summary::default()).text(), "none");
     }
 
     #[test]
-    fn only_what_lies_there_for_a_reason_of_its_own_comes_up_to_the_flood_limit() {
+    fn only_failed_dead_letters_count_toward_the_flood_limit() {
         for (limit, is_full) in [(1, true), (2, true), (3, false), (5, false)] {
-            let said = flood(&SOME, limit);
-            assert_eq!(said.is_some(), is_full, "{limit}: {said:?}");
-            assert!(said.is_none_or(|said| said.contains("walpost dlq list") && said.contains(&limit.to_string())));
+            let finding = flood_finding(&SUMMARY, limit);
+            assert_eq!(finding.is_some(), is_full, "{limit}: {finding:?}");
+            assert!(
+                finding
+                    .is_none_or(|finding| finding.contains("walpost dlq list") && finding.contains(&limit.to_string()))
+            );
         }
     }
 }

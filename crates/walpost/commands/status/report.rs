@@ -1,4 +1,4 @@
-//! Prints what was learnt: a table for people, an object for programs.
+//! Prints the status report as text or as JSON.
 
 use serde_json::{Value, json};
 use walpost_core::position::Checkpoint;
@@ -6,7 +6,7 @@ use walpost_core::protocol::lsn::Lsn;
 use walpost_core::time::Timestamp;
 use walpost_postgres::admin::usage::Usage;
 
-use super::relay::Answer;
+use super::relay::Readiness;
 use super::{Database, Status};
 use crate::commands::dlq::printable;
 use crate::commands::hint::command;
@@ -20,29 +20,31 @@ pub(super) fn table(settings: &Settings, status: &Status) {
         print_database(settings, database);
     }
     status.notes.iter().for_each(|note| say!("note:       {}", printable(note)));
-    status.findings.iter().for_each(|finding| say!("not well:   {}", printable(finding)));
-    let open = status.database.as_ref().map_or(0, |database| database.letters.open());
+    status.findings.iter().for_each(|finding| say!("problem:    {}", printable(finding)));
+    let open = status.database.as_ref().map_or(0, |database| database.dlq.open());
     let dead_letters = if open == 1 { "dead letter is" } else { "dead letters are" };
     match (status.findings.is_empty(), open) {
-        (true, 0) => say!("all is well"),
-        (false, 0) => {}
-        (true, _) => say!("the relay is healthy, but {open} {dead_letters} open; run: {}", command("dlq list")),
-        (false, _) => say!("{open} {dead_letters} open; run: {}", command("dlq list")),
+        (true, 0) => say!("status:     healthy, no problems found"),
+        (false, 0) => say!("status:     unhealthy"),
+        (true, _) => say!("status:     healthy, but {open} {dead_letters} open; run: {}", command("dlq list")),
+        (false, _) => say!("status:     unhealthy, and {open} {dead_letters} open; run: {}", command("dlq list")),
     }
 }
 
-fn endpoint(relay: &Answer) -> String {
+fn endpoint(relay: &Readiness) -> String {
     match relay {
-        Answer::NotAsked => "not asked: http.listen is off or leaves the port to the system".to_owned(),
-        Answer::None { address, reason } => format!("{address} does not answer ({reason})"),
-        Answer::Mute { address } => format!("{address} takes connections and does not answer"),
-        Answer::Other { address } => format!("{address} is not this relay's; it has http.listen to itself"),
-        Answer::Said { address, answer, .. } => {
-            let ready = if answer["ready"] == true { "ready" } else { "not ready" };
-            let state = answer["state"].as_str().unwrap_or("unknown");
-            let behind = answer["behind_seconds"].as_f64();
-            let behind = behind.map(|seconds| format!(", {seconds:.1} s behind")).unwrap_or_default();
-            format!("{address}: {ready}, {state}{behind}")
+        Readiness::NotQueried => "not queried, because http.listen is off or uses port 0".to_owned(),
+        Readiness::Unreachable { address, reason } => format!("cannot reach {address} ({reason})"),
+        Readiness::Unresponsive { address } => format!("{address} accepts connections but does not respond"),
+        Readiness::Other { address } => {
+            format!("{address} belongs to another relay or program; give this relay its own http.listen")
+        }
+        Readiness::Responded { address, response, .. } => {
+            let ready = if response["ready"] == true { "ready" } else { "not ready" };
+            let state = response["state"].as_str().unwrap_or("unknown");
+            let lag = response["behind_seconds"].as_f64();
+            let lag = lag.map(|seconds| format!(", lag {seconds:.1} s")).unwrap_or_default();
+            format!("{address}: {ready}, {state}{lag}")
         }
     }
 }
@@ -53,18 +55,20 @@ fn print_database(settings: &Settings, database: &Database) {
     match &usage.slot {
         None => say!("slot:       {name} does not exist"),
         Some(slot) => {
-            let holder = slot.active_pid.map_or_else(|| "nobody".to_owned(), |pid| format!("process {pid}"));
+            let activity =
+                slot.active_pid.map_or_else(|| "inactive".to_owned(), |pid| format!("active (process {pid})"));
             let status = slot.wal_status.as_deref().unwrap_or("unknown");
-            say!("slot:       {name}, read by {holder}, wal_status {status}");
-            say!("            confirmed {}, restart {}", written(slot.confirmed), written(slot.restart));
-            let limit = slot.safe_bytes.map(|safe| u64::try_from(safe).unwrap_or_default());
-            let limit = limit.map_or_else(|| "no limit".to_owned(), |safe| format!("{} until the limit", bytes(safe)));
-            let size = |size: Option<u64>| size.map_or_else(|| "unknown".to_owned(), bytes);
+            say!("slot:       {name}, {activity}, wal_status {status}");
             say!(
-                "WAL:        {} retained, {} not confirmed, {limit}",
-                size(usage.retained()),
-                size(usage.unconfirmed())
+                "            confirmed_flush_lsn {}, restart_lsn {}",
+                lsn_or_none(slot.confirmed),
+                lsn_or_none(slot.restart)
             );
+            let limit = slot.safe_bytes.map(|safe| u64::try_from(safe).unwrap_or_default());
+            let limit =
+                limit.map_or_else(|| "no limit".to_owned(), |safe| format!("{} left before the limit", bytes(safe)));
+            let size = |size: Option<u64>| size.map_or_else(|| "unknown".to_owned(), bytes);
+            say!("WAL:        {} retained, {} unconfirmed, {limit}", size(usage.retained()), size(usage.unconfirmed()));
         }
     }
     say!("store:      {}", database.store);
@@ -74,16 +78,16 @@ fn print_database(settings: &Settings, database: &Database) {
             Some(stored) => say!("checkpoint: {}{}", stored.position, age(stored)),
         }
     }
-    say!("letters:    {}", database.letters.text());
+    say!("dlq:        {}", database.dlq.text());
     let server = &database.server;
-    say!("server:     system {}, timeline {}, flushed {}", server.system.0, server.timeline.0, usage.flushed);
+    say!("server:     system {}, timeline {}, WAL flushed to {}", server.system.0, server.timeline.0, usage.flushed);
 }
 
 fn age(stored: &Checkpoint) -> String {
     stored.commit_time.map(|time| age_of(time, wall_clock())).unwrap_or_default()
 }
 
-/// The two clocks are those of two machines, and either may be wrong.
+/// Formats the age of a commit. `time` comes from the server's clock and `now` from ours, so the age may be negative.
 fn age_of(time: Timestamp, now: Timestamp) -> String {
     let seconds = now.unix_micros().saturating_sub(time.unix_micros()) / 1_000_000;
     match seconds {
@@ -98,8 +102,11 @@ fn age_of(time: Timestamp, now: Timestamp) -> String {
 
 pub(super) fn json(settings: &Settings, status: &Status) {
     let relay = match &status.relay {
-        Answer::Said { answer, .. } => answer.clone(),
-        Answer::NotAsked | Answer::None { .. } | Answer::Mute { .. } | Answer::Other { .. } => Value::Null,
+        Readiness::Responded { response, .. } => response.clone(),
+        Readiness::NotQueried
+        | Readiness::Unreachable { .. }
+        | Readiness::Unresponsive { .. }
+        | Readiness::Other { .. } => Value::Null,
     };
     let database = status.database.as_ref().ok();
     let object = json!({
@@ -110,7 +117,7 @@ pub(super) fn json(settings: &Settings, status: &Status) {
         "endpoint": relay,
         "slot": database.map(|database| slot(settings, &database.usage)),
         "checkpoint": database.and_then(|database| database.stored.as_ref().ok()).and_then(Option::as_ref).map(checkpoint),
-        "dead_letters": database.map(|database| database.letters.json()),
+        "dead_letters": database.map(|database| database.dlq.json()),
         "flushed": database.map(|database| database.usage.flushed.to_string()),
     });
     say!("{object}");
@@ -143,11 +150,11 @@ fn checkpoint(stored: &Checkpoint) -> Value {
     })
 }
 
-fn written(position: Option<Lsn>) -> String {
-    position.map_or_else(|| "nothing".to_owned(), |position| position.to_string())
+fn lsn_or_none(position: Option<Lsn>) -> String {
+    position.map_or_else(|| "none".to_owned(), |position| position.to_string())
 }
 
-/// A size in the unit that leaves it at least 1, with one digit behind the point.
+/// Formats a size in the largest unit that keeps it at least 1, with one decimal place.
 pub(super) fn bytes(size: u64) -> String {
     const UNITS: [&str; 4] = ["KiB", "MiB", "GiB", "TiB"];
     let mut tenths = size.saturating_mul(10) / 1024;
@@ -168,8 +175,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_are_told_in_the_unit_that_fits() {
-        for (size, told) in [
+    fn sizes_use_the_largest_fitting_unit() {
+        for (size, expected) in [
             (0, "0 B"),
             (1023, "1023 B"),
             (1024, "1.0 KiB"),
@@ -177,12 +184,12 @@ mod tests {
             (16 << 20, "16.0 MiB"),
             (5 << 40, "5.0 TiB"),
         ] {
-            assert_eq!(bytes(size), told);
+            assert_eq!(bytes(size), expected);
         }
     }
 
     #[test]
-    fn the_age_of_a_commit_makes_sense_whichever_clock_is_wrong() {
+    fn commit_age_tolerates_clock_skew() {
         let at = Timestamp::from_postgres_micros;
         assert_eq!(age_of(at(0), at(5_900_000)), ", the last settled transaction committed 5 s ago");
         assert_eq!(age_of(at(300_000), at(0)), ", the last settled transaction committed 0 s ago");

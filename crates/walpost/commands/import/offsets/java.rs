@@ -1,9 +1,9 @@
-//! The file of Connect's `FileOffsetBackingStore`: a `HashMap<byte[], byte[]>` as Java serialises it.
+//! Parses the file of Kafka Connect's `FileOffsetBackingStore`, a Java-serialized `HashMap<byte[], byte[]>`.
 //!
-//! It goes by the "Object Serialization Stream Protocol" and by `HashMap.writeObject`. Nothing else is understood: no other class, no
-//! exception, no reset. Every length is held against what is left of the file before anything is taken.
+//! The parser follows the "Object Serialization Stream Protocol" and `HashMap.writeObject`. It supports nothing else:
+//! no other classes, exceptions or resets. It checks every length against the remaining input before reading.
 
-/// The pairs of the map; `None` where Java has null.
+/// The entries of the map. `None` represents a Java null.
 pub(super) type Pairs = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
 const MAGIC: [u8; 4] = [0xAC, 0xED, 0x00, 0x05];
@@ -18,19 +18,19 @@ const BASE_HANDLE: u32 = 0x007E_0000;
 const SC_WRITE_METHOD: u8 = 0x01;
 const SC_SERIALIZABLE: u8 = 0x02;
 
-/// Reads the file.
+/// Parses the contents of an offsets file.
 ///
 /// # Errors
-/// What is not as it should be, and where.
+/// The input is malformed. The message gives the problem and its byte offset.
 pub(super) fn parse(bytes: &[u8]) -> Result<Pairs, String> {
     let mut stream = Stream { bytes, rest: bytes, handles: Vec::new() };
-    stream.map().map_err(|what| {
+    stream.map().map_err(|problem| {
         let at = stream.bytes.len() - stream.rest.len();
-        format!("this is no file of Connect's offsets: {what} (at byte {at})")
+        format!("not a Kafka Connect offsets file: {problem} (at byte {at})")
     })
 }
 
-/// What a handle of the stream stands for.
+/// The object that a stream handle refers to.
 #[derive(Clone)]
 enum Handle {
     Class(String),
@@ -46,51 +46,52 @@ struct Stream<'a> {
 
 impl<'a> Stream<'a> {
     fn map(&mut self) -> Result<Pairs, &'static str> {
-        self.expect(&MAGIC, "it does not begin as Java's serialised objects do")?;
-        self.expect(&[TC_OBJECT], "it holds no object")?;
+        self.expect(&MAGIC, "it does not begin with the Java serialization header")?;
+        self.expect(&[TC_OBJECT], "expected an object")?;
         if self.class()? != "java.util.HashMap" {
-            return Err("it holds no HashMap");
+            return Err("expected a HashMap");
         }
         self.handles.push(Handle::Other);
-        // The fields loadFactor and threshold, then what HashMap.writeObject adds: the number of buckets and of pairs.
+        // Skip the fields loadFactor and threshold. HashMap.writeObject then writes the bucket count and the entry
+        // count.
         self.take(8)?;
-        self.expect(&[TC_BLOCKDATA, 8], "its size is missing")?;
+        self.expect(&[TC_BLOCKDATA, 8], "the map size is missing")?;
         self.take(4)?;
-        let size = usize::try_from(self.number()?).map_err(|_| "its size is negative")?;
+        let size = usize::try_from(self.number()?).map_err(|_| "the map size is negative")?;
         let mut pairs = Vec::new();
         for _ in 0..size {
             let (key, value) = (self.array()?, self.array()?);
             pairs.extend(key.map(|key| (key, value)));
         }
-        self.expect(&[TC_ENDBLOCKDATA], "it does not end with the map")?;
+        self.expect(&[TC_ENDBLOCKDATA], "expected the end of the map")?;
         Ok(pairs)
     }
 
-    /// The name of a class, described here or before.
+    /// Reads a class descriptor, or a reference to an earlier one, and returns the class name.
     fn class(&mut self) -> Result<String, &'static str> {
         match self.byte()? {
             TC_CLASSDESC => self.described_class(),
             TC_REFERENCE => match self.reference()? {
                 Handle::Class(name) => Ok(name),
-                _ => Err("a class is missing"),
+                _ => Err("expected a class descriptor"),
             },
-            _ => Err("a class is missing"),
+            _ => Err("expected a class descriptor"),
         }
     }
 
     fn described_class(&mut self) -> Result<String, &'static str> {
         let length = self.length()?;
-        let name = String::from_utf8(self.take(length)?.to_vec()).map_err(|_| "the name of a class is no text")?;
-        // The serialVersionUID; the name says enough.
+        let name = String::from_utf8(self.take(length)?.to_vec()).map_err(|_| "a class name is not valid UTF-8")?;
+        // Skip the serialVersionUID, because the name identifies the class.
         self.take(8)?;
         self.handles.push(Handle::Class(name.clone()));
         let flags = self.byte()?;
         if flags & SC_SERIALIZABLE == 0 || flags & !(SC_SERIALIZABLE | SC_WRITE_METHOD) != 0 {
-            return Err("a class is of another kind");
+            return Err("a class has unsupported flags");
         }
         for _ in 0..self.length()? {
             if !matches!(self.byte()?, b'F' | b'I') {
-                return Err("a class has fields that are no numbers");
+                return Err("a class has fields other than int or float");
             }
             let length = self.length()?;
             self.take(length)?;
@@ -100,35 +101,35 @@ impl<'a> Stream<'a> {
         Ok(name)
     }
 
-    /// A `byte[]`, or null.
+    /// Reads a `byte[]` or a null.
     fn array(&mut self) -> Result<Option<Vec<u8>>, &'static str> {
         match self.byte()? {
             TC_NULL => Ok(None),
             TC_REFERENCE => match self.reference()? {
                 Handle::Bytes(bytes) => Ok(Some(bytes)),
-                _ => Err("a pair holds something else than bytes"),
+                _ => Err("a map entry is not a byte array"),
             },
             TC_ARRAY => {
                 if self.class()? != "[B" {
-                    return Err("a pair holds something else than bytes");
+                    return Err("a map entry is not a byte array");
                 }
                 let length = usize::try_from(self.number()?).map_err(|_| "an array has a negative length")?;
                 let bytes = self.take(length)?.to_vec();
                 self.handles.push(Handle::Bytes(bytes.clone()));
                 Ok(Some(bytes))
             }
-            _ => Err("a pair holds something else than bytes"),
+            _ => Err("a map entry is not a byte array"),
         }
     }
 
     fn reference(&mut self) -> Result<Handle, &'static str> {
         let handle = self.number()?.cast_unsigned().checked_sub(BASE_HANDLE);
         let handle = handle.and_then(|index| self.handles.get(usize::try_from(index).ok()?));
-        handle.cloned().ok_or("a reference leads nowhere")
+        handle.cloned().ok_or("a reference points to an unknown handle")
     }
 
     fn take(&mut self, count: usize) -> Result<&'a [u8], &'static str> {
-        let (taken, rest) = self.rest.split_at_checked(count).ok_or("it is cut off")?;
+        let (taken, rest) = self.rest.split_at_checked(count).ok_or("the file is truncated")?;
         self.rest = rest;
         Ok(taken)
     }
@@ -138,16 +139,16 @@ impl<'a> Stream<'a> {
     }
 
     fn byte(&mut self) -> Result<u8, &'static str> {
-        self.take(1)?.first().copied().ok_or("it is cut off")
+        self.take(1)?.first().copied().ok_or("the file is truncated")
     }
 
     fn length(&mut self) -> Result<usize, &'static str> {
-        let bytes = self.take(2)?.try_into().map_err(|_| "it is cut off")?;
+        let bytes = self.take(2)?.try_into().map_err(|_| "the file is truncated")?;
         Ok(usize::from(u16::from_be_bytes(bytes)))
     }
 
     fn number(&mut self) -> Result<i32, &'static str> {
-        let bytes = self.take(4)?.try_into().map_err(|_| "it is cut off")?;
+        let bytes = self.take(4)?.try_into().map_err(|_| "the file is truncated")?;
         Ok(i32::from_be_bytes(bytes))
     }
 }
@@ -160,7 +161,7 @@ pub(super) mod tests {
     const HASH_MAP_VERSION: [u8; 8] = [0x05, 0x07, 0xDA, 0xC1, 0xC3, 0x16, 0x60, 0xD1];
     const BYTES_VERSION: [u8; 8] = [0xAC, 0xF3, 0x17, 0xF8, 0x06, 0x08, 0x54, 0xE0];
 
-    /// The map as `ObjectOutputStream` writes it.
+    /// Serializes a map as `ObjectOutputStream` does.
     pub(in super::super) fn serialised(pairs: &[(&[u8], Option<&[u8]>)]) -> Vec<u8> {
         let mut bytes = MAGIC.to_vec();
         let text = |bytes: &mut Vec<u8>, text: &str| {
@@ -201,8 +202,8 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_map_is_read_as_java_wrote_it() {
-        // What JDK 17's ObjectOutputStream writes of a HashMap with "k" to "v" and "n" to null.
+    fn parses_a_map_written_by_java() {
+        // The output of JDK 17's ObjectOutputStream for a HashMap that maps "k" to "v" and "n" to null.
         let golden = "aced0005737200116a6176612e7574696c2e486173684d61700507dac1c31660d103000246000a6c6f6164466163746f724900097468\
                       726573686f6c6478703f4000000000000c7708000000100000000275720002\
                       5b42acf317f8060854e0020000787000000001\
@@ -218,7 +219,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn whatever_is_cut_off_or_altered_is_told_and_never_panics() {
+    fn rejects_truncated_input_and_never_panics_on_corruption() {
         let bytes = serialised(&[(b"key", Some(b"value")), (b"key2", None)]);
         for end in 0..bytes.len() {
             assert!(parse(&bytes[..end]).is_err(), "{end}");
@@ -230,9 +231,9 @@ pub(super) mod tests {
                 let _ = parse(&altered);
             }
         }
-        for (bytes, word) in [(&b"{}"[..], "cut off"), (&[0u8; 64][..], "begin"), (&bytes[..20], "byte")] {
-            let fault = parse(bytes).unwrap_err();
-            assert!(fault.contains(word), "{fault}");
+        for (bytes, word) in [(&b"{}"[..], "truncated"), (&[0u8; 64][..], "begin"), (&bytes[..20], "byte")] {
+            let error = parse(bytes).unwrap_err();
+            assert!(error.contains(word), "{error}");
         }
     }
 }

@@ -1,4 +1,5 @@
-//! What is left of a transaction that a connector published in part: the slot's stream is read up to its COMMIT, and nothing is confirmed.
+//! Finds the unpublished rows of a transaction that a connector published only in part. Reads the slot's stream up to
+//! that transaction's COMMIT, without confirming anything.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,29 +20,32 @@ use crate::backends::setup::postgres_refused;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 
-/// How long the server may be silent. It decodes a large transaction before it sends the first of it.
-const SILENCE: Duration = Duration::from_secs(300);
+/// How long to wait for the next frame. The server decodes a large transaction completely before sending any of it.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Where to go on.
+/// The position at which the relay resumes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Resumed {
     pub(super) position: Lsn,
     pub(super) settled_rows: Option<SettledRows>,
-    /// What that means.
-    pub(super) sentence: String,
+    /// Explains to the operator which rows will be published or duplicated.
+    pub(super) message: String,
 }
 
 impl Resumed {
-    /// Nothing after the position is published.
+    /// Resumes at a transaction boundary: nothing after `position` has been published.
     pub(super) fn at(position: Lsn) -> Self {
-        let sentence =
-            "[import_position_exact] nothing is lost, and nothing that Connect had stored as published is published again".to_owned();
-        Self { position, settled_rows: None, sentence }
+        let message =
+            "[import_position_exact] no events are lost, and none that Kafka Connect recorded as published will be \
+             duplicated"
+                .to_owned();
+        Self { position, settled_rows: None, message }
     }
 }
 
-/// Reads the log from the slot's position up to the offset, and the transaction after it. `confirmed` is the slot's position.
-pub(super) async fn look(
+/// Reads the WAL from the slot's position, `confirmed`, through the first transaction after the offset, and returns
+/// where to resume.
+pub(super) async fn find_position(
     settings: &Settings,
     server: &ServerState,
     confirmed: Lsn,
@@ -55,18 +59,18 @@ pub(super) async fn look(
         .await
         .map_err(|error| postgres_refused(&error))?;
     let outboxes = settings.outboxes().iter().map(|outbox| outbox.table.clone()).collect();
-    let mut rest = Rest::new(resume, confirmed, server.flushed, outboxes);
+    let mut scanner = Scanner::new(resume, confirmed, server.flushed, outboxes);
     let mut frames = Vec::new();
     loop {
-        match tokio::time::timeout(SILENCE, stream.next_frames(&mut frames)).await {
+        match tokio::time::timeout(SILENCE_TIMEOUT, stream.next_frames(&mut frames)).await {
             Ok(received) => received.map_err(|error| postgres_refused(&error))?,
             Err(_) => {
-                let sentence = format!("the server sent nothing for {} s; try again", SILENCE.as_secs());
-                return Err(CommandError::with_message(Exit::SourceRefused, sentence));
+                let message = format!("the server sent nothing for {} s; try again", SILENCE_TIMEOUT.as_secs());
+                return Err(CommandError::with_message(Exit::SourceRefused, message));
             }
         }
         for frame in frames.drain(..) {
-            match rest.receive(&frame) {
+            match scanner.receive(&frame) {
                 Ok(Some(resumed)) => return Ok(resumed),
                 Ok(None) => {}
                 Err(reason) => return Err(CommandError::with_message(Exit::SourceRefused, reason)),
@@ -75,40 +79,40 @@ pub(super) async fn look(
     }
 }
 
-/// The log up to the offset and the first transaction after it, as they come.
-struct Rest {
+/// Scans the stream up to the offset and through the first transaction after it.
+struct Scanner {
     resume: Resume,
-    /// Where the slot stands, and where to go on if the offset is not of this log.
+    /// The slot's position. The relay resumes here if the offset does not belong to this WAL.
     confirmed: Lsn,
-    /// The slot stands at the offset, or the COMMIT that ends there was read.
+    /// Whether the slot is at the offset, or the COMMIT that ends at the offset has been read.
     is_reached: bool,
-    /// How far the log went when the look began: after it nothing is waited for.
+    /// The end of the WAL when the scan started. The scan does not wait for anything later.
     flushed: Lsn,
     outboxes: BTreeSet<TableName>,
-    /// The outboxes' relations, as the stream tells them.
+    /// The relation IDs of the outbox tables, from the stream's Relation messages.
     relations: BTreeSet<u32>,
-    open: Option<Open>,
+    open: Option<OpenTransaction>,
 }
 
-/// What was counted of it.
+/// Row counts for the transaction that is being read.
 #[derive(Debug, Default)]
-struct Open {
+struct OpenTransaction {
     commit_lsn: Lsn,
-    /// Changes of any table at the last row's LSN, and outbox rows among them.
+    /// The number of changes to any table at the LSN of the offset's row, and how many of them are outbox rows.
     changes_at: u64,
     rows_at: u64,
-    /// Outbox rows before and after it.
+    /// The number of outbox rows before and after that LSN.
     rows_before: u64,
-    rows_behind: u64,
+    rows_after: u64,
 }
 
-impl Rest {
+impl Scanner {
     fn new(resume: Resume, confirmed: Lsn, flushed: Lsn, outboxes: BTreeSet<TableName>) -> Self {
         let is_reached = confirmed == resume.commit();
         Self { resume, confirmed, is_reached, flushed, outboxes, relations: BTreeSet::new(), open: None }
     }
 
-    /// Takes a frame; answers once it is known where to go on.
+    /// Processes a frame. Returns the resume position once it is known.
     fn receive(&mut self, frame: &Frame) -> Result<Option<Resumed>, String> {
         match frame {
             Frame::Keepalive(keepalive) if self.open.is_none() && keepalive.wal_end >= self.flushed => {
@@ -120,10 +124,11 @@ impl Rest {
     }
 
     fn on_data(&mut self, data: &XLogData) -> Result<Option<Resumed>, String> {
-        let message = Message::parse(&data.data).map_err(|error| format!("the stream cannot be read: {error}"))?;
+        let message =
+            Message::parse(&data.data).map_err(|error| format!("cannot decode the replication stream: {error}"))?;
         match message {
             Message::Begin(begin) => {
-                self.open = Some(Open { commit_lsn: begin.final_lsn, ..Open::default() });
+                self.open = Some(OpenTransaction { commit_lsn: begin.final_lsn, ..OpenTransaction::default() });
             }
             Message::Relation(relation) => {
                 let name = TableName { schema: relation.namespace.to_owned(), table: relation.name.to_owned() };
@@ -150,12 +155,12 @@ impl Rest {
             open.changes_at += 1;
             open.rows_at += count;
         } else {
-            open.rows_behind += count;
+            open.rows_after += count;
         }
     }
 
-    /// A transaction without outbox rows owes nothing and is passed over; an LSN is that of one record of the log, so that the row
-    /// that is looked for is found in no wrong one.
+    /// Handles a COMMIT. Skips a transaction without outbox rows, because it has nothing to publish. An LSN identifies
+    /// one WAL record, so the offset's row cannot match in the wrong transaction.
     fn on_commit(&mut self, end: Lsn) -> Option<Resumed> {
         let open = self.open.take()?;
         if !self.is_reached {
@@ -169,47 +174,50 @@ impl Rest {
             return Some(Resumed::at(self.resume.commit()));
         };
         if open.changes_at == 0 {
-            let owes_nothing = open.rows_before + open.rows_behind == 0;
-            return if owes_nothing { None } else { Some(self.not_found()) };
+            let has_no_outbox_rows = open.rows_before + open.rows_after == 0;
+            return if has_no_outbox_rows { None } else { Some(self.not_found()) };
         }
-        // Rows of one COPY share an LSN, and then only their number tells whether all of them went out.
+        // The rows of one COPY share an LSN, so only their count shows whether all of them were published.
         let is_whole = open.rows_at <= 1 || events.is_some_and(|events| events >= open.changes_at);
-        let owed = open.rows_behind + if is_whole { 0 } else { open.rows_at };
-        if owed == 0 {
+        let unpublished = open.rows_after + if is_whole { 0 } else { open.rows_at };
+        if unpublished == 0 {
             return Some(Resumed::at(end));
         }
         let through = if is_whole { row } else { Lsn::new(row.get().saturating_sub(1)) };
         let published = open.rows_before + if is_whole { open.rows_at } else { 0 };
-        let mut sentence = format!(
-            "of the transaction that commits at {} the first {published} rows are published and the last {owed} are not; the relay begins with those",
+        let mut message = format!(
+            "the connector published the first {published} rows of the transaction that commits at {}, and the relay \
+             will start with the remaining {unpublished}",
             open.commit_lsn
         );
         if !is_whole {
-            sentence.push_str(&format!(
-                ". {} rows share the LSN {row}, as rows of one COPY do, and the offset does not tell how many of them went out: all are \
-                 published again",
+            message.push_str(&format!(
+                ". {} rows share the LSN {row}, as the rows of one COPY do. The offset does not record how many of \
+                 them were published, so the relay will publish all of them",
                 open.rows_at
             ));
         }
         let settled_rows = Some(SettledRows { commit_lsn: open.commit_lsn, through });
-        Some(Resumed { position: commit, settled_rows, sentence })
+        Some(Resumed { position: commit, settled_rows, message })
     }
 
-    /// The offset, or its row, did not come: whatever is not known to be published is published again.
+    /// Returns the fallback for an offset or row that is not in the stream. It republishes everything that is not known
+    /// to be published.
     fn not_found(&self) -> Resumed {
         if !self.is_reached {
-            let sentence = format!(
-                "no transaction in the slot's log ends at the stored offset {}: the publication was changed since, or the offset is that of another \
-                 server. The relay begins where the slot stands, and what was published after that is published again",
+            let message = format!(
+                "no transaction in the slot's WAL ends at the stored offset {}: either the publication has changed, \
+                 or the offset belongs to another server. The relay will start at the slot's position and duplicate \
+                 any events published after it",
                 self.resume.commit()
             );
-            return Resumed { position: self.confirmed, settled_rows: None, sentence };
+            return Resumed { position: self.confirmed, settled_rows: None, message };
         }
         let position = self.resume.commit();
-        let sentence = "the row of the offset is not in the first transaction after it, so that this one is published whole, and perhaps for \
-                        the second time"
+        let message = "the offset's row is not in the first transaction after the offset, so the relay will publish \
+                       that whole transaction, which may cause duplicates"
             .to_owned();
-        Resumed { position, settled_rows: None, sentence }
+        Resumed { position, settled_rows: None, message }
     }
 }
 

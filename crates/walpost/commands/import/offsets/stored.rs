@@ -1,4 +1,4 @@
-//! Offsets as Connect stores them: JSON, by `["connector",{"server":"prefix"}]`.
+//! Parses offsets as Kafka Connect stores them: JSON values under keys of the form `["connector",{"server":"prefix"}]`.
 
 use serde_json::{Map, Value};
 use walpost_core::protocol::lsn::Lsn;
@@ -16,28 +16,28 @@ pub(super) struct Offset {
     message: Option<String>,
     /// `lsn_events_processed`
     events: Option<u64>,
-    /// `snapshot`: the offset of a record that a snapshot made.
+    /// `snapshot`: whether the offset belongs to a snapshot record.
     is_of_snapshot: bool,
 }
 
-/// How far the connector got.
+/// How far the connector had published.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Resume {
-    /// Every transaction before this is published, and nothing else.
+    /// Exactly the transactions before this LSN are published.
     At(Lsn),
-    /// And of the next one the rows up to this LSN.
+    /// The transactions before `commit` are published, as are the next transaction's rows up to `row`.
     Within {
-        /// The end of the last whole transaction.
+        /// The end of the last complete transaction.
         commit: Lsn,
-        /// The last row.
+        /// The LSN of the last published row.
         row: Lsn,
-        /// How many changes with that LSN were read, where it is known.
+        /// The number of changes read at that LSN, if known.
         events: Option<u64>,
     },
 }
 
 impl Resume {
-    /// The end of the last whole transaction.
+    /// Returns the end of the last complete transaction.
     pub(super) fn commit(self) -> Lsn {
         match self {
             Self::At(commit) | Self::Within { commit, .. } => commit,
@@ -45,10 +45,10 @@ impl Resume {
     }
 }
 
-/// The offset of this connector.
+/// Finds the connector's offset by `topic.prefix`, and by name if several connectors share the prefix.
 ///
 /// # Errors
-/// There is none, or it cannot be told which one it is, or it makes no sense.
+/// The offset is missing, ambiguous or malformed.
 pub(super) fn find(pairs: &Pairs, connector: &str, prefix: &str) -> Result<Offset, String> {
     let mut found = Vec::new();
     let mut seen = Vec::new();
@@ -65,23 +65,23 @@ pub(super) fn find(pairs: &Pairs, connector: &str, prefix: &str) -> Result<Offse
     match found.as_slice() {
         [(_, Some(value))] => Offset::parse(value),
         [(name, None)] => Err(format!("the offset of connector {name:?} was reset")),
-        [] if seen.is_empty() => Err("it holds no offset of a connector of Debezium".to_owned()),
+        [] if seen.is_empty() => Err("found no offset of any Debezium connector".to_owned()),
         [] => Err(format!(
-            "it holds no offset of connector {connector:?} with topic.prefix {prefix:?}, only of {}",
+            "found no offset for connector {connector:?} with topic.prefix {prefix:?}, only for {}",
             seen.join(", ")
         )),
-        _ => Err(format!("it holds several offsets of connector {connector:?}")),
+        _ => Err(format!("found several offsets for connector {connector:?}")),
     }
 }
 
-/// The connector's name and its `topic.prefix`, of a key.
+/// Extracts the connector's name and `topic.prefix` from a key.
 fn owner(key: &Value) -> Option<(String, String)> {
     let [name, partition] = unwrapped(key).as_array()?.as_slice() else { return None };
     let server = partition.as_object()?.get("server")?;
     Some((name.as_str()?.to_owned(), server.as_str()?.to_owned()))
 }
 
-/// Workers of old wrapped offsets into schema and payload unless told not to.
+/// Removes the `schema` and `payload` envelope, which old workers added by default.
 fn unwrapped(value: &Value) -> &Value {
     match value.as_object() {
         Some(members) if members.len() == 2 && members.contains_key("schema") => {
@@ -93,8 +93,9 @@ fn unwrapped(value: &Value) -> &Value {
 
 impl Offset {
     fn parse(value: &[u8]) -> Result<Self, String> {
-        let value: Value = serde_json::from_slice(value).map_err(|error| format!("the offset is no JSON: {error}"))?;
-        let members = unwrapped(&value).as_object().ok_or("the offset is no JSON object")?;
+        let value: Value =
+            serde_json::from_slice(value).map_err(|error| format!("the offset is not valid JSON: {error}"))?;
+        let members = unwrapped(&value).as_object().ok_or("the offset is not a JSON object")?;
         let snapshot = members.get("snapshot");
         Ok(Self {
             commit: lsn(members, "lsn_commit")?,
@@ -105,13 +106,13 @@ impl Offset {
         })
     }
 
-    /// What it says.
+    /// Returns how far the connector had published.
     ///
     /// # Errors
-    /// Why it says nothing that could be relied on.
+    /// The offset does not give a reliable position.
     pub(super) fn resume(&self) -> Result<Resume, String> {
         if self.is_of_snapshot {
-            return Err("the offset is that of a snapshot, after which the slot's position lies".to_owned());
+            return Err("the offset belongs to a snapshot, which precedes the slot's position".to_owned());
         }
         let Some(commit) = self.commit else {
             return Err("the offset has no lsn_commit: Debezium 1.4 or earlier wrote it, or nothing was streamed yet"
@@ -119,11 +120,12 @@ impl Offset {
         };
         let Some(row) = self.processed else { return Ok(Resume::At(commit)) };
         let is_between = match self.message.as_deref() {
-            // A heartbeat, or a transaction's own record: the last thing that was processed is a COMMIT.
+            // For a heartbeat or a transaction metadata record, the last thing processed was a COMMIT.
             Some("BEGIN" | "COMMIT") | None => true,
-            // A message within a transaction follows on a row or on the COMMIT before; one without a transaction counts as a COMMIT.
+            // A transactional message follows a row or the previous COMMIT. A non-transactional one counts as a COMMIT.
             Some("MESSAGE") => row == commit,
-            // A row's record may begin where the commit before ends, so that the two are equal and the row is published.
+            // A row's WAL record can start where the previous commit ends. The LSNs are then equal, but the row is
+            // published.
             Some(_) => false,
         };
         Ok(if is_between { Resume::At(commit) } else { Resume::Within { commit, row, events: self.events } })
@@ -135,7 +137,10 @@ fn lsn(members: &Map<String, Value>, name: &str) -> Result<Option<Lsn>, String> 
         None | Some(Value::Null) => Ok(None),
         Some(number) => {
             let lsn = number.as_u64().or_else(|| number.as_i64().map(i64::cast_unsigned));
-            lsn.filter(|lsn| *lsn > 0).map(Lsn::new).map(Some).ok_or_else(|| format!("the offset's {name} is {number}"))
+            lsn.filter(|lsn| *lsn > 0)
+                .map(Lsn::new)
+                .map(Some)
+                .ok_or_else(|| format!("the offset has an invalid {name}: {number}"))
         }
     }
 }
@@ -153,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn an_offset_says_where_to_go_on() {
+    fn derives_the_resume_point_from_an_offset() {
         let within = |row, events| Ok(Resume::Within { commit: Lsn::new(100), row: Lsn::new(row), events });
         for (value, expected) in [
             (
@@ -177,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn an_offset_that_says_too_little_is_refused() {
+    fn rejects_incomplete_and_malformed_offsets() {
         for (value, word) in [
             (r#"{"lsn":100,"snapshot":"INITIAL","last_snapshot_record":true}"#, "snapshot"),
             (r#"{"lsn":100,"snapshot":true}"#, "snapshot"),
@@ -192,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn an_offset_is_found_by_the_prefix_and_if_need_be_by_the_name() {
+    fn finds_an_offset_by_prefix_then_by_name() {
         let good = Some(r#"{"lsn_commit":100}"#);
         let wrapped: &[u8] = br#"{"schema":null,"payload":["orders",{"server":"app"}]}"#;
         assert!(found(&[(KEY, good)], "renamed", "app").is_ok());
@@ -202,8 +207,8 @@ mod tests {
         for (pairs, word) in
             [(vec![], "no offset"), (vec![(KEY, None)], "reset"), (vec![(KEY, good), (KEY, good)], "several")]
         {
-            let fault = found(&pairs, "orders", "app").unwrap_err();
-            assert!(fault.contains(word), "{fault}");
+            let error = found(&pairs, "orders", "app").unwrap_err();
+            assert!(error.contains(word), "{error}");
         }
         assert!(found(&[(KEY, good)], "orders", "other").unwrap_err().contains("orders (app)"));
     }

@@ -7,7 +7,7 @@ use super::*;
 
 const OUTBOX: u32 = 1;
 const OTHER: u32 = 2;
-/// The stored commit, and where the next transaction commits and ends.
+/// The stored offset's commit LSN, followed by the commit and end LSNs of the next transaction.
 const STORED: u64 = 0x100;
 const COMMIT: u64 = 0x180;
 const END: u64 = 0x1A0;
@@ -28,7 +28,7 @@ fn tuple() -> Tuple<'static> {
     Tuple { cells: Default::default() }
 }
 
-/// A transaction with inserted rows: table and place in the log.
+/// Builds a transaction that inserts `rows`, each given as a relation ID and an LSN.
 fn transaction(commit: u64, end: u64, rows: &[(u32, u64)]) -> Vec<Frame> {
     let (time, lsn) = (Timestamp::default(), Lsn::new(commit));
     let mut frames = vec![data(0, &Message::Begin(Begin { final_lsn: lsn, commit_time: time, xid: 1 }))];
@@ -50,19 +50,19 @@ fn keepalive(wal_end: u64) -> Frame {
 fn resumed(row: u64, events: Option<u64>, frames: &[Frame]) -> Option<Resumed> {
     let resume = Resume::Within { commit: Lsn::new(STORED), row: Lsn::new(row), events };
     let outboxes = [TableName { schema: "public".to_owned(), table: "outbox".to_owned() }];
-    let mut rest = Rest::new(resume, resume.commit(), Lsn::new(0x300), outboxes.into());
-    frames.iter().find_map(|frame| rest.receive(frame).unwrap())
+    let mut scanner = Scanner::new(resume, resume.commit(), Lsn::new(0x300), outboxes.into());
+    frames.iter().find_map(|frame| scanner.receive(frame).unwrap())
 }
 
 #[track_caller]
 fn assert_resumes(row: u64, events: Option<u64>, rows: &[(u32, u64)], position: u64, through: Option<u64>) {
     let resumed = resumed(row, events, &transaction(COMMIT, END, rows)).unwrap();
     let expected = through.map(|through| SettledRows { commit_lsn: Lsn::new(COMMIT), through: Lsn::new(through) });
-    assert_eq!((resumed.position, resumed.settled_rows), (Lsn::new(position), expected), "{}", resumed.sentence);
+    assert_eq!((resumed.position, resumed.settled_rows), (Lsn::new(position), expected), "{}", resumed.message);
 }
 
 #[test]
-fn a_transaction_whose_last_row_was_published_is_settled_whole() {
+fn resumes_after_a_fully_published_transaction() {
     assert_resumes(0x110, None, &[(OUTBOX, 0x110)], END, None);
     assert_resumes(0x100, None, &[(OUTBOX, 0x100)], END, None);
     assert_resumes(0x120, None, &[(OUTBOX, 0x110), (OUTBOX, 0x120)], END, None);
@@ -71,7 +71,7 @@ fn a_transaction_whose_last_row_was_published_is_settled_whole() {
 }
 
 #[test]
-fn of_a_transaction_that_was_published_in_part_the_rest_is_owed() {
+fn resumes_inside_a_partly_published_transaction() {
     let rows = [(OUTBOX, 0x110), (OTHER, 0x118), (OUTBOX, 0x120), (OUTBOX, 0x130)];
     assert_resumes(0x110, None, &rows, STORED, Some(0x110));
     assert_resumes(0x118, None, &rows, STORED, Some(0x118));
@@ -79,7 +79,7 @@ fn of_a_transaction_that_was_published_in_part_the_rest_is_owed() {
 }
 
 #[test]
-fn rows_that_share_an_lsn_are_owed_unless_the_offset_counts_them_all() {
+fn republishes_rows_sharing_an_lsn_unless_the_offset_counts_them_all() {
     let rows = [(OUTBOX, 0x110), (OUTBOX, 0x120), (OUTBOX, 0x120), (OUTBOX, 0x120)];
     assert_resumes(0x120, None, &rows, STORED, Some(0x11F));
     assert_resumes(0x120, Some(2), &rows, STORED, Some(0x11F));
@@ -87,15 +87,15 @@ fn rows_that_share_an_lsn_are_owed_unless_the_offset_counts_them_all() {
 }
 
 #[test]
-fn where_the_row_is_not_found_nothing_counts_as_published() {
+fn republishes_the_transaction_if_the_row_is_not_found() {
     assert_resumes(0x119, None, &[(OUTBOX, 0x110), (OUTBOX, 0x120)], STORED, None);
     let found = resumed(0x110, None, &[keepalive(0x2FF), keepalive(0x300)]).unwrap();
     assert_eq!((found.position, found.settled_rows), (Lsn::new(STORED), None));
-    assert_eq!(resumed(0x110, None, &[keepalive(0x2FF)]), None, "the server is still on its way");
+    assert_eq!(resumed(0x110, None, &[keepalive(0x2FF)]), None, "the server has not reached the end of the WAL yet");
 }
 
 #[test]
-fn a_transaction_without_outbox_rows_is_passed_over_and_a_change_that_is_no_insert_counts_as_one() {
+fn skips_transactions_without_outbox_rows_and_matches_deletes() {
     for rows in [vec![], vec![(OTHER, 0x104)]] {
         let mut frames = transaction(0x108, 0x10C, &rows);
         frames.extend(transaction(COMMIT, END, &[(OUTBOX, 0x110)]));
@@ -108,34 +108,34 @@ fn a_transaction_without_outbox_rows_is_passed_over_and_a_change_that_is_no_inse
 }
 
 #[test]
-fn an_offset_is_believed_only_where_a_transaction_of_the_log_ends_at_it() {
+fn trusts_an_offset_only_if_a_transaction_ends_at_it() {
     const SLOT: Lsn = Lsn::new(0x80);
     let outboxes = || [TableName { schema: "public".to_owned(), table: "outbox".to_owned() }].into();
     let stored = Lsn::new(STORED);
     let row = Lsn::new(0x110);
     for resume in [Resume::At(stored), Resume::Within { commit: stored, row, events: None }] {
-        let come = |frames: &[Frame]| {
-            let mut rest = Rest::new(resume, SLOT, Lsn::new(0x300), outboxes());
-            frames.iter().find_map(|frame| rest.receive(frame).unwrap()).unwrap()
+        let scan = |frames: &[Frame]| {
+            let mut scanner = Scanner::new(resume, SLOT, Lsn::new(0x300), outboxes());
+            frames.iter().find_map(|frame| scanner.receive(frame).unwrap()).unwrap()
         };
         let before = transaction(0x84, 0x88, &[(OUTBOX, 0x82)]);
         let own = [before.clone(), transaction(STORED - 4, STORED, &[(OUTBOX, STORED - 8)])].concat();
-        let behind = transaction(COMMIT, END, &[(OUTBOX, 0x110)]);
-        let found = come(&[own, behind.clone()].concat());
+        let after = transaction(COMMIT, END, &[(OUTBOX, 0x110)]);
+        let found = scan(&[own, after.clone()].concat());
         let expected = if resume == Resume::At(stored) { stored } else { Lsn::new(END) };
-        assert_eq!((found.position, found.settled_rows), (expected, None), "{}", found.sentence);
-        for elsewhere in [[before.clone(), behind].concat(), [before, vec![keepalive(0x300)]].concat()] {
-            let found = come(&elsewhere);
-            assert_eq!((found.position, found.settled_rows), (SLOT, None), "{}", found.sentence);
-            assert!(found.sentence.contains("another server"), "{}", found.sentence);
+        assert_eq!((found.position, found.settled_rows), (expected, None), "{}", found.message);
+        for elsewhere in [[before.clone(), after].concat(), [before, vec![keepalive(0x300)]].concat()] {
+            let found = scan(&elsewhere);
+            assert_eq!((found.position, found.settled_rows), (SLOT, None), "{}", found.message);
+            assert!(found.message.contains("another server"), "{}", found.message);
         }
     }
 }
 
 #[test]
-fn a_stream_that_cannot_be_read_is_told() {
+fn reports_an_undecodable_stream() {
     let wal = Lsn::new(1);
     let frame = XLogData { wal_start: wal, wal_end: wal, server_time: Timestamp::default(), data: "B".into() };
-    let mut rest = Rest::new(Resume::At(wal), wal, wal, BTreeSet::new());
-    assert!(rest.receive(&Frame::XLogData(frame)).is_err());
+    let mut scanner = Scanner::new(Resume::At(wal), wal, wal, BTreeSet::new());
+    assert!(scanner.receive(&Frame::XLogData(frame)).is_err());
 }
