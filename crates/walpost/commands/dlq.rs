@@ -132,7 +132,7 @@ async fn list(admin: &AnyDlqAdmin, filter: &Filter, is_json: bool) -> Outcome {
     let unreadable = unreadable(admin, filter);
     for entry in &unreadable {
         match is_json {
-            true => say!("{}", json::line(&json::unreadable(entry))),
+            true => say!("{}", json::line(&json::UnreadableEntry::new(entry))),
             false => {
                 let drop = command(&format!("dlq drop --id {} --yes", entry.id));
                 say!("{}; to drop it, run: {drop}", describe_unreadable(entry));
@@ -148,7 +148,7 @@ async fn list(admin: &AnyDlqAdmin, filter: &Filter, is_json: bool) -> Outcome {
         after_id = last.id;
         remaining -= u32::try_from(listed.len()).unwrap_or(remaining).min(remaining);
         if is_json {
-            listed.iter().for_each(|entry| say!("{}", json::line(&json::listed(entry))));
+            listed.iter().for_each(|entry| say!("{}", json::line(&json::Entry::new(entry))));
         } else {
             table.lines(&listed).iter().for_each(|line| say!("{line}"));
         }
@@ -211,7 +211,7 @@ async fn show(admin: &mut AnyDlqAdmin, id: i64, form: DlqFormat, rows: Option<Ro
                 say!("hint:       if the row is wrong, correct it in its table, then run: {replay}");
             }
         }
-        DlqFormat::Json => say!("{}", json::line(&json::shown(&listed, &entry))),
+        DlqFormat::Json => say!("{}", json::line(&json::FullEntry::new(&listed, &entry))),
         DlqFormat::Payload => {
             let Some(record) = &entry.record else {
                 let message = format!(
@@ -408,29 +408,6 @@ async fn hints(
     Ok(hints)
 }
 
-/// Quotes a word for the shell, if necessary.
-pub(super) fn quoted(word: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-' | '/' | ':' | '@' | '+' | ',');
-    if !word.is_empty() && !word.starts_with('-') && word.chars().all(is_plain) {
-        return word.to_owned();
-    }
-    if word.chars().any(table::is_terminal_control) {
-        return format!("$'{}'", word.chars().map(escaped).collect::<String>());
-    }
-    format!("'{}'", word.replace('\'', r"'\''"))
-}
-
-/// Escapes a character for a `$'…'` shell string, so that it cannot affect the terminal.
-fn escaped(character: char) -> String {
-    match character {
-        '\'' | '\\' => format!("\\{character}"),
-        '\n' => r"\n".to_owned(),
-        '\t' => r"\t".to_owned(),
-        _ if table::is_terminal_control(character) => format!("\\u{:04x}", u32::from(character)),
-        _ => character.to_string(),
-    }
-}
-
 fn describe_action(mark: Mark, count: i64) -> String {
     let entries = counted(count);
     match mark {
@@ -469,24 +446,6 @@ fn operator_name(environment: &dyn Environment) -> String {
 mod tests {
     use super::*;
     use crate::config::fake::Fake;
-
-    #[test]
-    fn quotes_words_for_the_shell_only_when_needed() {
-        for (word, expected) in [
-            ("order-7", "order-7"),
-            ("public.outbox", "public.outbox"),
-            ("", "''"),
-            ("-7", "'-7'"),
-            ("two words", "'two words'"),
-            ("it's", r"'it'\''s'"),
-            ("größe", "'größe'"),
-            ("$HOME", "'$HOME'"),
-            ("two\nlines\t'", r"$'two\nlines\t\''"),
-            ("a\\b\u{1b}[2J\u{202e}", r"$'a\\b\u001b[2J\u202e'"),
-        ] {
-            assert_eq!(quoted(word), expected);
-        }
-    }
 
     #[test]
     fn operator_name_has_user_and_host_when_known() {

@@ -1,9 +1,7 @@
-//! Builds the commands that we print for the user to paste.
+//! Builds the commands that we print for the user to paste, and quotes their arguments for the shell.
 
 use std::path::Path;
 use std::sync::OnceLock;
-
-use super::dlq::quoted;
 
 /// The `-c` option of this invocation, with a leading space. Unset if the file is found without the option.
 static CONFIG_OPTION: OnceLock<String> = OnceLock::new();
@@ -20,4 +18,57 @@ pub(crate) fn set_config_file(path: &Path) {
 /// Returns a complete command line. `arguments` must already be quoted for the shell.
 pub(super) fn command(arguments: &str) -> String {
     format!("walpost {arguments}{}", CONFIG_OPTION.get().map_or("", String::as_str))
+}
+
+/// Quotes a word for the shell, if necessary.
+pub(super) fn quoted(word: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-' | '/' | ':' | '@' | '+' | ',');
+    if !word.is_empty() && !word.starts_with('-') && word.chars().all(is_plain) {
+        return word.to_owned();
+    }
+    if word.chars().any(is_terminal_control) {
+        return format!("$'{}'", word.chars().map(escaped).collect::<String>());
+    }
+    format!("'{}'", word.replace('\'', r"'\''"))
+}
+
+/// Escapes a character for a `$'…'` shell string, so that it cannot affect the terminal.
+fn escaped(character: char) -> String {
+    match character {
+        '\'' | '\\' => format!("\\{character}"),
+        '\n' => r"\n".to_owned(),
+        '\t' => r"\t".to_owned(),
+        _ if is_terminal_control(character) => format!("\\u{:04x}", u32::from(character)),
+        _ => character.to_string(),
+    }
+}
+
+/// Returns whether this is a control character, a line or paragraph separator, or a bidirectional formatting character.
+pub(super) fn is_terminal_control(character: char) -> bool {
+    let is_format =
+        matches!(u32::from(character), 0x061C | 0x200E | 0x200F | 0x2028 | 0x2029 | 0x202A..=0x202E | 0x2066..=0x2069);
+    character.is_control() || is_format
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quotes_words_for_the_shell_only_when_needed() {
+        for (word, expected) in [
+            ("order-7", "order-7"),
+            ("public.outbox", "public.outbox"),
+            ("", "''"),
+            ("-7", "'-7'"),
+            ("two words", "'two words'"),
+            ("it's", r"'it'\''s'"),
+            ("größe", "'größe'"),
+            ("$HOME", "'$HOME'"),
+            ("two\nlines\t'", r"$'two\nlines\t\''"),
+            ("a\\b\u{1b}[2J\u{202e}", r"$'a\\b\u001b[2J\u202e'"),
+        ] {
+            assert_eq!(quoted(word), expected);
+        }
+    }
 }

@@ -8,6 +8,7 @@
 mod dead_letters;
 mod fill;
 mod gap;
+mod json;
 mod options;
 mod order;
 mod recreate;
@@ -18,6 +19,7 @@ use std::time::Duration;
 use tokio::task::LocalSet;
 use walpost_core::diagnostics::finding::Finding;
 use walpost_core::position::Checkpoint;
+use walpost_core::protocol::lsn::Lsn;
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 use walpost_core::wal::startup;
@@ -158,6 +160,20 @@ impl Diagnosis {
                 | StartState::OtherCheckpoint { .. }
         );
         self.stored.as_ref().filter(|_| !is_elsewhere)
+    }
+
+    /// Returns the WAL range of the gap, if both ends are known.
+    fn gap_range(&self) -> Option<(Lsn, Lsn)> {
+        let stored = self.stored.as_ref()?;
+        match &self.state {
+            StartState::SlotMissing { position, .. } => Some((*position, self.server.flushed)),
+            StartState::SlotLost { .. } | StartState::SlotUnfinished { .. } => {
+                Some((stored.position, self.server.flushed))
+            }
+            StartState::SlotAhead { confirmed, position, .. } => Some((*position, *confirmed)),
+            _ => None,
+        }
+        .filter(|(from, to)| from <= to)
     }
 
     /// Returns whether to create a failover slot: the configuration asks for one and the server supports it.

@@ -4,6 +4,7 @@
 //! the report is still printed.
 
 mod dlq;
+mod json;
 mod relay;
 mod report;
 
@@ -83,7 +84,7 @@ pub async fn status(settings: Settings, format: StatusFormat) -> Outcome {
     let status = Status { database, relay, findings, notes };
     match format {
         StatusFormat::Table => report::table(&settings, &status),
-        StatusFormat::Json => report::json(&settings, &status),
+        StatusFormat::Json => json::print(&settings, &status),
     }
     Ok(if status.findings.is_empty() { Exit::Success } else { Exit::Unwell })
 }

@@ -3,8 +3,8 @@
 use walpost_core::dlq::admin::{Affected, Filter, Listed, State};
 
 use super::admin::AnyDlqAdmin;
-use super::quoted;
 use crate::backends::dlq::Error;
+use crate::commands::hint::quoted;
 
 /// Returns the options that select the open dead letters in the queue of `affected`.
 pub(super) async fn options(admin: &AnyDlqAdmin, affected: &Affected) -> Result<String, Error> {

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
+use unicode_width::UnicodeWidthChar as _;
 use walpost_core::dlq::admin::{Affected, Listed};
+
+use crate::commands::hint::is_terminal_control;
 
 /// The maximum width of a line.
 const WIDTH: usize = 120;
@@ -137,13 +140,6 @@ pub(in crate::commands) fn printable(text: &str) -> String {
     printable
 }
 
-/// Returns whether this is a control character, a line or paragraph separator, or a bidirectional formatting character.
-pub(super) fn is_terminal_control(character: char) -> bool {
-    let is_format =
-        matches!(u32::from(character), 0x061C | 0x200E | 0x200F | 0x2028 | 0x2029 | 0x202A..=0x202E | 0x2066..=0x2069);
-    character.is_control() || is_format
-}
-
 /// Truncates text to `max_width` columns, ending it with an ellipsis if it was too long.
 fn cut(text: &str, max_width: usize) -> String {
     if width(text) <= max_width {
@@ -184,21 +180,10 @@ fn width(text: &str) -> usize {
     text.chars().map(width_of).sum()
 }
 
-/// The wide scripts and the marks that take no place of their own (Unicode's East Asian Width, as far as texts use it).
+/// Returns the number of terminal columns that a character occupies. Control characters, which have no defined width,
+/// count as one.
 fn width_of(character: char) -> usize {
-    match u32::from(character) {
-        0x0300..=0x036F | 0x200B..=0x200F | 0xFE00..=0xFE0F => 0,
-        0x1100..=0x115F
-        | 0x2E80..=0xA4CF
-        | 0xAC00..=0xD7A3
-        | 0xF900..=0xFAFF
-        | 0xFE30..=0xFE6F
-        | 0xFF00..=0xFF60
-        | 0xFFE0..=0xFFE6
-        | 0x1F300..=0x1FAFF
-        | 0x20000..=0x3FFFD => 2,
-        _ => 1,
-    }
+    character.width().unwrap_or(1)
 }
 
 /// Formats a duration in its largest unit.

@@ -13,6 +13,8 @@ use walpost_postgres::client::identifier::quote_identifier;
 use walpost_postgres::client::sql;
 use walpost_postgres::snapshot::{Table, Time};
 
+use crate::commands::hint::quoted;
+
 /// The value of `--by` that asks for commit order even though rows were updated. No user column can have this name.
 pub(super) const BY_COMMIT: &str = "xmin";
 
@@ -73,7 +75,7 @@ impl Candidate<'_> {
                      committed during the gap with an earlier timestamp; to publish them too, add --by {by} --since \
                      {}; if they are only old rows that were updated, add --by {by}",
                     earliest.to_rfc3339(),
-                    by = crate::commands::dlq::quoted(column)
+                    by = quoted(column)
                 )));
             }
             return Ok(Choice::Column(time.clone(), format!("{cause}, so the fill uses table.field.event.timestamp")));

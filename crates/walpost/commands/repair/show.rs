@@ -1,13 +1,10 @@
 //! The report of `walpost repair` without an option: the problem, the extent of the gap, and the recovery options.
 
-use serde_json::{Value, json};
-use walpost_core::diagnostics::finding::Finding;
 use walpost_core::protocol::lsn::Lsn;
-use walpost_core::wal::startup::StartState;
 
 use super::gap::{GapAnalysis, OutboxAnalysis, rows};
 use super::options::{EvaluatedOption, evaluate};
-use super::{Diagnosis, Outcome, Repair, postgres_refused};
+use super::{Diagnosis, Outcome, Repair, json, postgres_refused};
 use crate::config::Settings;
 use crate::exit::Exit;
 
@@ -23,7 +20,7 @@ pub(super) async fn report(settings: &Settings, diagnosis: &Diagnosis, request: 
     // A publication problem also prevents a start, even if the slot and the checkpoint agree.
     let problem = diagnosis.state.start().and_then(|_| diagnosis.publication_problem(settings));
     if request.is_json {
-        say!("{:#}", as_json(diagnosis, problem.as_ref(), &analysis, &options));
+        json::print(diagnosis, problem.as_ref(), &analysis, &options);
     } else {
         print_state(settings, diagnosis);
         if let Some(problem) = &problem {
@@ -66,7 +63,7 @@ fn print_gap(diagnosis: &Diagnosis, analysis: &GapAnalysis) {
     if diagnosis.state.start().is_some() {
         return;
     }
-    if let Some((from, to)) = span(diagnosis) {
+    if let Some((from, to)) = diagnosis.gap_range() {
         say!("gap:        {} bytes of WAL, from {from} to {to}", to.get() - from.get());
     }
     for outbox in &analysis.outboxes {
@@ -112,89 +109,6 @@ fn print_options(options: &[EvaluatedOption]) {
             say!("              {reason}");
         }
     }
-}
-
-/// Returns the WAL range of the gap, if both ends are known.
-fn span(diagnosis: &Diagnosis) -> Option<(Lsn, Lsn)> {
-    let stored = diagnosis.stored.as_ref()?;
-    match &diagnosis.state {
-        StartState::SlotMissing { position, .. } => Some((*position, diagnosis.server.flushed)),
-        StartState::SlotLost { .. } | StartState::SlotUnfinished { .. } => {
-            Some((stored.position, diagnosis.server.flushed))
-        }
-        StartState::SlotAhead { confirmed, position, .. } => Some((*position, *confirmed)),
-        _ => None,
-    }
-    .filter(|(from, to)| from <= to)
-}
-
-fn as_json(
-    diagnosis: &Diagnosis,
-    problem: Option<&Finding>,
-    analysis: &GapAnalysis,
-    options: &[EvaluatedOption],
-) -> Value {
-    let Diagnosis { state, stored, slot, server, .. } = diagnosis;
-    let time = |time: walpost_core::time::Timestamp| time.to_rfc3339();
-    let outboxes: Vec<Value> = analysis.outboxes.iter().map(tally_as_json).collect();
-    let options: Vec<Value> = options
-        .iter()
-        .map(|option| match &option.outcome {
-            Ok(outcome) => {
-                json!({ "name": option.name, "command": option.command, "possible": true, "prospect": outcome })
-            }
-            Err(reasons) => {
-                json!({ "name": option.name, "command": option.command, "possible": false, "reasons": reasons })
-            }
-        })
-        .collect();
-    json!({
-        "state": state.name(),
-        "exit": state.exit_code(),
-        "sentence": state.message(),
-        "remedy": state.remedy(),
-        "publication": problem.map(Finding::without_severity),
-        "slot": slot.as_ref().map(|slot| json!({
-            "name": slot.name,
-            "confirmed": slot.confirmed.map(|position| position.to_string()),
-            "restart": slot.restart.map(|position| position.to_string()),
-            "active_pid": slot.active_pid,
-            "lost": slot.lost,
-        })),
-        "checkpoint": stored.as_ref().map(|stored| json!({
-            "position": stored.position.to_string(),
-            "timeline": stored.timeline.0,
-            "commit_time": stored.commit_time.map(time),
-        })),
-        "server": {
-            "system": server.system.0.to_string(),
-            "timeline": server.timeline.0,
-            "flushed": server.flushed.to_string(),
-        },
-        "gap": {
-            "since": analysis.since.map(time),
-            "from": span(diagnosis).map(|(from, _)| from.to_string()),
-            "to": span(diagnosis).map(|(_, to)| to.to_string()),
-            "bytes": span(diagnosis).map(|(from, to)| to.get() - from.get()),
-            "outboxes": outboxes,
-            "notes": analysis.notes,
-        },
-        "ways": options,
-    })
-}
-
-fn tally_as_json(outbox: &OutboxAnalysis) -> Value {
-    let tally = outbox.tally.as_ref();
-    let span = tally.and_then(|tally| tally.span);
-    let ids = tally.and_then(|tally| tally.ids.as_ref());
-    json!({
-        "table": outbox.table.name.to_string(),
-        "rows": tally.map(|tally| tally.rows),
-        "first": span.map(|(first, _)| first.to_rfc3339()),
-        "last": span.map(|(_, last)| last.to_rfc3339()),
-        "first_id": ids.map(|(first, _)| first),
-        "last_id": ids.map(|(_, last)| last),
-    })
 }
 
 fn lsn_or_none(position: Option<Lsn>) -> String {

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use serde_json::{Value, json};
 use tokio::time::timeout;
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::dlq::Inventory;
@@ -97,22 +96,6 @@ impl DlqStatus {
             Self::Unreadable(_) => "unknown".to_owned(),
         }
     }
-
-    pub(super) fn json(&self) -> Value {
-        match self {
-            Self::NoTable => json!({ "exists": false }),
-            Self::Open(summary) => json!({
-                "exists": true,
-                "letters": summary.letters,
-                "roots": summary.roots,
-                "keys": summary.keys,
-                "parked_bytes": summary.parked_bytes,
-                "marked": summary.marked,
-                "oldest_seconds": summary.oldest.map(|oldest| oldest.as_secs()),
-            }),
-            Self::Unreadable(_) => Value::Null,
-        }
-    }
 }
 
 fn text(summary: &Summary) -> String {
@@ -140,7 +123,10 @@ fn flood_finding(summary: &Summary, limit: u64) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
     use super::*;
+    use crate::commands::status::json::DeadLetters;
 
     const SUMMARY: Summary = Summary {
         letters: 5,
@@ -167,7 +153,8 @@ mod tests {
             ),
             (DlqStatus::Unreadable("no".to_owned()), "unknown", Value::Null),
         ] {
-            assert_eq!((status.text().as_str(), status.json()), (text, json));
+            let serialized = serde_json::to_value(DeadLetters::new(&status)).unwrap();
+            assert_eq!((status.text().as_str(), serialized), (text, json));
         }
         assert_eq!(DlqStatus::Open(Summary::default()).text(), "none");
     }

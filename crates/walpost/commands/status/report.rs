@@ -1,10 +1,8 @@
-//! Prints the status report as text or as JSON.
+//! Prints the status report as text.
 
-use serde_json::{Value, json};
 use walpost_core::position::Checkpoint;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::time::Timestamp;
-use walpost_postgres::admin::usage::Usage;
 
 use super::relay::Readiness;
 use super::{Database, Status};
@@ -98,56 +96,6 @@ fn age_of(time: Timestamp, now: Timestamp) -> String {
             seconds.unsigned_abs()
         ),
     }
-}
-
-pub(super) fn json(settings: &Settings, status: &Status) {
-    let relay = match &status.relay {
-        Readiness::Responded { response, .. } => response.clone(),
-        Readiness::NotQueried
-        | Readiness::Unreachable { .. }
-        | Readiness::Unresponsive { .. }
-        | Readiness::Other { .. } => Value::Null,
-    };
-    let database = status.database.as_ref().ok();
-    let object = json!({
-        "relay": settings.name(),
-        "healthy": status.findings.is_empty(),
-        "findings": status.findings,
-        "notes": status.notes,
-        "endpoint": relay,
-        "slot": database.map(|database| slot(settings, &database.usage)),
-        "checkpoint": database.and_then(|database| database.stored.as_ref().ok()).and_then(Option::as_ref).map(checkpoint),
-        "dead_letters": database.map(|database| database.dlq.json()),
-        "flushed": database.map(|database| database.usage.flushed.to_string()),
-    });
-    say!("{object}");
-}
-
-fn slot(settings: &Settings, usage: &Usage) -> Value {
-    let name = settings.source().slot().as_str();
-    match &usage.slot {
-        None => json!({ "name": name, "exists": false }),
-        Some(slot) => json!({
-            "name": name,
-            "exists": true,
-            "active_pid": slot.active_pid,
-            "confirmed": slot.confirmed.map(|position| position.to_string()),
-            "restart": slot.restart.map(|position| position.to_string()),
-            "wal_status": slot.wal_status,
-            "safe_bytes": slot.safe_bytes,
-            "retained_bytes": usage.retained(),
-            "unconfirmed_bytes": usage.unconfirmed(),
-        }),
-    }
-}
-
-fn checkpoint(stored: &Checkpoint) -> Value {
-    json!({
-        "position": stored.position.to_string(),
-        "timeline": stored.timeline.0,
-        "epoch": stored.epoch.0,
-        "last_settled_commit_unix_ms": stored.commit_time.map(|time| time.unix_millis()),
-    })
 }
 
 fn lsn_or_none(position: Option<Lsn>) -> String {
