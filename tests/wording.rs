@@ -3,7 +3,7 @@
 //! Errors, warnings and log events are matched by code. These phrases are from the reports of commands, which have no
 //! codes. After rewording a report, update its phrase here.
 
-pub(crate) const CHECKPOINT_ADOPTED: &str = "to the slot's position,";
+pub(crate) const CHECKPOINT_ADOPTED: &str = "is now at the slot's position";
 pub(crate) const CHECKPOINT_COPIED: &str = "copied the checkpoint";
 pub(crate) const CHECKPOINT_FORGOTTEN: &str = "deleted the checkpoint";
 pub(crate) const CHECKPOINT_PARTIAL: &str = "is partly settled";

@@ -126,7 +126,7 @@ async fn adopt_slot(settings: &Settings) -> Outcome {
         .adopt_slot(&server, &slot, &factory::wanted(settings))
         .await
         .map_err(|error| checkpoint_refused(&error))?;
-    say!("set the checkpoint of relay {:?} to the slot's position, {}", adopted.relay, adopted.position);
+    say!("the checkpoint of relay {:?} is now at the slot's position, {}", adopted.relay, adopted.position);
     if let Some(pid) = slot.active_pid {
         say!(
             "note: process {pid} is using the slot and will restart its stream; if it exits because the slot is ahead \

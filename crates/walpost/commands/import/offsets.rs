@@ -108,7 +108,7 @@ pub(super) async fn import_slot_position(settings: &Settings) -> Result<(), Comm
         .map_err(|error| checkpoint_refused(&error))?;
     let place = store.place();
     complain!(
-        "set the checkpoint of relay {:?} to the slot's position, {}, in {place}",
+        "the checkpoint of relay {:?} is now at the slot's position, {}, in {place}",
         adopted.relay,
         adopted.position
     );
@@ -170,7 +170,7 @@ pub(super) async fn import_offset(settings: &Settings, from: &Offsets, owner: Ow
     let mut store = factory::store(settings);
     store.replace(&checkpoint).await.map_err(|error| checkpoint_refused(&error))?;
     let (place, Checkpoint { relay, position, .. }) = (store.place(), &checkpoint);
-    complain!("set the checkpoint of relay {relay:?} to {position}, in {place}: {}", resumed.message);
+    complain!("the checkpoint of relay {relay:?} is now at {position}, in {place}: {}", resumed.message);
     Ok(())
 }
 

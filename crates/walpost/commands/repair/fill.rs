@@ -126,7 +126,7 @@ fn summary(
     };
     let until = last.map(|time| format!(", latest row time {}", time.to_rfc3339())).unwrap_or_default();
     format!(
-        "{} published{bad}{dead_lettered}{until}; set the checkpoint of relay {:?} to the slot's position, \
+        "{} published{bad}{dead_lettered}{until}; the checkpoint of relay {:?} is now at the slot's position, \
          {position}; to resume streaming, run: walpost run",
         rows(i64::try_from(count).unwrap_or(i64::MAX)),
         settings.name()

@@ -22,7 +22,7 @@ pub(super) async fn adopt(settings: &Settings, diagnosis: &mut Diagnosis, is_agr
     let adopted = diagnosis.store.adopt_slot(&diagnosis.server, slot, &factory::wanted(settings)).await;
     let adopted = adopted.map_err(|error| checkpoint_refused(&error))?;
     say!(
-        "set the checkpoint of relay {:?} to the slot's position, {}; to resume streaming, run: walpost run",
+        "the checkpoint of relay {:?} is now at the slot's position, {}; to resume streaming, run: walpost run",
         adopted.relay,
         adopted.position
     );
@@ -53,7 +53,11 @@ pub(super) async fn recreate(settings: &Settings, diagnosis: &mut Diagnosis, is_
         let wanted = factory::wanted(settings);
         let adopted = diagnosis.store.adopt_slot(&server, &slot, &wanted);
         let adopted = adopted.await.map_err(|error| checkpoint_refused(&error))?;
-        say!("recreated the slot {name} and set the checkpoint of relay {:?} to {}", adopted.relay, adopted.position);
+        say!(
+            "recreated the slot {name}, and the checkpoint of relay {:?} is now at {}",
+            adopted.relay,
+            adopted.position
+        );
     }
     say!("to resume streaming, run: walpost run");
     Ok(Exit::Success)
