@@ -14,7 +14,7 @@ services:
       POSTGRES_DB: app
       POSTGRES_PASSWORD: postgres
     healthcheck:
-      # By TCP: while the image makes the database, a first server listens on the socket only.
+      # Probe over TCP, because the image's temporary setup server listens only on the Unix socket.
       test: ["CMD", "pg_isready", "-h", "127.0.0.1", "-U", "postgres", "-d", "app"]
       interval: 2s
       retries: 30
@@ -37,7 +37,7 @@ services:
       interval: 5s
       retries: 20
 
-  # walpost creates no topic by accident, so somebody has to.
+  # walpost does not create event topics.
   topics:
     image: apache/kafka:4.1.0
     entrypoint: ["/opt/kafka/bin/kafka-topics.sh"]
@@ -45,10 +45,12 @@ services:
     depends_on:
       kafka: { condition: service_healthy }
 
-  # Creates the outbox table, the publication, the slot and the first checkpoint. Does nothing where they are there.
+  # Creates the outbox table, the publication, the slot and the first checkpoint. Safe to run again.
   init:
     build: .
     command: ["init", "--with-outbox"]
+    environment:
+      PGPASSWORD: postgres
     configs:
       - source: walpost
         target: /etc/walpost/walpost.toml
@@ -58,6 +60,8 @@ services:
   walpost:
     build: .
     restart: unless-stopped
+    environment:
+      PGPASSWORD: postgres
     configs:
       - source: walpost
         target: /etc/walpost/walpost.toml
@@ -69,7 +73,7 @@ configs:
   walpost:
     content: |
       [source]
-      url = "postgres://postgres:postgres@postgres:5432/app"
+      url = "postgres://postgres@postgres:5432/app"
       slot = "walpost"
       publication = "walpost"
 

@@ -252,7 +252,7 @@ fn a_second_relay_at_the_same_address_is_told_which_key_to_change() {
 fn status_says_from_outside_what_is_not_well_and_ends_with_10() {
     let rig = Rig::ready("status", &["public.outbox"]);
     let name = rig.database.name();
-    let words = ["[slot_inactive]", "walpost run", "read by nobody", "letters:    none"];
+    let words = ["[slot_inactive]", "walpost run", ", inactive, ", "dlq:        none"];
     rig.call(&["status"]).assert_said(10, &words);
     rig.sql("DROP TABLE walpost.dead_letter");
     rig.call(&["status"]).assert_said(10, &["[dlq_table_missing]"]);

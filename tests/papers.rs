@@ -104,7 +104,10 @@ fn the_configuration_in_the_composition_is_good_and_names_its_neighbours() {
     assert_good(&config, "docker-compose.yml");
     let database = text(compose, &["services", "postgres", "environment", "POSTGRES_DB"]);
     let password = text(compose, &["services", "postgres", "environment", "POSTGRES_PASSWORD"]);
-    assert!(config.contains(&format!("postgres://postgres:{password}@postgres:5432/{database}")), "{config}");
+    assert!(config.contains(&format!("postgres://postgres@postgres:5432/{database}")), "{config}");
+    for service in ["init", "walpost"] {
+        assert_eq!(text(compose, &["services", service, "environment", "PGPASSWORD"]), password);
+    }
     let advertised = text(compose, &["services", "kafka", "environment", "KAFKA_ADVERTISED_LISTENERS"]);
     let bootstrap = advertised.strip_prefix("PLAINTEXT://").unwrap();
     assert!(config.contains(&format!("\"bootstrap.servers\" = \"{bootstrap}\"")), "{config}");

@@ -155,7 +155,7 @@ fn a_letter_is_shown_with_its_record_and_its_row() {
     };
     desk.set_aside(&[odd, bare]);
     let words = [
-        "letter:     1",
+        "dlq entry:  1",
         "state:      waiting",
         r"row: the record\nis too large",
         wording::DLQ_TRIED_ONCE,
@@ -342,7 +342,7 @@ fn a_number_that_no_letter_has_is_named_and_nothing_is_marked() {
     let before = desk.states();
     for (arguments, words) in [
         (&["replay", "--id", "1", "--id", "99", "--yes"][..], "[dlq_entry_not_found] … 99"),
-        (&["drop", "--id", "98,1,99"], "there are no letters 98, 99"),
+        (&["drop", "--id", "98,1,99"], "[dlq_entry_not_found] … 98, 99"),
         (&["unmark", "--id", "99", "--yes"], "[dlq_entry_not_found] … 99"),
     ] {
         desk.dlq(arguments).assert_said(2, &[words, "walpost dlq list"]);

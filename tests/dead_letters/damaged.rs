@@ -108,7 +108,7 @@ fn a_column_of_a_letter_that_somebody_changed_is_named_where_it_shows_and_the_le
         };
         let shown = desk.dlq(&["show", "1"]);
         match damage {
-            None => shown.assert_said(0, &["letter:"]),
+            None => shown.assert_said(0, &["dlq entry:"]),
             Some(column) => shown
                 .assert_said(11, &[&format!("[dlq_entry_damaged] … {column} … 1"), "walpost dlq drop --id 1 --yes"]),
         }

@@ -21,7 +21,7 @@ fn beyond_the_flood_limit_the_relay_holds_and_says_so_until_a_letter_is_dropped(
     wait_until_unready(&relay, "holding", "[dlq_flood_limit] … dead_letter.flood_limit … 3");
     rig.insert("good", 4, 1);
     status_of(&mut rig, &relay)
-        .assert_said(10, &["[dlq_flood_limit] … dead_letter.flood_limit … 3", "walpost dlq list", "letters: … 3 … 3"]);
+        .assert_said(10, &["[dlq_flood_limit] … dead_letter.flood_limit … 3", "walpost dlq list", "dlq: … 3 … 3"]);
     assert!(value(&relay, "walpost_held_seconds", &[("class", "row")]) >= 0.0);
     assert_eq!((count(&rig, "true"), delivered(&rig, "good")), (3, vec![]));
     rig.call(&["dlq", "drop", "--key", "bad-0", "--yes"]).assert_success();

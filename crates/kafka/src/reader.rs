@@ -98,7 +98,7 @@ pub enum ReadError {
         topic: String,
     },
     /// The read timed out.
-    #[error("[topic_read_timeout] cannot read topic {topic} to the end within {} s", READ_TIMEOUT.as_secs())]
+    #[error("[topic_read_timeout] timed out while reading topic {topic}")]
     Deadline {
         /// The topic's name.
         topic: String,

@@ -34,7 +34,7 @@ impl Says for str {
 
 /// Whether the line is an error or a warning of walpost without a code.
 pub(super) fn lacks_code(line: &str) -> bool {
-    let is_message = ["error: ", "warning: ", "not well: "].iter().any(|start| line.starts_with(start))
+    let is_message = ["error: ", "warning: ", "problem: "].iter().any(|start| line.starts_with(start))
         || [" ERROR walpost", " WARN walpost", " INFO walpost"].iter().any(|level| line.contains(level));
     is_message && !line.contains(" code=\"") && !line.split(' ').any(|word| code_in(word).is_some())
 }

@@ -324,6 +324,15 @@ fn upgrades_outdated_checkpoint_table() {
 }
 
 #[test]
+fn upgrading_the_checkpoint_table_needs_no_create_privilege() {
+    let mut facts = Facts { has_former_checkpoint_table: true, ..fully_set_up() };
+    facts.role.may_create = false;
+    let plan = plan(&settings(), &facts, Some(&checkpoint()));
+    assert_eq!(statements(&plan).len(), 1);
+    assert_eq!(plan.lacks, [""; 0]);
+}
+
+#[test]
 fn creates_dlq_table_only_when_enabled() {
     for (with_dead_letter_table, has_dead_letter_table, expected) in
         [(true, false, &[DEAD_LETTER_TABLE][..]), (true, true, &[]), (false, false, &[])]
