@@ -1,6 +1,14 @@
-//! Delivers records in order, and gives each an outcome: acknowledged or dead-lettered.
+//! Delivers records in order until each is *settled*: acknowledged by the sink or dead-lettered.
 //!
-//! It takes routed rows from any source, and treats their positions as opaque.
+//! This module takes routed rows from any source, and treats their positions as opaque. It does no I/O.
+//!
+//! | module | role |
+//! |---|---|
+//! | [`ledger`] | keeps pending rows in order and advances the watermark |
+//! | `dispatcher` | decides whether to publish, dead-letter or hold the next row, and retries failures |
+//! | `bisection` | finds the bad records in a failed batch |
+//! | `dlq_tracker` | tracks parked keys, DLQ writes and replays |
+//! | `transaction` | tracks the open Kafka transaction in exactly-once mode |
 
 pub(crate) mod bisection;
 pub(crate) mod dispatcher;

@@ -1,9 +1,15 @@
-//! What becomes of a row that cannot be delivered, and which keys wait behind one.
+//! Types for the dead-letter queue (DLQ), which stores rows that cannot be published.
 //!
-//! A row is judged bad only when it was sent alone, for a failed batch blames innocents. It is set aside as a dead letter, and
-//! unless told otherwise its key is parked: later events of the same key go durably after it, so that their order holds when the letters
-//! are sent again. Here is what is said about that; the session decides, and a store keeps the letters
-//! ([`DeadLetters`](crate::port::DeadLetters)).
+//! A row is dead-lettered if it cannot be routed, or if the broker rejects it when it is sent alone. A failed batch is
+//! not enough, because Kafka rejects a whole batch for one bad record.
+//!
+//! By default, a dead letter *parks* its key: later rows with the same key also go to the DLQ, so that a replay
+//! publishes them in their original order. A dead letter that failed itself, and was not merely parked, is a *root*.
+//!
+//! A dead letter is *open* until it is sent or dropped. An operator *marks* it for replay or drop, the relay acts on
+//! the mark, and the relay then stores the outcome as a [`Conclusion`].
+//!
+//! The session decides which rows to dead-letter, and a [`DeadLetters`](crate::port::DeadLetters) store keeps them.
 
 pub mod admin;
 mod matching;
@@ -21,52 +27,52 @@ use crate::record::Record;
 use crate::table::TableName;
 use crate::time::Timestamp;
 
-/// What is done about a bad row.
+/// How to handle a row that cannot be published.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub enum OnBadRow {
-    /// It is set aside, and so is every later event of its key until the letters of that key are sent or dropped.
+    /// Dead-letter the row, and park later rows of its key until the key's dead letters are sent or dropped.
     #[default]
     Park,
-    /// It is set aside, and later events of its key overtake it.
+    /// Dead-letter the row, and let later rows of its key overtake it.
     DeadLetter,
-    /// The relay stops in front of it.
+    /// Stop the relay before the row.
     Stop,
 }
 
-/// What is done about a route that is closed: a topic that is missing or forbidden, or takes no record of this age.
+/// How to handle a closed route: a topic that is missing, is not authorized, or rejects records of this age.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub enum OnClosedRoute {
-    /// Everything waits until it is open.
+    /// Hold the whole stream until the route opens.
     #[default]
     Hold,
-    /// Its rows are set aside as bad ones are.
+    /// Dead-letter the route's rows like bad rows.
     DeadLetter,
 }
 
-/// What an operator may choose about rows that cannot be delivered.
+/// The settings for rows that cannot be published.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Policy {
-    /// See [`OnBadRow`].
+    /// How to handle a bad row.
     pub on_bad_row: OnBadRow,
-    /// See [`OnClosedRoute`].
+    /// How to handle a closed route.
     pub on_closed_route: OnClosedRoute,
-    /// How many letters may lie there for a reason of their own, neither sent nor dropped, before the stream is held instead. Letters that
-    /// only wait for another one of their key do not count.
+    /// The maximum number of open root dead letters. At the limit, the stream is held instead of adding another. Parked
+    /// dead letters do not count.
     pub flood_limit: u64,
-    /// How many bytes of letters that only wait for another one may lie there before the stream is held instead.
+    /// The maximum total size of parked dead letters in bytes. At the limit, the stream is held instead.
     pub parked_bytes: u64,
-    /// What a letter keeps of its row.
+    /// How much of its row a dead letter stores.
     pub keep: Keep,
 }
 
 impl Policy {
-    /// Whether rows may be set aside at all, so that there has to be a store for them.
+    /// Returns whether any row can be dead-lettered, which requires a DLQ store.
     #[must_use]
     pub fn needs_store(&self) -> bool {
         self.on_bad_row != OnBadRow::Stop || self.on_closed_route == OnClosedRoute::DeadLetter
     }
 
-    /// Whether later events of a key wait behind a letter of it.
+    /// Returns whether an open dead letter parks later rows of its key.
     #[must_use]
     pub fn is_parking(&self) -> bool {
         match self.on_bad_row {
@@ -88,32 +94,34 @@ impl Default for Policy {
     }
 }
 
-/// Whose order is kept when an event is set aside: the raw texts of the row, so that it is known also of a row that cannot be converted.
+/// Identifies the rows whose order is preserved when one of them is dead-lettered.
 ///
-/// A row whose key is NULL has none; it is never parked.
+/// It consists of raw column text, so it is also available for a row that cannot be converted. A row with a NULL key
+/// has no parking key and is never parked.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ParkingKey {
     /// The outbox.
     pub table: TableName,
-    /// The text of the column that chooses the topic, where it has one.
+    /// The text of the column that selects the topic, if any.
     pub route: Option<Bytes>,
-    /// The text of the column that the key is made of.
+    /// The text of the key column.
     pub key: Bytes,
 }
 
-/// Why a row was set aside.
+/// The reason why a row was dead-lettered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Cause {
-    /// The row is bad, for this reason: a root cause.
+    /// The row cannot be published, for the given reason. This is a root cause.
     Row(String),
-    /// Its route is closed, for this reason: a root cause.
+    /// The row's route is closed, for the given reason. This is a root cause.
     Route(String),
-    /// A letter of its key lies there, and it waits for that one. It goes by itself as soon as nothing of its key stands in front of it.
+    /// The row is parked behind an open dead letter with the same key. It is replayed automatically once no earlier
+    /// dead letter blocks it.
     Parked,
 }
 
 impl Cause {
-    /// Whether it counts toward [`Policy::flood_limit`].
+    /// Returns whether the row itself failed. Only such dead letters count toward [`Policy::flood_limit`].
     #[must_use]
     pub fn is_root(&self) -> bool {
         match self {
@@ -123,29 +131,30 @@ impl Cause {
     }
 }
 
-/// A row that is set aside.
+/// A row in the DLQ.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeadLetter {
-    /// Which row; the same row again is the same letter.
+    /// The row's identity. A duplicate of the row maps to the same dead letter.
     pub identity: Identity,
     /// When its transaction committed.
     pub commit_time: Timestamp,
     /// The outbox.
     pub table: TableName,
-    /// Whose order is kept.
+    /// The key whose order is preserved, or `None` if the row's key is NULL.
     pub parking_key: Option<ParkingKey>,
-    /// The text of the column that the header `id` is made of, where there is one; cut where it is long.
+    /// The text of the column for the `id` header, if any. Long values are truncated.
     pub event_id: Option<String>,
-    /// Why.
+    /// Why the row was dead-lettered.
     pub cause: Cause,
-    /// The record, where routing got as far as to make one. It is for people, and sent only where the row cannot be routed anew.
+    /// The record, if routing produced one. It is stored for inspection, and is replayed only if the row cannot be
+    /// routed again.
     pub record: Option<Record>,
-    /// The row as pgoutput told it, or a reference to it, so that it can be routed anew.
+    /// The pgoutput messages of the row, or a reference to the row, so that a replay can route it again.
     pub row: Row,
 }
 
 impl DeadLetter {
-    /// What it counts toward [`Policy::parked_bytes`] where it only waits for another one: the bytes of its row.
+    /// Returns the bytes that count toward [`Policy::parked_bytes`]: the row's size if it is parked, otherwise 0.
     #[must_use]
     pub fn parked_bytes(&self) -> u64 {
         match self.cause {
@@ -154,7 +163,7 @@ impl DeadLetter {
         }
     }
 
-    /// About how many bytes it is.
+    /// Returns the approximate size in bytes.
     #[must_use]
     pub fn weight(&self) -> usize {
         let row = self.row.relation.len() + self.row.insert.len();
@@ -162,19 +171,19 @@ impl DeadLetter {
     }
 }
 
-/// A row as pgoutput told it.
+/// A row in the form of its pgoutput messages.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Row {
-    /// The `Relation` message that the row is to be read by.
+    /// The `Relation` message that describes the row's columns.
     pub relation: Bytes,
     /// The `Insert` message.
     pub insert: Bytes,
-    /// Where it is a reference: how the row was of which the `Insert` message has no more than the key.
+    /// Set if only a reference to the row is stored. `insert` then contains only the key columns.
     pub reference: Option<Reference>,
 }
 
 impl Row {
-    /// The OID of its relation, which either message names first.
+    /// Returns the relation's OID, which is the first field of the `Relation` message.
     #[must_use]
     pub(crate) fn relation_id(&self) -> u32 {
         let bytes = self.relation.get(1..).and_then(|rest| rest.first_chunk());
@@ -182,44 +191,44 @@ impl Row {
     }
 }
 
-/// The number of a letter in its store, in the order in which letters were set aside.
+/// The ID of a dead letter in its store. IDs increase in the order in which dead letters were written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DeadLetterId(pub i64);
 
-/// What an operator asked for.
+/// The action that a dead letter is marked for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Request {
-    /// Send it again.
+    /// Publish it again.
     Replay,
-    /// Send it again, as its row is by now where the letter keeps a reference to it.
+    /// Publish it again. If it stores a reference, use the table's current row even if that has changed.
     ReplayChanged,
-    /// Give it up.
+    /// Drop it without publishing.
     Drop,
 }
 
-/// A letter that an operator marked, or that goes by itself.
+/// A dead letter that an operator marked, or a parked one that is due for automatic replay.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Marked {
-    /// Which.
+    /// Its ID in the store.
     pub id: DeadLetterId,
-    /// What for.
+    /// The requested action.
     pub request: Request,
-    /// The letter.
+    /// The dead letter.
     pub letter: DeadLetter,
-    /// Where the letter keeps a reference and is to be sent: the `Insert` message of its row as it stands in its table. Of any letter: why it cannot be
-    /// sent, where its store knows.
+    /// `Ok` holds the `Insert` message of the table's current row, which the store fetches to replay a reference. `Err`
+    /// holds the reason why the dead letter cannot be replayed, if the store knows one.
     pub fetched: Option<Result<Bytes, String>>,
 }
 
 impl Marked {
-    /// With the whole of its row.
+    /// Replaces the stored row or reference with the fetched row.
     ///
     /// # Errors
-    /// Why it cannot be sent.
+    /// Returns the reason why the dead letter cannot be replayed.
     pub(crate) fn whole(mut self) -> Result<Self, String> {
         let fetched = self.fetched.take().transpose()?;
         if self.letter.row.reference.is_some() {
-            self.letter = self.letter.with_row(fetched.ok_or("nobody has looked for its row")?);
+            self.letter = self.letter.with_row(fetched.ok_or("the DLQ store did not fetch the referenced row")?);
         } else if let Some(current) = fetched.filter(|current| *current != self.letter.row.insert) {
             // The stored record was made from the old row.
             self.letter.row.insert = current;
@@ -229,19 +238,20 @@ impl Marked {
     }
 }
 
-/// How a marked letter ended.
+/// The outcome of acting on a marked dead letter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Conclusion {
-    /// The broker has it.
+    /// The broker acknowledged the replay.
     Sent,
-    /// It was given up.
+    /// The dead letter was dropped.
     Dropped,
-    /// It failed again, for this reason, and lies there unmarked; for a reason of its own from now on, if it waited for another one.
+    /// The replay failed for the given reason. The dead letter stays open and loses its mark. If it was parked, it
+    /// becomes a root.
     Returned(String),
 }
 
 impl Conclusion {
-    /// Whether it lies there no more.
+    /// Returns whether the dead letter is no longer open.
     #[must_use]
     pub fn is_final(&self) -> bool {
         match self {
@@ -251,26 +261,26 @@ impl Conclusion {
     }
 }
 
-/// A key of which letters lie there.
+/// A key with open dead letters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Parked {
     /// The key.
     pub key: ParkingKey,
-    /// How many of its letters are neither sent nor dropped.
+    /// The number of its open dead letters.
     pub letters: u64,
-    /// The [earliest](Place::earlier) of their places: what comes again from before it waits for none of them.
+    /// The [earliest](Place::earlier) place of those dead letters. A duplicate row from before it is not parked.
     pub first: Place,
 }
 
-/// What lies in a store, as a session has to know it before its first frame.
+/// A summary of the open dead letters in a store. A session needs it before its first frame.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Inventory {
-    /// How many letters are neither sent nor dropped.
+    /// The number of open dead letters.
     pub letters: u64,
-    /// Each key of which letters are neither sent nor dropped.
+    /// Every key with open dead letters.
     pub parked: Vec<Parked>,
-    /// How many letters lie there for a reason of their own.
+    /// The number of open root dead letters.
     pub roots: u64,
-    /// The bytes of those that only wait for another one, by [`DeadLetter::parked_bytes`].
+    /// The total [`DeadLetter::parked_bytes`] of the open dead letters.
     pub parked_bytes: u64,
 }

@@ -1,13 +1,18 @@
-//! What must be true in walpost, and nothing that does: decoding, routing, ledger and session.
+//! The logic of walpost, without any I/O: decoding, routing, delivery tracking and the replication session.
 //!
-//! This crate knows no runtime, socket, file, clock or environment. Time and bytes are arguments, so any run can be
-//! replayed from a seed. The edges (`walpost-postgres`, `walpost-kafka`) and the driver in the binary do what it decides.
+//! This crate uses no async runtime, socket, file, clock or environment variable. Callers pass in time and bytes, so
+//! any run can be reproduced from a seed. The adapters (`walpost-postgres`, `walpost-kafka`) implement the traits in
+//! [`port`], and the driver in the binary performs the actions that this crate returns.
 //!
-//! One event passes through it by function name: [`session::Session::receive`] takes a [`frame::Frame`],
-//! [`pgoutput::Message::parse`] reads it, [`catalog::Catalog`] knows whether its relation is an outbox,
-//! [`router::Router::route`] makes the [`record::Record`] (where text cannot pass as it is, [`column::ColumnType::read`] reads it and
-//! [`convert::Prepared::convert`] writes it), [`ledger::Ledger`] keeps it until it is settled, and
-//! [`session::Session::poll`] says what to do next.
+//! An event takes this path:
+//!
+//! 1. [`wal::session::Session::receive`] takes a [`protocol::frame::Frame`] from the replication stream.
+//! 2. [`protocol::pgoutput::Message::parse`] parses the pgoutput message in it.
+//! 3. [`wal::catalog::Catalog`] looks up whether the row's table is an outbox.
+//! 4. [`router::Router::route`] builds the [`record::Record`]. If a column's text needs conversion,
+//!    [`connect::column::ColumnType::read`] parses it and [`connect::convert::Prepared::convert`] serializes it.
+//! 5. [`delivery::ledger::Ledger`] keeps the record until it is settled: acknowledged or dead-lettered.
+//! 6. [`wal::session::Session::poll`] returns the next action for the driver, such as publishing the record.
 
 mod compat;
 pub mod connect;

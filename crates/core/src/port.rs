@@ -1,6 +1,15 @@
-//! The traits of the edges. Core defines them, the edges implement them, the driver in the binary joins the two.
+//! The traits that adapters implement. The driver in the binary connects them to a session.
 //!
-//! Nothing here names a broker or a client library. Another broker is another implementation of [`Sink`].
+//! | trait | role |
+//! |---|---|
+//! | [`Source`] | reads the replication stream and confirms positions to the server |
+//! | [`Sink`] | publishes records, at least once |
+//! | [`TransactionalSink`] | commits records and the checkpoint atomically, for exactly-once delivery |
+//! | [`Checkpoints`] | stores the position up to which all rows are settled |
+//! | [`DeadLetters`] | stores rows that cannot be published (the DLQ) |
+//! | [`Describe`] | reads table definitions from the system catalogs |
+//!
+//! No trait depends on a specific broker or client library. To support another broker, implement [`Sink`].
 
 use std::future::Future;
 
@@ -11,190 +20,249 @@ use crate::protocol::frame::{Frame, StatusUpdate};
 use crate::record::Record;
 use crate::table::description::Description;
 
-/// A replication stream that has been started and is owned by one driver.
+/// A started replication stream, owned by one driver.
 pub trait Source {
-    /// Why a stream ended.
+    /// The error that ends the stream.
     type Error: std::error::Error + Send + Sync + 'static;
 
-    /// Waits until something comes from the server and appends all frames that are at hand, in order: none, where it was a part of a long one.
+    /// Waits for data from the server, then appends all complete frames to `into` in stream order.
     ///
-    /// Cancel-safe: a dropped future has taken no frame that it did not append.
+    /// May append nothing if only part of a long frame has arrived. The driver still takes that as a sign that the
+    /// server is alive.
+    ///
+    /// Must be cancel-safe: dropping the future must not lose a frame.
     ///
     /// # Errors
-    /// The stream has ended; nothing more will come.
+    /// Fails if the stream has ended. No more frames will arrive.
     fn next_frames(&mut self, into: &mut Vec<Frame>) -> impl Future<Output = Result<(), Self::Error>>;
 
-    /// Hands over what the server is to be told: how far it may forget. It goes out soon, without waiting for a frame.
+    /// Queues a standby status update, which allows the server to discard WAL before the confirmed position.
+    ///
+    /// Must not block. The update must be sent promptly, even if no frame arrives.
     ///
     /// # Errors
-    /// The stream has ended.
+    /// Fails if the stream has ended.
     fn confirm(&mut self, status: StatusUpdate) -> Result<(), Self::Error>;
 
-    /// Closes the stream once the last status has gone out, within a few seconds at most. Dropping a source closes it at
-    /// once.
+    /// Sends the last queued status update and closes the stream. Must return within a few seconds.
+    ///
+    /// Dropping a source instead closes it immediately.
     fn finish(self) -> impl Future<Output = ()>;
 }
 
-/// The number of a record on its way: unique in the process, rising in WAL order, never used again, so that a report that
-/// comes late cannot be taken for another's.
+/// Identifies a record from the moment it is queued until it is settled.
+///
+/// Tickets increase in WAL order and are never reused within a process, so a late delivery report cannot be mistaken
+/// for the report of another record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 
-/// What became of a record that was published.
+/// A delivery report: the outcome of publishing one record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Delivery {
-    /// Which record.
+    /// The ticket that was passed to [`Sink::publish`].
     pub ticket: Ticket,
-    /// Durable at the broker, or why not.
+    /// `Ok` if the record is durable at the broker. Otherwise the failure's class decides how the session reacts.
     pub outcome: Result<(), Failure>,
 }
 
-/// Why a sink did not accept a record at once.
+/// The reason why a sink did not accept a record.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// Its queue is full, or the record is to wait for those in front of it. Not an error: offer the same one again after some deliveries.
+    /// The sink's queue is full, or the record must wait for earlier ones. This is backpressure, not a failure: the
+    /// caller offers the same record again after a delivery report or a short wait.
     #[error("the sink's queue is full")]
     Full,
-    /// It will not take this record; the same as a failed delivery of it.
+    /// The sink rejected the record. This counts as a failed delivery.
     #[error(transparent)]
     Failed(#[from] Failure),
 }
 
-/// A broker that acknowledges record by record.
+/// A broker that acknowledges each record separately. Delivery is at-least-once.
 ///
-/// It keeps the order of what it accepted per partition, and after a failed delivery lets nothing overtake: what was accepted
-/// after the failed record either was delivered already or is reported as failed too.
+/// An implementation must keep these rules:
+///
+/// - Report every accepted record once through [`next_deliveries`](Self::next_deliveries). Reports may arrive in any
+///   order. Never report a refused record.
+/// - Report success only when the record is durable at the broker, because the relay then checkpoints past it.
+/// - Within a partition, write records in the order in which they were accepted.
+/// - Let no record overtake a failed one. A record accepted after the failed one must either be delivered already or be
+///   reported as failed too.
+/// - Give each failure the right [`Class`](crate::diagnostics::failure::Class). A record that failed only because of
+///   another record or a reset is `Withdrawn`.
+///
+/// After a failed delivery, the caller calls [`reset`](Self::reset), collects the remaining reports, and publishes the
+/// unacknowledged records again in WAL order.
 pub trait Sink {
-    /// Accepts a record for delivery without waiting.
+    /// Accepts a record for delivery. Must not block.
     ///
     /// # Errors
-    /// [`Refusal::Full`], or the record's failure.
+    /// Returns [`Refusal::Full`] to apply backpressure, or [`Refusal::Failed`] if the record is rejected immediately.
     fn publish(&mut self, ticket: Ticket, record: &Record) -> Result<(), Refusal>;
 
-    /// Waits until at least one outcome is there and appends all that are at hand. Cancel-safe. It may come back with nothing,
-    /// once, when [`verdict`](Self::verdict) has something to say.
+    /// Waits for at least one delivery report, then appends all available reports to `into`. Must be cancel-safe.
+    ///
+    /// May return once without a report, to make the caller check [`verdict`](Self::verdict).
     fn next_deliveries(&mut self, into: &mut Vec<Delivery>) -> impl Future<Output = ()>;
 
-    /// Why this sink will never take a record, whichever it is, where that is known before any was tried.
+    /// Returns a fatal error that prevents the sink from ever delivering any record, such as a wrong password.
+    ///
+    /// This lets a sink report such an error before the first record is published.
     fn verdict(&self) -> Option<Failure> {
         None
     }
 
-    /// Why nobody would answer, where that is known though nothing is on its way: some sinks ask now and then, while
-    /// [`next_deliveries`](Self::next_deliveries) is waited for.
+    /// Returns the reason why the broker is unreachable, if the sink knows of one while no record is in flight.
+    ///
+    /// A sink may find out by probing the broker periodically while the caller awaits
+    /// [`next_deliveries`](Self::next_deliveries).
     fn away(&self) -> Option<&str> {
         None
     }
 
-    /// Gives up everything accepted and not yet reported, makes every report of it available to
-    /// [`next_deliveries`](Self::next_deliveries), and is then ready to accept records again, in whatever order.
+    /// Abandons all records that were accepted but not yet reported, and makes a report for each available to
+    /// [`next_deliveries`](Self::next_deliveries). The sink then accepts records again, in any order.
     ///
-    /// After it, no record accepted before it is handed to the broker any more. What is on the wire already may still be
-    /// written there, as with any client: it is then a repeat of what goes again, and first appearances keep their order.
+    /// After a reset, the sink must not send any record that it accepted earlier. As with any client, the broker may
+    /// still write a request that is already on the wire. That creates a duplicate of a retried record, but first
+    /// occurrences stay in order.
     ///
-    /// A call that was dropped has to be made again before anything else is asked of the sink.
+    /// Need not be cancel-safe. If the caller drops the future, it must call `reset` again before any other method.
     ///
     /// # Errors
-    /// The sink cannot be made anew; try again later.
+    /// Fails if the sink cannot be recreated. The caller retries later, unless the failure's class is `Configuration`.
     fn reset(&mut self) -> impl Future<Output = Result<(), Failure>>;
 }
 
-/// A broker that takes records and the position after them as one: all or nothing.
+/// A broker that commits records and the checkpoint after them atomically, for exactly-once delivery.
+///
+/// Everything written since the last commit belongs to one open transaction. A successful delivery report does not make
+/// a record visible; only [`commit`](Self::commit) does. [`Sink::reset`] aborts the open transaction.
+///
+/// The sink also stores dead letters, so that they commit with the records.
 pub trait TransactionalSink: Sink {
-    /// Commits everything published since the last commit, together with the checkpoint. Its answer settles them all.
+    /// Commits everything written since the last commit, together with `checkpoint`. Success settles all of it.
     ///
     /// # Errors
-    /// Nothing of the group is visible; publish it again.
+    /// Fails if the transaction was not committed or its outcome is unknown. The caller reads the stored checkpoint
+    /// again and publishes from there.
     fn commit(&mut self, checkpoint: &Checkpoint) -> impl Future<Output = Result<(), Failure>>;
 
-    /// Sets a row aside in the group that is open: its letter becomes visible with the events of the group and with the checkpoint behind them,
-    /// or not at all. What is accepted is reported by nobody: where it cannot be written, the [`commit`](Self::commit) fails. Answers whether it is new,
-    /// as [`DeadLetters::set_aside`] does.
+    /// Adds a dead letter to the open transaction. It becomes visible together with the transaction's records and
+    /// checkpoint, or not at all. Returns whether it is new, as [`DeadLetters::set_aside`] does.
+    ///
+    /// An accepted dead letter gets no delivery report. If it cannot be written, [`commit`](Self::commit) must fail.
     ///
     /// # Errors
-    /// [`Refusal::Full`], or a failure that breaks the group.
+    /// Returns [`Refusal::Full`] to apply backpressure. After [`Refusal::Failed`], the transaction can only be aborted.
     fn set_aside(&mut self, letter: &DeadLetter) -> Result<bool, Refusal>;
 
-    /// Writes down in the group that is open how a letter ended, on the same terms.
+    /// Adds the outcome of a replay or drop to the open transaction, under the same rules as
+    /// [`set_aside`](Self::set_aside).
     ///
     /// # Errors
-    /// As [`set_aside`](Self::set_aside).
+    /// The same as for [`set_aside`](Self::set_aside).
     fn conclude(&mut self, letter: DeadLetterId, conclusion: &Conclusion) -> Result<(), Refusal>;
 }
 
-/// Where a relay keeps its checkpoint.
+/// Durable storage for a relay's checkpoint.
+///
+/// A relay calls [`claim`](Self::claim) before it calls [`save`](Self::save). The epoch from the claim is a fencing
+/// token: it stops an earlier instance that is still running from overwriting the checkpoint.
 pub trait Checkpoints {
-    /// Why the store did not answer.
+    /// The error of a failed operation.
     type Error: std::error::Error + Send + Sync + 'static;
 
-    /// The relay's checkpoint, if it has one.
+    /// Returns the relay's checkpoint, or `None` if it has none.
     ///
     /// # Errors
-    /// The store cannot be read, or what it holds cannot be understood.
+    /// Fails if the store cannot be read or its content cannot be parsed.
     fn load(&mut self) -> impl Future<Output = Result<Option<Checkpoint>, Self::Error>>;
 
-    /// Becomes the writer: takes the next epoch and writes `checkpoint` under it. From then on earlier writers fail.
+    /// Makes this instance the only writer: stores `checkpoint` under the next epoch and returns that epoch. From then
+    /// on, writes by earlier instances must fail.
+    ///
+    /// A claim must not move the stored position backwards. [`Checkpoint::claimed`] computes the value to store.
     ///
     /// # Errors
-    /// The store cannot be written.
+    /// Fails if the store cannot be written.
     fn claim(&mut self, checkpoint: &Checkpoint) -> impl Future<Output = Result<Epoch, Self::Error>>;
 
-    /// Makes the checkpoint durable. Forward only, and only under the epoch that was claimed.
+    /// Stores the checkpoint under the claimed epoch. Must never move the position backwards.
+    ///
+    /// Must return only when the checkpoint is durable, because the relay then confirms the position to the server.
     ///
     /// # Errors
-    /// The store cannot be written, or another writer has claimed it.
+    /// Fails if the store cannot be written, or if another writer has claimed it since.
     fn save(&mut self, checkpoint: &Checkpoint) -> impl Future<Output = Result<(), Self::Error>>;
 }
 
-/// Where rows are set aside. Only the relay writes letters and ends them; an operator marks them.
+/// The DLQ store: durable storage for rows that cannot be published.
 ///
-/// A letter that lies there only because of its key ([`Cause::Parked`](crate::dlq::Cause::Parked)) goes by itself as soon as nothing of its key stands
-/// in front of it: a store takes it for marked for replay, unless an operator took a mark of it back, once all in front of it have ended or are marked for that. One that
-/// comes back lies there for a reason of its own from then on, and those behind it wait.
+/// The relay writes dead letters and records their outcomes. An operator only marks them for replay or drop. A dead
+/// letter is *open* until it is sent or dropped. The open dead letters of one [`ParkingKey`](crate::dlq::ParkingKey)
+/// form a queue, in the order in which they were written.
+///
+/// A [parked](crate::dlq::Cause::Parked) dead letter needs no operator. The store must treat it as marked for replay
+/// once every earlier dead letter of its key is sent, dropped or marked, unless an operator has unmarked it. If its
+/// replay fails, it counts as a [root](crate::dlq::Cause::is_root) from then on, and later dead letters of its key wait
+/// for it.
 pub trait DeadLetters {
-    /// Why the store did not answer.
+    /// The error of a failed operation.
     type Error: std::error::Error + Send + Sync + 'static;
 
-    /// What lies there: keys with letters that are neither sent nor dropped.
+    /// Returns the totals of the open dead letters and the keys that they park. The result must reflect all earlier
+    /// writes through this store.
     ///
     /// # Errors
-    /// The store cannot be read.
+    /// Fails if the store cannot be read.
     fn inventory(&mut self) -> impl Future<Output = Result<Inventory, Self::Error>>;
 
-    /// Sets rows aside, all or none, durably and in this order. The same identity again is the same letter: it is counted as an attempt and keeps
-    /// its place; one that was sent or dropped already stays so. Answers for each whether it is new, so that nothing is counted twice.
+    /// Writes dead letters atomically, durably and in the given order. Returns for each whether it is new, so that the
+    /// caller counts nothing twice.
+    ///
+    /// Must be idempotent by [`DeadLetter::identity`], because rows are read again after a crash. Writing an open dead
+    /// letter again counts as another attempt and keeps its place in the queue. Writing one that was sent or dropped
+    /// changes nothing.
     ///
     /// # Errors
-    /// The store cannot be written, or nobody knows whether it was; the rows are still owed.
+    /// Fails if the write failed or its outcome is unknown. The rows stay pending, and the caller writes them again.
     fn set_aside(&mut self, letters: &[DeadLetter]) -> impl Future<Output = Result<Vec<bool>, Self::Error>>;
 
-    /// The next letters that an operator marked, or that go by themselves, at most `limit` and in order. Of each key they begin with the first that is neither
-    /// sent nor dropped, and end in front of one that is neither. With `is_overtaking` the unmarked ones do not stand in the way.
+    /// Returns up to `limit` marked dead letters in ID order, including parked ones that count as marked.
+    ///
+    /// For each key, the result starts at the first open dead letter and stops before the first unmarked one. If
+    /// `is_overtaking` is set, unmarked dead letters do not block later ones.
+    ///
+    /// The result may be slightly stale, but never older than the result of an earlier call.
     ///
     /// # Errors
-    /// The store cannot be read.
+    /// Fails if the store cannot be read.
     fn marked(&mut self, limit: usize, is_overtaking: bool) -> impl Future<Output = Result<Vec<Marked>, Self::Error>>;
 
-    /// Makes the ends of marked letters durable, all or none. One that has ended already stays as it is.
+    /// Stores the outcomes of marked dead letters, atomically and durably. Must be idempotent: a dead letter that is
+    /// already sent or dropped stays unchanged.
     ///
     /// # Errors
-    /// The store cannot be written.
+    /// Fails if the store cannot be written.
     fn conclude(&mut self, ends: &[(DeadLetterId, Conclusion)]) -> impl Future<Output = Result<(), Self::Error>>;
 
-    /// Deletes some of the letters that ended long ago, if it is time to. For whoever has nothing else to ask; what fails is tried again another time.
+    /// Deletes a batch of dead letters that were sent or dropped long ago, if a cleanup is due.
+    ///
+    /// The caller calls this when it has no other work for the store. Errors are not returned; a later call retries.
     fn tidy(&mut self) -> impl Future<Output = ()>;
 }
 
-/// Asks the catalogue for what pgoutput does not tell.
+/// Reads table details that pgoutput does not send from the system catalogs.
 pub trait Describe {
-    /// Why the catalogue did not answer.
+    /// The error of a failed query.
     type Error: std::error::Error + Send + Sync + 'static;
 
-    /// A relation as it is today; nothing of one that is no more.
+    /// Returns the current description of the relation with this OID, or an empty one if it no longer exists.
     ///
-    /// A call that was dropped leaves nothing behind that the next one would notice.
+    /// Must be cancel-safe: dropping the future must not affect the next call.
     ///
     /// # Errors
-    /// The catalogue cannot be read; try again later.
+    /// Fails if the catalogs cannot be read. The caller retries later.
     fn describe(&mut self, relation: u32) -> impl Future<Output = Result<Description, Self::Error>>;
 }

@@ -1,36 +1,37 @@
-//! Who an event is, and how far the relay got.
+//! Event identities, WAL positions and checkpoints.
 
 use crate::protocol::lsn::Lsn;
 use crate::time::Timestamp;
 
-/// The number that `initdb` gave a cluster. A standby shares it with its primary, a restored copy keeps it.
+/// The system identifier that `initdb` assigned to a cluster. Standbys and restored copies have the same one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct SystemIdentifier(pub u64);
 
-/// The history of a cluster's log; a promotion starts the next one.
+/// A PostgreSQL timeline ID. Each promotion starts a new timeline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timeline(pub u32);
 
-/// The timeline of rows that were read from their table, to fill a gap. No server has it.
+/// The timeline of rows that a fill read from their table to close a gap. No server uses it.
 pub const NO_TIMELINE: Timeline = Timeline(0);
 
-/// The identity of an event, the same in every repeat.
+/// The identity of an event. Duplicates of an event have the same identity.
 ///
-/// A row's own LSN is not unique (rows of one COPY share it), and the commit's end is known only at the end, so the commit
-/// LSN of `Begin` stands for the transaction and the ordinal for the row.
+/// A row's own LSN is not unique, because the rows of one COPY share it. The commit's end LSN is unknown until the
+/// transaction ends. So the commit LSN from `Begin` identifies the transaction, and the ordinal identifies the row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Identity {
-    /// The timeline that the server was on.
+    /// The server's timeline.
     pub timeline: Timeline,
     /// `Begin.final_lsn`.
     pub commit_lsn: Lsn,
-    /// Counts every insert received in the transaction from 0, of whatever table.
+    /// The zero-based index of the insert in its transaction. Inserts into all published tables count.
     pub ordinal: u64,
 }
 
-/// Where a row stands in a log, and when its transaction committed.
+/// A row's position in the WAL, with its commit time.
 ///
-/// Another cluster counts its log by itself, and what it writes is written later: a place there may be the lower one, but its time is not.
+/// LSNs from different clusters are not comparable. After a move to another cluster, a newer row may have a lower LSN,
+/// but it still has a later commit time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Place {
     /// `Begin.final_lsn`.
@@ -39,25 +40,27 @@ pub struct Place {
     pub ordinal: u64,
     /// When the transaction committed, by the server's clock.
     pub commit_time: Timestamp,
-    /// It is of [no timeline](NO_TIMELINE): its time may be any column's, and stands for its LSN too.
+    /// Whether a fill read the row from its table ([`NO_TIMELINE`]). Its time may then come from any column, and also
+    /// stands in for its LSN.
     pub is_filled: bool,
 }
 
 impl Place {
-    /// The place of this row. A promotion does not change it.
+    /// Returns the place of a row. A promotion does not change it.
     #[must_use]
     pub fn of(Identity { timeline, commit_lsn, ordinal }: Identity, commit_time: Timestamp) -> Self {
         Self { commit_lsn, ordinal, commit_time, is_filled: timeline == NO_TIMELINE }
     }
 
-    /// Whether a row of this place comes before one of the other beyond doubt: in the log, and by the clock. Neither tells that of a row of the log and one
-    /// of a fill.
+    /// Returns whether this row is certainly before `other`, by both WAL position and commit time.
+    ///
+    /// A row from the WAL and a row from a fill are not comparable, so neither is before the other.
     #[must_use]
     pub fn is_before(&self, other: &Self) -> bool {
         self.is_filled == other.is_filled && self.in_log() < other.in_log() && self.commit_time <= other.commit_time
     }
 
-    /// The earlier of the two, in the log and by the clock each by itself: what is before it is before both.
+    /// Combines the lower WAL position with the earlier commit time. A place before the result is before both.
     #[must_use]
     pub fn earlier(self, other: Self) -> Self {
         let first = if self.in_log() <= other.in_log() { self } else { other };
@@ -69,46 +72,47 @@ impl Place {
     }
 }
 
-/// A number that a writer of checkpoints takes when it starts; a lower one may no longer write.
+/// A fencing token. Each checkpoint writer takes the next epoch at startup, and writers with a lower one are rejected.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Epoch(pub u64);
 
-/// What a relay knows of its progress and keeps durably.
+/// A relay's durable record of its progress.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Checkpoint {
-    /// The relay's name: one row, file or record of the store belongs to it.
+    /// The relay's name, which identifies its row, file or record in the store.
     pub relay: String,
     /// The cluster that the position belongs to.
     pub system: SystemIdentifier,
-    /// The timeline that the position lies on.
+    /// The timeline of the position.
     pub timeline: Timeline,
     /// The database that the slot decodes.
     pub database: String,
     /// The slot that the position was read from.
     pub slot: String,
-    /// Everything before it is settled: a `Commit.end_lsn`, or an idle server's WAL end. Invalid in one that was written before its slot was made.
+    /// Everything before this position is settled. It is a `Commit.end_lsn` or an idle server's WAL end. It is invalid
+    /// if the checkpoint was written before the slot was created.
     pub position: Lsn,
-    /// When the last settled transaction committed; `None` where none has been seen yet.
+    /// The commit time of the last settled transaction, or `None` if there has been none.
     pub commit_time: Option<Timestamp>,
-    /// Rows after the position that are settled too, where another relay published a part of a transaction before us.
+    /// Rows after the position that are also settled, because a previous relay published part of a transaction.
     pub settled_rows: Option<SettledRows>,
-    /// Who wrote it.
+    /// The epoch of the writer.
     pub epoch: Epoch,
 }
 
-/// The first rows of one transaction, by their own LSNs, which rise within it.
+/// The leading rows of one transaction, identified by their own LSNs, which increase within a transaction.
 ///
-/// It says the same whatever publication is read: unlike an ordinal, an LSN does not depend on which tables are sent.
+/// Unlike an ordinal, an LSN does not depend on which tables are published, so this value is valid for any publication.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct SettledRows {
     /// The transaction: `Begin.final_lsn`.
     pub commit_lsn: Lsn,
-    /// Its rows up to this LSN, and this one too, are settled.
+    /// Rows up to and including this LSN are settled.
     pub through: Lsn,
 }
 
 impl SettledRows {
-    /// Whether a row belongs to them: `row` is where its frame says that it begins.
+    /// Returns whether a row is among the settled ones. `row` is the WAL start position of its frame.
     #[must_use]
     pub fn contain(self, commit_lsn: Lsn, row: Lsn) -> bool {
         self.commit_lsn == commit_lsn && row <= self.through
@@ -116,19 +120,23 @@ impl SettledRows {
 }
 
 impl Checkpoint {
-    /// The version of this form, written into every store. A reader refuses what is newer.
+    /// The format version, written to every store. Readers reject newer versions.
     pub const FORMAT_VERSION: u32 = 1;
 
-    /// Whether a relay may have published since it was written. One that was written before its slot was made says that none has: whoever starts
-    /// writes a position first.
+    /// Returns whether a relay may have published anything under this checkpoint.
+    ///
+    /// This is false for a checkpoint written before its slot was created, because a relay stores a valid position
+    /// before it publishes.
     #[must_use]
     pub fn has_begun(&self) -> bool {
         self.position.is_valid()
     }
 
-    /// What a claim writes that offers this one, where that is stored: under the next epoch, and not behind what a predecessor wrote between our reading
-    /// and our claim, for the slot may be confirmed that far. Whichever is further tells its time and its settled rows as well, and where neither is, the
-    /// stored one. Of rows that the position has passed nothing is kept.
+    /// Returns the checkpoint that a claim must write when it offers `self` and the store holds `stored`.
+    ///
+    /// The result has the next epoch. It is never before a position that the previous writer stored between our read
+    /// and our claim, because the slot may be confirmed that far. The commit time and settled rows come from the
+    /// checkpoint that is further ahead, or from `stored` on a tie. Settled rows before the position are dropped.
     #[must_use]
     pub fn claimed(&self, stored: Option<&Self>) -> Self {
         let epoch = Epoch(stored.map_or(0, |stored| stored.epoch.0).saturating_add(1));
@@ -147,12 +155,12 @@ impl Checkpoint {
     }
 }
 
-/// What a session asks the driver to make durable: the parts of a [`Checkpoint`] that move.
+/// The changing parts of a [`Checkpoint`], which a session asks the driver to store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Progress {
     /// The new watermark.
     pub position: Lsn,
-    /// When the last settled transaction committed, if any was settled in this session.
+    /// The commit time of the last settled transaction, if known.
     pub commit_time: Option<Timestamp>,
 }
 
@@ -183,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_keeps_the_rows_that_are_settled_behind_the_position_which_it_leaves() {
+    fn claim_keeps_settled_rows_after_the_position() {
         assert_claimed(&checkpoint(10, None), &checkpoint(10, Some(20)), 10, Some(20));
         assert_claimed(&checkpoint(10, Some(20)), &checkpoint(10, Some(20)), 10, Some(20));
         assert_claimed(&checkpoint(10, Some(20)), &checkpoint(15, Some(30)), 15, Some(30));
@@ -192,28 +200,28 @@ mod tests {
     }
 
     #[test]
-    fn of_settled_rows_that_the_position_has_passed_a_claim_keeps_nothing() {
+    fn claim_drops_settled_rows_before_the_position() {
         assert_claimed(&checkpoint(10, Some(20)), &checkpoint(21, None), 21, None);
         assert_claimed(&checkpoint(21, Some(20)), &checkpoint(10, Some(20)), 21, None);
         assert_claimed(&checkpoint(20, Some(20)), &checkpoint(10, None), 20, Some(20));
     }
 
     #[test]
-    fn a_claim_keeps_nothing_of_another_slot_system_or_timeline() {
+    fn claim_ignores_other_slot_system_or_timeline() {
         let stored = checkpoint(15, Some(20));
         let other = Checkpoint { slot: "other".to_owned(), ..stored.clone() };
         assert_claimed(&checkpoint(10, None), &other, 10, None);
         assert_claimed(&checkpoint(10, None), &Checkpoint { system: SystemIdentifier(8), ..stored.clone() }, 10, None);
-        // The slot may be confirmed so far, whatever the timeline. But its rows are others.
+        // The slot may be confirmed this far on any timeline, but the same LSNs then hold other rows.
         let timeline = Timeline(2);
         assert_claimed(&Checkpoint { timeline, ..checkpoint(10, None) }, &stored, 15, None);
     }
 
     #[test]
-    fn a_claim_tells_the_time_of_what_it_leaves() {
+    fn claim_keeps_commit_time_of_the_furthest_checkpoint() {
         let at = |micros| Some(Timestamp::from_postgres_micros(micros));
         let (early, late) = (Checkpoint { commit_time: at(1), ..checkpoint(10, None) }, checkpoint(15, None));
-        assert_eq!(early.claimed(Some(&late)).commit_time, at(1), "the last that is known");
+        assert_eq!(early.claimed(Some(&late)).commit_time, at(1), "falls back to the last known time");
         assert_eq!(late.claimed(Some(&early)).commit_time, at(1));
         let late = Checkpoint { commit_time: at(2), ..late };
         assert_eq!(early.claimed(Some(&late)).commit_time, at(2));

@@ -1,4 +1,4 @@
-//! What any broker can take: topic, key, value, headers, timestamp, partition.
+//! A broker-independent record: topic, key, value, headers, timestamp and partition.
 
 use std::sync::Arc;
 
@@ -7,51 +7,54 @@ use smallvec::SmallVec;
 
 use crate::position::Identity;
 
-/// A header. Its order among the others and its duplicates are kept.
+/// A record header. Header order and duplicate names are preserved.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Header {
     /// The name, shared by all records of the outbox.
     pub name: Arc<str>,
-    /// The value; `None` is a header that is there and has the null value.
+    /// The value. `None` is a header with a null value.
     pub value: Option<Bytes>,
 }
 
-/// The headers of a record, in order. Four need no allocation.
+/// The headers of a record, in order. Up to four are stored without allocating.
 pub type Headers = SmallVec<[Header; 4]>;
 
-/// One message for the broker. Key, value and header values are slices of the bytes that PostgreSQL sent wherever the
-/// configuration does not ask for another form.
+/// One message for the broker.
+///
+/// The key, value and header values are zero-copy slices of the bytes from PostgreSQL, unless the configuration
+/// requires a conversion.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
-    /// Which row this is.
+    /// The identity of the source row.
     pub identity: Identity,
     /// The topic. Shared by all records that are routed to it.
     pub topic: Arc<str>,
-    /// The key; `None` lets the broker's client choose the partition.
+    /// The key. With `None`, the broker's client chooses the partition.
     pub key: Option<Bytes>,
-    /// The value; `None` is a tombstone, empty bytes are not.
+    /// The value. `None` is a tombstone; an empty value is not.
     pub value: Option<Bytes>,
-    /// In the order in which they go on the wire.
+    /// The headers, in wire order.
     pub headers: Headers,
     /// Milliseconds since the Unix epoch.
     pub timestamp_ms: i64,
-    /// Whether the timestamp is that of a column of the row, and not the time of its commit: only then can the row be at fault for it.
+    /// Whether the timestamp comes from a column instead of the commit time. Only then is a rejected timestamp an error
+    /// of the row.
     pub is_dated_by_row: bool,
-    /// The partition, where a column chooses it.
+    /// The partition, if a column selects it.
     pub partition: Option<i32>,
 }
 
 impl Record {
-    /// The flat share of what surrounds a record's data.
+    /// The fixed number of bytes counted for each record in addition to its data.
     pub const OVERHEAD: usize = 256;
 
-    /// What the record weighs against the budget in bytes: its data, and a flat share for what surrounds them.
+    /// Returns the bytes that the record counts against a memory limit: its data plus [`OVERHEAD`](Self::OVERHEAD).
     #[must_use]
     pub fn weight(&self) -> usize {
         Self::OVERHEAD + self.weight_beside(&[])
     }
 
-    /// What its data weigh beside a frame that is kept alive: whatever is no slice of it.
+    /// Returns the size of the record's data in bytes, excluding slices of `frame`, which the caller counts itself.
     #[must_use]
     pub fn weight_beside(&self, frame: &[u8]) -> usize {
         let frame = frame.as_ptr_range();

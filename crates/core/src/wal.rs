@@ -1,4 +1,4 @@
-//! Follows the WAL: start-up checks, the replication session, and feedback to the server.
+//! Follows the WAL: startup checks, the replication session, and feedback to the server.
 
 pub mod catalog;
 pub mod feedback;

@@ -1,60 +1,68 @@
-//! What is known of records that fail, so that they fail among ever fewer others.
+//! Finds the bad records in a failed batch.
 //!
-//! A batch that failed blames innocents, thousands perhaps: sent one at a time, they would hold everybody up for a round trip each, and take longer than a
-//! broker lets a transaction live. So they are sent in parts, each by itself, a part that fails in parts of its own, until one row is
-//! left to be judged; what lies before and behind them flows. A sink that was away, and records that it took back because of another, teach nothing. A
-//! letter that failed among others goes alone at once.
+//! Kafka rejects a whole batch for one bad record, so every row in the batch is a suspect, and there may be thousands.
+//! Retrying them one by one would stall the stream for a round trip each, and could exceed the broker's transaction
+//! timeout. Instead, the suspects are split into parts, and each part is sent with nothing else in flight. A part that
+//! fails is split again. A row that fails alone is *rejected*. Rows before and after the suspects are sent at full
+//! speed.
 //!
-//! A lesson is kept until what it is about is settled: within the session, and a session that begins learns it again. Where a failure takes the whole
-//! group with it, and the session, it is handed on until it is committed: nothing else of that group is remembered, its rows come again from the
-//! checkpoint, and its letters are still marked. Rows and letters that were judged are remembered only there; elsewhere they have been set aside by then.
+//! A failed replay is retried alone, without splitting. An unreachable sink or a withdrawn record creates no suspects.
+//!
+//! In at-least-once mode, a suspect is forgotten when it settles, and each session starts with an empty state. A
+//! rejected record is handled immediately, so it is not recorded here.
+//!
+//! In exactly-once mode, a failure aborts the Kafka transaction and ends the session. The next session reads the rows
+//! again from the checkpoint, and the replays are still marked. This state, including rejected records, is all that
+//! survives the abort. It passes from session to session until the records are committed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::dlq::{Cause, DeadLetterId};
 use crate::position::Identity;
 
-/// See the module's documentation. A session of groups is given them ([`Start::lessons`](crate::wal::session::Start::lessons)) and gives them back
-/// ([`End::lessons`](crate::wal::session::End::lessons)).
+/// The state of the search for bad records in failed batches.
+///
+/// In exactly-once mode, a session receives it in [`Start::lessons`](crate::wal::session::Start::lessons) and returns
+/// it in [`End::lessons`](crate::wal::session::End::lessons).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Bisection {
-    /// Rows that failed among others, each with its part. Such a row is not judged, for a failed batch blames innocents.
+    /// Suspect rows, each with the part in which it is retried.
     parts: BTreeMap<Identity, Part>,
-    /// Rows that failed among others since parts were made last.
+    /// Rows that failed in a batch and have no new part yet.
     failed: BTreeSet<Identity>,
-    /// Rows that failed alone. They are set aside without being sent.
+    /// Rows that failed alone. They are dead-lettered without being sent again.
     judged: BTreeMap<Identity, Cause>,
-    /// The same of letters.
+    /// Replays that failed, and must be sent alone from now on.
     suspects: BTreeSet<DeadLetterId>,
-    /// Letters that failed alone, and why. They lie there still, and only that has to be written down.
+    /// Replays that failed alone, with the error. Their dead letters stay open; only the failure remains to be stored.
     returned: BTreeMap<DeadLetterId, String>,
 }
 
-/// What goes by itself: nothing else is with the sink meanwhile.
+/// A set of records that is sent with nothing else in flight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Part {
-    /// Rows that failed among others, the last of which is this one; and rows that lie among them.
+    /// Suspect rows up to `last`, including any other rows between them.
     Rows { last: Identity },
-    /// One record, so that it can be judged.
+    /// One record, so that a failure can be attributed to it.
     Single,
 }
 
-/// In how many parts rows that failed go again: few enough that waiting for each of them takes a second or two, and so many that a batch of
-/// 10,000 comes down to single rows in two steps. Where it is simulated all is smaller.
+/// The number of parts to split suspects into. With 100, sending the parts in turn takes a second or two, and a batch
+/// of 10,000 reaches single rows in two steps. Tests use a smaller number to match their smaller batches.
 const PARTS: usize = if cfg!(test) { 3 } else { 100 };
 
 impl Bisection {
-    /// A row failed among others.
+    /// Records that a row failed in a batch.
     pub(super) fn suspect_row(&mut self, row: Identity) {
         self.failed.insert(row);
     }
 
-    /// A row is to go alone.
+    /// Makes a row be sent alone.
     pub(super) fn single_out(&mut self, row: Identity) {
         self.parts.insert(row, Part::Single);
     }
 
-    /// Everything that was with the sink is reported: what failed among others makes parts.
+    /// Splits the new suspects into parts. Call this once all in-flight records have been reported.
     pub(super) fn make_parts(&mut self) {
         let failed: Vec<Identity> = std::mem::take(&mut self.failed).into_iter().collect();
         for rows in failed.chunks(failed.len().div_ceil(PARTS).max(1)) {
@@ -66,48 +74,49 @@ impl Bisection {
         }
     }
 
-    /// The part that a row goes with, if it has failed among others.
+    /// Returns the part of a suspect row.
     pub(super) fn part_of(&self, row: Identity) -> Option<Part> {
         self.parts.get(&row).copied()
     }
 
-    /// A row failed alone.
+    /// Records that a row failed alone.
     pub(super) fn judge_row(&mut self, row: Identity, cause: Cause) {
         self.judged.insert(row, cause);
     }
 
-    /// A letter failed among others.
+    /// Records that a replay failed in a batch.
     pub(super) fn suspect_letter(&mut self, letter: DeadLetterId) {
         self.suspects.insert(letter);
     }
 
-    /// A letter failed alone.
+    /// Records that a replay failed alone.
     pub(super) fn judge_letter(&mut self, letter: DeadLetterId, reason: String) {
         self.suspects.insert(letter);
         self.returned.insert(letter, reason);
     }
 
-    /// Why a row is to be set aside, where it was judged.
+    /// Returns the cause to dead-letter a row with, if it failed alone.
     pub(crate) fn judgement(&self, row: Identity) -> Option<&Cause> {
         self.judged.get(&row)
     }
 
-    /// Why a letter lies there still, where that is not written down.
+    /// Returns the error of a failed replay whose outcome is not stored yet.
     pub(super) fn return_of(&self, letter: DeadLetterId) -> Option<&String> {
         self.returned.get(&letter)
     }
 
-    /// A row is settled, or will be without being sent again.
+    /// Forgets a row that is settled, or will settle without being sent again.
     pub(super) fn forget_row(&mut self, row: Identity) {
         self.parts.remove(&row);
     }
 
-    /// Whether a letter has to go alone.
+    /// Returns whether a replay must be sent alone.
     pub(super) fn is_suspect(&self, letter: DeadLetterId) -> bool {
         self.suspects.contains(&letter)
     }
 
-    /// How a letter ended is durable, for good or until an operator marks it again. One that has failed goes alone then, too.
+    /// Forgets a replay whose outcome is durable. Unless the outcome is final, the dead letter stays a suspect, so it
+    /// is sent alone if an operator marks it again.
     pub(super) fn forget_letter(&mut self, letter: DeadLetterId, is_ended: bool) {
         self.returned.remove(&letter);
         if is_ended {

@@ -1,10 +1,18 @@
-//! The way out: which record is handed to the sink next, and which row is set aside instead.
+//! Decides which record to publish next, and which row to dead-letter instead.
 //!
-//! Order comes first. Records leave in the order of the log; what a failed delivery does to those after it is said in [`judgement`].
+//! Records are published in WAL order. When a row reaches the front of the queue, the dispatcher does one of four
+//! things:
 //!
-//! Whether a row is set aside is decided in its turn, when it would be handed over, and never taken back: from then on its key is
-//! parked, and so is every row of it that comes after. Where too much lies with the dead letters already, the row is held, and all
-//! that was taken from the log behind it; only letters that go again pass, for they are the way out.
+//! - It publishes the row.
+//! - It dead-letters the row, because the row is bad or its key is parked. This decision is final, and parks the key
+//!   for all later rows.
+//! - It *holds* the row, because dead-lettering it would exceed a DLQ limit.
+//! - It waits briefly, because the row's key is about to be unparked.
+//!
+//! A held or waiting row blocks all later rows. Only replays pass it, because they make room in the DLQ.
+//!
+//! [`admission`] limits how much is pending, [`retry`] handles failed deliveries, and [`replay`] queues marked dead
+//! letters.
 
 mod admission;
 mod replay;
@@ -26,7 +34,7 @@ use crate::record::Record;
 use crate::time::Moment;
 use crate::util::backoff::Backoff;
 
-/// See the module's documentation.
+/// Moves items from the ledger to the sink or the DLQ. `P` is the source's position type.
 #[derive(Debug)]
 pub(crate) struct Dispatcher<P> {
     pub(crate) ledger: Ledger<P>,
@@ -36,47 +44,47 @@ pub(crate) struct Dispatcher<P> {
     overflow: Option<Item>,
     flow: Flow,
     backoff: Backoff,
-    /// The sink's queue is full; offered again after a report, or at this moment.
+    /// Set while the sink's queue is full. Publishing resumes at this time, or earlier on a delivery report.
     full_until: Option<Moment>,
-    /// Why records are held, until one is delivered again.
+    /// The last delivery failure. Cleared when delivery recovers.
     trouble: Option<Failure>,
-    /// The row that is to be set aside and may not be.
+    /// The row that is held at a DLQ limit.
     held: Option<Held>,
-    /// The row whose turn it is waits until then for the letters of its key.
+    /// The next row waits until this time for its key to be unparked.
     waits_until: Option<Moment>,
-    /// The row of the last failure.
+    /// The row that failed last.
     blamed: Option<Identity>,
-    /// A failure that no retry mends.
+    /// A failure that retrying cannot fix.
     verdict: Option<Verdict>,
-    /// See [`commit_in_groups`](Self::commit_in_groups).
+    /// Whether exactly-once mode is on.
     is_grouping: bool,
     pub(crate) lessons: Bisection,
-    /// What is with the sink goes in this part, or went last.
+    /// The part that is in flight or was sent last. `None` outside of a bisection.
     part: Option<Part>,
     pub(crate) stale_reports: u64,
 }
 
-/// A row that is to be set aside while too much lies there already.
+/// A row that must be dead-lettered, but would exceed a DLQ limit.
 #[derive(Debug)]
 struct Held {
     ticket: Ticket,
     trouble: Failure,
-    /// What the sink said of its record, which is offered again at this moment: it may take it by now.
+    /// Set if the sink rejected the record: the cause, and when to try again in case the sink accepts it by then.
     judged: Option<(Cause, Moment)>,
 }
 
-/// What becomes of a row whose turn it is.
+/// What to do with the next item.
 enum Fate {
     Publish,
     SetAside(Cause),
     Hold(Failure),
-    /// It waits until then for the letters of its key, which are about to have gone.
+    /// Wait until this time for the row's key to be unparked.
     Wait(Moment),
-    /// It was held and is tried again, or has failed before.
+    /// Publish with nothing else in flight. Used to retry a held row or a failed replay.
     PublishAlone,
 }
 
-/// How long to wait before a full sink is offered a record again, if no report comes.
+/// How long to wait before retrying a full sink, if no delivery report arrives.
 const FULL_RETRY: std::time::Duration = std::time::Duration::from_millis(20);
 
 impl<P: Copy + Ord> Dispatcher<P> {
@@ -101,14 +109,14 @@ impl<P: Copy + Ord> Dispatcher<P> {
         }
     }
 
-    /// What is handed over becomes visible as one group.
+    /// Turns on exactly-once mode, and continues the bisection of the previous session.
     pub(crate) fn commit_in_groups(&mut self, lessons: Bisection) {
         self.is_grouping = true;
         self.letters.commit_in_groups();
         self.lessons = lessons;
     }
 
-    /// The Kafka transaction is committed. `is_uncommitted` selects the rows that it did not cover.
+    /// Handles a committed Kafka transaction. `is_uncommitted` selects the rows that it did not cover.
     pub(crate) fn committed(&mut self, is_uncommitted: impl Fn(&Identity) -> bool) {
         self.lessons.keep_rows(is_uncommitted);
         for (letter, is_ended) in self.letters.committed() {
@@ -116,7 +124,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
         }
     }
 
-    /// The next record to hand over, if one may go now. Rows before it that are to be set aside are put there.
+    /// Returns the next record to publish, if any, and marks it in flight. Dead-letters earlier rows as needed.
     pub(crate) fn next_publication(&mut self, now: Moment) -> Option<Ticket> {
         self.pass(now);
         self.waits_until = None;
@@ -142,19 +150,19 @@ impl<P: Copy + Ord> Dispatcher<P> {
         None
     }
 
-    /// The next letter, past the row whose turn it is.
+    /// Dispatches the next replay ahead of a held or waiting row.
     fn hand_over_a_letter(&mut self, now: Moment) -> Option<Ticket> {
         let letter = self.ledger.next_replay()?;
         let part = matches!(self.fate(letter, now), Fate::PublishAlone).then_some(Part::Single);
         self.hand_over_in(part, letter)
     }
 
-    /// What to ask of the store of the letters now; of rows only where it takes any.
+    /// Returns the next command for the DLQ store. Returns a write only if `allow_writes` is set.
     pub(crate) fn next_order(&mut self, takes_rows: bool, now: Moment) -> Option<Order> {
         self.letters.next_order(&self.ledger, takes_rows, now)
     }
 
-    /// A letter was marked.
+    /// Accepts a dead letter that is marked for replay or drop.
     pub(crate) fn on_marked(&mut self, marked: Marked) {
         if !self.is_grouping && marked.request == Request::Drop {
             self.lessons.forget_letter(marked.id, true);
@@ -163,18 +171,18 @@ impl<P: Copy + Ord> Dispatcher<P> {
         self.letters.on_marked(marked, failed);
     }
 
-    /// The sink has no room for what was asked of it beside the records. It is asked again in a moment.
+    /// Schedules a retry of the DLQ commands, after a transactional sink had no room for one.
     pub(crate) fn letter_waits(&mut self, now: Moment) {
         self.letters.ask_again_at(now.after(FULL_RETRY));
     }
 
-    /// The letter of a row that was put aside.
+    /// Builds the dead letter for a row that is being dead-lettered.
     pub(crate) fn letter(&self, ticket: Ticket, cause: Cause) -> Option<DeadLetter> {
         let Item { identity, made, origin: Origin::Log(row) } = self.ledger.item(ticket)? else { return None };
         Some(row.to_dead_letter(*identity, cause, made.as_ref().ok().cloned()).keeping(self.letters.policy.keep))
     }
 
-    /// A row that was put aside is durable: it is settled.
+    /// Settles a row whose dead letter is now durable.
     pub(crate) fn row_set_aside(&mut self, ticket: Ticket, is_new: bool) {
         if !self.letters.set_aside(ticket, is_new) {
             self.stale_reports += 1;
@@ -185,18 +193,18 @@ impl<P: Copy + Ord> Dispatcher<P> {
         self.admit_overflow();
     }
 
-    /// Moves on with the time where nothing may be handed over.
+    /// Expires timers without publishing anything.
     pub(crate) fn pass(&mut self, now: Moment) {
         self.turn(now);
         self.full_until = self.full_until.filter(|until| now < *until);
     }
 
-    /// The record of a ticket that was just handed out.
+    /// Returns the record of a ticket that is not settled.
     pub(crate) fn record(&self, ticket: Ticket) -> Option<&Record> {
         self.ledger.record(ticket)
     }
 
-    /// The sink did not accept a record that was offered.
+    /// Handles a record that the sink did not accept.
     pub(crate) fn refused(&mut self, ticket: Ticket, refusal: Refusal, now: Moment) {
         let was_alone = self.is_alone(ticket);
         if self.ledger.requeue(ticket) == Report::Stale {
@@ -209,7 +217,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
         }
     }
 
-    /// The sink reported on a record.
+    /// Handles a delivery report.
     pub(crate) fn settle(&mut self, delivery: Delivery, now: Moment) {
         let Delivery { ticket, outcome } = delivery;
         let was_alone = self.is_alone(ticket);
@@ -240,7 +248,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
         self.admit_overflow();
     }
 
-    /// When something may go that may not go now.
+    /// Returns when the next timer expires, if one is running.
     pub(crate) fn deadline(&self, now: Moment) -> Option<Moment> {
         let resume_at = match self.flow {
             Flow::Shut { resume_at } | Flow::Waiting { resume_at } => Some(resume_at),
@@ -259,13 +267,13 @@ impl<P: Copy + Ord> Dispatcher<P> {
             .min()
     }
 
-    /// Why records are held, if they are.
+    /// Returns why delivery is stalled, if it is.
     pub(crate) fn trouble(&self) -> Option<&Failure> {
         let held = self.held.as_ref().map(|held| &held.trouble);
         self.trouble.as_ref().or(held).or(self.letters.trouble())
     }
 
-    /// Why nothing of the log can be handed over for as long as nobody else does something, if that is so.
+    /// Returns the failure that blocks all rows until an outside change, such as a closed route or a DLQ limit.
     pub(crate) fn hold_up(&self) -> Option<&Failure> {
         match self.flow {
             Flow::Waiting { .. } => self.trouble.as_ref(),
@@ -273,7 +281,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
         }
     }
 
-    /// Whether anything can be handed over, now or once the sink has taken what comes before.
+    /// Returns whether any record can be published, now or once the sink has accepted earlier ones.
     pub(crate) fn has_more(&self) -> bool {
         match self.flow {
             Flow::Waiting { .. } => false,
@@ -282,24 +290,24 @@ impl<P: Copy + Ord> Dispatcher<P> {
         }
     }
 
-    /// The failure that ends the session, if there is one.
+    /// Returns the failure that ends the session, if any.
     pub(crate) fn verdict(&self) -> Option<&Verdict> {
         self.verdict.as_ref()
     }
 
-    /// What the next session has to know of records that fail, where this one cannot have settled them.
+    /// Returns the bisection state for the next session. It is empty in at-least-once mode.
     pub(crate) fn lessons_for_the_next(&self) -> Bisection {
         let mut lessons = if self.is_grouping { self.lessons.clone() } else { Bisection::default() };
         lessons.make_parts();
         lessons
     }
 
-    /// Whether a record may be handed over now.
+    /// Returns whether the retry state allows publishing.
     fn may_publish(&self) -> bool {
         matches!(self.flow, Flow::Flowing | Flow::Again { .. })
     }
 
-    /// What becomes of an item whose turn it is.
+    /// Decides what to do with an item that has reached the front of the queue.
     fn fate(&self, ticket: Ticket, now: Moment) -> Fate {
         let (identity, made, row) = match self.ledger.item(ticket) {
             Some(Item { identity, made, origin: Origin::Log(row) }) => (identity, made, row),
@@ -309,7 +317,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
             Some(Item { origin: Origin::Letter(_), .. }) | None => return Fate::Publish,
         };
         let stance = match self.letters.stance(ticket, *identity, row, now) {
-            // What is open of a group is committed only where a transaction ends.
+            // The wait needs a commit, which cannot happen in the middle of a source transaction.
             Stance::Waits { for_commit: true, .. } if !self.ledger.is_between_transactions() => Stance::Parked,
             Stance::Waits { until, .. } => return Fate::Wait(until),
             stance => stance,
@@ -330,7 +338,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
         }
     }
 
-    /// Once nothing of another part is with the sink.
+    /// Marks a record in flight as a member of `part`. Returns `None` while records of another part are in flight.
     fn hand_over_in(&mut self, part: Option<Part>, ticket: Ticket) -> Option<Ticket> {
         if part != self.part || part == Some(Part::Single) {
             if self.ledger.in_flight() > 0 {
@@ -348,7 +356,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
         Some(ticket)
     }
 
-    /// A row that lies within the part that is being sent goes with it.
+    /// Returns a row's part. A row that is not a suspect but falls within the current part joins that part.
     fn part_of(&self, ticket: Ticket) -> Option<Part> {
         let Some(Item { identity, origin: Origin::Log(_), .. }) = self.ledger.item(ticket) else { return None };
         let is_among = |part: &Part| matches!(part, Part::Rows { last } if identity < last);
@@ -359,7 +367,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
         let judged = self.held.take_if(|held| held.ticket == ticket).and_then(|held| held.judged);
         let judged = judged.or_else(|| {
             let cause = self.lessons.judgement(self.ledger.item(ticket)?.identity)?;
-            // Another try that fails takes its group with it.
+            // Wait as long as possible, because another failure would abort the Kafka transaction.
             Some((cause.clone(), now.after(self.backoff.ceiling())))
         });
         self.held = Some(Held { ticket, trouble, judged });
@@ -375,7 +383,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
         self.passed(ticket);
     }
 
-    /// A row is delivered, or will be set aside. In a group that counts once it is committed.
+    /// Forgets a suspect that was delivered or is being dead-lettered. In exactly-once mode, only the commit does so.
     fn row_settles(&mut self, row: Identity) {
         if !self.is_grouping {
             self.lessons.forget_row(row);
@@ -389,16 +397,16 @@ impl<P: Copy + Ord> Dispatcher<P> {
         }
     }
 
-    /// A record is delivered, or a row is set aside, and what comes behind it may go.
+    /// Ends the retry state, if the delivery or dead-lettering of `ticket` shows that the failure is over.
     fn passed(&mut self, ticket: Ticket) {
         match self.flow {
             Flow::Flowing => {}
-            // What passes behind the first that goes again says nothing about that one.
+            // The success of a later record says nothing about the first retried one.
             Flow::Again { first: Some(first) } if first != ticket && self.ledger.is_waiting_or_in_flight(first) => {
                 return;
             }
             Flow::Again { .. } => self.flow = Flow::Flowing,
-            // It was under way before the failure, and says nothing about what comes after.
+            // The record was in flight before the failure, so it does not show that the sink has recovered.
             Flow::Resetting { .. } | Flow::Shut { .. } | Flow::Collecting { .. } | Flow::Waiting { .. } => return,
         }
         self.trouble = None;

@@ -1,20 +1,30 @@
-//! What is set aside: which keys are parked, what the store of the letters is asked for, and which letters go again.
+//! The session's view of the DLQ: parked keys, commands for the store, and active replays.
 //!
-//! The store is asked in order and answers in order. Where it fails, everything that was asked of it and not answered is asked again after a
-//! while, from the first on: so no letter of a key comes before an older one, and nothing is taken for durable that is not.
+//! # Order of writes
 //!
-//! A row is given to the store only once all that was taken from the log before it is settled or put aside as well. Else the one before
-//! could come back undelivered, or come again after a crash, and find its key parked by a younger row.
+//! The store executes commands in order. If it fails, all unanswered commands are resubmitted after a backoff, starting
+//! with the first. So the dead letters of a key are stored in order, and none counts as durable before the store has
+//! confirmed it.
 //!
-//! What lies there is counted with what is on its way. A count that is too high parks for too long, one that is too low breaks an order; so a
-//! row that was there already is counted all the same, a key is never let go on a count alone, and in both cases the store is asked for its
-//! inventory, which is exact: it is taken between two orders of the same queue.
+//! A row is written only when every earlier row is settled or is being dead-lettered too. Otherwise an earlier row
+//! could fail, or be read again after a crash, and find its key parked by a later row.
 //!
-//! Where letters are committed in one group with records and position, all of that is simpler. What is given up was never there, so that a row
-//! may be set aside while those before it are on their way, and the counts are exact: nobody else writes, and nothing is left half done.
+//! # Counts
 //!
-//! A store may tell of letters that are marked as it was a while ago. What is known here to have ended is not taken up again. It is forgotten once the
-//! store has caught up with it, which a look tells: marks are told of in order, and what is in front of the first is marked no more.
+//! The counts cover both stored and queued dead letters. A count that is too high only parks a key for too long, but
+//! one that is too low breaks ordering. So a row is counted even if the store already had it, and a key is never
+//! unparked just because its count reaches zero. In both cases the tracker requests an inventory. The inventory is
+//! exact, because the store takes it in order with the other commands.
+//!
+//! Exactly-once mode is simpler, because dead letters commit with the records and the checkpoint. An aborted
+//! transaction leaves nothing behind, so a row may be written while earlier rows are in flight. The counts are exact,
+//! because there is no other writer and no partial write.
+//!
+//! # Stale marks
+//!
+//! The store may return stale marks. The tracker therefore remembers the dead letters that it has sent or dropped, and
+//! ignores their marks. The store returns marks in ID order, so the tracker can forget all IDs below the first one that
+//! a poll returns.
 
 mod open_entries;
 mod unparking;
@@ -36,49 +46,50 @@ use crate::table::TableName;
 use crate::time::Moment;
 use crate::util::backoff::Backoff;
 
-/// See the module's documentation.
+/// Tracks open dead letters, and queues commands for the DLQ store.
 #[derive(Debug)]
 pub(crate) struct Letters {
     pub(crate) policy: Policy,
     lying: Lying,
-    /// Rows on their way to the store. What was not asked for yet is in the order of the log.
+    /// Rows to write to the store. The unsubmitted ones are in WAL order.
     aside: Queue<Aside>,
-    /// The row that the next of them waits for.
+    /// The earlier row that the next write waits for.
     waits_for: Option<Ticket>,
-    /// Letters that go again, or have gone and are to be ended.
+    /// Marked dead letters, from their acceptance until their conclusion is stored.
     replays: BTreeMap<DeadLetterId, Share>,
-    /// Keys of which no more letters are taken before all of those have ended.
+    /// Keys that accept no more marked dead letters until all active replays are concluded.
     held: BTreeSet<ParkingKey>,
-    /// Keys of which the sink had a letter when letters were last looked for, and since then.
+    /// Keys for which the sink had acknowledged a replay by the last poll for marks. Their replays may be pipelined.
     opened: BTreeSet<ParkingKey>,
+    /// Keys for which the sink has acknowledged a replay since that poll.
     opening: BTreeSet<ParkingKey>,
-    /// How letters ended that the store does not know of.
+    /// Conclusions that the store has not confirmed yet.
     ends: Queue<(DeadLetterId, Conclusion)>,
-    /// Letters that have ended in this session and that a store may tell of that is behind.
+    /// Dead letters that this session sent or dropped, and that a stale poll may still return.
     ended: BTreeSet<DeadLetterId>,
-    /// Letters that waited for another one and have failed by themselves since, on the same terms.
+    /// Parked dead letters whose replay failed, and that a stale poll may still return as parked.
     became_roots: BTreeSet<DeadLetterId>,
-    /// See [`commit_in_groups`](Self::commit_in_groups).
+    /// Whether exactly-once mode is on.
     is_grouping: bool,
-    /// The letters of which the open group says how they ended, and whether for good.
+    /// The dead letters concluded in the open Kafka transaction, and whether each conclusion is final.
     concluded: BTreeMap<DeadLetterId, bool>,
-    /// How many letters were put aside since the last commit: nobody can see them yet.
+    /// The number of rows dead-lettered since the last commit. Operators cannot see them yet.
     unseen: u64,
-    /// Letters that are to go again, and wait for the description of their relation.
+    /// Replays that wait for the description of their relation.
     unrouted: Vec<Marked>,
-    /// It was asked for.
+    /// Whether that description has been requested.
     is_asked: bool,
     inventory: Wanted,
-    /// The last one came to nothing, and has not been asked for again.
+    /// Whether the last inventory failed and has not been requested again.
     has_inventory_failed: bool,
-    /// The store has failed, and is asked for nothing before this moment.
+    /// No command is submitted before this time, because the store failed or was full.
     away_until: Option<Moment>,
     backoff: Backoff,
     trouble: Option<Failure>,
     pub(crate) counts: Counts,
 }
 
-/// What became of letters in this session.
+/// The numbers of DLQ writes and conclusions in this session.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Counts {
     pub(crate) set_aside: u64,
@@ -88,7 +99,7 @@ pub(crate) struct Counts {
     pub(crate) given_up: u64,
 }
 
-/// What the store is to be asked for next.
+/// A command for the DLQ store.
 #[derive(Debug)]
 pub(crate) enum Order {
     SetAside(Ticket, Cause),
@@ -96,25 +107,26 @@ pub(crate) enum Order {
     TakeInventory,
 }
 
-/// What waits for the store, in order. The first of it was asked for and is to be answered.
+/// A queue of commands. The first `submitted` items have been sent to the store and await its answer.
 #[derive(Debug)]
 struct Queue<T> {
     items: VecDeque<T>,
     asked: usize,
 }
 
-/// A row on its way to the store.
+/// A row to write to the DLQ store.
 #[derive(Debug)]
 struct Aside {
     ticket: Ticket,
     place: Place,
     cause: Cause,
     share: Share,
-    /// It waits until all before it is settled or put aside. Else another one of its key did so.
+    /// Whether the write must wait until all earlier rows are settled or being dead-lettered. If not, an earlier write
+    /// with the same key has already waited.
     waits: bool,
 }
 
-/// Whether the store is asked for its inventory.
+/// Whether the tracker needs an inventory from the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Wanted {
     No,
@@ -150,7 +162,7 @@ impl Letters {
         }
     }
 
-    /// Letters are committed in one group with records and position.
+    /// Turns on exactly-once mode, in which dead letters commit with the records and the checkpoint.
     pub(super) fn commit_in_groups(&mut self) {
         self.is_grouping = true;
     }
@@ -162,7 +174,7 @@ impl Letters {
         self.lying.keys.get(&row.head.table)?.get(&row.key_texts()?)
     }
 
-    /// Why no further letter may lie there, if so.
+    /// Returns an error if dead-lettering this row would exceed a DLQ limit.
     pub(super) fn limit(&self, cause: &Cause, row: &WalRow) -> Option<Failure> {
         match cause {
             Cause::Row(reason) | Cause::Route(reason) if self.lying.roots >= self.policy.flood_limit => {
@@ -177,10 +189,10 @@ impl Letters {
         }
     }
 
-    /// A row of the log is to be set aside. Its key is parked from now on.
+    /// Queues a row for the DLQ, and parks its key.
     pub(super) fn put_aside(&mut self, ticket: Ticket, identity: Identity, cause: Cause, row: &WalRow) {
         let waits = cause.is_root() || self.parking(row).is_some_and(|parking| parking.is_late);
-        // The key stays in memory while it is parked, and a slice would keep the whole row with it.
+        // Copy the key, because it stays in memory while parked and a slice would keep the whole row alive.
         let copy = |text: bytes::Bytes| bytes::Bytes::copy_from_slice(&text);
         let texts = row.key_texts().map(|(route, key)| (route.map(copy), copy(key)));
         let key = texts.map(|(route, key)| ParkingKey { table: row.head.table.clone(), route, key });
@@ -192,12 +204,14 @@ impl Letters {
             if is_root { parking.stay() } else { parking.followers += 1 }
         }
         self.unseen += u64::from(self.is_grouping);
-        // A row before it may have been with the sink when one behind was put aside.
+        // Keep WAL order: this row may have been in flight when a later row was queued.
         let behind = self.aside.unasked().position(|other| other.ticket > ticket);
         self.aside.insert(behind, Aside { ticket, place, cause, share, waits });
     }
 
-    /// What to ask of the store now; of rows only where it takes any. How letters ended comes first, so that an inventory counts no end twice.
+    /// Returns the next command for the store. Returns a write only if `allow_writes` is set.
+    ///
+    /// Conclusions come first, so that none is counted twice: once by an inventory and once when it is confirmed.
     pub(super) fn next_order(
         &mut self,
         ledger: &Ledger<impl Copy + Ord>,
@@ -211,7 +225,7 @@ impl Letters {
         if let Some((id, conclusion)) = self.ends.ask() {
             return Some(Order::Conclude(*id, conclusion.clone()));
         }
-        // One that failed fails again, perhaps, for what somebody made of a letter: no row waits for that.
+        // A failed inventory may keep failing, for example on a corrupt dead letter, so it must not block writes.
         if self.inventory == Wanted::Yes && !self.has_inventory_failed {
             return Some(self.take_inventory());
         }
@@ -235,7 +249,7 @@ impl Letters {
         self.waits_for.is_some()
     }
 
-    /// A row is durable. `false` if it is not the next that an answer is awaited for.
+    /// Handles a confirmed write. Returns `false` if `ticket` is not the oldest submitted write.
     pub(super) fn set_aside(&mut self, ticket: Ticket, is_new: bool) -> bool {
         let Some(aside) = self.aside.answered(|aside| aside.ticket == ticket) else { return false };
         match aside.cause {
@@ -248,7 +262,8 @@ impl Letters {
         }
         match (is_new, self.is_grouping) {
             (true, _) => {}
-            // It lies there already, and was counted when the session began; or it has ended, as where a checkpoint was moved back.
+            // Either the dead letter was open and counted when the session began, or it is already sent or dropped,
+            // which happens after a checkpoint is moved back.
             (false, true) => {
                 self.unseen = self.unseen.saturating_sub(1);
                 self.discount(aside.share);
@@ -259,7 +274,7 @@ impl Letters {
         true
     }
 
-    /// The end of a letter is durable.
+    /// Handles a confirmed conclusion.
     pub(crate) fn concluded(&mut self, letter: DeadLetterId) {
         let Some((_, conclusion)) = self.ends.answered(|(id, _)| *id == letter) else { return };
         self.store_answered();
@@ -287,8 +302,8 @@ impl Letters {
         self.discount(share);
     }
 
-    /// What was counted lies there no more, or was counted twice. Of a key that leaves without a letter only an inventory can tell, unless the counts are
-    /// exact.
+    /// Uncounts a dead letter that is no longer open or was counted twice. If it was the last of its key, unparks the
+    /// key in exactly-once mode, and otherwise requests an inventory to be sure.
     fn discount(&mut self, share: Share) {
         if self.lying.remove(&share) {
             match self.is_grouping {
@@ -298,14 +313,17 @@ impl Letters {
         }
     }
 
-    /// The group is committed. Answers of which letters it said how they ended, and whether for good.
+    /// Handles a committed Kafka transaction. Returns the dead letters that it concluded, and whether each conclusion
+    /// is final.
     pub(super) fn committed(&mut self) -> BTreeMap<DeadLetterId, bool> {
         self.unseen = self.aside.items.len() as u64;
         std::mem::take(&mut self.concluded)
     }
 
-    /// What lies in the store after all that it has answered. A key that nobody knew of is parked for what is taken from the log from now on:
-    /// its letter is of a connection that is gone, and the row was taken anew since.
+    /// Replaces the counts with an inventory, which covers all commands that the store has answered.
+    ///
+    /// An unknown key in the inventory comes from a write by an earlier connection, whose row has been read again
+    /// since. Such a key is parked only for rows from `next_ticket` on.
     pub(crate) fn inventoried(&mut self, inventory: Inventory, next_ticket: Ticket) {
         if self.inventory != Wanted::Asked {
             return;
@@ -323,21 +341,19 @@ impl Letters {
         self.store_answered();
     }
 
-    /// The store has failed: nothing that it was asked for and has not answered is known to be done.
+    /// Handles a store failure. The outcome of all unanswered commands is unknown, so they are resubmitted later.
     pub(crate) fn store_failed(&mut self, reason: &str, now: Moment) {
         let until = now.after(self.backoff.next_wait());
-        // Where it was asked for nothing but its inventory, that is read.
-        let failed = if self.aside.asked == 0 && self.ends.asked == 0 { "read" } else { "written" };
-        self.has_inventory_failed = self.inventory == Wanted::Asked && failed == "read";
+        // With no write or conclusion submitted, the failed operation was a read.
+        let is_read = self.aside.asked == 0 && self.ends.asked == 0;
+        self.has_inventory_failed = self.inventory == Wanted::Asked && is_read;
         self.wait_no_longer();
         self.ask_again_at(until);
-        self.trouble = Some(Failure::new(
-            Class::Sink,
-            format!("[dlq_store_failed] the dead letters cannot be {failed}: {reason}"),
-        ));
+        let verb = if is_read { "read" } else { "write to" };
+        self.trouble = Some(Failure::new(Class::Sink, format!("[dlq_store_failed] cannot {verb} the DLQ: {reason}")));
     }
 
-    /// What was asked for and is not answered is asked for again at this moment.
+    /// Schedules all unanswered commands to be submitted again at `moment`.
     pub(super) fn ask_again_at(&mut self, moment: Moment) {
         self.aside.asked = 0;
         self.ends.asked = 0;
@@ -347,11 +363,16 @@ impl Letters {
         self.away_until = Some(moment);
     }
 
-    /// Letters that are marked come now, from this one on: the store can be read. Whether it can be written, an order tells, where there is one.
+    /// Handles the start of a poll result whose lowest ID is `first`.
     ///
-    /// None is looked for while one is under way, so that all that has ended had done so when the look began; and no look tells of a time before another's.
+    /// A poll shows that the store is readable. That clears the stall reason only if no command is queued, because only
+    /// a command shows whether the store is writable.
+    ///
+    /// The driver never polls while a replay is active, so every finished dead letter was finished before the poll
+    /// began. A poll never returns an older state than an earlier poll.
     pub(crate) fn look_anew(&mut self, first: Option<DeadLetterId>) {
-        // What the open group ends has not ended for the store: a mark of it may be taken back meanwhile, and set again.
+        // The store cannot see uncommitted conclusions. Until the commit, an operator may unmark such a dead letter and
+        // mark it again.
         let ended_by_group = self.concluded.iter().filter(|(_, is_ended)| **is_ended).map(|(id, _)| *id);
         self.ended = first.map(|first| self.ended.split_off(&first)).unwrap_or_default();
         self.ended.extend(ended_by_group);
@@ -364,22 +385,26 @@ impl Letters {
         }
     }
 
-    /// The sink is made anew.
+    /// Forgets which keys are proven, because the sink is being recreated.
     pub(super) fn sink_is_new(&mut self) {
         self.opened.clear();
         self.opening.clear();
     }
 
-    /// A letter was marked. `failed` says why it is not to be sent, where it was in a group that came to nothing.
+    /// Accepts a marked dead letter. `failed` is set if its replay already failed in an aborted Kafka transaction; that
+    /// failure is then stored without another attempt.
     ///
-    /// Those of a key come in order, and go one behind the other as rows do. Where one cannot go, none behind it does. The first of a key goes alone, for it
-    /// is the one that failed before, and of a client's very first record no broker knows whether something is missing in front of the next: that one would be
-    /// taken where the first is refused.
+    /// The dead letters of a key arrive in order and are pipelined like rows. If one fails, the later ones are
+    /// cancelled.
+    ///
+    /// In at-least-once mode, the first replay of a key is sent without the others, for two reasons. It is the record
+    /// that failed before. Also, if the broker rejects a producer's very first record, it cannot detect the sequence
+    /// gap and would accept the next one.
     pub(super) fn on_marked(&mut self, marked: Marked, failed: Option<&String>) {
         let Marked { id, request, ref letter, .. } = marked;
         let is_known = |letters: &Self| letters.ended.contains(&id) || letters.concluded.contains_key(&id);
         if self.concluded.get(&id) == Some(&false) {
-            // The mark is the one that was acted upon: it has come back.
+            // This is the mark that was just acted on. The replay failed, and the failure is not committed yet.
             self.hold(letter.parking_key.clone());
         }
         if self.replays.contains_key(&id) || is_known(self) {
@@ -402,7 +427,7 @@ impl Letters {
         let given_back = match (request, failed) {
             (Request::Drop, _) => {
                 if !self.is_grouping && marked.fetched.as_ref().is_some_and(Result::is_err) {
-                    // It is damaged, and under which key it was counted it may not tell any more.
+                    // The dead letter is corrupt, so its key may differ from the one it was counted under.
                     self.want_inventory();
                 }
                 return self.end(id, Conclusion::Dropped);
@@ -411,13 +436,13 @@ impl Letters {
             (Request::Replay | Request::ReplayChanged, None) => marked.whole(),
         };
         match given_back {
-            // It is routed by the router of today, which may have been corrected.
+            // Route it with the current configuration, which may have been corrected.
             Ok(marked) => self.unrouted.push(marked),
             Err(reason) => drop(self.give_back(id, reason)),
         }
     }
 
-    /// A letter that was to go again lies there still, and those behind it that were to follow it do too. Answers which.
+    /// Concludes a replay as failed, and cancels the later replays of its key. Returns the cancelled IDs.
     pub(crate) fn give_back(&mut self, letter: DeadLetterId, reason: String) -> Vec<DeadLetterId> {
         let key = self.replays.get(&letter).and_then(|share| share.key.clone());
         self.end(letter, Conclusion::Returned(reason));
@@ -438,14 +463,14 @@ impl Letters {
         behind
     }
 
-    /// A letter of its key is taken up, or done with.
+    /// Increments or decrements the number of active replays of a key.
     fn is_under_way(&mut self, share: &Share, is_so: bool) {
         if let Some(parking) = share.key.as_ref().and_then(|key| self.lying.parking_mut(key)) {
             parking.under_way = if is_so { parking.under_way + 1 } else { parking.under_way.saturating_sub(1) };
         }
     }
 
-    /// Whether a letter that was marked is to go, or has gone.
+    /// Returns whether a marked dead letter was accepted, and is neither cancelled nor confirmed as concluded.
     pub(crate) fn is_going(&self, letter: DeadLetterId) -> bool {
         self.replays.contains_key(&letter)
     }
@@ -460,7 +485,8 @@ impl Letters {
         }
     }
 
-    /// Whether one of its key waits for the description of another relation, and would not go in front of it.
+    /// Returns whether an earlier replay of the same key waits for the description of another relation. This replay
+    /// could then overtake it.
     fn is_of_another_relation(&self, letter: &DeadLetter) -> bool {
         let is_other = |other: &DeadLetter| {
             other.parking_key == letter.parking_key && other.row.relation_id() != letter.row.relation_id()
@@ -468,36 +494,36 @@ impl Letters {
         letter.parking_key.is_some() && self.unrouted.iter().any(|marked| is_other(&marked.letter))
     }
 
-    /// How a letter that went again ended.
+    /// Queues the conclusion of a marked dead letter.
     pub(super) fn end(&mut self, letter: DeadLetterId, conclusion: Conclusion) {
-        debug_assert!(self.replays.contains_key(&letter), "only a letter that was marked ends");
+        debug_assert!(self.replays.contains_key(&letter), "only a marked dead letter can be concluded");
         if conclusion == Conclusion::Sent {
             self.opening.extend(self.replays.get(&letter).and_then(|share| share.key.clone()));
         }
         self.ends.items.push_back((letter, conclusion));
     }
 
-    /// Whether a description has to be asked for, so that letters can be routed anew. Says so once.
+    /// Returns whether a description must be requested to route replays. Returns `true` only once for each request.
     pub(crate) fn take_question(&mut self) -> bool {
         !self.unrouted.is_empty() && !std::mem::replace(&mut self.is_asked, true)
     }
 
-    /// The relation whose description is awaited, and its outbox.
+    /// Returns the OID and outbox of the next relation that replays need described.
     pub(crate) fn undescribed(&self) -> Option<(u32, &TableName)> {
         self.unrouted.first().map(|marked| (marked.letter.row.relation_id(), &marked.letter.table))
     }
 
-    /// Whether a description was asked for and is awaited.
+    /// Returns whether a requested description is outstanding.
     pub(crate) fn is_asking(&self) -> bool {
         self.is_asked
     }
 
-    /// Whether the answer about this relation is awaited.
+    /// Returns whether the outstanding description is for this relation.
     pub(crate) fn is_awaiting(&self, relation: u32) -> bool {
         self.is_asked && self.undescribed().is_some_and(|(awaited, _)| awaited == relation)
     }
 
-    /// The letters that waited for the description of this relation.
+    /// Removes and returns the replays that waited for this relation's description.
     pub(crate) fn take_described(&mut self, relation: u32) -> Vec<Marked> {
         self.is_asked = false;
         let unrouted = std::mem::take(&mut self.unrouted).into_iter();
@@ -506,27 +532,27 @@ impl Letters {
         described
     }
 
-    /// Whether nothing is awaited of the store.
+    /// Returns whether no write awaits an answer and all conclusions are stored.
     pub(crate) fn is_quiet(&self) -> bool {
         self.aside.asked == 0 && !self.has_ends()
     }
 
-    /// Whether the store does not know yet how a letter ended.
+    /// Returns whether any conclusion has not been confirmed by the store.
     pub(crate) fn has_ends(&self) -> bool {
         !self.ends.items.is_empty()
     }
 
-    /// Whether the store was asked for something and has neither answered nor failed.
+    /// Returns whether any submitted command is unanswered.
     pub(crate) fn is_awaiting_store(&self) -> bool {
         self.aside.asked > 0 || self.ends.asked > 0 || self.inventory == Wanted::Asked
     }
 
-    /// Whether a letter may be marked that is not known to be.
+    /// Returns whether to poll for marks: some dead letter is open, and no replay is active.
     pub(crate) fn wants_marked(&self) -> bool {
         self.lying.letters > 0 && self.replays.is_empty()
     }
 
-    /// When the store may be asked again, if that is not now.
+    /// Returns when to retry the queued commands, if they are waiting for a backoff.
     pub(super) fn deadline(&self, now: Moment) -> Option<Moment> {
         let wants = !self.aside.items.is_empty() || !self.ends.items.is_empty() || self.inventory == Wanted::Yes;
         self.away_until.filter(|until| wants && *until > now)
@@ -544,13 +570,13 @@ impl Letters {
         self.lying.letters
     }
 
-    /// How many letters lie there or are on their way, how many of them for a reason of their own, and how many bytes wait for another one.
+    /// Returns the number of open dead letters, the number of roots, and the parked bytes. Queued writes count too.
     #[cfg(test)]
     pub(crate) fn counted(&self) -> [u64; 3] {
         [self.lying.letters, self.lying.roots, self.lying.parked_bytes]
     }
 
-    /// How many letters are not taken up again though their store may tell of them.
+    /// Returns how many finished dead letters are remembered to filter stale marks.
     #[cfg(test)]
     pub(crate) fn remembered(&self) -> usize {
         self.ended.len()
@@ -562,7 +588,7 @@ impl Letters {
         keys.is_some_and(|keys| keys.contains_key(&(key.route.clone(), key.key.clone())))
     }
 
-    /// One that is under way comes after whatever was answered before it, and tells of that too.
+    /// Schedules an inventory. An outstanding request is enough, because it runs after all commands answered so far.
     fn want_inventory(&mut self) {
         if self.inventory == Wanted::No {
             self.inventory = Wanted::Yes;
@@ -576,7 +602,7 @@ impl Letters {
 }
 
 impl<T> Queue<T> {
-    /// The next that was not asked for, which is from now on.
+    /// Marks the next item as submitted and returns it.
     fn ask(&mut self) -> Option<&T> {
         let next = self.items.get(self.asked)?;
         self.asked += 1;
@@ -587,7 +613,7 @@ impl<T> Queue<T> {
         self.items.iter().skip(self.asked)
     }
 
-    /// Puts it at this place among those that were not asked for, or behind them all.
+    /// Inserts an item at this index among the unsubmitted items, or at the end.
     fn insert(&mut self, place: Option<usize>, item: T) {
         match place {
             Some(place) => self.items.insert(self.asked + place, item),
@@ -595,7 +621,7 @@ impl<T> Queue<T> {
         }
     }
 
-    /// The first was answered, if it is this one.
+    /// Removes and returns the oldest submitted item, if it matches.
     fn answered(&mut self, is_it: impl FnOnce(&T) -> bool) -> Option<T> {
         if self.asked == 0 || !self.items.front().is_some_and(is_it) {
             return None;
@@ -615,9 +641,9 @@ fn flood(roots: u64, unseen: u64, limit: u64, reason: &str) -> Failure {
     Failure::new(
         Class::Row,
         format!(
-            "[dlq_flood_limit] the stream is held in front of a row that cannot be published, because {roots} dead letters lie there for a reason of their \
-             own already and dead_letter.flood_limit is {limit}; look at them with `walpost dlq list` and replay or drop them, or raise \
-             dead_letter.flood_limit{} (the row: {reason})",
+            "[dlq_flood_limit] delivery is held at a row that cannot be published: dead_letter.flood_limit is {limit} \
+             and the number of failed dead letters has reached {roots}; list them with `walpost dlq list` and replay \
+             or drop them, or raise dead_letter.flood_limit{} (the row's error: {reason})",
             not_seen(unseen)
         ),
     )
@@ -627,20 +653,22 @@ fn full(bytes: u64, unseen: u64, limit: u64) -> Failure {
     Failure::new(
         Class::Row,
         format!(
-            "[dlq_parked_limit] the stream is held in front of a row whose key is parked, because dead letters of {bytes} bytes wait for another one already \
-             and dead_letter.parked_bytes is {limit}; look at them with `walpost dlq list` and replay or drop them, or raise \
-             dead_letter.parked_bytes{}",
+            "[dlq_parked_limit] delivery is held at a row whose key is parked: dead_letter.parked_bytes is {limit} \
+             and parked dead letters already use {bytes} bytes; list them with `walpost dlq list` and replay or drop \
+             them, or raise dead_letter.parked_bytes{}",
             not_seen(unseen)
         ),
     )
 }
 
-/// A transaction may set more rows aside than may lie there. Then nothing helps but a higher limit.
+/// Extends the hint when uncommitted dead letters count toward a limit. If one transaction exceeds the limit by itself,
+/// only a higher limit helps.
 fn not_seen(unseen: u64) -> String {
     match unseen {
         0 => String::new(),
-        unseen => format!(
-            ", which alone helps with the {unseen} that are of the same transaction and not listed before it is published"
+        count => format!(
+            ", which is the only option for dead letters in the same transaction ({count} so far) because they are \
+             not listed until it is published"
         ),
     }
 }

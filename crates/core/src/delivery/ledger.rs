@@ -1,11 +1,13 @@
-//! What is owed: every row that was taken from the log and is not settled, and which transactions are wholly settled.
+//! Tracks pending rows, which were read from the WAL but are not settled, and computes the watermark.
 //!
-//! The ledger is the only one who moves the watermark. Rows settle in any order, delivered or set aside; the watermark moves over the
-//! settled prefix alone, and rests only after whole transactions, so that confirming it can never lose one. The ledger keeps the
-//! records too: after a failure they are sent again from here, in the order of the log.
+//! A row is *settled* when it is acknowledged or dead-lettered. Rows settle in any order. The *watermark* is the
+//! position before which all rows are settled. Only the ledger moves it, and only to the end of a complete transaction,
+//! so confirming it to the server never loses a row.
 //!
-//! A letter that goes again has its place among them, behind all that was taken from the log before it. It is no part of the log: it is not
-//! owed, and a session that ends may forget it.
+//! The ledger also owns the records, so that they can be published again in WAL order after a failure.
+//!
+//! A replayed dead letter is queued after the rows that were read before it. It does not count as pending and does not
+//! hold back the watermark. A session that ends may forget it, because it stays marked in the DLQ.
 
 use std::collections::VecDeque;
 
@@ -16,39 +18,39 @@ use crate::position::Identity;
 use crate::record::Record;
 use crate::time::Timestamp;
 
-/// How far everything is settled.
+/// The position before which all rows are settled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Watermark<P> {
     /// Everything before it is settled.
     pub position: P,
-    /// When the last transaction before it committed, if one was seen.
+    /// The commit time of the last transaction before the position, if known.
     pub commit_time: Option<Timestamp>,
-    /// How many rows have been settled before it. It rises only when an outbox moved, not while others write.
+    /// The number of rows settled before the position. Only outbox rows count, so other WAL activity does not raise it.
     pub events: u64,
 }
 
-/// What has a place in the books.
+/// A row or a replay to deliver.
 #[derive(Debug)]
 pub struct Item {
-    /// Which row it is.
+    /// The row's identity.
     pub identity: Identity,
-    /// Its record, or why it has none.
+    /// The record, or the error that prevented routing.
     pub made: Result<Record, RowError>,
-    /// Where it comes from.
+    /// Whether it is a row from the WAL or a replay.
     pub origin: Origin,
 }
 
-/// Where an item comes from.
+/// The source of an item.
 #[derive(Debug)]
 pub enum Origin {
-    /// The log.
+    /// A row from the WAL.
     Log(WalRow),
-    /// A dead letter that goes again.
+    /// A replay of this dead letter.
     Letter(DeadLetterId),
 }
 
 impl Item {
-    /// What it weighs against the budget in bytes, with the frame that it keeps alive.
+    /// Returns the bytes that the item counts against the memory limit, including the frame that it keeps alive.
     #[must_use]
     pub fn weight(&self) -> usize {
         let frame = match &self.origin {
@@ -59,7 +61,7 @@ impl Item {
         Record::OVERHEAD + frame.len() + beside
     }
 
-    /// The letter that it is, if it is one.
+    /// Returns the dead letter's ID if the item is a replay.
     #[must_use]
     pub fn replay_id(&self) -> Option<DeadLetterId> {
         match self.origin {
@@ -73,41 +75,42 @@ impl Item {
     }
 }
 
-/// How much is owed.
+/// The number and size of pending rows.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Load {
-    /// Rows.
+    /// The number of rows.
     pub records: usize,
-    /// Their weight in bytes.
+    /// Their total [`Item::weight`].
     pub bytes: usize,
 }
 
-/// What a report of the sink meant to the ledger.
+/// Whether the ledger accepted a report about a ticket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Report {
-    /// It answered a record that was out.
+    /// The report matched an outstanding record.
     Answered,
-    /// It is about a record that is not out: of an earlier connection, or reported before. Nothing changed.
+    /// The report was ignored, because it is a duplicate or comes from an earlier session.
     Stale,
 }
 
-/// See the module's documentation.
+/// The queue of unsettled items in WAL order, and the watermark. `P` is the source's position type.
 #[derive(Debug)]
 pub struct Ledger<P> {
-    /// The items from the first that is not settled on, in the order of the log. Settled ones wait here for those before them, but for
-    /// letters that nothing is behind: however many come and go behind a row that is held, they keep nothing but their numbers.
+    /// All entries from the first unsettled one on. A settled entry stays until all earlier ones are settled. Finished
+    /// replays at the back are removed at once, so that replays past a held row use no memory afterwards. Their ticket
+    /// numbers are not reused.
     entries: VecDeque<Entry>,
-    /// The number of the first entry.
+    /// The ticket number of the first entry.
     head: u64,
-    /// The number of the next one.
+    /// The next ticket number to issue.
     next: u64,
-    /// The number of the first row of the log that is not settled. A letter before it keeps its place and nothing else.
+    /// The ticket number of the first pending row. Replays before it do not hold back the watermark.
     first_owed: u64,
-    /// The number of the next entry to look at for publishing.
+    /// The ticket number at which the search for a waiting item starts.
     cursor: u64,
-    /// How many items of the log there have been.
+    /// The number of WAL rows issued so far.
     events: u64,
-    /// The ends of transactions that are not wholly settled.
+    /// The ends of transactions that are not fully settled.
     boundaries: VecDeque<Boundary<P>>,
     watermark: Watermark<P>,
     owed: Load,
@@ -116,52 +119,52 @@ pub struct Ledger<P> {
     letters: Letters,
 }
 
-/// How many letters are in the books.
+/// The numbers of replays in the ledger.
 #[derive(Debug, Clone, Copy, Default)]
 struct Letters {
     unsettled: usize,
     waiting: usize,
 }
 
-/// A record is large, so what becomes of it is told beside it, and it is not moved from its issue to its end.
+/// An item and its state. Items are large, so they stay in one entry from issue to settlement and are never moved.
 #[derive(Debug)]
 struct Entry {
     number: u64,
     identity: Identity,
     weight: usize,
-    /// How many items of the log come before it.
+    /// The number of WAL rows before this entry.
     events: u64,
     place: Place,
     /// `None` once it is settled.
     item: Option<Item>,
 }
 
-/// Where an item is.
+/// The delivery state of an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Place {
-    /// It is to be published, or set aside.
+    /// Not yet published or dead-lettered. A settled row also has this state, but no item.
     Waiting,
-    /// The sink has it.
+    /// Accepted by the sink and not yet reported.
     Out,
-    /// It is being set aside, and will not be published.
+    /// Being written to the DLQ. It will not be published.
     Aside,
-    /// It was a letter, and has ended.
+    /// A replay that was delivered or cancelled.
     Gone,
 }
 
 /// The end of a transaction.
 #[derive(Debug, Clone, Copy)]
 struct Boundary<P> {
-    /// The number of the first ticket after it.
+    /// The first ticket number after the transaction.
     behind: u64,
-    /// How many items of the log come before it.
+    /// The number of WAL rows up to the end of the transaction.
     events: u64,
     commit_end: P,
     commit_time: Timestamp,
 }
 
 impl<P: Copy + Ord> Ledger<P> {
-    /// An empty ledger at a settled position. Its first record gets the ticket `first`.
+    /// Creates an empty ledger at a settled position. Its first item gets the ticket `first`.
     #[must_use]
     pub fn new(first: Ticket, position: P, commit_time: Option<Timestamp>) -> Self {
         Self {
@@ -180,7 +183,7 @@ impl<P: Copy + Ord> Ledger<P> {
         }
     }
 
-    /// Takes an item into the books. What is of the log is owed from now on.
+    /// Appends an item and returns its ticket. A row from the WAL is pending from now on.
     pub fn issue(&mut self, item: Item) -> Ticket {
         let ticket = self.next_ticket();
         let weight = item.weight();
@@ -196,7 +199,8 @@ impl<P: Copy + Ord> Ledger<P> {
         let is_letter = !item.is_of_the_log();
         let events = self.events - u64::from(!is_letter);
         let (number, identity, place) = (self.next, item.identity, Place::Waiting);
-        // All of a ring is touched in time, so room that is never needed is memory too.
+        // Grow by a quarter instead of doubling. A ring buffer eventually touches all of its capacity, so spare
+        // capacity becomes resident memory.
         if self.entries.len() == self.entries.capacity() {
             self.entries.reserve_exact(self.entries.len() / 4 + 1);
         }
@@ -208,7 +212,7 @@ impl<P: Copy + Ord> Ledger<P> {
         ticket
     }
 
-    /// A transaction is complete: once everything issued so far is settled, the watermark may rest at its end.
+    /// Records the end of a transaction. The watermark moves there once all rows issued so far are settled.
     pub fn close_transaction(&mut self, commit_end: P, commit_time: Timestamp) {
         let behind = self.next_ticket().0;
         let boundary = Boundary { behind, events: self.events, commit_end, commit_time };
@@ -219,14 +223,15 @@ impl<P: Copy + Ord> Ledger<P> {
         self.advance();
     }
 
-    /// The server has read up to here and sent all that was committed. Counts only while nothing is owed.
+    /// Moves the watermark to `wal_end`, up to which the server has sent all commits. Does nothing while rows are
+    /// pending.
     pub fn advance_to(&mut self, wal_end: P) {
         if self.owed.records == 0 {
             self.watermark.position = self.watermark.position.max(wal_end);
         }
     }
 
-    /// The next item that waits. It stays the next until it is handed over or put aside.
+    /// Returns the first waiting item. It stays first until it is published or dead-lettered.
     pub fn next_waiting(&mut self) -> Option<Ticket> {
         while self.cursor < self.next {
             if self.entry(Ticket(self.cursor)).is_some_and(Entry::is_waiting) {
@@ -237,7 +242,7 @@ impl<P: Copy + Ord> Ledger<P> {
         None
     }
 
-    /// The next letter that waits, past whatever of the log does.
+    /// Returns the first waiting replay, skipping waiting rows.
     #[must_use]
     pub fn next_replay(&self) -> Option<Ticket> {
         if self.letters.waiting == 0 {
@@ -250,7 +255,7 @@ impl<P: Copy + Ord> Ledger<P> {
         (self.cursor..self.next_ticket().0).map(Ticket).find(is_it)
     }
 
-    /// The ticket of this letter, where it waits.
+    /// Returns the ticket of this dead letter's replay, if it is waiting.
     #[must_use]
     pub fn waiting_replay(&self, letter: DeadLetterId) -> Option<Ticket> {
         let is_it = |entry: &&Entry| {
@@ -260,19 +265,21 @@ impl<P: Copy + Ord> Ledger<P> {
         self.entries.iter().find(is_it).map(|entry| Ticket(entry.number))
     }
 
-    /// An item that waits goes to the sink, and is out from now on.
+    /// Marks a waiting item as in flight.
     pub fn mark_in_flight(&mut self, ticket: Ticket) {
         if self.leave(ticket, Place::Out) {
             self.out += 1;
         }
     }
 
-    /// An item that waits is to be set aside, and is not published any more.
+    /// Marks a waiting item as being dead-lettered, so that it is not published.
     pub fn begin_dead_letter(&mut self, ticket: Ticket) {
         self.leave(ticket, Place::Aside);
     }
 
-    /// The first row before `end` that is neither settled nor put aside, where everything before `from` is known to be.
+    /// Returns the first row before `end` that is neither settled nor being dead-lettered.
+    ///
+    /// The search starts at `from`, which lets the caller skip rows that it has already checked.
     #[must_use]
     pub fn first_undecided(&self, from: Option<Ticket>, end: Ticket) -> Option<Ticket> {
         let is_it =
@@ -281,43 +288,43 @@ impl<P: Copy + Ord> Ledger<P> {
         (from..end.0).map(Ticket).find(is_it)
     }
 
-    /// Whether any record waits to be handed to the sink.
+    /// Returns whether any item is waiting.
     #[must_use]
     pub fn has_waiting(&self) -> bool {
         self.waiting > 0
     }
 
-    /// Whether a letter is among them.
+    /// Returns whether any replay is waiting.
     #[must_use]
     pub fn has_waiting_replays(&self) -> bool {
         self.letters.waiting > 0
     }
 
-    /// What has this ticket, until it is settled.
+    /// Returns the item of a ticket that is not settled.
     #[must_use]
     pub fn item(&self, ticket: Ticket) -> Option<&Item> {
         self.entry(ticket)?.item.as_ref()
     }
 
-    /// The record of a ticket, until it is settled.
+    /// Returns the record of a ticket that is not settled, if it has one.
     #[must_use]
     pub fn record(&self, ticket: Ticket) -> Option<&Record> {
         self.item(ticket)?.made.as_ref().ok()
     }
 
-    /// Whether a record is with the sink.
+    /// Returns whether a record is in flight.
     #[must_use]
     pub fn is_in_flight(&self, ticket: Ticket) -> bool {
         self.entry(ticket).is_some_and(|entry| entry.place == Place::Out)
     }
 
-    /// Whether an item waits or is with the sink.
+    /// Returns whether an item is waiting or in flight.
     #[must_use]
     pub fn is_waiting_or_in_flight(&self, ticket: Ticket) -> bool {
         self.entry(ticket).is_some_and(|entry| entry.is_waiting() || entry.place == Place::Out)
     }
 
-    /// A record that was out is delivered.
+    /// Settles an in-flight record that the sink acknowledged.
     pub fn acknowledge(&mut self, ticket: Ticket) -> Report {
         if !self.is_in_flight(ticket) {
             return Report::Stale;
@@ -327,7 +334,7 @@ impl<P: Copy + Ord> Ledger<P> {
         Report::Answered
     }
 
-    /// An item that was put aside lies durably with the dead letters.
+    /// Settles a row whose dead letter is now durable.
     pub fn finish_dead_letter(&mut self, ticket: Ticket) -> Report {
         if self.entry(ticket).is_none_or(|entry| entry.place != Place::Aside) {
             return Report::Stale;
@@ -336,7 +343,7 @@ impl<P: Copy + Ord> Ledger<P> {
         Report::Answered
     }
 
-    /// A letter that waits does not go again.
+    /// Removes a waiting replay. Does nothing if the ticket is a row from the WAL.
     pub fn cancel_replay(&mut self, ticket: Ticket) {
         let is_letter = self.item(ticket).is_some_and(|item| !item.is_of_the_log());
         if is_letter && self.leave(ticket, Place::Aside) {
@@ -344,7 +351,7 @@ impl<P: Copy + Ord> Ledger<P> {
         }
     }
 
-    /// A record that was out came back undelivered. It waits again.
+    /// Makes an in-flight record wait again, after the sink refused it or failed to deliver it.
     pub fn requeue(&mut self, ticket: Ticket) -> Report {
         let Some(entry @ Entry { place: Place::Out, .. }) = self.entry_mut(ticket) else { return Report::Stale };
         entry.place = Place::Waiting;
@@ -356,44 +363,45 @@ impl<P: Copy + Ord> Ledger<P> {
         Report::Answered
     }
 
-    /// How far everything is settled.
+    /// Returns the position before which all rows are settled.
     #[must_use]
     pub fn watermark(&self) -> Watermark<P> {
         self.watermark
     }
 
-    /// What was taken from the log and is not settled.
+    /// Returns the number and size of the pending rows.
     #[must_use]
     pub fn pending(&self) -> Load {
         self.owed
     }
 
-    /// How many records are with the sink.
+    /// Returns the number of records in flight.
     #[must_use]
     pub fn in_flight(&self) -> usize {
         self.out
     }
 
-    /// How many letters go again.
+    /// Returns the number of unsettled replays.
     #[must_use]
     pub fn replays(&self) -> usize {
         self.letters.unsettled
     }
 
-    /// How many items there are from the first that is not settled to the last in the books, settled ones among them: what these weigh.
+    /// Returns the number of entries in memory, including settled ones that follow an unsettled one.
     #[must_use]
     pub fn span(&self) -> usize {
         self.entries.len()
     }
 
-    /// Whether everything that was handed to the sink is settled, in whole transactions. Letters are of none.
+    /// Returns whether nothing is in flight and the settled rows form whole transactions. Replays belong to no
+    /// transaction.
     #[must_use]
     pub fn is_settled_at_boundary(&self) -> bool {
         let settled = self.events - self.owed.records as u64;
         self.out == 0 && settled == self.watermark.events
     }
 
-    /// Whether the item that waits first, if one does, begins another transaction than the row taken up before it.
+    /// Returns whether the rows dispatched so far end at a transaction boundary.
     #[must_use]
     pub fn is_between_transactions(&self) -> bool {
         let events = self.entry(Ticket(self.cursor)).map_or(self.events, |entry| entry.events);
@@ -401,25 +409,25 @@ impl<P: Copy + Ord> Ledger<P> {
             || self.boundaries.binary_search_by_key(&events, |boundary| boundary.events).is_ok()
     }
 
-    /// The first row in the order of the log that is not settled.
+    /// Returns the first pending row in WAL order.
     #[must_use]
     pub fn first_pending(&self) -> Option<Identity> {
         self.item(Ticket(self.first_owed)).map(|item| item.identity)
     }
 
-    /// The rows behind that one that are settled, in the order of the log.
+    /// Returns the settled rows that still have an entry because an earlier item is unsettled, in WAL order.
     pub fn settled_ahead(&self) -> impl Iterator<Item = Identity> {
         let is_settled_row = |entry: &&Entry| entry.item.is_none() && entry.place != Place::Gone;
         self.entries.iter().filter(is_settled_row).map(|entry| entry.identity)
     }
 
-    /// When the oldest transaction committed that is complete and not wholly settled.
+    /// Returns the commit time of the oldest transaction that is fully received but not fully settled.
     #[must_use]
     pub fn oldest_commit_time(&self) -> Option<Timestamp> {
         self.boundaries.front().map(|boundary| boundary.commit_time)
     }
 
-    /// The ticket that the next item will get.
+    /// Returns the ticket that the next item will get.
     #[must_use]
     pub fn next_ticket(&self) -> Ticket {
         Ticket(self.next)
@@ -440,7 +448,7 @@ impl<P: Copy + Ord> Ledger<P> {
         self.entries.iter().filter(|entry| entry.is_waiting()).map(|entry| Ticket(entry.number))
     }
 
-    /// The first row of the log that waits.
+    /// Returns the first waiting row from the WAL.
     #[cfg(test)]
     pub(crate) fn first_waiting(&self) -> Option<Identity> {
         let waiting = self.entries.iter().filter(|entry| entry.is_waiting());
@@ -454,7 +462,7 @@ impl<P: Copy + Ord> Ledger<P> {
         aside.filter_map(|entry| entry.item.as_ref()).map(|item| item.identity)
     }
 
-    /// An item waits no longer. Whether it did.
+    /// Moves a waiting entry to `state`. Returns `false` if it was not waiting.
     fn leave(&mut self, ticket: Ticket, place: Place) -> bool {
         let Some(entry) = self.entry_mut(ticket).filter(|entry| entry.is_waiting()) else { return false };
         entry.place = place;
@@ -483,7 +491,7 @@ impl<P: Copy + Ord> Ledger<P> {
         self.advance();
     }
 
-    /// Lets go of the settled prefix and moves the watermark over the transactions that end within it.
+    /// Drops the settled prefix, and moves the watermark past the transactions that have no pending row.
     fn advance(&mut self) {
         let settled = self.entries.iter().take_while(|entry| entry.item.is_none()).count();
         if settled > 0 {
@@ -518,7 +526,7 @@ impl<P: Copy + Ord> Ledger<P> {
         self.entries.get_mut(place)
     }
 
-    /// Numbers without an entry are rare, so it mostly is where it would be without any.
+    /// Returns the index of a ticket's entry. Gaps in the ticket numbers are rare, so a search is seldom needed.
     fn place(&self, Ticket(number): Ticket) -> Option<usize> {
         if number >= self.next {
             return None;

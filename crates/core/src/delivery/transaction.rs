@@ -1,53 +1,58 @@
-//! The group of records that become visible together, where the sink commits records and position as one. Letters of rows that are set
-//! aside, and how letters ended, are records of it like others.
+//! Tracks the open Kafka transaction in exactly-once mode.
 //!
-//! A group ends where a transaction of the source ends, for a position rests nowhere else. What the broker has acknowledged of an open group
-//! is not settled: only the commit says so, and until then it costs a counter. Whatever fails, the whole group is given up, and the
-//! next session reads it again from the checkpoint.
+//! The transaction contains records, dead letters and conclusions, and commits them with the checkpoint. It can end
+//! only where a source transaction ends, because a checkpoint cannot point inside one.
+//!
+//! An acknowledgement does not settle a record until the transaction commits. The record is freed all the same, and
+//! only counted here. After any failure, the whole transaction is aborted, and the next session reads its rows again
+//! from the checkpoint.
 
 use std::time::Duration;
 
 use crate::diagnostics::failure::Failure;
 use crate::time::Moment;
 
-/// How large a group may grow. Each of them is looked at where a transaction ends, so a large one is a group of its own.
+/// The limits of one Kafka transaction.
+///
+/// They are checked only between source transactions, so a large source transaction is never split.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TransactionLimits {
-    /// No more records are added once the first was handed over so long ago; in a backlog, after a tenth of the time that its events have waited
-    /// already, up to a second.
+    /// The age at which the transaction stops accepting records. During a backlog, this grows to a tenth of the lag, up
+    /// to one second.
     pub interval: Duration,
-    /// Nor once there are so many.
+    /// The number of records at which the transaction stops accepting more.
     pub max_records: u64,
-    /// Nor once they weigh so much.
+    /// The size in bytes at which the transaction stops accepting records.
     pub max_bytes: u64,
-    /// How old the broker lets a group become before it gives it up.
+    /// The age at which the broker aborts the transaction.
     pub timeout: Duration,
 }
 
-/// See the module's documentation.
+/// The size, age and health of the open Kafka transaction.
 #[derive(Debug)]
 pub(crate) struct Group {
     settings: TransactionLimits,
     records: u64,
     bytes: u64,
-    /// What was added last weighs so much.
+    /// The size of the last addition, in case the sink refuses it.
     last: usize,
-    /// When the first record was handed over; `None` while the group is empty.
+    /// When the first record was added, or `None` while the transaction is empty.
     since: Option<Moment>,
-    /// A record of it failed, or its commit did: it can only be given up.
+    /// Whether a record or the commit failed. The transaction can then only be aborted.
     is_broken: bool,
-    /// Why the sink takes nothing more of it.
+    /// The reason why the sink accepts nothing more in this transaction.
     lost: Option<Failure>,
     has_said_old: bool,
-    /// Since when nothing more can be added in the midst of a transaction.
+    /// When delivery became blocked in the middle of a source transaction.
     held_since: Option<Moment>,
 }
 
-/// How long a group may be held up in the midst of a transaction: every reader of committed records waits behind what is open.
+/// How long delivery may be blocked in the middle of a source transaction. An open Kafka transaction blocks all
+/// `read_committed` consumers of its partitions.
 const HOLD_GRACE: Duration = Duration::from_secs(5);
 
-/// How long a group of a backlog may grow. A commit takes four round trips during which nothing is handed over, and whoever waits for events that are
-/// late anyway gains more by their pace than by an early commit.
+/// The longest commit interval during a backlog. A commit takes four round trips, during which nothing is published.
+/// When events are already late, throughput helps consumers more than an early commit does.
 const LONGEST_IN_BACKLOG: Duration = Duration::from_secs(1);
 
 impl Group {
@@ -65,7 +70,7 @@ impl Group {
         }
     }
 
-    /// Something goes to the sink: a record, a letter, or how one ended.
+    /// Counts a record, dead letter or conclusion that is about to be passed to the sink.
     pub(crate) fn add(&mut self, weight: usize, now: Moment) {
         self.records += 1;
         self.last = weight;
@@ -73,14 +78,14 @@ impl Group {
         self.since.get_or_insert(now);
     }
 
-    /// The sink did not take what was added last. A group of nothing would be committed for nothing.
+    /// Reverts the last `add`, which the sink refused. This avoids committing an empty transaction.
     pub(crate) fn take_back(&mut self) {
         self.records = self.records.saturating_sub(1);
         self.bytes = self.bytes.saturating_sub(self.last as u64);
         self.since = self.since.filter(|_| self.records > 0);
     }
 
-    /// It is committed, and the next one is empty.
+    /// Starts a new, empty transaction after a commit.
     pub(crate) fn committed(&mut self) {
         *self = Self::new(self.settings.clone());
     }
@@ -89,7 +94,7 @@ impl Group {
         self.is_broken = true;
     }
 
-    /// The sink takes nothing more of it.
+    /// Records that the sink accepts nothing more in this transaction.
     pub(crate) fn lose(&mut self, why: Failure) {
         self.is_broken = true;
         self.lost = Some(why);
@@ -107,7 +112,8 @@ impl Group {
         self.since.is_none()
     }
 
-    /// Whether nothing more is to be added where a transaction ends, while the server sends transactions so long after their commits.
+    /// Returns whether the transaction should end at the next source transaction boundary. `delay` is the current lag
+    /// between a commit and the server sending it.
     pub(crate) fn is_full(&self, now: Moment, delay: Duration) -> bool {
         let TransactionLimits { interval, max_records, max_bytes, timeout } = self.settings;
         let is_old = |age| age >= interval && age >= (delay / 10).min(LONGEST_IN_BACKLOG).min(timeout / 4);
@@ -116,7 +122,7 @@ impl Group {
             || self.bytes >= max_bytes
     }
 
-    /// How old it is and may become, said once: when it has used up half of that.
+    /// Returns the age and the timeout once the transaction has used half of its timeout. Does so only once.
     pub(crate) fn take_age(&mut self, now: Moment) -> Option<(Duration, Duration)> {
         if now < self.old_at()? {
             return None;
@@ -125,23 +131,23 @@ impl Group {
         Some((now.since(self.since?), self.settings.timeout))
     }
 
-    /// It is held up in the midst of a transaction.
+    /// Records that delivery is blocked in the middle of a source transaction.
     pub(crate) fn hold(&mut self, now: Moment) {
         self.held_since.get_or_insert(now);
     }
 
-    /// It is not, or not any more.
+    /// Records that delivery is not blocked.
     pub(crate) fn go_on(&mut self) {
         self.held_since = None;
     }
 
-    /// When a hold has lasted for too long.
+    /// Returns when the blocked transaction must be aborted.
     pub(crate) fn hold_ends_at(&self) -> Option<Moment> {
         let grace = HOLD_GRACE.min(self.settings.timeout / 4);
         self.held_since.map(|since| since.after(grace))
     }
 
-    /// When its age is worth a word.
+    /// Returns when to warn about the transaction's age.
     pub(crate) fn old_at(&self) -> Option<Moment> {
         self.since.filter(|_| !self.has_said_old).map(|since| since.after(self.settings.timeout / 2))
     }

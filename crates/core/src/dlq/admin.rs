@@ -1,6 +1,6 @@
-//! What an operator says about letters and is told of them, wherever they are kept.
+//! Types for DLQ administration: listing, filtering and marking dead letters.
 //!
-//! A store finds the letters in its own way; which words there are, what can be asked for and what is answered is the same for all.
+//! Each store runs the queries in its own way, but all stores share these filters, states and results.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use crate::protocol::lsn::Lsn;
 use crate::table::TableName;
 use crate::time::Timestamp;
 
-/// Defines the words of a column, which are also those of the command line.
+/// Defines an enum whose variants have names, which both the store and the command line use.
 macro_rules! words {
     ($(#[$attribute:meta])* $name:ident { $( $(#[$variant_attribute:meta])* $variant:ident = $word:literal, )+ }) => {
         $(#[$attribute])*
@@ -18,10 +18,10 @@ macro_rules! words {
         }
 
         impl $name {
-            /// All of them.
+            /// All variants.
             pub const ALL: &'static [Self] = &[$( Self::$variant, )+];
 
-            /// Its word.
+            /// Returns the name used in the store and on the command line.
             #[must_use]
             pub const fn word(self) -> &'static str {
                 match self {
@@ -33,96 +33,96 @@ macro_rules! words {
 }
 
 words! {
-    /// What has become of a letter.
+    /// The state of a dead letter.
     State {
-        /// It waits for an operator.
+        /// Open and unmarked.
         Waiting = "waiting",
-        /// It is marked to be sent again.
+        /// Marked for replay.
         Replay = "replay",
-        /// It is marked to be given up.
+        /// Marked to be dropped.
         Drop = "drop",
-        /// The broker has it.
+        /// Replayed, and acknowledged by the broker.
         Sent = "sent",
-        /// It was given up.
+        /// Dropped without being published.
         Dropped = "dropped",
     }
 }
 
 words! {
-    /// Why a letter was set aside.
+    /// The reason why a row was dead-lettered, without the error message.
     CauseKind {
-        /// Its row is bad.
+        /// The row cannot be published.
         Row = "row",
-        /// Its topic is missing or forbidden.
+        /// The topic is missing or not authorized.
         Route = "route",
-        /// It waits for a letter of its key.
+        /// The row is parked behind a dead letter with the same key.
         Parked = "parked",
     }
 }
 
 impl State {
-    /// Those of letters that are neither sent nor dropped.
+    /// The states of dead letters that are neither sent nor dropped.
     pub const OPEN: [Self; 3] = [Self::Waiting, Self::Replay, Self::Drop];
 }
 
-/// A point in time, by the clock of whoever keeps the letters.
+/// A point in time, by the DLQ store's clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TimeBound {
-    /// This one.
+    /// An absolute time.
     At(Timestamp),
-    /// So long ago.
+    /// A duration before now.
     Ago(Duration),
 }
 
-/// Which letters are meant: those that fit everything that is given.
+/// Selects the dead letters that match all given conditions.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Filter {
-    /// Of these numbers; where none is given, of any.
+    /// Matches any of these IDs. Empty matches all.
     pub ids: Vec<i64>,
-    /// Of this outbox.
+    /// Matches this outbox.
     pub outbox: Option<TableName>,
-    /// Whose record goes to this topic.
+    /// Matches the record's topic.
     pub topic: Option<String>,
-    /// With this text for a key.
+    /// Matches the key's text.
     pub key: Option<String>,
-    /// With this text in their reason, in upper or lower case.
+    /// Matches a substring of the reason, ignoring case.
     pub reason: Option<String>,
-    /// Set aside for one of these; where none is given, for any.
+    /// Matches any of these causes. Empty matches all.
     pub causes: Vec<CauseKind>,
-    /// In one of these states; where none is given, in any.
+    /// Matches any of these states. Empty matches all.
     pub states: Vec<State>,
-    /// Set aside at this time or later.
+    /// Matches rows dead-lettered at or after this time.
     pub since: Option<TimeBound>,
-    /// Set aside before this time.
+    /// Matches rows dead-lettered before this time.
     pub until: Option<TimeBound>,
-    /// The first so many of them.
+    /// The maximum number of matches.
     pub limit: Option<u32>,
 }
 
-/// What to mark.
+/// The dead letters to mark.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Selection {
-    /// The letters.
+    /// Selects the dead letters.
     pub filter: Filter,
-    /// And those of the same keys that wait behind them.
+    /// Whether to include later dead letters with the same keys.
     pub with_those_behind: bool,
 }
 
-/// What a letter is marked for.
+/// The mark to set on a dead letter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mark {
-    /// To be sent again.
+    /// Replay it.
     Replay,
-    /// The same, also where its row was changed since.
+    /// Replay it, even if its row has changed since.
     ReplayChanged,
-    /// To be given up.
+    /// Drop it.
     Drop,
-    /// For nothing any more.
+    /// Remove its mark.
     Nothing,
 }
 
 impl Mark {
-    /// The state that it gives.
+    /// Returns the state of a dead letter with this mark.
     #[must_use]
     pub fn state(self) -> State {
         match self {
@@ -133,90 +133,94 @@ impl Mark {
     }
 }
 
-/// Who marked a letter that goes by itself, in the place of an operator's name. There is no time of it: it is not done, it follows.
+/// The `marked_by` value of a parked dead letter that is replayed automatically. Such a mark has no timestamp.
+///
+/// The PostgreSQL store writes this text to its table.
 pub const FOLLOWS: &str = "walpost (it follows what stood in front of it)";
 
-/// A letter without its content.
+/// A dead letter's metadata, without its content.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Listed {
-    /// Its number.
+    /// Its ID.
     pub id: i64,
     /// `waiting`, `replay`, `drop`, `sent` or `dropped`.
     pub state: String,
     /// `row`, `route` or `parked`.
     pub cause: String,
-    /// Why, where it does not wait for another one.
+    /// The error message, unless it is only parked.
     pub reason: Option<String>,
-    /// How often it was tried.
+    /// The number of attempts.
     pub attempts: i32,
     /// The outbox.
     pub outbox: TableName,
-    /// The event's id.
+    /// The event ID.
     pub event_id: Option<String>,
-    /// The text that chooses the topic.
+    /// The text of the column that selects the topic.
     pub route: Option<String>,
     /// The key's text.
     pub key: Option<String>,
-    /// The topic, where routing got as far.
+    /// The topic, if routing produced a record.
     pub topic: Option<String>,
     /// The timeline of its transaction.
     pub timeline: i64,
-    /// Where its transaction commits.
+    /// The commit LSN of its transaction.
     pub commit_lsn: Lsn,
-    /// The number of its insert in the transaction.
+    /// The index of its insert in the transaction.
     pub ordinal: i64,
-    /// When it committed. This and the other times in the form of RFC 3339, in UTC.
+    /// The commit time. All times in this struct are in RFC 3339 format, in UTC.
     pub commit_time: String,
-    /// When it was set aside.
+    /// When it was dead-lettered.
     pub first_at: String,
     /// When it was last tried.
     pub last_at: String,
     /// Who marked it last.
     pub marked_by: Option<String>,
-    /// When.
+    /// When it was last marked.
     pub marked_at: Option<String>,
     /// When it was sent or dropped.
     pub ended_at: Option<String>,
-    /// How much it holds.
+    /// Its size in bytes.
     pub bytes: i64,
-    /// How long ago it was set aside.
+    /// The time since it was dead-lettered.
     pub age: Duration,
 }
 
-/// A letter that this walpost cannot read: it is damaged, or a newer one wrote it.
+/// A dead letter that cannot be parsed, because it is corrupt or a newer walpost version wrote it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unreadable {
-    /// Its number: where the record lies that cannot be read.
+    /// Its ID, which is the position of the unreadable record.
     pub id: i64,
     /// The key of that record.
     pub key: String,
-    /// How it shows.
+    /// The parse error.
     pub reason: String,
 }
 
-/// What marking does to the letters of one key, or to those of one outbox that have none.
+/// The effect of marking on the dead letters of one key, or on an outbox's dead letters without a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Affected {
     /// The outbox.
     pub outbox: TableName,
     /// The key's text.
     pub key: Option<String>,
-    /// The first letter that is marked.
+    /// The ID of the first dead letter being marked.
     pub first: i64,
-    /// How many are marked.
+    /// The number of dead letters being marked.
     pub letters: i64,
-    /// Those that stand in front of the last of them, unmarked, and keep what is behind them waiting.
+    /// The number of unmarked dead letters before the last marked one. They block the ones after them.
     pub in_front: i64,
-    /// Those that stand behind all of them, unmarked.
+    /// The number of unmarked dead letters after all marked ones.
     pub behind: i64,
-    /// How many of these stay where they are: a reason of their own keeps them, a mark that was taken back, or one of those.
+    /// How many of `behind` will stay in the DLQ, because they are roots, were unmarked by an operator, or are parked
+    /// behind such a dead letter.
     pub staying: i64,
-    /// Those that stand behind all of them and go once they have ended, because they are marked to be sent or by themselves.
+    /// The number of later dead letters that will be replayed after the marked ones, either automatically or because
+    /// they are already marked.
     pub following: i64,
 }
 
 impl Affected {
-    /// Nothing yet of this key.
+    /// Returns a summary for this key with all counts at zero.
     #[must_use]
     pub fn of(outbox: TableName, key: Option<String>, first: i64) -> Self {
         Self { outbox, key, first, letters: 0, in_front: 0, behind: 0, staying: 0, following: 0 }

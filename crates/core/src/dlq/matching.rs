@@ -1,7 +1,9 @@
-//! The rows of which letters tell, for whoever reads rows from their tables: of these somebody has the decision, or made it.
+//! Matches table rows to their dead letters, so that a fill can recognize rows that were already dead-lettered.
 //!
-//! A row of a table has no place in the log by which its letter could be found. What both have is what identifies the row in its table: the cells of
-//! its key, as the log told them, or all of them where it told no key.
+//! An operator decides, or has decided, what happens to those rows.
+//!
+//! A row read from a table has no WAL position to look up. Matching therefore uses the row's replica identity columns
+//! as pgoutput sent them, or all columns if pgoutput sent no key.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,20 +15,20 @@ use crate::position::{Identity, Place};
 use crate::protocol::pgoutput::{Cell, Message, Relation, Tuple};
 use crate::table::TableName;
 
-/// See the module's documentation.
+/// An index of dead-lettered rows, searchable by column values.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DeadLetteredRows {
-    /// By the columns that identify rows: those may have been others when another letter was set aside.
+    /// Grouped by the list of identifying columns, because a table's replica identity can change between dead letters.
     tables: BTreeMap<TableName, BTreeMap<Vec<String>, Places>>,
     taken: BTreeSet<Identity>,
     firsts: BTreeMap<ParkingKey, Place>,
 }
 
-/// Where rows stood in the log, by a digest of what identifies them.
+/// The WAL positions of rows, by a digest of their identifying columns.
 type Places = BTreeMap<[u8; 32], Place>;
 
 impl DeadLetteredRows {
-    /// Adds the row of a letter. One whose messages cannot be read is none that a table could have.
+    /// Adds the row of a dead letter. Ignores a dead letter whose messages cannot be parsed, as no row can match it.
     pub fn add(&mut self, letter: &DeadLetter) {
         let (relation, insert) = (Message::parse(&letter.row.relation), Message::parse(&letter.row.insert));
         let (Ok(Message::Relation(relation)), Ok(Message::Insert(insert))) = (relation, insert) else { return };
@@ -41,38 +43,43 @@ impl DeadLetteredRows {
         }
     }
 
-    /// This letter has not ended. Letters are told in the order in which they were set aside, which their places do not tell once some are of a fill.
+    /// Records that a dead letter is open.
+    ///
+    /// Call this in the order in which the dead letters were written. Their places do not show that order if some come
+    /// from a fill.
     pub fn note_open(&mut self, letter: &DeadLetter) {
         if let Some(key) = &letter.parking_key {
             self.firsts.entry(key.clone()).or_insert(Place::of(letter.identity, letter.commit_time));
         }
     }
 
-    /// The place of the first open letter of a key.
+    /// Returns the place of the key's first open dead letter.
     #[must_use]
     pub fn first_of(&self, key: &ParkingKey) -> Option<Place> {
         self.firsts.get(key).copied()
     }
 
-    /// A letter has this identity from an earlier reading of the tables. Rows may have been deleted since, and another that got the same would be taken
-    /// for that letter, and be neither published nor set aside.
+    /// Reserves the identity of a dead letter from an earlier fill.
+    ///
+    /// If rows were deleted since, another row could get the same identity. It would be mistaken for that dead letter,
+    /// and would be neither published nor dead-lettered.
     pub fn reserve(&mut self, identity: Identity) {
         self.taken.insert(identity);
     }
 
-    /// Whether no row may get this identity.
+    /// Returns whether the identity is reserved, so that no row may use it.
     #[must_use]
     pub fn is_reserved(&self, identity: Identity) -> bool {
         self.taken.contains(&identity)
     }
 
-    /// Whether there is none.
+    /// Returns whether no rows were added.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.tables.is_empty()
     }
 
-    /// Where this row stood in the log, if a letter tells of it. The relation goes by its table's name.
+    /// Returns the WAL position of a row if it has a dead letter. The relation is matched by table name.
     #[must_use]
     pub fn place_of(&self, relation: &Relation<'_>, row: &Tuple<'_>) -> Option<Place> {
         let is_table = |table: &&TableName| table.schema == relation.namespace && table.table == relation.name;
@@ -88,11 +95,11 @@ impl DeadLetteredRows {
     }
 }
 
-/// Of large cells no more than that is kept.
+/// Hashes the cells, so that large values need not stay in memory.
 fn digest<'a>(cells: impl Iterator<Item = Cell<'a>>) -> [u8; 32] {
     let mut hash = Sha256::new();
     for cell in cells {
-        // No cell is as long as the length of the one that is NULL.
+        // `u64::MAX` marks NULL, because no real value has that length.
         hash.update(cell.bytes().map_or(u64::MAX, |bytes| bytes.len() as u64).to_be_bytes());
         hash.update(cell.bytes().unwrap_or_default());
     }
@@ -156,9 +163,9 @@ mod tests {
     }
 
     #[test]
-    fn a_row_is_known_by_its_key_whatever_became_of_its_other_columns_and_of_the_table() {
+    fn matches_by_key_despite_changes_to_other_columns() {
         let logged = relation(b'd', &["id"], &["payload", "id"]);
-        // As it is read later: without flags, with other columns in another order.
+        // The relation as a fill reads it later: no key flags, and other columns in another order.
         let read = relation(b'd', &[], &["id", "note", "payload"]);
         for keep in [Keep::Row, Keep::Reference] {
             let rows = of(&[letter(&logged, &[Some("a"), Some("1")], keep)]);
@@ -172,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_without_a_key_is_known_by_all_of_it() {
+    fn matches_keyless_row_by_all_columns() {
         for relation in [relation(b'n', &[], &["id", "payload"]), relation(b'f', &["id"], &["id", "payload"])] {
             let rows = of(&[letter(&relation, &[Some("1"), None], Keep::Reference)]);
             assert!(rows.has(&relation, &tuple(&[Some("1"), None])));
@@ -183,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn the_cells_of_a_key_of_several_columns_do_not_run_into_each_other() {
+    fn keeps_composite_key_columns_apart() {
         let relation = relation(b'd', &["a", "b"], &["a", "b"]);
         let rows = of(&[letter(&relation, &[Some("x"), Some("yz")], Keep::Row)]);
         assert!(rows.has(&relation, &tuple(&[Some("x"), Some("yz")])));
@@ -192,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_letter_that_cannot_be_read_adds_nothing() {
+    fn ignores_unparsable_dead_letter() {
         let mut letter = letter(&relation(b'd', &["id"], &["id"]), &[Some("1")], Keep::Row);
         letter.row.insert = Bytes::from_static(b"I");
         assert!(of(&[letter]).is_empty());

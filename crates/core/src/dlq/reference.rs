@@ -1,11 +1,13 @@
-//! Letters that keep a reference to their row instead of the row: the cells of its key, and how the whole of it was.
+//! Dead letters that store a reference instead of the whole row: the key columns and a hash of the original.
 //!
-//! A reference has the form of the row: a `Relation` and an `Insert` message, in which the cells that are not kept stand as [`Cell::Unchanged`],
-//! which no insert of the log has. The key is the replica identity, which the log tells: the primary key unless somebody chose otherwise, and
-//! unique in any case. Where the log tells none, or all columns (`REPLICA IDENTITY FULL`), the whole row is kept: a letter that nobody could
-//! find a row by would lose it.
+//! A reference has the same form as a row: a `Relation` and an `Insert` message. Omitted columns are encoded as
+//! [`Cell::Unchanged`], which never occurs in a real insert.
 //!
-//! Whoever reads the row again says so by [`DeadLetter::with_row`]. Whether it is the same row is seen by its hash.
+//! The key is the replica identity that pgoutput sends. It defaults to the primary key and is always unique. If the
+//! table has no such key, or uses `REPLICA IDENTITY FULL`, the whole row is stored, because a reference could not find
+//! the row again.
+//!
+//! [`DeadLetter::with_row`] restores the row after it has been fetched. The hash shows whether it has changed.
 
 use bytes::{Bytes, BytesMut};
 use sha2::{Digest as _, Sha256};
@@ -13,27 +15,27 @@ use sha2::{Digest as _, Sha256};
 use super::{DeadLetter, Row};
 use crate::protocol::pgoutput::{Cell, Insert, Message, Relation, Tuple};
 
-/// What a letter keeps of its row.
+/// How much of its row a dead letter stores.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub enum Keep {
-    /// All of it.
+    /// The whole row.
     #[default]
     Row,
-    /// What identifies it in its table.
+    /// Only the columns that identify the row in its table.
     Reference,
 }
 
-/// How a row was of which a letter keeps a reference.
+/// Describes the original row of a dead letter that stores only a reference.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reference {
     /// The SHA-256 of its `Insert` message.
     pub sha256: [u8; 32],
-    /// The place of the column that was the payload, byte for byte, where one was.
+    /// The index of the column whose bytes equal the record's value, if any.
     pub payload_column: Option<usize>,
 }
 
 impl Reference {
-    /// Whether this is the `Insert` message of the row as it was.
+    /// Returns whether `insert` is the `Insert` message of the unchanged row.
     #[must_use]
     pub fn is_of(&self, insert: &[u8]) -> bool {
         sha256(insert) == self.sha256
@@ -41,7 +43,7 @@ impl Reference {
 }
 
 impl DeadLetter {
-    /// The letter as it is to be kept: without the payload where a reference to its row is enough.
+    /// Returns the dead letter in the form to store. A reference omits the record's value.
     #[must_use]
     pub(crate) fn keeping(mut self, keep: Keep) -> Self {
         let payload = self.record.as_ref().and_then(|record| record.value.as_deref());
@@ -52,7 +54,8 @@ impl DeadLetter {
         self
     }
 
-    /// The letter with the whole of its row, as it was read from its table. It has the record that it had only where that is known to the last byte.
+    /// Replaces the reference with the row fetched from the table. Keeps the stored record only if its value can be
+    /// restored exactly.
     #[must_use]
     pub fn with_row(mut self, insert: Bytes) -> Self {
         let Some(reference) = self.row.reference.take() else { return self };
@@ -70,7 +73,7 @@ impl DeadLetter {
 }
 
 impl Row {
-    /// The row as a letter keeps it that has this payload.
+    /// Returns the row in the form to store. `payload` is the value of the row's record.
     pub(crate) fn kept(self, payload: Option<&[u8]>, keep: Keep) -> Self {
         match keep {
             Keep::Row => self,
@@ -94,7 +97,7 @@ impl Row {
 /// `REPLICA IDENTITY FULL`.
 pub(super) const FULL: u8 = b'f';
 
-/// The row with the cells of its key alone; nothing where it has no key that a row can be found by.
+/// Returns the row with only its key columns, or `None` if it has no key that can find it again.
 fn key_of<'a>(relation: &Relation<'_>, row: &Tuple<'a>) -> Option<Tuple<'a>> {
     if relation.replica_identity == FULL || relation.columns.len() != row.cells.len() {
         return None;
@@ -106,7 +109,7 @@ fn key_of<'a>(relation: &Relation<'_>, row: &Tuple<'a>) -> Option<Tuple<'a>> {
     (has_key && cells.iter().all(is_found)).then_some(Tuple { cells })
 }
 
-/// Whether a column is of the key that the log tells.
+/// Returns whether pgoutput flags the column as part of the replica identity.
 pub(super) fn is_key(column: &crate::protocol::pgoutput::Column<'_>) -> bool {
     column.flags & 1 == 1
 }
@@ -173,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reference_keeps_the_key_alone_and_is_the_letter_again_with_its_row() {
+    fn reference_stores_only_the_key_and_round_trips() {
         let full = letter(whole(b'd', [1, 0, 0], ROW), Some(b"hello"));
         assert_eq!(full.clone().keeping(Keep::Row), full);
         let kept = full.clone().keeping(Keep::Reference);
@@ -184,7 +187,8 @@ mod tests {
         assert!(reference.is_of(&full.row.insert) && !reference.is_of(&kept.row.insert));
         assert_eq!(kept.clone().with_row(full.row.insert.clone()), full);
         assert!(kept.parked_bytes() < full.parked_bytes());
-        // A row that was changed, and one whose payload was made of it, have no record that could go out as it was.
+        // The record cannot be restored if the row changed, or if its value was derived instead of copied from a
+        // column.
         let changed = insert([ROW[0], ROW[1], Cell::Text(b"other")]);
         assert_eq!(kept.with_row(changed).record, None);
         let made = letter(whole(b'd', [1, 0, 0], ROW), Some(b"made")).keeping(Keep::Reference);
@@ -192,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_that_could_not_be_found_again_is_kept_whole() {
+    fn row_without_usable_key_is_stored_whole() {
         for row in [
             whole(b'd', [0, 0, 0], ROW),
             whole(b'f', [1, 1, 1], ROW),

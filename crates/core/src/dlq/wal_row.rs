@@ -1,6 +1,6 @@
-//! A row of the log for as long as it is owed: kept as it came, so that a letter can be made of it.
+//! The raw form of a pending row, kept in case the row has to be dead-lettered.
 //!
-//! Nothing is read before it is needed: a row costs two counted references, and only where something is parked is its key looked for.
+//! Parsing is lazy. A row costs two reference counts, and its key is extracted only while some key is parked.
 
 use std::sync::Arc;
 
@@ -13,28 +13,28 @@ use crate::record::Record;
 use crate::table::TableName;
 use crate::time::Timestamp;
 
-/// How many characters of an event's id are told.
+/// The maximum number of characters kept of an event ID.
 const MAX_TOLD_ID: usize = 100;
 
-/// What the letters of a relation's rows have in common.
+/// The data that all dead letters of one relation share.
 #[derive(Debug, PartialEq, Eq)]
 pub struct RowLayout {
     /// The outbox.
     pub table: TableName,
     /// The bytes of the `Relation` message.
     pub relation: Bytes,
-    /// The place of the column that the header `id` is made of.
+    /// The index of the column for the `id` header.
     pub id: Option<usize>,
-    /// The place of the column that chooses the topic.
+    /// The index of the column that selects the topic.
     pub route: Option<usize>,
-    /// The place of the column that the key is made of.
+    /// The index of the key column.
     pub key: Option<usize>,
 }
 
-/// See the module's documentation.
+/// A row as received from the WAL, from which a dead letter can be built.
 #[derive(Debug, Clone)]
 pub struct WalRow {
-    /// What it shares with the others of its relation.
+    /// The layout that it shares with the other rows of its relation.
     pub head: Arc<RowLayout>,
     /// When its transaction committed.
     pub commit_time: Timestamp,
@@ -42,24 +42,24 @@ pub struct WalRow {
     pub insert: Bytes,
 }
 
-/// The raw texts of a row whose order is kept: route and key.
+/// The raw text of a row's route and key columns, which together determine parking.
 pub(crate) type KeyTexts = (Option<Bytes>, Bytes);
 
 impl WalRow {
-    /// The texts that its order goes by; none for a row whose key is NULL.
+    /// Returns the route and key text, or `None` if the key is NULL.
     pub(crate) fn key_texts(&self) -> Option<KeyTexts> {
         let [key, route] = self.texts([self.head.key, self.head.route]);
         Some((route, key?))
     }
 
-    /// The text of the column that the header `id` is made of, for telling people which row is meant. Cut where it is long.
+    /// Returns the text of the column for the `id` header, to identify the row in messages. Truncates long values.
     #[must_use]
     pub fn event_id(&self) -> Option<String> {
         let [id] = self.texts([self.head.id]);
         Some(String::from_utf8_lossy(&id?).chars().take(MAX_TOLD_ID).collect())
     }
 
-    /// The letter of this row.
+    /// Builds the dead letter for this row.
     #[must_use]
     pub fn to_dead_letter(&self, identity: Identity, cause: Cause, record: Option<Record>) -> DeadLetter {
         let table = self.head.table.clone();
@@ -76,7 +76,7 @@ impl WalRow {
         }
     }
 
-    /// How many bytes a letter keeps of its `Insert` message.
+    /// Returns how many bytes of the `Insert` message a dead letter would store.
     pub(crate) fn kept_bytes(&self, keep: Keep) -> u64 {
         match keep {
             Keep::Row => self.insert.len() as u64,
@@ -88,7 +88,7 @@ impl WalRow {
         Row { relation: self.head.relation.clone(), insert: self.insert.clone(), reference: None }
     }
 
-    /// The texts of these columns, slices of the row.
+    /// Returns the text of the given columns as slices of the row.
     fn texts<const N: usize>(&self, columns: [Option<usize>; N]) -> [Option<Bytes>; N] {
         let parsed = Message::parse(&self.insert);
         let Ok(Message::Insert(insert)) = &parsed else { return [const { None }; N] };

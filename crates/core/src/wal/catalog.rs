@@ -1,17 +1,18 @@
-//! Which relations of the stream are configured outboxes, and which of their columns play which role.
+//! Maps the relations in the replication stream to configured outboxes, and their columns to roles.
 //!
-//! The server sends a relation's shape before its first row on every connection, and again after each change, so a catalog
-//! lives no longer than its connection, and a stale shape cannot outlive the one that it came from.
+//! The server sends a `Relation` message, which gives the relation's *shape*, before its first row on each connection
+//! and again after each change. A catalog lasts for one connection, so it never keeps a shape from an earlier one.
 //!
-//! A shape alone is not enough to bind an outbox: what pgoutput does not tell ([`Description`]) is asked for first, each time that
-//! the shape is told. Until the answer comes the relation is unknown here, so that no row can be read by a shape that is stale or
-//! half known; whoever feeds the catalog takes no frame meanwhile ([`Catalog::is_awaiting`]).
+//! The shape is not enough to route rows. For each `Relation` message of an outbox, the catalog also requests a
+//! [`Description`] with the details that pgoutput does not send. The relation is unknown until that arrives, so no row
+//! is read with a stale or incomplete shape. The caller must not process frames meanwhile (see
+//! [`Catalog::is_awaiting`]).
 //!
-//! The log tells of a table by the name that it had when the row was written. So an outbox is known by its name, or else by the OID that it has
-//! today: the rows that it got before it was renamed, or moved into another schema, are its rows.
+//! The WAL has the name that a table had when the row was written. An outbox is therefore matched by name, or else by
+//! its current OID. This includes the rows written before the table was renamed or moved to another schema.
 //!
-//! Before a shape that needs them come its types that are not built in, a domain with the name of its base. That is what is left of
-//! a domain which the catalogue has forgotten meanwhile.
+//! Before a `Relation` message, the server sends a `Type` message for each column type that is not built in. For a
+//! domain, that message names the base type, which the catalog uses if the domain has been dropped since.
 
 mod shape;
 
@@ -31,73 +32,73 @@ use crate::router::{Binding, Routed};
 use crate::table::TableName;
 use crate::table::description::Description;
 
-/// See the module's documentation.
+/// The relations and types that the server has sent on one connection.
 #[derive(Debug)]
 pub struct Catalog {
     outboxes: Outboxes,
-    /// What the relations are called today that are outboxes.
+    /// The current name of each outbox, by OID.
     names: BTreeMap<u32, TableName>,
     relations: BTreeMap<u32, Entry>,
-    /// The base types of domains, where those are ones whose values we can read.
+    /// The base type of each domain, if it is a supported built-in type.
     bases: BTreeMap<u32, u32>,
-    /// The outbox whose description is awaited. One at most, for the next shape comes after it in the stream.
+    /// The outbox that awaits its description. There is at most one, because the stream pauses meanwhile.
     undescribed: Option<Undescribed>,
 }
 
-/// What is known of a relation.
+/// A known relation.
 #[derive(Debug)]
 enum Entry {
-    /// The outbox with this place in the configuration, its columns by role, and what letters of its rows say of it.
+    /// An outbox: its index in the configuration, its column roles, and the layout for its dead letters.
     Outbox(usize, Box<Binding>, Arc<RowLayout>),
     Other,
 }
 
-/// An outbox whose shape was told.
+/// An outbox that has a shape but no description yet.
 #[derive(Debug)]
 struct Undescribed {
-    /// Its place in the configuration.
+    /// Its index in the configuration.
     place: usize,
     shape: Shape,
-    /// The question was put.
+    /// Whether the description has been requested.
     is_asked: bool,
 }
 
-/// What a relation is to the relay.
+/// The result of looking up a relation.
 #[derive(Debug)]
 pub enum Lookup<'a> {
     /// A configured outbox.
     Outbox {
         /// Its configuration.
         outbox: &'a Outbox,
-        /// Its columns by role, as this connection sees them.
+        /// Its column roles on this connection.
         binding: &'a mut Binding,
-        /// What letters of its rows have in common.
+        /// The data that its dead letters share.
         head: &'a Arc<RowLayout>,
     },
-    /// A table that the publication carries and nobody configured.
+    /// A published table that is not a configured outbox.
     Other,
 }
 
 impl Catalog {
-    /// Nothing is known yet.
+    /// Creates a catalog that knows no relations yet.
     #[must_use]
     pub fn new(outboxes: Outboxes) -> Self {
         Self { outboxes, names: BTreeMap::new(), relations: BTreeMap::new(), bases: BTreeMap::new(), undescribed: None }
     }
 
-    /// Takes these relations for these outboxes, whatever the log calls them.
+    /// Maps these OIDs to outboxes, regardless of the table names in the WAL.
     #[must_use]
     pub fn with_relations(self, names: BTreeMap<u32, TableName>) -> Self {
         Self { names, ..self }
     }
 
-    /// The server told the shape of a relation. It replaces what was known of it; that of an outbox once it is
-    /// [`described`](Self::described).
+    /// Handles a `Relation` message, which replaces the relation's previous shape. An outbox stays unknown until
+    /// [`described`](Self::described) is called.
     ///
-    /// Answers with the outbox that the relation was until now, where it is one no longer: the table was renamed.
+    /// Returns the outbox's name if the relation was an outbox but no longer is, because the table was renamed.
     pub fn learn(&mut self, relation: &Relation<'_>) -> Option<TableName> {
-        debug_assert!(!self.is_awaiting(), "no frame is taken while a description is awaited");
-        // The server sends the empty name for its own schema (`logicalrep_write_namespace` in proto.c).
+        debug_assert!(!self.is_awaiting(), "the stream must pause while a description is outstanding");
+        // The server sends an empty name for `pg_catalog` (`logicalrep_write_namespace` in proto.c).
         let schema = if relation.namespace.is_empty() { "pg_catalog" } else { relation.namespace };
         let is_named = |table: &TableName| table.schema == schema && table.table == relation.name;
         let today = self.names.get(&relation.id);
@@ -123,25 +124,25 @@ impl Catalog {
         true
     }
 
-    /// Whether the description of an outbox is awaited.
+    /// Returns whether an outbox awaits its description.
     #[must_use]
     pub fn is_awaiting(&self) -> bool {
         self.undescribed.is_some()
     }
 
-    /// Whether there is a question that was not put yet. Says so once.
+    /// Returns whether a description must be requested. Returns `true` only once for each request.
     pub fn take_describe_request(&mut self) -> bool {
         self.undescribed.as_mut().is_some_and(|awaited| !std::mem::replace(&mut awaited.is_asked, true))
     }
 
-    /// The relation whose description is awaited, and which outbox it is.
+    /// Returns the OID and name of the outbox that awaits its description.
     #[must_use]
     pub fn awaited(&self) -> Option<(u32, &TableName)> {
         let Undescribed { place, shape, .. } = self.undescribed.as_ref()?;
         Some((shape.id, &self.outboxes.get(*place)?.table))
     }
 
-    /// What pgoutput did not tell of a relation. An answer that is not awaited changes nothing.
+    /// Completes an outbox with its description. Ignores a description that is not awaited.
     pub fn described(&mut self, relation: u32, description: &Description) {
         let Some(Undescribed { place, shape, .. }) = self.undescribed.take_if(|awaited| awaited.shape.id == relation)
         else {
@@ -155,20 +156,22 @@ impl Catalog {
         }
     }
 
-    /// Makes the record of a letter's row as the configuration is today, which may have been corrected since it was set aside. The description is
-    /// that of the row's relation now. Where the row cannot be routed any more, since it has no router or its relation is not what it was, the record
-    /// is the one that it had.
+    /// Routes a dead letter's row with the current configuration, which may have been corrected since it failed.
+    /// `description` is the current description of the row's relation.
+    ///
+    /// Falls back to the stored record if the row is corrupt, its outbox is no longer configured, or its columns have
+    /// changed.
     ///
     /// # Errors
-    /// It still cannot be published.
+    /// Fails if the row still cannot be routed.
     pub fn reroute(&self, letter: &DeadLetter, description: &Description) -> Result<Record, RowError> {
         let as_it_was = |reason: String| letter.record.clone().ok_or_else(|| RowError::new(reason));
         let (relation, insert) = (Message::parse(&letter.row.relation), Message::parse(&letter.row.insert));
         let (Ok(Message::Relation(relation)), Ok(Message::Insert(insert))) = (relation, &insert) else {
-            return as_it_was("[dlq_entry_damaged] the row that its letter keeps cannot be read".to_owned());
+            return as_it_was("[dlq_entry_damaged] cannot parse the row stored in the dead letter".to_owned());
         };
         let Some(outbox) = self.outboxes.iter().find(|outbox| outbox.table == letter.table) else {
-            return as_it_was(format!("[outbox_not_configured] {} is no outbox any more", letter.table));
+            return as_it_was(format!("[outbox_not_configured] {} is no longer a configured outbox", letter.table));
         };
         if let Some(record) = &letter.record
             && !is_described(&relation, description)
@@ -186,8 +189,8 @@ impl Catalog {
         Ok(record)
     }
 
-    /// The server told the name of a type that is not built in, or, of a domain, that of its base (`logicalrep_write_typ` in
-    /// proto.c). Its own schema has the empty name.
+    /// Handles a `Type` message, which names a type that is not built in, or the base type of a domain
+    /// (`logicalrep_write_typ` in proto.c). An empty namespace means `pg_catalog`.
     pub fn learn_type(&mut self, told: &Type<'_>) {
         match oid::of_name(told.name).filter(|_| told.namespace.is_empty()) {
             Some(base) => self.bases.insert(told.id, base),
@@ -195,7 +198,7 @@ impl Catalog {
         };
     }
 
-    /// The relation with base types in the place of domains that are no more: what the stream told stands in for their description.
+    /// Replaces domains that the description lacks, because they were dropped, with the base types from the stream.
     fn based<'r>(&self, mut relation: Relation<'r>, description: &Description) -> Relation<'r> {
         for column in &mut relation.columns {
             if description.type_of(column.type_id).is_none()
@@ -207,7 +210,7 @@ impl Catalog {
         relation
     }
 
-    /// What a relation is; `None` where the server never told its shape, or nobody described it yet.
+    /// Looks up a relation. Returns `None` if the server has not sent its shape or it is not described yet.
     pub fn outbox_of(&mut self, relation: u32) -> Option<Lookup<'_>> {
         Some(match self.relations.get_mut(&relation)? {
             Entry::Outbox(place, binding, head) => Lookup::Outbox { outbox: self.outboxes.get(*place)?, binding, head },
@@ -216,8 +219,10 @@ impl Catalog {
     }
 }
 
-/// Whether a description knows all columns of a relation, by name and type. That of a table which was dropped has none, in a database that was copied
-/// another table may have the number, and what was of a type that is no more cannot be converted as it would have been.
+/// Returns whether the description has every column of the relation, with the same name and type.
+///
+/// It may not if the table was dropped, if the OID belongs to another table in a copied database, or if a column's type
+/// was dropped. The row could then not be converted as it originally was.
 fn is_described(relation: &Relation<'_>, description: &Description) -> bool {
     let is_known = |column: &Column<'_>| {
         description.column(column.name).is_some_and(|described| described.type_id == column.type_id)

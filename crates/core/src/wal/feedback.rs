@@ -1,11 +1,14 @@
-//! When progress is made durable, and when the server is told of it.
+//! Schedules checkpoints, and the standby status updates that confirm them to the server.
 //!
-//! Two rules that others learned the hard way. The server is told on a timer, never only when asked or when the sink moved,
-//! or `wal_sender_timeout` ends the connection of a slow consumer. And a position is confirmed only once it is in the
-//! checkpoint store, or a crash between the two would leave the slot ahead of what the relay knows.
+//! Two rules apply:
 //!
-//! While the outbox is quiet and others write, progress is still made durable, but rarely: a checkpoint in the source
-//! database writes log itself and must not chase its own tail.
+//! - Status updates are sent on a timer, not only on request or on progress. Otherwise `wal_sender_timeout` would
+//!   disconnect a relay with a slow sink.
+//! - A position is confirmed only after it is checkpointed. Otherwise a crash between the two steps would leave the
+//!   slot ahead of the checkpoint.
+//!
+//! While the outboxes are idle and other tables are written, checkpoints continue but are rare. A checkpoint stored in
+//! the source database writes WAL itself, and must not keep triggering the next one.
 
 use std::time::Duration;
 
@@ -17,24 +20,24 @@ use crate::time::Moment;
 use crate::util::backoff::Backoff;
 use crate::wal::resume::Start;
 
-/// How often.
+/// The intervals of checkpoints and status updates.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
     /// The longest time that settled events wait for a checkpoint.
     pub checkpoint_interval: Duration,
-    /// A checkpoint comes earlier once so many events are settled.
+    /// The number of settled events that triggers an earlier checkpoint.
     pub checkpoint_events: u64,
-    /// The shortest time between two checkpoints while only others write.
+    /// The shortest time between checkpoints while the outboxes are idle.
     pub idle_interval: Duration,
-    /// While only others write, their log is worth a checkpoint from so many bytes on.
+    /// The bytes of unrelated WAL that trigger a checkpoint while the outboxes are idle.
     pub idle_bytes: u64,
-    /// While only others write, the longest time without a checkpoint, if there is any progress.
+    /// The longest time between checkpoints while the outboxes are idle, provided that the watermark has moved.
     pub idle_age: Duration,
-    /// The longest time without a status update. Has to be well below the server's `wal_sender_timeout`.
+    /// The longest time between status updates. Must be well below the server's `wal_sender_timeout`.
     pub status_interval: Duration,
-    /// The first wait after a checkpoint that failed.
+    /// The initial backoff after a failed checkpoint.
     pub retry_initial: Duration,
-    /// The longest wait after a checkpoint that failed.
+    /// The maximum backoff after a failed checkpoint.
     pub retry_ceiling: Duration,
 }
 
@@ -53,47 +56,49 @@ impl Default for Settings {
     }
 }
 
-/// How soon progress is wanted durable.
+/// How soon a checkpoint is needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Urgency {
-    /// As the settings say.
+    /// On the schedule in [`Settings`].
     InTime,
-    /// Now, whatever there is of it.
+    /// Now, if the watermark has moved.
     Now,
-    /// Now, also where the watermark has not moved: something else becomes durable with it.
+    /// Now, even if the watermark has not moved, because other writes commit with the checkpoint.
     InAnyCase,
 }
 
-/// See the module's documentation.
+/// The checkpoint and status update state of one connection.
 #[derive(Debug)]
 pub struct Feedback {
     settings: Settings,
     /// The watermark that the store holds.
     checkpointed: Lsn,
-    /// The settled events that the store's watermark covers.
+    /// The number of settled events that the stored checkpoint covers.
     checkpointed_events: u64,
-    /// The connection started beyond what the store holds.
+    /// Whether the connection started after the stored checkpoint.
     is_start_unsaved: bool,
     confirmed: Lsn,
-    /// The slot stays where it is: it may keep rows that the checkpoint takes for settled and that are not.
+    /// While set, the slot must not advance. It may retain unpublished rows that the checkpoint counts as settled.
     is_retracing: bool,
     /// The watermark that is being saved.
     saving: Option<Watermark<Lsn>>,
-    /// When the last checkpoint was asked for.
+    /// When the last checkpoint was started.
     asked_at: Moment,
     /// Set after a failed checkpoint.
     not_before: Option<Moment>,
     backoff: Backoff,
     told_at: Moment,
-    /// The server waits for an answer.
+    /// Whether the server is waiting for a status update.
     is_reply_owed: bool,
-    /// The server is to be asked for an answer.
+    /// Whether the next status update asks the server for a reply.
     is_reply_wanted: bool,
 }
 
 impl Feedback {
-    /// Feedback of a connection that starts here. The first status update is due at once, and so is the checkpoint that the
-    /// last connection of this process did not live to see.
+    /// Creates the state for a new connection.
+    ///
+    /// The first status update is due immediately. So is a checkpoint, if the previous connection ended before it could
+    /// store its position.
     #[must_use]
     pub fn new(settings: Settings, start: &Start, now: Moment) -> Self {
         let backoff = Backoff::new(settings.retry_initial, settings.retry_ceiling, start.seed.wrapping_add(1));
@@ -114,22 +119,22 @@ impl Feedback {
         }
     }
 
-    /// The log up to the start is the one that was settled.
+    /// Allows the slot to advance, because the WAL up to the start position matches what was settled.
     pub fn divergence_check_passed(&mut self) {
         self.is_retracing = false;
     }
 
-    /// The server asked for a status update.
+    /// Makes a status update due, because the server requested one.
     pub fn reply_requested(&mut self) {
         self.is_reply_owed = true;
     }
 
-    /// The next status update asks the server for a sign of life, and is due at once.
+    /// Makes a status update due that asks the server for a reply, to check that it is alive.
     pub fn ask_for_reply(&mut self) {
         self.is_reply_wanted = true;
     }
 
-    /// The checkpoint to write now, if one is due.
+    /// Returns the checkpoint to write now, if one is due.
     pub fn poll_checkpoint(&mut self, watermark: Watermark<Lsn>, wanted: Urgency, now: Moment) -> Option<Progress> {
         let due = self.checkpoint_due(watermark, wanted, now)?;
         if now < due {
@@ -140,7 +145,7 @@ impl Feedback {
         Some(Progress { position: watermark.position, commit_time: watermark.commit_time })
     }
 
-    /// The checkpoint that was asked for is durable.
+    /// Records that the requested checkpoint is durable.
     pub fn checkpointed(&mut self) {
         if let Some(saved) = self.saving.take() {
             debug_assert!(saved.position >= self.checkpointed, "checkpoints never go backwards");
@@ -152,13 +157,14 @@ impl Feedback {
         }
     }
 
-    /// The checkpoint that was asked for could not be written; it is tried again after a while.
+    /// Records that the requested checkpoint failed. It is retried after a backoff.
     pub fn checkpoint_failed(&mut self, now: Moment) {
         self.saving = None;
         self.not_before = Some(now.after(self.backoff.next_wait()));
     }
 
-    /// The status update to send now, if one is due. The timer runs to the end: a last checkpoint may be slow.
+    /// Returns the status update to send now, if one is due. Updates continue during shutdown, because the last
+    /// checkpoint may be slow.
     pub fn poll_status(&mut self, now: Moment) -> Option<StatusUpdate> {
         let has_news = self.confirmable() > self.confirmed;
         let is_due = self.is_reply_owed || self.is_reply_wanted || has_news || now >= self.status_due();
@@ -171,51 +177,52 @@ impl Feedback {
         Some(StatusUpdate { confirmed: self.confirmed, reply_requested: std::mem::take(&mut self.is_reply_wanted) })
     }
 
-    /// When one of the two polls will have something, if nothing happens before.
+    /// Returns when the next checkpoint or status update is due.
     #[must_use]
     pub fn deadline(&self, watermark: Watermark<Lsn>, wanted: Urgency, now: Moment) -> Moment {
         let status = self.deadline_of_status(now);
         self.checkpoint_due(watermark, wanted, now).map_or(status, |checkpoint| checkpoint.min(status))
     }
 
-    /// How many settled events the store is not known to hold.
+    /// Returns the number of settled events that no confirmed checkpoint covers.
     #[must_use]
     pub fn unsaved(&self, watermark: Watermark<Lsn>) -> u64 {
         watermark.events.saturating_sub(self.checkpointed_events)
     }
 
-    /// Whether the store holds the watermark, and nothing is being saved.
+    /// Returns whether the store holds the watermark and no checkpoint is in progress.
     #[must_use]
     pub fn is_checkpointed(&self, watermark: Watermark<Lsn>) -> bool {
         self.saving.is_none() && self.checkpointed >= watermark.position
     }
 
-    /// Whether a checkpoint is under way.
+    /// Returns whether a checkpoint is in progress.
     #[must_use]
     pub fn is_saving(&self) -> bool {
         self.saving.is_some()
     }
 
-    /// As [`deadline`](Self::deadline), while no checkpoint may be written.
+    /// Returns when the next status update is due. Replaces [`deadline`](Self::deadline) while no checkpoint is
+    /// allowed.
     #[must_use]
     pub fn deadline_of_status(&self, now: Moment) -> Moment {
         let is_due = self.is_reply_owed || self.is_reply_wanted || self.confirmable() > self.confirmed;
         if is_due { now } else { self.status_due() }
     }
 
-    /// The watermark that the store holds.
+    /// Returns the position in the checkpoint store.
     #[must_use]
     pub fn checkpointed_position(&self) -> Lsn {
         self.checkpointed
     }
 
-    /// What the server was told.
+    /// Returns the position last confirmed to the server.
     #[must_use]
     pub fn confirmed(&self) -> Lsn {
         self.confirmed
     }
 
-    /// When a checkpoint of this watermark is due; `None` while there is nothing new, or one is under way.
+    /// Returns when this watermark should be checkpointed, or `None` if it is not new or a checkpoint is in progress.
     fn checkpoint_due(&self, watermark: Watermark<Lsn>, wanted: Urgency, now: Moment) -> Option<Moment> {
         let has_news = watermark.position > self.checkpointed || wanted == Urgency::InAnyCase;
         if self.saving.is_some() || !has_news {
@@ -260,7 +267,7 @@ mod tests {
     fn feedback(position: u64) -> Feedback {
         let start = Start { checkpointed: Lsn::new(START), ..Start::at(Lsn::new(position), Timeline(1), 0) };
         let mut feedback = Feedback::new(Settings::default(), &start, at(0));
-        assert!(feedback.poll_status(at(0)).is_some(), "the first is due at once");
+        assert!(feedback.poll_status(at(0)).is_some(), "the first status update is due immediately");
         feedback
     }
 
@@ -273,15 +280,15 @@ mod tests {
     }
 
     #[test]
-    fn a_checkpoint_is_due_by_what_has_settled_and_since_when() {
+    fn checkpoint_is_due_by_events_bytes_and_age() {
         let megabyte = START + (1 << 20);
         let cases = [
             ("nothing new", START, 0, None),
             ("events", START + 8, 1, Some(1000)),
             ("many events", START + 8, 50_000, Some(0)),
-            ("a little of others", START + 8, 0, Some(300_000)),
-            ("much of others", megabyte, 0, Some(10_000)),
-            ("events and much of others", megabyte, 1, Some(1000)),
+            ("little unrelated WAL", START + 8, 0, Some(300_000)),
+            ("much unrelated WAL", megabyte, 0, Some(10_000)),
+            ("events and much unrelated WAL", megabyte, 1, Some(1000)),
         ];
         for (what, position, events, due_ms) in cases {
             let mut feedback = feedback(START);
@@ -299,13 +306,13 @@ mod tests {
     }
 
     #[test]
-    fn the_last_checkpoint_waits_for_no_interval() {
+    fn urgent_checkpoint_ignores_the_interval() {
         let mut feedback = feedback(START);
         assert!(feedback.poll_checkpoint(watermark(START + 8, 0), Urgency::Now, at(1)).is_some());
     }
 
     #[test]
-    fn a_start_that_the_store_does_not_hold_is_checkpointed_at_once_and_once() {
+    fn unsaved_start_is_checkpointed_immediately_and_once() {
         let mut feedback = feedback(START + 500);
         assert!(feedback.poll_checkpoint(watermark(START + 500, 0), Urgency::InTime, at(0)).is_some());
         feedback.checkpointed();
@@ -314,54 +321,54 @@ mod tests {
     }
 
     #[test]
-    fn there_is_one_checkpoint_at_a_time() {
+    fn only_one_checkpoint_runs_at_a_time() {
         let mut feedback = feedback(START);
         assert!(feedback.poll_checkpoint(watermark(START + 8, 1), Urgency::Now, at(0)).is_some());
         assert!(feedback.poll_checkpoint(watermark(START + 16, 2), Urgency::Now, at(60_000)).is_none());
-        assert!(!feedback.is_checkpointed(watermark(START, 0)), "one is under way");
+        assert!(!feedback.is_checkpointed(watermark(START, 0)), "a checkpoint is in progress");
         feedback.checkpointed();
         assert!(feedback.is_checkpointed(watermark(START + 8, 1)));
         assert!(feedback.poll_checkpoint(watermark(START + 16, 2), Urgency::Now, at(60_000)).is_some());
     }
 
     #[test]
-    fn what_becomes_durable_with_the_position_waits_for_no_news_of_it() {
+    fn forced_checkpoint_needs_no_progress() {
         let mut feedback = feedback(START);
         let nothing_new = watermark(START, 0);
         assert!(feedback.poll_checkpoint(nothing_new, Urgency::Now, at(0)).is_none());
         assert_eq!(feedback.deadline(nothing_new, Urgency::InAnyCase, at(0)), at(0));
         assert!(feedback.poll_checkpoint(nothing_new, Urgency::InAnyCase, at(0)).is_some());
-        assert!(feedback.poll_checkpoint(nothing_new, Urgency::InAnyCase, at(0)).is_none(), "one is under way");
+        assert!(feedback.poll_checkpoint(nothing_new, Urgency::InAnyCase, at(0)).is_none(), "a checkpoint is in progress");
         feedback.checkpointed();
         assert_eq!(feedback.checkpointed_position(), Lsn::new(START));
     }
 
     #[test]
-    fn an_answer_that_nobody_awaits_changes_nothing() {
+    fn ignores_unrequested_checkpoint_result() {
         let mut feedback = feedback(START);
         feedback.checkpointed();
         assert_eq!((feedback.checkpointed_position(), feedback.confirmed()), (Lsn::new(START), Lsn::new(START)));
     }
 
     #[test]
-    fn a_failed_checkpoint_moves_nothing_and_is_tried_again_after_a_wait() {
+    fn failed_checkpoint_is_retried_after_a_backoff() {
         let mut feedback = feedback(START);
         let news = watermark(START + 8, 1);
         assert!(feedback.poll_checkpoint(news, Urgency::Now, at(0)).is_some());
         feedback.checkpoint_failed(at(0));
         assert_eq!((feedback.checkpointed_position(), feedback.poll_status(at(0))), (Lsn::new(START), None));
-        assert!(feedback.poll_checkpoint(news, Urgency::Now, at(0)).is_none(), "not at once, also not the last");
+        assert!(feedback.poll_checkpoint(news, Urgency::Now, at(0)).is_none(), "urgent checkpoints back off too");
         assert!(feedback.deadline(news, Urgency::Now, at(0)) <= at(100));
         assert!(feedback.poll_checkpoint(news, Urgency::Now, at(100)).is_some());
     }
 
     #[test]
-    fn news_are_told_at_once_and_otherwise_the_timer_tells() {
+    fn status_is_sent_on_progress_and_on_the_timer() {
         let mut feedback = feedback(START);
         assert!(feedback.poll_status(at(999)).is_none());
         assert!(feedback.poll_status(at(1000)).is_some());
         feedback.poll_checkpoint(watermark(START + 8, 1), Urgency::Now, at(1001));
-        assert!(feedback.poll_status(at(1001)).is_none(), "it is not durable yet");
+        assert!(feedback.poll_status(at(1001)).is_none(), "the checkpoint is not durable yet");
         feedback.checkpointed();
         let told = feedback.poll_status(at(1002)).map(|status| status.confirmed);
         assert_eq!(told, Some(Lsn::new(START + 8)));
@@ -369,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn a_question_goes_out_once() {
+    fn reply_is_requested_once() {
         let mut feedback = feedback(START);
         feedback.ask_for_reply();
         assert_eq!(feedback.deadline(watermark(START, 0), Urgency::InTime, at(5)), at(5));

@@ -10,41 +10,44 @@ use crate::position::{Identity, SettledRows, Timeline};
 use crate::protocol::lsn::Lsn;
 use crate::table::TableName;
 use crate::time::Timestamp;
-/// Where a session takes up the log.
+
+/// The starting state of a session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Start {
     /// Everything before it is settled.
     pub position: Lsn,
-    /// What the checkpoint store holds: lower than the position after a connection that was lost before its last checkpoint.
+    /// The position in the checkpoint store. It is lower than `position` if the previous connection was lost before its
+    /// last checkpoint.
     pub checkpointed: Lsn,
-    /// The timeline that the server is on.
+    /// The server's timeline.
     pub timeline: Timeline,
-    /// When the last settled transaction committed, if known.
+    /// The commit time of the last settled transaction, if known.
     pub commit_time: Option<Timestamp>,
-    /// The slot's confirmed position, where the stream begins there and not at the position, so that a log which is not the one that was settled is
-    /// found out ([`Diverged`](crate::Diverged)). That takes the `commit_time`.
+    /// Set if the stream starts at the slot's confirmed position, given here, instead of at `position`. The session
+    /// then checks that the WAL in between has not [diverged](crate::wal::session::Diverged). Requires `commit_time`.
     pub retraces_from: Option<Lsn>,
-    /// The relations that the outboxes are today, by their OIDs. The log tells of a table by the name that it had then.
+    /// The current OID of each outbox. Needed because the WAL has the name that a table had when a row was written.
     pub relations: BTreeMap<u32, TableName>,
-    /// The first event after the position that the last session of this process did not settle, where it knows one: those
-    /// of its transaction that come before it are not published again.
+    /// The first row after `position` that the previous session of this process did not settle, if known. Earlier rows
+    /// of the same transaction are not published again.
     pub first_owed: Option<Identity>,
-    /// The rows behind that one that sessions of this process settled, in the order of the log. They are not published again either.
+    /// Rows after `first_owed` that earlier sessions of this process settled, in WAL order. They are not published
+    /// again either.
     pub settled_ahead: Arc<[Identity]>,
-    /// Rows after the position that another relay published before us.
+    /// Rows after `position` that a previous relay published.
     pub settled_rows: Option<SettledRows>,
-    /// What earlier sessions of this process learned of records that fail, where each takes its group with it.
+    /// The bisection state from earlier sessions of this process. Used only in exactly-once mode.
     pub lessons: Bisection,
-    /// What lies with the dead letters.
+    /// The open dead letters.
     pub inventory: Inventory,
-    /// The first ticket of this session: higher than any that was used in this process.
+    /// The session's first ticket. Must be higher than any ticket that this process has used.
     pub first_ticket: Ticket,
-    /// For the jitter of its waits.
+    /// The seed for backoff jitter.
     pub seed: u64,
 }
 
 impl Start {
-    /// At a position that the checkpoint store holds, where nothing else is known.
+    /// Returns a start at a checkpointed position, with nothing inherited from an earlier session.
     #[must_use]
     pub fn at(position: Lsn, timeline: Timeline, seed: u64) -> Self {
         Self {

@@ -1,32 +1,58 @@
-//! The state machine of one replication connection: input → state → actions.
+//! The state machine of one replication connection.
 //!
-//! A session is born with a start position for one connection and dies with it, so a stale relation, an open transaction or
-//! a late delivery cannot outlive the connection that it came from. It decides and never does: the driver feeds it frames,
-//! deliveries and the time, and performs what [`Session::poll`] says until there is nothing more to do.
+//! A session does no I/O. The driver passes it frames, delivery reports and the current time. The driver then calls
+//! [`Session::poll`] and performs each returned [`Action`], until `poll` returns `None`.
 //!
-//! The session follows the WAL: [`Decoder`] turns frames into items, and [`Feedback`] checkpoints and confirms positions.
-//! [`Dispatcher`] delivers the items, and does not depend on their source.
+//! A session lasts for one connection, so no stale relation, open transaction or late delivery report can affect the
+//! next one. Only the state in [`End`] carries over, through the next session's [`Start`].
+//!
+//! A session has three parts:
+//!
+//! - `Decoder` turns frames into routed rows.
+//! - `Dispatcher` publishes or dead-letters the rows. It does not depend on their source.
+//! - [`Feedback`] schedules checkpoints and confirms them to the server.
+//!
+//! # Terms
+//!
+//! A row is *settled* when it is acknowledged by the sink or dead-lettered, and *pending* until then. A session tracks
+//! four WAL positions:
+//!
+//! | position | meaning |
+//! |---|---|
+//! | received | the end of the WAL that has been decoded |
+//! | watermark | every row before it is settled |
+//! | checkpointed | the last watermark that is durable in the checkpoint store |
+//! | confirmed | the last position reported to the server, which may discard the WAL before it |
+//!
+//! In *exactly-once mode* ([`Settings::grouping`]), the sink commits records, dead letters and the checkpoint in one
+//! Kafka transaction. A *source transaction* is a PostgreSQL transaction.
 //!
 //! # Invariants
 //!
-//! The simulation checks all of them. A few, such as the first, are also a `debug_assert`.
+//! The simulation checks all of these. A few, such as the first, also have a `debug_assert`.
 //!
-//! 1. `confirmed ≤ checkpointed ≤ watermark ≤ received`, and each of them only rises.
-//! 2. The watermark rests on a commit's end LSN, or on a keepalive's WAL end while nothing is owed.
-//! 3. A ticket settles once.
-//! 4. Records leave in the order of the log; only what was not acknowledged leaves again.
-//! 5. What is owed never exceeds the limits, in records and in bytes, but for one record larger than them all. With what
-//!    is settled after it, it spans at most four times as many records.
-//! 6. A frame applies wholly or ends the session.
-//! 7. A COMMIT matches its BEGIN.
-//! 8. No frame is taken while the description of an outbox is awaited, so every row is read by its newest shape, described.
-//! 9. A dead letter is durable before its ticket settles, or becomes so with the position behind it and not without. While a letter of a key
-//!    lies there, no later row of that key is published, unless the policy lets it overtake.
-//! 10. Where records and position are committed as one ([`Settings::grouping`]), nothing is checkpointed but by a commit, at the end of a
-//!     transaction, of all that was handed over: records, letters, and how letters ended; and nothing is handed over while it is under way.
-//! 11. Of a letter that goes again the same commit makes durable that it went. One that has ended is not taken up again.
-//! 12. A group is not held open in the midst of a transaction for more than a grace: it is given up.
-//! 13. Where the stream begins before the position, nothing is confirmed and no row of it published until the log up to there is known to be the one that was settled.
+//! 1. `confirmed ≤ checkpointed ≤ watermark ≤ received`, and none of them ever decreases.
+//! 2. The watermark moves only to a commit's end LSN, or to a keepalive's WAL end while no row is pending.
+//! 3. A ticket settles at most once.
+//! 4. Records are published in WAL order. Only unacknowledged records are published again.
+//! 5. Pending rows never exceed [`Settings::max_records`] or [`Settings::max_bytes`], except for a single row that is
+//!    larger than the byte limit. Pending rows and the settled rows after them total at most four times `max_records`.
+//! 6. A frame is either applied completely or ends the session.
+//! 7. Every COMMIT matches the preceding BEGIN.
+//! 8. No frame is accepted while an outbox awaits its description. So every row is read with its table's latest
+//!    `Relation` message and the description for that message.
+//! 9. A dead-lettered row settles only after its dead letter is durable. In exactly-once mode, the dead letter and the
+//!    checkpoint after it become durable together. While a key has an open dead letter, no later row of that key is
+//!    published, unless the policy allows overtaking.
+//! 10. In exactly-once mode, only a commit writes a checkpoint. A commit happens only at the end of a source
+//!     transaction, and covers all records, dead letters and conclusions passed to the sink. Nothing is passed to the
+//!     sink while a commit is in progress.
+//! 11. In exactly-once mode, a replayed record and the conclusion that it was sent commit together. A dead letter that
+//!     was sent or dropped is never replayed again.
+//! 12. If delivery is blocked in the middle of a source transaction, the open Kafka transaction is aborted after a
+//!     grace period.
+//! 13. If the stream starts before the start position, the slot does not advance and no row is published until the WAL
+//!     up to that position has passed the divergence check (see [`Diverged`]).
 
 mod api;
 mod commit;
@@ -63,28 +89,28 @@ use crate::util::backoff::Backoff;
 use crate::wal::feedback::Feedback;
 pub use crate::wal::resume::Start;
 
-/// See the module's documentation.
+/// The state machine of one replication connection. The [module documentation](self) lists its invariants.
 #[derive(Debug)]
 pub struct Session {
     settings: Settings,
     decoder: Decoder,
     dispatcher: Dispatcher<Lsn>,
     feedback: Feedback,
-    /// See [`Settings::grouping`].
+    /// The open Kafka transaction. Set only in exactly-once mode.
     group: Option<Group>,
     phase: Phase,
     is_source_lost: bool,
     heard_at: Moment,
     polled_at: Moment,
-    /// The server was asked for a sign of life and has given none.
+    /// Whether the server was asked for a reply and has sent nothing since.
     is_asked_for_life: bool,
 }
 
-/// The phases of a session's life.
+/// The lifecycle of a session.
 #[derive(Debug)]
 enum Phase {
     Running,
-    /// Nothing new is taken; what is owed is awaited until the deadline.
+    /// The session starts no new source transaction, and drains pending rows until the deadline.
     Ending {
         cause: Cause,
         deadline: Moment,
@@ -93,7 +119,7 @@ enum Phase {
 }
 
 impl Session {
-    /// A session on a connection that has just started to stream.
+    /// Creates a session for a connection that has just started streaming.
     #[must_use]
     pub fn new(settings: Settings, outboxes: Outboxes, mut start: Start, now: Moment) -> Self {
         let inventory = std::mem::take(&mut start.inventory);
@@ -122,20 +148,20 @@ impl Session {
             is_asked_for_life: false,
             settings,
         };
-        // Where it starts may be where it was to stop, and on a quiet server no frame would come to tell.
+        // The start position may already be at `stop_at`, and an idle server would send no frame to trigger the check.
         if session.has_reached_its_stop() {
             session.stop(now);
         }
         session
     }
 
-    /// Whether the next frame may be given to [`receive`](Self::receive). While not, leave it where it is.
+    /// Returns whether the driver may call [`receive`](Self::receive). If not, the driver must keep the next frame.
     #[must_use]
     pub fn wants_frames(&self) -> bool {
         self.goes_on() && self.dispatcher.has_room() && !self.decoder.is_awaiting_description()
     }
 
-    /// Takes in the next frame of the stream. One that cannot be applied ends the session; see [`Cause::Broken`].
+    /// Applies the next frame of the stream. A frame that cannot be applied ends the session with [`Cause::Broken`].
     pub fn receive(&mut self, frame: &Frame, now: Moment) {
         if !self.wants_frames() {
             return self.end(Cause::Broken(SessionError::NotReady), now);
@@ -165,7 +191,7 @@ impl Session {
         self.check();
     }
 
-    /// The sink did not accept a record that [`Action::Publish`] offered.
+    /// Reports that the sink did not accept the record of an [`Action::Publish`].
     pub fn refused(&mut self, ticket: Ticket, refusal: Refusal, now: Moment) {
         let was_offered = self.dispatcher.ledger.is_in_flight(ticket);
         let failure = match &refusal {
@@ -176,13 +202,13 @@ impl Session {
         self.end_on_verdict(now);
         let Some(group) = self.group.as_mut().filter(|_| was_offered) else { return };
         group.take_back();
-        // A sink that has to be made anew has lost what it had of the group.
+        // A sink that needs a reset has lost the open transaction.
         if let Some(failure) = failure.filter(|_| self.dispatcher.is_giving_back()) {
             self.lose_group(failure, now);
         }
     }
 
-    /// The sink did not take what [`Action::SetAside`] or [`Action::Conclude`] offered, where it is the store of the letters.
+    /// Reports that a transactional sink did not accept an [`Action::SetAside`] or [`Action::Conclude`].
     pub fn dlq_write_refused(&mut self, refusal: Refusal, now: Moment) {
         let Some(group) = &mut self.group else { return };
         group.take_back();
@@ -192,7 +218,7 @@ impl Session {
         }
     }
 
-    /// The sink reported on a record.
+    /// Passes on a delivery report from the sink.
     pub fn delivery_reported(&mut self, delivery: Delivery, now: Moment) {
         let failed = self.failed_in_group(&delivery);
         self.dispatcher.settle(delivery, now);
@@ -204,10 +230,10 @@ impl Session {
         self.check();
     }
 
-    /// The answer to [`Action::Describe`], of this session: a relation is described as it was after the question. One that is not
-    /// awaited changes nothing.
+    /// Answers an [`Action::Describe`] of this session. The description must have been read after the request. An
+    /// unrequested description is ignored.
     pub fn described(&mut self, relation: u32, description: &Description) {
-        // A shape that was told after the question is asked about by itself.
+        // If a `Relation` message arrived after the replays' request, it needs a newer description and gets its own.
         if self.dispatcher.letters.is_awaiting(relation) {
             let decoder = &mut self.decoder;
             return self.dispatcher.route_replays(relation, |letter| decoder.route_anew(letter, description));
@@ -231,66 +257,70 @@ impl Session {
         self.decoder.take_lossy_values()
     }
 
-    /// A row that [`Action::SetAside`] told of is durable; `is_new` unless a letter of it lay there already.
+    /// Reports that the dead letter of an [`Action::SetAside`] is durable. `is_new` is false if the store already had
+    /// it.
     pub fn dead_lettered(&mut self, ticket: Ticket, is_new: bool) {
         self.dispatcher.row_set_aside(ticket, is_new);
         self.check();
     }
 
-    /// The end that [`Action::Conclude`] told of is durable.
+    /// Reports that the conclusion of an [`Action::Conclude`] is durable.
     pub fn concluded(&mut self, letter: DeadLetterId) {
         self.dispatcher.letters.concluded(letter);
     }
 
-    /// The answer to [`Action::TakeInventory`].
+    /// Answers an [`Action::TakeInventory`].
     pub fn inventoried(&mut self, inventory: Inventory) {
         let next_ticket = self.dispatcher.ledger.next_ticket();
         self.dispatcher.letters.inventoried(inventory, next_ticket);
     }
 
-    /// The store of the letters has failed. What it was asked for and has not answered is asked for again, after a while.
+    /// Reports that the DLQ store failed. The session repeats all unanswered DLQ actions after a backoff.
     pub fn dlq_failed(&mut self, reason: &str, now: Moment) {
         self.dispatcher.letters.store_failed(reason, now);
     }
 
-    /// Whether records, letters and position are committed as one: [`Action::SetAside`] and [`Action::Conclude`] go to the sink then.
+    /// Returns whether exactly-once mode is on. [`Action::SetAside`] and [`Action::Conclude`] then go to the sink.
     #[must_use]
     pub fn is_transactional(&self) -> bool {
         self.group.is_some()
     }
 
-    /// Whether letters may lie there that an operator has marked, and none of them is under way.
+    /// Returns whether the driver should poll the DLQ store for marks: a dead letter is open, and no replay is active.
     #[must_use]
     pub fn wants_marked(&self) -> bool {
         matches!(self.phase, Phase::Running) && self.dispatcher.letters.wants_marked()
     }
 
-    /// Letters that an operator marked, in order, of each key those that come next. They come on top of what may be owed, and a session
-    /// that ends forgets them: they are still marked.
+    /// Accepts the result of [`DeadLetters::marked`](crate::port::DeadLetters::marked).
+    ///
+    /// Replays do not count toward the limits on pending rows. A session that ends forgets its replays, which stay
+    /// marked in the store.
     pub fn replay(&mut self, marked: Vec<Marked>) {
         if matches!(self.phase, Phase::Running) {
             self.dispatcher.replay(marked, self.polled_at);
         }
     }
 
-    /// The outcome of [`Action::ResetSink`].
+    /// Reports the outcome of an [`Action::ResetSink`].
     pub fn sink_reset(&mut self, outcome: Result<(), Failure>, now: Moment) {
         self.dispatcher.sink_reset(outcome, now);
         self.end_on_verdict(now);
     }
 
-    /// The checkpoint that [`Action::Checkpoint`] asked for is durable.
+    /// Reports that the checkpoint of an [`Action::Checkpoint`] is durable.
     pub fn checkpointed(&mut self) {
         self.feedback.checkpointed();
         self.check();
     }
 
-    /// The checkpoint that [`Action::Checkpoint`] asked for could not be written. It is tried again.
+    /// Reports that the checkpoint of an [`Action::Checkpoint`] failed. The session retries it after a backoff.
     pub fn checkpoint_failed(&mut self, now: Moment) {
         self.feedback.checkpoint_failed(now);
     }
 
-    /// The outcome of [`Action::Commit`]. A failure ends the session, for what was to be committed is not in memory any more.
+    /// Reports the outcome of an [`Action::Commit`]. A failure ends the session, because the transaction's records are
+    /// no longer in memory.
     pub fn committed(&mut self, outcome: Result<(), Failure>, now: Moment) {
         match outcome {
             Ok(()) => {
@@ -307,18 +337,20 @@ impl Session {
         self.check();
     }
 
-    /// The stream has ended without being told to.
+    /// Reports that the stream ended unexpectedly.
     pub fn source_lost(&mut self, now: Moment) {
         self.is_source_lost = true;
         self.end(Cause::SourceLost, now);
     }
 
-    /// Finish: the open transaction, what is owed, the last checkpoint, the last confirmation.
+    /// Starts a graceful stop. The session reads the rest of the open source transaction, drains pending rows, writes a
+    /// last checkpoint and confirms it.
     pub fn stop(&mut self, now: Moment) {
         self.end(Cause::Stopped, now);
     }
 
-    /// What to do next; `None` until the next input or [`deadline`](Self::deadline), and for ever after [`Action::End`].
+    /// Returns the next action, or `None` if there is nothing to do until the next input or the
+    /// [`deadline`](Self::deadline). Always returns `None` after [`Action::End`].
     pub fn poll(&mut self, now: Moment) -> Option<Action<'_>> {
         self.watch_sleep(now);
         if matches!(self.phase, Phase::Ended) {
@@ -341,7 +373,7 @@ impl Session {
                     .undescribed()
                     .map(|(relation, table)| Action::Describe(relation, table));
             }
-            // The reset of a sink that has lost a group is for the next session.
+            // In exactly-once mode, a failure ends the session, and the sink is reset before the next one.
             if self.group.is_none() && self.dispatcher.take_reset(now) {
                 return Some(Action::ResetSink);
             }
@@ -363,7 +395,7 @@ impl Session {
         self.poll_end(now).map(Action::End)
     }
 
-    /// When to poll again if no input comes before.
+    /// Returns when to poll again if no input arrives first.
     #[must_use]
     pub fn deadline(&self, now: Moment) -> Moment {
         let watermark = self.dispatcher.ledger.watermark();
@@ -377,7 +409,8 @@ impl Session {
             Phase::Ending { deadline, .. } => *deadline,
             Phase::Ended => now,
         };
-        // However long the waits that are configured: a driver that is later than this was not waiting but asleep.
+        // Poll at least this often, whatever the configured intervals, so that a longer gap proves that the process was
+        // suspended.
         let awake = self.polled_at.after(self.settings.silence_timeout / 2);
         self.dispatcher.deadline(now).into_iter().chain(of_group).chain([feedback, phase]).fold(awake, Moment::min)
     }
@@ -386,11 +419,12 @@ impl Session {
         self.settings.stop_at.is_some_and(|position| self.received() >= position) && !self.decoder.is_in_transaction()
     }
 
-    /// Whether frames are still to be taken, now or after what they wait for.
+    /// Returns whether the session still reads frames, even if it is paused at the moment.
     fn goes_on(&self) -> bool {
         match &self.phase {
             Phase::Running => true,
-            // A stop waits for the end of the transaction that is open, so that a restart repeats none of it; and until its position can be confirmed.
+            // A stop finishes the open source transaction, so that a restart publishes no duplicates. It also finishes
+            // the divergence check, so that the position can be confirmed.
             Phase::Ending { cause: Cause::Stopped, .. } => {
                 !self.is_source_lost && (self.decoder.is_in_transaction() || self.decoder.is_retracing())
             }
@@ -398,7 +432,8 @@ impl Session {
         }
     }
 
-    /// Whether a description has to be asked for. One question at a time: no answer may be taken for another's.
+    /// Returns whether to request a description for the stream. Only one request is outstanding at a time, so that
+    /// answers cannot be confused.
     fn takes_question(&mut self) -> bool {
         self.goes_on() && !self.dispatcher.letters.is_asking() && self.decoder.take_question()
     }

@@ -1,31 +1,31 @@
-//! Where to start: server, slot and checkpoint compared, before a byte is streamed.
+//! Decides where to start streaming, by comparing the server, the slot and the checkpoint.
 //!
-//! Each way in which the three can stand to each other has a name, a sentence, a way out by commands that exist, and an exit
-//! code. A start is given only where no gap can hide: where everything that the server would skip is known to be settled.
-//! What could hide one is refused until the operator has chosen to accept it.
+//! Each result is a [`StartState`] with a name, a message, a remedy and an exit code. The relay starts only if all WAL
+//! that the server would skip is known to be settled. Any state that could hide a gap is refused until the operator
+//! accepts the gap.
 //!
-//! The caller reads the slot first, the checkpoint second and the server last. A relay that stops in between has then moved
-//! only what is read later, so that the comparison errs towards a repeat and never towards a refusal.
+//! The caller must read the slot first, the checkpoint second and the server last. If another relay advances in
+//! between, the values read later are then the newer ones. So a race can cause duplicates, but never a false refusal.
 
 mod messages;
 
 use crate::position::{Checkpoint, SystemIdentifier, Timeline};
 use crate::protocol::lsn::Lsn;
 
-/// What is known of the server.
+/// The state of the server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServerState {
     /// The cluster.
     pub system: SystemIdentifier,
-    /// The timeline that it writes.
+    /// Its current timeline.
     pub timeline: Timeline,
-    /// The timelines that it descends from, oldest first, as its history file lists them; `None` where that could not be read.
+    /// Its ancestor timelines from the history file, oldest first, or `None` if the file could not be read.
     pub history: Option<Vec<Switch>>,
-    /// How far its log is on disk.
+    /// Its WAL flush position.
     pub flushed: Lsn,
     /// Whether it is a standby.
     pub in_recovery: bool,
-    /// The database of the session.
+    /// The database of the connection.
     pub database: String,
 }
 
@@ -34,16 +34,16 @@ pub struct ServerState {
 pub struct Switch {
     /// The timeline that ended.
     pub timeline: Timeline,
-    /// Where the next one took over: what the old one wrote from here on is void.
+    /// The position at which the next timeline branched off. The old timeline's WAL after it was abandoned.
     pub end: Lsn,
 }
 
-/// What kind of slot it is.
+/// The type of a replication slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SlotKind {
     /// Decodes one database.
     Logical,
-    /// Keeps log for a standby.
+    /// Retains WAL for a standby.
     Physical,
 }
 
@@ -54,31 +54,32 @@ pub struct SlotState {
     pub name: String,
     /// Its kind.
     pub kind: SlotKind,
-    /// Whether it vanishes with the session that made it.
+    /// Whether it is dropped when the session that created it ends.
     pub temporary: bool,
     /// Its output plugin.
     pub plugin: Option<String>,
     /// The database that it decodes.
     pub database: Option<String>,
-    /// Who reads it, if anybody does: the process id, 0 where the server does not tell.
+    /// The PID of the process that uses the slot, if it is active. 0 if the server does not report the PID.
     pub active_pid: Option<u32>,
-    /// The oldest log that it keeps.
+    /// `restart_lsn`: the oldest WAL that it retains.
     pub restart: Option<Lsn>,
-    /// What the server was told to be settled; NULL in a slot that was never finished or was restored.
+    /// `confirmed_flush_lsn`. NULL if the slot's creation never finished, or if it was restored without one.
     pub confirmed: Option<Lsn>,
-    /// Why it can no longer be read, if so.
+    /// The reason why the slot was invalidated, if it was.
     pub lost: Option<String>,
 }
 
 impl SlotState {
-    /// Whether a session is just making it: one that was left unfinished is nobody's, and one that can be read has a confirmed position.
+    /// Returns whether the slot is being created: it is active, but has no confirmed position yet. An abandoned
+    /// unfinished slot is not active.
     #[must_use]
     pub fn is_in_creation(&self) -> bool {
         self.active_pid.is_some() && !self.confirmed.is_some_and(Lsn::is_valid)
     }
 }
 
-/// What the configuration asks for.
+/// The values that the configuration expects.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Expected {
     /// The relay's name.
@@ -89,11 +90,11 @@ pub struct Expected {
     pub slot: String,
     /// The output plugin.
     pub plugin: String,
-    /// Whether records and position are committed as one, so that nothing may be published twice unless somebody says so.
+    /// Whether exactly-once mode is on, in which duplicates need the operator's consent.
     pub is_exactly_once: bool,
 }
 
-/// Which part of a checkpoint belongs to somebody else.
+/// The part of a checkpoint that does not match the configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Part {
     /// The relay's name.
@@ -104,21 +105,21 @@ pub enum Part {
     Slot,
 }
 
-/// How server, slot and checkpoint stand to each other.
+/// The result of comparing the server, the slot and the checkpoint.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StartState {
-    /// Neither slot nor checkpoint.
+    /// Neither the slot nor a checkpoint exists.
     Fresh {
-        /// The slot that is asked for.
+        /// The configured slot.
         slot: String,
     },
-    /// All is as it should be.
+    /// The slot and the checkpoint are consistent.
     Resume {
         /// Where to start.
         start: Lsn,
     },
-    /// The server was promoted, and nothing that was settled lies beyond the switch. Slot and checkpoint reached it on
-    /// different ways, so each may be older than the other; the newer of them counts.
+    /// The server was promoted, and no settled position is after the timeline switch. The slot and the checkpoint are
+    /// replicated separately, so either may be older. The newer one is used.
     ResumePromoted {
         /// Where to start.
         start: Lsn,
@@ -129,33 +130,34 @@ pub enum StartState {
         /// Where the checkpoint's timeline ended.
         switch: Lsn,
     },
-    /// A slot and no checkpoint: made by hand, handed over, or the checkpoint was lost. Starts, with a warning.
+    /// The slot exists without a checkpoint: it was created manually or handed over, or the checkpoint was lost. The
+    /// relay starts with a warning.
     SlotOnly {
         /// Where to start: the slot's confirmed position.
         start: Lsn,
     },
-    /// The same where nothing may be published twice. The slot is behind what was committed with its last checkpoint, so that to start there would
-    /// repeat the rest.
+    /// The slot exists without a checkpoint, in exactly-once mode. The slot may be behind the last commit, so starting
+    /// from it could publish duplicates.
     CheckpointMissing {
         /// The slot.
         slot: String,
         /// Its confirmed position.
         confirmed: Lsn,
     },
-    /// A checkpoint and no slot: the log after the checkpoint is not kept any more.
+    /// A checkpoint exists without the slot, so the WAL after the checkpoint is no longer retained.
     SlotMissing {
-        /// The slot that is asked for.
+        /// The configured slot.
         slot: String,
         /// The checkpoint's position.
         position: Lsn,
     },
-    /// Somebody reads the slot.
+    /// Another process is using the slot.
     SlotBusy {
         /// The slot.
         slot: String,
-        /// The process that holds it, where the server tells.
+        /// The PID of that process, if the server reports it.
         pid: Option<u32>,
-        /// It is being made: the server waits for the end of every transaction that is older, and it cannot be read before.
+        /// Whether the slot is being created. It cannot be read until all older transactions have ended.
         in_creation: bool,
     },
     /// The server has invalidated the slot.
@@ -165,7 +167,7 @@ pub enum StartState {
         /// The server's reason.
         reason: String,
     },
-    /// The slot was confirmed beyond the checkpoint by somebody else, or made anew.
+    /// The slot is confirmed beyond the checkpoint, because another client advanced or recreated it.
     SlotAhead {
         /// The slot.
         slot: String,
@@ -179,73 +181,73 @@ pub enum StartState {
         /// The slot.
         slot: String,
     },
-    /// A physical slot has the name.
+    /// The configured slot is a physical slot.
     SlotPhysical {
         /// The slot.
         slot: String,
     },
-    /// A temporary slot has the name.
+    /// The configured slot is a temporary slot.
     SlotTemporary {
         /// The slot.
         slot: String,
     },
-    /// The slot decodes with another plugin.
+    /// The slot uses another output plugin.
     WrongPlugin {
         /// The slot.
         slot: String,
         /// Its plugin.
         plugin: String,
-        /// The one that is asked for.
+        /// The expected plugin.
         wanted: String,
     },
-    /// The slot, or the session, belongs to another database.
+    /// The slot or the connection belongs to another database.
     WrongDatabase {
         /// The slot.
         slot: String,
         /// Its database.
         database: String,
-        /// The one that is asked for.
+        /// The configured database.
         wanted: String,
     },
-    /// A settled position lies beyond the server's log: it was restored from older data.
+    /// A settled position is beyond the end of the server's WAL, so the server was restored from older data.
     Future {
         /// The settled position.
         position: Lsn,
-        /// The server's.
+        /// The server's WAL flush position.
         flushed: Lsn,
     },
-    /// The server writes an older timeline than the checkpoint's: a former primary, or a restored copy.
+    /// The server's timeline is older than the checkpoint's, so it is a former primary or a restored copy.
     TimelineBehind {
         /// The checkpoint's timeline.
         checkpoint: Timeline,
-        /// The server's.
+        /// The server's timeline.
         server: Timeline,
     },
-    /// The server was promoted, and the checkpoint lies on log that the promotion made void.
+    /// The server was promoted, and the checkpoint points to WAL that the promotion abandoned.
     Promoted {
         /// The checkpoint's timeline.
         from: Timeline,
-        /// The server's.
+        /// The server's timeline.
         to: Timeline,
         /// The checkpoint's position.
         position: Lsn,
-        /// Where the checkpoint's timeline ended; `None` where the server's history does not say, or does not have it.
+        /// Where the checkpoint's timeline ended, or `None` if the server's history is unreadable or does not list it.
         switch: Option<Lsn>,
     },
     /// The checkpoint belongs to another cluster.
     OtherSystem {
         /// The checkpoint's cluster.
         checkpoint: SystemIdentifier,
-        /// The server's.
+        /// The server's cluster.
         server: SystemIdentifier,
     },
     /// The checkpoint belongs to another relay, database or slot.
     OtherCheckpoint {
         /// Which part differs.
         part: Part,
-        /// What the checkpoint says.
+        /// The value in the checkpoint.
         found: String,
-        /// What is asked for.
+        /// The configured value.
         wanted: String,
     },
     /// The server is a standby.
@@ -253,7 +255,7 @@ pub enum StartState {
 }
 
 impl StartState {
-    /// Where to start, if it may be started.
+    /// Returns the position to start at, or `None` if the relay must not start.
     #[must_use]
     pub fn start(&self) -> Option<Lsn> {
         match self {
@@ -263,10 +265,11 @@ impl StartState {
     }
 }
 
-/// Compares server, slot and checkpoint.
+/// Compares the server, the slot and the checkpoint.
 ///
-/// PostgreSQL starts at the later of the slot's confirmed position and the one it is asked for (`CreateDecodingContext`), so
-/// a slot behind the checkpoint is harmless (its state on disk may be older after a crash), and one ahead of it is a gap.
+/// PostgreSQL starts at the later of the slot's confirmed position and the requested one (`CreateDecodingContext`). So
+/// a slot behind the checkpoint is harmless, and is normal after a server crash. A slot ahead of the checkpoint means a
+/// gap.
 #[must_use]
 pub fn compare(
     server: &ServerState,
@@ -299,7 +302,7 @@ pub fn compare(
                     StartState::CheckpointMissing { slot: wanted.slot.clone(), confirmed }
                 }
                 None => StartState::SlotOnly { start: confirmed },
-                // Of whatever the slot has passed, nothing was published.
+                // No relay has published under this checkpoint, so the slot's position is the only one to go by.
                 Some((checkpoint, _)) if !checkpoint.has_begun() => StartState::Resume { start: confirmed },
                 Some((checkpoint, ancestry)) => weigh(confirmed, checkpoint, ancestry, server, wanted),
             },
@@ -307,15 +310,15 @@ pub fn compare(
     }
 }
 
-/// How the checkpoint's timeline leads to the server's.
+/// How the checkpoint's timeline relates to the server's.
 #[derive(Clone, Copy)]
 enum Ancestry {
     Same,
-    /// It ended here, not before the checkpoint's position.
+    /// The checkpoint's timeline ended at this position, which is at or after the checkpoint.
     Ended(Lsn),
 }
 
-/// Whether the checkpoint belongs to this relay and lies on the server's log.
+/// Checks that the checkpoint belongs to this relay and points into the server's WAL.
 fn place(server: &ServerState, checkpoint: &Checkpoint, wanted: &Expected) -> Result<Ancestry, StartState> {
     if checkpoint.system != server.system {
         return Err(StartState::OtherSystem { checkpoint: checkpoint.system, server: server.system });
@@ -348,7 +351,7 @@ fn place(server: &ServerState, checkpoint: &Checkpoint, wanted: &Expected) -> Re
     Ok(Ancestry::Same)
 }
 
-/// The slot's confirmed position, if this is the slot that is asked for and it can be read.
+/// Returns the slot's confirmed position, if the slot matches the configuration and can be read.
 fn confirmed(slot: &SlotState, wanted: &Expected) -> Result<Lsn, StartState> {
     let name = || slot.name.clone();
     if slot.kind == SlotKind::Physical {
@@ -374,7 +377,8 @@ fn confirmed(slot: &SlotState, wanted: &Expected) -> Result<Lsn, StartState> {
     slot.confirmed.filter(|confirmed| confirmed.is_valid()).ok_or_else(|| StartState::SlotUnfinished { slot: name() })
 }
 
-/// Which of slot and checkpoint counts, and whether the slot is ahead of what is known to be settled.
+/// Chooses the start position from the slot and the checkpoint, unless the slot is ahead of what is known to be
+/// settled.
 fn weigh(
     confirmed: Lsn,
     checkpoint: &Checkpoint,
@@ -384,7 +388,8 @@ fn weigh(
 ) -> StartState {
     let position = checkpoint.position;
     match ancestry {
-        // The checkpoint's row may have missed the promotion though the slot's position, confirmed after it, did not.
+        // The last checkpoint may not have reached the standby before the promotion, although the slot position that
+        // was confirmed after it did.
         Ancestry::Ended(switch) if confirmed <= switch => StartState::ResumePromoted {
             start: position.max(confirmed),
             from: checkpoint.timeline,
@@ -410,8 +415,10 @@ impl ServerState {
     }
 }
 
-/// Reads a timeline history file: a line for each ended timeline with its number, its end and a reason. Lines that are
-/// empty or start with `#` are passed over, as by `readTimeLineHistory`; what cannot be read makes the whole unknown.
+/// Parses a timeline history file. Each line has a timeline ID, its end position and a reason.
+///
+/// Skips empty lines and lines that start with `#`, as `readTimeLineHistory` does. Returns `None` if any other line is
+/// malformed.
 #[must_use]
 pub fn parse_history(text: &str) -> Option<Vec<Switch>> {
     let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));

@@ -1,8 +1,10 @@
-//! How much of each outbox went to each topic, for those who look on from outside.
+//! Counts events and bytes by outbox and topic, for metrics.
 //!
-//! It is counted once a row, so it has to cost next to nothing: records of one topic share its name, and where a name was seen
-//! before, the place of its count is found by the address of the name. A route can make a topic of any value, and whoever collects the figures
-//! pays for each name for months: from [`MAX_ROWS`] pairs on, what is new is counted under [`OTHER`].
+//! Counting runs for every row, so it must be cheap. Records of one topic share one `Arc<str>`, so a small cache finds
+//! the counter by the address of the topic name.
+//!
+//! Routing can turn any column value into a topic, and a metrics system stores each label value for months. After
+//! [`MAX_ROWS`] pairs of outbox and topic, new topics are therefore counted under [`OTHER`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,16 +12,16 @@ use std::sync::Arc;
 use crate::record::Record;
 use crate::table::TableName;
 
-/// How many pairs of outbox and topic are told apart.
+/// The maximum number of outbox and topic pairs that are counted separately.
 pub const MAX_ROWS: usize = 1000;
 
-/// The topic under which the rest is counted.
+/// The topic name used for all pairs beyond [`MAX_ROWS`].
 pub const OTHER: &str = "other";
 
-/// How many names of topics are found by their address.
+/// The number of slots in the cache of topic name addresses.
 const RECENT: usize = 64;
 
-/// What went from an outbox to a topic.
+/// The traffic from one outbox to one topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Flow {
     /// The outbox.
@@ -32,13 +34,13 @@ pub struct Flow {
     pub bytes: u64,
 }
 
-/// See the module's documentation.
+/// The event and byte counts for each pair of outbox and topic.
 #[derive(Debug, Clone)]
 pub struct Traffic {
     flows: Vec<Flow>,
-    /// The places of a topic's flows: one for each outbox.
+    /// The indexes of each topic's flows, one for each outbox.
     places: BTreeMap<Arc<str>, Vec<usize>>,
-    /// As long as a name is kept here, no other can have its address.
+    /// The cache. It keeps each name alive, so that no other name can reuse the address.
     recent: Vec<Option<(Arc<str>, usize)>>,
 }
 
@@ -56,14 +58,14 @@ impl Traffic {
         self.add(table, &record.topic, 1, bytes as u64);
     }
 
-    /// Adds what another has counted.
+    /// Adds the counts of `other`.
     pub fn absorb(&mut self, other: &Self) {
         for Flow { table, topic, events, bytes } in &other.flows {
             self.add(table, topic, *events, *bytes);
         }
     }
 
-    /// All that was counted.
+    /// Returns all counts.
     #[must_use]
     pub fn flows(&self) -> &[Flow] {
         &self.flows
@@ -116,7 +118,7 @@ impl Traffic {
     }
 }
 
-/// Where a name is kept among the recent ones. Names are allocated, so the lowest bits of their addresses are alike.
+/// Returns a name's cache slot. Ignores the lowest address bits, which alignment makes the same for all names.
 fn slot_of(topic: &Arc<str>) -> usize {
     (Arc::as_ptr(topic).addr() >> 5) % RECENT
 }
@@ -152,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_that_two_outboxes_share_and_one_whose_name_was_made_anew_are_counted_by_what_they_are_called() {
+    fn counts_by_outbox_and_topic_name() {
         let (mut traffic, topic) = (Traffic::default(), Arc::from("orders"));
         traffic.count(&table("a"), &record(&topic, 10));
         traffic.count(&table("a"), &record(&topic, 20));
@@ -162,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_new_once_there_are_many_topics_is_counted_as_other_for_each_outbox() {
+    fn counts_topics_beyond_the_limit_as_other() {
         let mut traffic = Traffic::default();
         for number in 0..2 * MAX_ROWS {
             traffic.count(&table("a"), &record(&Arc::from(format!("topic {number}")), 0));
@@ -174,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn what_two_connections_carried_adds_up() {
+    fn absorb_adds_counts() {
         let (mut first, mut second) = (Traffic::default(), Traffic::default());
         first.count(&table("a"), &record(&Arc::from("x"), 0));
         second.count(&table("a"), &record(&Arc::from("y"), 0));

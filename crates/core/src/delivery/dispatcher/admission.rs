@@ -32,7 +32,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
         }
     }
 
-    /// The item that was accepted but is not in the ledger yet.
+    /// Returns the item that was accepted but is not in the ledger yet.
     pub(crate) fn overflow(&self) -> Option<&Item> {
         self.overflow.as_ref()
     }

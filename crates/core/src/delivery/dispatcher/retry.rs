@@ -1,12 +1,15 @@
-//! What a failed delivery does to the records after it, and what becomes of the one that failed.
+//! Handles failed deliveries without breaking record order.
 //!
-//! After a failed report nothing is handed over until the sink has given everything back; then what is not acknowledged goes again in the order
-//! of the log, as fast as the sink takes it. Only rows that failed themselves go in parts, each of which is waited for before and behind, and
-//! which of them are to blame is found by parts of parts ([`Bisection`](crate::wal::session::Lessons)): a row is judged bad only when it was sent alone, for a
-//! failed batch blames innocents. Which record goes next, and whether it may, is the parent's to say.
+//! After a failed delivery report, publishing stops. The sink is reset, and the dispatcher waits until all in-flight
+//! records have been reported. After a backoff, it publishes the unacknowledged records again in WAL order. [`Flow`]
+//! tracks these steps.
 //!
-//! Where records and position are committed as one group, a failed report takes the group with it and so the session. Then a row is judged
-//! over several sessions, which hand on what they learned.
+//! Retries run at full speed, except for rows that failed with a row or route error. Those are suspects, and
+//! [`Bisection`](super::Bisection) splits them into parts that are sent one at a time. A row counts as bad only if it
+//! fails alone, because Kafka rejects a whole batch for one bad record.
+//!
+//! In exactly-once mode, a failed delivery aborts the Kafka transaction and ends the session. The bisection then
+//! continues across sessions.
 
 use super::{Dispatcher, Held, Part};
 use crate::delivery::ledger::{Item, Origin};
@@ -16,27 +19,27 @@ use crate::port::Ticket;
 use crate::position::Identity;
 use crate::time::Moment;
 
-/// How records are handed over.
+/// The retry state. A failure leads through `Resetting`, `Collecting`, `BackingOff` and `Retrying` back to `Normal`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Flow {
-    /// As fast as the sink takes them, but for the parts.
+    /// Records are published as fast as the sink accepts them, except for bisection parts.
     Flowing,
-    /// The same after a failure, which is over once the first that goes again has passed.
+    /// Like `Normal`, until the first retried record is delivered or dead-lettered.
     Again { first: Option<Ticket> },
-    /// The sink has to give everything back.
+    /// The sink must be reset. `is_requested` is set once the driver has been asked to do so.
     Resetting { is_asked: bool },
-    /// The sink could not be made anew, and takes nothing until it is. It is tried again at this moment.
+    /// The reset failed, and is retried at `resume_at`. The sink accepts nothing until then.
     Shut { resume_at: Moment },
-    /// The sink has given everything back; the reports of it are awaited.
+    /// The sink was reset. Reports for its in-flight records are outstanding.
     Collecting { resume_at: Moment },
-    /// Nothing is handed over before this moment.
+    /// Nothing is published before `resume_at`.
     Waiting { resume_at: Moment },
 }
 
-/// What becomes of a record that failed alone.
+/// What to do with a record that failed alone.
 enum Sentence {
     SetAside(Cause),
-    /// It is a letter, and lies there still.
+    /// The record is a replay, so its dead letter stays open.
     Return(DeadLetterId),
 }
 
@@ -48,7 +51,7 @@ pub(crate) struct Verdict {
 }
 
 impl<P: Copy + Ord> Dispatcher<P> {
-    /// Whether the sink has to be reset now. Says so once.
+    /// Returns whether the sink must be reset now. Returns `true` only once for each reset.
     pub(crate) fn take_reset(&mut self, now: Moment) -> bool {
         self.turn(now);
         let Flow::Resetting { is_asked: is_asked @ false } = &mut self.flow else { return false };
@@ -57,7 +60,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
         true
     }
 
-    /// The sink was reset, or could not be.
+    /// Handles the outcome of a reset.
     pub(crate) fn sink_reset(&mut self, outcome: Result<(), Failure>, now: Moment) {
         let Flow::Resetting { .. } = self.flow else { return };
         let resume_at = now.after(self.backoff.next_wait());
@@ -74,36 +77,36 @@ impl<P: Copy + Ord> Dispatcher<P> {
         };
     }
 
-    /// Whether the sink has to give back what it has, or is at it.
+    /// Returns whether a reset is due or running, or its reports are still outstanding.
     pub(crate) fn is_giving_back(&self) -> bool {
         matches!(self.flow, Flow::Resetting { .. } | Flow::Shut { .. } | Flow::Collecting { .. })
     }
 
-    /// Whether the sink may not be used by another before it is reset.
+    /// Returns whether the sink must be reset before another session uses it.
     pub(crate) fn needs_reset(&self) -> bool {
         self.ledger.in_flight() > 0 || self.verdict.is_some() || self.is_giving_back()
     }
 
-    /// What is to be known of a failure when the record goes again; in the next session, where it takes the group with it.
+    /// Records a failed delivery for the retry, which in exactly-once mode happens in the next session.
     pub(super) fn learn(&mut self, ticket: Ticket, failure: &Failure, was_alone: bool) {
         let Some(Item { identity, origin, .. }) = self.ledger.item(ticket) else { return };
         let sentence = if was_alone { self.sentence(ticket, failure) } else { None };
         let is_blamed = matches!(failure.class, Class::Row | Class::Route);
         match (origin, sentence) {
-            // It is executed at once.
+            // `handle_failure` applies the disposition immediately, so there is nothing to remember.
             (_, Some(_)) if !self.is_grouping => {}
             (Origin::Log(_), Some(Sentence::SetAside(cause))) => self.lessons.judge_row(*identity, cause),
             (Origin::Letter(_), Some(Sentence::Return(letter))) => {
                 self.lessons.judge_letter(letter, failure.reason.clone());
             }
-            // Of a sink that is away, or that took back what came behind another, no row knows anything.
+            // An unreachable sink or a withdrawn record says nothing about the row.
             _ if !is_blamed => {}
             (Origin::Log(_), _) => self.lessons.suspect_row(*identity),
             (Origin::Letter(letter), _) => self.lessons.suspect_letter(*letter),
         }
     }
 
-    /// The sink refused it at once: those in front of it are awaited, then it is offered alone.
+    /// Retries a refused record alone, once the records before it have been reported.
     fn single_out(&mut self, ticket: Ticket) {
         match self.ledger.item(ticket) {
             Some(Item { origin: Origin::Letter(letter), .. }) => self.lessons.suspect_letter(*letter),
@@ -117,7 +120,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
         self.flow = Flow::Again { first: Some(first) };
     }
 
-    /// A letter lies there still, and those of its key behind it with it: they were to go after it, and wait for it now.
+    /// Fails a replay, and cancels the later replays of its key so that they cannot overtake it.
     pub(crate) fn give_back(&mut self, letter: DeadLetterId, reason: String) {
         for behind in self.letters.give_back(letter, reason) {
             if let Some(ticket) = self.ledger.waiting_replay(behind) {
@@ -126,7 +129,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
         }
     }
 
-    /// Decides what a failure means for the records after it.
+    /// Updates the retry state after a failure. `was_refused` means that the sink never accepted the record.
     pub(super) fn judge(&mut self, ticket: Ticket, failure: Failure, was_alone: bool, was_refused: bool, now: Moment) {
         self.blamed = self.ledger.item(ticket).map(|item| item.identity);
         if was_alone && let Some(sentence) = self.sentence(ticket, &failure) {
@@ -143,7 +146,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
             (Class::Configuration, _) | (Class::Row, true) => {
                 self.verdict = Some(Verdict { identity: self.blamed, failure });
             }
-            // Taken back because another failed, which is reported too, or is to blame for it.
+            // Withdrawn because of another record's failure, which has its own report.
             (Class::Withdrawn, _) if self.is_giving_back() => {}
             (Class::Row | Class::Route, false) if was_refused && !self.is_giving_back() => {
                 self.trouble = Some(failure);
@@ -162,9 +165,9 @@ impl<P: Copy + Ord> Dispatcher<P> {
         }
     }
 
-    /// What becomes of a record that failed alone, where waiting for it is not all that can be done.
+    /// Returns what to do with a record that failed alone, or `None` if it must be retried or ends the session.
     ///
-    /// A letter goes again because an operator said so, and holds nobody up: where its route is still closed it lies there still.
+    /// A replay never blocks the stream. If its route is still closed, its dead letter simply stays open.
     fn sentence(&self, ticket: Ticket, failure: &Failure) -> Option<Sentence> {
         let policy = &self.letters.policy;
         match (failure.class, &self.ledger.item(ticket)?.origin) {
@@ -202,7 +205,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
         }
     }
 
-    /// Moves on where only a report or time was awaited.
+    /// Leaves the states that only wait for delivery reports or for a timer.
     pub(super) fn turn(&mut self, now: Moment) {
         if let Flow::Collecting { resume_at } = self.flow
             && self.ledger.in_flight() == 0
@@ -218,7 +221,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
         };
     }
 
-    /// Whether this record is the only one with the sink, sent alone on purpose.
+    /// Returns whether the record was deliberately sent alone and is the only one in flight.
     pub(super) fn is_alone(&self, ticket: Ticket) -> bool {
         self.part == Some(Part::Single) && self.ledger.in_flight() == 1 && self.ledger.is_in_flight(ticket)
     }

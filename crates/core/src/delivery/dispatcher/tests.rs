@@ -1,4 +1,4 @@
-//! What a failure leads to, by its class and by the flow that it meets.
+//! Tests how the dispatcher reacts to each failure class in each retry state.
 
 use crate::protocol::lsn::Lsn;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use crate::record::Headers;
 
 const NOW: Moment = Moment::since_origin(Duration::from_secs(5));
 
-/// So many records, the first of them with the sink.
+/// Returns a dispatcher with `count` records, the first of which is in flight.
 fn dispatcher(count: u64) -> Dispatcher<Lsn> {
     dispatcher_with(count, Policy { on_bad_row: OnBadRow::Stop, ..Policy::default() })
 }
@@ -37,25 +37,25 @@ fn failure(class: Class) -> Failure {
     Failure::new(class, "it failed")
 }
 
-/// What a failure led to, in a word.
+/// Names the dispatcher's state after a failure.
 fn consequence(dispatcher: &Dispatcher<Lsn>) -> &'static str {
     match dispatcher.flow {
         _ if dispatcher.verdict.is_some() => "end",
-        Flow::Flowing => "flow",
-        Flow::Again { .. } => "again",
+        Flow::Flowing => "normal",
+        Flow::Again { .. } => "retry",
         Flow::Resetting { .. } => "reset",
-        Flow::Shut { .. } => "shut",
+        Flow::Shut { .. } => "reset failed",
         Flow::Collecting { .. } => "collect",
         Flow::Waiting { .. } => "wait",
     }
 }
 
 #[test]
-fn what_follows_from_a_failure_depends_on_its_class_and_on_whether_the_record_was_alone() {
-    // For each class: reported among others, reported alone, refused among others, refused alone.
+fn reaction_depends_on_failure_class_and_isolation() {
+    // For each class: failed in a batch, failed alone, refused in a batch, refused alone.
     let cases = [
-        (Class::Row, ["reset", "end", "again", "end"]),
-        (Class::Route, ["reset", "reset", "again", "wait"]),
+        (Class::Row, ["reset", "end", "retry", "end"]),
+        (Class::Route, ["reset", "reset", "retry", "wait"]),
         (Class::Sink, ["reset", "reset", "reset", "reset"]),
         (Class::Withdrawn, ["reset", "reset", "reset", "reset"]),
         (Class::Configuration, ["end", "end", "end", "end"]),
@@ -71,7 +71,7 @@ fn what_follows_from_a_failure_depends_on_its_class_and_on_whether_the_record_wa
             } else {
                 dispatcher.settle(Delivery { ticket: Ticket(0), outcome: Err(failure(class)) }, NOW);
             }
-            assert_eq!(dispatcher.ledger.in_flight(), 0, "it waits again");
+            assert_eq!(dispatcher.ledger.in_flight(), 0, "the record is requeued");
             consequence(&dispatcher)
         });
         assert_eq!(seen, expected, "{class:?}");
@@ -79,7 +79,7 @@ fn what_follows_from_a_failure_depends_on_its_class_and_on_whether_the_record_wa
 }
 
 #[test]
-fn while_the_sink_gives_back_a_failure_changes_nothing_but_what_goes_alone_after_it() {
+fn failure_during_reset_only_adds_suspects() {
     let resume_at = NOW;
     for flow in [Flow::Resetting { is_asked: true }, Flow::Shut { resume_at }, Flow::Collecting { resume_at }] {
         for (class, part) in [
@@ -101,7 +101,7 @@ fn while_the_sink_gives_back_a_failure_changes_nothing_but_what_goes_alone_after
 }
 
 #[test]
-fn a_reset_is_asked_for_once_and_awaited_with_its_reports() {
+fn reset_is_requested_once_and_waits_for_reports() {
     let mut dispatcher = dispatcher(2);
     assert_eq!(dispatcher.next_publication(NOW), Some(Ticket(1)));
     dispatcher.settle(Delivery { ticket: Ticket(0), outcome: Err(failure(Class::Sink)) }, NOW);
@@ -112,10 +112,10 @@ fn a_reset_is_asked_for_once_and_awaited_with_its_reports() {
     assert_eq!(dispatcher.next_publication(later), None, "1 has not been reported");
     dispatcher.settle(Delivery { ticket: Ticket(1), outcome: Err(failure(Class::Withdrawn)) }, later);
     assert_eq!(dispatcher.next_publication(later), Some(Ticket(0)));
-    assert_eq!(dispatcher.next_publication(later), Some(Ticket(1)), "and nothing is asked of it twice");
+    assert_eq!(dispatcher.next_publication(later), Some(Ticket(1)), "both records are retried in order");
 }
 
-/// A letter that goes again, of the row that has this ticket.
+/// Queues a replay of the row with ticket `of`.
 fn replay(dispatcher: &mut Dispatcher<Lsn>, of: Ticket, id: DeadLetterId) {
     let item = dispatcher.ledger.item(of).unwrap();
     let (identity, made) = (item.identity, item.made.clone());
@@ -125,7 +125,7 @@ fn replay(dispatcher: &mut Dispatcher<Lsn>, of: Ticket, id: DeadLetterId) {
 }
 
 #[test]
-fn a_letter_that_passes_a_row_that_is_held_ends_no_care_for_the_rows_that_failed() {
+fn replay_passing_a_held_row_keeps_the_bisection() {
     let mut dispatcher = dispatcher_with(4, Policy { flood_limit: 0, ..Policy::default() });
     assert_eq!(dispatcher.next_publication(NOW), Some(Ticket(1)));
     replay(&mut dispatcher, Ticket(0), DeadLetterId(1));
@@ -136,16 +136,16 @@ fn a_letter_that_passes_a_row_that_is_held_ends_no_care_for_the_rows_that_failed
     let later = NOW.after(Duration::from_secs(60));
     assert_eq!(dispatcher.next_publication(later), Some(Ticket(0)));
     dispatcher.refused(Ticket(0), Refusal::Failed(failure(Class::Row)), later);
-    assert_eq!(dispatcher.next_publication(later), Some(Ticket(4)), "row 0 is held, and the letter passes it");
+    assert_eq!(dispatcher.next_publication(later), Some(Ticket(4)), "row 0 is held, and the replay passes it");
     dispatcher.settle(Delivery { ticket: Ticket(4), outcome: Ok(()) }, later);
 
     let later = later.after(Duration::from_secs(60));
     assert_eq!(dispatcher.next_publication(later), Some(Ticket(0)));
-    assert_eq!(dispatcher.next_publication(later), None, "0 goes alone, for it was judged");
+    assert_eq!(dispatcher.next_publication(later), None, "0 was rejected, so it is sent alone");
     dispatcher.settle(Delivery { ticket: Ticket(0), outcome: Ok(()) }, later);
     assert_eq!(dispatcher.next_publication(later), Some(Ticket(1)));
-    assert_eq!(dispatcher.next_publication(later), None, "1 failed too, and goes alone");
+    assert_eq!(dispatcher.next_publication(later), None, "1 failed too, so it is sent alone");
     dispatcher.settle(Delivery { ticket: Ticket(1), outcome: Ok(()) }, later);
     assert_eq!([Some(Ticket(2)), Some(Ticket(3))], [0, 1].map(|_| dispatcher.next_publication(later)));
-    assert_eq!(dispatcher.lessons, Bisection::default(), "what is settled teaches nothing any more");
+    assert_eq!(dispatcher.lessons, Bisection::default(), "settled rows are no longer suspects");
 }

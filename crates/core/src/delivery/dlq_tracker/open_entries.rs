@@ -1,4 +1,4 @@
-//! What lies with the dead letters or is on its way there: how much, and of which keys.
+//! Counts open dead letters, in total and by key. The counts include queued writes.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use crate::position::Place;
 use crate::table::TableName;
 use crate::time::Moment;
 
-/// What one letter counts for.
+/// What one dead letter contributes to the counts.
 #[derive(Debug, Clone)]
 pub(super) struct Share {
     pub(super) key: Option<ParkingKey>,
@@ -16,7 +16,7 @@ pub(super) struct Share {
     pub(super) parked_bytes: u64,
 }
 
-/// What lies in the store or is on its way there.
+/// The totals of all open dead letters, and the keys that they park.
 #[derive(Debug, Default)]
 pub(super) struct Lying {
     pub(super) keys: BTreeMap<TableName, BTreeMap<KeyTexts, Parking>>,
@@ -25,38 +25,40 @@ pub(super) struct Lying {
     pub(super) parked_bytes: u64,
 }
 
-/// A parked key.
+/// The open dead letters of one parked key.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Parking {
-    /// Its letters. At none it is parked still, until an inventory says that it is not.
+    /// The number of open dead letters. At zero, the key stays parked until an inventory confirms it.
     pub(super) letters: u64,
-    /// From this row on.
+    /// Only rows from this ticket on are parked.
     pub(super) since: Ticket,
-    /// And not before this place, where its letters lay there already when the session began.
+    /// The place of the key's earliest dead letter, if it had any when the session began. Earlier rows are not parked.
     pub(super) first: Option<Place>,
-    /// It was found to be parked in the midst of a session.
+    /// Whether an inventory discovered the key in the middle of the session.
     pub(super) is_late: bool,
-    /// How many of its letters go again, or have gone and are to be ended.
+    /// The number of its dead letters that are being replayed or dropped.
     pub(super) under_way: u64,
-    /// How many of them, the last ones, were set aside in this session for the sake of the others: they go by themselves once those have.
+    /// The number of its last dead letters that this session parked. They are replayed automatically after the rest.
     pub(super) followers: u64,
-    /// Rows of it wait until then for its letters to go, and are not set aside.
+    /// Until this time, rows of the key wait for the replays to finish instead of being parked.
     pub(super) leaves_until: Option<Moment>,
 }
 
 impl Parking {
-    /// A key that is parked from this row on.
+    /// Returns the state of a key that is parked from this ticket on.
     pub(super) fn since(ticket: Ticket) -> Self {
         Self { letters: 0, since: ticket, first: None, is_late: false, under_way: 0, followers: 0, leaves_until: None }
     }
 
-    /// Nobody knows any more that all its letters go.
+    /// Stops expecting that all dead letters of the key will leave the DLQ.
     pub(super) fn stay(&mut self) {
         (self.followers, self.leaves_until) = (0, None);
     }
 
-    /// Whether a row of the key waits. One from before all its letters was published before they came to lie there, and comes again after a crash:
-    /// behind them it would be the last that anybody reads of its key.
+    /// Returns whether a row must be parked behind these dead letters.
+    ///
+    /// A row from before all of them was already published, and is only being read again after a crash. If it were
+    /// parked, its replay would make it the last event that consumers see for the key.
     pub(super) fn holds(&self, ticket: Ticket, place: &Place) -> bool {
         self.since <= ticket && !self.first.is_some_and(|first| place.is_before(&first))
     }
@@ -92,7 +94,7 @@ impl Lying {
         self.keys.get_mut(table)?.get_mut(&(route.clone(), key.clone()))
     }
 
-    /// No letter of a key lies there any more.
+    /// Removes a key that has no open dead letters left.
     pub(super) fn let_go(&mut self, key: Option<ParkingKey>) {
         let Some(ParkingKey { table, route, key }) = key else { return };
         if let Some(keys) = self.keys.get_mut(&table) {
@@ -100,7 +102,7 @@ impl Lying {
         }
     }
 
-    /// A letter that waited for another one has failed by itself: it lies there for a reason of its own from now on.
+    /// Updates the counts after a failed replay, which turns a parked dead letter into a root.
     pub(super) fn has_returned(&mut self, share: &Share) {
         self.roots += u64::from(!share.is_root);
         self.parked_bytes = self.parked_bytes.saturating_sub(share.parked_bytes);
@@ -109,7 +111,7 @@ impl Lying {
         }
     }
 
-    /// A letter has ended. Whether only an inventory can tell what that leaves.
+    /// Uncounts a dead letter. Returns whether its key now appears to have none left.
     pub(super) fn remove(&mut self, share: &Share) -> bool {
         self.letters = self.letters.saturating_sub(1);
         self.roots = self.roots.saturating_sub(u64::from(share.is_root));

@@ -1,9 +1,12 @@
-//! How a key that has events all the time leaves parking.
+//! Unparks a busy key.
 //!
-//! What is set aside behind letters that go follows by itself, but it takes a while: it is stored, found, sent, and noted as sent. Of a busy key the next
-//! row is there before that is over, and would be set aside in turn, for ever. So once all that lies there of a key is known to be on its way out, and is
-//! little, the next row of it waits instead, and the stream with it, until the key is let go: some hundredths of a second, once. It is not waited for long, nor
-//! for an operator, nor for a store that has failed.
+//! A parked row is replayed automatically after the dead letters before it. That takes time: the row is written,
+//! polled, published and concluded. On a busy key, the next row arrives before then and is parked too, so the key would
+//! stay parked forever.
+//!
+//! To break the cycle, the stream pauses once. If a key has few dead letters and all of them are about to leave the
+//! DLQ, its next row waits until the key is unparked. This typically takes tens of milliseconds. The wait has a time
+//! limit, and the stream never waits for an operator or for a failed store.
 
 use std::time::Duration;
 
@@ -14,29 +17,29 @@ use crate::port::Ticket;
 use crate::position::{Identity, Place};
 use crate::time::Moment;
 
-/// How many letters of a key are waited for.
+/// The stream waits only for keys with at most this many open dead letters.
 const FEW: u64 = 500;
 
-/// For how long the stream waits at most. Where that was not enough, it is not waited for the same key again before ten times as long.
+/// The longest wait. If it expires, the stream does not wait for the same key again for ten times as long.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// What the letters of its key mean to a row.
+/// How the dead letters of its key affect a row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Stance {
-    /// Nothing: none lies there, or it comes before them.
+    /// The key has no open dead letters, or the row is older than all of them.
     Free,
-    /// It is to be set aside behind them.
+    /// The row must be parked behind them.
     Parked,
-    /// It waits until they have gone, or until this moment.
+    /// The row waits until they have left the DLQ, or at most until `until`.
     Waits {
         until: Moment,
-        /// Some of them can be seen only once the group is committed.
+        /// Some of them cannot be replayed until the open Kafka transaction commits.
         for_commit: bool,
     },
 }
 
 impl Letters {
-    /// What the letters of its key mean to a row. Where none lies there it costs nothing.
+    /// Returns how the dead letters of its key affect a row. Does not parse the row if no key is parked.
     pub(crate) fn stance(&self, ticket: Ticket, identity: Identity, row: &WalRow, now: Moment) -> Stance {
         let place = Place::of(identity, row.commit_time);
         let Some(parking) = self.parking(row).filter(|parking| parking.holds(ticket, &place)) else {
@@ -48,8 +51,10 @@ impl Letters {
         }
     }
 
-    /// Letters were looked for, and taken up. A key leaves if all that lies there of it is under way or follows that, and the first of them is not one that has
-    /// only failed so far.
+    /// Starts unparking keys after a poll for marks.
+    ///
+    /// A key qualifies if each of its dead letters is being replayed or will follow automatically. In at-least-once
+    /// mode, one of its replays must also have succeeded already.
     pub(crate) fn see_what_leaves(&mut self, now: Moment) {
         let is_proven = |key: &ParkingKey| self.is_grouping || self.opened.contains(key);
         let mut keys: Vec<ParkingKey> = self.replays.values().filter_map(|share| share.key.clone()).collect();
@@ -63,7 +68,7 @@ impl Letters {
         }
     }
 
-    /// No row waits for letters any more.
+    /// Stops all rows from waiting for their keys to be unparked.
     pub(crate) fn wait_no_longer(&mut self) {
         self.lying.keys.values_mut().flat_map(|keys| keys.values_mut()).for_each(|parking| parking.leaves_until = None);
     }

@@ -1,4 +1,4 @@
-//! The books, entry by entry and against a simple model.
+//! Unit tests of the ledger, and a property test against a simple model.
 
 use crate::protocol::lsn::Lsn;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ fn letter() -> Item {
     Item { origin: Origin::Letter(DeadLetterId(7)), ..record(99, 10) }
 }
 
-/// Hands the next one over.
+/// Marks the next waiting item as in flight.
 fn publish_next(ledger: &mut Ledger<Lsn>) -> Option<Ticket> {
     let ticket = ledger.next_waiting()?;
     ledger.mark_in_flight(ticket);
@@ -39,13 +39,13 @@ fn ledger() -> Ledger<Lsn> {
     Ledger::new(Ticket(7), Lsn::new(100), None)
 }
 
-/// Hands everything over that waits.
+/// Marks all waiting items as in flight, and returns their ticket numbers.
 fn publish_all(ledger: &mut Ledger<Lsn>) -> Vec<u64> {
     std::iter::from_fn(|| publish_next(ledger)).map(|ticket| ticket.0).collect()
 }
 
 #[test]
-fn tickets_rise_from_the_first_and_none_is_used_again() {
+fn tickets_increase_and_are_not_reused() {
     let mut ledger = ledger();
     assert_eq!(ledger.issue(record(0, 0)), Ticket(7));
     publish_all(&mut ledger);
@@ -54,7 +54,7 @@ fn tickets_rise_from_the_first_and_none_is_used_again() {
 }
 
 #[test]
-fn what_is_owed_is_weighed_until_it_is_settled() {
+fn pending_rows_count_until_settled() {
     let mut ledger = ledger();
     let weight = record(0, 1000).weight();
     ledger.issue(record(0, 1000));
@@ -69,7 +69,7 @@ fn what_is_owed_is_weighed_until_it_is_settled() {
 }
 
 #[test]
-fn a_report_counts_once_and_only_for_a_record_that_is_out() {
+fn only_in_flight_records_accept_a_report() {
     let mut ledger = ledger();
     ledger.issue(record(0, 0));
     for stale in [Ticket(0), Ticket(6), Ticket(7), Ticket(8), Ticket(u64::MAX)] {
@@ -77,14 +77,14 @@ fn a_report_counts_once_and_only_for_a_record_that_is_out() {
     }
     publish_all(&mut ledger);
     assert_eq!(ledger.requeue(Ticket(7)), Report::Answered);
-    assert_eq!(ledger.acknowledge(Ticket(7)), Report::Stale, "it waits");
+    assert_eq!(ledger.acknowledge(Ticket(7)), Report::Stale, "the record is still waiting");
     publish_all(&mut ledger);
     assert_eq!(ledger.acknowledge(Ticket(7)), Report::Answered);
     assert_eq!((ledger.acknowledge(Ticket(7)), ledger.requeue(Ticket(7))), (Report::Stale, Report::Stale));
 }
 
 #[test]
-fn what_comes_back_leaves_again_first_and_in_order() {
+fn requeued_records_are_published_first_and_in_order() {
     let mut ledger = ledger();
     for ordinal in 0..5 {
         ledger.issue(record(ordinal, 0));
@@ -101,7 +101,7 @@ fn what_comes_back_leaves_again_first_and_in_order() {
 }
 
 #[test]
-fn a_record_that_is_out_stays_out_when_one_before_it_leaves_again() {
+fn requeue_leaves_later_records_in_flight() {
     let mut ledger = ledger();
     ledger.issue(record(0, 0));
     ledger.issue(record(1, 0));
@@ -114,7 +114,7 @@ fn a_record_that_is_out_stays_out_when_one_before_it_leaves_again() {
 }
 
 #[test]
-fn it_is_between_transactions_where_one_ends_and_at_rest_once_all_of_it_is_settled() {
+fn detects_transaction_boundaries() {
     let mut ledger = ledger();
     let stands = |ledger: &Ledger<Lsn>| (ledger.is_between_transactions(), ledger.is_settled_at_boundary());
     assert_eq!(stands(&ledger), (true, true));
@@ -139,7 +139,7 @@ fn it_is_between_transactions_where_one_ends_and_at_rest_once_all_of_it_is_settl
 }
 
 #[test]
-fn a_letter_has_its_place_and_is_not_owed() {
+fn replay_is_queued_but_not_pending() {
     let mut ledger = ledger();
     ledger.issue(letter());
     ledger.issue(record(0, 0));
@@ -147,14 +147,14 @@ fn a_letter_has_its_place_and_is_not_owed() {
     assert_eq!((ledger.pending().records, ledger.replays()), (1, 1));
     assert_eq!(publish_all(&mut ledger), [7, 8]);
     ledger.acknowledge(Ticket(8));
-    assert_eq!((ledger.watermark().position, ledger.watermark().events), (Lsn::new(120), 1), "7 holds nothing up");
+    assert_eq!((ledger.watermark().position, ledger.watermark().events), (Lsn::new(120), 1), "7 is a replay");
     assert_eq!((ledger.first_pending(), ledger.span()), (None, 2));
     ledger.acknowledge(Ticket(7));
     assert_eq!((ledger.replays(), ledger.span()), (0, 0));
 }
 
 #[test]
-fn a_letter_passes_what_waits_and_may_be_given_up() {
+fn replay_passes_waiting_rows_and_can_be_cancelled() {
     let mut ledger = ledger();
     ledger.issue(record(0, 0));
     assert_eq!(ledger.next_replay(), None);
@@ -165,11 +165,11 @@ fn a_letter_passes_what_waits_and_may_be_given_up() {
     assert_eq!(ledger.next_replay(), Some(Ticket(9)));
     ledger.cancel_replay(Ticket(9));
     ledger.cancel_replay(Ticket(7));
-    assert_eq!((ledger.next_replay(), ledger.replays(), ledger.pending().records), (None, 1, 1), "7 is no letter");
+    assert_eq!((ledger.next_replay(), ledger.replays(), ledger.pending().records), (None, 1, 1), "7 is not a replay");
 }
 
 #[test]
-fn letters_that_have_ended_keep_no_place_behind_a_row_that_waits_and_their_numbers_are_not_used_again() {
+fn finished_replays_free_their_entries_but_not_their_tickets() {
     let mut ledger = ledger();
     ledger.issue(record(0, 0));
     ledger.issue(letter());
@@ -188,12 +188,12 @@ fn letters_that_have_ended_keep_no_place_behind_a_row_that_waits_and_their_numbe
 }
 
 #[test]
-fn a_row_that_is_put_aside_is_not_published_and_settles_once() {
+fn dead_lettered_row_is_not_published_and_settles_once() {
     let mut ledger = ledger();
     ledger.issue(record(0, 0));
     ledger.issue(record(1, 0));
     ledger.close_transaction(Lsn::new(120), Timestamp::default());
-    assert_eq!(ledger.finish_dead_letter(Ticket(7)), Report::Stale, "it waits");
+    assert_eq!(ledger.finish_dead_letter(Ticket(7)), Report::Stale, "the record is still waiting");
     ledger.begin_dead_letter(Ticket(7));
     assert_eq!(publish_all(&mut ledger), [8]);
     assert_eq!((ledger.acknowledge(Ticket(7)), ledger.requeue(Ticket(7))), (Report::Stale, Report::Stale));
@@ -208,7 +208,7 @@ fn a_row_that_is_put_aside_is_not_published_and_settles_once() {
 }
 
 #[test]
-fn an_empty_transaction_after_what_is_owed_waits_for_it() {
+fn empty_transaction_waits_for_earlier_pending_rows() {
     let mut ledger = ledger();
     ledger.close_transaction(Lsn::new(110), Timestamp::default());
     assert_eq!(ledger.watermark().position, Lsn::new(110));
@@ -229,7 +229,7 @@ fn idle_progress_counts_no_events() {
     assert_eq!(ledger.watermark(), Watermark { position: Lsn::new(500), commit_time: None, events: 0 });
 }
 
-/// One thing that can happen to a ledger.
+/// One operation on a ledger.
 #[derive(Debug, Clone)]
 enum Step {
     Issue,
@@ -252,9 +252,9 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
-    /// The ledger against the slowest and plainest one there is: a list of every record ever, and of every boundary.
+    /// Compares the ledger with a naive model: a list of all records and a list of all boundaries.
     #[test]
-    fn the_watermark_is_the_last_rest_before_the_first_record_that_is_owed(
+    fn watermark_is_the_last_boundary_before_the_first_pending_record(
         steps in proptest::collection::vec(step(), 0..200),
     ) {
         let mut ledger = ledger();

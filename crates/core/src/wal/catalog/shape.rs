@@ -1,8 +1,8 @@
-//! A relation's shape that outlives the frame that told it: for as long as its description is awaited.
+//! An owned copy of a `Relation` message, kept while the relation awaits its description.
 
 use crate::protocol::pgoutput::{Column, Relation};
 
-/// See the module's documentation.
+/// A [`Relation`] that does not borrow from its frame.
 #[derive(Debug)]
 pub(super) struct Shape {
     pub(super) id: u32,
@@ -37,7 +37,7 @@ impl Shape {
         }
     }
 
-    /// As the server told it.
+    /// Returns the message as the server sent it.
     pub(super) fn as_told(&self) -> Relation<'_> {
         let Self { id, namespace, name, replica_identity, columns } = self;
         let columns = columns.iter().map(ShapeColumn::as_told).collect();
@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_shape_is_the_relation_that_it_was_made_of() {
+    fn shape_round_trips() {
         let column = |flags, name, type_id, type_modifier| Column { flags, name, type_id, type_modifier };
         let columns = [column(1, "id", 2950, -1), column(0, "Type", 1043, 259)].into_iter().collect();
         let relation = Relation { id: 7, namespace: "Shop", name: "Out.Box", replica_identity: b'f', columns };

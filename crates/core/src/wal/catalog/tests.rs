@@ -23,7 +23,7 @@ fn learn(catalog: &mut Catalog, id: u32, namespace: &str, name: &str) {
     catalog.described(id, &Description::default());
 }
 
-/// The name of the outbox that a relation is, `-` for another table, nothing for one that was never told.
+/// Returns the relation's outbox name, `-` for another table, or `None` for an unknown relation.
 fn lookup(catalog: &mut Catalog, relation: u32) -> Option<String> {
     Some(match catalog.outbox_of(relation)? {
         Lookup::Outbox { outbox, .. } => outbox.table.to_string(),
@@ -32,7 +32,7 @@ fn lookup(catalog: &mut Catalog, relation: u32) -> Option<String> {
 }
 
 #[test]
-fn a_relation_is_an_outbox_by_its_whole_name_and_its_case() {
+fn matches_outbox_by_exact_qualified_name() {
     let mut catalog = catalog(&[("public", "outbox"), ("Shop", "Order.Outbox")]);
     let cases = [
         ("public", "outbox", "public.outbox"),
@@ -52,14 +52,14 @@ fn a_relation_is_an_outbox_by_its_whole_name_and_its_case() {
 }
 
 #[test]
-fn the_empty_schema_is_the_servers_own() {
+fn empty_schema_means_pg_catalog() {
     let mut catalog = catalog(&[("pg_catalog", "outbox")]);
     learn(&mut catalog, 1, "", "outbox");
     assert_eq!(lookup(&mut catalog, 1).as_deref(), Some("pg_catalog.outbox"));
 }
 
 #[test]
-fn what_is_told_again_replaces_what_was_known() {
+fn new_relation_message_replaces_the_old_one() {
     let mut catalog = catalog(&[("public", "outbox")]);
     learn(&mut catalog, 1, "public", "outbox");
     learn(&mut catalog, 1, "public", "outbox_old");
@@ -69,7 +69,7 @@ fn what_is_told_again_replaces_what_was_known() {
 }
 
 #[test]
-fn an_outbox_is_known_once_it_is_described_and_each_time_that_it_is_told() {
+fn each_relation_message_of_an_outbox_needs_a_description() {
     let mut catalog = catalog(&[("public", "outbox")]);
     let tell = |catalog: &mut Catalog, id, name| {
         catalog.learn(&Relation { id, namespace: "public", name, replica_identity: b'd', columns: SmallVec::new() })
@@ -83,22 +83,22 @@ fn an_outbox_is_known_once_it_is_described_and_each_time_that_it_is_told() {
         assert_eq!(
             [catalog.take_describe_request(), catalog.take_describe_request()],
             [true, false],
-            "it is asked once"
+            "the description is requested once"
         );
-        assert_eq!(lookup(&mut catalog, 1), None, "not by its old shape either");
+        assert_eq!(lookup(&mut catalog, 1), None, "the old shape is not used meanwhile");
         catalog.described(2, &Description::default());
-        assert!(catalog.is_awaiting(), "the answer was about another");
+        assert!(catalog.is_awaiting(), "the description was for another relation");
         catalog.described(1, &Description::default());
         assert!(!catalog.is_awaiting() && !catalog.take_describe_request());
         assert_eq!(lookup(&mut catalog, 1).as_deref(), Some("public.outbox"));
     }
     tell(&mut catalog, 2, "orders");
-    assert!(!catalog.is_awaiting(), "of another table nothing is asked");
+    assert!(!catalog.is_awaiting(), "other tables need no description");
     catalog.described(2, &Description::default());
-    assert_eq!(lookup(&mut catalog, 2).as_deref(), Some("-"), "nor is an answer taken");
+    assert_eq!(lookup(&mut catalog, 2).as_deref(), Some("-"), "an unrequested description is ignored");
 }
 
-/// The payload of a row whose payload column has this type, as it would be published.
+/// Returns the published value of a row whose payload column has this type.
 fn published_payload(catalog: &mut Catalog, described: &Description, type_id: u32, text: &[u8]) -> Vec<u8> {
     let column = |name, type_id| Column { flags: 0, name, type_id, type_modifier: -1 };
     let columns = ["id", "aggregatetype", "aggregateid"].map(|name| column(name, 25)).into_iter();
@@ -115,7 +115,7 @@ fn published_payload(catalog: &mut Catalog, described: &Description, type_id: u3
 }
 
 #[test]
-fn a_column_of_a_domain_is_read_as_one_of_its_base() {
+fn domain_is_read_as_its_base_type() {
     const DOMAIN: u32 = 50_000;
     let mut catalog = catalog(&[("public", "outbox")]);
     let tell = |catalog: &mut Catalog, namespace, name| catalog.learn_type(&Type { id: DOMAIN, namespace, name });
@@ -123,7 +123,7 @@ fn a_column_of_a_domain_is_read_as_one_of_its_base() {
         ("", "bytea", r"\x0aff", &[0x0A, 0xFF]),
         ("", "bool", "t", b"true"),
         ("", "text", r"\x0aff", br"\x0aff"),
-        // Somebody's own type of the same name, and one that is text to us.
+        // A user-defined type named like a built-in one, and an unknown type. Both are read as text.
         ("public", "bytea", r"\x0aff", br"\x0aff"),
         ("public", "mood", "sad", b"sad"),
     ];
@@ -135,7 +135,7 @@ fn a_column_of_a_domain_is_read_as_one_of_its_base() {
 }
 
 #[test]
-fn a_domain_that_is_described_is_read_by_what_it_is_over_at_last() {
+fn nested_domain_is_read_as_its_innermost_base_type() {
     const DOMAINS: [u32; 2] = [50_000, 50_001];
     let domain = |id, base| TypeDescription {
         id,
@@ -148,7 +148,7 @@ fn a_domain_that_is_described_is_read_by_what_it_is_over_at_last() {
         (oid::BYTEA, r"\x0aff", &[0x0A, 0xFF]),
         (oid::BOOL, "t", b"true"),
         (oid::TEXT, r"\x0aff", br"\x0aff"),
-        // What is over an enum, or over something that cannot be read, stays what it is: text to us.
+        // A domain over an enum or an unsupported type is read as text.
         (60_000, "sad", b"sad"),
     ];
     for (base, text, published) in cases {
@@ -164,7 +164,7 @@ fn column(name: &'static str) -> Column<'static> {
     Column { flags: 0, name, type_id: oid::TEXT, type_modifier: -1 }
 }
 
-/// A letter of a row of four columns, as a relay with default options set it aside.
+/// Returns a dead letter for a row with the four default outbox columns.
 fn letter(record: Option<Record>) -> DeadLetter {
     let columns = ["id", "aggregatetype", "aggregateid", "payload"].map(column).into_iter().collect();
     let relation = Relation { id: 1, namespace: "public", name: "outbox", replica_identity: b'd', columns };
@@ -202,7 +202,7 @@ fn routing_to(replacement: &str) -> Catalog {
 }
 
 #[test]
-fn a_letter_goes_again_as_the_router_is_today_and_by_the_same_one_with_the_very_same_record() {
+fn reroute_uses_the_current_router() {
     let today = described(&["id", "aggregatetype", "aggregateid", "added", "payload"]);
     let as_it_was = routing_to("was.${routedByValue}").reroute(&letter(None), &today).unwrap();
     assert_eq!(as_it_was.topic.as_ref(), "was.order");
@@ -214,7 +214,7 @@ fn a_letter_goes_again_as_the_router_is_today_and_by_the_same_one_with_the_very_
 }
 
 #[test]
-fn a_letter_whose_row_cannot_be_routed_any_more_goes_again_with_the_record_that_it_had() {
+fn reroute_falls_back_to_the_stored_record() {
     let today = described(&["id", "aggregatetype", "aggregateid", "payload"]);
     let was = routing_to("was.${routedByValue}").reroute(&letter(None), &today).unwrap();
     let damaged = |record| DeadLetter { row: Row::default(), ..letter(record) };
@@ -232,6 +232,6 @@ fn a_letter_whose_row_cannot_be_routed_any_more_goes_again_with_the_record_that_
     ] {
         assert_eq!(catalog.reroute(&letter_of(Some(was.clone())), description), Ok(was.clone()), "{what}");
     }
-    assert!(nothing.reroute(&letter(None), &today).unwrap_err().reason.contains("no outbox any more"));
-    assert!(now.reroute(&damaged(None), &today).unwrap_err().reason.contains("cannot be read"));
+    assert!(nothing.reroute(&letter(None), &today).unwrap_err().reason.contains("no longer a configured outbox"));
+    assert!(now.reroute(&damaged(None), &today).unwrap_err().reason.contains("cannot parse the row"));
 }

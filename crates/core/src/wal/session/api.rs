@@ -1,10 +1,10 @@
-//! What a session is given when it begins, what it asks for, and what it leaves when it ends.
+//! A session's settings, the actions that it returns, and its result.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 #[cfg(doc)]
-use super::Session;
+use super::{Session, Start};
 use super::{Bisection, Notice, SessionError, TransactionLimits};
 use crate::diagnostics::failure::Failure;
 use crate::dlq::{Conclusion, DeadLetter, DeadLetterId, Policy};
@@ -17,28 +17,30 @@ use crate::table::TableName;
 use crate::time::Timestamp;
 use crate::wal::feedback;
 
-/// What an operator may choose about a session.
+/// The settings of a session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
-    /// The most rows that may be owed at once.
+    /// The maximum number of pending rows.
     pub max_records: usize,
-    /// The most bytes of rows that may be owed at once, by [`Item::weight`](crate::delivery::ledger::Item::weight).
+    /// The maximum total [`Item::weight`](crate::delivery::ledger::Item::weight) of pending rows, in bytes.
     pub max_bytes: usize,
-    /// Checkpoints and status updates.
+    /// The intervals of checkpoints and status updates.
     pub feedback: feedback::Settings,
-    /// The first wait after a failed delivery.
+    /// The initial backoff after a failed delivery.
     pub retry_initial: Duration,
-    /// The longest wait between deliveries that fail.
+    /// The maximum backoff after a failed delivery.
     pub retry_ceiling: Duration,
-    /// A source that says nothing for so long is taken for dead. At half of it the server is asked for a sign of life.
+    /// The session ends if the server sends nothing for this long. After half this time, it asks the server for a
+    /// reply.
     pub silence_timeout: Duration,
-    /// How long an ending session waits for what is owed and for its last checkpoint.
+    /// How long an ending session waits for pending rows and its last checkpoint.
     pub drain_timeout: Duration,
-    /// Stop by itself once everything before this position was received.
+    /// If set, the session stops once it has received everything before this position.
     pub stop_at: Option<Lsn>,
-    /// The sink commits records and position as one: [`Action::Commit`] takes the place of [`Action::Checkpoint`].
+    /// If set, turns on exactly-once mode: the sink commits records and the checkpoint in one transaction, and
+    /// [`Action::Commit`] replaces [`Action::Checkpoint`].
     pub grouping: Option<TransactionLimits>,
-    /// What becomes of rows that cannot be delivered.
+    /// How to handle rows that cannot be published.
     pub poison: Policy,
 }
 
@@ -59,67 +61,73 @@ impl Default for Settings {
     }
 }
 
-/// What the driver has to do.
+/// An operation for the driver to perform.
+///
+/// The driver must perform the DLQ actions (`SetAside`, `Conclude` and `TakeInventory`) in order. If one fails, it must
+/// discard the ones still queued and call [`Session::dlq_failed`]. In exactly-once mode, `SetAside` and `Conclude` go
+/// to the sink, and the driver reports a refusal to [`Session::dlq_write_refused`].
 #[derive(Debug)]
 pub enum Action<'a> {
-    /// Log it.
+    /// Log the notice.
     Notice(Notice),
-    /// Hand the record to the sink; a refusal goes to [`Session::refused`].
+    /// Publish the record. Report a refusal to [`Session::refused`], and the delivery report to
+    /// [`Session::delivery_reported`].
     Publish(Ticket, &'a Record),
-    /// Set the row aside, behind all that the store was asked for before; the answer goes to [`Session::set_aside`]. Where the store fails, here
-    /// or at one of the next two, it is asked for nothing more of what came before the failure, and that goes to
-    /// [`Session::letters_failed`]. Where records and position are committed as one, the store is the sink, and what it does not take goes to
-    /// [`Session::letter_refused`].
+    /// Write the dead letter to the DLQ store, then call [`Session::dead_lettered`].
     SetAside(Ticket, Box<DeadLetter>),
-    /// Write down how a marked letter ended, in the same order; the answer goes to [`Session::concluded`].
+    /// Store the outcome of a marked dead letter, then call [`Session::concluded`].
     Conclude(DeadLetterId, Conclusion),
-    /// Take the inventory of the letters, in the same order; it goes to [`Session::inventoried`].
+    /// Read the DLQ store's inventory, and pass it to [`Session::inventoried`].
     TakeInventory,
-    /// Ask the catalogue for what pgoutput does not tell of this relation, which is this outbox; the answer goes to
-    /// [`Session::described`]. No frame is taken before, so whoever gets no answer asks again until there is one.
+    /// Describe the outbox with this OID and name, and pass the result to [`Session::described`]. The stream may be
+    /// paused until then, so retry until it succeeds.
     Describe(u32, &'a TableName),
-    /// Reset the sink; the outcome goes to [`Session::sink_reset`].
+    /// Reset the sink, and report the outcome to [`Session::sink_reset`].
     ResetSink,
-    /// Make it durable; the outcome goes to [`Session::checkpointed`] or [`Session::checkpoint_failed`].
+    /// Save a checkpoint, then call [`Session::checkpointed`] or [`Session::checkpoint_failed`].
     Checkpoint(Progress),
-    /// Commit all that was published since the last commit together with this; the outcome goes to [`Session::committed`].
+    /// Commit the open transaction with this checkpoint, and report the outcome to [`Session::committed`].
     Commit(Progress),
-    /// Send it to the server. Nothing if the source is lost.
+    /// Send the status update to the server. Skip this if the connection is lost.
     Confirm(StatusUpdate),
-    /// The session is over, and so is its connection.
+    /// The session has ended. Close its connection.
     End(End),
 }
 
-/// How a session ended, and where the next one takes up.
+/// The result of a session, including the state that the next session starts from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct End {
-    /// Why.
+    /// Why the session ended.
     pub cause: Cause,
-    /// The watermark. The checkpoint store may not hold it yet where the next session of this process takes up.
+    /// The position at which the next session of this process starts. It is the watermark, which may not be
+    /// checkpointed yet. In exactly-once mode, it is the last committed position.
     pub position: Lsn,
-    /// When the last transaction before the position committed, where the checkpoint store may not know it.
+    /// The commit time of the last transaction before the position, in case the checkpoint store does not have it.
     pub commit_time: Option<Timestamp>,
-    /// See [`Start::first_owed`].
+    /// The value for the next session's [`Start::first_owed`].
     pub first_owed: Option<Identity>,
-    /// See [`Start::settled_ahead`].
+    /// The value for the next session's [`Start::settled_ahead`].
     pub settled_ahead: Arc<[Identity]>,
-    /// See [`Start::lessons`].
+    /// The value for the next session's [`Start::lessons`].
     pub lessons: Box<Bisection>,
-    /// See [`Start::first_ticket`].
+    /// The value for the next session's [`Start::first_ticket`].
     pub next_ticket: Ticket,
-    /// How many rows were taken from the log and are not settled. The next session publishes them.
+    /// The number of rows that were read but not settled. The next session publishes them.
     pub unsettled: usize,
-    /// How many settled records the checkpoint store is not known to hold. A process that starts anew publishes them again.
+    /// The number of settled rows that no confirmed checkpoint covers. A restarted process publishes them again.
     pub unsaved: u64,
-    /// How many records the sink still has.
+    /// The number of records still in flight.
     pub out: usize,
-    /// The sink must be reset before the next session gets it: it still has records, or it failed one and was not made anew.
+    /// Whether the sink must be reset before the next session, because it still has records or has not been reset since
+    /// a failure.
     pub needs_reset: bool,
 }
 
 impl End {
-    /// Whether rows behind the position were settled: a process that starts anew knows whole transactions only, up to the first that is not
-    /// wholly settled, and publishes those rows again.
+    /// Returns whether any row after the position is settled.
+    ///
+    /// A restarted process publishes those rows again, because a checkpoint covers only whole transactions, up to the
+    /// first one that is not fully settled.
     #[must_use]
     pub fn is_within_transaction(&self) -> bool {
         self.first_owed.is_some_and(|first| first.ordinal > 0) || !self.settled_ahead.is_empty()
@@ -129,17 +137,17 @@ impl End {
 /// Why a session ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Cause {
-    /// It was told to stop.
+    /// A stop was requested.
     Stopped,
-    /// Its source went away.
+    /// The replication connection was lost.
     SourceLost,
-    /// Its source said nothing for the silence timeout.
+    /// The server sent nothing for [`Settings::silence_timeout`], or the process was suspended for that long.
     Silent,
     /// A frame could not be applied.
     Broken(SessionError),
-    /// A record cannot be delivered, and waiting does not help.
+    /// A record cannot be delivered, and retrying does not help.
     Undeliverable(Identity, Failure),
-    /// What was to be committed as one was not, or nobody knows whether it was; with the row at fault, where it was one. The next session finds out
-    /// from the checkpoint.
+    /// The Kafka transaction was aborted, or the outcome of its commit is unknown. Includes the row that failed, if
+    /// any. The next session learns the outcome from the checkpoint.
     Aborted(Option<Identity>, Failure),
 }

@@ -1,7 +1,8 @@
-//! What is handed over and when it becomes durable; above all where records, letters and position are committed as one group.
+//! Decides when a session may write to the sink, and when it checkpoints or commits.
 //!
-//! A group grows for as long as there is something to add and it is not large enough, and is committed where a transaction of the source ends.
-//! It is never waited with: an open transaction of the sink keeps everybody who reads committed records from what lies behind it.
+//! Most of this concerns exactly-once mode. A Kafka transaction grows while records are waiting and it is below its
+//! limits, and it commits at the end of a source transaction. The session never keeps it open to wait for more rows,
+//! because an open transaction blocks `read_committed` consumers.
 
 use super::{Action, Cause, Phase, Session};
 use crate::delivery::dlq_tracker::Order;
@@ -14,7 +15,7 @@ use crate::time::Moment;
 use crate::wal::feedback::Urgency;
 
 impl Session {
-    /// The next record to hand over, if one may go now.
+    /// Returns the next record to publish, if any, and adds it to the open Kafka transaction.
     pub(super) fn next_publication(&mut self, now: Moment) -> Option<Ticket> {
         if !self.may_hand_over(now) {
             self.dispatcher.pass(now);
@@ -27,8 +28,10 @@ impl Session {
         Some(ticket)
     }
 
-    /// What to ask of the store of the letters now. Where that is the sink, letters are added to the group on the terms of records; only how one
-    /// ended that is in it already is said also when nothing more is to come.
+    /// Returns the next command for the DLQ store.
+    ///
+    /// In exactly-once mode, an ending session stops adding dead letters just as it stops adding records. It still adds
+    /// conclusions, because their replays are already in the transaction.
     pub(super) fn next_order(&mut self, now: Moment) -> Option<Order> {
         let takes_rows = match &self.group {
             None => true,
@@ -52,27 +55,29 @@ impl Session {
         Some(action)
     }
 
-    /// Whether records may be added to the group, where there are groups.
+    /// Returns whether the open Kafka transaction accepts records. Always true in at-least-once mode.
     fn may_hand_over(&self, now: Moment) -> bool {
         let Some(group) = &self.group else { return true };
         let is_closed = group.is_full(now, self.decoder.delay()) && self.dispatcher.ledger.is_between_transactions();
         self.takes_more() && !is_closed && !group.is_broken() && !self.feedback.is_saving()
     }
 
-    /// Whether what was taken from the log goes into the group still. A session that ends for lack of its source may lack the end of a transaction
-    /// too, and adds nothing.
+    /// Returns whether rows may still be added to the Kafka transaction. A session that lost its source adds none,
+    /// because it may never receive the end of the source transaction.
     fn takes_more(&self) -> bool {
         matches!(self.phase, Phase::Running | Phase::Ending { cause: Cause::Stopped, .. })
     }
 
-    /// What is to be made durable now, if anything is.
+    /// Returns the progress to checkpoint or commit now, if any.
     pub(super) fn poll_progress(&mut self, now: Moment) -> Option<Progress> {
         let wanted = self.wanted_progress(now)?;
         self.feedback.poll_checkpoint(self.dispatcher.ledger.watermark(), wanted, now)
     }
 
-    /// How soon progress is wanted durable; `None` while it cannot be: a group is committed as a whole, once the sink has all of it and no more is
-    /// to come. Where it is held up between transactions no more is to come, and what is open keeps readers waiting.
+    /// Returns how soon a checkpoint is needed, or `None` while none is possible.
+    ///
+    /// A Kafka transaction commits as soon as the sink has acknowledged all of it and no more records can be added.
+    /// That includes a hold between source transactions, so that consumers are not blocked during the hold.
     pub(super) fn wanted_progress(&self, now: Moment) -> Option<Urgency> {
         let in_time = if self.is_settled_for_good(now) { Urgency::Now } else { Urgency::InTime };
         let Some(group) = &self.group else { return Some(in_time) };
@@ -90,8 +95,8 @@ impl Session {
         !group.is_broken() && self.dispatcher.ledger.is_settled_at_boundary() && !self.dispatcher.letters.has_ends()
     }
 
-    /// Gives a group up that is held up in the midst of a transaction for too long. The next session begins that one anew, and what of it was
-    /// there already keeps nobody waiting until then.
+    /// Aborts a Kafka transaction that has been blocked for too long in the middle of a source transaction. This
+    /// unblocks consumers. The next session reads that source transaction again.
     pub(super) fn watch_hold(&mut self, now: Moment) {
         let Self { group: Some(group), dispatcher, feedback, .. } = self else { return };
         let is_open = !group.is_empty() && !feedback.is_saving();
@@ -106,7 +111,7 @@ impl Session {
         }
     }
 
-    /// The row and the failure of a delivery that takes its group with it.
+    /// Returns the row and the failure if this delivery report must abort the Kafka transaction.
     pub(super) fn failed_in_group(&self, delivery: &Delivery) -> Option<(Option<Identity>, Failure)> {
         self.group.as_ref().filter(|_| self.dispatcher.ledger.is_in_flight(delivery.ticket))?;
         let failure = delivery.outcome.as_ref().err()?.clone();

@@ -1,4 +1,4 @@
-//! The way in: what each message of the stream means to the session.
+//! Turns the messages of the replication stream into routed rows and transaction boundaries.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -23,125 +23,131 @@ use crate::time::Timestamp;
 use crate::wal::catalog::{Catalog, Lookup};
 use crate::wal::traffic::Traffic;
 
-/// So many rows are remembered that were settled while one before them was not: 5 MB of them. Each connection that is lost meanwhile may add as many as are
-/// taken from the log at once; what is beyond them is published again.
+/// The maximum number of rows (5 MB) to remember as settled ahead of the watermark. Each lost connection can add as
+/// many as the ledger holds. Rows beyond the limit are published again.
 const MOST_AHEAD: usize = 200_000;
 
 /// Why a frame could not be applied.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SessionError {
-    /// A frame was given while none was wanted.
-    #[error("[unexpected] a frame was given to a session that had not asked for one")]
+    /// The driver passed a frame while [`Session::wants_frames`](super::Session::wants_frames) was false.
+    #[error("[unexpected] the session received a frame while it was paused")]
     NotReady,
-    /// The bytes are no pgoutput message.
-    #[error("[postgres_protocol_error] the server sent a message that cannot be read")]
+    /// The frame is not a valid pgoutput message.
+    #[error("[postgres_protocol_error] cannot parse a pgoutput message from the server")]
     Unreadable(#[from] ParseError),
-    /// The order of the messages is not that of the protocol.
-    #[error("[postgres_protocol_error] the server broke the replication protocol: {0}")]
+    /// The sequence of messages violates the protocol.
+    #[error("[postgres_protocol_error] the server violated the replication protocol: {0}")]
     Protocol(#[from] ProtocolError),
-    /// The server's log is not the one that was settled.
+    /// The server's WAL differs from the WAL that was settled.
     #[error(transparent)]
     Diverged(#[from] Diverged),
-    /// A row of an outbox cannot become a record, and the configuration says to stop in front of it.
-    #[error("[row_unpublishable] a row of {table} cannot be published ({id}commit {commit}, insert {place} of its transaction): {fault}",
+    /// An outbox row cannot be routed, and the relay is configured to stop at a bad row.
+    #[error(
+        "[row_unpublishable] cannot publish a row of {table} ({id}commit {commit}, insert {number} of its \
+         transaction): {fault}",
         id = .event_id.as_ref().map(|id| format!("id {id}, ")).unwrap_or_default(),
-        commit = .identity.commit_lsn, place = .identity.ordinal + 1)]
+        commit = .identity.commit_lsn,
+        number = .identity.ordinal + 1
+    )]
     Row {
         /// The outbox.
         table: TableName,
-        /// Which row.
+        /// The row's identity.
         identity: Identity,
-        /// The text of the column that the header `id` is made of, where there is one.
+        /// The text of the column for the `id` header, if any.
         event_id: Option<String>,
-        /// What is wrong with it.
+        /// The routing error.
         fault: RowError,
     },
-    /// A row of an outbox was updated, and the configuration forbids it.
+    /// An outbox row was updated, and the configuration forbids that.
     #[error(
-        "[outbox_updated] a row of {0} was updated, and table.op.invalid.behavior is fatal: outbox rows must not be updated; let the publication publish inserts only, or set the option to warn"
+        "[outbox_updated] a row of {0} was updated: outbox rows must not be updated, and table.op.invalid.behavior is \
+         fatal; make the publication publish only inserts, or set the option to warn"
     )]
     Updated(TableName),
 }
 
-/// How a server broke the protocol.
+/// A violation of the replication protocol by the server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ProtocolError {
     /// BEGIN within a transaction.
-    #[error("BEGIN of {next} within the transaction {open}")]
+    #[error("BEGIN of {next} inside transaction {open}")]
     NestedBegin {
         /// The open transaction.
         open: Lsn,
-        /// The one that begins.
+        /// The new transaction.
         next: Lsn,
     },
     /// COMMIT without BEGIN.
     #[error("COMMIT of {0} without a BEGIN")]
     CommitOutside(Lsn),
     /// COMMIT of another transaction.
-    #[error("COMMIT of {committed} in the transaction {open}")]
+    #[error("COMMIT of {committed} inside transaction {open}")]
     CommitOfAnother {
         /// The open transaction.
         open: Lsn,
-        /// The one that the server says is complete.
+        /// The transaction that the COMMIT names.
         committed: Lsn,
     },
-    /// A commit that ends before it begins, or before what was already complete.
-    #[error("the transaction {commit_lsn} ends at {commit_end}, but {behind} is complete already")]
+    /// A commit record that ends before it begins, or before the end of the previous transaction.
+    #[error("transaction {commit_lsn} ends at {commit_end}, but the stream has already reached {behind}")]
     Backwards {
-        /// The commit.
+        /// The commit LSN.
         commit_lsn: Lsn,
-        /// Its end.
+        /// The commit's end LSN.
         commit_end: Lsn,
-        /// What was complete.
+        /// The end of the previous transaction, or the start position.
         behind: Lsn,
     },
     /// A row outside of any transaction.
-    #[error("a row outside of any transaction")]
+    #[error("a row arrived outside of a transaction")]
     RowOutside,
-    /// A row of a relation whose shape was never told.
-    #[error("a row of relation {0}, whose shape was never told")]
+    /// A row of a relation for which the server sent no `Relation` message.
+    #[error("a row of relation {0} arrived before its Relation message")]
     UnknownRelation(u32),
 }
 
-/// What is worth a line in the log.
+/// An event for the driver to log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Notice {
-    /// Rows of an outbox were updated; said once a transaction, at the level that the configuration names.
+    /// Outbox rows were updated. Reported once for each transaction, at the configured log level.
     Updated(TableName, InvalidOperation),
-    /// Rows of an outbox were deleted or truncated while the publication says so; said once a connection.
+    /// Outbox rows were deleted or truncated, and the publication includes those operations. Reported once for each
+    /// connection.
     Removed(TableName),
-    /// Rows come of the table that was this outbox, under another name: nobody configured that one.
+    /// This outbox's table was renamed, and its new name is not a configured outbox.
     Renamed(TableName),
-    /// The records that are to become visible together have waited for so long, and the broker gives them up after so long.
+    /// The open Kafka transaction has used half of its timeout. The fields are its age and the timeout.
     GroupOld(Duration, Duration),
-    /// The server sent messages of a kind that protocol 1 does not know; said once a connection.
+    /// The server sent a message type that is not in protocol version 1. Reported once for each connection.
     UnknownMessage(u8),
 }
 
-/// What was counted since the session began.
+/// Counts since the start of the session.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counters {
-    /// Transactions that were received whole.
+    /// Transactions that were received completely.
     pub transactions: u64,
-    /// Rows that were taken in to be published: those that became records, and the bad ones that are set aside instead.
+    /// Outbox rows accepted for delivery, including bad rows that are dead-lettered instead.
     pub events: u64,
-    /// Of them, rows that cannot become a record.
+    /// The rows among `events` that could not be routed.
     pub bad_rows: u64,
-    /// Letters that were set aside for a reason of their own.
+    /// Rows that were dead-lettered because they failed.
     pub set_aside: u64,
-    /// Letters that were set aside because another one of their key lies there.
+    /// Rows that were dead-lettered because their key was parked.
     pub parked: u64,
-    /// Letters that were sent again.
+    /// Replays that succeeded.
     pub replayed: u64,
-    /// Letters that were sent again and failed again.
+    /// Replays that failed.
     pub returned: u64,
-    /// Letters that an operator gave up.
+    /// Dead letters that an operator dropped.
     pub given_up: u64,
     /// Rows that the router dropped by rule.
     pub dropped: u64,
-    /// Inserts into tables that are no outbox.
+    /// Inserts into tables that are not outboxes.
     pub other_inserts: u64,
     /// Updates of outbox rows.
     pub updates: u64,
@@ -151,37 +157,37 @@ pub struct Counters {
     pub truncates: u64,
     /// Updates, deletes and truncations of other tables.
     pub other_changes: u64,
-    /// Messages of `pg_logical_emit_message`.
+    /// Messages from `pg_logical_emit_message`.
     pub logical_messages: u64,
-    /// Messages of an unknown kind.
+    /// Messages of an unknown type.
     pub unknown_messages: u64,
     /// Transactions from before the start position.
     pub skipped_transactions: u64,
-    /// Rows that the last session of this process, or another relay before us, had settled already.
+    /// Rows that an earlier session of this process, or a previous relay, had already settled.
     pub skipped_rows: u64,
-    /// Reports of the sink about records that were not out.
+    /// Ignored reports about records that were not in flight.
     pub stale_reports: u64,
 }
 
-/// See the module's documentation.
+/// Decodes and routes the rows of one connection, and skips the rows that are already settled.
 #[derive(Debug)]
 pub(super) struct Decoder {
     catalog: Catalog,
     timeline: Timeline,
     start: Lsn,
-    /// Until the stream has reached the start, on the log that was settled.
+    /// Set until the stream has reached the start position and passed the check.
     retrace: Option<Retrace>,
     on_bad_row: OnBadRow,
-    /// See [`Start::first_owed`]; forgotten once its transaction is complete.
+    /// See [`Start::first_owed`]. Cleared when its transaction is complete.
     first_owed: Option<Identity>,
     /// See [`Start::settled_ahead`].
     settled_ahead: Arc<[Identity]>,
     /// See [`Start::settled_rows`].
     settled_rows: Option<SettledRows>,
     open: Option<Transaction>,
-    /// How long after its commit the server sent the transaction that began last.
+    /// The time between the commit of the latest transaction and the server sending it.
     delay: Duration,
-    /// The end of the last complete transaction, or where the session started.
+    /// The end of the last complete transaction, or the start position.
     complete: Lsn,
     received: Lsn,
     counters: Counters,
@@ -198,14 +204,15 @@ pub(super) struct Decoder {
 /// How many values the records did not preserve, by outbox and column name.
 pub type LossyValues = BTreeMap<(TableName, Arc<str>), u64>;
 
-/// A transaction whose COMMIT has not come.
+/// A source transaction whose COMMIT has not arrived.
 #[derive(Debug)]
 struct Transaction {
     commit_lsn: Lsn,
     commit_time: Timestamp,
     /// The ordinal of the next insert.
     ordinal: u64,
-    /// It lies before the start position: settled, and sent again only because the slot is older.
+    /// Whether it is before the start position. It is then already settled, and arrives only because the slot is
+    /// behind.
     is_skipped: bool,
     has_said_updated: bool,
 }
@@ -236,9 +243,9 @@ impl Decoder {
         }
     }
 
-    /// Takes in one message. A row that is to be published comes back, with its record or with what is wrong with it.
+    /// Applies one message. For an outbox row to deliver, returns an item with the record or the routing error.
     pub(super) fn apply(&mut self, frame: &XLogData, ledger: &mut Ledger<Lsn>) -> Result<Option<Item>, SessionError> {
-        // By reference: a message is several hundred bytes, and moving it costs more than reading it.
+        // Match by reference, because a message is several hundred bytes and moving it costs more than parsing it.
         match &Message::parse(&frame.data) {
             Ok(Message::Insert(insert)) => return self.on_insert(insert, frame),
             Ok(Message::Begin(begin)) => self.on_begin(*begin, frame.server_time)?,
@@ -260,7 +267,8 @@ impl Decoder {
         Ok(None)
     }
 
-    /// While a transaction is open the server's WAL end says nothing about what was sent of it.
+    /// Advances to the server's WAL end. Does nothing inside a transaction, because the WAL end does not show how much
+    /// of that transaction has been sent.
     pub(super) fn on_keepalive(&mut self, keepalive: &Keepalive, ledger: &mut Ledger<Lsn>) -> Result<(), SessionError> {
         if self.open.is_none() {
             self.reach(keepalive.wal_end)?;
@@ -270,12 +278,12 @@ impl Decoder {
         Ok(())
     }
 
-    /// Whether the log before the start is not known to be the one that was settled.
+    /// Returns whether the WAL before the start position has yet to pass the divergence check.
     pub(super) fn is_retracing(&self) -> bool {
         self.retrace.is_some()
     }
 
-    /// The server has sent everything that committed before this place.
+    /// Finishes the divergence check if `position`, up to which the server has sent all commits, has reached the start.
     fn reach(&mut self, place: Lsn) -> Result<(), Diverged> {
         if let Some(retrace) = self.retrace.filter(|_| place >= self.start) {
             retrace.judge()?;
@@ -284,8 +292,8 @@ impl Decoder {
         Ok(())
     }
 
-    /// Whether a part of a transaction was taken in: of the open one, or of one that the last connection broke off and that
-    /// has not come again yet.
+    /// Returns whether a transaction is partly processed. It is either the open one, or one that the previous
+    /// connection interrupted and that has not been received again.
     pub(super) fn is_in_transaction(&self) -> bool {
         let is_ahead = |last: &Identity| last.commit_lsn >= self.complete && last.timeline == self.timeline;
         self.open.is_some()
@@ -293,23 +301,23 @@ impl Decoder {
             || self.settled_ahead.last().is_some_and(is_ahead)
     }
 
-    /// How many rows are remembered that were settled ahead of the position of an earlier session.
+    /// Returns the number of rows remembered as settled ahead by earlier sessions.
     #[cfg(test)]
     pub(super) fn remembered(&self) -> usize {
         self.settled_ahead.len()
     }
 
-    /// Whether the next frame has to wait for the description of an outbox.
+    /// Returns whether the stream is paused for the description of an outbox.
     pub(super) fn is_awaiting_description(&self) -> bool {
         self.catalog.is_awaiting()
     }
 
-    /// Whether a description has to be asked for. Says so once for each.
+    /// Returns whether a description must be requested. Returns `true` only once for each request.
     pub(super) fn take_question(&mut self) -> bool {
         self.catalog.take_describe_request()
     }
 
-    /// The outbox whose description is awaited.
+    /// Returns the OID and name of the outbox that awaits its description.
     pub(super) fn undescribed(&self) -> Option<(u32, &TableName)> {
         self.catalog.awaited()
     }
@@ -318,7 +326,7 @@ impl Decoder {
         self.catalog.described(relation, description);
     }
 
-    /// The insert that waited for a description, once that has arrived.
+    /// Returns the deferred insert, once its description has arrived.
     pub(super) fn take_deferred(&mut self) -> Option<XLogData> {
         self.deferred.take_if(|_| !self.catalog.is_awaiting())
     }
@@ -327,7 +335,7 @@ impl Decoder {
         std::mem::take(&mut self.lossy_values)
     }
 
-    /// See [`Catalog::route_anew`].
+    /// Routes a dead letter's row with the current configuration. See [`Catalog::reroute`].
     pub(super) fn route_anew(&self, letter: &DeadLetter, description: &Description) -> Result<Record, RowError> {
         self.catalog.reroute(letter, description)
     }
@@ -348,12 +356,12 @@ impl Decoder {
         &self.traffic
     }
 
-    /// When the open transaction committed, unless it was settled before.
+    /// Returns the commit time of the open transaction, unless it is already settled.
     pub(super) fn open_commit_time(&self) -> Option<Timestamp> {
         self.open.as_ref().filter(|open| !open.is_skipped).map(|open| open.commit_time)
     }
 
-    /// The commit of the open transaction.
+    /// Returns the commit LSN of the open transaction.
     pub(super) fn open_commit(&self) -> Option<Lsn> {
         self.open.as_ref().map(|open| open.commit_lsn)
     }
@@ -362,17 +370,17 @@ impl Decoder {
         self.notices.pop_front()
     }
 
-    /// The identity of the row that would come next in the open transaction. Where that one has not begun again yet, what
-    /// the last connection knew of it.
+    /// Returns the identity of the next row in the open transaction. If an interrupted transaction has not been
+    /// received again yet, returns its first pending row from the previous session.
     pub(super) fn next_identity(&self) -> Option<Identity> {
         let Some(open) = self.open.as_ref().filter(|open| !open.is_skipped) else { return self.first_owed };
         let next = Identity { timeline: self.timeline, commit_lsn: open.commit_lsn, ordinal: open.ordinal };
-        // Of a transaction that was settled in part before, what has not come again yet is still settled.
+        // Rows that the previous session settled stay settled, even if they have not been received again yet.
         let settled = self.first_owed.filter(|first| is_settled_before(next, *first));
         Some(settled.unwrap_or(next))
     }
 
-    /// The rows behind the watermark that are settled, by this session or by those before it.
+    /// Returns the rows after the watermark that this session or an earlier one settled.
     pub(super) fn settled_ahead(&self, ledger: &Ledger<Lsn>) -> Arc<[Identity]> {
         let watermark = ledger.watermark().position;
         let is_ahead = |row: &Identity| row.commit_lsn >= watermark && row.timeline == self.timeline;
@@ -383,8 +391,8 @@ impl Decoder {
         ahead.into()
     }
 
-    /// What was settled ahead of a position is of no use once the watermark has passed it. Until then the next session has to know of it, for its rows
-    /// are not in the books of this one.
+    /// Forgets the inherited settled rows once the watermark has passed all of them. Until then they must be passed on
+    /// to the next session, because they are not in this session's ledger.
     fn forget_passed(&mut self, watermark: Lsn) {
         if self.settled_ahead.last().is_some_and(|last| last.commit_lsn < watermark) {
             self.settled_ahead = Arc::default();
@@ -397,8 +405,8 @@ impl Decoder {
         }
         self.reach(begin.final_lsn)?;
         self.delay = sent_at.since(begin.commit_time).unwrap_or_default();
-        // The server's own rule: a transaction is settled if and only if its commit record starts before the position
-        // (`SnapBuildXactNeedsSkip` in snapbuild.c).
+        // This is the server's own rule: it skips a transaction if and only if its commit record starts before the
+        // position (`SnapBuildXactNeedsSkip` in snapbuild.c).
         let is_skipped = begin.final_lsn < self.start;
         self.open = Some(Transaction {
             commit_lsn: begin.final_lsn,
@@ -440,7 +448,8 @@ impl Decoder {
         Ok(())
     }
 
-    /// A row counts only once it is taken in, so that one that ends the session is the first that the next one owes.
+    /// Handles an insert. The ordinal advances only on success, so a row that ends the session is the next session's
+    /// first pending row.
     fn on_insert(&mut self, insert: &Insert<'_>, frame: &XLogData) -> Result<Option<Item>, SessionError> {
         if self.has_new_label(insert, frame) && self.catalog.describe_again(insert.relation) {
             self.deferred = Some(frame.clone());
@@ -532,7 +541,8 @@ impl Decoder {
         }
     }
 
-    /// Rows that are gone publish nothing, as with Debezium. (A TRUNCATE would end its task; here it is counted.)
+    /// Counts a DELETE or TRUNCATE. Like Debezium, walpost publishes nothing for it. (A TRUNCATE would fail Debezium's
+    /// task.)
     fn on_removal(&mut self, relation: u32, counter: fn(&mut Counters) -> &mut u64) -> Result<(), ProtocolError> {
         if self.open.is_none() {
             return Err(ProtocolError::RowOutside);
@@ -557,7 +567,7 @@ impl Decoder {
     }
 }
 
-/// Whether an event comes before the first one owed of the same timeline, within the transaction of that one.
+/// Returns whether a row is before `first_pending` in the same transaction. Both must be on the same timeline.
 fn is_settled_before(identity: Identity, first_owed: Identity) -> bool {
     identity.commit_lsn == first_owed.commit_lsn && identity.ordinal < first_owed.ordinal
 }

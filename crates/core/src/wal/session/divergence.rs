@@ -1,63 +1,68 @@
-//! Whether the log between the slot and the start position is the one that was settled.
+//! Detects a server whose WAL before the start position is not the WAL that was settled.
 //!
-//! A server that is set back to a copy of its disk keeps its system identifier and its timeline, and writes other transactions at the same places.
-//! Its log ends before the checkpoint only until it has written as much again; from then on it looks like any server whose slot is behind after a
-//! crash. So that part of the log is not left for the server to skip: it is read once more, and nothing of it is published. The server reads it
-//! either way, from the slot's `restart_lsn`.
+//! A server restored from a disk snapshot keeps its system identifier and timeline, and writes new transactions at old
+//! LSNs. At first its WAL ends before the checkpoint, which the startup check detects. Once it has written past the
+//! checkpoint, it looks like any server whose slot is behind after a crash.
 //!
-//! On the same log, the last transaction before the position is the one whose time the checkpoint has. Those before it may bear later times, for a
-//! commit reads the clock before it takes its place (`RecordTransactionCommit` in xact.c), and clocks are set back: so only the last one decides,
-//! and only where rows of an outbox would be lost.
+//! The relay therefore streams from the slot's confirmed position instead of letting the server skip that WAL. It
+//! publishes nothing from that range. The server reads the range anyway, from the slot's `restart_lsn`.
+//!
+//! If the WAL is unchanged, the last transaction before the start position has the checkpoint's commit time. Earlier
+//! transactions may have later times, because a commit reads the clock before it gets its LSN
+//! (`RecordTransactionCommit` in xact.c), and because clocks can be set back. So the check fails only if the last
+//! transaction is newer than the checkpoint and outbox rows would be lost.
 
 use super::Start;
 use crate::protocol::lsn::Lsn;
 use crate::time::Timestamp;
 
-/// The log before the start position holds rows that were never published.
+/// The WAL before the start position contains outbox rows that were never published.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "[wal_diverged] everything up to {position} was settled with a commit of {}, and the server's log has outbox rows before it that were committed later, from {} on: it was restored from older data, and has written other rows in that place; or these rows are of a publication that was not read then",
+    "[wal_diverged] the WAL before {position} was settled with a commit at {}, but it now contains outbox rows \
+     committed later, from {} on: the server was restored from older data and wrote new rows at those positions, or \
+     the rows belong to a publication that was not read at the time",
     .settled.to_rfc3339(), .first.to_rfc3339()
 )]
 pub struct Diverged {
     /// The start position.
     pub position: Lsn,
-    /// When the last settled transaction committed.
+    /// The commit time of the last settled transaction.
     pub settled: Timestamp,
-    /// When the first of those rows was committed.
+    /// The commit time of the first unpublished row.
     pub first: Timestamp,
 }
 
-/// See the module's documentation.
+/// Compares the commit times before the start position with the checkpoint's.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Retrace {
     position: Lsn,
     settled: Timestamp,
-    /// The time of the first row of an outbox that is younger than what was settled.
+    /// The commit time of the first outbox row that is newer than the checkpoint.
     first_younger: Option<Timestamp>,
     is_last_younger: bool,
 }
 
 impl Retrace {
-    /// Of a session whose stream begins before its position.
+    /// Returns a check if the stream begins before the start position and the checkpoint has a commit time.
     pub(super) fn of(start: &Start) -> Option<Self> {
         let settled = start.retraces_from.and(start.commit_time)?;
         Some(Self { position: start.position, settled, first_younger: None, is_last_younger: false })
     }
 
-    /// A row of an outbox lies before the position.
+    /// Records an outbox row before the start position.
     pub(super) fn on_row(&mut self, commit_time: Timestamp) {
         if commit_time > self.settled {
             self.first_younger.get_or_insert(commit_time);
         }
     }
 
-    /// A transaction lies before the position.
+    /// Records a commit before the start position.
     pub(super) fn on_commit(&mut self, commit_time: Timestamp) {
         self.is_last_younger = commit_time > self.settled;
     }
 
-    /// The verdict, once the stream has reached the position.
+    /// Returns the result. Call this once the stream has reached the start position.
     pub(super) fn judge(&self) -> Result<(), Diverged> {
         match self.first_younger.filter(|_| self.is_last_younger) {
             Some(first) => Err(Diverged { position: self.position, settled: self.settled, first }),

@@ -1,7 +1,7 @@
-//! How a session ends, and when: told to, for lack of a source, or because of what cannot be delivered.
+//! Ends a session: on request, when the source is lost or silent, or after an error.
 //!
-//! What is owed is awaited for the drain timeout and no longer. Where nothing is worth awaiting, because the sink or the slot may be another's by
-//! now, it ends at once.
+//! An ending session waits for pending rows for at most the drain timeout. It ends immediately if the Kafka transaction
+//! is aborted, or if another instance may have taken over the sink or the slot.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,21 +16,22 @@ impl Session {
     pub(super) fn end(&mut self, cause: Cause, now: Moment) {
         let deadline = match (&self.phase, &cause) {
             (Phase::Running, _) => now.after(self.settings.drain_timeout),
-            // What needs an operator takes the place of a stop and of a lost source; the deadline stays.
+            // An error replaces a stop or a lost source as the cause, because it may need an operator. The deadline
+            // stays.
             (
                 Phase::Ending { cause: Cause::Stopped | Cause::SourceLost | Cause::Silent, deadline },
                 Cause::Broken(_) | Cause::Undeliverable(..) | Cause::Aborted(..),
             ) => *deadline,
-            // A stop has its last checkpoint, also when the source goes away meanwhile.
+            // A stop replaces a lost source, so that the last checkpoint is still written.
             (Phase::Ending { cause: Cause::SourceLost | Cause::Silent, deadline }, Cause::Stopped) => *deadline,
             (Phase::Ending { .. } | Phase::Ended, _) => return,
         };
         self.phase = Phase::Ending { cause, deadline };
-        // No more letters are looked for.
+        // An ending session no longer polls for marks, so rows must not wait for replays.
         self.dispatcher.letters.wait_no_longer();
     }
 
-    /// Gives the group up. Nothing is awaited: whatever the sink still does belongs to what is given up.
+    /// Abandons the Kafka transaction and ends the session immediately. In-flight records are aborted with it.
     pub(super) fn abort(&mut self, identity: Option<Identity>, failure: Failure, now: Moment) {
         self.group.iter_mut().for_each(Group::break_off);
         self.end(Cause::Aborted(identity, failure), now);
@@ -39,8 +40,8 @@ impl Session {
         }
     }
 
-    /// The sink takes nothing more into the group. Where that is only because a record of it failed, the report of that one is awaited: it teaches
-    /// the next session.
+    /// Handles a sink that accepts nothing more in this transaction. If an earlier record's failure is the cause, waits
+    /// for that record's report, because the next session needs it for the bisection.
     pub(super) fn lose_group(&mut self, failure: Failure, now: Moment) {
         self.group.iter_mut().for_each(|group| group.lose(failure.clone()));
         if failure.class != Class::Withdrawn {
@@ -49,7 +50,7 @@ impl Session {
         self.give_up_lost_group(now);
     }
 
-    /// Gives up a group that is lost once no report is awaited any more.
+    /// Aborts a failed Kafka transaction once no record is in flight.
     pub(super) fn give_up_lost_group(&mut self, now: Moment) {
         let lost = self.group.as_ref().and_then(Group::lost).filter(|_| self.dispatcher.ledger.in_flight() == 0);
         if let Some(failure) = lost.cloned() {
@@ -59,14 +60,16 @@ impl Session {
 
     pub(super) fn end_on_verdict(&mut self, now: Moment) {
         let Some(verdict) = self.dispatcher.verdict() else { return };
-        debug_assert!(verdict.identity.is_some(), "whatever fails is a row's");
+        debug_assert!(verdict.identity.is_some(), "every fatal error belongs to a row");
         if let Some(identity) = verdict.identity {
             self.end(Cause::Undeliverable(identity, verdict.failure.clone()), now);
         }
     }
 
-    /// A process that slept past the silence timeout, by the clock that the driver reads, may have lost its slot to another,
-    /// which went on. It publishes nothing more: the session ends at once, and what is with the sink is taken back.
+    /// Ends the session immediately if the process was suspended for the silence timeout, by the driver's clock.
+    ///
+    /// Another instance may have taken over the slot and moved on. So nothing more is published, and in-flight records
+    /// are withdrawn.
     pub(super) fn watch_sleep(&mut self, now: Moment) {
         let slept = now.since(std::mem::replace(&mut self.polled_at, now));
         if slept >= self.settings.silence_timeout && !matches!(self.phase, Phase::Ended) {
@@ -82,7 +85,7 @@ impl Session {
             return;
         }
         if !self.wants_frames() {
-            // It is we who do not listen.
+            // The session is not reading, so the server is not to blame for the silence.
             self.heard_at = now;
         } else if now.since(self.heard_at) >= self.settings.silence_timeout {
             self.end(Cause::Silent, now);
@@ -92,23 +95,23 @@ impl Session {
         }
     }
 
-    /// Something came from the server, if only a part of a frame: it is not silent.
+    /// Resets the silence timer. Call this whenever data arrives from the server, even part of a frame.
     pub fn heard(&mut self, now: Moment) {
         self.heard_at = now;
         self.is_asked_for_life = false;
     }
 
-    /// When silence is worth a look again.
+    /// Returns how long after the last data from the server the next silence check is due.
     pub(super) fn silence_step(&self) -> Duration {
         if self.is_asked_for_life { self.settings.silence_timeout } else { self.settings.silence_timeout / 2 }
     }
 
-    /// Whether the session is ending and nothing is awaited any more. What the sink got now would come again for certain.
+    /// Returns whether the drain deadline has passed. A record published after that would certainly be duplicated.
     pub(super) fn is_out_of_time(&self, now: Moment) -> bool {
         matches!(&self.phase, Phase::Ending { deadline, .. } if now >= *deadline)
     }
 
-    /// Whether the session is ending and nothing more will be settled.
+    /// Returns whether the session is ending and no more rows will settle.
     pub(super) fn is_settled_for_good(&self, now: Moment) -> bool {
         match &self.phase {
             Phase::Running => false,
@@ -129,7 +132,7 @@ impl Session {
         }
     }
 
-    /// Whether what went again has arrived, and the store knows.
+    /// Returns whether all replays have finished and their conclusions are stored.
     fn are_letters_done(&self) -> bool {
         self.dispatcher.ledger.replays() == 0 && self.dispatcher.letters.is_quiet()
     }
@@ -137,10 +140,11 @@ impl Session {
     pub(super) fn poll_end(&mut self, now: Moment) -> Option<End> {
         let Phase::Ending { cause, deadline } = &self.phase else { return None };
         let watermark = self.dispatcher.ledger.watermark();
-        // The next session of this process takes up from memory, and need not wait for a store that may be gone as well.
+        // After a lost source, the next session resumes from memory. It need not wait for a checkpoint, whose store may
+        // be unreachable too.
         let goes_on = match &self.group {
             None => matches!(cause, Cause::SourceLost | Cause::Silent),
-            // Except that of a group nothing is left in memory to take up from.
+            // A Kafka transaction cannot be resumed from memory, so wait while it can still be committed.
             Some(group) => !self.can_commit(group) && !self.feedback.is_saving(),
         };
         let is_committed = self.group.as_ref().is_none_or(Group::is_empty);
@@ -170,7 +174,7 @@ impl Session {
         })
     }
 
-    /// The first event in the order of the log that is not settled, as far as it is known.
+    /// Returns the first unsettled row in WAL order, if known.
     fn first_owed(&self) -> Option<Identity> {
         let held = self.dispatcher.overflow().map(|item| item.identity);
         self.dispatcher.ledger.first_pending().or(held).or_else(|| self.decoder.next_identity())

@@ -1,4 +1,4 @@
-//! How a session stands, for those who look on from outside. It decides nothing.
+//! Read-only views of a session, for status reports and metrics.
 
 use super::{Cause, Counters, Phase, Session};
 use crate::delivery::dlq_tracker::Counts;
@@ -8,43 +8,43 @@ use crate::protocol::lsn::Lsn;
 use crate::time::{Moment, Timestamp};
 use crate::wal::traffic::Traffic;
 
-/// See the module's documentation.
+/// A snapshot of a session's state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct View {
-    /// The end of what was taken in.
+    /// The end of the WAL that has been decoded.
     pub received: Lsn,
     /// Everything before it is settled.
     pub watermark: Lsn,
-    /// The watermark that the checkpoint store holds.
+    /// The position in the checkpoint store.
     pub checkpointed: Lsn,
-    /// What the server was told.
+    /// The position last confirmed to the server.
     pub confirmed: Lsn,
-    /// What was taken from the log and is not settled.
+    /// The number and size of the pending rows.
     pub owed: Load,
-    /// How many records are with the sink.
+    /// The number of records in flight.
     pub out: usize,
-    /// When the oldest transaction committed that is not wholly settled, as far as it was received.
+    /// The commit time of the oldest received transaction that is not fully settled.
     pub oldest_unsettled: Option<Timestamp>,
-    /// When the last settled transaction committed, if known.
+    /// The commit time of the last settled transaction, if known.
     pub last_settled: Option<Timestamp>,
-    /// What was counted since the session began.
+    /// Counts since the start of the session.
     pub counters: Counters,
-    /// Whether frames are taken: there is room for more, and nothing else is awaited first.
+    /// Whether the session accepts frames: it has room, and is not waiting for a description.
     pub wants_frames: bool,
-    /// Whether the catalogue's word about an outbox is awaited, and nothing taken before.
+    /// Whether the stream is paused for the description of an outbox.
     pub awaits_description: bool,
-    /// Whether an answer of the store of the dead letters is awaited.
+    /// Whether a command to the DLQ store is unanswered.
     pub awaits_letters: bool,
-    /// When the server was last heard of.
+    /// When data last arrived from the server.
     pub heard_at: Moment,
-    /// Whether it was told to stop, and finishes what it has.
+    /// Whether the session is draining after a stop request.
     pub is_stopping: bool,
-    /// Why records are held, if they are.
+    /// Why delivery is stalled, if it is.
     pub trouble: Option<Failure>,
 }
 
 impl Session {
-    /// How it stands.
+    /// Returns a snapshot of the session's state.
     #[must_use]
     pub fn view(&self) -> View {
         let ledger = &self.dispatcher.ledger;
@@ -67,43 +67,43 @@ impl Session {
         }
     }
 
-    /// Everything before it is settled.
+    /// Returns the position before which all rows are settled.
     #[must_use]
     pub fn watermark(&self) -> Lsn {
         self.dispatcher.ledger.watermark().position
     }
 
-    /// The watermark that the checkpoint store holds.
+    /// Returns the position in the checkpoint store.
     #[must_use]
     pub fn checkpointed_position(&self) -> Lsn {
         self.feedback.checkpointed_position()
     }
 
-    /// What the server was told.
+    /// Returns the position last confirmed to the server.
     #[must_use]
     pub fn confirmed(&self) -> Lsn {
         self.feedback.confirmed()
     }
 
-    /// The end of what was taken in.
+    /// Returns the end of the WAL that has been decoded.
     #[must_use]
     pub fn received(&self) -> Lsn {
         self.decoder.received()
     }
 
-    /// The commit of the transaction of which a part was taken in, if there is one.
+    /// Returns the commit LSN of the partly received transaction, if any.
     #[must_use]
     pub fn open_commit(&self) -> Option<Lsn> {
         self.decoder.open_commit()
     }
 
-    /// What was taken from the log and is not settled.
+    /// Returns the number and size of the pending rows.
     #[must_use]
     pub fn pending(&self) -> Load {
         self.dispatcher.ledger.pending()
     }
 
-    /// What was counted so far.
+    /// Returns the counts since the start of the session.
     #[must_use]
     pub fn counters(&self) -> Counters {
         let Counts { set_aside, parked, replayed, returned, given_up } = self.dispatcher.letters.counts;
@@ -111,25 +111,25 @@ impl Session {
         Counters { stale_reports, set_aside, parked, replayed, returned, given_up, ..self.decoder.counters() }
     }
 
-    /// How many keys have letters that are neither sent nor dropped, as far as it is known.
+    /// Returns the number of keys known to have open dead letters.
     #[must_use]
     pub fn parked_keys(&self) -> usize {
         self.dispatcher.letters.parked_keys()
     }
 
-    /// How many letters are neither sent nor dropped, as far as it is known.
+    /// Returns the number of dead letters known to be open.
     #[must_use]
     pub fn open_dead_letters(&self) -> u64 {
         self.dispatcher.letters.open()
     }
 
-    /// Why records are held, if they are.
+    /// Returns why delivery is stalled, if it is.
     #[must_use]
     pub fn stall_reason(&self) -> Option<&Failure> {
         self.dispatcher.trouble()
     }
 
-    /// What it took from the log, by outbox and topic.
+    /// Returns the counts of routed rows by outbox and topic.
     #[must_use]
     pub fn traffic(&self) -> &Traffic {
         self.decoder.traffic()

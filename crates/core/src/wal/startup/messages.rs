@@ -1,16 +1,15 @@
-//! What each state is called when somebody has to be told: a sentence, a way out, an exit code.
+//! The name, message, remedy and exit code of each start state.
 
 use super::{Part, StartState};
 
-/// The way back when the gap is accepted: everything between is not published.
-const START_ANEW: &str =
-    "to accept that the rows in between are not published, run: walpost checkpoint forget, then walpost init";
+/// The remedy that skips the gap.
+const ACCEPT_GAP: &str = "to skip the rows in the gap, run: walpost checkpoint forget, then walpost init";
 
-/// All of them, of which only some can be told in a sentence.
-const WAYS_OUT: &str = "to see the ways out, of which one fills the gap from the table, run: walpost repair";
+/// Points to `walpost repair`, because a message has room for only some of the recovery options.
+const SEE_OPTIONS: &str = "to see the recovery options, including filling the gap from the table, run: walpost repair";
 
 impl StartState {
-    /// Its name, for scripts.
+    /// Returns the state's stable name, for scripts.
     #[must_use]
     pub fn name(&self) -> &'static str {
         match self {
@@ -37,129 +36,156 @@ impl StartState {
         }
     }
 
-    /// What is wrong, or noteworthy, with the values that show it.
+    /// Returns a message that describes the state, with the relevant values.
     #[must_use]
     #[expect(clippy::too_many_lines, reason = "one arm for each state")]
     pub fn message(&self) -> String {
         match self {
-            Self::Fresh { slot } => format!("[not_initialized] there is neither a slot \"{slot}\" nor a checkpoint"),
+            Self::Fresh { slot } => {
+                format!("[not_initialized] the relay is not initialized: neither slot \"{slot}\" nor a checkpoint exists")
+            }
             Self::Resume { start } => format!("resuming at {start}"),
             Self::ResumePromoted { start, from, to, switch } => format!(
-                "[server_promoted] the server was promoted from timeline {} to {} at {switch}; resuming at {start}, before which everything is settled on both",
+                "[server_promoted] the server was promoted from timeline {} to {} at {switch}: resuming at {start}, \
+                 before which all rows are settled on both timelines",
                 from.0, to.0
             ),
             Self::SlotOnly { start } => format!(
-                "[starting_without_checkpoint] there is a slot and no checkpoint; starting at the slot's confirmed position {start}, trusting that nothing before it is owed"
+                "[starting_without_checkpoint] the slot has no checkpoint: starting at its confirmed position {start} \
+                 and assuming that all earlier rows are settled"
             ),
             Self::CheckpointMissing { slot, confirmed } => format!(
-                "[checkpoint_missing] there is a slot \"{slot}\" and no checkpoint: it was lost, it lies in another store, or nothing was ever published from this slot; what was published after the slot's confirmed position {confirmed} would come twice, for readers of committed records too"
+                "[checkpoint_missing] slot \"{slot}\" has no checkpoint: the checkpoint was lost, is in another store, \
+                 or nothing was ever published from this slot. Starting at the slot's confirmed position {confirmed} \
+                 would duplicate any rows published after it, even for read_committed consumers"
             ),
             Self::SlotMissing { slot, position } => format!(
-                "[slot_missing] the checkpoint stands at {position} and the slot \"{slot}\" does not exist: the WAL since then is no longer kept, so rows may be missing"
+                "[slot_missing] slot \"{slot}\" does not exist: the WAL after the checkpoint at {position} is no \
+                 longer retained, so rows may be missing"
             ),
             Self::SlotBusy { slot, pid, in_creation: false } => {
-                format!("[slot_busy] the slot \"{slot}\" is read by {}", session(*pid))
+                format!("[slot_busy] slot \"{slot}\" is in use by {}", session(*pid))
             }
             Self::SlotBusy { slot, pid, in_creation: true } => format!(
-                "[slot_being_created] the slot \"{slot}\" is being created by {}, which waits for transactions to end that are older",
+                "[slot_being_created] slot \"{slot}\" is being created by {}, which is waiting for older transactions \
+                 to end",
                 session(*pid)
             ),
             Self::SlotLost { slot, reason } => format!(
-                "[slot_lost] the server has invalidated the slot \"{slot}\" ({reason}): the WAL that it needs is gone, so rows may be missing"
+                "[slot_lost] the server has invalidated slot \"{slot}\" ({reason}): the WAL that it needs is gone, so \
+                 rows may be missing"
             ),
             Self::SlotAhead { slot, confirmed, position } => format!(
-                "[slot_ahead] the slot \"{slot}\" is confirmed up to {confirmed} and the checkpoint stands at {position}: somebody moved the slot or made it anew, and the rows in between may be missing"
+                "[slot_ahead] slot \"{slot}\" is confirmed up to {confirmed}, ahead of the checkpoint at {position}: \
+                 the slot was advanced or recreated, so the rows in between may be missing"
             ),
             Self::SlotUnfinished { slot } => format!(
-                "[slot_unfinished] the slot \"{slot}\" has no confirmed position: its creation was never finished, or it was restored without one"
+                "[slot_unfinished] slot \"{slot}\" has no confirmed position: its creation never finished, or it was \
+                 restored without one"
             ),
             Self::SlotPhysical { slot } => {
-                format!("[slot_physical] \"{slot}\" is a physical slot, which cannot be decoded")
+                format!("[slot_physical] slot \"{slot}\" is a physical slot, which does not support logical decoding")
             }
             Self::SlotTemporary { slot } => {
-                format!("[slot_temporary] \"{slot}\" is a temporary slot, which vanishes with its session")
+                format!("[slot_temporary] slot \"{slot}\" is a temporary slot, which is dropped when its session ends")
             }
             Self::WrongPlugin { slot, plugin, wanted } => {
-                format!("[slot_wrong_plugin] the slot \"{slot}\" decodes with the plugin {plugin} instead of {wanted}")
+                format!("[slot_wrong_plugin] slot \"{slot}\" uses the output plugin {plugin} instead of {wanted}")
             }
-            Self::WrongDatabase { slot, database, wanted } => {
-                format!(
-                    "[slot_wrong_database] the slot \"{slot}\" is to decode database \"{wanted}\" and belongs to database \"{database}\""
-                )
-            }
+            Self::WrongDatabase { slot, database, wanted } => format!(
+                "[slot_wrong_database] slot \"{slot}\" is configured for database \"{wanted}\" but belongs to \
+                 database \"{database}\""
+            ),
             Self::Future { position, flushed } => format!(
-                "[position_beyond_wal] everything up to {position} is settled and the server's log ends at {flushed}: it was restored from older data"
+                "[position_beyond_wal] the settled position {position} is beyond the end of the server's WAL at \
+                 {flushed}: the server was restored from older data"
             ),
             Self::TimelineBehind { checkpoint, server } => format!(
-                "[timeline_behind] the checkpoint lies on timeline {} and the server writes timeline {}: it is a former primary or was restored from older data",
+                "[timeline_behind] the checkpoint is on timeline {} but the server is on timeline {}: the server is a \
+                 former primary or was restored from older data",
                 checkpoint.0, server.0
             ),
             Self::Promoted { from, to, position, switch: Some(switch) } => format!(
-                "[checkpoint_on_old_timeline] the server was promoted from timeline {} to {} at {switch} and the checkpoint stands at {position}: what was published between the two was lost by the server, and new rows stand in its place",
+                "[checkpoint_on_old_timeline] the server was promoted from timeline {} to {} at {switch}, before the \
+                 checkpoint at {position}: the server lost the rows published between these positions, and new rows \
+                 reuse their LSNs",
                 from.0, to.0
             ),
             Self::Promoted { from, to, position, switch: None } => format!(
-                "[checkpoint_on_old_timeline] the checkpoint stands at {position} on timeline {} and the server's timeline {} does not say that it descends from it",
+                "[checkpoint_on_old_timeline] the checkpoint at {position} is on timeline {}, which is not a known \
+                 ancestor of the server's timeline {}",
                 from.0, to.0
             ),
             Self::OtherSystem { checkpoint, server } => format!(
-                "[checkpoint_of_other_cluster] the checkpoint belongs to the cluster with system identifier {} and the server is {}",
+                "[checkpoint_of_other_cluster] the checkpoint belongs to another cluster: its system identifier is {} \
+                 but the server's is {}",
                 checkpoint.0, server.0
             ),
-            Self::OtherCheckpoint { part, found, wanted } => {
-                format!(
-                    "[checkpoint_of_other_relay] the checkpoint belongs to {} \"{found}\" instead of \"{wanted}\"",
-                    part.name()
-                )
-            }
+            Self::OtherCheckpoint { part, found, wanted } => format!(
+                "[checkpoint_of_other_relay] the checkpoint belongs to {} \"{found}\" instead of \"{wanted}\"",
+                part.name()
+            ),
             Self::InRecovery => "[server_is_standby] the server is a standby (pg_is_in_recovery() is true)".to_owned(),
         }
     }
 
-    /// What to do, where something is to be done: commands that exist.
+    /// Returns the next step for the operator, or `None` if no action is needed.
     #[must_use]
     pub fn remedy(&self) -> Option<String> {
         let drop_slot = |slot: &str| format!("SELECT pg_drop_replication_slot('{slot}')");
         Some(match self {
             Self::Resume { .. } | Self::ResumePromoted { .. } => return None,
             Self::Fresh { .. } => "run: walpost init".to_owned(),
-            Self::SlotOnly { .. } => "to see what is kept, run: walpost checkpoint show".to_owned(),
-            Self::CheckpointMissing { .. } => {
-                "where nothing was published yet, or a repeat is accepted, run: walpost checkpoint adopt-slot; where the checkpoint lies in another store, run with the configuration of that one: walpost checkpoint copy --to kafka; to see the ways out, run: walpost repair".to_owned()
-            }
-            Self::SlotMissing { .. } => format!("{WAYS_OUT}; {START_ANEW}"),
-            Self::SlotBusy { in_creation: true, .. } => "it is waited for; to see for which transactions: SELECT pid, xact_start, query FROM pg_stat_activity WHERE backend_xid IS NOT NULL ORDER BY xact_start, and SELECT * FROM pg_prepared_xacts".to_owned(),
+            Self::SlotOnly { .. } => "to see the stored positions, run: walpost checkpoint show".to_owned(),
+            Self::CheckpointMissing { .. } => "if nothing was published yet or duplicates are acceptable, run: \
+                 walpost checkpoint adopt-slot; if the checkpoint is in another store, use that store's configuration \
+                 and run: walpost checkpoint copy --to kafka; to see the recovery options, run: walpost repair"
+                .to_owned(),
+            Self::SlotMissing { .. } => format!("{SEE_OPTIONS}; {ACCEPT_GAP}"),
+            Self::SlotBusy { in_creation: true, .. } => "the relay waits for the slot; to list the open transactions, \
+                 run: SELECT pid, xact_start, query FROM pg_stat_activity WHERE backend_xid IS NOT NULL ORDER BY \
+                 xact_start, and SELECT * FROM pg_prepared_xacts"
+                .to_owned(),
             Self::SlotBusy { slot, .. } => format!(
-                "it is waited for; to see who it is: SELECT * FROM pg_stat_replication WHERE pid = (SELECT active_pid FROM pg_replication_slots WHERE slot_name = '{slot}')"
+                "the relay waits for the slot; to see who is using it, run: SELECT * FROM pg_stat_replication WHERE \
+                 pid = (SELECT active_pid FROM pg_replication_slots WHERE slot_name = '{slot}')"
             ),
             Self::SlotLost { slot, reason } => {
-                format!("{}; {WAYS_OUT}; or drop the slot ({}), and {START_ANEW}", prevention(reason), drop_slot(slot))
+                format!("{}; {SEE_OPTIONS}; or drop the slot ({}) and, {ACCEPT_GAP}", prevention(reason), drop_slot(slot))
             }
             Self::SlotAhead { .. } => {
-                format!("{WAYS_OUT}; to accept that the rows in between are not published, run: walpost checkpoint adopt-slot")
+                format!("{SEE_OPTIONS}; to skip the rows in the gap, run: walpost checkpoint adopt-slot")
             }
             Self::SlotUnfinished { slot } | Self::SlotPhysical { slot } | Self::WrongPlugin { slot, .. } => {
-                format!("name another slot in source.slot, or drop this one ({}) and run: walpost init", drop_slot(slot))
+                format!("set source.slot to another name, or drop this slot ({}) and run: walpost init", drop_slot(slot))
             }
             Self::SlotTemporary { .. } => {
-                "name another slot in source.slot, or end the session that made it, then run: walpost init".to_owned()
+                "set source.slot to another name, or end the session that created the slot, then run: walpost init"
+                    .to_owned()
             }
-            Self::WrongDatabase { .. } => "correct the database of source.url, or name another slot in source.slot".to_owned(),
+            Self::WrongDatabase { .. } => {
+                "correct the database in source.url, or set source.slot to another name".to_owned()
+            }
             Self::Future { .. } | Self::TimelineBehind { .. } => format!(
-                "connect source.url to the current primary; if this server is to stay, {WAYS_OUT}; {START_ANEW}"
+                "point source.url at the current primary, or keep this server and repair the gap; {SEE_OPTIONS}; \
+                 {ACCEPT_GAP}"
             ),
             Self::Promoted { .. } => {
-                format!("{WAYS_OUT}; to go on from the slot of this server, run: walpost checkpoint adopt-slot")
+                format!("{SEE_OPTIONS}; to continue from this server's slot, run: walpost checkpoint adopt-slot")
             }
-            Self::OtherSystem { .. } => format!("connect source.url to the right server; if this one is meant, {START_ANEW}"),
-            Self::OtherCheckpoint { .. } => {
-                "correct source.url, source.slot or the checkpoint's place; if the configuration is right, run: walpost checkpoint adopt-slot".to_owned()
+            Self::OtherSystem { .. } => {
+                format!("point source.url at the right server, or keep this server and, {ACCEPT_GAP}")
             }
-            Self::InRecovery => "connect source.url to the primary, or promote this server: SELECT pg_promote()".to_owned(),
+            Self::OtherCheckpoint { .. } => "correct source.url, source.slot or the checkpoint's location; if the \
+                 configuration is right, run: walpost checkpoint adopt-slot"
+                .to_owned(),
+            Self::InRecovery => {
+                "point source.url at the primary, or promote this server with: SELECT pg_promote()".to_owned()
+            }
         })
     }
 
-    /// The exit code of a process that ends because of it; 0 where it may start.
+    /// Returns the process exit code for this state, or 0 if the relay may start.
     #[must_use]
     pub fn exit_code(&self) -> u8 {
         match self {
@@ -185,9 +211,9 @@ impl StartState {
     }
 }
 
-/// Who has the slot.
+/// Names the holder of a slot.
 fn session(pid: Option<u32>) -> String {
-    pid.map_or("another session".to_owned(), |pid| format!("process {pid} of the server"))
+    pid.map_or("another session".to_owned(), |pid| format!("server process {pid}"))
 }
 
 impl Part {
@@ -200,13 +226,15 @@ impl Part {
     }
 }
 
-/// What keeps a server from invalidating the next slot for the same reason. Since PostgreSQL 17 it is the
-/// `invalidation_reason` of `pg_replication_slots`; before, nearly always that the log had grown too long.
+/// Returns advice that prevents the same invalidation in the future.
+///
+/// Since PostgreSQL 17, `reason` is the `invalidation_reason` of `pg_replication_slots`. In earlier versions, the cause
+/// is nearly always too much retained WAL.
 fn prevention(reason: &str) -> &'static str {
     match reason {
-        "idle_timeout" => "raise idle_replication_slot_timeout if a relay may be away for longer",
+        "idle_timeout" => "raise idle_replication_slot_timeout to allow longer relay downtime",
         "wal_level_insufficient" => "keep wal_level = logical",
         "rows_removed" => "set hot_standby_feedback = on if the slot is on a standby",
-        _ => "raise max_slot_wal_keep_size if a relay may be away while so much is written",
+        _ => "raise max_slot_wal_keep_size to cover the WAL written during relay downtime",
     }
 }

@@ -57,7 +57,7 @@ fn wanted() -> Expected {
     }
 }
 
-/// Where nothing may be published twice.
+/// Returns the configuration of exactly-once mode.
 fn wanted_once() -> Expected {
     Expected { is_exactly_once: true, ..wanted() }
 }
@@ -92,18 +92,18 @@ fn busy(pid: Option<u32>, in_creation: bool) -> StartState {
     StartState::SlotBusy { slot: slot_name(), pid, in_creation }
 }
 
-/// Every state, from the least that makes it.
+/// Returns a minimal case for every state.
 fn cases() -> Vec<Case> {
     [slot_cases(), position_cases(), cases_once()].concat()
 }
 
-/// Those of a relay that may publish nothing twice, where they are others.
+/// Returns the cases that differ in exactly-once mode.
 fn cases_once() -> Vec<Case> {
     let state = StartState::CheckpointMissing { slot: slot_name(), confirmed: Lsn::new(40) };
     vec![(server(), Some(slot_at(40)), None, state)]
 }
 
-/// Those that the slot decides.
+/// Returns the cases that depend on the slot.
 fn slot_cases() -> Vec<Case> {
     use StartState as S;
     let lsn = Lsn::new;
@@ -142,7 +142,7 @@ fn slot_cases() -> Vec<Case> {
     ]
 }
 
-/// Those that positions, timelines and owners decide.
+/// Returns the cases that depend on positions, timelines and ownership.
 fn position_cases() -> Vec<Case> {
     use StartState as S;
     let lsn = Lsn::new;
@@ -210,7 +210,7 @@ fn position_cases() -> Vec<Case> {
 }
 
 #[test]
-fn each_state_follows_from_what_the_three_say() {
+fn compare_returns_the_expected_state() {
     for (cases, wanted) in [([slot_cases(), position_cases()].concat(), wanted()), (cases_once(), wanted_once())] {
         for (server, slot, checkpoint, expected) in cases {
             let state = compare(&server, slot.as_ref(), checkpoint.as_ref(), &wanted);
@@ -220,7 +220,7 @@ fn each_state_follows_from_what_the_three_say() {
 }
 
 #[test]
-fn where_nothing_may_be_published_twice_no_other_state_is_another() {
+fn exactly_once_changes_only_the_slot_only_state() {
     for (server, slot, checkpoint, expected) in [slot_cases(), position_cases()].concat() {
         let state = compare(&server, slot.as_ref(), checkpoint.as_ref(), &wanted_once());
         let is_only = matches!(expected, StartState::SlotOnly { .. });
@@ -229,7 +229,7 @@ fn where_nothing_may_be_published_twice_no_other_state_is_another() {
 }
 
 #[test]
-fn a_checkpoint_that_was_written_before_its_slot_was_made_tells_a_fresh_slot_from_one_that_lost_its_checkpoint() {
+fn checkpoint_written_before_the_slot_allows_a_first_start() {
     let before = checkpoint_at(0);
     assert!(!before.has_begun());
     for wanted in [wanted(), wanted_once()] {
@@ -242,14 +242,14 @@ fn a_checkpoint_that_was_written_before_its_slot_was_made_tells_a_fresh_slot_fro
 }
 
 #[test]
-fn a_busy_slot_is_busy_even_where_its_holder_has_moved_it_past_our_checkpoint() {
+fn busy_slot_takes_precedence_over_slot_ahead() {
     let slot = SlotState { active_pid: Some(9), ..slot_at(90) };
     let state = compare(&server(), Some(&slot), Some(&checkpoint_at(50)), &wanted());
     assert_eq!(state, busy(Some(9), false));
 }
 
 #[test]
-fn what_refuses_has_a_sentence_a_remedy_and_an_exit_code_of_its_own() {
+fn each_refusal_has_a_message_a_remedy_and_a_unique_exit_code() {
     let mut codes = std::collections::BTreeMap::new();
     for (.., state) in cases() {
         assert!(!state.message().is_empty());
@@ -264,7 +264,7 @@ fn what_refuses_has_a_sentence_a_remedy_and_an_exit_code_of_its_own() {
 }
 
 #[test]
-fn each_state_has_a_name_of_its_own() {
+fn state_names_are_unique() {
     let states: Vec<_> = cases().into_iter().map(|(.., state)| state).collect();
     for state in &states {
         let others = states.iter().filter(|other| std::mem::discriminant(*other) != std::mem::discriminant(state));
@@ -286,7 +286,7 @@ fn remedies_name_only_commands_that_exist() {
 }
 
 #[test]
-fn a_history_file_is_read_and_a_broken_one_is_unknown() {
+fn parses_history_and_rejects_malformed_lines() {
     let text = "1\t0/16B3748\tno recovery target specified\n\n# comment\n2\t1/2\tbefore 2026-01-01\n";
     let switches = vec![
         Switch { timeline: Timeline(1), end: Lsn::new(0x16B_3748) },
@@ -318,8 +318,9 @@ prop_compose! {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 4096, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// The server skips everything below the later of start and confirmed. All of that must be settled on the server's own
-    /// history: by the checkpoint as far as its timeline reaches, or by a slot that the promotion carried over.
+    /// The server skips all WAL below the later of the start and confirmed positions. All of that WAL must be settled
+    /// on the server's own history, either by the checkpoint up to the end of its timeline, or by a slot that survived
+    /// the promotion.
     #[test]
     fn no_start_hides_a_gap(
         server in any_server(),
@@ -340,13 +341,13 @@ proptest! {
                 None => Lsn::INVALID,
             };
             prop_assert!(skipped <= settled, "{state:?}: skips to {skipped} and only {settled} is settled");
-            prop_assert!(start >= checkpoint.position, "{state:?} repeats what is settled");
+            prop_assert!(start >= checkpoint.position, "{state:?} publishes settled rows again");
         }
     }
 }
 
 #[test]
-fn a_slot_that_was_lost_brings_the_advice_for_the_servers_reason() {
+fn lost_slot_remedy_matches_the_invalidation_reason() {
     for (reason, advice) in [
         ("wal_removed", "max_slot_wal_keep_size"),
         ("wal_status is lost", "max_slot_wal_keep_size"),

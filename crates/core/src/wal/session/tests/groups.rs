@@ -501,7 +501,7 @@ fn a_hold_names_the_letters_that_nobody_can_see_yet() {
     desk.begin(0x2000).bad_row("1").bad_row("2");
     desk.asked_and_taken();
     let trouble = desk.session.stall_reason().map(ToString::to_string).unwrap_or_default();
-    assert!(trouble.contains("the 1 that are of the same transaction"), "{trouble}");
+    assert!(trouble.contains("in the same transaction (1 so far)"), "{trouble}");
 }
 
 #[test]

@@ -162,7 +162,7 @@ fn a_row_that_cannot_become_a_record_ends_the_session_and_is_named() {
     let Cause::Broken(error @ SessionError::Row { identity, .. }) = &end.cause else { panic!("{end:?}") };
     assert_eq!(identity.ordinal, 1);
     let sentence = error.to_string();
-    for part in ["a row of public.outbox cannot be published (id 00000000-0000-4000-8000-", "commit 0/2000, insert 2"] {
+    for part in ["cannot publish a row of public.outbox (id 00000000-0000-4000-8000-", "commit 0/2000, insert 2"] {
         assert!(sentence.contains(part), "{sentence}");
     }
     assert_eq!(end.first_owed.map(|first| first.ordinal), Some(1), "it comes again");
