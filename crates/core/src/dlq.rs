@@ -225,7 +225,7 @@ impl Marked {
     ///
     /// # Errors
     /// Returns the reason why the dead letter cannot be replayed.
-    pub(crate) fn whole(mut self) -> Result<Self, String> {
+    pub(crate) fn with_full_row(mut self) -> Result<Self, String> {
         let fetched = self.fetched.take().transpose()?;
         if self.letter.row.reference.is_some() {
             self.letter = self.letter.with_row(fetched.ok_or("the DLQ store did not fetch the referenced row")?);

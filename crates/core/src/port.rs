@@ -155,14 +155,14 @@ pub trait TransactionalSink: Sink {
     ///
     /// # Errors
     /// Returns [`Refusal::Full`] to apply backpressure. After [`Refusal::Failed`], the transaction can only be aborted.
-    fn set_aside(&mut self, letter: &DeadLetter) -> Result<bool, Refusal>;
+    fn set_aside(&mut self, dead_letter: &DeadLetter) -> Result<bool, Refusal>;
 
     /// Adds the outcome of a replay or drop to the open transaction, under the same rules as
     /// [`set_aside`](Self::set_aside).
     ///
     /// # Errors
     /// The same as for [`set_aside`](Self::set_aside).
-    fn conclude(&mut self, letter: DeadLetterId, conclusion: &Conclusion) -> Result<(), Refusal>;
+    fn conclude(&mut self, id: DeadLetterId, conclusion: &Conclusion) -> Result<(), Refusal>;
 }
 
 /// Durable storage for a relay's checkpoint.
@@ -204,9 +204,9 @@ pub trait Checkpoints {
 /// form a queue, in the order in which they were written.
 ///
 /// A [parked](crate::dlq::Cause::Parked) dead letter needs no operator. The store must treat it as marked for replay
-/// once every earlier dead letter of its key is sent, dropped or marked, unless an operator has unmarked it. If its
-/// replay fails, it counts as a [root](crate::dlq::Cause::is_root) from then on, and later dead letters of its key wait
-/// for it.
+/// once every earlier dead letter of its key is sent, dropped or marked for replay, unless an operator has unmarked it.
+/// If its replay fails, it counts as a [root](crate::dlq::Cause::is_root) from then on, and later dead letters of its
+/// key wait for it.
 pub trait DeadLetters {
     /// The error of a failed operation.
     type Error: std::error::Error + Send + Sync + 'static;
@@ -227,7 +227,7 @@ pub trait DeadLetters {
     ///
     /// # Errors
     /// Fails if the write failed or its outcome is unknown. The rows stay pending, and the caller writes them again.
-    fn set_aside(&mut self, letters: &[DeadLetter]) -> impl Future<Output = Result<Vec<bool>, Self::Error>>;
+    fn set_aside(&mut self, dead_letters: &[DeadLetter]) -> impl Future<Output = Result<Vec<bool>, Self::Error>>;
 
     /// Returns up to `limit` marked dead letters in ID order, including parked ones that count as marked.
     ///
@@ -245,7 +245,8 @@ pub trait DeadLetters {
     ///
     /// # Errors
     /// Fails if the store cannot be written.
-    fn conclude(&mut self, ends: &[(DeadLetterId, Conclusion)]) -> impl Future<Output = Result<(), Self::Error>>;
+    fn conclude(&mut self, conclusions: &[(DeadLetterId, Conclusion)])
+    -> impl Future<Output = Result<(), Self::Error>>;
 
     /// Deletes a batch of dead letters that were sent or dropped long ago, if a cleanup is due.
     ///

@@ -57,17 +57,19 @@ impl Place {
     /// A row from the WAL and a row from a fill are not comparable, so neither is before the other.
     #[must_use]
     pub fn is_before(&self, other: &Self) -> bool {
-        self.is_filled == other.is_filled && self.in_log() < other.in_log() && self.commit_time <= other.commit_time
+        self.is_filled == other.is_filled
+            && self.wal_position() < other.wal_position()
+            && self.commit_time <= other.commit_time
     }
 
     /// Combines the lower WAL position with the earlier commit time. A place before the result is before both.
     #[must_use]
     pub fn earlier(self, other: Self) -> Self {
-        let first = if self.in_log() <= other.in_log() { self } else { other };
+        let first = if self.wal_position() <= other.wal_position() { self } else { other };
         Self { commit_time: self.commit_time.min(other.commit_time), ..first }
     }
 
-    fn in_log(&self) -> (Lsn, u64) {
+    fn wal_position(&self) -> (Lsn, u64) {
         (self.commit_lsn, self.ordinal)
     }
 }
@@ -140,11 +142,11 @@ impl Checkpoint {
     #[must_use]
     pub fn claimed(&self, stored: Option<&Self>) -> Self {
         let epoch = Epoch(stored.map_or(0, |stored| stored.epoch.0).saturating_add(1));
-        let is_of_slot = |stored: &&Self| stored.system == self.system && stored.slot == self.slot;
-        let is_of_log = |stored: &&Self| stored.timeline == self.timeline && stored.position >= self.position;
-        let of_slot = stored.filter(is_of_slot);
-        let furthest = of_slot.filter(is_of_log).unwrap_or(self);
-        let position = of_slot.map_or(self.position, |stored| stored.position.max(self.position));
+        let is_same_slot = |stored: &&Self| stored.system == self.system && stored.slot == self.slot;
+        let is_as_far = |stored: &&Self| stored.timeline == self.timeline && stored.position >= self.position;
+        let same_slot = stored.filter(is_same_slot);
+        let furthest = same_slot.filter(is_as_far).unwrap_or(self);
+        let position = same_slot.map_or(self.position, |stored| stored.position.max(self.position));
         Self {
             position,
             commit_time: furthest.commit_time.or(self.commit_time).or(stored.and_then(|stored| stored.commit_time)),

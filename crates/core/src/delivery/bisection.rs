@@ -29,13 +29,13 @@ pub struct Bisection {
     /// Suspect rows, each with the part in which it is retried.
     parts: BTreeMap<Identity, Part>,
     /// Rows that failed in a batch and have no new part yet.
-    failed: BTreeSet<Identity>,
+    new_suspects: BTreeSet<Identity>,
     /// Rows that failed alone. They are dead-lettered without being sent again.
-    judged: BTreeMap<Identity, Cause>,
+    rejected_rows: BTreeMap<Identity, Cause>,
     /// Replays that failed, and must be sent alone from now on.
-    suspects: BTreeSet<DeadLetterId>,
+    suspect_replays: BTreeSet<DeadLetterId>,
     /// Replays that failed alone, with the error. Their dead letters stay open; only the failure remains to be stored.
-    returned: BTreeMap<DeadLetterId, String>,
+    rejected_replays: BTreeMap<DeadLetterId, String>,
 }
 
 /// A set of records that is sent with nothing else in flight.
@@ -54,18 +54,18 @@ const PARTS: usize = if cfg!(test) { 3 } else { 100 };
 impl Bisection {
     /// Records that a row failed in a batch.
     pub(super) fn suspect_row(&mut self, row: Identity) {
-        self.failed.insert(row);
+        self.new_suspects.insert(row);
     }
 
     /// Makes a row be sent alone.
-    pub(super) fn single_out(&mut self, row: Identity) {
+    pub(super) fn isolate(&mut self, row: Identity) {
         self.parts.insert(row, Part::Single);
     }
 
     /// Splits the new suspects into parts. Call this once all in-flight records have been reported.
     pub(super) fn make_parts(&mut self) {
-        let failed: Vec<Identity> = std::mem::take(&mut self.failed).into_iter().collect();
-        for rows in failed.chunks(failed.len().div_ceil(PARTS).max(1)) {
+        let new_suspects: Vec<Identity> = std::mem::take(&mut self.new_suspects).into_iter().collect();
+        for rows in new_suspects.chunks(new_suspects.len().div_ceil(PARTS).max(1)) {
             let part = match rows {
                 [.., last] if rows.len() > 1 => Part::Rows { last: *last },
                 _ => Part::Single,
@@ -80,29 +80,29 @@ impl Bisection {
     }
 
     /// Records that a row failed alone.
-    pub(super) fn judge_row(&mut self, row: Identity, cause: Cause) {
-        self.judged.insert(row, cause);
+    pub(super) fn reject_row(&mut self, row: Identity, cause: Cause) {
+        self.rejected_rows.insert(row, cause);
     }
 
     /// Records that a replay failed in a batch.
-    pub(super) fn suspect_letter(&mut self, letter: DeadLetterId) {
-        self.suspects.insert(letter);
+    pub(super) fn suspect_replay(&mut self, id: DeadLetterId) {
+        self.suspect_replays.insert(id);
     }
 
     /// Records that a replay failed alone.
-    pub(super) fn judge_letter(&mut self, letter: DeadLetterId, reason: String) {
-        self.suspects.insert(letter);
-        self.returned.insert(letter, reason);
+    pub(super) fn reject_replay(&mut self, id: DeadLetterId, reason: String) {
+        self.suspect_replays.insert(id);
+        self.rejected_replays.insert(id, reason);
     }
 
     /// Returns the cause to dead-letter a row with, if it failed alone.
-    pub(crate) fn judgement(&self, row: Identity) -> Option<&Cause> {
-        self.judged.get(&row)
+    pub(crate) fn rejection(&self, row: Identity) -> Option<&Cause> {
+        self.rejected_rows.get(&row)
     }
 
     /// Returns the error of a failed replay whose outcome is not stored yet.
-    pub(super) fn return_of(&self, letter: DeadLetterId) -> Option<&String> {
-        self.returned.get(&letter)
+    pub(super) fn replay_error(&self, id: DeadLetterId) -> Option<&String> {
+        self.rejected_replays.get(&id)
     }
 
     /// Forgets a row that is settled, or will settle without being sent again.
@@ -111,28 +111,28 @@ impl Bisection {
     }
 
     /// Returns whether a replay must be sent alone.
-    pub(super) fn is_suspect(&self, letter: DeadLetterId) -> bool {
-        self.suspects.contains(&letter)
+    pub(super) fn is_suspect_replay(&self, id: DeadLetterId) -> bool {
+        self.suspect_replays.contains(&id)
     }
 
     /// Forgets a replay whose outcome is durable. Unless the outcome is final, the dead letter stays a suspect, so it
     /// is sent alone if an operator marks it again.
-    pub(super) fn forget_letter(&mut self, letter: DeadLetterId, is_ended: bool) {
-        self.returned.remove(&letter);
-        if is_ended {
-            self.suspects.remove(&letter);
+    pub(super) fn forget_replay(&mut self, id: DeadLetterId, is_final: bool) {
+        self.rejected_replays.remove(&id);
+        if is_final {
+            self.suspect_replays.remove(&id);
         }
     }
 
     #[cfg(test)]
     pub(crate) fn rows(&self) -> impl Iterator<Item = &Identity> {
-        self.failed.iter().chain(self.parts.keys()).chain(self.judged.keys())
+        self.new_suspects.iter().chain(self.parts.keys()).chain(self.rejected_rows.keys())
     }
 
     /// Forgets every row that `is_kept` rejects.
-    pub(crate) fn keep_rows(&mut self, is_kept: impl Fn(&Identity) -> bool) {
+    pub(crate) fn retain_rows(&mut self, is_kept: impl Fn(&Identity) -> bool) {
         self.parts.retain(|row, _| is_kept(row));
-        self.failed.retain(&is_kept);
-        self.judged.retain(|row, _| is_kept(row));
+        self.new_suspects.retain(&is_kept);
+        self.rejected_rows.retain(|row, _| is_kept(row));
     }
 }

@@ -19,12 +19,12 @@ mod replay;
 mod retry;
 
 pub(crate) use admission::Capacity;
-use retry::{Flow, Verdict};
+use retry::{FatalError, Flow};
 #[cfg(test)]
 pub(crate) use {admission::SPAN, replay::REPLAY_SPAN};
 
 use super::bisection::{Bisection, Part};
-use super::dlq_tracker::{Letters, Order, Stance};
+use super::dlq_tracker::{DlqCommand, DlqTracker, KeyStatus};
 use crate::delivery::ledger::{Item, Ledger, Origin, Report};
 use crate::diagnostics::failure::Failure;
 use crate::dlq::{Cause, Conclusion, DeadLetter, DeadLetterId, Marked, Request};
@@ -38,7 +38,7 @@ use crate::util::backoff::Backoff;
 #[derive(Debug)]
 pub(crate) struct Dispatcher<P> {
     pub(crate) ledger: Ledger<P>,
-    pub(crate) letters: Letters,
+    pub(crate) dlq: DlqTracker,
     capacity: Capacity,
     /// An item that exceeds the capacity, and waits for pending records to settle.
     overflow: Option<Item>,
@@ -47,18 +47,18 @@ pub(crate) struct Dispatcher<P> {
     /// Set while the sink's queue is full. Publishing resumes at this time, or earlier on a delivery report.
     full_until: Option<Moment>,
     /// The last delivery failure. Cleared when delivery recovers.
-    trouble: Option<Failure>,
+    stall_reason: Option<Failure>,
     /// The row that is held at a DLQ limit.
-    held: Option<Held>,
+    held: Option<HeldRow>,
     /// The next row waits until this time for its key to be unparked.
     waits_until: Option<Moment>,
     /// The row that failed last.
-    blamed: Option<Identity>,
+    last_failed: Option<Identity>,
     /// A failure that retrying cannot fix.
-    verdict: Option<Verdict>,
+    fatal_error: Option<FatalError>,
     /// Whether exactly-once mode is on.
-    is_grouping: bool,
-    pub(crate) lessons: Bisection,
+    is_transactional: bool,
+    pub(crate) bisection: Bisection,
     /// The part that is in flight or was sent last. `None` outside of a bisection.
     part: Option<Part>,
     pub(crate) stale_reports: u64,
@@ -66,17 +66,17 @@ pub(crate) struct Dispatcher<P> {
 
 /// A row that must be dead-lettered, but would exceed a DLQ limit.
 #[derive(Debug)]
-struct Held {
+struct HeldRow {
     ticket: Ticket,
-    trouble: Failure,
+    limit_error: Failure,
     /// Set if the sink rejected the record: the cause, and when to try again in case the sink accepts it by then.
-    judged: Option<(Cause, Moment)>,
+    retry: Option<(Cause, Moment)>,
 }
 
 /// What to do with the next item.
-enum Fate {
+enum Decision {
     Publish,
-    SetAside(Cause),
+    DeadLetter(Cause),
     Hold(Failure),
     /// Wait until this time for the row's key to be unparked.
     Wait(Moment),
@@ -88,62 +88,62 @@ enum Fate {
 const FULL_RETRY: std::time::Duration = std::time::Duration::from_millis(20);
 
 impl<P: Copy + Ord> Dispatcher<P> {
-    pub(crate) fn new(ledger: Ledger<P>, letters: Letters, backoff: Backoff, capacity: Capacity) -> Self {
+    pub(crate) fn new(ledger: Ledger<P>, dlq: DlqTracker, backoff: Backoff, capacity: Capacity) -> Self {
         Self {
             ledger,
-            letters,
+            dlq,
             capacity,
             overflow: None,
-            flow: Flow::Flowing,
+            flow: Flow::Normal,
             backoff,
             full_until: None,
-            trouble: None,
+            stall_reason: None,
             held: None,
             waits_until: None,
-            blamed: None,
-            verdict: None,
-            is_grouping: false,
-            lessons: Bisection::default(),
+            last_failed: None,
+            fatal_error: None,
+            is_transactional: false,
+            bisection: Bisection::default(),
             part: None,
             stale_reports: 0,
         }
     }
 
     /// Turns on exactly-once mode, and continues the bisection of the previous session.
-    pub(crate) fn commit_in_groups(&mut self, lessons: Bisection) {
-        self.is_grouping = true;
-        self.letters.commit_in_groups();
-        self.lessons = lessons;
+    pub(crate) fn enable_transactions(&mut self, bisection: Bisection) {
+        self.is_transactional = true;
+        self.dlq.enable_transactions();
+        self.bisection = bisection;
     }
 
     /// Handles a committed Kafka transaction. `is_uncommitted` selects the rows that it did not cover.
     pub(crate) fn committed(&mut self, is_uncommitted: impl Fn(&Identity) -> bool) {
-        self.lessons.keep_rows(is_uncommitted);
-        for (letter, is_ended) in self.letters.committed() {
-            self.lessons.forget_letter(letter, is_ended);
+        self.bisection.retain_rows(is_uncommitted);
+        for (id, is_final) in self.dlq.committed() {
+            self.bisection.forget_replay(id, is_final);
         }
     }
 
     /// Returns the next record to publish, if any, and marks it in flight. Dead-letters earlier rows as needed.
     pub(crate) fn next_publication(&mut self, now: Moment) -> Option<Ticket> {
-        self.pass(now);
+        self.tick(now);
         self.waits_until = None;
-        if self.verdict.is_some() || self.full_until.is_some() {
+        if self.fatal_error.is_some() || self.full_until.is_some() {
             return None;
         }
         while self.may_publish() {
             let ticket = self.ledger.next_waiting()?;
-            match self.fate(ticket, now) {
-                Fate::Publish => return self.hand_over_in(self.part_of(ticket), ticket),
-                Fate::PublishAlone => return self.hand_over_in(Some(Part::Single), ticket),
-                Fate::SetAside(cause) => self.set_aside(ticket, cause),
-                Fate::Hold(trouble) => {
-                    self.hold(ticket, trouble, now);
-                    return self.hand_over_a_letter(now);
+            match self.decide(ticket, now) {
+                Decision::Publish => return self.dispatch(self.part_of(ticket), ticket),
+                Decision::PublishAlone => return self.dispatch(Some(Part::Single), ticket),
+                Decision::DeadLetter(cause) => self.begin_dead_letter(ticket, cause),
+                Decision::Hold(limit_error) => {
+                    self.hold(ticket, limit_error, now);
+                    return self.dispatch_replay(now);
                 }
-                Fate::Wait(until) => {
+                Decision::Wait(until) => {
                     self.waits_until = Some(until);
-                    return self.hand_over_a_letter(now);
+                    return self.dispatch_replay(now);
                 }
             }
         }
@@ -151,40 +151,40 @@ impl<P: Copy + Ord> Dispatcher<P> {
     }
 
     /// Dispatches the next replay ahead of a held or waiting row.
-    fn hand_over_a_letter(&mut self, now: Moment) -> Option<Ticket> {
-        let letter = self.ledger.next_replay()?;
-        let part = matches!(self.fate(letter, now), Fate::PublishAlone).then_some(Part::Single);
-        self.hand_over_in(part, letter)
+    fn dispatch_replay(&mut self, now: Moment) -> Option<Ticket> {
+        let ticket = self.ledger.next_replay()?;
+        let part = matches!(self.decide(ticket, now), Decision::PublishAlone).then_some(Part::Single);
+        self.dispatch(part, ticket)
     }
 
     /// Returns the next command for the DLQ store. Returns a write only if `allow_writes` is set.
-    pub(crate) fn next_order(&mut self, takes_rows: bool, now: Moment) -> Option<Order> {
-        self.letters.next_order(&self.ledger, takes_rows, now)
+    pub(crate) fn next_command(&mut self, allow_writes: bool, now: Moment) -> Option<DlqCommand> {
+        self.dlq.next_command(&self.ledger, allow_writes, now)
     }
 
     /// Accepts a dead letter that is marked for replay or drop.
     pub(crate) fn on_marked(&mut self, marked: Marked) {
-        if !self.is_grouping && marked.request == Request::Drop {
-            self.lessons.forget_letter(marked.id, true);
+        if !self.is_transactional && marked.request == Request::Drop {
+            self.bisection.forget_replay(marked.id, true);
         }
-        let failed = self.lessons.return_of(marked.id);
-        self.letters.on_marked(marked, failed);
+        let failed = self.bisection.replay_error(marked.id);
+        self.dlq.on_marked(marked, failed);
     }
 
     /// Schedules a retry of the DLQ commands, after a transactional sink had no room for one.
-    pub(crate) fn letter_waits(&mut self, now: Moment) {
-        self.letters.ask_again_at(now.after(FULL_RETRY));
+    pub(crate) fn retry_dlq_soon(&mut self, now: Moment) {
+        self.dlq.resubmit_at(now.after(FULL_RETRY));
     }
 
     /// Builds the dead letter for a row that is being dead-lettered.
-    pub(crate) fn letter(&self, ticket: Ticket, cause: Cause) -> Option<DeadLetter> {
+    pub(crate) fn dead_letter(&self, ticket: Ticket, cause: Cause) -> Option<DeadLetter> {
         let Item { identity, made, origin: Origin::Log(row) } = self.ledger.item(ticket)? else { return None };
-        Some(row.to_dead_letter(*identity, cause, made.as_ref().ok().cloned()).keeping(self.letters.policy.keep))
+        Some(row.to_dead_letter(*identity, cause, made.as_ref().ok().cloned()).stored_as(self.dlq.policy.keep))
     }
 
     /// Settles a row whose dead letter is now durable.
-    pub(crate) fn row_set_aside(&mut self, ticket: Ticket, is_new: bool) {
-        if !self.letters.set_aside(ticket, is_new) {
+    pub(crate) fn dead_lettered(&mut self, ticket: Ticket, is_new: bool) {
+        if !self.dlq.write_confirmed(ticket, is_new) {
             self.stale_reports += 1;
             return;
         }
@@ -194,8 +194,8 @@ impl<P: Copy + Ord> Dispatcher<P> {
     }
 
     /// Expires timers without publishing anything.
-    pub(crate) fn pass(&mut self, now: Moment) {
-        self.turn(now);
+    pub(crate) fn tick(&mut self, now: Moment) {
+        self.advance_flow(now);
         self.full_until = self.full_until.filter(|until| now < *until);
     }
 
@@ -213,12 +213,12 @@ impl<P: Copy + Ord> Dispatcher<P> {
         }
         match refusal {
             Refusal::Full => self.full_until = Some(now.after(FULL_RETRY)),
-            Refusal::Failed(failure) => self.judge(ticket, failure, was_alone, true, now),
+            Refusal::Failed(failure) => self.handle_failure(ticket, failure, was_alone, true, now),
         }
     }
 
     /// Handles a delivery report.
-    pub(crate) fn settle(&mut self, delivery: Delivery, now: Moment) {
+    pub(crate) fn delivery_reported(&mut self, delivery: Delivery, now: Moment) {
         let Delivery { ticket, outcome } = delivery;
         let was_alone = self.is_alone(ticket);
         let sent = self.ledger.item(ticket).map(|item| (item.identity, item.replay_id()));
@@ -234,15 +234,15 @@ impl<P: Copy + Ord> Dispatcher<P> {
         match outcome {
             Ok(()) => {
                 match sent {
-                    Some((_, Some(letter))) => self.letter_sent(letter),
-                    Some((row, None)) => self.row_settles(row),
+                    Some((_, Some(id))) => self.replay_delivered(id),
+                    Some((row, None)) => self.forget_suspect(row),
                     None => {}
                 }
-                self.passed(ticket);
+                self.note_progress(ticket);
             }
             Err(failure) => {
-                self.learn(ticket, &failure, was_alone);
-                self.judge(ticket, failure, was_alone, false, now);
+                self.update_bisection(ticket, &failure, was_alone);
+                self.handle_failure(ticket, failure, was_alone, false, now);
             }
         }
         self.admit_overflow();
@@ -251,95 +251,91 @@ impl<P: Copy + Ord> Dispatcher<P> {
     /// Returns when the next timer expires, if one is running.
     pub(crate) fn deadline(&self, now: Moment) -> Option<Moment> {
         let resume_at = match self.flow {
-            Flow::Shut { resume_at } | Flow::Waiting { resume_at } => Some(resume_at),
-            Flow::Flowing | Flow::Again { .. } | Flow::Resetting { .. } | Flow::Collecting { .. } => None,
+            Flow::ResetFailed { resume_at } | Flow::BackingOff { resume_at } => Some(resume_at),
+            Flow::Normal | Flow::Retrying { .. } | Flow::Resetting { .. } | Flow::Collecting { .. } => None,
         };
         let full_until = self.full_until.filter(|_| self.ledger.has_waiting());
-        let judged = self.held.as_ref().and_then(|held| held.judged.as_ref());
-        let retry_at = judged.map(|(_, retry_at)| *retry_at).filter(|retry_at| *retry_at > now);
+        let retry = self.held.as_ref().and_then(|held| held.retry.as_ref());
+        let retry_at = retry.map(|(_, retry_at)| *retry_at).filter(|retry_at| *retry_at > now);
         let waits_until = self.waits_until.filter(|until| *until > now);
-        resume_at
-            .into_iter()
-            .chain(full_until)
-            .chain(retry_at)
-            .chain(waits_until)
-            .chain(self.letters.deadline(now))
-            .min()
+        resume_at.into_iter().chain(full_until).chain(retry_at).chain(waits_until).chain(self.dlq.deadline(now)).min()
     }
 
     /// Returns why delivery is stalled, if it is.
-    pub(crate) fn trouble(&self) -> Option<&Failure> {
-        let held = self.held.as_ref().map(|held| &held.trouble);
-        self.trouble.as_ref().or(held).or(self.letters.trouble())
+    pub(crate) fn stall_reason(&self) -> Option<&Failure> {
+        let held = self.held.as_ref().map(|held| &held.limit_error);
+        self.stall_reason.as_ref().or(held).or(self.dlq.stall_reason())
     }
 
     /// Returns the failure that blocks all rows until an outside change, such as a closed route or a DLQ limit.
-    pub(crate) fn hold_up(&self) -> Option<&Failure> {
+    pub(crate) fn blocker(&self) -> Option<&Failure> {
         match self.flow {
-            Flow::Waiting { .. } => self.trouble.as_ref(),
-            _ => self.held.as_ref().map(|held| &held.trouble),
+            Flow::BackingOff { .. } => self.stall_reason.as_ref(),
+            _ => self.held.as_ref().map(|held| &held.limit_error),
         }
     }
 
     /// Returns whether any record can be published, now or once the sink has accepted earlier ones.
     pub(crate) fn has_more(&self) -> bool {
         match self.flow {
-            Flow::Waiting { .. } => false,
+            Flow::BackingOff { .. } => false,
             _ if self.held.is_some() || self.waits_until.is_some() => self.ledger.has_waiting_replays(),
             _ => self.ledger.has_waiting(),
         }
     }
 
     /// Returns the failure that ends the session, if any.
-    pub(crate) fn verdict(&self) -> Option<&Verdict> {
-        self.verdict.as_ref()
+    pub(crate) fn fatal_error(&self) -> Option<&FatalError> {
+        self.fatal_error.as_ref()
     }
 
     /// Returns the bisection state for the next session. It is empty in at-least-once mode.
-    pub(crate) fn lessons_for_the_next(&self) -> Bisection {
-        let mut lessons = if self.is_grouping { self.lessons.clone() } else { Bisection::default() };
-        lessons.make_parts();
-        lessons
+    pub(crate) fn bisection_for_next_session(&self) -> Bisection {
+        let mut bisection = if self.is_transactional { self.bisection.clone() } else { Bisection::default() };
+        bisection.make_parts();
+        bisection
     }
 
     /// Returns whether the retry state allows publishing.
     fn may_publish(&self) -> bool {
-        matches!(self.flow, Flow::Flowing | Flow::Again { .. })
+        matches!(self.flow, Flow::Normal | Flow::Retrying { .. })
     }
 
     /// Decides what to do with an item that has reached the front of the queue.
-    fn fate(&self, ticket: Ticket, now: Moment) -> Fate {
+    fn decide(&self, ticket: Ticket, now: Moment) -> Decision {
         let (identity, made, row) = match self.ledger.item(ticket) {
             Some(Item { identity, made, origin: Origin::Log(row) }) => (identity, made, row),
-            Some(Item { origin: Origin::Letter(letter), .. }) if self.lessons.is_suspect(*letter) => {
-                return Fate::PublishAlone;
+            Some(Item { origin: Origin::Letter(id), .. }) if self.bisection.is_suspect_replay(*id) => {
+                return Decision::PublishAlone;
             }
-            Some(Item { origin: Origin::Letter(_), .. }) | None => return Fate::Publish,
+            Some(Item { origin: Origin::Letter(_), .. }) | None => return Decision::Publish,
         };
-        let stance = match self.letters.stance(ticket, *identity, row, now) {
+        let status = match self.dlq.key_status(ticket, *identity, row, now) {
             // The wait needs a commit, which cannot happen in the middle of a source transaction.
-            Stance::Waits { for_commit: true, .. } if !self.ledger.is_between_transactions() => Stance::Parked,
-            Stance::Waits { until, .. } => return Fate::Wait(until),
-            stance => stance,
+            KeyStatus::Unparking { needs_commit: true, .. } if !self.ledger.is_between_transactions() => {
+                KeyStatus::Parked
+            }
+            KeyStatus::Unparking { until, .. } => return Decision::Wait(until),
+            status => status,
         };
         let held = self.held.as_ref().filter(|held| held.ticket == ticket);
-        let judged = held.and_then(|held| held.judged.as_ref());
-        let judgement = judged.map(|(cause, _)| cause).or_else(|| self.lessons.judgement(*identity));
-        let cause = match (made, judgement) {
-            _ if stance == Stance::Parked => Cause::Parked,
-            (Err(fault), _) => Cause::Row(fault.reason.clone()),
+        let retry = held.and_then(|held| held.retry.as_ref());
+        let rejection = retry.map(|(cause, _)| cause).or_else(|| self.bisection.rejection(*identity));
+        let cause = match (made, rejection) {
+            _ if status == KeyStatus::Parked => Cause::Parked,
+            (Err(error), _) => Cause::Row(error.reason.clone()),
             (Ok(_), Some(cause)) => cause.clone(),
-            (Ok(_), None) => return Fate::Publish,
+            (Ok(_), None) => return Decision::Publish,
         };
-        match self.letters.limit(&cause, row) {
-            None => Fate::SetAside(cause),
-            Some(_) if cause.is_root() && judged.is_some_and(|(_, retry_at)| now >= *retry_at) => Fate::PublishAlone,
-            Some(trouble) => Fate::Hold(trouble),
+        match self.dlq.limit_error(&cause, row) {
+            None => Decision::DeadLetter(cause),
+            Some(_) if cause.is_root() && retry.is_some_and(|(_, retry_at)| now >= *retry_at) => Decision::PublishAlone,
+            Some(limit_error) => Decision::Hold(limit_error),
         }
     }
 
     /// Marks a record in flight as a member of `part`. Returns `None` while records of another part are in flight.
-    fn hand_over_in(&mut self, part: Option<Part>, ticket: Ticket) -> Option<Ticket> {
+    fn dispatch(&mut self, part: Option<Part>, ticket: Ticket) -> Option<Ticket> {
         if part != self.part || part == Some(Part::Single) {
             if self.ledger.in_flight() > 0 {
                 return None;
@@ -347,9 +343,9 @@ impl<P: Copy + Ord> Dispatcher<P> {
             self.part = part;
         }
         if let Some(held) = self.held.take_if(|held| held.ticket == ticket) {
-            self.trouble = Some(held.trouble);
+            self.stall_reason = Some(held.limit_error);
         }
-        if let Flow::Again { first } = &mut self.flow {
+        if let Flow::Retrying { first } = &mut self.flow {
             first.get_or_insert(ticket);
         }
         self.ledger.mark_in_flight(ticket);
@@ -359,57 +355,59 @@ impl<P: Copy + Ord> Dispatcher<P> {
     /// Returns a row's part. A row that is not a suspect but falls within the current part joins that part.
     fn part_of(&self, ticket: Ticket) -> Option<Part> {
         let Some(Item { identity, origin: Origin::Log(_), .. }) = self.ledger.item(ticket) else { return None };
-        let is_among = |part: &Part| matches!(part, Part::Rows { last } if identity < last);
-        self.lessons.part_of(*identity).or_else(|| self.part.filter(is_among))
+        let is_within = |part: &Part| matches!(part, Part::Rows { last } if identity < last);
+        self.bisection.part_of(*identity).or_else(|| self.part.filter(is_within))
     }
 
-    fn hold(&mut self, ticket: Ticket, trouble: Failure, now: Moment) {
-        let judged = self.held.take_if(|held| held.ticket == ticket).and_then(|held| held.judged);
-        let judged = judged.or_else(|| {
-            let cause = self.lessons.judgement(self.ledger.item(ticket)?.identity)?;
+    fn hold(&mut self, ticket: Ticket, limit_error: Failure, now: Moment) {
+        let retry = self.held.take_if(|held| held.ticket == ticket).and_then(|held| held.retry);
+        let retry = retry.or_else(|| {
+            let cause = self.bisection.rejection(self.ledger.item(ticket)?.identity)?;
             // Wait as long as possible, because another failure would abort the Kafka transaction.
             Some((cause.clone(), now.after(self.backoff.ceiling())))
         });
-        self.held = Some(Held { ticket, trouble, judged });
+        self.held = Some(HeldRow { ticket, limit_error, retry });
     }
 
-    fn set_aside(&mut self, ticket: Ticket, cause: Cause) {
+    fn begin_dead_letter(&mut self, ticket: Ticket, cause: Cause) {
         let Some(Item { identity, origin: Origin::Log(row), .. }) = self.ledger.item(ticket) else { return };
         let identity = *identity;
-        self.letters.put_aside(ticket, identity, cause, row);
+        self.dlq.queue_write(ticket, identity, cause, row);
         self.ledger.begin_dead_letter(ticket);
         self.held.take_if(|held| held.ticket == ticket);
-        self.row_settles(identity);
-        self.passed(ticket);
+        self.forget_suspect(identity);
+        self.note_progress(ticket);
     }
 
     /// Forgets a suspect that was delivered or is being dead-lettered. In exactly-once mode, only the commit does so.
-    fn row_settles(&mut self, row: Identity) {
-        if !self.is_grouping {
-            self.lessons.forget_row(row);
+    fn forget_suspect(&mut self, row: Identity) {
+        if !self.is_transactional {
+            self.bisection.forget_row(row);
         }
     }
 
-    fn letter_sent(&mut self, letter: DeadLetterId) {
-        self.letters.end(letter, Conclusion::Sent);
-        if !self.is_grouping {
-            self.lessons.forget_letter(letter, true);
+    fn replay_delivered(&mut self, id: DeadLetterId) {
+        self.dlq.queue_conclusion(id, Conclusion::Sent);
+        if !self.is_transactional {
+            self.bisection.forget_replay(id, true);
         }
     }
 
     /// Ends the retry state, if the delivery or dead-lettering of `ticket` shows that the failure is over.
-    fn passed(&mut self, ticket: Ticket) {
+    fn note_progress(&mut self, ticket: Ticket) {
         match self.flow {
-            Flow::Flowing => {}
+            Flow::Normal => {}
             // The success of a later record says nothing about the first retried one.
-            Flow::Again { first: Some(first) } if first != ticket && self.ledger.is_waiting_or_in_flight(first) => {
+            Flow::Retrying { first: Some(first) } if first != ticket && self.ledger.is_waiting_or_in_flight(first) => {
                 return;
             }
-            Flow::Again { .. } => self.flow = Flow::Flowing,
+            Flow::Retrying { .. } => self.flow = Flow::Normal,
             // The record was in flight before the failure, so it does not show that the sink has recovered.
-            Flow::Resetting { .. } | Flow::Shut { .. } | Flow::Collecting { .. } | Flow::Waiting { .. } => return,
+            Flow::Resetting { .. } | Flow::ResetFailed { .. } | Flow::Collecting { .. } | Flow::BackingOff { .. } => {
+                return;
+            }
         }
-        self.trouble = None;
+        self.stall_reason = None;
         self.backoff.reset();
     }
 }

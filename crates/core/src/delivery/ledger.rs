@@ -57,20 +57,20 @@ impl Item {
             Origin::Log(row) => row.insert.as_ref(),
             Origin::Letter(_) => &[],
         };
-        let beside = self.made.as_ref().map_or(0, |record| record.weight_beside(frame));
-        Record::OVERHEAD + frame.len() + beside
+        let extra = self.made.as_ref().map_or(0, |record| record.weight_beside(frame));
+        Record::OVERHEAD + frame.len() + extra
     }
 
     /// Returns the dead letter's ID if the item is a replay.
     #[must_use]
     pub fn replay_id(&self) -> Option<DeadLetterId> {
         match self.origin {
-            Origin::Letter(letter) => Some(letter),
+            Origin::Letter(id) => Some(id),
             Origin::Log(_) => None,
         }
     }
 
-    fn is_of_the_log(&self) -> bool {
+    fn is_from_wal(&self) -> bool {
         matches!(self.origin, Origin::Log(_))
     }
 }
@@ -105,7 +105,7 @@ pub struct Ledger<P> {
     /// The next ticket number to issue.
     next: u64,
     /// The ticket number of the first pending row. Replays before it do not hold back the watermark.
-    first_owed: u64,
+    first_pending: u64,
     /// The ticket number at which the search for a waiting item starts.
     cursor: u64,
     /// The number of WAL rows issued so far.
@@ -113,15 +113,15 @@ pub struct Ledger<P> {
     /// The ends of transactions that are not fully settled.
     boundaries: VecDeque<Boundary<P>>,
     watermark: Watermark<P>,
-    owed: Load,
-    out: usize,
+    pending: Load,
+    in_flight: usize,
     waiting: usize,
-    letters: Letters,
+    replays: ReplayCounts,
 }
 
 /// The numbers of replays in the ledger.
 #[derive(Debug, Clone, Copy, Default)]
-struct Letters {
+struct ReplayCounts {
     unsettled: usize,
     waiting: usize,
 }
@@ -134,29 +134,29 @@ struct Entry {
     weight: usize,
     /// The number of WAL rows before this entry.
     events: u64,
-    place: Place,
+    state: State,
     /// `None` once it is settled.
     item: Option<Item>,
 }
 
 /// The delivery state of an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum State {
     /// Not yet published or dead-lettered. A settled row also has this state, but no item.
     Waiting,
     /// Accepted by the sink and not yet reported.
-    Out,
+    InFlight,
     /// Being written to the DLQ. It will not be published.
-    Aside,
+    DeadLettering,
     /// A replay that was delivered or cancelled.
-    Gone,
+    ReplayFinished,
 }
 
 /// The end of a transaction.
 #[derive(Debug, Clone, Copy)]
 struct Boundary<P> {
     /// The first ticket number after the transaction.
-    behind: u64,
+    end_ticket: u64,
     /// The number of WAL rows up to the end of the transaction.
     events: u64,
     commit_end: P,
@@ -171,15 +171,15 @@ impl<P: Copy + Ord> Ledger<P> {
             entries: VecDeque::new(),
             head: first.0,
             next: first.0,
-            first_owed: first.0,
+            first_pending: first.0,
             cursor: first.0,
             events: 0,
             boundaries: VecDeque::new(),
             watermark: Watermark { position, commit_time, events: 0 },
-            owed: Load::default(),
-            out: 0,
+            pending: Load::default(),
+            in_flight: 0,
             waiting: 0,
-            letters: Letters::default(),
+            replays: ReplayCounts::default(),
         }
     }
 
@@ -187,26 +187,26 @@ impl<P: Copy + Ord> Ledger<P> {
     pub fn issue(&mut self, item: Item) -> Ticket {
         let ticket = self.next_ticket();
         let weight = item.weight();
-        if item.is_of_the_log() {
+        if item.is_from_wal() {
             self.events += 1;
-            self.owed.records += 1;
-            self.owed.bytes += weight;
+            self.pending.records += 1;
+            self.pending.bytes += weight;
         } else {
-            self.letters.unsettled += 1;
-            self.letters.waiting += 1;
+            self.replays.unsettled += 1;
+            self.replays.waiting += 1;
         }
         self.waiting += 1;
-        let is_letter = !item.is_of_the_log();
-        let events = self.events - u64::from(!is_letter);
-        let (number, identity, place) = (self.next, item.identity, Place::Waiting);
+        let is_replay = !item.is_from_wal();
+        let events = self.events - u64::from(!is_replay);
+        let (number, identity, state) = (self.next, item.identity, State::Waiting);
         // Grow by a quarter instead of doubling. A ring buffer eventually touches all of its capacity, so spare
         // capacity becomes resident memory.
         if self.entries.len() == self.entries.capacity() {
             self.entries.reserve_exact(self.entries.len() / 4 + 1);
         }
-        self.entries.push_back(Entry { number, identity, weight, events, place, item: Some(item) });
+        self.entries.push_back(Entry { number, identity, weight, events, state, item: Some(item) });
         self.next += 1;
-        if is_letter {
+        if is_replay {
             self.advance();
         }
         ticket
@@ -214,10 +214,10 @@ impl<P: Copy + Ord> Ledger<P> {
 
     /// Records the end of a transaction. The watermark moves there once all rows issued so far are settled.
     pub fn close_transaction(&mut self, commit_end: P, commit_time: Timestamp) {
-        let behind = self.next_ticket().0;
-        let boundary = Boundary { behind, events: self.events, commit_end, commit_time };
+        let end_ticket = self.next_ticket().0;
+        let boundary = Boundary { end_ticket, events: self.events, commit_end, commit_time };
         match self.boundaries.back_mut() {
-            Some(last) if last.behind == behind => *last = boundary,
+            Some(last) if last.end_ticket == end_ticket => *last = boundary,
             _ => self.boundaries.push_back(boundary),
         }
         self.advance();
@@ -226,7 +226,7 @@ impl<P: Copy + Ord> Ledger<P> {
     /// Moves the watermark to `wal_end`, up to which the server has sent all commits. Does nothing while rows are
     /// pending.
     pub fn advance_to(&mut self, wal_end: P) {
-        if self.owed.records == 0 {
+        if self.pending.records == 0 {
             self.watermark.position = self.watermark.position.max(wal_end);
         }
     }
@@ -245,36 +245,36 @@ impl<P: Copy + Ord> Ledger<P> {
     /// Returns the first waiting replay, skipping waiting rows.
     #[must_use]
     pub fn next_replay(&self) -> Option<Ticket> {
-        if self.letters.waiting == 0 {
+        if self.replays.waiting == 0 {
             return None;
         }
-        let is_it = |ticket: &Ticket| {
+        let is_match = |ticket: &Ticket| {
             let item = self.entry(*ticket).filter(|entry| entry.is_waiting()).and_then(|entry| entry.item.as_ref());
-            item.is_some_and(|item| !item.is_of_the_log())
+            item.is_some_and(|item| !item.is_from_wal())
         };
-        (self.cursor..self.next_ticket().0).map(Ticket).find(is_it)
+        (self.cursor..self.next_ticket().0).map(Ticket).find(is_match)
     }
 
     /// Returns the ticket of this dead letter's replay, if it is waiting.
     #[must_use]
-    pub fn waiting_replay(&self, letter: DeadLetterId) -> Option<Ticket> {
-        let is_it = |entry: &&Entry| {
+    pub fn waiting_replay(&self, id: DeadLetterId) -> Option<Ticket> {
+        let is_match = |entry: &&Entry| {
             let origin = entry.item.as_ref().map(|item| &item.origin);
-            entry.is_waiting() && matches!(origin, Some(Origin::Letter(id)) if *id == letter)
+            entry.is_waiting() && matches!(origin, Some(Origin::Letter(other)) if *other == id)
         };
-        self.entries.iter().find(is_it).map(|entry| Ticket(entry.number))
+        self.entries.iter().find(is_match).map(|entry| Ticket(entry.number))
     }
 
     /// Marks a waiting item as in flight.
     pub fn mark_in_flight(&mut self, ticket: Ticket) {
-        if self.leave(ticket, Place::Out) {
-            self.out += 1;
+        if self.stop_waiting(ticket, State::InFlight) {
+            self.in_flight += 1;
         }
     }
 
     /// Marks a waiting item as being dead-lettered, so that it is not published.
     pub fn begin_dead_letter(&mut self, ticket: Ticket) {
-        self.leave(ticket, Place::Aside);
+        self.stop_waiting(ticket, State::DeadLettering);
     }
 
     /// Returns the first row before `end` that is neither settled nor being dead-lettered.
@@ -282,10 +282,11 @@ impl<P: Copy + Ord> Ledger<P> {
     /// The search starts at `from`, which lets the caller skip rows that it has already checked.
     #[must_use]
     pub fn first_undecided(&self, from: Option<Ticket>, end: Ticket) -> Option<Ticket> {
-        let is_it =
-            |ticket: &Ticket| self.entry(*ticket).is_some_and(|entry| entry.is_owed() && entry.place != Place::Aside);
-        let from = from.map_or(self.first_owed, |from| from.0.max(self.first_owed));
-        (from..end.0).map(Ticket).find(is_it)
+        let is_match = |ticket: &Ticket| {
+            self.entry(*ticket).is_some_and(|entry| entry.is_pending() && entry.state != State::DeadLettering)
+        };
+        let from = from.map_or(self.first_pending, |from| from.0.max(self.first_pending));
+        (from..end.0).map(Ticket).find(is_match)
     }
 
     /// Returns whether any item is waiting.
@@ -297,7 +298,7 @@ impl<P: Copy + Ord> Ledger<P> {
     /// Returns whether any replay is waiting.
     #[must_use]
     pub fn has_waiting_replays(&self) -> bool {
-        self.letters.waiting > 0
+        self.replays.waiting > 0
     }
 
     /// Returns the item of a ticket that is not settled.
@@ -315,13 +316,13 @@ impl<P: Copy + Ord> Ledger<P> {
     /// Returns whether a record is in flight.
     #[must_use]
     pub fn is_in_flight(&self, ticket: Ticket) -> bool {
-        self.entry(ticket).is_some_and(|entry| entry.place == Place::Out)
+        self.entry(ticket).is_some_and(|entry| entry.state == State::InFlight)
     }
 
     /// Returns whether an item is waiting or in flight.
     #[must_use]
     pub fn is_waiting_or_in_flight(&self, ticket: Ticket) -> bool {
-        self.entry(ticket).is_some_and(|entry| entry.is_waiting() || entry.place == Place::Out)
+        self.entry(ticket).is_some_and(|entry| entry.is_waiting() || entry.state == State::InFlight)
     }
 
     /// Settles an in-flight record that the sink acknowledged.
@@ -329,14 +330,14 @@ impl<P: Copy + Ord> Ledger<P> {
         if !self.is_in_flight(ticket) {
             return Report::Stale;
         }
-        self.out -= 1;
+        self.in_flight -= 1;
         self.close(ticket);
         Report::Answered
     }
 
     /// Settles a row whose dead letter is now durable.
     pub fn finish_dead_letter(&mut self, ticket: Ticket) -> Report {
-        if self.entry(ticket).is_none_or(|entry| entry.place != Place::Aside) {
+        if self.entry(ticket).is_none_or(|entry| entry.state != State::DeadLettering) {
             return Report::Stale;
         }
         self.close(ticket);
@@ -345,20 +346,20 @@ impl<P: Copy + Ord> Ledger<P> {
 
     /// Removes a waiting replay. Does nothing if the ticket is a row from the WAL.
     pub fn cancel_replay(&mut self, ticket: Ticket) {
-        let is_letter = self.item(ticket).is_some_and(|item| !item.is_of_the_log());
-        if is_letter && self.leave(ticket, Place::Aside) {
+        let is_replay = self.item(ticket).is_some_and(|item| !item.is_from_wal());
+        if is_replay && self.stop_waiting(ticket, State::DeadLettering) {
             self.close(ticket);
         }
     }
 
     /// Makes an in-flight record wait again, after the sink refused it or failed to deliver it.
     pub fn requeue(&mut self, ticket: Ticket) -> Report {
-        let Some(entry @ Entry { place: Place::Out, .. }) = self.entry_mut(ticket) else { return Report::Stale };
-        entry.place = Place::Waiting;
-        let is_letter = entry.is_letter();
-        self.out -= 1;
+        let Some(entry @ Entry { state: State::InFlight, .. }) = self.entry_mut(ticket) else { return Report::Stale };
+        entry.state = State::Waiting;
+        let is_replay = entry.is_replay();
+        self.in_flight -= 1;
         self.waiting += 1;
-        self.letters.waiting += usize::from(is_letter);
+        self.replays.waiting += usize::from(is_replay);
         self.cursor = self.cursor.min(ticket.0);
         Report::Answered
     }
@@ -372,19 +373,19 @@ impl<P: Copy + Ord> Ledger<P> {
     /// Returns the number and size of the pending rows.
     #[must_use]
     pub fn pending(&self) -> Load {
-        self.owed
+        self.pending
     }
 
     /// Returns the number of records in flight.
     #[must_use]
     pub fn in_flight(&self) -> usize {
-        self.out
+        self.in_flight
     }
 
     /// Returns the number of unsettled replays.
     #[must_use]
     pub fn replays(&self) -> usize {
-        self.letters.unsettled
+        self.replays.unsettled
     }
 
     /// Returns the number of entries in memory, including settled ones that follow an unsettled one.
@@ -397,8 +398,8 @@ impl<P: Copy + Ord> Ledger<P> {
     /// transaction.
     #[must_use]
     pub fn is_settled_at_boundary(&self) -> bool {
-        let settled = self.events - self.owed.records as u64;
-        self.out == 0 && settled == self.watermark.events
+        let settled = self.events - self.pending.records as u64;
+        self.in_flight == 0 && settled == self.watermark.events
     }
 
     /// Returns whether the rows dispatched so far end at a transaction boundary.
@@ -412,12 +413,12 @@ impl<P: Copy + Ord> Ledger<P> {
     /// Returns the first pending row in WAL order.
     #[must_use]
     pub fn first_pending(&self) -> Option<Identity> {
-        self.item(Ticket(self.first_owed)).map(|item| item.identity)
+        self.item(Ticket(self.first_pending)).map(|item| item.identity)
     }
 
     /// Returns the settled rows that still have an entry because an earlier item is unsettled, in WAL order.
     pub fn settled_ahead(&self) -> impl Iterator<Item = Identity> {
-        let is_settled_row = |entry: &&Entry| entry.item.is_none() && entry.place != Place::Gone;
+        let is_settled_row = |entry: &&Entry| entry.item.is_none() && entry.state != State::ReplayFinished;
         self.entries.iter().filter(is_settled_row).map(|entry| entry.identity)
     }
 
@@ -434,13 +435,13 @@ impl<P: Copy + Ord> Ledger<P> {
     }
 
     #[cfg(test)]
-    pub(crate) fn is_letter(&self, ticket: Ticket) -> bool {
-        self.entry(ticket).is_some_and(Entry::is_letter)
+    pub(crate) fn is_replay(&self, ticket: Ticket) -> bool {
+        self.entry(ticket).is_some_and(Entry::is_replay)
     }
 
     #[cfg(test)]
-    pub(crate) fn is_aside(&self, ticket: Ticket) -> bool {
-        self.entry(ticket).is_some_and(|entry| entry.place == Place::Aside)
+    pub(crate) fn is_dead_lettering(&self, ticket: Ticket) -> bool {
+        self.entry(ticket).is_some_and(|entry| entry.state == State::DeadLettering)
     }
 
     #[cfg(test)]
@@ -452,40 +453,40 @@ impl<P: Copy + Ord> Ledger<P> {
     #[cfg(test)]
     pub(crate) fn first_waiting(&self) -> Option<Identity> {
         let waiting = self.entries.iter().filter(|entry| entry.is_waiting());
-        let mut rows = waiting.filter_map(|entry| entry.item.as_ref()).filter(|item| item.is_of_the_log());
+        let mut rows = waiting.filter_map(|entry| entry.item.as_ref()).filter(|item| item.is_from_wal());
         rows.next().map(|item| item.identity)
     }
 
     #[cfg(test)]
-    pub(crate) fn aside(&self) -> impl Iterator<Item = Identity> {
-        let aside = self.entries.iter().filter(|entry| entry.place == Place::Aside);
-        aside.filter_map(|entry| entry.item.as_ref()).map(|item| item.identity)
+    pub(crate) fn dead_lettering(&self) -> impl Iterator<Item = Identity> {
+        let dead_lettering = self.entries.iter().filter(|entry| entry.state == State::DeadLettering);
+        dead_lettering.filter_map(|entry| entry.item.as_ref()).map(|item| item.identity)
     }
 
     /// Moves a waiting entry to `state`. Returns `false` if it was not waiting.
-    fn leave(&mut self, ticket: Ticket, place: Place) -> bool {
+    fn stop_waiting(&mut self, ticket: Ticket, state: State) -> bool {
         let Some(entry) = self.entry_mut(ticket).filter(|entry| entry.is_waiting()) else { return false };
-        entry.place = place;
-        let is_letter = entry.is_letter();
+        entry.state = state;
+        let is_replay = entry.is_replay();
         self.waiting -= 1;
-        self.letters.waiting -= usize::from(is_letter);
+        self.replays.waiting -= usize::from(is_replay);
         self.cursor += u64::from(self.cursor == ticket.0);
         true
     }
 
     fn close(&mut self, ticket: Ticket) {
         let Some(entry) = self.entry_mut(ticket) else { return };
-        let Some(is_of_the_log) = entry.item.as_ref().map(Item::is_of_the_log) else { return };
+        let Some(is_from_wal) = entry.item.as_ref().map(Item::is_from_wal) else { return };
         entry.item = None;
-        entry.place = if is_of_the_log { Place::Waiting } else { Place::Gone };
+        entry.state = if is_from_wal { State::Waiting } else { State::ReplayFinished };
         let weight = entry.weight;
-        if is_of_the_log {
-            self.owed.records -= 1;
-            self.owed.bytes -= weight;
+        if is_from_wal {
+            self.pending.records -= 1;
+            self.pending.bytes -= weight;
         } else {
-            self.letters.unsettled -= 1;
+            self.replays.unsettled -= 1;
         }
-        while let Some(Entry { place: Place::Gone, .. }) = self.entries.back() {
+        while let Some(Entry { state: State::ReplayFinished, .. }) = self.entries.back() {
             self.entries.pop_back();
         }
         self.advance();
@@ -499,17 +500,18 @@ impl<P: Copy + Ord> Ledger<P> {
         }
         self.head = self.entries.front().map_or(self.next, |entry| entry.number);
         self.cursor = self.cursor.max(self.head);
-        self.first_owed = self.first_owed.max(self.head);
-        while self.first_owed < self.next && !self.entry(Ticket(self.first_owed)).is_some_and(Entry::is_owed) {
-            self.first_owed += 1;
+        self.first_pending = self.first_pending.max(self.head);
+        while self.first_pending < self.next && !self.entry(Ticket(self.first_pending)).is_some_and(Entry::is_pending) {
+            self.first_pending += 1;
         }
-        while let Some(boundary) = self.boundaries.front().copied().filter(|next| next.behind <= self.first_owed) {
+        while let Some(boundary) = self.boundaries.front().copied().filter(|next| next.end_ticket <= self.first_pending)
+        {
             self.boundaries.pop_front();
-            self.rest_behind(boundary);
+            self.move_watermark_to(boundary);
         }
     }
 
-    fn rest_behind(&mut self, boundary: Boundary<P>) {
+    fn move_watermark_to(&mut self, boundary: Boundary<P>) {
         self.watermark = Watermark {
             position: self.watermark.position.max(boundary.commit_end),
             commit_time: Some(boundary.commit_time),
@@ -518,22 +520,22 @@ impl<P: Copy + Ord> Ledger<P> {
     }
 
     fn entry(&self, ticket: Ticket) -> Option<&Entry> {
-        self.entries.get(self.place(ticket)?)
+        self.entries.get(self.index(ticket)?)
     }
 
     fn entry_mut(&mut self, ticket: Ticket) -> Option<&mut Entry> {
-        let place = self.place(ticket)?;
-        self.entries.get_mut(place)
+        let index = self.index(ticket)?;
+        self.entries.get_mut(index)
     }
 
     /// Returns the index of a ticket's entry. Gaps in the ticket numbers are rare, so a search is seldom needed.
-    fn place(&self, Ticket(number): Ticket) -> Option<usize> {
+    fn index(&self, Ticket(number): Ticket) -> Option<usize> {
         if number >= self.next {
             return None;
         }
-        let place = usize::try_from(number.checked_sub(self.head)?).ok()?;
+        let index = usize::try_from(number.checked_sub(self.head)?).ok()?;
         if self.next - self.head == self.entries.len() as u64 {
-            return Some(place);
+            return Some(index);
         }
         self.entries.binary_search_by_key(&number, |entry| entry.number).ok()
     }
@@ -541,15 +543,15 @@ impl<P: Copy + Ord> Ledger<P> {
 
 impl Entry {
     fn is_waiting(&self) -> bool {
-        self.place == Place::Waiting && self.item.is_some()
+        self.state == State::Waiting && self.item.is_some()
     }
 
-    fn is_owed(&self) -> bool {
-        self.item.as_ref().is_some_and(Item::is_of_the_log)
+    fn is_pending(&self) -> bool {
+        self.item.as_ref().is_some_and(Item::is_from_wal)
     }
 
-    fn is_letter(&self) -> bool {
-        self.item.as_ref().is_some_and(|item| !item.is_of_the_log())
+    fn is_replay(&self) -> bool {
+        self.item.as_ref().is_some_and(|item| !item.is_from_wal())
     }
 }
 

@@ -30,19 +30,19 @@ pub struct TransactionLimits {
 
 /// The size, age and health of the open Kafka transaction.
 #[derive(Debug)]
-pub(crate) struct Group {
-    settings: TransactionLimits,
+pub(crate) struct SinkTransaction {
+    limits: TransactionLimits,
     records: u64,
     bytes: u64,
     /// The size of the last addition, in case the sink refuses it.
-    last: usize,
+    last_weight: usize,
     /// When the first record was added, or `None` while the transaction is empty.
-    since: Option<Moment>,
+    started_at: Option<Moment>,
     /// Whether a record or the commit failed. The transaction can then only be aborted.
     is_broken: bool,
     /// The reason why the sink accepts nothing more in this transaction.
-    lost: Option<Failure>,
-    has_said_old: bool,
+    failure: Option<Failure>,
+    has_warned: bool,
     /// When delivery became blocked in the middle of a source transaction.
     held_since: Option<Moment>,
 }
@@ -53,19 +53,19 @@ const HOLD_GRACE: Duration = Duration::from_secs(5);
 
 /// The longest commit interval during a backlog. A commit takes four round trips, during which nothing is published.
 /// When events are already late, throughput helps consumers more than an early commit does.
-const LONGEST_IN_BACKLOG: Duration = Duration::from_secs(1);
+const MAX_BACKLOG_INTERVAL: Duration = Duration::from_secs(1);
 
-impl Group {
-    pub(crate) fn new(settings: TransactionLimits) -> Self {
+impl SinkTransaction {
+    pub(crate) fn new(limits: TransactionLimits) -> Self {
         Self {
-            settings,
+            limits,
             records: 0,
             bytes: 0,
-            last: 0,
-            since: None,
+            last_weight: 0,
+            started_at: None,
             is_broken: false,
-            lost: None,
-            has_said_old: false,
+            failure: None,
+            has_warned: false,
             held_since: None,
         }
     }
@@ -73,35 +73,35 @@ impl Group {
     /// Counts a record, dead letter or conclusion that is about to be passed to the sink.
     pub(crate) fn add(&mut self, weight: usize, now: Moment) {
         self.records += 1;
-        self.last = weight;
+        self.last_weight = weight;
         self.bytes = self.bytes.saturating_add(weight as u64);
-        self.since.get_or_insert(now);
+        self.started_at.get_or_insert(now);
     }
 
     /// Reverts the last `add`, which the sink refused. This avoids committing an empty transaction.
-    pub(crate) fn take_back(&mut self) {
+    pub(crate) fn undo_add(&mut self) {
         self.records = self.records.saturating_sub(1);
-        self.bytes = self.bytes.saturating_sub(self.last as u64);
-        self.since = self.since.filter(|_| self.records > 0);
+        self.bytes = self.bytes.saturating_sub(self.last_weight as u64);
+        self.started_at = self.started_at.filter(|_| self.records > 0);
     }
 
     /// Starts a new, empty transaction after a commit.
     pub(crate) fn committed(&mut self) {
-        *self = Self::new(self.settings.clone());
+        *self = Self::new(self.limits.clone());
     }
 
-    pub(crate) fn break_off(&mut self) {
+    pub(crate) fn mark_broken(&mut self) {
         self.is_broken = true;
     }
 
     /// Records that the sink accepts nothing more in this transaction.
-    pub(crate) fn lose(&mut self, why: Failure) {
+    pub(crate) fn fail(&mut self, failure: Failure) {
         self.is_broken = true;
-        self.lost = Some(why);
+        self.failure = Some(failure);
     }
 
-    pub(crate) fn lost(&self) -> Option<&Failure> {
-        self.lost.as_ref()
+    pub(crate) fn failure(&self) -> Option<&Failure> {
+        self.failure.as_ref()
     }
 
     pub(crate) fn is_broken(&self) -> bool {
@@ -109,26 +109,26 @@ impl Group {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.since.is_none()
+        self.started_at.is_none()
     }
 
     /// Returns whether the transaction should end at the next source transaction boundary. `delay` is the current lag
     /// between a commit and the server sending it.
     pub(crate) fn is_full(&self, now: Moment, delay: Duration) -> bool {
-        let TransactionLimits { interval, max_records, max_bytes, timeout } = self.settings;
-        let is_old = |age| age >= interval && age >= (delay / 10).min(LONGEST_IN_BACKLOG).min(timeout / 4);
-        self.since.is_some_and(|since| is_old(now.since(since)))
+        let TransactionLimits { interval, max_records, max_bytes, timeout } = self.limits;
+        let is_old = |age| age >= interval && age >= (delay / 10).min(MAX_BACKLOG_INTERVAL).min(timeout / 4);
+        self.started_at.is_some_and(|since| is_old(now.since(since)))
             || self.records >= max_records
             || self.bytes >= max_bytes
     }
 
     /// Returns the age and the timeout once the transaction has used half of its timeout. Does so only once.
-    pub(crate) fn take_age(&mut self, now: Moment) -> Option<(Duration, Duration)> {
-        if now < self.old_at()? {
+    pub(crate) fn take_age_warning(&mut self, now: Moment) -> Option<(Duration, Duration)> {
+        if now < self.warn_at()? {
             return None;
         }
-        self.has_said_old = true;
-        Some((now.since(self.since?), self.settings.timeout))
+        self.has_warned = true;
+        Some((now.since(self.started_at?), self.limits.timeout))
     }
 
     /// Records that delivery is blocked in the middle of a source transaction.
@@ -137,18 +137,18 @@ impl Group {
     }
 
     /// Records that delivery is not blocked.
-    pub(crate) fn go_on(&mut self) {
+    pub(crate) fn release_hold(&mut self) {
         self.held_since = None;
     }
 
     /// Returns when the blocked transaction must be aborted.
     pub(crate) fn hold_ends_at(&self) -> Option<Moment> {
-        let grace = HOLD_GRACE.min(self.settings.timeout / 4);
+        let grace = HOLD_GRACE.min(self.limits.timeout / 4);
         self.held_since.map(|since| since.after(grace))
     }
 
     /// Returns when to warn about the transaction's age.
-    pub(crate) fn old_at(&self) -> Option<Moment> {
-        self.since.filter(|_| !self.has_said_old).map(|since| since.after(self.settings.timeout / 2))
+    pub(crate) fn warn_at(&self) -> Option<Moment> {
+        self.started_at.filter(|_| !self.has_warned).map(|since| since.after(self.limits.timeout / 2))
     }
 }

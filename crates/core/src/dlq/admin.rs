@@ -9,7 +9,7 @@ use crate::table::TableName;
 use crate::time::Timestamp;
 
 /// Defines an enum whose variants have names, which both the store and the command line use.
-macro_rules! words {
+macro_rules! named_enum {
     ($(#[$attribute:meta])* $name:ident { $( $(#[$variant_attribute:meta])* $variant:ident = $word:literal, )+ }) => {
         $(#[$attribute])*
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -32,7 +32,7 @@ macro_rules! words {
     };
 }
 
-words! {
+named_enum! {
     /// The state of a dead letter.
     State {
         /// Open and unmarked.
@@ -48,7 +48,7 @@ words! {
     }
 }
 
-words! {
+named_enum! {
     /// The reason why a row was dead-lettered, without the error message.
     CauseKind {
         /// The row cannot be published.

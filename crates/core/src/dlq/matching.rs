@@ -20,8 +20,8 @@ use crate::table::TableName;
 pub struct DeadLetteredRows {
     /// Grouped by the list of identifying columns, because a table's replica identity can change between dead letters.
     tables: BTreeMap<TableName, BTreeMap<Vec<String>, Places>>,
-    taken: BTreeSet<Identity>,
-    firsts: BTreeMap<ParkingKey, Place>,
+    reserved: BTreeSet<Identity>,
+    first_open: BTreeMap<ParkingKey, Place>,
 }
 
 /// The WAL positions of rows, by a digest of their identifying columns.
@@ -29,17 +29,17 @@ type Places = BTreeMap<[u8; 32], Place>;
 
 impl DeadLetteredRows {
     /// Adds the row of a dead letter. Ignores a dead letter whose messages cannot be parsed, as no row can match it.
-    pub fn add(&mut self, letter: &DeadLetter) {
-        let (relation, insert) = (Message::parse(&letter.row.relation), Message::parse(&letter.row.insert));
+    pub fn add(&mut self, dead_letter: &DeadLetter) {
+        let (relation, insert) = (Message::parse(&dead_letter.row.relation), Message::parse(&dead_letter.row.insert));
         let (Ok(Message::Relation(relation)), Ok(Message::Insert(insert))) = (relation, insert) else { return };
         let has_key = relation.replica_identity != FULL && relation.columns.iter().any(is_key);
-        let identify = |column| !has_key || is_key(column);
+        let identifies = |column| !has_key || is_key(column);
         let pairs = relation.columns.iter().zip(&insert.new.cells);
-        let identity = pairs.filter(|(column, cell)| identify(column) && **cell != Cell::Unchanged);
+        let identity = pairs.filter(|(column, cell)| identifies(column) && **cell != Cell::Unchanged);
         let (columns, cells): (Vec<_>, Vec<_>) = identity.map(|(column, cell)| (column.name.to_owned(), *cell)).unzip();
         if !columns.is_empty() {
-            let rows = self.tables.entry(letter.table.clone()).or_default().entry(columns).or_default();
-            rows.entry(digest(cells.into_iter())).or_insert(Place::of(letter.identity, letter.commit_time));
+            let rows = self.tables.entry(dead_letter.table.clone()).or_default().entry(columns).or_default();
+            rows.entry(digest(cells.into_iter())).or_insert(Place::of(dead_letter.identity, dead_letter.commit_time));
         }
     }
 
@@ -47,16 +47,16 @@ impl DeadLetteredRows {
     ///
     /// Call this in the order in which the dead letters were written. Their places do not show that order if some come
     /// from a fill.
-    pub fn note_open(&mut self, letter: &DeadLetter) {
-        if let Some(key) = &letter.parking_key {
-            self.firsts.entry(key.clone()).or_insert(Place::of(letter.identity, letter.commit_time));
+    pub fn note_open(&mut self, dead_letter: &DeadLetter) {
+        if let Some(key) = &dead_letter.parking_key {
+            self.first_open.entry(key.clone()).or_insert(Place::of(dead_letter.identity, dead_letter.commit_time));
         }
     }
 
     /// Returns the place of the key's first open dead letter.
     #[must_use]
     pub fn first_of(&self, key: &ParkingKey) -> Option<Place> {
-        self.firsts.get(key).copied()
+        self.first_open.get(key).copied()
     }
 
     /// Reserves the identity of a dead letter from an earlier fill.
@@ -64,13 +64,13 @@ impl DeadLetteredRows {
     /// If rows were deleted since, another row could get the same identity. It would be mistaken for that dead letter,
     /// and would be neither published nor dead-lettered.
     pub fn reserve(&mut self, identity: Identity) {
-        self.taken.insert(identity);
+        self.reserved.insert(identity);
     }
 
     /// Returns whether the identity is reserved, so that no row may use it.
     #[must_use]
     pub fn is_reserved(&self, identity: Identity) -> bool {
-        self.taken.contains(&identity)
+        self.reserved.contains(&identity)
     }
 
     /// Returns whether no rows were added.
@@ -85,8 +85,8 @@ impl DeadLetteredRows {
         let is_table = |table: &&TableName| table.schema == relation.namespace && table.table == relation.name;
         let table = self.tables.get(self.tables.keys().find(is_table)?)?;
         let cell = |name: &String| {
-            let place = relation.columns.iter().position(|column| column.name == name)?;
-            row.cells.get(place).copied()
+            let index = relation.columns.iter().position(|column| column.name == name)?;
+            row.cells.get(index).copied()
         };
         table.iter().find_map(|(columns, rows)| {
             let cells: Option<Vec<Cell<'_>>> = columns.iter().map(cell).collect();
@@ -135,9 +135,9 @@ mod tests {
         bytes.freeze()
     }
 
-    fn letter(relation: &Relation<'_>, cells: &[Option<&str>], keep: Keep) -> DeadLetter {
+    fn dead_letter(relation: &Relation<'_>, cells: &[Option<&str>], keep: Keep) -> DeadLetter {
         let insert = encoded(&Message::Insert(Insert { relation: 7, new: tuple(cells) }));
-        let letter = DeadLetter {
+        let dead_letter = DeadLetter {
             identity: Identity { timeline: Timeline(1), commit_lsn: Lsn::new(1), ordinal: 0 },
             commit_time: Timestamp::from_postgres_micros(0),
             table: TableName { schema: "public".to_owned(), table: "outbox".to_owned() },
@@ -147,7 +147,7 @@ mod tests {
             record: None,
             row: Row { relation: encoded(&Message::Relation(relation.clone())), insert, reference: None },
         };
-        letter.keeping(keep)
+        dead_letter.stored_as(keep)
     }
 
     impl DeadLetteredRows {
@@ -156,9 +156,9 @@ mod tests {
         }
     }
 
-    fn of(letters: &[DeadLetter]) -> DeadLetteredRows {
+    fn of(dead_letters: &[DeadLetter]) -> DeadLetteredRows {
         let mut rows = DeadLetteredRows::default();
-        letters.iter().for_each(|letter| rows.add(letter));
+        dead_letters.iter().for_each(|dead_letter| rows.add(dead_letter));
         rows
     }
 
@@ -168,7 +168,7 @@ mod tests {
         // The relation as a fill reads it later: no key flags, and other columns in another order.
         let read = relation(b'd', &[], &["id", "note", "payload"]);
         for keep in [Keep::Row, Keep::Reference] {
-            let rows = of(&[letter(&logged, &[Some("a"), Some("1")], keep)]);
+            let rows = of(&[dead_letter(&logged, &[Some("a"), Some("1")], keep)]);
             assert!(rows.has(&read, &tuple(&[Some("1"), None, Some("changed")])), "{keep:?}");
             assert!(!rows.has(&read, &tuple(&[Some("2"), None, Some("a")])), "{keep:?}");
             let elsewhere = Relation { name: "other", ..read.clone() };
@@ -181,7 +181,7 @@ mod tests {
     #[test]
     fn matches_keyless_row_by_all_columns() {
         for relation in [relation(b'n', &[], &["id", "payload"]), relation(b'f', &["id"], &["id", "payload"])] {
-            let rows = of(&[letter(&relation, &[Some("1"), None], Keep::Reference)]);
+            let rows = of(&[dead_letter(&relation, &[Some("1"), None], Keep::Reference)]);
             assert!(rows.has(&relation, &tuple(&[Some("1"), None])));
             for other in [[Some("1"), Some("")], [Some("1"), Some("a")], [None, Some("1")]] {
                 assert!(!rows.has(&relation, &tuple(&other)), "{other:?}");
@@ -192,7 +192,7 @@ mod tests {
     #[test]
     fn keeps_composite_key_columns_apart() {
         let relation = relation(b'd', &["a", "b"], &["a", "b"]);
-        let rows = of(&[letter(&relation, &[Some("x"), Some("yz")], Keep::Row)]);
+        let rows = of(&[dead_letter(&relation, &[Some("x"), Some("yz")], Keep::Row)]);
         assert!(rows.has(&relation, &tuple(&[Some("x"), Some("yz")])));
         assert!(!rows.has(&relation, &tuple(&[Some("xy"), Some("z")])));
         assert!(!rows.is_empty() && DeadLetteredRows::default().is_empty());
@@ -200,8 +200,8 @@ mod tests {
 
     #[test]
     fn ignores_unparsable_dead_letter() {
-        let mut letter = letter(&relation(b'd', &["id"], &["id"]), &[Some("1")], Keep::Row);
-        letter.row.insert = Bytes::from_static(b"I");
-        assert!(of(&[letter]).is_empty());
+        let mut dead_letter = dead_letter(&relation(b'd', &["id"], &["id"]), &[Some("1")], Keep::Row);
+        dead_letter.row.insert = Bytes::from_static(b"I");
+        assert!(of(&[dead_letter]).is_empty());
     }
 }

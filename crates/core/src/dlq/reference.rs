@@ -45,9 +45,9 @@ impl Reference {
 impl DeadLetter {
     /// Returns the dead letter in the form to store. A reference omits the record's value.
     #[must_use]
-    pub(crate) fn keeping(mut self, keep: Keep) -> Self {
+    pub(crate) fn stored_as(mut self, keep: Keep) -> Self {
         let payload = self.record.as_ref().and_then(|record| record.value.as_deref());
-        self.row = self.row.kept(payload, keep);
+        self.row = self.row.stored_as(payload, keep);
         if let Some(record) = self.record.as_mut().filter(|_| self.row.reference.is_some()) {
             record.value = None;
         }
@@ -74,7 +74,7 @@ impl DeadLetter {
 
 impl Row {
     /// Returns the row in the form to store. `payload` is the value of the row's record.
-    pub(crate) fn kept(self, payload: Option<&[u8]>, keep: Keep) -> Self {
+    pub(crate) fn stored_as(self, payload: Option<&[u8]>, keep: Keep) -> Self {
         match keep {
             Keep::Row => self,
             Keep::Reference => self.reduced(payload).unwrap_or(self),
@@ -105,8 +105,8 @@ fn key_of<'a>(relation: &Relation<'_>, row: &Tuple<'a>) -> Option<Tuple<'a>> {
     let kept = |(column, cell): (_, &Cell<'a>)| if is_key(column) { *cell } else { Cell::Unchanged };
     let cells = relation.columns.iter().zip(&row.cells).map(kept).collect::<smallvec::SmallVec<_>>();
     let has_key = cells.iter().any(|cell| *cell != Cell::Unchanged);
-    let is_found = |cell: &Cell<'_>| matches!(cell, Cell::Text(_) | Cell::Unchanged);
-    (has_key && cells.iter().all(is_found)).then_some(Tuple { cells })
+    let is_searchable = |cell: &Cell<'_>| matches!(cell, Cell::Text(_) | Cell::Unchanged);
+    (has_key && cells.iter().all(is_searchable)).then_some(Tuple { cells })
 }
 
 /// Returns whether pgoutput flags the column as part of the replica identity.
@@ -145,7 +145,7 @@ mod tests {
         encoded(&Message::Insert(Insert { relation: 7, new: Tuple { cells: cells.into_iter().collect() } }))
     }
 
-    fn letter(row: Row, value: Option<&'static [u8]>) -> DeadLetter {
+    fn dead_letter(row: Row, value: Option<&'static [u8]>) -> DeadLetter {
         let identity = Identity { timeline: Timeline(1), commit_lsn: Lsn::new(1), ordinal: 0 };
         let record = Record {
             identity,
@@ -177,9 +177,9 @@ mod tests {
 
     #[test]
     fn reference_stores_only_the_key_and_round_trips() {
-        let full = letter(whole(b'd', [1, 0, 0], ROW), Some(b"hello"));
-        assert_eq!(full.clone().keeping(Keep::Row), full);
-        let kept = full.clone().keeping(Keep::Reference);
+        let full = dead_letter(whole(b'd', [1, 0, 0], ROW), Some(b"hello"));
+        assert_eq!(full.clone().stored_as(Keep::Row), full);
+        let kept = full.clone().stored_as(Keep::Reference);
         assert_eq!(kept.row.insert, insert([ROW[0], Cell::Unchanged, Cell::Unchanged]));
         assert_eq!(kept.record.as_ref().unwrap().value, None);
         let reference = kept.row.reference.clone().unwrap();
@@ -191,7 +191,7 @@ mod tests {
         // column.
         let changed = insert([ROW[0], ROW[1], Cell::Text(b"other")]);
         assert_eq!(kept.with_row(changed).record, None);
-        let made = letter(whole(b'd', [1, 0, 0], ROW), Some(b"made")).keeping(Keep::Reference);
+        let made = dead_letter(whole(b'd', [1, 0, 0], ROW), Some(b"made")).stored_as(Keep::Reference);
         assert_eq!(made.with_row(full.row.insert.clone()).record, None);
     }
 
@@ -205,8 +205,8 @@ mod tests {
             Row { insert: Bytes::from_static(b"?"), ..whole(b'd', [1, 0, 0], ROW) },
             Row { relation: Bytes::new(), ..whole(b'd', [1, 0, 0], ROW) },
         ] {
-            let full = letter(row, Some(b"hello"));
-            assert_eq!(full.clone().keeping(Keep::Reference), full);
+            let full = dead_letter(row, Some(b"hello"));
+            assert_eq!(full.clone().stored_as(Keep::Reference), full);
         }
     }
 }

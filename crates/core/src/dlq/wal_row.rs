@@ -14,7 +14,7 @@ use crate::table::TableName;
 use crate::time::Timestamp;
 
 /// The maximum number of characters kept of an event ID.
-const MAX_TOLD_ID: usize = 100;
+const MAX_EVENT_ID_CHARS: usize = 100;
 
 /// The data that all dead letters of one relation share.
 #[derive(Debug, PartialEq, Eq)]
@@ -56,7 +56,7 @@ impl WalRow {
     #[must_use]
     pub fn event_id(&self) -> Option<String> {
         let [id] = self.texts([self.head.id]);
-        Some(String::from_utf8_lossy(&id?).chars().take(MAX_TOLD_ID).collect())
+        Some(String::from_utf8_lossy(&id?).chars().take(MAX_EVENT_ID_CHARS).collect())
     }
 
     /// Builds the dead letter for this row.
@@ -77,10 +77,10 @@ impl WalRow {
     }
 
     /// Returns how many bytes of the `Insert` message a dead letter would store.
-    pub(crate) fn kept_bytes(&self, keep: Keep) -> u64 {
+    pub(crate) fn stored_bytes(&self, keep: Keep) -> u64 {
         match keep {
             Keep::Row => self.insert.len() as u64,
-            Keep::Reference => self.row().kept(None, keep).insert.len() as u64,
+            Keep::Reference => self.row().stored_as(None, keep).insert.len() as u64,
         }
     }
 

@@ -57,10 +57,10 @@ enum Entry {
 #[derive(Debug)]
 struct Undescribed {
     /// Its index in the configuration.
-    place: usize,
+    index: usize,
     shape: Shape,
     /// Whether the description has been requested.
-    is_asked: bool,
+    is_requested: bool,
 }
 
 /// The result of looking up a relation.
@@ -101,16 +101,16 @@ impl Catalog {
         // The server sends an empty name for `pg_catalog` (`logicalrep_write_namespace` in proto.c).
         let schema = if relation.namespace.is_empty() { "pg_catalog" } else { relation.namespace };
         let is_named = |table: &TableName| table.schema == schema && table.table == relation.name;
-        let today = self.names.get(&relation.id);
-        let by_oid = || self.outboxes.iter().position(|outbox| Some(&outbox.table) == today);
+        let current_name = self.names.get(&relation.id);
+        let by_oid = || self.outboxes.iter().position(|outbox| Some(&outbox.table) == current_name);
         match self.outboxes.iter().position(|outbox| is_named(&outbox.table)).or_else(by_oid) {
-            Some(place) => {
+            Some(index) => {
                 self.relations.remove(&relation.id);
-                self.undescribed = Some(Undescribed { place, shape: Shape::of(relation), is_asked: false });
+                self.undescribed = Some(Undescribed { index, shape: Shape::of(relation), is_requested: false });
                 None
             }
             None => match self.relations.insert(relation.id, Entry::Other) {
-                Some(Entry::Outbox(place, ..)) => self.outboxes.get(place).map(|outbox| outbox.table.clone()),
+                Some(Entry::Outbox(index, ..)) => self.outboxes.get(index).map(|outbox| outbox.table.clone()),
                 Some(Entry::Other) | None => None,
             },
         }
@@ -118,9 +118,9 @@ impl Catalog {
 
     /// Requests a new description of an outbox whose shape has not changed. Returns whether one is now awaited.
     pub(crate) fn describe_again(&mut self, relation: u32) -> bool {
-        let Some(Entry::Outbox(place, _, head)) = self.relations.get(&relation) else { return false };
+        let Some(Entry::Outbox(index, _, head)) = self.relations.get(&relation) else { return false };
         let Ok(Message::Relation(shape)) = &Message::parse(&head.relation) else { return false };
-        self.undescribed = Some(Undescribed { place: *place, shape: Shape::of(shape), is_asked: false });
+        self.undescribed = Some(Undescribed { index: *index, shape: Shape::of(shape), is_requested: false });
         true
     }
 
@@ -132,27 +132,27 @@ impl Catalog {
 
     /// Returns whether a description must be requested. Returns `true` only once for each request.
     pub fn take_describe_request(&mut self) -> bool {
-        self.undescribed.as_mut().is_some_and(|awaited| !std::mem::replace(&mut awaited.is_asked, true))
+        self.undescribed.as_mut().is_some_and(|awaited| !std::mem::replace(&mut awaited.is_requested, true))
     }
 
     /// Returns the OID and name of the outbox that awaits its description.
     #[must_use]
     pub fn awaited(&self) -> Option<(u32, &TableName)> {
-        let Undescribed { place, shape, .. } = self.undescribed.as_ref()?;
-        Some((shape.id, &self.outboxes.get(*place)?.table))
+        let Undescribed { index, shape, .. } = self.undescribed.as_ref()?;
+        Some((shape.id, &self.outboxes.get(*index)?.table))
     }
 
     /// Completes an outbox with its description. Ignores a description that is not awaited.
     pub fn described(&mut self, relation: u32, description: &Description) {
-        let Some(Undescribed { place, shape, .. }) = self.undescribed.take_if(|awaited| awaited.shape.id == relation)
+        let Some(Undescribed { index, shape, .. }) = self.undescribed.take_if(|awaited| awaited.shape.id == relation)
         else {
             return;
         };
-        let told = self.based(shape.as_told(), description);
-        if let Some(outbox) = self.outboxes.get(place) {
-            let binding = outbox.router.bind(&told, description);
-            let head = outbox.router.dead_letter_fields(outbox.table.clone(), &shape.as_told());
-            self.relations.insert(relation, Entry::Outbox(place, Box::new(binding), Arc::new(head)));
+        let message = self.with_base_types(shape.as_relation(), description);
+        if let Some(outbox) = self.outboxes.get(index) {
+            let binding = outbox.router.bind(&message, description);
+            let head = outbox.router.dead_letter_fields(outbox.table.clone(), &shape.as_relation());
+            self.relations.insert(relation, Entry::Outbox(index, Box::new(binding), Arc::new(head)));
         }
     }
 
@@ -164,26 +164,29 @@ impl Catalog {
     ///
     /// # Errors
     /// Fails if the row still cannot be routed.
-    pub fn reroute(&self, letter: &DeadLetter, description: &Description) -> Result<Record, RowError> {
-        let as_it_was = |reason: String| letter.record.clone().ok_or_else(|| RowError::new(reason));
-        let (relation, insert) = (Message::parse(&letter.row.relation), Message::parse(&letter.row.insert));
+    pub fn reroute(&self, dead_letter: &DeadLetter, description: &Description) -> Result<Record, RowError> {
+        let fall_back = |reason: String| dead_letter.record.clone().ok_or_else(|| RowError::new(reason));
+        let (relation, insert) = (Message::parse(&dead_letter.row.relation), Message::parse(&dead_letter.row.insert));
         let (Ok(Message::Relation(relation)), Ok(Message::Insert(insert))) = (relation, &insert) else {
-            return as_it_was("[dlq_entry_damaged] cannot parse the row stored in the dead letter".to_owned());
+            return fall_back("[dlq_entry_damaged] cannot parse the row stored in the dead letter".to_owned());
         };
-        let Some(outbox) = self.outboxes.iter().find(|outbox| outbox.table == letter.table) else {
-            return as_it_was(format!("[outbox_not_configured] {} is no longer a configured outbox", letter.table));
+        let Some(outbox) = self.outboxes.iter().find(|outbox| outbox.table == dead_letter.table) else {
+            return fall_back(format!(
+                "[outbox_not_configured] {} is no longer a configured outbox",
+                dead_letter.table
+            ));
         };
-        if let Some(record) = &letter.record
+        if let Some(record) = &dead_letter.record
             && !is_described(&relation, description)
         {
             return Ok(record.clone());
         }
-        let mut binding = outbox.router.bind(&self.based(relation, description), description);
+        let mut binding = outbox.router.bind(&self.with_base_types(relation, description), description);
         let event = Event {
-            identity: letter.identity,
-            commit_time: letter.commit_time,
+            identity: dead_letter.identity,
+            commit_time: dead_letter.commit_time,
             cells: &insert.new.cells,
-            frame: &letter.row.insert,
+            frame: &dead_letter.row.insert,
         };
         let Routed::Record(record) = outbox.router.route(&mut binding, &event)?;
         Ok(record)
@@ -191,15 +194,15 @@ impl Catalog {
 
     /// Handles a `Type` message, which names a type that is not built in, or the base type of a domain
     /// (`logicalrep_write_typ` in proto.c). An empty namespace means `pg_catalog`.
-    pub fn learn_type(&mut self, told: &Type<'_>) {
-        match oid::of_name(told.name).filter(|_| told.namespace.is_empty()) {
-            Some(base) => self.bases.insert(told.id, base),
-            None => self.bases.remove(&told.id),
+    pub fn learn_type(&mut self, message: &Type<'_>) {
+        match oid::of_name(message.name).filter(|_| message.namespace.is_empty()) {
+            Some(base) => self.bases.insert(message.id, base),
+            None => self.bases.remove(&message.id),
         };
     }
 
     /// Replaces domains that the description lacks, because they were dropped, with the base types from the stream.
-    fn based<'r>(&self, mut relation: Relation<'r>, description: &Description) -> Relation<'r> {
+    fn with_base_types<'r>(&self, mut relation: Relation<'r>, description: &Description) -> Relation<'r> {
         for column in &mut relation.columns {
             if description.type_of(column.type_id).is_none()
                 && let Some(base) = self.bases.get(&column.type_id)
@@ -213,7 +216,7 @@ impl Catalog {
     /// Looks up a relation. Returns `None` if the server has not sent its shape or it is not described yet.
     pub fn outbox_of(&mut self, relation: u32) -> Option<Lookup<'_>> {
         Some(match self.relations.get_mut(&relation)? {
-            Entry::Outbox(place, binding, head) => Lookup::Outbox { outbox: self.outboxes.get(*place)?, binding, head },
+            Entry::Outbox(index, binding, head) => Lookup::Outbox { outbox: self.outboxes.get(*index)?, binding, head },
             Entry::Other => Lookup::Other,
         })
     }

@@ -79,19 +79,19 @@ pub struct Feedback {
     is_start_unsaved: bool,
     confirmed: Lsn,
     /// While set, the slot must not advance. It may retain unpublished rows that the checkpoint counts as settled.
-    is_retracing: bool,
+    is_checking_divergence: bool,
     /// The watermark that is being saved.
     saving: Option<Watermark<Lsn>>,
     /// When the last checkpoint was started.
-    asked_at: Moment,
+    checkpoint_started_at: Moment,
     /// Set after a failed checkpoint.
     not_before: Option<Moment>,
     backoff: Backoff,
-    told_at: Moment,
+    status_sent_at: Moment,
     /// Whether the server is waiting for a status update.
-    is_reply_owed: bool,
+    is_reply_due: bool,
     /// Whether the next status update asks the server for a reply.
-    is_reply_wanted: bool,
+    should_request_reply: bool,
 }
 
 impl Feedback {
@@ -108,40 +108,40 @@ impl Feedback {
             checkpointed_events: 0,
             is_start_unsaved: start.position > start.checkpointed,
             confirmed: start.retraces_from.unwrap_or(start.checkpointed),
-            is_retracing: start.retraces_from.is_some(),
+            is_checking_divergence: start.retraces_from.is_some(),
             saving: None,
-            asked_at: now,
+            checkpoint_started_at: now,
             not_before: None,
             backoff,
-            told_at: now,
-            is_reply_owed: true,
-            is_reply_wanted: false,
+            status_sent_at: now,
+            is_reply_due: true,
+            should_request_reply: false,
         }
     }
 
     /// Allows the slot to advance, because the WAL up to the start position matches what was settled.
     pub fn divergence_check_passed(&mut self) {
-        self.is_retracing = false;
+        self.is_checking_divergence = false;
     }
 
     /// Makes a status update due, because the server requested one.
     pub fn reply_requested(&mut self) {
-        self.is_reply_owed = true;
+        self.is_reply_due = true;
     }
 
     /// Makes a status update due that asks the server for a reply, to check that it is alive.
     pub fn ask_for_reply(&mut self) {
-        self.is_reply_wanted = true;
+        self.should_request_reply = true;
     }
 
     /// Returns the checkpoint to write now, if one is due.
-    pub fn poll_checkpoint(&mut self, watermark: Watermark<Lsn>, wanted: Urgency, now: Moment) -> Option<Progress> {
-        let due = self.checkpoint_due(watermark, wanted, now)?;
+    pub fn poll_checkpoint(&mut self, watermark: Watermark<Lsn>, urgency: Urgency, now: Moment) -> Option<Progress> {
+        let due = self.checkpoint_due(watermark, urgency, now)?;
         if now < due {
             return None;
         }
         self.saving = Some(watermark);
-        self.asked_at = now;
+        self.checkpoint_started_at = now;
         Some(Progress { position: watermark.position, commit_time: watermark.commit_time })
     }
 
@@ -166,22 +166,25 @@ impl Feedback {
     /// Returns the status update to send now, if one is due. Updates continue during shutdown, because the last
     /// checkpoint may be slow.
     pub fn poll_status(&mut self, now: Moment) -> Option<StatusUpdate> {
-        let has_news = self.confirmable() > self.confirmed;
-        let is_due = self.is_reply_owed || self.is_reply_wanted || has_news || now >= self.status_due();
+        let has_progress = self.confirmable() > self.confirmed;
+        let is_due = self.is_reply_due || self.should_request_reply || has_progress || now >= self.status_due();
         if !is_due {
             return None;
         }
-        self.is_reply_owed = false;
+        self.is_reply_due = false;
         self.confirmed = self.confirmable();
-        self.told_at = now;
-        Some(StatusUpdate { confirmed: self.confirmed, reply_requested: std::mem::take(&mut self.is_reply_wanted) })
+        self.status_sent_at = now;
+        Some(StatusUpdate {
+            confirmed: self.confirmed,
+            reply_requested: std::mem::take(&mut self.should_request_reply),
+        })
     }
 
     /// Returns when the next checkpoint or status update is due.
     #[must_use]
-    pub fn deadline(&self, watermark: Watermark<Lsn>, wanted: Urgency, now: Moment) -> Moment {
+    pub fn deadline(&self, watermark: Watermark<Lsn>, urgency: Urgency, now: Moment) -> Moment {
         let status = self.deadline_of_status(now);
-        self.checkpoint_due(watermark, wanted, now).map_or(status, |checkpoint| checkpoint.min(status))
+        self.checkpoint_due(watermark, urgency, now).map_or(status, |checkpoint| checkpoint.min(status))
     }
 
     /// Returns the number of settled events that no confirmed checkpoint covers.
@@ -206,7 +209,7 @@ impl Feedback {
     /// allowed.
     #[must_use]
     pub fn deadline_of_status(&self, now: Moment) -> Moment {
-        let is_due = self.is_reply_owed || self.is_reply_wanted || self.confirmable() > self.confirmed;
+        let is_due = self.is_reply_due || self.should_request_reply || self.confirmable() > self.confirmed;
         if is_due { now } else { self.status_due() }
     }
 
@@ -223,37 +226,37 @@ impl Feedback {
     }
 
     /// Returns when this watermark should be checkpointed, or `None` if it is not new or a checkpoint is in progress.
-    fn checkpoint_due(&self, watermark: Watermark<Lsn>, wanted: Urgency, now: Moment) -> Option<Moment> {
-        let has_news = watermark.position > self.checkpointed || wanted == Urgency::InAnyCase;
-        if self.saving.is_some() || !has_news {
+    fn checkpoint_due(&self, watermark: Watermark<Lsn>, urgency: Urgency, now: Moment) -> Option<Moment> {
+        let has_progress = watermark.position > self.checkpointed || urgency == Urgency::InAnyCase;
+        if self.saving.is_some() || !has_progress {
             return None;
         }
-        let wanted_at = match wanted {
-            Urgency::InTime => self.wanted_at(watermark, now),
+        let scheduled_at = match urgency {
+            Urgency::InTime => self.scheduled_at(watermark, now),
             Urgency::Now | Urgency::InAnyCase => now,
         };
-        Some(self.not_before.map_or(wanted_at, |not_before| wanted_at.max(not_before)))
+        Some(self.not_before.map_or(scheduled_at, |not_before| scheduled_at.max(not_before)))
     }
 
-    fn wanted_at(&self, watermark: Watermark<Lsn>, now: Moment) -> Moment {
+    fn scheduled_at(&self, watermark: Watermark<Lsn>, now: Moment) -> Moment {
         let events = watermark.events.saturating_sub(self.checkpointed_events);
         if self.is_start_unsaved || events >= self.settings.checkpoint_events {
             now
         } else if events > 0 {
-            self.asked_at.after(self.settings.checkpoint_interval)
+            self.checkpoint_started_at.after(self.settings.checkpoint_interval)
         } else if watermark.position.bytes_since(self.checkpointed) >= self.settings.idle_bytes {
-            self.asked_at.after(self.settings.idle_interval)
+            self.checkpoint_started_at.after(self.settings.idle_interval)
         } else {
-            self.asked_at.after(self.settings.idle_age)
+            self.checkpoint_started_at.after(self.settings.idle_age)
         }
     }
 
     fn confirmable(&self) -> Lsn {
-        if self.is_retracing { self.confirmed } else { self.checkpointed }
+        if self.is_checking_divergence { self.confirmed } else { self.checkpointed }
     }
 
     fn status_due(&self) -> Moment {
-        self.told_at.after(self.settings.status_interval)
+        self.status_sent_at.after(self.settings.status_interval)
     }
 }
 
@@ -338,7 +341,10 @@ mod tests {
         assert!(feedback.poll_checkpoint(nothing_new, Urgency::Now, at(0)).is_none());
         assert_eq!(feedback.deadline(nothing_new, Urgency::InAnyCase, at(0)), at(0));
         assert!(feedback.poll_checkpoint(nothing_new, Urgency::InAnyCase, at(0)).is_some());
-        assert!(feedback.poll_checkpoint(nothing_new, Urgency::InAnyCase, at(0)).is_none(), "a checkpoint is in progress");
+        assert!(
+            feedback.poll_checkpoint(nothing_new, Urgency::InAnyCase, at(0)).is_none(),
+            "a checkpoint is in progress"
+        );
         feedback.checkpointed();
         assert_eq!(feedback.checkpointed_position(), Lsn::new(START));
     }
@@ -353,13 +359,13 @@ mod tests {
     #[test]
     fn failed_checkpoint_is_retried_after_a_backoff() {
         let mut feedback = feedback(START);
-        let news = watermark(START + 8, 1);
-        assert!(feedback.poll_checkpoint(news, Urgency::Now, at(0)).is_some());
+        let progress = watermark(START + 8, 1);
+        assert!(feedback.poll_checkpoint(progress, Urgency::Now, at(0)).is_some());
         feedback.checkpoint_failed(at(0));
         assert_eq!((feedback.checkpointed_position(), feedback.poll_status(at(0))), (Lsn::new(START), None));
-        assert!(feedback.poll_checkpoint(news, Urgency::Now, at(0)).is_none(), "urgent checkpoints back off too");
-        assert!(feedback.deadline(news, Urgency::Now, at(0)) <= at(100));
-        assert!(feedback.poll_checkpoint(news, Urgency::Now, at(100)).is_some());
+        assert!(feedback.poll_checkpoint(progress, Urgency::Now, at(0)).is_none(), "urgent checkpoints back off too");
+        assert!(feedback.deadline(progress, Urgency::Now, at(0)) <= at(100));
+        assert!(feedback.poll_checkpoint(progress, Urgency::Now, at(100)).is_some());
     }
 
     #[test]
@@ -370,8 +376,8 @@ mod tests {
         feedback.poll_checkpoint(watermark(START + 8, 1), Urgency::Now, at(1001));
         assert!(feedback.poll_status(at(1001)).is_none(), "the checkpoint is not durable yet");
         feedback.checkpointed();
-        let told = feedback.poll_status(at(1002)).map(|status| status.confirmed);
-        assert_eq!(told, Some(Lsn::new(START + 8)));
+        let confirmed = feedback.poll_status(at(1002)).map(|status| status.confirmed);
+        assert_eq!(confirmed, Some(Lsn::new(START + 8)));
         assert_eq!(feedback.deadline(watermark(START + 8, 1), Urgency::InTime, at(1002)), at(2002));
     }
 

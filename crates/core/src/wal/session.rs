@@ -73,9 +73,9 @@ pub use status::View;
 
 pub use crate::delivery::bisection::Bisection;
 use crate::delivery::dispatcher::{Capacity, Dispatcher};
-use crate::delivery::dlq_tracker::Letters;
+use crate::delivery::dlq_tracker::DlqTracker;
 use crate::delivery::ledger::Ledger;
-use crate::delivery::transaction::Group;
+use crate::delivery::transaction::SinkTransaction;
 pub use crate::delivery::transaction::TransactionLimits;
 use crate::diagnostics::failure::Failure;
 use crate::dlq::{DeadLetterId, Inventory, Marked};
@@ -97,13 +97,13 @@ pub struct Session {
     dispatcher: Dispatcher<Lsn>,
     feedback: Feedback,
     /// The open Kafka transaction. Set only in exactly-once mode.
-    group: Option<Group>,
+    sink_transaction: Option<SinkTransaction>,
     phase: Phase,
     is_source_lost: bool,
     heard_at: Moment,
     polled_at: Moment,
     /// Whether the server was asked for a reply and has sent nothing since.
-    is_asked_for_life: bool,
+    is_reply_pending: bool,
 }
 
 /// The lifecycle of a session.
@@ -126,30 +126,30 @@ impl Session {
         let ledger = Ledger::new(start.first_ticket, start.position, start.commit_time);
         let backoff =
             |part| Backoff::new(settings.retry_initial, settings.retry_ceiling, start.seed.wrapping_add(part));
-        let letters = Letters::new(settings.poison.clone(), inventory, backoff(2));
+        let dlq = DlqTracker::new(settings.poison.clone(), inventory, backoff(2));
         let capacity = Capacity { max_records: settings.max_records, max_bytes: settings.max_bytes };
-        let mut dispatcher = Dispatcher::new(ledger, letters, backoff(0), capacity);
+        let mut dispatcher = Dispatcher::new(ledger, dlq, backoff(0), capacity);
         if settings.grouping.is_some() {
-            let mut lessons = std::mem::take(&mut start.lessons);
-            lessons.keep_rows(|row| row.commit_lsn >= start.position);
+            let mut bisection = std::mem::take(&mut start.lessons);
+            bisection.retain_rows(|row| row.commit_lsn >= start.position);
             // On another timeline, the same LSN can hold another row.
-            lessons.keep_rows(|row| row.timeline == start.timeline);
-            dispatcher.commit_in_groups(lessons);
+            bisection.retain_rows(|row| row.timeline == start.timeline);
+            dispatcher.enable_transactions(bisection);
         }
         let mut session = Self {
             decoder: Decoder::new(outboxes, settings.poison.on_bad_row, &start),
             dispatcher,
             feedback: Feedback::new(settings.feedback.clone(), &start, now),
-            group: settings.grouping.clone().map(Group::new),
+            sink_transaction: settings.grouping.clone().map(SinkTransaction::new),
             phase: Phase::Running,
             is_source_lost: false,
             heard_at: now,
             polled_at: now,
-            is_asked_for_life: false,
+            is_reply_pending: false,
             settings,
         };
         // The start position may already be at `stop_at`, and an idle server would send no frame to trigger the check.
-        if session.has_reached_its_stop() {
+        if session.has_reached_stop_at() {
             session.stop(now);
         }
         session
@@ -158,7 +158,7 @@ impl Session {
     /// Returns whether the driver may call [`receive`](Self::receive). If not, the driver must keep the next frame.
     #[must_use]
     pub fn wants_frames(&self) -> bool {
-        self.goes_on() && self.dispatcher.has_room() && !self.decoder.is_awaiting_description()
+        self.is_reading() && self.dispatcher.has_room() && !self.decoder.is_awaiting_description()
     }
 
     /// Applies the next frame of the stream. A frame that cannot be applied ends the session with [`Cause::Broken`].
@@ -180,15 +180,15 @@ impl Session {
                 self.decoder.on_keepalive(keepalive, &mut self.dispatcher.ledger)
             }
         };
-        if !self.decoder.is_retracing() {
+        if !self.decoder.is_checking_divergence() {
             self.feedback.divergence_check_passed();
         }
         match applied {
             Err(error) => self.end(Cause::Broken(error), now),
-            Ok(()) if self.has_reached_its_stop() => self.stop(now),
+            Ok(()) if self.has_reached_stop_at() => self.stop(now),
             Ok(()) => {}
         }
-        self.check();
+        self.check_invariants();
     }
 
     /// Reports that the sink did not accept the record of an [`Action::Publish`].
@@ -199,44 +199,44 @@ impl Session {
             Refusal::Failed(failure) => Some(failure.clone()),
         };
         self.dispatcher.refused(ticket, refusal, now);
-        self.end_on_verdict(now);
-        let Some(group) = self.group.as_mut().filter(|_| was_offered) else { return };
-        group.take_back();
+        self.end_on_fatal_error(now);
+        let Some(transaction) = self.sink_transaction.as_mut().filter(|_| was_offered) else { return };
+        transaction.undo_add();
         // A sink that needs a reset has lost the open transaction.
-        if let Some(failure) = failure.filter(|_| self.dispatcher.is_giving_back()) {
-            self.lose_group(failure, now);
+        if let Some(failure) = failure.filter(|_| self.dispatcher.is_resetting()) {
+            self.fail_transaction(failure, now);
         }
     }
 
     /// Reports that a transactional sink did not accept an [`Action::SetAside`] or [`Action::Conclude`].
     pub fn dlq_write_refused(&mut self, refusal: Refusal, now: Moment) {
-        let Some(group) = &mut self.group else { return };
-        group.take_back();
-        self.dispatcher.letter_waits(now);
+        let Some(transaction) = &mut self.sink_transaction else { return };
+        transaction.undo_add();
+        self.dispatcher.retry_dlq_soon(now);
         if let Refusal::Failed(failure) = refusal {
-            self.lose_group(failure, now);
+            self.fail_transaction(failure, now);
         }
     }
 
     /// Passes on a delivery report from the sink.
     pub fn delivery_reported(&mut self, delivery: Delivery, now: Moment) {
-        let failed = self.failed_in_group(&delivery);
-        self.dispatcher.settle(delivery, now);
-        self.end_on_verdict(now);
+        let failed = self.transactional_failure(&delivery);
+        self.dispatcher.delivery_reported(delivery, now);
+        self.end_on_fatal_error(now);
         if let Some((identity, failure)) = failed {
             self.abort(identity, failure, now);
         }
-        self.give_up_lost_group(now);
-        self.check();
+        self.abort_failed_transaction(now);
+        self.check_invariants();
     }
 
     /// Answers an [`Action::Describe`] of this session. The description must have been read after the request. An
     /// unrequested description is ignored.
     pub fn described(&mut self, relation: u32, description: &Description) {
         // If a `Relation` message arrived after the replays' request, it needs a newer description and gets its own.
-        if self.dispatcher.letters.is_awaiting(relation) {
+        if self.dispatcher.dlq.awaits_description_of(relation) {
             let decoder = &mut self.decoder;
-            return self.dispatcher.route_replays(relation, |letter| decoder.route_anew(letter, description));
+            return self.dispatcher.route_replays(relation, |dead_letter| decoder.reroute(dead_letter, description));
         }
         self.decoder.described(relation, description);
         self.apply_deferred();
@@ -244,7 +244,7 @@ impl Session {
 
     /// Applies the insert that waited for its table's description. A session that is ending leaves it to the next.
     fn apply_deferred(&mut self) {
-        let Some(frame) = self.decoder.take_deferred().filter(|_| self.goes_on()) else { return };
+        let Some(frame) = self.decoder.take_deferred().filter(|_| self.is_reading()) else { return };
         match self.decoder.apply(&frame, &mut self.dispatcher.ledger) {
             Ok(Some(item)) => self.dispatcher.admit(item),
             Ok(None) => {}
@@ -260,36 +260,36 @@ impl Session {
     /// Reports that the dead letter of an [`Action::SetAside`] is durable. `is_new` is false if the store already had
     /// it.
     pub fn dead_lettered(&mut self, ticket: Ticket, is_new: bool) {
-        self.dispatcher.row_set_aside(ticket, is_new);
-        self.check();
+        self.dispatcher.dead_lettered(ticket, is_new);
+        self.check_invariants();
     }
 
     /// Reports that the conclusion of an [`Action::Conclude`] is durable.
-    pub fn concluded(&mut self, letter: DeadLetterId) {
-        self.dispatcher.letters.concluded(letter);
+    pub fn concluded(&mut self, id: DeadLetterId) {
+        self.dispatcher.dlq.concluded(id);
     }
 
     /// Answers an [`Action::TakeInventory`].
     pub fn inventoried(&mut self, inventory: Inventory) {
         let next_ticket = self.dispatcher.ledger.next_ticket();
-        self.dispatcher.letters.inventoried(inventory, next_ticket);
+        self.dispatcher.dlq.inventoried(inventory, next_ticket);
     }
 
     /// Reports that the DLQ store failed. The session repeats all unanswered DLQ actions after a backoff.
     pub fn dlq_failed(&mut self, reason: &str, now: Moment) {
-        self.dispatcher.letters.store_failed(reason, now);
+        self.dispatcher.dlq.store_failed(reason, now);
     }
 
     /// Returns whether exactly-once mode is on. [`Action::SetAside`] and [`Action::Conclude`] then go to the sink.
     #[must_use]
     pub fn is_transactional(&self) -> bool {
-        self.group.is_some()
+        self.sink_transaction.is_some()
     }
 
     /// Returns whether the driver should poll the DLQ store for marks: a dead letter is open, and no replay is active.
     #[must_use]
     pub fn wants_marked(&self) -> bool {
-        matches!(self.phase, Phase::Running) && self.dispatcher.letters.wants_marked()
+        matches!(self.phase, Phase::Running) && self.dispatcher.dlq.wants_marked()
     }
 
     /// Accepts the result of [`DeadLetters::marked`](crate::port::DeadLetters::marked).
@@ -305,13 +305,13 @@ impl Session {
     /// Reports the outcome of an [`Action::ResetSink`].
     pub fn sink_reset(&mut self, outcome: Result<(), Failure>, now: Moment) {
         self.dispatcher.sink_reset(outcome, now);
-        self.end_on_verdict(now);
+        self.end_on_fatal_error(now);
     }
 
     /// Reports that the checkpoint of an [`Action::Checkpoint`] is durable.
     pub fn checkpointed(&mut self) {
         self.feedback.checkpointed();
-        self.check();
+        self.check_invariants();
     }
 
     /// Reports that the checkpoint of an [`Action::Checkpoint`] failed. The session retries it after a backoff.
@@ -325,7 +325,7 @@ impl Session {
         match outcome {
             Ok(()) => {
                 self.feedback.checkpointed();
-                self.group.iter_mut().for_each(Group::committed);
+                self.sink_transaction.iter_mut().for_each(SinkTransaction::committed);
                 let position = self.feedback.checkpointed_position();
                 self.dispatcher.committed(|row| row.commit_lsn >= position);
             }
@@ -334,7 +334,7 @@ impl Session {
                 self.abort(None, failure, now);
             }
         }
-        self.check();
+        self.check_invariants();
     }
 
     /// Reports that the stream ended unexpectedly.
@@ -357,39 +357,39 @@ impl Session {
             return None;
         }
         self.watch_silence(now);
-        let age = self.group.as_mut().and_then(|group| group.take_age(now));
+        let age = self.sink_transaction.as_mut().and_then(|transaction| transaction.take_age_warning(now));
         let age = age.map(|(age, timeout)| Notice::GroupOld(age, timeout));
         if let Some(notice) = age.or_else(|| self.decoder.take_notice()) {
             return Some(Action::Notice(notice));
         }
-        if !self.is_out_of_time(now) {
-            if self.takes_question() {
+        if !self.is_past_deadline(now) {
+            if self.take_stream_describe_request() {
                 return self.decoder.undescribed().map(|(relation, table)| Action::Describe(relation, table));
             }
-            if self.takes_question_of_letters() {
-                return self
-                    .dispatcher
-                    .letters
-                    .undescribed()
-                    .map(|(relation, table)| Action::Describe(relation, table));
+            if self.take_replay_describe_request() {
+                return self.dispatcher.dlq.undescribed().map(|(relation, table)| Action::Describe(relation, table));
             }
             // In exactly-once mode, a failure ends the session, and the sink is reset before the next one.
-            if self.group.is_none() && self.dispatcher.take_reset(now) {
+            if self.sink_transaction.is_none() && self.dispatcher.take_reset(now) {
                 return Some(Action::ResetSink);
             }
             if let Some(ticket) = self.next_publication(now) {
                 return self.dispatcher.record(ticket).map(|record| Action::Publish(ticket, record));
             }
-            if let Some(order) = self.next_order(now) {
-                return self.order(order, now);
+            if let Some(command) = self.next_dlq_command(now) {
+                return self.dlq_action(command, now);
             }
             self.watch_hold(now);
         }
         if let Some(progress) = self.poll_progress(now) {
-            return Some(if self.group.is_some() { Action::Commit(progress) } else { Action::Checkpoint(progress) });
+            return Some(if self.sink_transaction.is_some() {
+                Action::Commit(progress)
+            } else {
+                Action::Checkpoint(progress)
+            });
         }
         if let Some(status) = self.feedback.poll_status(now) {
-            self.check();
+            self.check_invariants();
             return Some(Action::Confirm(status));
         }
         self.poll_end(now).map(Action::End)
@@ -399,11 +399,15 @@ impl Session {
     #[must_use]
     pub fn deadline(&self, now: Moment) -> Moment {
         let watermark = self.dispatcher.ledger.watermark();
-        let feedback = match self.wanted_progress(now) {
-            Some(wanted) => self.feedback.deadline(watermark, wanted, now),
+        let feedback = match self.checkpoint_urgency(now) {
+            Some(urgency) => self.feedback.deadline(watermark, urgency, now),
             None => self.feedback.deadline_of_status(now),
         };
-        let of_group = self.group.iter().flat_map(|group| [group.old_at(), group.hold_ends_at()]).flatten();
+        let transaction_timers = self
+            .sink_transaction
+            .iter()
+            .flat_map(|transaction| [transaction.warn_at(), transaction.hold_ends_at()])
+            .flatten();
         let phase = match &self.phase {
             Phase::Running => self.heard_at.after(self.silence_step()),
             Phase::Ending { deadline, .. } => *deadline,
@@ -412,21 +416,26 @@ impl Session {
         // Poll at least this often, whatever the configured intervals, so that a longer gap proves that the process was
         // suspended.
         let awake = self.polled_at.after(self.settings.silence_timeout / 2);
-        self.dispatcher.deadline(now).into_iter().chain(of_group).chain([feedback, phase]).fold(awake, Moment::min)
+        self.dispatcher
+            .deadline(now)
+            .into_iter()
+            .chain(transaction_timers)
+            .chain([feedback, phase])
+            .fold(awake, Moment::min)
     }
 
-    fn has_reached_its_stop(&self) -> bool {
+    fn has_reached_stop_at(&self) -> bool {
         self.settings.stop_at.is_some_and(|position| self.received() >= position) && !self.decoder.is_in_transaction()
     }
 
     /// Returns whether the session still reads frames, even if it is paused at the moment.
-    fn goes_on(&self) -> bool {
+    fn is_reading(&self) -> bool {
         match &self.phase {
             Phase::Running => true,
             // A stop finishes the open source transaction, so that a restart publishes no duplicates. It also finishes
             // the divergence check, so that the position can be confirmed.
             Phase::Ending { cause: Cause::Stopped, .. } => {
-                !self.is_source_lost && (self.decoder.is_in_transaction() || self.decoder.is_retracing())
+                !self.is_source_lost && (self.decoder.is_in_transaction() || self.decoder.is_checking_divergence())
             }
             Phase::Ending { .. } | Phase::Ended => false,
         }
@@ -434,16 +443,16 @@ impl Session {
 
     /// Returns whether to request a description for the stream. Only one request is outstanding at a time, so that
     /// answers cannot be confused.
-    fn takes_question(&mut self) -> bool {
-        self.goes_on() && !self.dispatcher.letters.is_asking() && self.decoder.take_question()
+    fn take_stream_describe_request(&mut self) -> bool {
+        self.is_reading() && !self.dispatcher.dlq.is_awaiting_description() && self.decoder.take_describe_request()
     }
 
-    fn takes_question_of_letters(&mut self) -> bool {
-        let is_free = matches!(self.phase, Phase::Running) && !self.decoder.is_awaiting_description();
-        is_free && self.dispatcher.letters.take_question()
+    fn take_replay_describe_request(&mut self) -> bool {
+        let may_request = matches!(self.phase, Phase::Running) && !self.decoder.is_awaiting_description();
+        may_request && self.dispatcher.dlq.take_describe_request()
     }
 
-    fn check(&self) {
+    fn check_invariants(&self) {
         debug_assert!(self.confirmed() <= self.checkpointed_position(), "confirmed before it was durable");
         debug_assert!(self.checkpointed_position() <= self.watermark(), "checkpointed before it was settled");
         debug_assert!(self.watermark() <= self.received(), "settled before it was received");

@@ -275,36 +275,36 @@ pub fn compare(
     server: &ServerState,
     slot: Option<&SlotState>,
     checkpoint: Option<&Checkpoint>,
-    wanted: &Expected,
+    expected: &Expected,
 ) -> StartState {
     if server.in_recovery {
         return StartState::InRecovery;
     }
-    if server.database != wanted.database {
-        return wrong_database(&server.database, wanted);
+    if server.database != expected.database {
+        return wrong_database(&server.database, expected);
     }
-    let ancestry = match checkpoint.map(|checkpoint| place(server, checkpoint, wanted)).transpose() {
+    let ancestry = match checkpoint.map(|checkpoint| check_checkpoint(server, checkpoint, expected)).transpose() {
         Ok(ancestry) => ancestry,
         Err(state) => return state,
     };
     match (slot, checkpoint) {
         (None, Some(checkpoint)) if checkpoint.has_begun() => {
-            StartState::SlotMissing { slot: wanted.slot.clone(), position: checkpoint.position }
+            StartState::SlotMissing { slot: expected.slot.clone(), position: checkpoint.position }
         }
-        (None, _) => StartState::Fresh { slot: wanted.slot.clone() },
-        (Some(slot), _) => match confirmed(slot, wanted) {
+        (None, _) => StartState::Fresh { slot: expected.slot.clone() },
+        (Some(slot), _) => match confirmed(slot, expected) {
             Err(state) => state,
             Ok(confirmed) if confirmed > server.flushed => {
                 StartState::Future { position: confirmed, flushed: server.flushed }
             }
             Ok(confirmed) => match checkpoint.zip(ancestry) {
-                None if wanted.is_exactly_once => {
-                    StartState::CheckpointMissing { slot: wanted.slot.clone(), confirmed }
+                None if expected.is_exactly_once => {
+                    StartState::CheckpointMissing { slot: expected.slot.clone(), confirmed }
                 }
                 None => StartState::SlotOnly { start: confirmed },
                 // No relay has published under this checkpoint, so the slot's position is the only one to go by.
                 Some((checkpoint, _)) if !checkpoint.has_begun() => StartState::Resume { start: confirmed },
-                Some((checkpoint, ancestry)) => weigh(confirmed, checkpoint, ancestry, server, wanted),
+                Some((checkpoint, ancestry)) => choose_start(confirmed, checkpoint, ancestry, server, expected),
             },
         },
     }
@@ -319,14 +319,18 @@ enum Ancestry {
 }
 
 /// Checks that the checkpoint belongs to this relay and points into the server's WAL.
-fn place(server: &ServerState, checkpoint: &Checkpoint, wanted: &Expected) -> Result<Ancestry, StartState> {
+fn check_checkpoint(
+    server: &ServerState,
+    checkpoint: &Checkpoint,
+    expected: &Expected,
+) -> Result<Ancestry, StartState> {
     if checkpoint.system != server.system {
         return Err(StartState::OtherSystem { checkpoint: checkpoint.system, server: server.system });
     }
     for (part, found, wanted) in [
-        (Part::Relay, &checkpoint.relay, &wanted.relay),
-        (Part::Database, &checkpoint.database, &wanted.database),
-        (Part::Slot, &checkpoint.slot, &wanted.slot),
+        (Part::Relay, &checkpoint.relay, &expected.relay),
+        (Part::Database, &checkpoint.database, &expected.database),
+        (Part::Slot, &checkpoint.slot, &expected.slot),
     ] {
         if found != wanted {
             return Err(StartState::OtherCheckpoint { part, found: found.clone(), wanted: wanted.clone() });
@@ -352,7 +356,7 @@ fn place(server: &ServerState, checkpoint: &Checkpoint, wanted: &Expected) -> Re
 }
 
 /// Returns the slot's confirmed position, if the slot matches the configuration and can be read.
-fn confirmed(slot: &SlotState, wanted: &Expected) -> Result<Lsn, StartState> {
+fn confirmed(slot: &SlotState, expected: &Expected) -> Result<Lsn, StartState> {
     let name = || slot.name.clone();
     if slot.kind == SlotKind::Physical {
         return Err(StartState::SlotPhysical { slot: name() });
@@ -360,12 +364,12 @@ fn confirmed(slot: &SlotState, wanted: &Expected) -> Result<Lsn, StartState> {
     if slot.temporary {
         return Err(StartState::SlotTemporary { slot: name() });
     }
-    if let Some(plugin) = slot.plugin.as_ref().filter(|plugin| **plugin != wanted.plugin) {
-        let (plugin, wanted) = (plugin.clone(), wanted.plugin.clone());
+    if let Some(plugin) = slot.plugin.as_ref().filter(|plugin| **plugin != expected.plugin) {
+        let (plugin, wanted) = (plugin.clone(), expected.plugin.clone());
         return Err(StartState::WrongPlugin { slot: name(), plugin, wanted });
     }
-    if let Some(database) = slot.database.as_ref().filter(|database| **database != wanted.database) {
-        return Err(wrong_database(database, wanted));
+    if let Some(database) = slot.database.as_ref().filter(|database| **database != expected.database) {
+        return Err(wrong_database(database, expected));
     }
     if let Some(reason) = &slot.lost {
         return Err(StartState::SlotLost { slot: name(), reason: reason.clone() });
@@ -379,12 +383,12 @@ fn confirmed(slot: &SlotState, wanted: &Expected) -> Result<Lsn, StartState> {
 
 /// Chooses the start position from the slot and the checkpoint, unless the slot is ahead of what is known to be
 /// settled.
-fn weigh(
+fn choose_start(
     confirmed: Lsn,
     checkpoint: &Checkpoint,
     ancestry: Ancestry,
     server: &ServerState,
-    wanted: &Expected,
+    expected: &Expected,
 ) -> StartState {
     let position = checkpoint.position;
     match ancestry {
@@ -397,15 +401,17 @@ fn weigh(
             switch,
         },
         Ancestry::Same if confirmed <= position => StartState::Resume { start: position },
-        Ancestry::Same | Ancestry::Ended(_) => StartState::SlotAhead { slot: wanted.slot.clone(), confirmed, position },
+        Ancestry::Same | Ancestry::Ended(_) => {
+            StartState::SlotAhead { slot: expected.slot.clone(), confirmed, position }
+        }
     }
 }
 
-fn wrong_database(database: &str, wanted: &Expected) -> StartState {
+fn wrong_database(database: &str, expected: &Expected) -> StartState {
     StartState::WrongDatabase {
-        slot: wanted.slot.clone(),
+        slot: expected.slot.clone(),
         database: database.to_owned(),
-        wanted: wanted.database.clone(),
+        wanted: expected.database.clone(),
     }
 }
 

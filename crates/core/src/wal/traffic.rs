@@ -39,14 +39,14 @@ pub struct Flow {
 pub struct Traffic {
     flows: Vec<Flow>,
     /// The indexes of each topic's flows, one for each outbox.
-    places: BTreeMap<Arc<str>, Vec<usize>>,
+    indexes: BTreeMap<Arc<str>, Vec<usize>>,
     /// The cache. It keeps each name alive, so that no other name can reuse the address.
     recent: Vec<Option<(Arc<str>, usize)>>,
 }
 
 impl Default for Traffic {
     fn default() -> Self {
-        Self { flows: Vec::new(), places: BTreeMap::new(), recent: vec![None; RECENT] }
+        Self { flows: Vec::new(), indexes: BTreeMap::new(), recent: vec![None; RECENT] }
     }
 }
 
@@ -72,49 +72,49 @@ impl Traffic {
     }
 
     fn add(&mut self, table: &TableName, topic: &Arc<str>, events: u64, bytes: u64) {
-        let place = self.recent_place(table, topic).unwrap_or_else(|| self.learn(table, topic));
-        if let Some(flow) = self.flows.get_mut(place) {
+        let index = self.cached_index(table, topic).unwrap_or_else(|| self.look_up_and_cache(table, topic));
+        if let Some(flow) = self.flows.get_mut(index) {
             flow.events += events;
             flow.bytes += bytes;
         }
     }
 
-    fn recent_place(&self, table: &TableName, topic: &Arc<str>) -> Option<usize> {
-        let (name, place) = self.recent.get(slot_of(topic))?.as_ref()?;
-        let is_it = Arc::ptr_eq(name, topic) && self.flows.get(*place).is_some_and(|flow| *flow.table == *table);
-        is_it.then_some(*place)
+    fn cached_index(&self, table: &TableName, topic: &Arc<str>) -> Option<usize> {
+        let (name, index) = self.recent.get(slot_of(topic))?.as_ref()?;
+        let is_match = Arc::ptr_eq(name, topic) && self.flows.get(*index).is_some_and(|flow| *flow.table == *table);
+        is_match.then_some(*index)
     }
 
-    fn learn(&mut self, table: &TableName, topic: &Arc<str>) -> usize {
-        let place = self.place_of(table, topic);
+    fn look_up_and_cache(&mut self, table: &TableName, topic: &Arc<str>) -> usize {
+        let index = self.index_of(table, topic);
         if let Some(recent) = self.recent.get_mut(slot_of(topic)) {
-            *recent = Some((Arc::clone(topic), place));
+            *recent = Some((Arc::clone(topic), index));
         }
-        place
+        index
     }
 
-    fn place_of(&mut self, table: &TableName, topic: &Arc<str>) -> usize {
-        if let Some(place) = self.known_place(table, topic) {
-            return place;
+    fn index_of(&mut self, table: &TableName, topic: &Arc<str>) -> usize {
+        if let Some(index) = self.find_index(table, topic) {
+            return index;
         }
         if self.flows.len() < MAX_ROWS {
-            return self.open(table, Arc::clone(topic));
+            return self.insert(table, Arc::clone(topic));
         }
-        self.known_place(table, OTHER).unwrap_or_else(|| self.open(table, Arc::from(OTHER)))
+        self.find_index(table, OTHER).unwrap_or_else(|| self.insert(table, Arc::from(OTHER)))
     }
 
-    fn known_place(&self, table: &TableName, topic: &str) -> Option<usize> {
-        let mut places = self.places.get(topic)?.iter().copied();
-        places.find(|place| self.flows.get(*place).is_some_and(|flow| *flow.table == *table))
+    fn find_index(&self, table: &TableName, topic: &str) -> Option<usize> {
+        let mut indexes = self.indexes.get(topic)?.iter().copied();
+        indexes.find(|index| self.flows.get(*index).is_some_and(|flow| *flow.table == *table))
     }
 
-    fn open(&mut self, table: &TableName, topic: Arc<str>) -> usize {
-        let place = self.flows.len();
+    fn insert(&mut self, table: &TableName, topic: Arc<str>) -> usize {
+        let index = self.flows.len();
         let known = self.flows.iter().find(|flow| *flow.table == *table).map(|flow| Arc::clone(&flow.table));
         let table = known.unwrap_or_else(|| Arc::new(table.clone()));
-        self.places.entry(Arc::clone(&topic)).or_default().push(place);
+        self.indexes.entry(Arc::clone(&topic)).or_default().push(index);
         self.flows.push(Flow { table, topic, events: 0, bytes: 0 });
-        place
+        index
     }
 }
 

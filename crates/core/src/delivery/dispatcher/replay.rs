@@ -13,12 +13,12 @@ pub(crate) const REPLAY_SPAN: usize = 1000;
 impl<P: Copy + Ord> Dispatcher<P> {
     /// Accepts marked dead letters. Replays that find no room stay marked in the store, which returns them again.
     pub(crate) fn replay(&mut self, marked: Vec<Marked>, now: Moment) {
-        self.letters.look_anew(marked.iter().map(|marked| marked.id).min());
+        self.dlq.on_poll_result(marked.iter().map(|marked| marked.id).min());
         let has_entries = self.ledger.span() < self.max_span().saturating_add(REPLAY_SPAN);
         for marked in marked.into_iter().filter(|marked| has_entries || marked.request == Request::Drop) {
             self.on_marked(marked);
         }
-        self.letters.see_what_leaves(now);
+        self.dlq.begin_unparking(now);
     }
 
     /// Routes the replays that waited for the description of `relation`. One that cannot be routed stays open.
@@ -27,16 +27,20 @@ impl<P: Copy + Ord> Dispatcher<P> {
         relation: u32,
         mut route: impl FnMut(&DeadLetter) -> Result<Record, RowError>,
     ) {
-        for Marked { id, letter, .. } in self.letters.take_described(relation) {
+        for Marked { id, letter: dead_letter, .. } in self.dlq.take_described(relation) {
             // An earlier dead letter with the same key may just have failed, which cancels this replay.
-            if !self.letters.is_going(id) {
+            if !self.dlq.is_replaying(id) {
                 continue;
             }
-            match route(&letter) {
+            match route(&dead_letter) {
                 Ok(record) => {
-                    self.ledger.issue(Item { identity: letter.identity, made: Ok(record), origin: Origin::Letter(id) });
+                    self.ledger.issue(Item {
+                        identity: dead_letter.identity,
+                        made: Ok(record),
+                        origin: Origin::Letter(id),
+                    });
                 }
-                Err(error) => self.give_back(id, error.reason),
+                Err(error) => self.fail_replay(id, error.reason),
             }
         }
     }

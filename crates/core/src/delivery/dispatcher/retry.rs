@@ -11,7 +11,7 @@
 //! In exactly-once mode, a failed delivery aborts the Kafka transaction and ends the session. The bisection then
 //! continues across sessions.
 
-use super::{Dispatcher, Held, Part};
+use super::{Dispatcher, HeldRow, Part};
 use crate::delivery::ledger::{Item, Origin};
 use crate::diagnostics::failure::{Class, Failure};
 use crate::dlq::{Cause, DeadLetterId, OnBadRow, OnClosedRoute};
@@ -23,29 +23,29 @@ use crate::time::Moment;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Flow {
     /// Records are published as fast as the sink accepts them, except for bisection parts.
-    Flowing,
+    Normal,
     /// Like `Normal`, until the first retried record is delivered or dead-lettered.
-    Again { first: Option<Ticket> },
+    Retrying { first: Option<Ticket> },
     /// The sink must be reset. `is_requested` is set once the driver has been asked to do so.
-    Resetting { is_asked: bool },
+    Resetting { is_requested: bool },
     /// The reset failed, and is retried at `resume_at`. The sink accepts nothing until then.
-    Shut { resume_at: Moment },
+    ResetFailed { resume_at: Moment },
     /// The sink was reset. Reports for its in-flight records are outstanding.
     Collecting { resume_at: Moment },
     /// Nothing is published before `resume_at`.
-    Waiting { resume_at: Moment },
+    BackingOff { resume_at: Moment },
 }
 
 /// What to do with a record that failed alone.
-enum Sentence {
-    SetAside(Cause),
+enum Disposition {
+    DeadLetter(Cause),
     /// The record is a replay, so its dead letter stays open.
-    Return(DeadLetterId),
+    FailReplay(DeadLetterId),
 }
 
 /// A failure that ends the session.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Verdict {
+pub(crate) struct FatalError {
     pub(crate) identity: Option<Identity>,
     pub(crate) failure: Failure,
 }
@@ -53,10 +53,10 @@ pub(crate) struct Verdict {
 impl<P: Copy + Ord> Dispatcher<P> {
     /// Returns whether the sink must be reset now. Returns `true` only once for each reset.
     pub(crate) fn take_reset(&mut self, now: Moment) -> bool {
-        self.turn(now);
-        let Flow::Resetting { is_asked: is_asked @ false } = &mut self.flow else { return false };
-        *is_asked = true;
-        self.letters.sink_is_new();
+        self.advance_flow(now);
+        let Flow::Resetting { is_requested: is_requested @ false } = &mut self.flow else { return false };
+        *is_requested = true;
+        self.dlq.on_sink_reset();
         true
     }
 
@@ -67,99 +67,106 @@ impl<P: Copy + Ord> Dispatcher<P> {
         self.flow = match outcome {
             Ok(()) => Flow::Collecting { resume_at },
             Err(failure) if failure.class == Class::Configuration => {
-                self.verdict = Some(Verdict { identity: self.blamed, failure });
+                self.fatal_error = Some(FatalError { identity: self.last_failed, failure });
                 Flow::Collecting { resume_at: now }
             }
             Err(failure) => {
-                self.trouble = Some(failure);
-                Flow::Shut { resume_at }
+                self.stall_reason = Some(failure);
+                Flow::ResetFailed { resume_at }
             }
         };
     }
 
     /// Returns whether a reset is due or running, or its reports are still outstanding.
-    pub(crate) fn is_giving_back(&self) -> bool {
-        matches!(self.flow, Flow::Resetting { .. } | Flow::Shut { .. } | Flow::Collecting { .. })
+    pub(crate) fn is_resetting(&self) -> bool {
+        matches!(self.flow, Flow::Resetting { .. } | Flow::ResetFailed { .. } | Flow::Collecting { .. })
     }
 
     /// Returns whether the sink must be reset before another session uses it.
     pub(crate) fn needs_reset(&self) -> bool {
-        self.ledger.in_flight() > 0 || self.verdict.is_some() || self.is_giving_back()
+        self.ledger.in_flight() > 0 || self.fatal_error.is_some() || self.is_resetting()
     }
 
     /// Records a failed delivery for the retry, which in exactly-once mode happens in the next session.
-    pub(super) fn learn(&mut self, ticket: Ticket, failure: &Failure, was_alone: bool) {
+    pub(super) fn update_bisection(&mut self, ticket: Ticket, failure: &Failure, was_alone: bool) {
         let Some(Item { identity, origin, .. }) = self.ledger.item(ticket) else { return };
-        let sentence = if was_alone { self.sentence(ticket, failure) } else { None };
-        let is_blamed = matches!(failure.class, Class::Row | Class::Route);
-        match (origin, sentence) {
+        let disposition = if was_alone { self.disposition(ticket, failure) } else { None };
+        let is_suspect = matches!(failure.class, Class::Row | Class::Route);
+        match (origin, disposition) {
             // `handle_failure` applies the disposition immediately, so there is nothing to remember.
-            (_, Some(_)) if !self.is_grouping => {}
-            (Origin::Log(_), Some(Sentence::SetAside(cause))) => self.lessons.judge_row(*identity, cause),
-            (Origin::Letter(_), Some(Sentence::Return(letter))) => {
-                self.lessons.judge_letter(letter, failure.reason.clone());
+            (_, Some(_)) if !self.is_transactional => {}
+            (Origin::Log(_), Some(Disposition::DeadLetter(cause))) => self.bisection.reject_row(*identity, cause),
+            (Origin::Letter(_), Some(Disposition::FailReplay(id))) => {
+                self.bisection.reject_replay(id, failure.reason.clone());
             }
             // An unreachable sink or a withdrawn record says nothing about the row.
-            _ if !is_blamed => {}
-            (Origin::Log(_), _) => self.lessons.suspect_row(*identity),
-            (Origin::Letter(letter), _) => self.lessons.suspect_letter(*letter),
+            _ if !is_suspect => {}
+            (Origin::Log(_), _) => self.bisection.suspect_row(*identity),
+            (Origin::Letter(id), _) => self.bisection.suspect_replay(*id),
         }
     }
 
     /// Retries a refused record alone, once the records before it have been reported.
-    fn single_out(&mut self, ticket: Ticket) {
+    fn isolate(&mut self, ticket: Ticket) {
         match self.ledger.item(ticket) {
-            Some(Item { origin: Origin::Letter(letter), .. }) => self.lessons.suspect_letter(*letter),
-            Some(Item { identity, origin: Origin::Log(_), .. }) => self.lessons.single_out(*identity),
+            Some(Item { origin: Origin::Letter(id), .. }) => self.bisection.suspect_replay(*id),
+            Some(Item { identity, origin: Origin::Log(_), .. }) => self.bisection.isolate(*identity),
             None => {}
         }
         let first = match self.flow {
-            Flow::Again { first: Some(first) } => first.min(ticket),
+            Flow::Retrying { first: Some(first) } => first.min(ticket),
             _ => ticket,
         };
-        self.flow = Flow::Again { first: Some(first) };
+        self.flow = Flow::Retrying { first: Some(first) };
     }
 
     /// Fails a replay, and cancels the later replays of its key so that they cannot overtake it.
-    pub(crate) fn give_back(&mut self, letter: DeadLetterId, reason: String) {
-        for behind in self.letters.give_back(letter, reason) {
-            if let Some(ticket) = self.ledger.waiting_replay(behind) {
+    pub(crate) fn fail_replay(&mut self, id: DeadLetterId, reason: String) {
+        for later in self.dlq.fail_replay(id, reason) {
+            if let Some(ticket) = self.ledger.waiting_replay(later) {
                 self.ledger.cancel_replay(ticket);
             }
         }
     }
 
     /// Updates the retry state after a failure. `was_refused` means that the sink never accepted the record.
-    pub(super) fn judge(&mut self, ticket: Ticket, failure: Failure, was_alone: bool, was_refused: bool, now: Moment) {
-        self.blamed = self.ledger.item(ticket).map(|item| item.identity);
-        if was_alone && let Some(sentence) = self.sentence(ticket, &failure) {
-            if self.is_grouping && !was_refused {
+    pub(super) fn handle_failure(
+        &mut self,
+        ticket: Ticket,
+        failure: Failure,
+        was_alone: bool,
+        was_refused: bool,
+        now: Moment,
+    ) {
+        self.last_failed = self.ledger.item(ticket).map(|item| item.identity);
+        if was_alone && let Some(disposition) = self.disposition(ticket, &failure) {
+            if self.is_transactional && !was_refused {
                 return;
             }
-            self.execute(ticket, sentence, &failure, now);
+            self.apply_disposition(ticket, disposition, &failure, now);
             if !was_refused {
-                self.flow = Flow::Resetting { is_asked: false };
+                self.flow = Flow::Resetting { is_requested: false };
             }
             return;
         }
         match (failure.class, was_alone) {
             (Class::Configuration, _) | (Class::Row, true) => {
-                self.verdict = Some(Verdict { identity: self.blamed, failure });
+                self.fatal_error = Some(FatalError { identity: self.last_failed, failure });
             }
             // Withdrawn because of another record's failure, which has its own report.
-            (Class::Withdrawn, _) if self.is_giving_back() => {}
-            (Class::Row | Class::Route, false) if was_refused && !self.is_giving_back() => {
-                self.trouble = Some(failure);
-                self.single_out(ticket);
+            (Class::Withdrawn, _) if self.is_resetting() => {}
+            (Class::Row | Class::Route, false) if was_refused && !self.is_resetting() => {
+                self.stall_reason = Some(failure);
+                self.isolate(ticket);
             }
             (Class::Route, true) if was_refused => {
-                self.trouble = Some(failure);
-                self.flow = Flow::Waiting { resume_at: now.after(self.backoff.next_wait()) };
+                self.stall_reason = Some(failure);
+                self.flow = Flow::BackingOff { resume_at: now.after(self.backoff.next_wait()) };
             }
             (Class::Row | Class::Route | Class::Sink | Class::Withdrawn, _) => {
-                self.trouble = Some(failure);
-                if !self.is_giving_back() {
-                    self.flow = Flow::Resetting { is_asked: false };
+                self.stall_reason = Some(failure);
+                if !self.is_resetting() {
+                    self.flow = Flow::Resetting { is_requested: false };
                 }
             }
         }
@@ -168,37 +175,37 @@ impl<P: Copy + Ord> Dispatcher<P> {
     /// Returns what to do with a record that failed alone, or `None` if it must be retried or ends the session.
     ///
     /// A replay never blocks the stream. If its route is still closed, its dead letter simply stays open.
-    fn sentence(&self, ticket: Ticket, failure: &Failure) -> Option<Sentence> {
-        let policy = &self.letters.policy;
+    fn disposition(&self, ticket: Ticket, failure: &Failure) -> Option<Disposition> {
+        let policy = &self.dlq.policy;
         match (failure.class, &self.ledger.item(ticket)?.origin) {
-            (Class::Row | Class::Route, Origin::Letter(letter)) => Some(Sentence::Return(*letter)),
+            (Class::Row | Class::Route, Origin::Letter(id)) => Some(Disposition::FailReplay(*id)),
             (Class::Row, Origin::Log(_)) => {
                 let is_stop = policy.on_bad_row == OnBadRow::Stop;
-                (!is_stop).then(|| Sentence::SetAside(Cause::Row(failure.reason.clone())))
+                (!is_stop).then(|| Disposition::DeadLetter(Cause::Row(failure.reason.clone())))
             }
             (Class::Route, Origin::Log(_)) => {
                 let is_hold = policy.on_closed_route == OnClosedRoute::Hold;
-                (!is_hold).then(|| Sentence::SetAside(Cause::Route(failure.reason.clone())))
+                (!is_hold).then(|| Disposition::DeadLetter(Cause::Route(failure.reason.clone())))
             }
             (Class::Sink | Class::Withdrawn | Class::Configuration, _) => None,
         }
     }
 
-    fn execute(&mut self, ticket: Ticket, sentence: Sentence, failure: &Failure, now: Moment) {
-        match sentence {
-            Sentence::Return(letter) => {
+    fn apply_disposition(&mut self, ticket: Ticket, disposition: Disposition, failure: &Failure, now: Moment) {
+        match disposition {
+            Disposition::FailReplay(id) => {
                 self.ledger.cancel_replay(ticket);
-                self.give_back(letter, failure.reason.clone());
-                self.passed(ticket);
+                self.fail_replay(id, failure.reason.clone());
+                self.note_progress(ticket);
             }
-            Sentence::SetAside(cause) => {
+            Disposition::DeadLetter(cause) => {
                 let Some(Item { origin: Origin::Log(row), .. }) = self.ledger.item(ticket) else { return };
-                match self.letters.limit(&cause, row) {
-                    None => self.set_aside(ticket, cause),
-                    Some(trouble) => {
+                match self.dlq.limit_error(&cause, row) {
+                    None => self.begin_dead_letter(ticket, cause),
+                    Some(limit_error) => {
                         let retry_at = now.after(self.backoff.next_wait());
-                        self.trouble = None;
-                        self.held = Some(Held { ticket, trouble, judged: Some((cause, retry_at)) });
+                        self.stall_reason = None;
+                        self.held = Some(HeldRow { ticket, limit_error, retry: Some((cause, retry_at)) });
                     }
                 }
             }
@@ -206,17 +213,17 @@ impl<P: Copy + Ord> Dispatcher<P> {
     }
 
     /// Leaves the states that only wait for delivery reports or for a timer.
-    pub(super) fn turn(&mut self, now: Moment) {
+    pub(super) fn advance_flow(&mut self, now: Moment) {
         if let Flow::Collecting { resume_at } = self.flow
             && self.ledger.in_flight() == 0
         {
-            self.lessons.make_parts();
+            self.bisection.make_parts();
             self.part = None;
-            self.flow = Flow::Waiting { resume_at };
+            self.flow = Flow::BackingOff { resume_at };
         }
         self.flow = match self.flow {
-            Flow::Waiting { resume_at } if now >= resume_at => Flow::Again { first: None },
-            Flow::Shut { resume_at } if now >= resume_at => Flow::Resetting { is_asked: false },
+            Flow::BackingOff { resume_at } if now >= resume_at => Flow::Retrying { first: None },
+            Flow::ResetFailed { resume_at } if now >= resume_at => Flow::Resetting { is_requested: false },
             flow => flow,
         };
     }

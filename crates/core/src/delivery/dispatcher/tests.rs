@@ -27,8 +27,8 @@ fn dispatcher_with(count: u64, policy: Policy) -> Dispatcher<Lsn> {
         ledger.issue(Item { identity, made, origin: Origin::Log(WalRow::default()) });
     }
     let backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(1), 0);
-    let letters = Letters::new(policy, Inventory::default(), backoff.clone());
-    let mut dispatcher = Dispatcher::new(ledger, letters, backoff, Capacity { max_records: 100, max_bytes: 1 << 20 });
+    let dlq = DlqTracker::new(policy, Inventory::default(), backoff.clone());
+    let mut dispatcher = Dispatcher::new(ledger, dlq, backoff, Capacity { max_records: 100, max_bytes: 1 << 20 });
     assert_eq!(dispatcher.next_publication(NOW), Some(Ticket(0)));
     dispatcher
 }
@@ -40,13 +40,13 @@ fn failure(class: Class) -> Failure {
 /// Names the dispatcher's state after a failure.
 fn consequence(dispatcher: &Dispatcher<Lsn>) -> &'static str {
     match dispatcher.flow {
-        _ if dispatcher.verdict.is_some() => "end",
-        Flow::Flowing => "normal",
-        Flow::Again { .. } => "retry",
+        _ if dispatcher.fatal_error.is_some() => "end",
+        Flow::Normal => "normal",
+        Flow::Retrying { .. } => "retry",
         Flow::Resetting { .. } => "reset",
-        Flow::Shut { .. } => "reset failed",
+        Flow::ResetFailed { .. } => "reset failed",
         Flow::Collecting { .. } => "collect",
-        Flow::Waiting { .. } => "wait",
+        Flow::BackingOff { .. } => "wait",
     }
 }
 
@@ -69,7 +69,7 @@ fn reaction_depends_on_failure_class_and_isolation() {
             if is_refused {
                 dispatcher.refused(Ticket(0), Refusal::Failed(failure(class)), NOW);
             } else {
-                dispatcher.settle(Delivery { ticket: Ticket(0), outcome: Err(failure(class)) }, NOW);
+                dispatcher.delivery_reported(Delivery { ticket: Ticket(0), outcome: Err(failure(class)) }, NOW);
             }
             assert_eq!(dispatcher.ledger.in_flight(), 0, "the record is requeued");
             consequence(&dispatcher)
@@ -81,7 +81,9 @@ fn reaction_depends_on_failure_class_and_isolation() {
 #[test]
 fn failure_during_reset_only_adds_suspects() {
     let resume_at = NOW;
-    for flow in [Flow::Resetting { is_asked: true }, Flow::Shut { resume_at }, Flow::Collecting { resume_at }] {
+    for flow in
+        [Flow::Resetting { is_requested: true }, Flow::ResetFailed { resume_at }, Flow::Collecting { resume_at }]
+    {
         for (class, part) in [
             (Class::Withdrawn, None),
             (Class::Sink, None),
@@ -91,10 +93,10 @@ fn failure_during_reset_only_adds_suspects() {
             let mut dispatcher = dispatcher(3);
             assert_eq!(dispatcher.next_publication(NOW), Some(Ticket(1)));
             dispatcher.flow = flow;
-            dispatcher.settle(Delivery { ticket: Ticket(1), outcome: Err(failure(class)) }, NOW);
+            dispatcher.delivery_reported(Delivery { ticket: Ticket(1), outcome: Err(failure(class)) }, NOW);
             assert_eq!(dispatcher.flow, flow, "{class:?}");
             assert!(dispatcher.needs_reset());
-            dispatcher.lessons.make_parts();
+            dispatcher.bisection.make_parts();
             assert_eq!(dispatcher.part_of(Ticket(1)), part, "{class:?} in {flow:?}");
         }
     }
@@ -104,13 +106,13 @@ fn failure_during_reset_only_adds_suspects() {
 fn reset_is_requested_once_and_waits_for_reports() {
     let mut dispatcher = dispatcher(2);
     assert_eq!(dispatcher.next_publication(NOW), Some(Ticket(1)));
-    dispatcher.settle(Delivery { ticket: Ticket(0), outcome: Err(failure(Class::Sink)) }, NOW);
+    dispatcher.delivery_reported(Delivery { ticket: Ticket(0), outcome: Err(failure(Class::Sink)) }, NOW);
     assert!(dispatcher.take_reset(NOW));
     assert!(!dispatcher.take_reset(NOW));
     dispatcher.sink_reset(Ok(()), NOW);
     let later = NOW.after(Duration::from_secs(60));
     assert_eq!(dispatcher.next_publication(later), None, "1 has not been reported");
-    dispatcher.settle(Delivery { ticket: Ticket(1), outcome: Err(failure(Class::Withdrawn)) }, later);
+    dispatcher.delivery_reported(Delivery { ticket: Ticket(1), outcome: Err(failure(Class::Withdrawn)) }, later);
     assert_eq!(dispatcher.next_publication(later), Some(Ticket(0)));
     assert_eq!(dispatcher.next_publication(later), Some(Ticket(1)), "both records are retried in order");
 }
@@ -119,8 +121,8 @@ fn reset_is_requested_once_and_waits_for_reports() {
 fn replay(dispatcher: &mut Dispatcher<Lsn>, of: Ticket, id: DeadLetterId) {
     let item = dispatcher.ledger.item(of).unwrap();
     let (identity, made) = (item.identity, item.made.clone());
-    let letter = WalRow::default().to_dead_letter(identity, Cause::Parked, made.clone().ok());
-    dispatcher.on_marked(Marked { id, request: Request::Replay, letter, fetched: None });
+    let dead_letter = WalRow::default().to_dead_letter(identity, Cause::Parked, made.clone().ok());
+    dispatcher.on_marked(Marked { id, request: Request::Replay, letter: dead_letter, fetched: None });
     dispatcher.ledger.issue(Item { identity, made, origin: Origin::Letter(id) });
 }
 
@@ -130,22 +132,22 @@ fn replay_passing_a_held_row_keeps_the_bisection() {
     assert_eq!(dispatcher.next_publication(NOW), Some(Ticket(1)));
     replay(&mut dispatcher, Ticket(0), DeadLetterId(1));
     for ticket in [Ticket(0), Ticket(1)] {
-        dispatcher.settle(Delivery { ticket, outcome: Err(failure(Class::Row)) }, NOW);
+        dispatcher.delivery_reported(Delivery { ticket, outcome: Err(failure(Class::Row)) }, NOW);
     }
     dispatcher.sink_reset(Ok(()), NOW);
     let later = NOW.after(Duration::from_secs(60));
     assert_eq!(dispatcher.next_publication(later), Some(Ticket(0)));
     dispatcher.refused(Ticket(0), Refusal::Failed(failure(Class::Row)), later);
     assert_eq!(dispatcher.next_publication(later), Some(Ticket(4)), "row 0 is held, and the replay passes it");
-    dispatcher.settle(Delivery { ticket: Ticket(4), outcome: Ok(()) }, later);
+    dispatcher.delivery_reported(Delivery { ticket: Ticket(4), outcome: Ok(()) }, later);
 
     let later = later.after(Duration::from_secs(60));
     assert_eq!(dispatcher.next_publication(later), Some(Ticket(0)));
     assert_eq!(dispatcher.next_publication(later), None, "0 was rejected, so it is sent alone");
-    dispatcher.settle(Delivery { ticket: Ticket(0), outcome: Ok(()) }, later);
+    dispatcher.delivery_reported(Delivery { ticket: Ticket(0), outcome: Ok(()) }, later);
     assert_eq!(dispatcher.next_publication(later), Some(Ticket(1)));
     assert_eq!(dispatcher.next_publication(later), None, "1 failed too, so it is sent alone");
-    dispatcher.settle(Delivery { ticket: Ticket(1), outcome: Ok(()) }, later);
+    dispatcher.delivery_reported(Delivery { ticket: Ticket(1), outcome: Ok(()) }, later);
     assert_eq!([Some(Ticket(2)), Some(Ticket(3))], [0, 1].map(|_| dispatcher.next_publication(later)));
-    assert_eq!(dispatcher.lessons, Bisection::default(), "settled rows are no longer suspects");
+    assert_eq!(dispatcher.bisection, Bisection::default(), "settled rows are no longer suspects");
 }

@@ -10,44 +10,47 @@
 
 use std::time::Duration;
 
-use super::Letters;
-use super::open_entries::Parking;
+use super::DlqTracker;
+use super::open_entries::KeyEntries;
 use crate::dlq::{ParkingKey, WalRow};
 use crate::port::Ticket;
 use crate::position::{Identity, Place};
 use crate::time::Moment;
 
 /// The stream waits only for keys with at most this many open dead letters.
-const FEW: u64 = 500;
+const MAX_ENTRIES: u64 = 500;
 
 /// The longest wait. If it expires, the stream does not wait for the same key again for ten times as long.
-const PATIENCE: Duration = Duration::from_secs(2);
+const MAX_WAIT: Duration = Duration::from_secs(2);
 
 /// How the dead letters of its key affect a row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Stance {
+pub(crate) enum KeyStatus {
     /// The key has no open dead letters, or the row is older than all of them.
     Free,
     /// The row must be parked behind them.
     Parked,
     /// The row waits until they have left the DLQ, or at most until `until`.
-    Waits {
+    Unparking {
         until: Moment,
         /// Some of them cannot be replayed until the open Kafka transaction commits.
-        for_commit: bool,
+        needs_commit: bool,
     },
 }
 
-impl Letters {
+impl DlqTracker {
     /// Returns how the dead letters of its key affect a row. Does not parse the row if no key is parked.
-    pub(crate) fn stance(&self, ticket: Ticket, identity: Identity, row: &WalRow, now: Moment) -> Stance {
+    pub(crate) fn key_status(&self, ticket: Ticket, identity: Identity, row: &WalRow, now: Moment) -> KeyStatus {
         let place = Place::of(identity, row.commit_time);
-        let Some(parking) = self.parking(row).filter(|parking| parking.holds(ticket, &place)) else {
-            return Stance::Free;
+        let Some(entries) = self.key_entries(row).filter(|entries| entries.blocks(ticket, &place)) else {
+            return KeyStatus::Free;
         };
-        match parking.leaves_until.filter(|until| now < *until) {
-            Some(until) => Stance::Waits { until, for_commit: self.is_grouping && parking.letters > parking.under_way },
-            None => Stance::Parked,
+        match entries.unparking_until.filter(|until| now < *until) {
+            Some(until) => KeyStatus::Unparking {
+                until,
+                needs_commit: self.is_transactional && entries.count > entries.active_replays,
+            },
+            None => KeyStatus::Parked,
         }
     }
 
@@ -55,31 +58,35 @@ impl Letters {
     ///
     /// A key qualifies if each of its dead letters is being replayed or will follow automatically. In at-least-once
     /// mode, one of its replays must also have succeeded already.
-    pub(crate) fn see_what_leaves(&mut self, now: Moment) {
-        let is_proven = |key: &ParkingKey| self.is_grouping || self.opened.contains(key);
-        let mut keys: Vec<ParkingKey> = self.replays.values().filter_map(|share| share.key.clone()).collect();
+    pub(crate) fn begin_unparking(&mut self, now: Moment) {
+        let is_proven = |key: &ParkingKey| self.is_transactional || self.proven_keys.contains(key);
+        let mut keys: Vec<ParkingKey> = self.replays.values().filter_map(|footprint| footprint.key.clone()).collect();
         keys.sort_unstable();
         keys.dedup();
         keys.retain(is_proven);
         for key in keys {
-            if let Some(parking) = self.lying.parking_mut(&key) {
-                parking.leave(now);
+            if let Some(entries) = self.open.key_entries_mut(&key) {
+                entries.try_begin_unparking(now);
             }
         }
     }
 
     /// Stops all rows from waiting for their keys to be unparked.
-    pub(crate) fn wait_no_longer(&mut self) {
-        self.lying.keys.values_mut().flat_map(|keys| keys.values_mut()).for_each(|parking| parking.leaves_until = None);
+    pub(crate) fn cancel_all_unparking(&mut self) {
+        self.open
+            .keys
+            .values_mut()
+            .flat_map(|keys| keys.values_mut())
+            .for_each(|entries| entries.unparking_until = None);
     }
 }
 
-impl Parking {
-    fn leave(&mut self, now: Moment) {
-        let are_all_known = self.letters <= self.under_way.saturating_add(self.followers);
-        let is_tired = self.leaves_until.is_some_and(|until| now < until.after(10 * PATIENCE));
-        if self.letters <= FEW && are_all_known && !is_tired {
-            self.leaves_until = Some(now.after(PATIENCE));
+impl KeyEntries {
+    fn try_begin_unparking(&mut self, now: Moment) {
+        let are_all_leaving = self.count <= self.active_replays.saturating_add(self.followers);
+        let is_cooling_down = self.unparking_until.is_some_and(|until| now < until.after(10 * MAX_WAIT));
+        if self.count <= MAX_ENTRIES && are_all_leaving && !is_cooling_down {
+            self.unparking_until = Some(now.after(MAX_WAIT));
         }
     }
 }

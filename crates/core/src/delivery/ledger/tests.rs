@@ -24,7 +24,7 @@ fn record(ordinal: u64, length: usize) -> Item {
     Item { identity: record.identity, made: Ok(record), origin: Origin::Log(WalRow::default()) }
 }
 
-fn letter() -> Item {
+fn replay() -> Item {
     Item { origin: Origin::Letter(DeadLetterId(7)), ..record(99, 10) }
 }
 
@@ -116,18 +116,18 @@ fn requeue_leaves_later_records_in_flight() {
 #[test]
 fn detects_transaction_boundaries() {
     let mut ledger = ledger();
-    let stands = |ledger: &Ledger<Lsn>| (ledger.is_between_transactions(), ledger.is_settled_at_boundary());
-    assert_eq!(stands(&ledger), (true, true));
+    let state = |ledger: &Ledger<Lsn>| (ledger.is_between_transactions(), ledger.is_settled_at_boundary());
+    assert_eq!(state(&ledger), (true, true));
     for end in [120, 130] {
         ledger.issue(record(0, 0));
         ledger.issue(record(1, 0));
         ledger.close_transaction(Lsn::new(end), Timestamp::default());
-        ledger.issue(letter());
+        ledger.issue(replay());
     }
     let expected = [(false, false), (true, false), (true, false), (false, false), (true, false), (true, false)];
     let seen = expected.map(|_| {
         publish_next(&mut ledger);
-        stands(&ledger)
+        state(&ledger)
     });
     assert_eq!(seen, expected);
     let expected = [false, false, false, false, false, true];
@@ -141,7 +141,7 @@ fn detects_transaction_boundaries() {
 #[test]
 fn replay_is_queued_but_not_pending() {
     let mut ledger = ledger();
-    ledger.issue(letter());
+    ledger.issue(replay());
     ledger.issue(record(0, 0));
     ledger.close_transaction(Lsn::new(120), Timestamp::default());
     assert_eq!((ledger.pending().records, ledger.replays()), (1, 1));
@@ -158,8 +158,8 @@ fn replay_passes_waiting_rows_and_can_be_cancelled() {
     let mut ledger = ledger();
     ledger.issue(record(0, 0));
     assert_eq!(ledger.next_replay(), None);
-    ledger.issue(letter());
-    ledger.issue(letter());
+    ledger.issue(replay());
+    ledger.issue(replay());
     assert_eq!((ledger.next_waiting(), ledger.next_replay()), (Some(Ticket(7)), Some(Ticket(8))));
     ledger.mark_in_flight(Ticket(8));
     assert_eq!(ledger.next_replay(), Some(Ticket(9)));
@@ -172,8 +172,8 @@ fn replay_passes_waiting_rows_and_can_be_cancelled() {
 fn finished_replays_free_their_entries_but_not_their_tickets() {
     let mut ledger = ledger();
     ledger.issue(record(0, 0));
-    ledger.issue(letter());
-    ledger.issue(letter());
+    ledger.issue(replay());
+    ledger.issue(replay());
     ledger.mark_in_flight(Ticket(8));
     ledger.cancel_replay(Ticket(9));
     assert_eq!((ledger.acknowledge(Ticket(8)), ledger.span()), (Report::Answered, 1));
@@ -234,20 +234,20 @@ fn idle_progress_counts_no_events() {
 enum Step {
     Issue,
     Close,
-    Rest,
+    AdvanceTo,
     Publish,
-    Settle(u64),
-    TakeBack(u64),
+    Acknowledge(u64),
+    Requeue(u64),
 }
 
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         Just(Step::Issue),
         Just(Step::Close),
-        Just(Step::Rest),
+        Just(Step::AdvanceTo),
         Just(Step::Publish),
-        (0_u64..20).prop_map(Step::Settle),
-        (0_u64..20).prop_map(Step::TakeBack),
+        (0_u64..20).prop_map(Step::Acknowledge),
+        (0_u64..20).prop_map(Step::Requeue),
     ]
 }
 
@@ -258,7 +258,7 @@ proptest! {
         steps in proptest::collection::vec(step(), 0..200),
     ) {
         let mut ledger = ledger();
-        let (mut is_settled, mut is_out) = (Vec::new(), Vec::new());
+        let (mut is_settled, mut is_in_flight) = (Vec::new(), Vec::new());
         // Each boundary with the number of records before it.
         let mut boundaries = vec![(0, Lsn::new(100))];
         let mut end = 100;
@@ -268,41 +268,41 @@ proptest! {
                 Step::Issue => {
                     ledger.issue(record(is_settled.len() as u64, 0));
                     is_settled.push(false);
-                    is_out.push(false);
+                    is_in_flight.push(false);
                 }
                 Step::Close => {
                     ledger.close_transaction(Lsn::new(end), Timestamp::default());
                     boundaries.push((is_settled.len(), Lsn::new(end)));
                 }
-                Step::Rest => {
+                Step::AdvanceTo => {
                     ledger.advance_to(Lsn::new(end));
                     if is_settled.iter().all(|settled| *settled) {
                         boundaries.push((is_settled.len(), Lsn::new(end)));
                     }
                 }
                 Step::Publish => {
-                    let next = (0..is_out.len()).find(|place| !is_out[*place] && !is_settled[*place]);
-                    prop_assert_eq!(publish_next(&mut ledger), next.map(|place| Ticket(place as u64 + 7)));
-                    next.into_iter().for_each(|place| is_out[place] = true);
+                    let next = (0..is_in_flight.len()).find(|index| !is_in_flight[*index] && !is_settled[*index]);
+                    prop_assert_eq!(publish_next(&mut ledger), next.map(|index| Ticket(index as u64 + 7)));
+                    next.into_iter().for_each(|index| is_in_flight[index] = true);
                 }
-                Step::Settle(number) | Step::TakeBack(number) => {
-                    let place = usize::try_from(number).unwrap();
-                    let was_out = is_out.get(place).copied().unwrap_or(false);
-                    let settles = matches!(step, Step::Settle(_));
+                Step::Acknowledge(number) | Step::Requeue(number) => {
+                    let index = usize::try_from(number).unwrap();
+                    let was_in_flight = is_in_flight.get(index).copied().unwrap_or(false);
+                    let settles = matches!(step, Step::Acknowledge(_));
                     let ticket = Ticket(number + 7);
                     let report = if settles { ledger.acknowledge(ticket) } else { ledger.requeue(ticket) };
-                    prop_assert_eq!(report == Report::Answered, was_out);
-                    if was_out {
-                        is_out[place] = false;
-                        is_settled[place] = settles;
+                    prop_assert_eq!(report == Report::Answered, was_in_flight);
+                    if was_in_flight {
+                        is_in_flight[index] = false;
+                        is_settled[index] = settles;
                     }
                 }
             }
             let prefix = is_settled.iter().take_while(|settled| **settled).count();
-            let rest = boundaries.iter().filter(|(before, _)| *before <= prefix).map(|(_, end)| *end).max();
-            prop_assert_eq!(Some(ledger.watermark().position), rest);
+            let expected = boundaries.iter().filter(|(before, _)| *before <= prefix).map(|(_, end)| *end).max();
+            prop_assert_eq!(Some(ledger.watermark().position), expected);
             prop_assert_eq!(ledger.pending().records, is_settled.iter().filter(|settled| !**settled).count());
-            prop_assert_eq!(ledger.in_flight(), is_out.iter().filter(|out| **out).count());
+            prop_assert_eq!(ledger.in_flight(), is_in_flight.iter().filter(|in_flight| **in_flight).count());
             let first = ledger.first_pending().map(|identity| identity.ordinal);
             prop_assert_eq!(first, (prefix < is_settled.len()).then_some(prefix as u64));
         }

@@ -38,15 +38,15 @@ impl Shape {
     }
 
     /// Returns the message as the server sent it.
-    pub(super) fn as_told(&self) -> Relation<'_> {
+    pub(super) fn as_relation(&self) -> Relation<'_> {
         let Self { id, namespace, name, replica_identity, columns } = self;
-        let columns = columns.iter().map(ShapeColumn::as_told).collect();
+        let columns = columns.iter().map(ShapeColumn::as_column).collect();
         Relation { id: *id, namespace, name, replica_identity: *replica_identity, columns }
     }
 }
 
 impl ShapeColumn {
-    fn as_told(&self) -> Column<'_> {
+    fn as_column(&self) -> Column<'_> {
         let Self { flags, name, type_id, type_modifier } = self;
         Column { flags: *flags, name, type_id: *type_id, type_modifier: *type_modifier }
     }
@@ -61,6 +61,6 @@ mod tests {
         let column = |flags, name, type_id, type_modifier| Column { flags, name, type_id, type_modifier };
         let columns = [column(1, "id", 2950, -1), column(0, "Type", 1043, 259)].into_iter().collect();
         let relation = Relation { id: 7, namespace: "Shop", name: "Out.Box", replica_identity: b'f', columns };
-        assert_eq!(format!("{:?}", Shape::of(&relation).as_told()), format!("{relation:?}"));
+        assert_eq!(format!("{:?}", Shape::of(&relation).as_relation()), format!("{relation:?}"));
     }
 }

@@ -71,11 +71,11 @@ fn new_relation_message_replaces_the_old_one() {
 #[test]
 fn each_relation_message_of_an_outbox_needs_a_description() {
     let mut catalog = catalog(&[("public", "outbox")]);
-    let tell = |catalog: &mut Catalog, id, name| {
+    let send = |catalog: &mut Catalog, id, name| {
         catalog.learn(&Relation { id, namespace: "public", name, replica_identity: b'd', columns: SmallVec::new() })
     };
     for _ in 0..2 {
-        tell(&mut catalog, 1, "outbox");
+        send(&mut catalog, 1, "outbox");
         assert_eq!(
             catalog.awaited().map(|(relation, table)| (relation, table.to_string())),
             Some((1, "public.outbox".to_owned()))
@@ -92,7 +92,7 @@ fn each_relation_message_of_an_outbox_needs_a_description() {
         assert!(!catalog.is_awaiting() && !catalog.take_describe_request());
         assert_eq!(lookup(&mut catalog, 1).as_deref(), Some("public.outbox"));
     }
-    tell(&mut catalog, 2, "orders");
+    send(&mut catalog, 2, "orders");
     assert!(!catalog.is_awaiting(), "other tables need no description");
     catalog.described(2, &Description::default());
     assert_eq!(lookup(&mut catalog, 2).as_deref(), Some("-"), "an unrequested description is ignored");
@@ -118,7 +118,7 @@ fn published_payload(catalog: &mut Catalog, described: &Description, type_id: u3
 fn domain_is_read_as_its_base_type() {
     const DOMAIN: u32 = 50_000;
     let mut catalog = catalog(&[("public", "outbox")]);
-    let tell = |catalog: &mut Catalog, namespace, name| catalog.learn_type(&Type { id: DOMAIN, namespace, name });
+    let send = |catalog: &mut Catalog, namespace, name| catalog.learn_type(&Type { id: DOMAIN, namespace, name });
     let cases: [(&str, &str, &str, &[u8]); 5] = [
         ("", "bytea", r"\x0aff", &[0x0A, 0xFF]),
         ("", "bool", "t", b"true"),
@@ -128,7 +128,7 @@ fn domain_is_read_as_its_base_type() {
         ("public", "mood", "sad", b"sad"),
     ];
     for (namespace, name, text, published) in cases {
-        tell(&mut catalog, namespace, name);
+        send(&mut catalog, namespace, name);
         let found = published_payload(&mut catalog, &Description::default(), DOMAIN, text.as_bytes());
         assert_eq!(found, published, "{namespace}.{name}");
     }
@@ -165,12 +165,12 @@ fn column(name: &'static str) -> Column<'static> {
 }
 
 /// Returns a dead letter for a row with the four default outbox columns.
-fn letter(record: Option<Record>) -> DeadLetter {
+fn dead_letter(record: Option<Record>) -> DeadLetter {
     let columns = ["id", "aggregatetype", "aggregateid", "payload"].map(column).into_iter().collect();
     let relation = Relation { id: 1, namespace: "public", name: "outbox", replica_identity: b'd', columns };
     let cells = [b"1".as_slice(), b"order", b"7", b"{}"].map(Cell::Text).into_iter().collect();
-    let (mut told, mut insert) = (BytesMut::new(), BytesMut::new());
-    Message::Relation(relation).encode(&mut told);
+    let (mut relation_bytes, mut insert) = (BytesMut::new(), BytesMut::new());
+    Message::Relation(relation).encode(&mut relation_bytes);
     Message::Insert(Insert { relation: 1, new: Tuple { cells } }).encode(&mut insert);
     DeadLetter {
         identity: Identity { timeline: Timeline(1), commit_lsn: Lsn::new(1), ordinal: 0 },
@@ -180,7 +180,7 @@ fn letter(record: Option<Record>) -> DeadLetter {
         event_id: None,
         cause: Cause::Parked,
         record,
-        row: Row { relation: told.freeze(), insert: insert.freeze(), reference: None },
+        row: Row { relation: relation_bytes.freeze(), insert: insert.freeze(), reference: None },
     }
 }
 
@@ -203,35 +203,37 @@ fn routing_to(replacement: &str) -> Catalog {
 
 #[test]
 fn reroute_uses_the_current_router() {
-    let today = described(&["id", "aggregatetype", "aggregateid", "added", "payload"]);
-    let as_it_was = routing_to("was.${routedByValue}").reroute(&letter(None), &today).unwrap();
-    assert_eq!(as_it_was.topic.as_ref(), "was.order");
-    let stored = letter(Some(as_it_was.clone()));
-    let same = routing_to("was.${routedByValue}").reroute(&stored, &today);
-    assert_eq!(same, Ok(as_it_was.clone()));
-    let corrected = routing_to("now.${routedByValue}").reroute(&stored, &today).unwrap();
-    assert_eq!(corrected, Record { topic: Arc::from("now.order"), ..as_it_was });
+    let current = described(&["id", "aggregatetype", "aggregateid", "added", "payload"]);
+    let original = routing_to("was.${routedByValue}").reroute(&dead_letter(None), &current).unwrap();
+    assert_eq!(original.topic.as_ref(), "was.order");
+    let stored = dead_letter(Some(original.clone()));
+    let same = routing_to("was.${routedByValue}").reroute(&stored, &current);
+    assert_eq!(same, Ok(original.clone()));
+    let corrected = routing_to("now.${routedByValue}").reroute(&stored, &current).unwrap();
+    assert_eq!(corrected, Record { topic: Arc::from("now.order"), ..original });
 }
 
 #[test]
 fn reroute_falls_back_to_the_stored_record() {
-    let today = described(&["id", "aggregatetype", "aggregateid", "payload"]);
-    let was = routing_to("was.${routedByValue}").reroute(&letter(None), &today).unwrap();
-    let damaged = |record| DeadLetter { row: Row::default(), ..letter(record) };
+    let current = described(&["id", "aggregatetype", "aggregateid", "payload"]);
+    let was = routing_to("was.${routedByValue}").reroute(&dead_letter(None), &current).unwrap();
+    let damaged = |record| DeadLetter { row: Row::default(), ..dead_letter(record) };
     let now = routing_to("now.${routedByValue}");
     let nothing = Catalog::new(Arc::from([]));
     let other = described(&["id", "aggregatetype", "note"]);
-    let mut altered = today.clone();
+    let mut altered = current.clone();
     altered.columns[3].type_id = oid::BYTEA;
-    for (what, catalog, letter_of, description) in [
-        ("no outbox", &nothing, letter as fn(Option<Record>) -> DeadLetter, &today),
-        ("damaged", &now, damaged, &today),
-        ("dropped", &now, letter, &Description::default()),
-        ("another table", &now, letter, &other),
-        ("a column of another type", &now, letter, &altered),
+    for (what, catalog, make_dead_letter, description) in [
+        ("no outbox", &nothing, dead_letter as fn(Option<Record>) -> DeadLetter, &current),
+        ("damaged", &now, damaged, &current),
+        ("dropped", &now, dead_letter, &Description::default()),
+        ("another table", &now, dead_letter, &other),
+        ("a column of another type", &now, dead_letter, &altered),
     ] {
-        assert_eq!(catalog.reroute(&letter_of(Some(was.clone())), description), Ok(was.clone()), "{what}");
+        assert_eq!(catalog.reroute(&make_dead_letter(Some(was.clone())), description), Ok(was.clone()), "{what}");
     }
-    assert!(nothing.reroute(&letter(None), &today).unwrap_err().reason.contains("no longer a configured outbox"));
-    assert!(now.reroute(&damaged(None), &today).unwrap_err().reason.contains("cannot parse the row"));
+    assert!(
+        nothing.reroute(&dead_letter(None), &current).unwrap_err().reason.contains("no longer a configured outbox")
+    );
+    assert!(now.reroute(&damaged(None), &current).unwrap_err().reason.contains("cannot parse the row"));
 }

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::{Bisection, Notice, SessionError, TransactionLimits};
 #[cfg(doc)]
 use super::{Session, Start};
-use super::{Bisection, Notice, SessionError, TransactionLimits};
 use crate::diagnostics::failure::Failure;
 use crate::dlq::{Conclusion, DeadLetter, DeadLetterId, Policy};
 use crate::port::Ticket;

@@ -5,8 +5,8 @@
 //! because an open transaction blocks `read_committed` consumers.
 
 use super::{Action, Cause, Phase, Session};
-use crate::delivery::dlq_tracker::Order;
-use crate::delivery::transaction::Group;
+use crate::delivery::dlq_tracker::DlqCommand;
+use crate::delivery::transaction::SinkTransaction;
 use crate::diagnostics::failure::Failure;
 use crate::port::{Delivery, Ticket};
 use crate::position::{Identity, Progress};
@@ -17,13 +17,13 @@ use crate::wal::feedback::Urgency;
 impl Session {
     /// Returns the next record to publish, if any, and adds it to the open Kafka transaction.
     pub(super) fn next_publication(&mut self, now: Moment) -> Option<Ticket> {
-        if !self.may_hand_over(now) {
-            self.dispatcher.pass(now);
+        if !self.may_publish(now) {
+            self.dispatcher.tick(now);
             return None;
         }
         let ticket = self.dispatcher.next_publication(now)?;
-        if let (Some(group), Some(record)) = (&mut self.group, self.dispatcher.record(ticket)) {
-            group.add(record.weight(), now);
+        if let (Some(transaction), Some(record)) = (&mut self.sink_transaction, self.dispatcher.record(ticket)) {
+            transaction.add(record.weight(), now);
         }
         Some(ticket)
     }
@@ -32,88 +32,91 @@ impl Session {
     ///
     /// In exactly-once mode, an ending session stops adding dead letters just as it stops adding records. It still adds
     /// conclusions, because their replays are already in the transaction.
-    pub(super) fn next_order(&mut self, now: Moment) -> Option<Order> {
-        let takes_rows = match &self.group {
+    pub(super) fn next_dlq_command(&mut self, now: Moment) -> Option<DlqCommand> {
+        let allow_writes = match &self.sink_transaction {
             None => true,
-            Some(group) if group.is_broken() || self.feedback.is_saving() => return None,
-            Some(_) => self.takes_more(),
+            Some(transaction) if transaction.is_broken() || self.feedback.is_saving() => return None,
+            Some(_) => self.accepts_rows(),
         };
-        self.dispatcher.next_order(takes_rows, now)
+        self.dispatcher.next_command(allow_writes, now)
     }
 
-    pub(super) fn order(&mut self, order: Order, now: Moment) -> Option<Action<'_>> {
-        let (action, weight) = match order {
-            Order::SetAside(ticket, cause) => {
-                let letter = Box::new(self.dispatcher.letter(ticket, cause)?);
-                let weight = letter.weight();
-                (Action::SetAside(ticket, letter), weight)
+    pub(super) fn dlq_action(&mut self, command: DlqCommand, now: Moment) -> Option<Action<'_>> {
+        let (action, weight) = match command {
+            DlqCommand::Write(ticket, cause) => {
+                let dead_letter = Box::new(self.dispatcher.dead_letter(ticket, cause)?);
+                let weight = dead_letter.weight();
+                (Action::SetAside(ticket, dead_letter), weight)
             }
-            Order::Conclude(letter, conclusion) => (Action::Conclude(letter, conclusion), Record::OVERHEAD),
-            Order::TakeInventory => return Some(Action::TakeInventory),
+            DlqCommand::Conclude(id, conclusion) => (Action::Conclude(id, conclusion), Record::OVERHEAD),
+            DlqCommand::TakeInventory => return Some(Action::TakeInventory),
         };
-        self.group.iter_mut().for_each(|group| group.add(weight, now));
+        self.sink_transaction.iter_mut().for_each(|transaction| transaction.add(weight, now));
         Some(action)
     }
 
     /// Returns whether the open Kafka transaction accepts records. Always true in at-least-once mode.
-    fn may_hand_over(&self, now: Moment) -> bool {
-        let Some(group) = &self.group else { return true };
-        let is_closed = group.is_full(now, self.decoder.delay()) && self.dispatcher.ledger.is_between_transactions();
-        self.takes_more() && !is_closed && !group.is_broken() && !self.feedback.is_saving()
+    fn may_publish(&self, now: Moment) -> bool {
+        let Some(transaction) = &self.sink_transaction else { return true };
+        let is_closed =
+            transaction.is_full(now, self.decoder.delay()) && self.dispatcher.ledger.is_between_transactions();
+        self.accepts_rows() && !is_closed && !transaction.is_broken() && !self.feedback.is_saving()
     }
 
     /// Returns whether rows may still be added to the Kafka transaction. A session that lost its source adds none,
     /// because it may never receive the end of the source transaction.
-    fn takes_more(&self) -> bool {
+    fn accepts_rows(&self) -> bool {
         matches!(self.phase, Phase::Running | Phase::Ending { cause: Cause::Stopped, .. })
     }
 
     /// Returns the progress to checkpoint or commit now, if any.
     pub(super) fn poll_progress(&mut self, now: Moment) -> Option<Progress> {
-        let wanted = self.wanted_progress(now)?;
-        self.feedback.poll_checkpoint(self.dispatcher.ledger.watermark(), wanted, now)
+        let urgency = self.checkpoint_urgency(now)?;
+        self.feedback.poll_checkpoint(self.dispatcher.ledger.watermark(), urgency, now)
     }
 
     /// Returns how soon a checkpoint is needed, or `None` while none is possible.
     ///
     /// A Kafka transaction commits as soon as the sink has acknowledged all of it and no more records can be added.
     /// That includes a hold between source transactions, so that consumers are not blocked during the hold.
-    pub(super) fn wanted_progress(&self, now: Moment) -> Option<Urgency> {
-        let in_time = if self.is_settled_for_good(now) { Urgency::Now } else { Urgency::InTime };
-        let Some(group) = &self.group else { return Some(in_time) };
-        if !self.can_commit(group) || self.is_out_of_time(now) {
+    pub(super) fn checkpoint_urgency(&self, now: Moment) -> Option<Urgency> {
+        let urgency = if self.is_drained(now) { Urgency::Now } else { Urgency::InTime };
+        let Some(transaction) = &self.sink_transaction else { return Some(urgency) };
+        if !self.can_commit(transaction) || self.is_past_deadline(now) {
             return None;
         }
-        let grows = self.dispatcher.has_more() && self.may_hand_over(now);
-        match group.is_empty() {
-            true => Some(in_time),
+        let grows = self.dispatcher.has_more() && self.may_publish(now);
+        match transaction.is_empty() {
+            true => Some(urgency),
             false => (!grows).then_some(Urgency::InAnyCase),
         }
     }
 
-    pub(super) fn can_commit(&self, group: &Group) -> bool {
-        !group.is_broken() && self.dispatcher.ledger.is_settled_at_boundary() && !self.dispatcher.letters.has_ends()
+    pub(super) fn can_commit(&self, transaction: &SinkTransaction) -> bool {
+        !transaction.is_broken()
+            && self.dispatcher.ledger.is_settled_at_boundary()
+            && !self.dispatcher.dlq.has_unsaved_conclusions()
     }
 
     /// Aborts a Kafka transaction that has been blocked for too long in the middle of a source transaction. This
     /// unblocks consumers. The next session reads that source transaction again.
     pub(super) fn watch_hold(&mut self, now: Moment) {
-        let Self { group: Some(group), dispatcher, feedback, .. } = self else { return };
-        let is_open = !group.is_empty() && !feedback.is_saving();
-        let Some(trouble) = dispatcher.hold_up().filter(|_| is_open && !dispatcher.ledger.is_between_transactions())
+        let Self { sink_transaction: Some(transaction), dispatcher, feedback, .. } = self else { return };
+        let is_open = !transaction.is_empty() && !feedback.is_saving();
+        let Some(failure) = dispatcher.blocker().filter(|_| is_open && !dispatcher.ledger.is_between_transactions())
         else {
-            return group.go_on();
+            return transaction.release_hold();
         };
-        group.hold(now);
-        if group.hold_ends_at().is_some_and(|end| now >= end) {
-            let trouble = trouble.clone();
-            self.abort(None, trouble, now);
+        transaction.hold(now);
+        if transaction.hold_ends_at().is_some_and(|end| now >= end) {
+            let failure = failure.clone();
+            self.abort(None, failure, now);
         }
     }
 
     /// Returns the row and the failure if this delivery report must abort the Kafka transaction.
-    pub(super) fn failed_in_group(&self, delivery: &Delivery) -> Option<(Option<Identity>, Failure)> {
-        self.group.as_ref().filter(|_| self.dispatcher.ledger.is_in_flight(delivery.ticket))?;
+    pub(super) fn transactional_failure(&self, delivery: &Delivery) -> Option<(Option<Identity>, Failure)> {
+        self.sink_transaction.as_ref().filter(|_| self.dispatcher.ledger.is_in_flight(delivery.ticket))?;
         let failure = delivery.outcome.as_ref().err()?.clone();
         Some((self.dispatcher.record(delivery.ticket).map(|record| record.identity), failure))
     }

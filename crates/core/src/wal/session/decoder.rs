@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Start;
-use super::divergence::{Diverged, Retrace};
+use super::divergence::{Diverged, DivergenceCheck};
 use crate::delivery::ledger::{Item, Ledger, Origin};
 use crate::diagnostics::row_error::RowError;
 use crate::dlq::{DeadLetter, OnBadRow, WalRow};
@@ -25,7 +25,7 @@ use crate::wal::traffic::Traffic;
 
 /// The maximum number of rows (5 MB) to remember as settled ahead of the watermark. Each lost connection can add as
 /// many as the ledger holds. Rows beyond the limit are published again.
-const MOST_AHEAD: usize = 200_000;
+const MAX_SETTLED_AHEAD: usize = 200_000;
 
 /// Why a frame could not be applied.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -176,10 +176,10 @@ pub(super) struct Decoder {
     timeline: Timeline,
     start: Lsn,
     /// Set until the stream has reached the start position and passed the check.
-    retrace: Option<Retrace>,
+    divergence_check: Option<DivergenceCheck>,
     on_bad_row: OnBadRow,
     /// See [`Start::first_owed`]. Cleared when its transaction is complete.
-    first_owed: Option<Identity>,
+    first_pending: Option<Identity>,
     /// See [`Start::settled_ahead`].
     settled_ahead: Arc<[Identity]>,
     /// See [`Start::settled_rows`].
@@ -193,7 +193,7 @@ pub(super) struct Decoder {
     counters: Counters,
     traffic: Traffic,
     notices: VecDeque<Notice>,
-    has_said_removed: bool,
+    has_reported_removal: bool,
     /// An insert with an unknown enum label. It is applied again when its table has been described.
     deferred: Option<XLogData>,
     /// Enum labels that already caused a description. A label that was renamed since stays unknown.
@@ -214,7 +214,7 @@ struct Transaction {
     /// Whether it is before the start position. It is then already settled, and arrives only because the slot is
     /// behind.
     is_skipped: bool,
-    has_said_updated: bool,
+    has_reported_update: bool,
 }
 
 impl Decoder {
@@ -223,10 +223,10 @@ impl Decoder {
             catalog: Catalog::new(outboxes).with_relations(start.relations.clone()),
             timeline: start.timeline,
             start: start.position,
-            retrace: Retrace::of(start),
+            divergence_check: DivergenceCheck::of(start),
             on_bad_row,
-            // On another timeline the same place in the log can hold another transaction.
-            first_owed: start.first_owed.filter(|first| first.timeline == start.timeline),
+            // On another timeline, the same LSN can hold another transaction.
+            first_pending: start.first_owed.filter(|first| first.timeline == start.timeline),
             settled_ahead: Arc::clone(&start.settled_ahead),
             settled_rows: start.settled_rows,
             open: None,
@@ -236,7 +236,7 @@ impl Decoder {
             counters: Counters::default(),
             traffic: Traffic::default(),
             notices: VecDeque::new(),
-            has_said_removed: false,
+            has_reported_removal: false,
             deferred: None,
             checked_labels: BTreeSet::new(),
             lossy_values: LossyValues::new(),
@@ -259,7 +259,7 @@ impl Decoder {
                 }
             }
             Ok(Message::Logical(_)) => self.counters.logical_messages += 1,
-            Ok(Message::Type(told)) => self.catalog.learn_type(told),
+            Ok(Message::Type(message)) => self.catalog.learn_type(message),
             Ok(Message::Origin(_)) => {}
             Ok(Message::Unknown(tag)) => self.on_unknown(*tag),
             Err(error) => return Err(SessionError::Unreadable(*error)),
@@ -279,15 +279,15 @@ impl Decoder {
     }
 
     /// Returns whether the WAL before the start position has yet to pass the divergence check.
-    pub(super) fn is_retracing(&self) -> bool {
-        self.retrace.is_some()
+    pub(super) fn is_checking_divergence(&self) -> bool {
+        self.divergence_check.is_some()
     }
 
     /// Finishes the divergence check if `position`, up to which the server has sent all commits, has reached the start.
-    fn reach(&mut self, place: Lsn) -> Result<(), Diverged> {
-        if let Some(retrace) = self.retrace.filter(|_| place >= self.start) {
-            retrace.judge()?;
-            self.retrace = None;
+    fn reach(&mut self, position: Lsn) -> Result<(), Diverged> {
+        if let Some(check) = self.divergence_check.filter(|_| position >= self.start) {
+            check.result()?;
+            self.divergence_check = None;
         }
         Ok(())
     }
@@ -297,13 +297,13 @@ impl Decoder {
     pub(super) fn is_in_transaction(&self) -> bool {
         let is_ahead = |last: &Identity| last.commit_lsn >= self.complete && last.timeline == self.timeline;
         self.open.is_some()
-            || self.first_owed.is_some_and(|first| first.ordinal > 0)
+            || self.first_pending.is_some_and(|first| first.ordinal > 0)
             || self.settled_ahead.last().is_some_and(is_ahead)
     }
 
     /// Returns the number of rows remembered as settled ahead by earlier sessions.
     #[cfg(test)]
-    pub(super) fn remembered(&self) -> usize {
+    pub(super) fn settled_ahead_count(&self) -> usize {
         self.settled_ahead.len()
     }
 
@@ -313,7 +313,7 @@ impl Decoder {
     }
 
     /// Returns whether a description must be requested. Returns `true` only once for each request.
-    pub(super) fn take_question(&mut self) -> bool {
+    pub(super) fn take_describe_request(&mut self) -> bool {
         self.catalog.take_describe_request()
     }
 
@@ -336,8 +336,8 @@ impl Decoder {
     }
 
     /// Routes a dead letter's row with the current configuration. See [`Catalog::reroute`].
-    pub(super) fn route_anew(&self, letter: &DeadLetter, description: &Description) -> Result<Record, RowError> {
-        self.catalog.reroute(letter, description)
+    pub(super) fn reroute(&self, dead_letter: &DeadLetter, description: &Description) -> Result<Record, RowError> {
+        self.catalog.reroute(dead_letter, description)
     }
 
     pub(super) fn received(&self) -> Lsn {
@@ -373,10 +373,10 @@ impl Decoder {
     /// Returns the identity of the next row in the open transaction. If an interrupted transaction has not been
     /// received again yet, returns its first pending row from the previous session.
     pub(super) fn next_identity(&self) -> Option<Identity> {
-        let Some(open) = self.open.as_ref().filter(|open| !open.is_skipped) else { return self.first_owed };
+        let Some(open) = self.open.as_ref().filter(|open| !open.is_skipped) else { return self.first_pending };
         let next = Identity { timeline: self.timeline, commit_lsn: open.commit_lsn, ordinal: open.ordinal };
         // Rows that the previous session settled stay settled, even if they have not been received again yet.
-        let settled = self.first_owed.filter(|first| is_settled_before(next, *first));
+        let settled = self.first_pending.filter(|first| is_settled_before(next, *first));
         Some(settled.unwrap_or(next))
     }
 
@@ -387,7 +387,7 @@ impl Decoder {
         let known = self.settled_ahead.iter().copied();
         let mut ahead: Vec<Identity> = known.chain(ledger.settled_ahead()).filter(is_ahead).collect();
         ahead.sort_unstable();
-        ahead.truncate(MOST_AHEAD);
+        ahead.truncate(MAX_SETTLED_AHEAD);
         ahead.into()
     }
 
@@ -413,7 +413,7 @@ impl Decoder {
             commit_time: begin.commit_time,
             ordinal: 0,
             is_skipped,
-            has_said_updated: false,
+            has_reported_update: false,
         });
         Ok(())
     }
@@ -428,7 +428,7 @@ impl Decoder {
         if open.is_skipped {
             self.open = None;
             self.counters.skipped_transactions += 1;
-            self.retrace.iter_mut().for_each(|retrace| retrace.on_commit(commit.commit_time));
+            self.divergence_check.iter_mut().for_each(|check| check.on_commit(commit.commit_time));
             return Ok(());
         }
         if commit.end_lsn <= commit.commit_lsn || commit.end_lsn < self.complete {
@@ -439,7 +439,7 @@ impl Decoder {
             });
         }
         self.open = None;
-        self.first_owed = None;
+        self.first_pending = None;
         self.counters.transactions += 1;
         self.complete = commit.end_lsn;
         self.received = self.received.max(commit.end_lsn);
@@ -483,12 +483,12 @@ impl Decoder {
             return Ok(None);
         };
         if open.is_skipped {
-            self.retrace.iter_mut().for_each(|retrace| retrace.on_row(open.commit_time));
+            self.divergence_check.iter_mut().for_each(|check| check.on_row(open.commit_time));
             return Ok(None);
         }
         let is_settled = self.settled_rows.is_some_and(|rows| rows.contain(open.commit_lsn, frame.wal_start));
         if is_settled
-            || self.first_owed.is_some_and(|first| is_settled_before(identity, first))
+            || self.first_pending.is_some_and(|first| is_settled_before(identity, first))
             || self.settled_ahead.binary_search(&identity).is_ok()
         {
             self.counters.skipped_rows += 1;
@@ -503,7 +503,7 @@ impl Decoder {
                 }
                 Ok(record)
             }
-            Err(fault) => Err(fault),
+            Err(error) => Err(error),
         };
         let row = WalRow { head: Arc::clone(head), commit_time: open.commit_time, insert: frame.data.clone() };
         if let Err(fault) = &made {
@@ -533,7 +533,7 @@ impl Decoder {
         match outbox.router.on_update() {
             InvalidOperation::Fatal => Err(SessionError::Updated(outbox.table.clone())),
             behavior @ (InvalidOperation::Warn | InvalidOperation::Error) => {
-                if !std::mem::replace(&mut open.has_said_updated, true) {
+                if !std::mem::replace(&mut open.has_reported_update, true) {
                     self.notices.push_back(Notice::Updated(outbox.table.clone(), behavior));
                 }
                 Ok(())
@@ -551,7 +551,7 @@ impl Decoder {
             Lookup::Other => self.counters.other_changes += 1,
             Lookup::Outbox { outbox, .. } => {
                 *counter(&mut self.counters) += 1;
-                if !std::mem::replace(&mut self.has_said_removed, true) {
+                if !std::mem::replace(&mut self.has_reported_removal, true) {
                     self.notices.push_back(Notice::Removed(outbox.table.clone()));
                 }
             }
@@ -568,6 +568,6 @@ impl Decoder {
 }
 
 /// Returns whether a row is before `first_pending` in the same transaction. Both must be on the same timeline.
-fn is_settled_before(identity: Identity, first_owed: Identity) -> bool {
-    identity.commit_lsn == first_owed.commit_lsn && identity.ordinal < first_owed.ordinal
+fn is_settled_before(identity: Identity, first_pending: Identity) -> bool {
+    identity.commit_lsn == first_pending.commit_lsn && identity.ordinal < first_pending.ordinal
 }

@@ -35,36 +35,36 @@ pub struct Diverged {
 
 /// Compares the commit times before the start position with the checkpoint's.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Retrace {
+pub(super) struct DivergenceCheck {
     position: Lsn,
     settled: Timestamp,
     /// The commit time of the first outbox row that is newer than the checkpoint.
-    first_younger: Option<Timestamp>,
-    is_last_younger: bool,
+    first_newer: Option<Timestamp>,
+    is_last_newer: bool,
 }
 
-impl Retrace {
+impl DivergenceCheck {
     /// Returns a check if the stream begins before the start position and the checkpoint has a commit time.
     pub(super) fn of(start: &Start) -> Option<Self> {
         let settled = start.retraces_from.and(start.commit_time)?;
-        Some(Self { position: start.position, settled, first_younger: None, is_last_younger: false })
+        Some(Self { position: start.position, settled, first_newer: None, is_last_newer: false })
     }
 
     /// Records an outbox row before the start position.
     pub(super) fn on_row(&mut self, commit_time: Timestamp) {
         if commit_time > self.settled {
-            self.first_younger.get_or_insert(commit_time);
+            self.first_newer.get_or_insert(commit_time);
         }
     }
 
     /// Records a commit before the start position.
     pub(super) fn on_commit(&mut self, commit_time: Timestamp) {
-        self.is_last_younger = commit_time > self.settled;
+        self.is_last_newer = commit_time > self.settled;
     }
 
     /// Returns the result. Call this once the stream has reached the start position.
-    pub(super) fn judge(&self) -> Result<(), Diverged> {
-        match self.first_younger.filter(|_| self.is_last_younger) {
+    pub(super) fn result(&self) -> Result<(), Diverged> {
+        match self.first_newer.filter(|_| self.is_last_newer) {
             Some(first) => Err(Diverged { position: self.position, settled: self.settled, first }),
             None => Ok(()),
         }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Cause, End, Phase, Session};
-use crate::delivery::transaction::Group;
+use crate::delivery::transaction::SinkTransaction;
 use crate::diagnostics::failure::{Class, Failure};
 use crate::position::Identity;
 use crate::time::Moment;
@@ -28,12 +28,12 @@ impl Session {
         };
         self.phase = Phase::Ending { cause, deadline };
         // An ending session no longer polls for marks, so rows must not wait for replays.
-        self.dispatcher.letters.wait_no_longer();
+        self.dispatcher.dlq.cancel_all_unparking();
     }
 
     /// Abandons the Kafka transaction and ends the session immediately. In-flight records are aborted with it.
     pub(super) fn abort(&mut self, identity: Option<Identity>, failure: Failure, now: Moment) {
-        self.group.iter_mut().for_each(Group::break_off);
+        self.sink_transaction.iter_mut().for_each(SinkTransaction::mark_broken);
         self.end(Cause::Aborted(identity, failure), now);
         if let Phase::Ending { deadline, .. } = &mut self.phase {
             *deadline = now;
@@ -42,27 +42,31 @@ impl Session {
 
     /// Handles a sink that accepts nothing more in this transaction. If an earlier record's failure is the cause, waits
     /// for that record's report, because the next session needs it for the bisection.
-    pub(super) fn lose_group(&mut self, failure: Failure, now: Moment) {
-        self.group.iter_mut().for_each(|group| group.lose(failure.clone()));
+    pub(super) fn fail_transaction(&mut self, failure: Failure, now: Moment) {
+        self.sink_transaction.iter_mut().for_each(|transaction| transaction.fail(failure.clone()));
         if failure.class != Class::Withdrawn {
             return self.abort(None, failure, now);
         }
-        self.give_up_lost_group(now);
+        self.abort_failed_transaction(now);
     }
 
     /// Aborts a failed Kafka transaction once no record is in flight.
-    pub(super) fn give_up_lost_group(&mut self, now: Moment) {
-        let lost = self.group.as_ref().and_then(Group::lost).filter(|_| self.dispatcher.ledger.in_flight() == 0);
-        if let Some(failure) = lost.cloned() {
+    pub(super) fn abort_failed_transaction(&mut self, now: Moment) {
+        let failure = self
+            .sink_transaction
+            .as_ref()
+            .and_then(SinkTransaction::failure)
+            .filter(|_| self.dispatcher.ledger.in_flight() == 0);
+        if let Some(failure) = failure.cloned() {
             self.abort(None, failure, now);
         }
     }
 
-    pub(super) fn end_on_verdict(&mut self, now: Moment) {
-        let Some(verdict) = self.dispatcher.verdict() else { return };
-        debug_assert!(verdict.identity.is_some(), "every fatal error belongs to a row");
-        if let Some(identity) = verdict.identity {
-            self.end(Cause::Undeliverable(identity, verdict.failure.clone()), now);
+    pub(super) fn end_on_fatal_error(&mut self, now: Moment) {
+        let Some(fatal_error) = self.dispatcher.fatal_error() else { return };
+        debug_assert!(fatal_error.identity.is_some(), "every fatal error belongs to a row");
+        if let Some(identity) = fatal_error.identity {
+            self.end(Cause::Undeliverable(identity, fatal_error.failure.clone()), now);
         }
     }
 
@@ -89,8 +93,8 @@ impl Session {
             self.heard_at = now;
         } else if now.since(self.heard_at) >= self.settings.silence_timeout {
             self.end(Cause::Silent, now);
-        } else if now.since(self.heard_at) >= self.settings.silence_timeout / 2 && !self.is_asked_for_life {
-            self.is_asked_for_life = true;
+        } else if now.since(self.heard_at) >= self.settings.silence_timeout / 2 && !self.is_reply_pending {
+            self.is_reply_pending = true;
             self.feedback.ask_for_reply();
         }
     }
@@ -98,43 +102,43 @@ impl Session {
     /// Resets the silence timer. Call this whenever data arrives from the server, even part of a frame.
     pub fn heard(&mut self, now: Moment) {
         self.heard_at = now;
-        self.is_asked_for_life = false;
+        self.is_reply_pending = false;
     }
 
     /// Returns how long after the last data from the server the next silence check is due.
     pub(super) fn silence_step(&self) -> Duration {
-        if self.is_asked_for_life { self.settings.silence_timeout } else { self.settings.silence_timeout / 2 }
+        if self.is_reply_pending { self.settings.silence_timeout } else { self.settings.silence_timeout / 2 }
     }
 
     /// Returns whether the drain deadline has passed. A record published after that would certainly be duplicated.
-    pub(super) fn is_out_of_time(&self, now: Moment) -> bool {
+    pub(super) fn is_past_deadline(&self, now: Moment) -> bool {
         matches!(&self.phase, Phase::Ending { deadline, .. } if now >= *deadline)
     }
 
     /// Returns whether the session is ending and no more rows will settle.
-    pub(super) fn is_settled_for_good(&self, now: Moment) -> bool {
+    pub(super) fn is_drained(&self, now: Moment) -> bool {
         match &self.phase {
             Phase::Running => false,
-            Phase::Ending { .. } if self.is_out_of_time(now) => true,
+            Phase::Ending { .. } if self.is_past_deadline(now) => true,
             Phase::Ending { cause: Cause::Undeliverable(..), .. } => {
-                self.dispatcher.ledger.in_flight() == 0 && self.dispatcher.letters.is_quiet()
+                self.dispatcher.ledger.in_flight() == 0 && self.dispatcher.dlq.is_idle()
             }
-            Phase::Ending { cause, .. } if self.group.is_some() && *cause != Cause::Stopped => {
+            Phase::Ending { cause, .. } if self.sink_transaction.is_some() && *cause != Cause::Stopped => {
                 self.dispatcher.ledger.in_flight() == 0
             }
             Phase::Ending { .. } => {
                 self.pending().records == 0
                     && self.dispatcher.overflow().is_none()
-                    && !self.goes_on()
-                    && self.are_letters_done()
+                    && !self.is_reading()
+                    && self.are_replays_done()
             }
             Phase::Ended => true,
         }
     }
 
     /// Returns whether all replays have finished and their conclusions are stored.
-    fn are_letters_done(&self) -> bool {
-        self.dispatcher.ledger.replays() == 0 && self.dispatcher.letters.is_quiet()
+    fn are_replays_done(&self) -> bool {
+        self.dispatcher.ledger.replays() == 0 && self.dispatcher.dlq.is_idle()
     }
 
     pub(super) fn poll_end(&mut self, now: Moment) -> Option<End> {
@@ -142,41 +146,44 @@ impl Session {
         let watermark = self.dispatcher.ledger.watermark();
         // After a lost source, the next session resumes from memory. It need not wait for a checkpoint, whose store may
         // be unreachable too.
-        let goes_on = match &self.group {
+        let can_skip_checkpoint = match &self.sink_transaction {
             None => matches!(cause, Cause::SourceLost | Cause::Silent),
             // A Kafka transaction cannot be resumed from memory, so wait while it can still be committed.
-            Some(group) => !self.can_commit(group) && !self.feedback.is_saving(),
+            Some(transaction) => !self.can_commit(transaction) && !self.feedback.is_saving(),
         };
-        let is_committed = self.group.as_ref().is_none_or(Group::is_empty);
+        let is_committed = self.sink_transaction.as_ref().is_none_or(SinkTransaction::is_empty);
         let is_saved = self.feedback.is_checkpointed(watermark) && is_committed;
-        let is_done = self.is_settled_for_good(now) && (goes_on || is_saved);
+        let is_done = self.is_drained(now) && (can_skip_checkpoint || is_saved);
         if !is_done && now < *deadline {
             return None;
         }
         let Phase::Ending { cause, .. } = std::mem::replace(&mut self.phase, Phase::Ended) else { return None };
         Some(End {
             cause,
-            position: if self.group.is_some() { self.checkpointed_position() } else { watermark.position },
-            commit_time: watermark.commit_time.filter(|_| self.group.is_none()),
-            first_owed: if self.group.is_some() { None } else { self.first_owed() },
-            settled_ahead: match &self.group {
+            position: if self.sink_transaction.is_some() { self.checkpointed_position() } else { watermark.position },
+            commit_time: watermark.commit_time.filter(|_| self.sink_transaction.is_none()),
+            first_owed: if self.sink_transaction.is_some() { None } else { self.first_pending() },
+            settled_ahead: match &self.sink_transaction {
                 Some(_) => Arc::default(),
                 None => self.decoder.settled_ahead(&self.dispatcher.ledger),
             },
-            lessons: Box::new(self.dispatcher.lessons_for_the_next()),
+            lessons: Box::new(self.dispatcher.bisection_for_next_session()),
             next_ticket: self.dispatcher.ledger.next_ticket(),
             unsettled: self.pending().records + usize::from(self.dispatcher.overflow().is_some()),
             unsaved: self.feedback.unsaved(watermark),
             out: self.dispatcher.ledger.in_flight(),
             needs_reset: self.dispatcher.needs_reset()
-                || self.group.as_ref().is_some_and(|group| !group.is_empty() || group.is_broken())
-                || (self.group.is_some() && self.feedback.is_saving()),
+                || self
+                    .sink_transaction
+                    .as_ref()
+                    .is_some_and(|transaction| !transaction.is_empty() || transaction.is_broken())
+                || (self.sink_transaction.is_some() && self.feedback.is_saving()),
         })
     }
 
     /// Returns the first unsettled row in WAL order, if known.
-    fn first_owed(&self) -> Option<Identity> {
-        let held = self.dispatcher.overflow().map(|item| item.identity);
-        self.dispatcher.ledger.first_pending().or(held).or_else(|| self.decoder.next_identity())
+    fn first_pending(&self) -> Option<Identity> {
+        let overflow = self.dispatcher.overflow().map(|item| item.identity);
+        self.dispatcher.ledger.first_pending().or(overflow).or_else(|| self.decoder.next_identity())
     }
 }

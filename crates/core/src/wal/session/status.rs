@@ -60,7 +60,7 @@ impl Session {
             counters: self.counters(),
             wants_frames: self.wants_frames(),
             awaits_description: self.decoder.is_awaiting_description(),
-            awaits_letters: self.dispatcher.letters.is_awaiting_store(),
+            awaits_letters: self.dispatcher.dlq.is_awaiting_store(),
             heard_at: self.heard_at,
             is_stopping: matches!(self.phase, Phase::Ending { cause: Cause::Stopped, .. }),
             trouble: self.stall_reason().cloned(),
@@ -106,27 +106,35 @@ impl Session {
     /// Returns the counts since the start of the session.
     #[must_use]
     pub fn counters(&self) -> Counters {
-        let Counts { set_aside, parked, replayed, returned, given_up } = self.dispatcher.letters.counts;
+        let Counts { failed, parked, replayed, returned, dropped } = self.dispatcher.dlq.counts;
         let stale_reports = self.dispatcher.stale_reports;
-        Counters { stale_reports, set_aside, parked, replayed, returned, given_up, ..self.decoder.counters() }
+        Counters {
+            stale_reports,
+            set_aside: failed,
+            parked,
+            replayed,
+            returned,
+            given_up: dropped,
+            ..self.decoder.counters()
+        }
     }
 
     /// Returns the number of keys known to have open dead letters.
     #[must_use]
     pub fn parked_keys(&self) -> usize {
-        self.dispatcher.letters.parked_keys()
+        self.dispatcher.dlq.parked_keys()
     }
 
     /// Returns the number of dead letters known to be open.
     #[must_use]
     pub fn open_dead_letters(&self) -> u64 {
-        self.dispatcher.letters.open()
+        self.dispatcher.dlq.open_count()
     }
 
     /// Returns why delivery is stalled, if it is.
     #[must_use]
     pub fn stall_reason(&self) -> Option<&Failure> {
-        self.dispatcher.trouble()
+        self.dispatcher.stall_reason()
     }
 
     /// Returns the counts of routed rows by outbox and topic.

@@ -42,7 +42,9 @@ impl StartState {
     pub fn message(&self) -> String {
         match self {
             Self::Fresh { slot } => {
-                format!("[not_initialized] the relay is not initialized: neither slot \"{slot}\" nor a checkpoint exists")
+                format!(
+                    "[not_initialized] the relay is not initialized: neither slot \"{slot}\" nor a checkpoint exists"
+                )
             }
             Self::Resume { start } => format!("resuming at {start}"),
             Self::ResumePromoted { start, from, to, switch } => format!(
@@ -64,12 +66,12 @@ impl StartState {
                  longer retained, so rows may be missing"
             ),
             Self::SlotBusy { slot, pid, in_creation: false } => {
-                format!("[slot_busy] slot \"{slot}\" is in use by {}", session(*pid))
+                format!("[slot_busy] slot \"{slot}\" is in use by {}", holder(*pid))
             }
             Self::SlotBusy { slot, pid, in_creation: true } => format!(
                 "[slot_being_created] slot \"{slot}\" is being created by {}, which is waiting for older transactions \
                  to end",
-                session(*pid)
+                holder(*pid)
             ),
             Self::SlotLost { slot, reason } => format!(
                 "[slot_lost] the server has invalidated slot \"{slot}\" ({reason}): the WAL that it needs is gone, so \
@@ -151,13 +153,20 @@ impl StartState {
                  pid = (SELECT active_pid FROM pg_replication_slots WHERE slot_name = '{slot}')"
             ),
             Self::SlotLost { slot, reason } => {
-                format!("{}; {SEE_OPTIONS}; or drop the slot ({}) and, {ACCEPT_GAP}", prevention(reason), drop_slot(slot))
+                format!(
+                    "{}; {SEE_OPTIONS}; or drop the slot ({}) and, {ACCEPT_GAP}",
+                    prevention(reason),
+                    drop_slot(slot)
+                )
             }
             Self::SlotAhead { .. } => {
                 format!("{SEE_OPTIONS}; to skip the rows in the gap, run: walpost checkpoint adopt-slot")
             }
             Self::SlotUnfinished { slot } | Self::SlotPhysical { slot } | Self::WrongPlugin { slot, .. } => {
-                format!("set source.slot to another name, or drop this slot ({}) and run: walpost init", drop_slot(slot))
+                format!(
+                    "set source.slot to another name, or drop this slot ({}) and run: walpost init",
+                    drop_slot(slot)
+                )
             }
             Self::SlotTemporary { .. } => {
                 "set source.slot to another name, or end the session that created the slot, then run: walpost init"
@@ -212,7 +221,7 @@ impl StartState {
 }
 
 /// Names the holder of a slot.
-fn session(pid: Option<u32>) -> String {
+fn holder(pid: Option<u32>) -> String {
     pid.map_or("another session".to_owned(), |pid| format!("server process {pid}"))
 }
 

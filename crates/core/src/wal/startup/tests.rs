@@ -47,7 +47,7 @@ fn checkpoint_at(position: u64) -> Checkpoint {
     }
 }
 
-fn wanted() -> Expected {
+fn config() -> Expected {
     Expected {
         relay: "relay".to_owned(),
         database: "app".to_owned(),
@@ -58,8 +58,8 @@ fn wanted() -> Expected {
 }
 
 /// Returns the configuration of exactly-once mode.
-fn wanted_once() -> Expected {
-    Expected { is_exactly_once: true, ..wanted() }
+fn exactly_once_config() -> Expected {
+    Expected { is_exactly_once: true, ..config() }
 }
 
 type Case = (ServerState, Option<SlotState>, Option<Checkpoint>, StartState);
@@ -68,13 +68,13 @@ fn slot_name() -> String {
     "walpost".to_owned()
 }
 
-fn other(change: fn(&mut Checkpoint)) -> Option<Checkpoint> {
+fn checkpoint_with(change: fn(&mut Checkpoint)) -> Option<Checkpoint> {
     let mut checkpoint = checkpoint_at(50);
     change(&mut checkpoint);
     Some(checkpoint)
 }
 
-fn odd(change: fn(&mut SlotState)) -> Option<SlotState> {
+fn slot_with(change: fn(&mut SlotState)) -> Option<SlotState> {
     let mut slot = slot_at(40);
     change(&mut slot);
     Some(slot)
@@ -94,11 +94,11 @@ fn busy(pid: Option<u32>, in_creation: bool) -> StartState {
 
 /// Returns a minimal case for every state.
 fn cases() -> Vec<Case> {
-    [slot_cases(), position_cases(), cases_once()].concat()
+    [slot_cases(), position_cases(), exactly_once_cases()].concat()
 }
 
 /// Returns the cases that differ in exactly-once mode.
-fn cases_once() -> Vec<Case> {
+fn exactly_once_cases() -> Vec<Case> {
     let state = StartState::CheckpointMissing { slot: slot_name(), confirmed: Lsn::new(40) };
     vec![(server(), Some(slot_at(40)), None, state)]
 }
@@ -114,18 +114,18 @@ fn slot_cases() -> Vec<Case> {
         (server(), Some(slot_at(40)), Some(checkpoint_at(100)), S::Resume { start: lsn(100) }),
         (server(), Some(slot_at(40)), None, S::SlotOnly { start: lsn(40) }),
         (server(), None, Some(checkpoint_at(50)), S::SlotMissing { slot: slot_name(), position: lsn(50) }),
-        (server(), odd(|s| s.active_pid = Some(9)), None, busy(Some(9), false)),
-        (server(), odd(|s| s.active_pid = Some(0)), None, busy(None, false)),
-        (server(), odd(|s| (s.active_pid, s.confirmed) = (Some(9), None)), None, busy(Some(9), true)),
+        (server(), slot_with(|s| s.active_pid = Some(9)), None, busy(Some(9), false)),
+        (server(), slot_with(|s| s.active_pid = Some(0)), None, busy(None, false)),
+        (server(), slot_with(|s| (s.active_pid, s.confirmed) = (Some(9), None)), None, busy(Some(9), true)),
         (
             server(),
-            odd(|s| (s.active_pid, s.confirmed) = (Some(9), Some(Lsn::INVALID))),
+            slot_with(|s| (s.active_pid, s.confirmed) = (Some(9), Some(Lsn::INVALID))),
             Some(checkpoint_at(50)),
             busy(Some(9), true),
         ),
         (
             server(),
-            odd(|s| s.lost = Some("wal_removed".to_owned())),
+            slot_with(|s| s.lost = Some("wal_removed".to_owned())),
             Some(checkpoint_at(50)),
             S::SlotLost { slot: slot_name(), reason: "wal_removed".to_owned() },
         ),
@@ -135,10 +135,10 @@ fn slot_cases() -> Vec<Case> {
             Some(checkpoint_at(50)),
             S::SlotAhead { slot: slot_name(), confirmed: lsn(51), position: lsn(50) },
         ),
-        (server(), odd(|s| s.confirmed = None), Some(checkpoint_at(50)), S::SlotUnfinished { slot: slot_name() }),
-        (server(), odd(|s| s.confirmed = Some(Lsn::INVALID)), None, S::SlotUnfinished { slot: slot_name() }),
-        (server(), odd(|s| s.kind = SlotKind::Physical), None, S::SlotPhysical { slot: slot_name() }),
-        (server(), odd(|s| s.temporary = true), None, S::SlotTemporary { slot: slot_name() }),
+        (server(), slot_with(|s| s.confirmed = None), Some(checkpoint_at(50)), S::SlotUnfinished { slot: slot_name() }),
+        (server(), slot_with(|s| s.confirmed = Some(Lsn::INVALID)), None, S::SlotUnfinished { slot: slot_name() }),
+        (server(), slot_with(|s| s.kind = SlotKind::Physical), None, S::SlotPhysical { slot: slot_name() }),
+        (server(), slot_with(|s| s.temporary = true), None, S::SlotTemporary { slot: slot_name() }),
     ]
 }
 
@@ -150,18 +150,18 @@ fn position_cases() -> Vec<Case> {
     vec![
         (
             server(),
-            odd(|s| s.plugin = Some("wal2json".to_owned())),
+            slot_with(|s| s.plugin = Some("wal2json".to_owned())),
             None,
             S::WrongPlugin { slot: slot_name(), plugin: "wal2json".to_owned(), wanted: "pgoutput".to_owned() },
         ),
-        (server(), odd(|s| s.database = Some("other".to_owned())), None, wrong("other")),
+        (server(), slot_with(|s| s.database = Some("other".to_owned())), None, wrong("other")),
         (ServerState { database: "else".to_owned(), ..server() }, None, None, wrong("else")),
         (server(), Some(slot_at(40)), Some(checkpoint_at(101)), S::Future { position: lsn(101), flushed: lsn(100) }),
         (server(), Some(slot_at(101)), None, S::Future { position: lsn(101), flushed: lsn(100) }),
         (
             server(),
             Some(slot_at(40)),
-            other(|c| c.timeline = Timeline(2)),
+            checkpoint_with(|c| c.timeline = Timeline(2)),
             S::TimelineBehind { checkpoint: Timeline(2), server: Timeline(1) },
         ),
         (promoted_server(), Some(slot_at(40)), Some(checkpoint_at(61)), promoted(lsn(61), Some(lsn(60)))),
@@ -199,21 +199,23 @@ fn position_cases() -> Vec<Case> {
         (
             server(),
             Some(slot_at(40)),
-            other(|c| c.system = SystemIdentifier(8)),
+            checkpoint_with(|c| c.system = SystemIdentifier(8)),
             S::OtherSystem { checkpoint: SystemIdentifier(8), server: SystemIdentifier(7) },
         ),
-        (server(), None, other(|c| c.relay = "x".to_owned()), foreign(Part::Relay, "x", "relay")),
-        (server(), None, other(|c| c.database = "x".to_owned()), foreign(Part::Database, "x", "app")),
-        (server(), None, other(|c| c.slot = "x".to_owned()), foreign(Part::Slot, "x", "walpost")),
+        (server(), None, checkpoint_with(|c| c.relay = "x".to_owned()), foreign(Part::Relay, "x", "relay")),
+        (server(), None, checkpoint_with(|c| c.database = "x".to_owned()), foreign(Part::Database, "x", "app")),
+        (server(), None, checkpoint_with(|c| c.slot = "x".to_owned()), foreign(Part::Slot, "x", "walpost")),
         (ServerState { in_recovery: true, ..server() }, Some(slot_at(40)), Some(checkpoint_at(50)), S::InRecovery),
     ]
 }
 
 #[test]
 fn compare_returns_the_expected_state() {
-    for (cases, wanted) in [([slot_cases(), position_cases()].concat(), wanted()), (cases_once(), wanted_once())] {
+    for (cases, config) in
+        [([slot_cases(), position_cases()].concat(), config()), (exactly_once_cases(), exactly_once_config())]
+    {
         for (server, slot, checkpoint, expected) in cases {
-            let state = compare(&server, slot.as_ref(), checkpoint.as_ref(), &wanted);
+            let state = compare(&server, slot.as_ref(), checkpoint.as_ref(), &config);
             assert_eq!(state, expected, "{server:?} {slot:?} {checkpoint:?}");
         }
     }
@@ -222,7 +224,7 @@ fn compare_returns_the_expected_state() {
 #[test]
 fn exactly_once_changes_only_the_slot_only_state() {
     for (server, slot, checkpoint, expected) in [slot_cases(), position_cases()].concat() {
-        let state = compare(&server, slot.as_ref(), checkpoint.as_ref(), &wanted_once());
+        let state = compare(&server, slot.as_ref(), checkpoint.as_ref(), &exactly_once_config());
         let is_only = matches!(expected, StartState::SlotOnly { .. });
         assert_eq!(state == expected, !is_only, "{server:?} {slot:?} {checkpoint:?}");
     }
@@ -232,11 +234,11 @@ fn exactly_once_changes_only_the_slot_only_state() {
 fn checkpoint_written_before_the_slot_allows_a_first_start() {
     let before = checkpoint_at(0);
     assert!(!before.has_begun());
-    for wanted in [wanted(), wanted_once()] {
-        let compared = |slot: Option<SlotState>| compare(&server(), slot.as_ref(), Some(&before), &wanted);
+    for config in [config(), exactly_once_config()] {
+        let compared = |slot: Option<SlotState>| compare(&server(), slot.as_ref(), Some(&before), &config);
         assert_eq!(compared(Some(slot_at(40))), StartState::Resume { start: Lsn::new(40) });
         assert_eq!(compared(None), StartState::Fresh { slot: slot_name() });
-        let lost = odd(|slot| slot.lost = Some("wal_removed".to_owned()));
+        let lost = slot_with(|slot| slot.lost = Some("wal_removed".to_owned()));
         assert!(matches!(compared(lost), StartState::SlotLost { .. }));
     }
 }
@@ -244,7 +246,7 @@ fn checkpoint_written_before_the_slot_allows_a_first_start() {
 #[test]
 fn busy_slot_takes_precedence_over_slot_ahead() {
     let slot = SlotState { active_pid: Some(9), ..slot_at(90) };
-    let state = compare(&server(), Some(&slot), Some(&checkpoint_at(50)), &wanted());
+    let state = compare(&server(), Some(&slot), Some(&checkpoint_at(50)), &config());
     assert_eq!(state, busy(Some(9), false));
 }
 
@@ -330,7 +332,7 @@ proptest! {
     ) {
         let checkpoint = Checkpoint { timeline: Timeline(timeline), ..checkpoint_at(position) };
         let slot = slot_at(confirmed);
-        let state = compare(&server, Some(&slot), Some(&checkpoint), &wanted());
+        let state = compare(&server, Some(&slot), Some(&checkpoint), &config());
         if let Some(start) = state.start() {
             let skipped = start.max(Lsn::new(confirmed));
             let switch = server.switch_of(checkpoint.timeline);

@@ -427,7 +427,7 @@ impl World {
                     let begun = record.identity.commit_lsn;
                     if let Err(refusal) = outcome {
                         self.session.refused(ticket, refusal, self.now);
-                    } else if !self.session.dispatcher.ledger.is_letter(ticket) {
+                    } else if !self.session.dispatcher.ledger.is_replay(ticket) {
                         self.begun.insert(begun);
                     }
                 }
@@ -540,11 +540,11 @@ impl World {
     /// What the session knows of the letters is exact: what lies there, and what is on its way.
     fn check_counts(&self) {
         let inventory = self.letters.inventory();
-        let on_their_way = self.session.dispatcher.ledger.aside().count();
+        let on_their_way = self.session.dispatcher.ledger.dead_lettering().count();
         assert_eq!(self.session.open_dead_letters(), inventory.letters + on_their_way as u64, "letters");
         if on_their_way == 0 {
             assert_eq!(self.session.parked_keys(), inventory.parked.len(), "parked keys");
-            let [_, roots, parked_bytes] = self.session.dispatcher.letters.counted();
+            let [_, roots, parked_bytes] = self.session.dispatcher.dlq.totals();
             assert_eq!((roots, parked_bytes), (inventory.roots, inventory.parked_bytes), "roots and parked bytes");
         }
     }
@@ -552,9 +552,9 @@ impl World {
     /// What is held up keeps no transaction open: between two of the source it is committed at once, and within one it is given up after a grace.
     fn check_hold(&mut self) {
         let dispatcher = &self.session.dispatcher;
-        let is_held_up = dispatcher.hold_up().is_some() && self.broker.is_open() && self.committing.is_none();
+        let is_held_up = dispatcher.blocker().is_some() && self.broker.is_open() && self.committing.is_none();
         let Some(held) = dispatcher.ledger.first_waiting().filter(|_| is_held_up) else {
-            self.tally.held_between += u64::from(dispatcher.hold_up().is_some());
+            self.tally.held_between += u64::from(dispatcher.blocker().is_some());
             return self.held_since = None;
         };
         let Broker { out, reports, .. } = &self.broker;
@@ -564,7 +564,8 @@ impl World {
             let grace = Duration::from_secs(5).min(timeout / 4);
             assert!(self.now.since(since) < grace, "a transaction is held open");
         } else {
-            let waits_for_room = dispatcher.letters.has_ends() || dispatcher.ledger.aside().next().is_some();
+            let waits_for_room =
+                dispatcher.dlq.has_unsaved_conclusions() || dispatcher.ledger.dead_lettering().next().is_some();
             let is_moving =
                 !out.is_empty() || !reports.is_empty() || dispatcher.ledger.has_waiting_replays() || waits_for_room;
             assert!(is_moving, "a transaction is held open while nothing of the one that is held is in it");
@@ -622,7 +623,7 @@ impl World {
             _ => return,
         };
         let patience = self.settings.retry_ceiling.max(self.settings.retry_initial);
-        let was_judged = self.session.dispatcher.lessons.judgement(item.identity).is_some();
+        let was_judged = self.session.dispatcher.bisection.rejection(item.identity).is_some();
         self.blame.failed(sent, was_alone, was_judged, patience, self.now);
     }
 

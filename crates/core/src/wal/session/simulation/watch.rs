@@ -104,8 +104,8 @@ impl Watch {
     pub(super) fn publishing(&mut self, ticket: Ticket, event: usize, session: &Session) {
         assert!(!self.has_overslept, "{ticket:?} left after a sleep in which the slot may have become another's");
         let ledger = &session.dispatcher.ledger;
-        let is_letter = ledger.is_letter(ticket);
-        let is_gone = |ticket: &Ticket| ledger.item(*ticket).is_none() || ledger.is_aside(*ticket);
+        let is_letter = ledger.is_replay(ticket);
+        let is_gone = |ticket: &Ticket| ledger.item(*ticket).is_none() || ledger.is_dead_lettering(*ticket);
         self.returned.retain(|ticket| !is_gone(ticket));
         if is_letter {
             self.letters.insert(ticket);
@@ -116,7 +116,7 @@ impl Watch {
         } else {
             let before = self.returned.iter().find(|ticket| !self.letters.contains(ticket));
             assert_eq!(before, None, "{ticket:?} left while others had come back");
-            let is_passed = |number| is_gone(&Ticket(number)) || ledger.is_letter(Ticket(number));
+            let is_passed = |number| is_gone(&Ticket(number)) || ledger.is_replay(Ticket(number));
             assert!(ticket >= self.next_new, "{ticket:?} left again though it had not come back");
             assert!((self.next_new.0..ticket.0).all(is_passed), "{ticket:?} left out of turn");
             assert!(self.newest_event < Some(event), "event {event} left behind {:?}", self.newest_event);
@@ -212,7 +212,7 @@ impl Watch {
 
     /// Whatever may go beside all that is with the sink has gone.
     fn check_that_nothing_lingers(&self, session: &Session) {
-        let is_held = session.stall_reason().is_some() || !session.dispatcher.has_more() || !session.goes_on();
+        let is_held = session.stall_reason().is_some() || !session.dispatcher.has_more() || !session.is_reading();
         if is_held || self.is_full || self.suspicion.awaits_reset() {
             return;
         }

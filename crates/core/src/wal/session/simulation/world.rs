@@ -128,8 +128,8 @@ impl World {
                     assert!(self.session.poll(self.now).is_none(), "there was nothing to do, and then there was");
                     self.watch.check_idle(&self.session, &self.settings, self.now);
                     let is_asked = self.watch.undescribed.is_none() || self.catalogue.asked.is_some();
-                    assert!(is_asked || !self.session.goes_on(), "it awaits an answer and has not asked");
-                    let is_awaiting = self.session.dispatcher.letters.is_awaiting_store();
+                    assert!(is_asked || !self.session.is_reading(), "it awaits an answer and has not asked");
+                    let is_awaiting = self.session.dispatcher.dlq.is_awaiting_store();
                     assert_eq!(is_awaiting, !self.letters.orders.is_empty(), "what it awaits of the store");
                     return self.check();
                 }
@@ -148,7 +148,7 @@ impl World {
                 }
                 Some(Action::Describe(relation, table)) => {
                     note!(self, "describe {table}");
-                    let is_of_letters = self.session.dispatcher.letters.is_awaiting(relation);
+                    let is_of_letters = self.session.dispatcher.dlq.awaits_description_of(relation);
                     let is_expected = is_of_letters || self.watch.undescribed == Some(relation);
                     assert!(is_expected, "nothing is to be asked about it");
                     assert!(self.catalogue.asked.is_none(), "it was asked about already");
@@ -202,12 +202,12 @@ impl World {
 
     /// What the session knows of the letters may be too much and is never too little; it may not know yet how some ended.
     fn check_counts(&self) {
-        let letters = &self.session.dispatcher.letters;
-        if letters.has_ends() {
+        let letters = &self.session.dispatcher.dlq;
+        if letters.has_unsaved_conclusions() {
             return;
         }
         let Inventory { letters: open, parked, roots, parked_bytes } = self.letters.inventory();
-        let (known, lying) = (letters.counted(), [open, roots, parked_bytes]);
+        let (known, lying) = (letters.totals(), [open, roots, parked_bytes]);
         assert!(known.iter().zip(&lying).all(|(known, lies)| known >= lies), "of {lying:?} it knows {known:?}");
         let unknown = parked.iter().find(|parked| !letters.is_known(&parked.key));
         assert_eq!(unknown, None, "a letter lies there, and its key is not parked");
@@ -332,7 +332,7 @@ impl World {
         let description = stream.description(relation);
         note!(self, "{relation} is described");
         self.tally.descriptions += 1;
-        let is_of_letters = self.session.dispatcher.letters.is_awaiting(relation);
+        let is_of_letters = self.session.dispatcher.dlq.awaits_description_of(relation);
         assert!(is_of_letters || self.watch.describing(relation), "the question was about another");
         self.session.described(relation, &description);
         self.check();
@@ -341,7 +341,7 @@ impl World {
     /// Somebody answers what nobody asked, and answers it wrongly.
     pub(super) fn describe_unasked(&mut self) {
         let relation = TABLES[self.random.index(TABLES.len())].0;
-        let is_of_letters = self.session.dispatcher.letters.is_awaiting(relation);
+        let is_of_letters = self.session.dispatcher.dlq.awaits_description_of(relation);
         if self.watch.undescribed != Some(relation) && !is_of_letters {
             note!(self, "{relation} is described, and nobody asked");
             self.tally.idle_answers += 1;
@@ -502,7 +502,7 @@ impl World {
         self.letters_failed_at = None;
         // Nobody waits for what was asked of the store any more.
         self.letters.fail(&mut self.facts, &mut self.random);
-        self.session.dispatcher.ledger.aside().for_each(|identity| self.facts.delay(identity));
+        self.session.dispatcher.ledger.dead_lettering().for_each(|identity| self.facts.delay(identity));
         let counters = self.session.counters();
         self.tally.set_aside += counters.set_aside;
         self.tally.parked += counters.parked;

@@ -132,7 +132,7 @@ fn only_what_was_blamed_goes_in_parts_and_what_lies_before_among_and_behind_them
     desk.begin(0x3000).row_of_key(None);
     assert_eq!(desk.asked_besides(START), [], "nothing behind them yet");
     assert_eq!(desk.deliver(7).deliver(8).asked_besides(START), publications(9..13), "and then all");
-    assert_eq!(desk.session.dispatcher.lessons, Bisection::default(), "what is delivered teaches nothing any more");
+    assert_eq!(desk.session.dispatcher.bisection, Bisection::default(), "what is delivered teaches nothing any more");
 }
 
 #[test]
@@ -192,7 +192,7 @@ fn a_letter_that_failed_among_others_goes_alone_and_comes_back_only_after_it_fai
     assert_eq!(desk.asked_besides(START), [], "marked again, it goes alone at once");
     assert_eq!(desk.deliver(3).asked_besides(START), publications([4]));
     assert_eq!(desk.deliver(4).asked_besides(START), [Asked::Conclude(LETTER.0, Conclusion::Sent)]);
-    assert_eq!(desk.session.dispatcher.lessons, Bisection::default());
+    assert_eq!(desk.session.dispatcher.bisection, Bisection::default());
 }
 
 #[test]

@@ -141,7 +141,7 @@ fn rows_of_a_batch_that_failed_go_in_parts_and_what_lies_before_and_behind_them_
     }
     let end = third.fail(30, Class::Row).end();
     let row = |ordinal| Identity { timeline: Timeline(1), commit_lsn: Lsn::new(0x2000), ordinal };
-    assert_eq!(end.lessons.judgement(row(6)), Some(&row_cause("it failed")), "{end:?}");
+    assert_eq!(end.lessons.rejection(row(6)), Some(&row_cause("it failed")), "{end:?}");
 }
 
 #[test]
@@ -261,7 +261,7 @@ fn of_letters_that_have_ended_those_are_kept_in_mind_that_a_store_may_tell_of_st
     ] {
         desk.session.replay(told);
         assert_eq!(desk.asked_and_taken().len(), asked, "how they ended, and a commit");
-        assert_eq!(desk.commit_succeeds().session.dispatcher.letters.remembered(), remembered);
+        assert_eq!(desk.commit_succeeds().session.dispatcher.dlq.finished_count(), remembered);
     }
 }
 
@@ -292,11 +292,11 @@ fn a_letter_that_came_back_lies_there_for_a_reason_of_its_own_though_a_store_tha
         desk.refuse(0, refused(Class::Row));
     }
     assert_eq!(desk.asked_and_taken().len(), 2, "it came back, and that is committed");
-    assert_eq!(desk.commit_succeeds().session.dispatcher.letters.counted(), [1, 1, 0]);
+    assert_eq!(desk.commit_succeeds().session.dispatcher.dlq.totals(), [1, 1, 0]);
     desk.session.replay(marked_as_parked(Request::Drop));
     let dropped = Asked::Conclude(LETTER.0, Conclusion::Dropped);
     assert_eq!(desk.asked_and_taken(), [dropped, Asked::Commit(START)]);
-    assert_eq!(desk.commit_succeeds().session.dispatcher.letters.counted(), [0, 0, 0]);
+    assert_eq!(desk.commit_succeeds().session.dispatcher.dlq.totals(), [0, 0, 0]);
 }
 
 #[test]

@@ -199,7 +199,7 @@ type Event = (&'static str, fn(&mut Desk));
 fn a_row_waits_for_no_letter_that_comes_back_nor_for_long_nor_for_a_store_that_failed_nor_where_the_session_ends() {
     let cases: [Event; 4] = [
         ("it comes back", |desk| {
-            desk.session.dispatcher.letters.give_back(DeadLetterId(8), "still bad".to_owned());
+            desk.session.dispatcher.dlq.fail_replay(DeadLetterId(8), "still bad".to_owned());
             let asked = desk.asked();
             assert!(asked.contains(&Asked::Conclude(8, Conclusion::Returned("still bad".to_owned()))), "{asked:?}");
             desk.session.concluded(DeadLetterId(8));
