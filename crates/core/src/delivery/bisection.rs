@@ -1,63 +1,71 @@
-//! What is known of records that fail, so that they fail among ever fewer others.
+//! Finds the bad records in a failed batch.
 //!
-//! A batch that failed blames innocents, thousands perhaps: sent one at a time, they would hold everybody up for a round trip each, and take longer than a
-//! broker lets a transaction live. So they are sent in parts, each by itself, a part that fails in parts of its own, until one row is
-//! left to be judged; what lies before and behind them flows. A sink that was away, and records that it took back because of another, teach nothing. A
-//! letter that failed among others goes alone at once.
+//! Kafka rejects a whole batch for one bad record, so every row in the batch is a suspect, and there may be thousands.
+//! Retrying them one by one would stall the stream for a round trip each, and could exceed the broker's transaction
+//! timeout. Instead, the suspects are split into parts, and each part is sent with nothing else in flight. A part that
+//! fails is split again. A row that fails alone is *rejected*. Rows before and after the suspects are sent at full
+//! speed.
 //!
-//! A lesson is kept until what it is about is settled: within the session, and a session that begins learns it again. Where a failure takes the whole
-//! group with it, and the session, it is handed on until it is committed: nothing else of that group is remembered, its rows come again from the
-//! checkpoint, and its letters are still marked. Rows and letters that were judged are remembered only there; elsewhere they have been set aside by then.
+//! A failed replay is retried alone, without splitting. An unreachable sink or a withdrawn record creates no suspects.
+//!
+//! In at-least-once mode, a suspect is forgotten when it settles, and each session starts with an empty state. A
+//! rejected record is handled immediately, so it is not recorded here.
+//!
+//! In exactly-once mode, a failure aborts the Kafka transaction and ends the session. The next session reads the rows
+//! again from the checkpoint, and the replays are still marked. This state, including rejected records, is all that
+//! survives the abort. It passes from session to session until the records are committed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::dlq::{Cause, DeadLetterId};
 use crate::position::Identity;
 
-/// See the module's documentation. A session of groups is given them ([`Start::lessons`](crate::wal::session::Start::lessons)) and gives them back
-/// ([`End::lessons`](crate::wal::session::End::lessons)).
+/// The state of the search for bad records in failed batches.
+///
+/// In exactly-once mode, a session receives it in [`Start::lessons`](crate::wal::session::Start::lessons) and returns
+/// it in [`End::lessons`](crate::wal::session::End::lessons).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Bisection {
-    /// Rows that failed among others, each with its part. Such a row is not judged, for a failed batch blames innocents.
+    /// Suspect rows, each with the part in which it is retried.
     parts: BTreeMap<Identity, Part>,
-    /// Rows that failed among others since parts were made last.
-    failed: BTreeSet<Identity>,
-    /// Rows that failed alone. They are set aside without being sent.
-    judged: BTreeMap<Identity, Cause>,
-    /// The same of letters.
-    suspects: BTreeSet<DeadLetterId>,
-    /// Letters that failed alone, and why. They lie there still, and only that has to be written down.
-    returned: BTreeMap<DeadLetterId, String>,
+    /// Rows that failed in a batch and have no new part yet.
+    new_suspects: BTreeSet<Identity>,
+    /// Rows that failed alone. They are dead-lettered without being sent again.
+    rejected_rows: BTreeMap<Identity, Cause>,
+    /// Replays that failed, and must be sent alone from now on.
+    suspect_replays: BTreeSet<DeadLetterId>,
+    /// Replays that failed alone, with the error. Their dead letters stay open; only the failure remains to be stored.
+    rejected_replays: BTreeMap<DeadLetterId, String>,
 }
 
-/// What goes by itself: nothing else is with the sink meanwhile.
+/// A set of records that is sent with nothing else in flight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Part {
-    /// Rows that failed among others, the last of which is this one; and rows that lie among them.
+    /// Suspect rows up to `last`, including any other rows between them.
     Rows { last: Identity },
-    /// One record, so that it can be judged.
+    /// One record, so that a failure can be attributed to it.
     Single,
 }
 
-/// In how many parts rows that failed go again: few enough that waiting for each of them takes a second or two, and so many that a batch of
-/// 10,000 comes down to single rows in two steps. Where it is simulated all is smaller.
+/// The number of parts to split suspects into. With 100, sending the parts in turn takes a second or two, and a batch
+/// of 10,000 reaches single rows in two steps. Tests use a smaller number to match their smaller batches.
 const PARTS: usize = if cfg!(test) { 3 } else { 100 };
 
 impl Bisection {
-    /// A row failed among others.
+    /// Records that a row failed in a batch.
     pub(super) fn suspect_row(&mut self, row: Identity) {
-        self.failed.insert(row);
+        self.new_suspects.insert(row);
     }
 
-    /// A row is to go alone.
-    pub(super) fn single_out(&mut self, row: Identity) {
+    /// Makes a row be sent alone.
+    pub(super) fn isolate(&mut self, row: Identity) {
         self.parts.insert(row, Part::Single);
     }
 
-    /// Everything that was with the sink is reported: what failed among others makes parts.
+    /// Splits the new suspects into parts. Call this once all in-flight records have been reported.
     pub(super) fn make_parts(&mut self) {
-        let failed: Vec<Identity> = std::mem::take(&mut self.failed).into_iter().collect();
-        for rows in failed.chunks(failed.len().div_ceil(PARTS).max(1)) {
+        let new_suspects: Vec<Identity> = std::mem::take(&mut self.new_suspects).into_iter().collect();
+        for rows in new_suspects.chunks(new_suspects.len().div_ceil(PARTS).max(1)) {
             let part = match rows {
                 [.., last] if rows.len() > 1 => Part::Rows { last: *last },
                 _ => Part::Single,
@@ -66,64 +74,65 @@ impl Bisection {
         }
     }
 
-    /// The part that a row goes with, if it has failed among others.
+    /// Returns the part of a suspect row.
     pub(super) fn part_of(&self, row: Identity) -> Option<Part> {
         self.parts.get(&row).copied()
     }
 
-    /// A row failed alone.
-    pub(super) fn judge_row(&mut self, row: Identity, cause: Cause) {
-        self.judged.insert(row, cause);
+    /// Records that a row failed alone.
+    pub(super) fn reject_row(&mut self, row: Identity, cause: Cause) {
+        self.rejected_rows.insert(row, cause);
     }
 
-    /// A letter failed among others.
-    pub(super) fn suspect_letter(&mut self, letter: DeadLetterId) {
-        self.suspects.insert(letter);
+    /// Records that a replay failed in a batch.
+    pub(super) fn suspect_replay(&mut self, id: DeadLetterId) {
+        self.suspect_replays.insert(id);
     }
 
-    /// A letter failed alone.
-    pub(super) fn judge_letter(&mut self, letter: DeadLetterId, reason: String) {
-        self.suspects.insert(letter);
-        self.returned.insert(letter, reason);
+    /// Records that a replay failed alone.
+    pub(super) fn reject_replay(&mut self, id: DeadLetterId, reason: String) {
+        self.suspect_replays.insert(id);
+        self.rejected_replays.insert(id, reason);
     }
 
-    /// Why a row is to be set aside, where it was judged.
-    pub(crate) fn judgement(&self, row: Identity) -> Option<&Cause> {
-        self.judged.get(&row)
+    /// Returns the cause to dead-letter a row with, if it failed alone.
+    pub(crate) fn rejection(&self, row: Identity) -> Option<&Cause> {
+        self.rejected_rows.get(&row)
     }
 
-    /// Why a letter lies there still, where that is not written down.
-    pub(super) fn return_of(&self, letter: DeadLetterId) -> Option<&String> {
-        self.returned.get(&letter)
+    /// Returns the error of a failed replay whose outcome is not stored yet.
+    pub(super) fn replay_error(&self, id: DeadLetterId) -> Option<&String> {
+        self.rejected_replays.get(&id)
     }
 
-    /// A row is settled, or will be without being sent again.
+    /// Forgets a row that is settled, or will settle without being sent again.
     pub(super) fn forget_row(&mut self, row: Identity) {
         self.parts.remove(&row);
     }
 
-    /// Whether a letter has to go alone.
-    pub(super) fn is_suspect(&self, letter: DeadLetterId) -> bool {
-        self.suspects.contains(&letter)
+    /// Returns whether a replay must be sent alone.
+    pub(super) fn is_suspect_replay(&self, id: DeadLetterId) -> bool {
+        self.suspect_replays.contains(&id)
     }
 
-    /// How a letter ended is durable, for good or until an operator marks it again. One that has failed goes alone then, too.
-    pub(super) fn forget_letter(&mut self, letter: DeadLetterId, is_ended: bool) {
-        self.returned.remove(&letter);
-        if is_ended {
-            self.suspects.remove(&letter);
+    /// Forgets a replay whose outcome is durable. Unless the outcome is final, the dead letter stays a suspect, so it
+    /// is sent alone if an operator marks it again.
+    pub(super) fn forget_replay(&mut self, id: DeadLetterId, is_final: bool) {
+        self.rejected_replays.remove(&id);
+        if is_final {
+            self.suspect_replays.remove(&id);
         }
     }
 
     #[cfg(test)]
     pub(crate) fn rows(&self) -> impl Iterator<Item = &Identity> {
-        self.failed.iter().chain(self.parts.keys()).chain(self.judged.keys())
+        self.new_suspects.iter().chain(self.parts.keys()).chain(self.rejected_rows.keys())
     }
 
     /// Forgets every row that `is_kept` rejects.
-    pub(crate) fn keep_rows(&mut self, is_kept: impl Fn(&Identity) -> bool) {
+    pub(crate) fn retain_rows(&mut self, is_kept: impl Fn(&Identity) -> bool) {
         self.parts.retain(|row, _| is_kept(row));
-        self.failed.retain(&is_kept);
-        self.judged.retain(|row, _| is_kept(row));
+        self.new_suspects.retain(&is_kept);
+        self.rejected_rows.retain(|row, _| is_kept(row));
     }
 }

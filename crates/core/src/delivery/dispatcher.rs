@@ -1,22 +1,30 @@
-//! The way out: which record is handed to the sink next, and which row is set aside instead.
+//! Decides which record to publish next, and which row to dead-letter instead.
 //!
-//! Order comes first. Records leave in the order of the log; what a failed delivery does to those after it is said in [`judgement`].
+//! Records are published in WAL order. When a row reaches the front of the queue, the dispatcher does one of four
+//! things:
 //!
-//! Whether a row is set aside is decided in its turn, when it would be handed over, and never taken back: from then on its key is
-//! parked, and so is every row of it that comes after. Where too much lies with the dead letters already, the row is held, and all
-//! that was taken from the log behind it; only letters that go again pass, for they are the way out.
+//! - It publishes the row.
+//! - It dead-letters the row, because the row is bad or its key is parked. This decision is final, and parks the key
+//!   for all later rows.
+//! - It *holds* the row, because dead-lettering it would exceed a DLQ limit.
+//! - It waits briefly, because the row's key is about to be unparked.
+//!
+//! A held or waiting row blocks all later rows. Only replays pass it, because they make room in the DLQ.
+//!
+//! [`admission`] limits how much is pending, [`retry`] handles failed deliveries, and [`replay`] queues marked dead
+//! letters.
 
 mod admission;
 mod replay;
 mod retry;
 
 pub(crate) use admission::Capacity;
-use retry::{Flow, Verdict};
+use retry::{FatalError, Flow};
 #[cfg(test)]
 pub(crate) use {admission::SPAN, replay::REPLAY_SPAN};
 
 use super::bisection::{Bisection, Part};
-use super::dlq_tracker::{Letters, Order, Stance};
+use super::dlq_tracker::{DlqCommand, DlqTracker, KeyStatus};
 use crate::delivery::ledger::{Item, Ledger, Origin, Report};
 use crate::diagnostics::failure::Failure;
 use crate::dlq::{Cause, Conclusion, DeadLetter, DeadLetterId, Marked, Request};
@@ -26,157 +34,157 @@ use crate::record::Record;
 use crate::time::Moment;
 use crate::util::backoff::Backoff;
 
-/// See the module's documentation.
+/// Moves items from the ledger to the sink or the DLQ. `P` is the source's position type.
 #[derive(Debug)]
 pub(crate) struct Dispatcher<P> {
     pub(crate) ledger: Ledger<P>,
-    pub(crate) letters: Letters,
+    pub(crate) dlq: DlqTracker,
     capacity: Capacity,
     /// An item that exceeds the capacity, and waits for pending records to settle.
     overflow: Option<Item>,
     flow: Flow,
     backoff: Backoff,
-    /// The sink's queue is full; offered again after a report, or at this moment.
+    /// Set while the sink's queue is full. Publishing resumes at this time, or earlier on a delivery report.
     full_until: Option<Moment>,
-    /// Why records are held, until one is delivered again.
-    trouble: Option<Failure>,
-    /// The row that is to be set aside and may not be.
-    held: Option<Held>,
-    /// The row whose turn it is waits until then for the letters of its key.
+    /// The last delivery failure. Cleared when delivery recovers.
+    stall_reason: Option<Failure>,
+    /// The row that is held at a DLQ limit.
+    held: Option<HeldRow>,
+    /// The next row waits until this time for its key to be unparked.
     waits_until: Option<Moment>,
-    /// The row of the last failure.
-    blamed: Option<Identity>,
-    /// A failure that no retry mends.
-    verdict: Option<Verdict>,
-    /// See [`commit_in_groups`](Self::commit_in_groups).
-    is_grouping: bool,
-    pub(crate) lessons: Bisection,
-    /// What is with the sink goes in this part, or went last.
+    /// The row that failed last.
+    last_failed: Option<Identity>,
+    /// A failure that retrying cannot fix.
+    fatal_error: Option<FatalError>,
+    /// Whether exactly-once mode is on.
+    is_transactional: bool,
+    pub(crate) bisection: Bisection,
+    /// The part that is in flight or was sent last. `None` outside of a bisection.
     part: Option<Part>,
     pub(crate) stale_reports: u64,
 }
 
-/// A row that is to be set aside while too much lies there already.
+/// A row that must be dead-lettered, but would exceed a DLQ limit.
 #[derive(Debug)]
-struct Held {
+struct HeldRow {
     ticket: Ticket,
-    trouble: Failure,
-    /// What the sink said of its record, which is offered again at this moment: it may take it by now.
-    judged: Option<(Cause, Moment)>,
+    limit_error: Failure,
+    /// Set if the sink rejected the record: the cause, and when to try again in case the sink accepts it by then.
+    retry: Option<(Cause, Moment)>,
 }
 
-/// What becomes of a row whose turn it is.
-enum Fate {
+/// What to do with the next item.
+enum Decision {
     Publish,
-    SetAside(Cause),
+    DeadLetter(Cause),
     Hold(Failure),
-    /// It waits until then for the letters of its key, which are about to have gone.
+    /// Wait until this time for the row's key to be unparked.
     Wait(Moment),
-    /// It was held and is tried again, or has failed before.
+    /// Publish with nothing else in flight. Used to retry a held row or a failed replay.
     PublishAlone,
 }
 
-/// How long to wait before a full sink is offered a record again, if no report comes.
+/// How long to wait before retrying a full sink, if no delivery report arrives.
 const FULL_RETRY: std::time::Duration = std::time::Duration::from_millis(20);
 
 impl<P: Copy + Ord> Dispatcher<P> {
-    pub(crate) fn new(ledger: Ledger<P>, letters: Letters, backoff: Backoff, capacity: Capacity) -> Self {
+    pub(crate) fn new(ledger: Ledger<P>, dlq: DlqTracker, backoff: Backoff, capacity: Capacity) -> Self {
         Self {
             ledger,
-            letters,
+            dlq,
             capacity,
             overflow: None,
-            flow: Flow::Flowing,
+            flow: Flow::Normal,
             backoff,
             full_until: None,
-            trouble: None,
+            stall_reason: None,
             held: None,
             waits_until: None,
-            blamed: None,
-            verdict: None,
-            is_grouping: false,
-            lessons: Bisection::default(),
+            last_failed: None,
+            fatal_error: None,
+            is_transactional: false,
+            bisection: Bisection::default(),
             part: None,
             stale_reports: 0,
         }
     }
 
-    /// What is handed over becomes visible as one group.
-    pub(crate) fn commit_in_groups(&mut self, lessons: Bisection) {
-        self.is_grouping = true;
-        self.letters.commit_in_groups();
-        self.lessons = lessons;
+    /// Turns on exactly-once mode, and continues the bisection of the previous session.
+    pub(crate) fn enable_transactions(&mut self, bisection: Bisection) {
+        self.is_transactional = true;
+        self.dlq.enable_transactions();
+        self.bisection = bisection;
     }
 
-    /// The Kafka transaction is committed. `is_uncommitted` selects the rows that it did not cover.
+    /// Handles a committed Kafka transaction. `is_uncommitted` selects the rows that it did not cover.
     pub(crate) fn committed(&mut self, is_uncommitted: impl Fn(&Identity) -> bool) {
-        self.lessons.keep_rows(is_uncommitted);
-        for (letter, is_ended) in self.letters.committed() {
-            self.lessons.forget_letter(letter, is_ended);
+        self.bisection.retain_rows(is_uncommitted);
+        for (id, is_final) in self.dlq.committed() {
+            self.bisection.forget_replay(id, is_final);
         }
     }
 
-    /// The next record to hand over, if one may go now. Rows before it that are to be set aside are put there.
+    /// Returns the next record to publish, if any, and marks it in flight. Dead-letters earlier rows as needed.
     pub(crate) fn next_publication(&mut self, now: Moment) -> Option<Ticket> {
-        self.pass(now);
+        self.tick(now);
         self.waits_until = None;
-        if self.verdict.is_some() || self.full_until.is_some() {
+        if self.fatal_error.is_some() || self.full_until.is_some() {
             return None;
         }
         while self.may_publish() {
             let ticket = self.ledger.next_waiting()?;
-            match self.fate(ticket, now) {
-                Fate::Publish => return self.hand_over_in(self.part_of(ticket), ticket),
-                Fate::PublishAlone => return self.hand_over_in(Some(Part::Single), ticket),
-                Fate::SetAside(cause) => self.set_aside(ticket, cause),
-                Fate::Hold(trouble) => {
-                    self.hold(ticket, trouble, now);
-                    return self.hand_over_a_letter(now);
+            match self.decide(ticket, now) {
+                Decision::Publish => return self.dispatch(self.part_of(ticket), ticket),
+                Decision::PublishAlone => return self.dispatch(Some(Part::Single), ticket),
+                Decision::DeadLetter(cause) => self.begin_dead_letter(ticket, cause),
+                Decision::Hold(limit_error) => {
+                    self.hold(ticket, limit_error, now);
+                    return self.dispatch_replay(now);
                 }
-                Fate::Wait(until) => {
+                Decision::Wait(until) => {
                     self.waits_until = Some(until);
-                    return self.hand_over_a_letter(now);
+                    return self.dispatch_replay(now);
                 }
             }
         }
         None
     }
 
-    /// The next letter, past the row whose turn it is.
-    fn hand_over_a_letter(&mut self, now: Moment) -> Option<Ticket> {
-        let letter = self.ledger.next_replay()?;
-        let part = matches!(self.fate(letter, now), Fate::PublishAlone).then_some(Part::Single);
-        self.hand_over_in(part, letter)
+    /// Dispatches the next replay ahead of a held or waiting row.
+    fn dispatch_replay(&mut self, now: Moment) -> Option<Ticket> {
+        let ticket = self.ledger.next_replay()?;
+        let part = matches!(self.decide(ticket, now), Decision::PublishAlone).then_some(Part::Single);
+        self.dispatch(part, ticket)
     }
 
-    /// What to ask of the store of the letters now; of rows only where it takes any.
-    pub(crate) fn next_order(&mut self, takes_rows: bool, now: Moment) -> Option<Order> {
-        self.letters.next_order(&self.ledger, takes_rows, now)
+    /// Returns the next command for the DLQ store. Returns a write only if `allow_writes` is set.
+    pub(crate) fn next_command(&mut self, allow_writes: bool, now: Moment) -> Option<DlqCommand> {
+        self.dlq.next_command(&self.ledger, allow_writes, now)
     }
 
-    /// A letter was marked.
+    /// Accepts a dead letter that is marked for replay or drop.
     pub(crate) fn on_marked(&mut self, marked: Marked) {
-        if !self.is_grouping && marked.request == Request::Drop {
-            self.lessons.forget_letter(marked.id, true);
+        if !self.is_transactional && marked.request == Request::Drop {
+            self.bisection.forget_replay(marked.id, true);
         }
-        let failed = self.lessons.return_of(marked.id);
-        self.letters.on_marked(marked, failed);
+        let failed = self.bisection.replay_error(marked.id);
+        self.dlq.on_marked(marked, failed);
     }
 
-    /// The sink has no room for what was asked of it beside the records. It is asked again in a moment.
-    pub(crate) fn letter_waits(&mut self, now: Moment) {
-        self.letters.ask_again_at(now.after(FULL_RETRY));
+    /// Schedules a retry of the DLQ commands, after a transactional sink had no room for one.
+    pub(crate) fn retry_dlq_soon(&mut self, now: Moment) {
+        self.dlq.resubmit_at(now.after(FULL_RETRY));
     }
 
-    /// The letter of a row that was put aside.
-    pub(crate) fn letter(&self, ticket: Ticket, cause: Cause) -> Option<DeadLetter> {
+    /// Builds the dead letter for a row that is being dead-lettered.
+    pub(crate) fn dead_letter(&self, ticket: Ticket, cause: Cause) -> Option<DeadLetter> {
         let Item { identity, made, origin: Origin::Log(row) } = self.ledger.item(ticket)? else { return None };
-        Some(row.to_dead_letter(*identity, cause, made.as_ref().ok().cloned()).keeping(self.letters.policy.keep))
+        Some(row.to_dead_letter(*identity, cause, made.as_ref().ok().cloned()).stored_as(self.dlq.policy.keep))
     }
 
-    /// A row that was put aside is durable: it is settled.
-    pub(crate) fn row_set_aside(&mut self, ticket: Ticket, is_new: bool) {
-        if !self.letters.set_aside(ticket, is_new) {
+    /// Settles a row whose dead letter is now durable.
+    pub(crate) fn dead_lettered(&mut self, ticket: Ticket, is_new: bool) {
+        if !self.dlq.write_confirmed(ticket, is_new) {
             self.stale_reports += 1;
             return;
         }
@@ -185,18 +193,18 @@ impl<P: Copy + Ord> Dispatcher<P> {
         self.admit_overflow();
     }
 
-    /// Moves on with the time where nothing may be handed over.
-    pub(crate) fn pass(&mut self, now: Moment) {
-        self.turn(now);
+    /// Expires timers without publishing anything.
+    pub(crate) fn tick(&mut self, now: Moment) {
+        self.advance_flow(now);
         self.full_until = self.full_until.filter(|until| now < *until);
     }
 
-    /// The record of a ticket that was just handed out.
+    /// Returns the record of a ticket that is not settled.
     pub(crate) fn record(&self, ticket: Ticket) -> Option<&Record> {
         self.ledger.record(ticket)
     }
 
-    /// The sink did not accept a record that was offered.
+    /// Handles a record that the sink did not accept.
     pub(crate) fn refused(&mut self, ticket: Ticket, refusal: Refusal, now: Moment) {
         let was_alone = self.is_alone(ticket);
         if self.ledger.requeue(ticket) == Report::Stale {
@@ -205,12 +213,12 @@ impl<P: Copy + Ord> Dispatcher<P> {
         }
         match refusal {
             Refusal::Full => self.full_until = Some(now.after(FULL_RETRY)),
-            Refusal::Failed(failure) => self.judge(ticket, failure, was_alone, true, now),
+            Refusal::Failed(failure) => self.handle_failure(ticket, failure, was_alone, true, now),
         }
     }
 
-    /// The sink reported on a record.
-    pub(crate) fn settle(&mut self, delivery: Delivery, now: Moment) {
+    /// Handles a delivery report.
+    pub(crate) fn delivery_reported(&mut self, delivery: Delivery, now: Moment) {
         let Delivery { ticket, outcome } = delivery;
         let was_alone = self.is_alone(ticket);
         let sent = self.ledger.item(ticket).map(|item| (item.identity, item.replay_id()));
@@ -226,112 +234,108 @@ impl<P: Copy + Ord> Dispatcher<P> {
         match outcome {
             Ok(()) => {
                 match sent {
-                    Some((_, Some(letter))) => self.letter_sent(letter),
-                    Some((row, None)) => self.row_settles(row),
+                    Some((_, Some(id))) => self.replay_delivered(id),
+                    Some((row, None)) => self.forget_suspect(row),
                     None => {}
                 }
-                self.passed(ticket);
+                self.note_progress(ticket);
             }
             Err(failure) => {
-                self.learn(ticket, &failure, was_alone);
-                self.judge(ticket, failure, was_alone, false, now);
+                self.update_bisection(ticket, &failure, was_alone);
+                self.handle_failure(ticket, failure, was_alone, false, now);
             }
         }
         self.admit_overflow();
     }
 
-    /// When something may go that may not go now.
+    /// Returns when the next timer expires, if one is running.
     pub(crate) fn deadline(&self, now: Moment) -> Option<Moment> {
         let resume_at = match self.flow {
-            Flow::Shut { resume_at } | Flow::Waiting { resume_at } => Some(resume_at),
-            Flow::Flowing | Flow::Again { .. } | Flow::Resetting { .. } | Flow::Collecting { .. } => None,
+            Flow::ResetFailed { resume_at } | Flow::BackingOff { resume_at } => Some(resume_at),
+            Flow::Normal | Flow::Retrying { .. } | Flow::Resetting { .. } | Flow::Collecting { .. } => None,
         };
         let full_until = self.full_until.filter(|_| self.ledger.has_waiting());
-        let judged = self.held.as_ref().and_then(|held| held.judged.as_ref());
-        let retry_at = judged.map(|(_, retry_at)| *retry_at).filter(|retry_at| *retry_at > now);
+        let retry = self.held.as_ref().and_then(|held| held.retry.as_ref());
+        let retry_at = retry.map(|(_, retry_at)| *retry_at).filter(|retry_at| *retry_at > now);
         let waits_until = self.waits_until.filter(|until| *until > now);
-        resume_at
-            .into_iter()
-            .chain(full_until)
-            .chain(retry_at)
-            .chain(waits_until)
-            .chain(self.letters.deadline(now))
-            .min()
+        resume_at.into_iter().chain(full_until).chain(retry_at).chain(waits_until).chain(self.dlq.deadline(now)).min()
     }
 
-    /// Why records are held, if they are.
-    pub(crate) fn trouble(&self) -> Option<&Failure> {
-        let held = self.held.as_ref().map(|held| &held.trouble);
-        self.trouble.as_ref().or(held).or(self.letters.trouble())
+    /// Returns why delivery is stalled, if it is.
+    pub(crate) fn stall_reason(&self) -> Option<&Failure> {
+        let held = self.held.as_ref().map(|held| &held.limit_error);
+        self.stall_reason.as_ref().or(held).or(self.dlq.stall_reason())
     }
 
-    /// Why nothing of the log can be handed over for as long as nobody else does something, if that is so.
-    pub(crate) fn hold_up(&self) -> Option<&Failure> {
+    /// Returns the failure that blocks all rows until an outside change, such as a closed route or a DLQ limit.
+    pub(crate) fn blocker(&self) -> Option<&Failure> {
         match self.flow {
-            Flow::Waiting { .. } => self.trouble.as_ref(),
-            _ => self.held.as_ref().map(|held| &held.trouble),
+            Flow::BackingOff { .. } => self.stall_reason.as_ref(),
+            _ => self.held.as_ref().map(|held| &held.limit_error),
         }
     }
 
-    /// Whether anything can be handed over, now or once the sink has taken what comes before.
+    /// Returns whether any record can be published, now or once the sink has accepted earlier ones.
     pub(crate) fn has_more(&self) -> bool {
         match self.flow {
-            Flow::Waiting { .. } => false,
+            Flow::BackingOff { .. } => false,
             _ if self.held.is_some() || self.waits_until.is_some() => self.ledger.has_waiting_replays(),
             _ => self.ledger.has_waiting(),
         }
     }
 
-    /// The failure that ends the session, if there is one.
-    pub(crate) fn verdict(&self) -> Option<&Verdict> {
-        self.verdict.as_ref()
+    /// Returns the failure that ends the session, if any.
+    pub(crate) fn fatal_error(&self) -> Option<&FatalError> {
+        self.fatal_error.as_ref()
     }
 
-    /// What the next session has to know of records that fail, where this one cannot have settled them.
-    pub(crate) fn lessons_for_the_next(&self) -> Bisection {
-        let mut lessons = if self.is_grouping { self.lessons.clone() } else { Bisection::default() };
-        lessons.make_parts();
-        lessons
+    /// Returns the bisection state for the next session. It is empty in at-least-once mode.
+    pub(crate) fn bisection_for_next_session(&self) -> Bisection {
+        let mut bisection = if self.is_transactional { self.bisection.clone() } else { Bisection::default() };
+        bisection.make_parts();
+        bisection
     }
 
-    /// Whether a record may be handed over now.
+    /// Returns whether the retry state allows publishing.
     fn may_publish(&self) -> bool {
-        matches!(self.flow, Flow::Flowing | Flow::Again { .. })
+        matches!(self.flow, Flow::Normal | Flow::Retrying { .. })
     }
 
-    /// What becomes of an item whose turn it is.
-    fn fate(&self, ticket: Ticket, now: Moment) -> Fate {
+    /// Decides what to do with an item that has reached the front of the queue.
+    fn decide(&self, ticket: Ticket, now: Moment) -> Decision {
         let (identity, made, row) = match self.ledger.item(ticket) {
             Some(Item { identity, made, origin: Origin::Log(row) }) => (identity, made, row),
-            Some(Item { origin: Origin::Letter(letter), .. }) if self.lessons.is_suspect(*letter) => {
-                return Fate::PublishAlone;
+            Some(Item { origin: Origin::Letter(id), .. }) if self.bisection.is_suspect_replay(*id) => {
+                return Decision::PublishAlone;
             }
-            Some(Item { origin: Origin::Letter(_), .. }) | None => return Fate::Publish,
+            Some(Item { origin: Origin::Letter(_), .. }) | None => return Decision::Publish,
         };
-        let stance = match self.letters.stance(ticket, *identity, row, now) {
-            // What is open of a group is committed only where a transaction ends.
-            Stance::Waits { for_commit: true, .. } if !self.ledger.is_between_transactions() => Stance::Parked,
-            Stance::Waits { until, .. } => return Fate::Wait(until),
-            stance => stance,
+        let status = match self.dlq.key_status(ticket, *identity, row, now) {
+            // The wait needs a commit, which cannot happen in the middle of a source transaction.
+            KeyStatus::Unparking { needs_commit: true, .. } if !self.ledger.is_between_transactions() => {
+                KeyStatus::Parked
+            }
+            KeyStatus::Unparking { until, .. } => return Decision::Wait(until),
+            status => status,
         };
         let held = self.held.as_ref().filter(|held| held.ticket == ticket);
-        let judged = held.and_then(|held| held.judged.as_ref());
-        let judgement = judged.map(|(cause, _)| cause).or_else(|| self.lessons.judgement(*identity));
-        let cause = match (made, judgement) {
-            _ if stance == Stance::Parked => Cause::Parked,
-            (Err(fault), _) => Cause::Row(fault.reason.clone()),
+        let retry = held.and_then(|held| held.retry.as_ref());
+        let rejection = retry.map(|(cause, _)| cause).or_else(|| self.bisection.rejection(*identity));
+        let cause = match (made, rejection) {
+            _ if status == KeyStatus::Parked => Cause::Parked,
+            (Err(error), _) => Cause::Row(error.reason.clone()),
             (Ok(_), Some(cause)) => cause.clone(),
-            (Ok(_), None) => return Fate::Publish,
+            (Ok(_), None) => return Decision::Publish,
         };
-        match self.letters.limit(&cause, row) {
-            None => Fate::SetAside(cause),
-            Some(_) if cause.is_root() && judged.is_some_and(|(_, retry_at)| now >= *retry_at) => Fate::PublishAlone,
-            Some(trouble) => Fate::Hold(trouble),
+        match self.dlq.limit_error(&cause, row) {
+            None => Decision::DeadLetter(cause),
+            Some(_) if cause.is_root() && retry.is_some_and(|(_, retry_at)| now >= *retry_at) => Decision::PublishAlone,
+            Some(limit_error) => Decision::Hold(limit_error),
         }
     }
 
-    /// Once nothing of another part is with the sink.
-    fn hand_over_in(&mut self, part: Option<Part>, ticket: Ticket) -> Option<Ticket> {
+    /// Marks a record in flight as a member of `part`. Returns `None` while records of another part are in flight.
+    fn dispatch(&mut self, part: Option<Part>, ticket: Ticket) -> Option<Ticket> {
         if part != self.part || part == Some(Part::Single) {
             if self.ledger.in_flight() > 0 {
                 return None;
@@ -339,69 +343,71 @@ impl<P: Copy + Ord> Dispatcher<P> {
             self.part = part;
         }
         if let Some(held) = self.held.take_if(|held| held.ticket == ticket) {
-            self.trouble = Some(held.trouble);
+            self.stall_reason = Some(held.limit_error);
         }
-        if let Flow::Again { first } = &mut self.flow {
+        if let Flow::Retrying { first } = &mut self.flow {
             first.get_or_insert(ticket);
         }
         self.ledger.mark_in_flight(ticket);
         Some(ticket)
     }
 
-    /// A row that lies within the part that is being sent goes with it.
+    /// Returns a row's part. A row that is not a suspect but falls within the current part joins that part.
     fn part_of(&self, ticket: Ticket) -> Option<Part> {
         let Some(Item { identity, origin: Origin::Log(_), .. }) = self.ledger.item(ticket) else { return None };
-        let is_among = |part: &Part| matches!(part, Part::Rows { last } if identity < last);
-        self.lessons.part_of(*identity).or_else(|| self.part.filter(is_among))
+        let is_within = |part: &Part| matches!(part, Part::Rows { last } if identity < last);
+        self.bisection.part_of(*identity).or_else(|| self.part.filter(is_within))
     }
 
-    fn hold(&mut self, ticket: Ticket, trouble: Failure, now: Moment) {
-        let judged = self.held.take_if(|held| held.ticket == ticket).and_then(|held| held.judged);
-        let judged = judged.or_else(|| {
-            let cause = self.lessons.judgement(self.ledger.item(ticket)?.identity)?;
-            // Another try that fails takes its group with it.
+    fn hold(&mut self, ticket: Ticket, limit_error: Failure, now: Moment) {
+        let retry = self.held.take_if(|held| held.ticket == ticket).and_then(|held| held.retry);
+        let retry = retry.or_else(|| {
+            let cause = self.bisection.rejection(self.ledger.item(ticket)?.identity)?;
+            // Wait as long as possible, because another failure would abort the Kafka transaction.
             Some((cause.clone(), now.after(self.backoff.ceiling())))
         });
-        self.held = Some(Held { ticket, trouble, judged });
+        self.held = Some(HeldRow { ticket, limit_error, retry });
     }
 
-    fn set_aside(&mut self, ticket: Ticket, cause: Cause) {
+    fn begin_dead_letter(&mut self, ticket: Ticket, cause: Cause) {
         let Some(Item { identity, origin: Origin::Log(row), .. }) = self.ledger.item(ticket) else { return };
         let identity = *identity;
-        self.letters.put_aside(ticket, identity, cause, row);
+        self.dlq.queue_write(ticket, identity, cause, row);
         self.ledger.begin_dead_letter(ticket);
         self.held.take_if(|held| held.ticket == ticket);
-        self.row_settles(identity);
-        self.passed(ticket);
+        self.forget_suspect(identity);
+        self.note_progress(ticket);
     }
 
-    /// A row is delivered, or will be set aside. In a group that counts once it is committed.
-    fn row_settles(&mut self, row: Identity) {
-        if !self.is_grouping {
-            self.lessons.forget_row(row);
+    /// Forgets a suspect that was delivered or is being dead-lettered. In exactly-once mode, only the commit does so.
+    fn forget_suspect(&mut self, row: Identity) {
+        if !self.is_transactional {
+            self.bisection.forget_row(row);
         }
     }
 
-    fn letter_sent(&mut self, letter: DeadLetterId) {
-        self.letters.end(letter, Conclusion::Sent);
-        if !self.is_grouping {
-            self.lessons.forget_letter(letter, true);
+    fn replay_delivered(&mut self, id: DeadLetterId) {
+        self.dlq.queue_conclusion(id, Conclusion::Sent);
+        if !self.is_transactional {
+            self.bisection.forget_replay(id, true);
         }
     }
 
-    /// A record is delivered, or a row is set aside, and what comes behind it may go.
-    fn passed(&mut self, ticket: Ticket) {
+    /// Ends the retry state, if the delivery or dead-lettering of `ticket` shows that the failure is over.
+    fn note_progress(&mut self, ticket: Ticket) {
         match self.flow {
-            Flow::Flowing => {}
-            // What passes behind the first that goes again says nothing about that one.
-            Flow::Again { first: Some(first) } if first != ticket && self.ledger.is_waiting_or_in_flight(first) => {
+            Flow::Normal => {}
+            // The success of a later record says nothing about the first retried one.
+            Flow::Retrying { first: Some(first) } if first != ticket && self.ledger.is_waiting_or_in_flight(first) => {
                 return;
             }
-            Flow::Again { .. } => self.flow = Flow::Flowing,
-            // It was under way before the failure, and says nothing about what comes after.
-            Flow::Resetting { .. } | Flow::Shut { .. } | Flow::Collecting { .. } | Flow::Waiting { .. } => return,
+            Flow::Retrying { .. } => self.flow = Flow::Normal,
+            // The record was in flight before the failure, so it does not show that the sink has recovered.
+            Flow::Resetting { .. } | Flow::ResetFailed { .. } | Flow::Collecting { .. } | Flow::BackingOff { .. } => {
+                return;
+            }
         }
-        self.trouble = None;
+        self.stall_reason = None;
         self.backoff.reset();
     }
 }

@@ -1,20 +1,30 @@
-//! What is set aside: which keys are parked, what the store of the letters is asked for, and which letters go again.
+//! The session's view of the DLQ: parked keys, commands for the store, and active replays.
 //!
-//! The store is asked in order and answers in order. Where it fails, everything that was asked of it and not answered is asked again after a
-//! while, from the first on: so no letter of a key comes before an older one, and nothing is taken for durable that is not.
+//! # Order of writes
 //!
-//! A row is given to the store only once all that was taken from the log before it is settled or put aside as well. Else the one before
-//! could come back undelivered, or come again after a crash, and find its key parked by a younger row.
+//! The store executes commands in order. If it fails, all unanswered commands are resubmitted after a backoff, starting
+//! with the first. So the dead letters of a key are stored in order, and none counts as durable before the store has
+//! confirmed it.
 //!
-//! What lies there is counted with what is on its way. A count that is too high parks for too long, one that is too low breaks an order; so a
-//! row that was there already is counted all the same, a key is never let go on a count alone, and in both cases the store is asked for its
-//! inventory, which is exact: it is taken between two orders of the same queue.
+//! A row is written only when every earlier row is settled or is being dead-lettered too. Otherwise an earlier row
+//! could fail, or be read again after a crash, and find its key parked by a later row.
 //!
-//! Where letters are committed in one group with records and position, all of that is simpler. What is given up was never there, so that a row
-//! may be set aside while those before it are on their way, and the counts are exact: nobody else writes, and nothing is left half done.
+//! # Counts
 //!
-//! A store may tell of letters that are marked as it was a while ago. What is known here to have ended is not taken up again. It is forgotten once the
-//! store has caught up with it, which a look tells: marks are told of in order, and what is in front of the first is marked no more.
+//! The counts cover both stored and queued dead letters. A count that is too high only parks a key for too long, but
+//! one that is too low breaks ordering. So a row is counted even if the store already had it, and a key is never
+//! unparked just because its count reaches zero. In both cases the tracker requests an inventory. The inventory is
+//! exact, because the store takes it in order with the other commands.
+//!
+//! Exactly-once mode is simpler, because dead letters commit with the records and the checkpoint. An aborted
+//! transaction leaves nothing behind, so a row may be written while earlier rows are in flight. The counts are exact,
+//! because there is no other writer and no partial write.
+//!
+//! # Stale marks
+//!
+//! The store may return stale marks. The tracker therefore remembers the dead letters that it has sent or dropped, and
+//! ignores their marks. The store returns marks in ID order, so the tracker can forget all IDs below the first one that
+//! a poll returns.
 
 mod open_entries;
 mod unparking;
@@ -22,8 +32,8 @@ mod unparking;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
 
-use open_entries::{Lying, Parking, Share};
-pub(crate) use unparking::Stance;
+use open_entries::{Footprint, KeyEntries, OpenEntries};
+pub(crate) use unparking::KeyStatus;
 
 use crate::delivery::ledger::Ledger;
 use crate::diagnostics::failure::{Class, Failure};
@@ -36,611 +46,646 @@ use crate::table::TableName;
 use crate::time::Moment;
 use crate::util::backoff::Backoff;
 
-/// See the module's documentation.
+/// Tracks open dead letters, and queues commands for the DLQ store.
 #[derive(Debug)]
-pub(crate) struct Letters {
+pub(crate) struct DlqTracker {
     pub(crate) policy: Policy,
-    lying: Lying,
-    /// Rows on their way to the store. What was not asked for yet is in the order of the log.
-    aside: Queue<Aside>,
-    /// The row that the next of them waits for.
-    waits_for: Option<Ticket>,
-    /// Letters that go again, or have gone and are to be ended.
-    replays: BTreeMap<DeadLetterId, Share>,
-    /// Keys of which no more letters are taken before all of those have ended.
-    held: BTreeSet<ParkingKey>,
-    /// Keys of which the sink had a letter when letters were last looked for, and since then.
-    opened: BTreeSet<ParkingKey>,
-    opening: BTreeSet<ParkingKey>,
-    /// How letters ended that the store does not know of.
-    ends: Queue<(DeadLetterId, Conclusion)>,
-    /// Letters that have ended in this session and that a store may tell of that is behind.
-    ended: BTreeSet<DeadLetterId>,
-    /// Letters that waited for another one and have failed by themselves since, on the same terms.
+    open: OpenEntries,
+    /// Rows to write to the store. The unsubmitted ones are in WAL order.
+    writes: Queue<QueuedWrite>,
+    /// The earlier row that the next write waits for.
+    blocked_by: Option<Ticket>,
+    /// Marked dead letters, from their acceptance until their conclusion is stored.
+    replays: BTreeMap<DeadLetterId, Footprint>,
+    /// Keys that accept no more marked dead letters until all active replays are concluded.
+    paused_keys: BTreeSet<ParkingKey>,
+    /// Keys for which the sink had acknowledged a replay by the last poll for marks. Their replays may be pipelined.
+    proven_keys: BTreeSet<ParkingKey>,
+    /// Keys for which the sink has acknowledged a replay since that poll.
+    newly_proven_keys: BTreeSet<ParkingKey>,
+    /// Conclusions that the store has not confirmed yet.
+    conclusions: Queue<(DeadLetterId, Conclusion)>,
+    /// Dead letters that this session sent or dropped, and that a stale poll may still return.
+    finished: BTreeSet<DeadLetterId>,
+    /// Parked dead letters whose replay failed, and that a stale poll may still return as parked.
     became_roots: BTreeSet<DeadLetterId>,
-    /// See [`commit_in_groups`](Self::commit_in_groups).
-    is_grouping: bool,
-    /// The letters of which the open group says how they ended, and whether for good.
-    concluded: BTreeMap<DeadLetterId, bool>,
-    /// How many letters were put aside since the last commit: nobody can see them yet.
-    unseen: u64,
-    /// Letters that are to go again, and wait for the description of their relation.
+    /// Whether exactly-once mode is on.
+    is_transactional: bool,
+    /// The dead letters concluded in the open Kafka transaction, and whether each conclusion is final.
+    uncommitted_conclusions: BTreeMap<DeadLetterId, bool>,
+    /// The number of rows dead-lettered since the last commit. Operators cannot see them yet.
+    uncommitted_writes: u64,
+    /// Replays that wait for the description of their relation.
     unrouted: Vec<Marked>,
-    /// It was asked for.
-    is_asked: bool,
-    inventory: Wanted,
-    /// The last one came to nothing, and has not been asked for again.
+    /// Whether that description has been requested.
+    is_describe_requested: bool,
+    inventory: InventoryState,
+    /// Whether the last inventory failed and has not been requested again.
     has_inventory_failed: bool,
-    /// The store has failed, and is asked for nothing before this moment.
-    away_until: Option<Moment>,
+    /// No command is submitted before this time, because the store failed or was full.
+    retry_at: Option<Moment>,
     backoff: Backoff,
-    trouble: Option<Failure>,
+    stall_reason: Option<Failure>,
     pub(crate) counts: Counts,
 }
 
-/// What became of letters in this session.
+/// The numbers of DLQ writes and conclusions in this session.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Counts {
-    pub(crate) set_aside: u64,
+    pub(crate) failed: u64,
     pub(crate) parked: u64,
     pub(crate) replayed: u64,
     pub(crate) returned: u64,
-    pub(crate) given_up: u64,
+    pub(crate) dropped: u64,
 }
 
-/// What the store is to be asked for next.
+/// A command for the DLQ store.
 #[derive(Debug)]
-pub(crate) enum Order {
-    SetAside(Ticket, Cause),
+pub(crate) enum DlqCommand {
+    Write(Ticket, Cause),
     Conclude(DeadLetterId, Conclusion),
     TakeInventory,
 }
 
-/// What waits for the store, in order. The first of it was asked for and is to be answered.
+/// A queue of commands. The first `submitted` items have been sent to the store and await its answer.
 #[derive(Debug)]
 struct Queue<T> {
     items: VecDeque<T>,
-    asked: usize,
+    submitted: usize,
 }
 
-/// A row on its way to the store.
+/// A row to write to the DLQ store.
 #[derive(Debug)]
-struct Aside {
+struct QueuedWrite {
     ticket: Ticket,
     place: Place,
     cause: Cause,
-    share: Share,
-    /// It waits until all before it is settled or put aside. Else another one of its key did so.
-    waits: bool,
+    footprint: Footprint,
+    /// Whether the write must wait until all earlier rows are settled or being dead-lettered. If not, an earlier write
+    /// with the same key has already waited.
+    waits_for_earlier: bool,
 }
 
-/// Whether the store is asked for its inventory.
+/// Whether the tracker needs an inventory from the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Wanted {
-    No,
-    Yes,
-    Asked,
+enum InventoryState {
+    Current,
+    Needed,
+    Requested,
 }
 
-impl Letters {
+impl DlqTracker {
     pub(crate) fn new(policy: Policy, inventory: Inventory, backoff: Backoff) -> Self {
         Self {
             policy,
-            lying: Lying::of(inventory, |_, _, first| Parking { first: Some(first), ..Parking::since(Ticket(0)) }),
-            aside: Queue::default(),
-            waits_for: None,
+            open: OpenEntries::of(inventory, |_, _, first| KeyEntries {
+                first: Some(first),
+                ..KeyEntries::since(Ticket(0))
+            }),
+            writes: Queue::default(),
+            blocked_by: None,
             replays: BTreeMap::new(),
-            held: BTreeSet::new(),
-            opened: BTreeSet::new(),
-            opening: BTreeSet::new(),
-            ends: Queue::default(),
-            ended: BTreeSet::new(),
+            paused_keys: BTreeSet::new(),
+            proven_keys: BTreeSet::new(),
+            newly_proven_keys: BTreeSet::new(),
+            conclusions: Queue::default(),
+            finished: BTreeSet::new(),
             became_roots: BTreeSet::new(),
-            is_grouping: false,
-            concluded: BTreeMap::new(),
-            unseen: 0,
+            is_transactional: false,
+            uncommitted_conclusions: BTreeMap::new(),
+            uncommitted_writes: 0,
             unrouted: Vec::new(),
-            is_asked: false,
-            inventory: Wanted::No,
+            is_describe_requested: false,
+            inventory: InventoryState::Current,
             has_inventory_failed: false,
-            away_until: None,
+            retry_at: None,
             backoff,
-            trouble: None,
+            stall_reason: None,
             counts: Counts::default(),
         }
     }
 
-    /// Letters are committed in one group with records and position.
-    pub(super) fn commit_in_groups(&mut self) {
-        self.is_grouping = true;
+    /// Turns on exactly-once mode, in which dead letters commit with the records and the checkpoint.
+    pub(super) fn enable_transactions(&mut self) {
+        self.is_transactional = true;
     }
 
-    fn parking(&self, row: &WalRow) -> Option<&Parking> {
-        if self.lying.keys.is_empty() || !self.policy.is_parking() {
+    fn key_entries(&self, row: &WalRow) -> Option<&KeyEntries> {
+        if self.open.keys.is_empty() || !self.policy.is_parking() {
             return None;
         }
-        self.lying.keys.get(&row.head.table)?.get(&row.key_texts()?)
+        self.open.keys.get(&row.head.table)?.get(&row.key_texts()?)
     }
 
-    /// Why no further letter may lie there, if so.
-    pub(super) fn limit(&self, cause: &Cause, row: &WalRow) -> Option<Failure> {
+    /// Returns an error if dead-lettering this row would exceed a DLQ limit.
+    pub(super) fn limit_error(&self, cause: &Cause, row: &WalRow) -> Option<Failure> {
         match cause {
-            Cause::Row(reason) | Cause::Route(reason) if self.lying.roots >= self.policy.flood_limit => {
-                Some(flood(self.lying.roots, self.unseen, self.policy.flood_limit, reason))
+            Cause::Row(reason) | Cause::Route(reason) if self.open.roots >= self.policy.flood_limit => {
+                Some(flood_limit_error(self.open.roots, self.uncommitted_writes, self.policy.flood_limit, reason))
             }
             Cause::Row(_) | Cause::Route(_) => None,
             Cause::Parked => {
-                let bytes = self.lying.parked_bytes.saturating_add(row.kept_bytes(self.policy.keep));
-                let is_full = bytes > self.policy.parked_bytes && self.lying.parked_bytes > 0;
-                is_full.then(|| full(self.lying.parked_bytes, self.unseen, self.policy.parked_bytes))
+                let bytes = self.open.parked_bytes.saturating_add(row.stored_bytes(self.policy.keep));
+                let is_full = bytes > self.policy.parked_bytes && self.open.parked_bytes > 0;
+                is_full.then(|| {
+                    parked_limit_error(self.open.parked_bytes, self.uncommitted_writes, self.policy.parked_bytes)
+                })
             }
         }
     }
 
-    /// A row of the log is to be set aside. Its key is parked from now on.
-    pub(super) fn put_aside(&mut self, ticket: Ticket, identity: Identity, cause: Cause, row: &WalRow) {
-        let waits = cause.is_root() || self.parking(row).is_some_and(|parking| parking.is_late);
-        // The key stays in memory while it is parked, and a slice would keep the whole row with it.
+    /// Queues a row for the DLQ, and parks its key.
+    pub(super) fn queue_write(&mut self, ticket: Ticket, identity: Identity, cause: Cause, row: &WalRow) {
+        let waits_for_earlier = cause.is_root() || self.key_entries(row).is_some_and(|entries| entries.is_late);
+        // Copy the key, because it stays in memory while parked and a slice would keep the whole row alive.
         let copy = |text: bytes::Bytes| bytes::Bytes::copy_from_slice(&text);
         let texts = row.key_texts().map(|(route, key)| (route.map(copy), copy(key)));
         let key = texts.map(|(route, key)| ParkingKey { table: row.head.table.clone(), route, key });
         let is_root = cause.is_root();
-        let share = Share { key, is_root, parked_bytes: if is_root { 0 } else { row.kept_bytes(self.policy.keep) } };
+        let footprint =
+            Footprint { key, is_root, parked_bytes: if is_root { 0 } else { row.stored_bytes(self.policy.keep) } };
         let place = Place::of(identity, row.commit_time);
-        self.lying.add(&share, ticket, place);
-        if let Some(parking) = share.key.as_ref().and_then(|key| self.lying.parking_mut(key)) {
-            if is_root { parking.stay() } else { parking.followers += 1 }
+        self.open.add(&footprint, ticket, place);
+        if let Some(entries) = footprint.key.as_ref().and_then(|key| self.open.key_entries_mut(key)) {
+            if is_root { entries.cancel_unparking() } else { entries.followers += 1 }
         }
-        self.unseen += u64::from(self.is_grouping);
-        // A row before it may have been with the sink when one behind was put aside.
-        let behind = self.aside.unasked().position(|other| other.ticket > ticket);
-        self.aside.insert(behind, Aside { ticket, place, cause, share, waits });
+        self.uncommitted_writes += u64::from(self.is_transactional);
+        // Keep WAL order: this row may have been in flight when a later row was queued.
+        let later = self.writes.unsubmitted().position(|other| other.ticket > ticket);
+        self.writes.insert(later, QueuedWrite { ticket, place, cause, footprint, waits_for_earlier });
     }
 
-    /// What to ask of the store now; of rows only where it takes any. How letters ended comes first, so that an inventory counts no end twice.
-    pub(super) fn next_order(
+    /// Returns the next command for the store. Returns a write only if `allow_writes` is set.
+    ///
+    /// Conclusions come first, so that none is counted twice: once by an inventory and once when it is confirmed.
+    pub(super) fn next_command(
         &mut self,
         ledger: &Ledger<impl Copy + Ord>,
-        takes_rows: bool,
+        allow_writes: bool,
         now: Moment,
-    ) -> Option<Order> {
-        if self.away_until.is_some_and(|until| now < until) {
+    ) -> Option<DlqCommand> {
+        if self.retry_at.is_some_and(|until| now < until) {
             return None;
         }
-        self.away_until = None;
-        if let Some((id, conclusion)) = self.ends.ask() {
-            return Some(Order::Conclude(*id, conclusion.clone()));
+        self.retry_at = None;
+        if let Some((id, conclusion)) = self.conclusions.submit_next() {
+            return Some(DlqCommand::Conclude(*id, conclusion.clone()));
         }
-        // One that failed fails again, perhaps, for what somebody made of a letter: no row waits for that.
-        if self.inventory == Wanted::Yes && !self.has_inventory_failed {
+        // A failed inventory may keep failing, for example on a corrupt dead letter, so it must not block writes.
+        if self.inventory == InventoryState::Needed && !self.has_inventory_failed {
             return Some(self.take_inventory());
         }
-        let may_ask = takes_rows && !self.is_waiting_for_others(ledger);
-        if let Some(aside) = if may_ask { self.aside.ask() } else { None } {
-            return Some(Order::SetAside(aside.ticket, aside.cause.clone()));
+        let may_write = allow_writes && !self.is_next_write_blocked(ledger);
+        if let Some(write) = if may_write { self.writes.submit_next() } else { None } {
+            return Some(DlqCommand::Write(write.ticket, write.cause.clone()));
         }
-        (self.inventory == Wanted::Yes).then(|| self.take_inventory())
+        (self.inventory == InventoryState::Needed).then(|| self.take_inventory())
     }
 
-    fn take_inventory(&mut self) -> Order {
-        self.inventory = Wanted::Asked;
+    fn take_inventory(&mut self) -> DlqCommand {
+        self.inventory = InventoryState::Requested;
         self.has_inventory_failed = false;
-        Order::TakeInventory
+        DlqCommand::TakeInventory
     }
 
-    fn is_waiting_for_others(&mut self, ledger: &Ledger<impl Copy + Ord>) -> bool {
-        let waits = |aside: &&Aside| aside.waits && !self.is_grouping;
-        let Some(next) = self.aside.unasked().next().filter(waits) else { return false };
-        self.waits_for = ledger.first_undecided(self.waits_for.take(), next.ticket);
-        self.waits_for.is_some()
+    fn is_next_write_blocked(&mut self, ledger: &Ledger<impl Copy + Ord>) -> bool {
+        let waits_for_earlier = |write: &&QueuedWrite| write.waits_for_earlier && !self.is_transactional;
+        let Some(next) = self.writes.unsubmitted().next().filter(waits_for_earlier) else { return false };
+        self.blocked_by = ledger.first_undecided(self.blocked_by.take(), next.ticket);
+        self.blocked_by.is_some()
     }
 
-    /// A row is durable. `false` if it is not the next that an answer is awaited for.
-    pub(super) fn set_aside(&mut self, ticket: Ticket, is_new: bool) -> bool {
-        let Some(aside) = self.aside.answered(|aside| aside.ticket == ticket) else { return false };
-        match aside.cause {
+    /// Handles a confirmed write. Returns `false` if `ticket` is not the oldest submitted write.
+    pub(super) fn write_confirmed(&mut self, ticket: Ticket, is_new: bool) -> bool {
+        let Some(write) = self.writes.confirm(|write| write.ticket == ticket) else { return false };
+        match write.cause {
             Cause::Parked => self.counts.parked += 1,
-            Cause::Row(_) | Cause::Route(_) => self.counts.set_aside += 1,
+            Cause::Row(_) | Cause::Route(_) => self.counts.failed += 1,
         }
-        if let Some(parking) = aside.share.key.as_ref().filter(|_| !is_new).and_then(|key| self.lying.parking_mut(key))
+        if let Some(entries) =
+            write.footprint.key.as_ref().filter(|_| !is_new).and_then(|key| self.open.key_entries_mut(key))
         {
-            parking.stay();
+            entries.cancel_unparking();
         }
-        match (is_new, self.is_grouping) {
+        match (is_new, self.is_transactional) {
             (true, _) => {}
-            // It lies there already, and was counted when the session began; or it has ended, as where a checkpoint was moved back.
+            // Either the dead letter was open and counted when the session began, or it is already sent or dropped,
+            // which happens after a checkpoint is moved back.
             (false, true) => {
-                self.unseen = self.unseen.saturating_sub(1);
-                self.discount(aside.share);
+                self.uncommitted_writes = self.uncommitted_writes.saturating_sub(1);
+                self.uncount(write.footprint);
             }
-            (false, false) => self.want_inventory(),
+            (false, false) => self.require_inventory(),
         }
         self.store_answered();
         true
     }
 
-    /// The end of a letter is durable.
-    pub(crate) fn concluded(&mut self, letter: DeadLetterId) {
-        let Some((_, conclusion)) = self.ends.answered(|(id, _)| *id == letter) else { return };
+    /// Handles a confirmed conclusion.
+    pub(crate) fn concluded(&mut self, id: DeadLetterId) {
+        let Some((_, conclusion)) = self.conclusions.confirm(|(other, _)| *other == id) else { return };
         self.store_answered();
-        let Some(share) = self.replays.remove(&letter) else { return };
-        self.is_under_way(&share, false);
-        let is_ended = conclusion.is_final();
-        if is_ended {
-            self.ended.insert(letter);
-            self.became_roots.remove(&letter);
+        let Some(footprint) = self.replays.remove(&id) else { return };
+        self.set_replay_active(&footprint, false);
+        let is_final = conclusion.is_final();
+        if is_final {
+            self.finished.insert(id);
+            self.became_roots.remove(&id);
         }
-        if self.is_grouping {
-            self.concluded.insert(letter, is_ended);
+        if self.is_transactional {
+            self.uncommitted_conclusions.insert(id, is_final);
         }
         match conclusion {
             Conclusion::Returned(_) => {
-                self.lying.has_returned(&share);
-                if !share.is_root {
-                    self.became_roots.insert(letter);
+                self.open.on_replay_failed(&footprint);
+                if !footprint.is_root {
+                    self.became_roots.insert(id);
                 }
                 return self.counts.returned += 1;
             }
             Conclusion::Sent => self.counts.replayed += 1,
-            Conclusion::Dropped => self.counts.given_up += 1,
+            Conclusion::Dropped => self.counts.dropped += 1,
         }
-        self.discount(share);
+        self.uncount(footprint);
     }
 
-    /// What was counted lies there no more, or was counted twice. Of a key that leaves without a letter only an inventory can tell, unless the counts are
-    /// exact.
-    fn discount(&mut self, share: Share) {
-        if self.lying.remove(&share) {
-            match self.is_grouping {
-                true => self.lying.let_go(share.key),
-                false => self.want_inventory(),
+    /// Uncounts a dead letter that is no longer open or was counted twice. If it was the last of its key, unparks the
+    /// key in exactly-once mode, and otherwise requests an inventory to be sure.
+    fn uncount(&mut self, footprint: Footprint) {
+        if self.open.remove(&footprint) {
+            match self.is_transactional {
+                true => self.open.unpark(footprint.key),
+                false => self.require_inventory(),
             }
         }
     }
 
-    /// The group is committed. Answers of which letters it said how they ended, and whether for good.
+    /// Handles a committed Kafka transaction. Returns the dead letters that it concluded, and whether each conclusion
+    /// is final.
     pub(super) fn committed(&mut self) -> BTreeMap<DeadLetterId, bool> {
-        self.unseen = self.aside.items.len() as u64;
-        std::mem::take(&mut self.concluded)
+        self.uncommitted_writes = self.writes.items.len() as u64;
+        std::mem::take(&mut self.uncommitted_conclusions)
     }
 
-    /// What lies in the store after all that it has answered. A key that nobody knew of is parked for what is taken from the log from now on:
-    /// its letter is of a connection that is gone, and the row was taken anew since.
+    /// Replaces the counts with an inventory, which covers all commands that the store has answered.
+    ///
+    /// An unknown key in the inventory comes from a write by an earlier connection, whose row has been read again
+    /// since. Such a key is parked only for rows from `next_ticket` on.
     pub(crate) fn inventoried(&mut self, inventory: Inventory, next_ticket: Ticket) {
-        if self.inventory != Wanted::Asked {
+        if self.inventory != InventoryState::Requested {
             return;
         }
-        self.inventory = Wanted::No;
-        let known = std::mem::take(&mut self.lying.keys);
-        let parking_of = |table: &TableName, texts: &KeyTexts, _| {
-            let parking = known.get(table).and_then(|keys| keys.get(texts)).copied();
-            parking.unwrap_or(Parking { is_late: true, ..Parking::since(next_ticket) })
+        self.inventory = InventoryState::Current;
+        let known = std::mem::take(&mut self.open.keys);
+        let entries_of = |table: &TableName, texts: &KeyTexts, _| {
+            let entries = known.get(table).and_then(|keys| keys.get(texts)).copied();
+            entries.unwrap_or(KeyEntries { is_late: true, ..KeyEntries::since(next_ticket) })
         };
-        self.lying = Lying::of(inventory, parking_of);
-        for Aside { ticket, place, share, .. } in &self.aside.items {
-            self.lying.add(share, *ticket, *place);
+        self.open = OpenEntries::of(inventory, entries_of);
+        for QueuedWrite { ticket, place, footprint, .. } in &self.writes.items {
+            self.open.add(footprint, *ticket, *place);
         }
         self.store_answered();
     }
 
-    /// The store has failed: nothing that it was asked for and has not answered is known to be done.
+    /// Handles a store failure. The outcome of all unanswered commands is unknown, so they are resubmitted later.
     pub(crate) fn store_failed(&mut self, reason: &str, now: Moment) {
         let until = now.after(self.backoff.next_wait());
-        // Where it was asked for nothing but its inventory, that is read.
-        let failed = if self.aside.asked == 0 && self.ends.asked == 0 { "read" } else { "written" };
-        self.has_inventory_failed = self.inventory == Wanted::Asked && failed == "read";
-        self.wait_no_longer();
-        self.ask_again_at(until);
-        self.trouble = Some(Failure::new(
-            Class::Sink,
-            format!("[dlq_store_failed] the dead letters cannot be {failed}: {reason}"),
-        ));
+        // With no write or conclusion submitted, the failed operation was a read.
+        let is_read = self.writes.submitted == 0 && self.conclusions.submitted == 0;
+        self.has_inventory_failed = self.inventory == InventoryState::Requested && is_read;
+        self.cancel_all_unparking();
+        self.resubmit_at(until);
+        let verb = if is_read { "read" } else { "write to" };
+        self.stall_reason =
+            Some(Failure::new(Class::Sink, format!("[dlq_store_failed] cannot {verb} the DLQ: {reason}")));
     }
 
-    /// What was asked for and is not answered is asked for again at this moment.
-    pub(super) fn ask_again_at(&mut self, moment: Moment) {
-        self.aside.asked = 0;
-        self.ends.asked = 0;
-        if self.inventory == Wanted::Asked {
-            self.inventory = Wanted::Yes;
+    /// Schedules all unanswered commands to be submitted again at `moment`.
+    pub(super) fn resubmit_at(&mut self, moment: Moment) {
+        self.writes.submitted = 0;
+        self.conclusions.submitted = 0;
+        if self.inventory == InventoryState::Requested {
+            self.inventory = InventoryState::Needed;
         }
-        self.away_until = Some(moment);
+        self.retry_at = Some(moment);
     }
 
-    /// Letters that are marked come now, from this one on: the store can be read. Whether it can be written, an order tells, where there is one.
+    /// Handles the start of a poll result whose lowest ID is `first`.
     ///
-    /// None is looked for while one is under way, so that all that has ended had done so when the look began; and no look tells of a time before another's.
-    pub(crate) fn look_anew(&mut self, first: Option<DeadLetterId>) {
-        // What the open group ends has not ended for the store: a mark of it may be taken back meanwhile, and set again.
-        let ended_by_group = self.concluded.iter().filter(|(_, is_ended)| **is_ended).map(|(id, _)| *id);
-        self.ended = first.map(|first| self.ended.split_off(&first)).unwrap_or_default();
-        self.ended.extend(ended_by_group);
-        if self.aside.items.is_empty() && self.ends.items.is_empty() && self.inventory == Wanted::No {
+    /// A poll shows that the store is readable. That clears the stall reason only if no command is queued, because only
+    /// a command shows whether the store is writable.
+    ///
+    /// The driver never polls while a replay is active, so every finished dead letter was finished before the poll
+    /// began. A poll never returns an older state than an earlier poll.
+    pub(crate) fn on_poll_result(&mut self, first: Option<DeadLetterId>) {
+        // The store cannot see uncommitted conclusions. Until the commit, an operator may unmark such a dead letter and
+        // mark it again.
+        let uncommitted = self.uncommitted_conclusions.iter().filter(|(_, is_final)| **is_final).map(|(id, _)| *id);
+        self.finished = first.map(|first| self.finished.split_off(&first)).unwrap_or_default();
+        self.finished.extend(uncommitted);
+        if self.writes.items.is_empty()
+            && self.conclusions.items.is_empty()
+            && self.inventory == InventoryState::Current
+        {
             self.store_answered();
         }
         if self.replays.is_empty() {
-            self.held.clear();
-            self.opened = std::mem::take(&mut self.opening);
+            self.paused_keys.clear();
+            self.proven_keys = std::mem::take(&mut self.newly_proven_keys);
         }
     }
 
-    /// The sink is made anew.
-    pub(super) fn sink_is_new(&mut self) {
-        self.opened.clear();
-        self.opening.clear();
+    /// Forgets which keys are proven, because the sink is being recreated.
+    pub(super) fn on_sink_reset(&mut self) {
+        self.proven_keys.clear();
+        self.newly_proven_keys.clear();
     }
 
-    /// A letter was marked. `failed` says why it is not to be sent, where it was in a group that came to nothing.
+    /// Accepts a marked dead letter. `failed` is set if its replay already failed in an aborted Kafka transaction; that
+    /// failure is then stored without another attempt.
     ///
-    /// Those of a key come in order, and go one behind the other as rows do. Where one cannot go, none behind it does. The first of a key goes alone, for it
-    /// is the one that failed before, and of a client's very first record no broker knows whether something is missing in front of the next: that one would be
-    /// taken where the first is refused.
+    /// The dead letters of a key arrive in order and are pipelined like rows. If one fails, the later ones are
+    /// cancelled.
+    ///
+    /// In at-least-once mode, the first replay of a key is sent without the others, for two reasons. It is the record
+    /// that failed before. Also, if the broker rejects a producer's very first record, it cannot detect the sequence
+    /// gap and would accept the next one.
     pub(super) fn on_marked(&mut self, marked: Marked, failed: Option<&String>) {
-        let Marked { id, request, ref letter, .. } = marked;
-        let is_known = |letters: &Self| letters.ended.contains(&id) || letters.concluded.contains_key(&id);
-        if self.concluded.get(&id) == Some(&false) {
-            // The mark is the one that was acted upon: it has come back.
-            self.hold(letter.parking_key.clone());
+        let Marked { id, request, letter: ref dead_letter, .. } = marked;
+        let is_known = |this: &Self| this.finished.contains(&id) || this.uncommitted_conclusions.contains_key(&id);
+        if self.uncommitted_conclusions.get(&id) == Some(&false) {
+            // This is the mark that was just acted on. The replay failed, and the failure is not committed yet.
+            self.pause_key(dead_letter.parking_key.clone());
         }
         if self.replays.contains_key(&id) || is_known(self) {
             return;
         }
-        if self.is_held(letter) {
+        if self.is_key_paused(dead_letter) {
             return;
         }
-        if request != Request::Drop && self.is_of_another_relation(letter) {
-            return self.hold(letter.parking_key.clone());
+        if request != Request::Drop && self.could_overtake(dead_letter) {
+            return self.pause_key(dead_letter.parking_key.clone());
         }
-        let (key, became_root) = (letter.parking_key.clone(), self.became_roots.contains(&id));
-        let parked_bytes = if became_root { 0 } else { letter.parked_bytes() };
-        if request != Request::Drop && !self.is_grouping && key.as_ref().is_some_and(|key| !self.opened.contains(key)) {
-            self.hold(key.clone());
+        let (key, became_root) = (dead_letter.parking_key.clone(), self.became_roots.contains(&id));
+        let parked_bytes = if became_root { 0 } else { dead_letter.parked_bytes() };
+        if request != Request::Drop
+            && !self.is_transactional
+            && key.as_ref().is_some_and(|key| !self.proven_keys.contains(key))
+        {
+            self.pause_key(key.clone());
         }
-        let share = Share { key, is_root: became_root || letter.cause.is_root(), parked_bytes };
-        self.is_under_way(&share, true);
-        self.replays.insert(id, share);
-        let given_back = match (request, failed) {
+        let footprint = Footprint { key, is_root: became_root || dead_letter.cause.is_root(), parked_bytes };
+        self.set_replay_active(&footprint, true);
+        self.replays.insert(id, footprint);
+        let replay = match (request, failed) {
             (Request::Drop, _) => {
-                if !self.is_grouping && marked.fetched.as_ref().is_some_and(Result::is_err) {
-                    // It is damaged, and under which key it was counted it may not tell any more.
-                    self.want_inventory();
+                if !self.is_transactional && marked.fetched.as_ref().is_some_and(Result::is_err) {
+                    // The dead letter is corrupt, so its key may differ from the one it was counted under.
+                    self.require_inventory();
                 }
-                return self.end(id, Conclusion::Dropped);
+                return self.queue_conclusion(id, Conclusion::Dropped);
             }
             (Request::Replay | Request::ReplayChanged, Some(reason)) => Err(reason.clone()),
-            (Request::Replay | Request::ReplayChanged, None) => marked.whole(),
+            (Request::Replay | Request::ReplayChanged, None) => marked.with_full_row(),
         };
-        match given_back {
-            // It is routed by the router of today, which may have been corrected.
+        match replay {
+            // Route it with the current configuration, which may have been corrected.
             Ok(marked) => self.unrouted.push(marked),
-            Err(reason) => drop(self.give_back(id, reason)),
+            Err(reason) => drop(self.fail_replay(id, reason)),
         }
     }
 
-    /// A letter that was to go again lies there still, and those behind it that were to follow it do too. Answers which.
-    pub(crate) fn give_back(&mut self, letter: DeadLetterId, reason: String) -> Vec<DeadLetterId> {
-        let key = self.replays.get(&letter).and_then(|share| share.key.clone());
-        self.end(letter, Conclusion::Returned(reason));
+    /// Concludes a replay as failed, and cancels the later replays of its key. Returns the cancelled IDs.
+    pub(crate) fn fail_replay(&mut self, id: DeadLetterId, reason: String) -> Vec<DeadLetterId> {
+        let key = self.replays.get(&id).and_then(|footprint| footprint.key.clone());
+        self.queue_conclusion(id, Conclusion::Returned(reason));
         if key.is_none() || !self.policy.is_parking() {
             return Vec::new();
         }
-        let is_ending = |id: &DeadLetterId| self.ends.items.iter().any(|(ending, _)| ending == id);
-        let others = self.replays.range((Bound::Excluded(letter), Bound::Unbounded));
-        let behind = others.filter(|(id, share)| share.key == key && !is_ending(id));
-        let behind: Vec<DeadLetterId> = behind.map(|(id, _)| *id).collect();
-        self.unrouted.retain(|marked| !behind.contains(&marked.id));
-        for id in &behind {
-            if let Some(share) = self.replays.remove(id) {
-                self.is_under_way(&share, false);
+        let is_concluded = |id: &DeadLetterId| self.conclusions.items.iter().any(|(concluded, _)| concluded == id);
+        let others = self.replays.range((Bound::Excluded(id), Bound::Unbounded));
+        let later = others.filter(|(id, footprint)| footprint.key == key && !is_concluded(id));
+        let later: Vec<DeadLetterId> = later.map(|(id, _)| *id).collect();
+        self.unrouted.retain(|marked| !later.contains(&marked.id));
+        for id in &later {
+            if let Some(footprint) = self.replays.remove(id) {
+                self.set_replay_active(&footprint, false);
             }
         }
-        self.hold(key);
-        behind
+        self.pause_key(key);
+        later
     }
 
-    /// A letter of its key is taken up, or done with.
-    fn is_under_way(&mut self, share: &Share, is_so: bool) {
-        if let Some(parking) = share.key.as_ref().and_then(|key| self.lying.parking_mut(key)) {
-            parking.under_way = if is_so { parking.under_way + 1 } else { parking.under_way.saturating_sub(1) };
+    /// Increments or decrements the number of active replays of a key.
+    fn set_replay_active(&mut self, footprint: &Footprint, is_active: bool) {
+        if let Some(entries) = footprint.key.as_ref().and_then(|key| self.open.key_entries_mut(key)) {
+            entries.active_replays =
+                if is_active { entries.active_replays + 1 } else { entries.active_replays.saturating_sub(1) };
         }
     }
 
-    /// Whether a letter that was marked is to go, or has gone.
-    pub(crate) fn is_going(&self, letter: DeadLetterId) -> bool {
-        self.replays.contains_key(&letter)
+    /// Returns whether a marked dead letter was accepted, and is neither cancelled nor confirmed as concluded.
+    pub(crate) fn is_replaying(&self, id: DeadLetterId) -> bool {
+        self.replays.contains_key(&id)
     }
 
-    fn is_held(&self, letter: &DeadLetter) -> bool {
-        letter.parking_key.as_ref().is_some_and(|key| self.held.contains(key))
+    fn is_key_paused(&self, dead_letter: &DeadLetter) -> bool {
+        dead_letter.parking_key.as_ref().is_some_and(|key| self.paused_keys.contains(key))
     }
 
-    fn hold(&mut self, key: Option<ParkingKey>) {
+    fn pause_key(&mut self, key: Option<ParkingKey>) {
         if self.policy.is_parking() {
-            self.held.extend(key);
+            self.paused_keys.extend(key);
         }
     }
 
-    /// Whether one of its key waits for the description of another relation, and would not go in front of it.
-    fn is_of_another_relation(&self, letter: &DeadLetter) -> bool {
+    /// Returns whether an earlier replay of the same key waits for the description of another relation. This replay
+    /// could then overtake it.
+    fn could_overtake(&self, dead_letter: &DeadLetter) -> bool {
         let is_other = |other: &DeadLetter| {
-            other.parking_key == letter.parking_key && other.row.relation_id() != letter.row.relation_id()
+            other.parking_key == dead_letter.parking_key && other.row.relation_id() != dead_letter.row.relation_id()
         };
-        letter.parking_key.is_some() && self.unrouted.iter().any(|marked| is_other(&marked.letter))
+        dead_letter.parking_key.is_some() && self.unrouted.iter().any(|marked| is_other(&marked.letter))
     }
 
-    /// How a letter that went again ended.
-    pub(super) fn end(&mut self, letter: DeadLetterId, conclusion: Conclusion) {
-        debug_assert!(self.replays.contains_key(&letter), "only a letter that was marked ends");
+    /// Queues the conclusion of a marked dead letter.
+    pub(super) fn queue_conclusion(&mut self, id: DeadLetterId, conclusion: Conclusion) {
+        debug_assert!(self.replays.contains_key(&id), "only a marked dead letter can be concluded");
         if conclusion == Conclusion::Sent {
-            self.opening.extend(self.replays.get(&letter).and_then(|share| share.key.clone()));
+            self.newly_proven_keys.extend(self.replays.get(&id).and_then(|footprint| footprint.key.clone()));
         }
-        self.ends.items.push_back((letter, conclusion));
+        self.conclusions.items.push_back((id, conclusion));
     }
 
-    /// Whether a description has to be asked for, so that letters can be routed anew. Says so once.
-    pub(crate) fn take_question(&mut self) -> bool {
-        !self.unrouted.is_empty() && !std::mem::replace(&mut self.is_asked, true)
+    /// Returns whether a description must be requested to route replays. Returns `true` only once for each request.
+    pub(crate) fn take_describe_request(&mut self) -> bool {
+        !self.unrouted.is_empty() && !std::mem::replace(&mut self.is_describe_requested, true)
     }
 
-    /// The relation whose description is awaited, and its outbox.
+    /// Returns the OID and outbox of the next relation that replays need described.
     pub(crate) fn undescribed(&self) -> Option<(u32, &TableName)> {
         self.unrouted.first().map(|marked| (marked.letter.row.relation_id(), &marked.letter.table))
     }
 
-    /// Whether a description was asked for and is awaited.
-    pub(crate) fn is_asking(&self) -> bool {
-        self.is_asked
+    /// Returns whether a requested description is outstanding.
+    pub(crate) fn is_awaiting_description(&self) -> bool {
+        self.is_describe_requested
     }
 
-    /// Whether the answer about this relation is awaited.
-    pub(crate) fn is_awaiting(&self, relation: u32) -> bool {
-        self.is_asked && self.undescribed().is_some_and(|(awaited, _)| awaited == relation)
+    /// Returns whether the outstanding description is for this relation.
+    pub(crate) fn awaits_description_of(&self, relation: u32) -> bool {
+        self.is_describe_requested && self.undescribed().is_some_and(|(awaited, _)| awaited == relation)
     }
 
-    /// The letters that waited for the description of this relation.
+    /// Removes and returns the replays that waited for this relation's description.
     pub(crate) fn take_described(&mut self, relation: u32) -> Vec<Marked> {
-        self.is_asked = false;
+        self.is_describe_requested = false;
         let unrouted = std::mem::take(&mut self.unrouted).into_iter();
         let (described, rest) = unrouted.partition(|marked| marked.letter.row.relation_id() == relation);
         self.unrouted = rest;
         described
     }
 
-    /// Whether nothing is awaited of the store.
-    pub(crate) fn is_quiet(&self) -> bool {
-        self.aside.asked == 0 && !self.has_ends()
+    /// Returns whether no write awaits an answer and all conclusions are stored.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.writes.submitted == 0 && !self.has_unsaved_conclusions()
     }
 
-    /// Whether the store does not know yet how a letter ended.
-    pub(crate) fn has_ends(&self) -> bool {
-        !self.ends.items.is_empty()
+    /// Returns whether any conclusion has not been confirmed by the store.
+    pub(crate) fn has_unsaved_conclusions(&self) -> bool {
+        !self.conclusions.items.is_empty()
     }
 
-    /// Whether the store was asked for something and has neither answered nor failed.
+    /// Returns whether any submitted command is unanswered.
     pub(crate) fn is_awaiting_store(&self) -> bool {
-        self.aside.asked > 0 || self.ends.asked > 0 || self.inventory == Wanted::Asked
+        self.writes.submitted > 0 || self.conclusions.submitted > 0 || self.inventory == InventoryState::Requested
     }
 
-    /// Whether a letter may be marked that is not known to be.
+    /// Returns whether to poll for marks: some dead letter is open, and no replay is active.
     pub(crate) fn wants_marked(&self) -> bool {
-        self.lying.letters > 0 && self.replays.is_empty()
+        self.open.count > 0 && self.replays.is_empty()
     }
 
-    /// When the store may be asked again, if that is not now.
+    /// Returns when to retry the queued commands, if they are waiting for a backoff.
     pub(super) fn deadline(&self, now: Moment) -> Option<Moment> {
-        let wants = !self.aside.items.is_empty() || !self.ends.items.is_empty() || self.inventory == Wanted::Yes;
-        self.away_until.filter(|until| wants && *until > now)
+        let has_work = !self.writes.items.is_empty()
+            || !self.conclusions.items.is_empty()
+            || self.inventory == InventoryState::Needed;
+        self.retry_at.filter(|until| has_work && *until > now)
     }
 
-    pub(super) fn trouble(&self) -> Option<&Failure> {
-        self.trouble.as_ref()
+    pub(super) fn stall_reason(&self) -> Option<&Failure> {
+        self.stall_reason.as_ref()
     }
 
     pub(crate) fn parked_keys(&self) -> usize {
-        self.lying.keys.values().map(BTreeMap::len).sum()
+        self.open.keys.values().map(BTreeMap::len).sum()
     }
 
-    pub(crate) fn open(&self) -> u64 {
-        self.lying.letters
+    pub(crate) fn open_count(&self) -> u64 {
+        self.open.count
     }
 
-    /// How many letters lie there or are on their way, how many of them for a reason of their own, and how many bytes wait for another one.
+    /// Returns the number of open dead letters, the number of roots, and the parked bytes. Queued writes count too.
     #[cfg(test)]
-    pub(crate) fn counted(&self) -> [u64; 3] {
-        [self.lying.letters, self.lying.roots, self.lying.parked_bytes]
+    pub(crate) fn totals(&self) -> [u64; 3] {
+        [self.open.count, self.open.roots, self.open.parked_bytes]
     }
 
-    /// How many letters are not taken up again though their store may tell of them.
+    /// Returns how many finished dead letters are remembered to filter stale marks.
     #[cfg(test)]
-    pub(crate) fn remembered(&self) -> usize {
-        self.ended.len()
+    pub(crate) fn finished_count(&self) -> usize {
+        self.finished.len()
     }
 
     #[cfg(test)]
     pub(crate) fn is_known(&self, key: &ParkingKey) -> bool {
-        let keys = self.lying.keys.get(&key.table);
+        let keys = self.open.keys.get(&key.table);
         keys.is_some_and(|keys| keys.contains_key(&(key.route.clone(), key.key.clone())))
     }
 
-    /// One that is under way comes after whatever was answered before it, and tells of that too.
-    fn want_inventory(&mut self) {
-        if self.inventory == Wanted::No {
-            self.inventory = Wanted::Yes;
+    /// Schedules an inventory. An outstanding request is enough, because it runs after all commands answered so far.
+    fn require_inventory(&mut self) {
+        if self.inventory == InventoryState::Current {
+            self.inventory = InventoryState::Needed;
         }
     }
 
     fn store_answered(&mut self) {
-        self.trouble = None;
+        self.stall_reason = None;
         self.backoff.reset();
     }
 }
 
 impl<T> Queue<T> {
-    /// The next that was not asked for, which is from now on.
-    fn ask(&mut self) -> Option<&T> {
-        let next = self.items.get(self.asked)?;
-        self.asked += 1;
+    /// Marks the next item as submitted and returns it.
+    fn submit_next(&mut self) -> Option<&T> {
+        let next = self.items.get(self.submitted)?;
+        self.submitted += 1;
         Some(next)
     }
 
-    fn unasked(&self) -> impl Iterator<Item = &T> {
-        self.items.iter().skip(self.asked)
+    fn unsubmitted(&self) -> impl Iterator<Item = &T> {
+        self.items.iter().skip(self.submitted)
     }
 
-    /// Puts it at this place among those that were not asked for, or behind them all.
-    fn insert(&mut self, place: Option<usize>, item: T) {
-        match place {
-            Some(place) => self.items.insert(self.asked + place, item),
+    /// Inserts an item at this index among the unsubmitted items, or at the end.
+    fn insert(&mut self, index: Option<usize>, item: T) {
+        match index {
+            Some(index) => self.items.insert(self.submitted + index, item),
             None => self.items.push_back(item),
         }
     }
 
-    /// The first was answered, if it is this one.
-    fn answered(&mut self, is_it: impl FnOnce(&T) -> bool) -> Option<T> {
-        if self.asked == 0 || !self.items.front().is_some_and(is_it) {
+    /// Removes and returns the oldest submitted item, if it matches.
+    fn confirm(&mut self, is_match: impl FnOnce(&T) -> bool) -> Option<T> {
+        if self.submitted == 0 || !self.items.front().is_some_and(is_match) {
             return None;
         }
-        self.asked -= 1;
+        self.submitted -= 1;
         self.items.pop_front()
     }
 }
 
 impl<T> Default for Queue<T> {
     fn default() -> Self {
-        Self { items: VecDeque::new(), asked: 0 }
+        Self { items: VecDeque::new(), submitted: 0 }
     }
 }
 
-fn flood(roots: u64, unseen: u64, limit: u64, reason: &str) -> Failure {
+fn flood_limit_error(roots: u64, uncommitted_writes: u64, limit: u64, reason: &str) -> Failure {
     Failure::new(
         Class::Row,
         format!(
-            "[dlq_flood_limit] the stream is held in front of a row that cannot be published, because {roots} dead letters lie there for a reason of their \
-             own already and dead_letter.flood_limit is {limit}; look at them with `walpost dlq list` and replay or drop them, or raise \
-             dead_letter.flood_limit{} (the row: {reason})",
-            not_seen(unseen)
+            "[dlq_flood_limit] delivery is held at a row that cannot be published: dead_letter.flood_limit is {limit} \
+             and the number of failed dead letters has reached {roots}; list them with `walpost dlq list` and replay \
+             or drop them, or raise dead_letter.flood_limit{} (the row's error: {reason})",
+            uncommitted_hint(uncommitted_writes)
         ),
     )
 }
 
-fn full(bytes: u64, unseen: u64, limit: u64) -> Failure {
+fn parked_limit_error(bytes: u64, uncommitted_writes: u64, limit: u64) -> Failure {
     Failure::new(
         Class::Row,
         format!(
-            "[dlq_parked_limit] the stream is held in front of a row whose key is parked, because dead letters of {bytes} bytes wait for another one already \
-             and dead_letter.parked_bytes is {limit}; look at them with `walpost dlq list` and replay or drop them, or raise \
-             dead_letter.parked_bytes{}",
-            not_seen(unseen)
+            "[dlq_parked_limit] delivery is held at a row whose key is parked: dead_letter.parked_bytes is {limit} \
+             and parked dead letters already use {bytes} bytes; list them with `walpost dlq list` and replay or drop \
+             them, or raise dead_letter.parked_bytes{}",
+            uncommitted_hint(uncommitted_writes)
         ),
     )
 }
 
-/// A transaction may set more rows aside than may lie there. Then nothing helps but a higher limit.
-fn not_seen(unseen: u64) -> String {
-    match unseen {
+/// Extends the hint when uncommitted dead letters count toward a limit. If one transaction exceeds the limit by itself,
+/// only a higher limit helps.
+fn uncommitted_hint(uncommitted_writes: u64) -> String {
+    match uncommitted_writes {
         0 => String::new(),
-        unseen => format!(
-            ", which alone helps with the {unseen} that are of the same transaction and not listed before it is published"
+        count => format!(
+            ", which is the only option for dead letters in the same transaction ({count} so far) because they are \
+             not listed until it is published"
         ),
     }
 }

@@ -1,8 +1,10 @@
-//! How much of each outbox went to each topic, for those who look on from outside.
+//! Counts events and bytes by outbox and topic, for metrics.
 //!
-//! It is counted once a row, so it has to cost next to nothing: records of one topic share its name, and where a name was seen
-//! before, the place of its count is found by the address of the name. A route can make a topic of any value, and whoever collects the figures
-//! pays for each name for months: from [`MAX_ROWS`] pairs on, what is new is counted under [`OTHER`].
+//! Counting runs for every row, so it must be cheap. Records of one topic share one `Arc<str>`, so a small cache finds
+//! the counter by the address of the topic name.
+//!
+//! Routing can turn any column value into a topic, and a metrics system stores each label value for months. After
+//! [`MAX_ROWS`] pairs of outbox and topic, new topics are therefore counted under [`OTHER`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,16 +12,16 @@ use std::sync::Arc;
 use crate::record::Record;
 use crate::table::TableName;
 
-/// How many pairs of outbox and topic are told apart.
+/// The maximum number of outbox and topic pairs that are counted separately.
 pub const MAX_ROWS: usize = 1000;
 
-/// The topic under which the rest is counted.
+/// The topic name used for all pairs beyond [`MAX_ROWS`].
 pub const OTHER: &str = "other";
 
-/// How many names of topics are found by their address.
+/// The number of slots in the cache of topic name addresses.
 const RECENT: usize = 64;
 
-/// What went from an outbox to a topic.
+/// The traffic from one outbox to one topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Flow {
     /// The outbox.
@@ -32,19 +34,19 @@ pub struct Flow {
     pub bytes: u64,
 }
 
-/// See the module's documentation.
+/// The event and byte counts for each pair of outbox and topic.
 #[derive(Debug, Clone)]
 pub struct Traffic {
     flows: Vec<Flow>,
-    /// The places of a topic's flows: one for each outbox.
-    places: BTreeMap<Arc<str>, Vec<usize>>,
-    /// As long as a name is kept here, no other can have its address.
+    /// The indexes of each topic's flows, one for each outbox.
+    indexes: BTreeMap<Arc<str>, Vec<usize>>,
+    /// The cache. It keeps each name alive, so that no other name can reuse the address.
     recent: Vec<Option<(Arc<str>, usize)>>,
 }
 
 impl Default for Traffic {
     fn default() -> Self {
-        Self { flows: Vec::new(), places: BTreeMap::new(), recent: vec![None; RECENT] }
+        Self { flows: Vec::new(), indexes: BTreeMap::new(), recent: vec![None; RECENT] }
     }
 }
 
@@ -56,67 +58,67 @@ impl Traffic {
         self.add(table, &record.topic, 1, bytes as u64);
     }
 
-    /// Adds what another has counted.
+    /// Adds the counts of `other`.
     pub fn absorb(&mut self, other: &Self) {
         for Flow { table, topic, events, bytes } in &other.flows {
             self.add(table, topic, *events, *bytes);
         }
     }
 
-    /// All that was counted.
+    /// Returns all counts.
     #[must_use]
     pub fn flows(&self) -> &[Flow] {
         &self.flows
     }
 
     fn add(&mut self, table: &TableName, topic: &Arc<str>, events: u64, bytes: u64) {
-        let place = self.recent_place(table, topic).unwrap_or_else(|| self.learn(table, topic));
-        if let Some(flow) = self.flows.get_mut(place) {
+        let index = self.cached_index(table, topic).unwrap_or_else(|| self.look_up_and_cache(table, topic));
+        if let Some(flow) = self.flows.get_mut(index) {
             flow.events += events;
             flow.bytes += bytes;
         }
     }
 
-    fn recent_place(&self, table: &TableName, topic: &Arc<str>) -> Option<usize> {
-        let (name, place) = self.recent.get(slot_of(topic))?.as_ref()?;
-        let is_it = Arc::ptr_eq(name, topic) && self.flows.get(*place).is_some_and(|flow| *flow.table == *table);
-        is_it.then_some(*place)
+    fn cached_index(&self, table: &TableName, topic: &Arc<str>) -> Option<usize> {
+        let (name, index) = self.recent.get(slot_of(topic))?.as_ref()?;
+        let is_match = Arc::ptr_eq(name, topic) && self.flows.get(*index).is_some_and(|flow| *flow.table == *table);
+        is_match.then_some(*index)
     }
 
-    fn learn(&mut self, table: &TableName, topic: &Arc<str>) -> usize {
-        let place = self.place_of(table, topic);
+    fn look_up_and_cache(&mut self, table: &TableName, topic: &Arc<str>) -> usize {
+        let index = self.index_of(table, topic);
         if let Some(recent) = self.recent.get_mut(slot_of(topic)) {
-            *recent = Some((Arc::clone(topic), place));
+            *recent = Some((Arc::clone(topic), index));
         }
-        place
+        index
     }
 
-    fn place_of(&mut self, table: &TableName, topic: &Arc<str>) -> usize {
-        if let Some(place) = self.known_place(table, topic) {
-            return place;
+    fn index_of(&mut self, table: &TableName, topic: &Arc<str>) -> usize {
+        if let Some(index) = self.find_index(table, topic) {
+            return index;
         }
         if self.flows.len() < MAX_ROWS {
-            return self.open(table, Arc::clone(topic));
+            return self.insert(table, Arc::clone(topic));
         }
-        self.known_place(table, OTHER).unwrap_or_else(|| self.open(table, Arc::from(OTHER)))
+        self.find_index(table, OTHER).unwrap_or_else(|| self.insert(table, Arc::from(OTHER)))
     }
 
-    fn known_place(&self, table: &TableName, topic: &str) -> Option<usize> {
-        let mut places = self.places.get(topic)?.iter().copied();
-        places.find(|place| self.flows.get(*place).is_some_and(|flow| *flow.table == *table))
+    fn find_index(&self, table: &TableName, topic: &str) -> Option<usize> {
+        let mut indexes = self.indexes.get(topic)?.iter().copied();
+        indexes.find(|index| self.flows.get(*index).is_some_and(|flow| *flow.table == *table))
     }
 
-    fn open(&mut self, table: &TableName, topic: Arc<str>) -> usize {
-        let place = self.flows.len();
+    fn insert(&mut self, table: &TableName, topic: Arc<str>) -> usize {
+        let index = self.flows.len();
         let known = self.flows.iter().find(|flow| *flow.table == *table).map(|flow| Arc::clone(&flow.table));
         let table = known.unwrap_or_else(|| Arc::new(table.clone()));
-        self.places.entry(Arc::clone(&topic)).or_default().push(place);
+        self.indexes.entry(Arc::clone(&topic)).or_default().push(index);
         self.flows.push(Flow { table, topic, events: 0, bytes: 0 });
-        place
+        index
     }
 }
 
-/// Where a name is kept among the recent ones. Names are allocated, so the lowest bits of their addresses are alike.
+/// Returns a name's cache slot. Ignores the lowest address bits, which alignment makes the same for all names.
 fn slot_of(topic: &Arc<str>) -> usize {
     (Arc::as_ptr(topic).addr() >> 5) % RECENT
 }
@@ -152,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_that_two_outboxes_share_and_one_whose_name_was_made_anew_are_counted_by_what_they_are_called() {
+    fn counts_by_outbox_and_topic_name() {
         let (mut traffic, topic) = (Traffic::default(), Arc::from("orders"));
         traffic.count(&table("a"), &record(&topic, 10));
         traffic.count(&table("a"), &record(&topic, 20));
@@ -162,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_new_once_there_are_many_topics_is_counted_as_other_for_each_outbox() {
+    fn counts_topics_beyond_the_limit_as_other() {
         let mut traffic = Traffic::default();
         for number in 0..2 * MAX_ROWS {
             traffic.count(&table("a"), &record(&Arc::from(format!("topic {number}")), 0));
@@ -174,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn what_two_connections_carried_adds_up() {
+    fn absorb_adds_counts() {
         let (mut first, mut second) = (Traffic::default(), Traffic::default());
         first.count(&table("a"), &record(&Arc::from("x"), 0));
         second.count(&table("a"), &record(&Arc::from("y"), 0));

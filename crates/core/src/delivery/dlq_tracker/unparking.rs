@@ -1,80 +1,92 @@
-//! How a key that has events all the time leaves parking.
+//! Unparks a busy key.
 //!
-//! What is set aside behind letters that go follows by itself, but it takes a while: it is stored, found, sent, and noted as sent. Of a busy key the next
-//! row is there before that is over, and would be set aside in turn, for ever. So once all that lies there of a key is known to be on its way out, and is
-//! little, the next row of it waits instead, and the stream with it, until the key is let go: some hundredths of a second, once. It is not waited for long, nor
-//! for an operator, nor for a store that has failed.
+//! A parked row is replayed automatically after the dead letters before it. That takes time: the row is written,
+//! polled, published and concluded. On a busy key, the next row arrives before then and is parked too, so the key would
+//! stay parked forever.
+//!
+//! To break the cycle, the stream pauses once. If a key has few dead letters and all of them are about to leave the
+//! DLQ, its next row waits until the key is unparked. This typically takes tens of milliseconds. The wait has a time
+//! limit, and the stream never waits for an operator or for a failed store.
 
 use std::time::Duration;
 
-use super::Letters;
-use super::open_entries::Parking;
+use super::DlqTracker;
+use super::open_entries::KeyEntries;
 use crate::dlq::{ParkingKey, WalRow};
 use crate::port::Ticket;
 use crate::position::{Identity, Place};
 use crate::time::Moment;
 
-/// How many letters of a key are waited for.
-const FEW: u64 = 500;
+/// The stream waits only for keys with at most this many open dead letters.
+const MAX_ENTRIES: u64 = 500;
 
-/// For how long the stream waits at most. Where that was not enough, it is not waited for the same key again before ten times as long.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// The longest wait. If it expires, the stream does not wait for the same key again for ten times as long.
+const MAX_WAIT: Duration = Duration::from_secs(2);
 
-/// What the letters of its key mean to a row.
+/// How the dead letters of its key affect a row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Stance {
-    /// Nothing: none lies there, or it comes before them.
+pub(crate) enum KeyStatus {
+    /// The key has no open dead letters, or the row is older than all of them.
     Free,
-    /// It is to be set aside behind them.
+    /// The row must be parked behind them.
     Parked,
-    /// It waits until they have gone, or until this moment.
-    Waits {
+    /// The row waits until they have left the DLQ, or at most until `until`.
+    Unparking {
         until: Moment,
-        /// Some of them can be seen only once the group is committed.
-        for_commit: bool,
+        /// Some of them cannot be replayed until the open Kafka transaction commits.
+        needs_commit: bool,
     },
 }
 
-impl Letters {
-    /// What the letters of its key mean to a row. Where none lies there it costs nothing.
-    pub(crate) fn stance(&self, ticket: Ticket, identity: Identity, row: &WalRow, now: Moment) -> Stance {
+impl DlqTracker {
+    /// Returns how the dead letters of its key affect a row. Does not parse the row if no key is parked.
+    pub(crate) fn key_status(&self, ticket: Ticket, identity: Identity, row: &WalRow, now: Moment) -> KeyStatus {
         let place = Place::of(identity, row.commit_time);
-        let Some(parking) = self.parking(row).filter(|parking| parking.holds(ticket, &place)) else {
-            return Stance::Free;
+        let Some(entries) = self.key_entries(row).filter(|entries| entries.blocks(ticket, &place)) else {
+            return KeyStatus::Free;
         };
-        match parking.leaves_until.filter(|until| now < *until) {
-            Some(until) => Stance::Waits { until, for_commit: self.is_grouping && parking.letters > parking.under_way },
-            None => Stance::Parked,
+        match entries.unparking_until.filter(|until| now < *until) {
+            Some(until) => KeyStatus::Unparking {
+                until,
+                needs_commit: self.is_transactional && entries.count > entries.active_replays,
+            },
+            None => KeyStatus::Parked,
         }
     }
 
-    /// Letters were looked for, and taken up. A key leaves if all that lies there of it is under way or follows that, and the first of them is not one that has
-    /// only failed so far.
-    pub(crate) fn see_what_leaves(&mut self, now: Moment) {
-        let is_proven = |key: &ParkingKey| self.is_grouping || self.opened.contains(key);
-        let mut keys: Vec<ParkingKey> = self.replays.values().filter_map(|share| share.key.clone()).collect();
+    /// Starts unparking keys after a poll for marks.
+    ///
+    /// A key qualifies if each of its dead letters is being replayed or will follow automatically. In at-least-once
+    /// mode, one of its replays must also have succeeded already.
+    pub(crate) fn begin_unparking(&mut self, now: Moment) {
+        let is_proven = |key: &ParkingKey| self.is_transactional || self.proven_keys.contains(key);
+        let mut keys: Vec<ParkingKey> = self.replays.values().filter_map(|footprint| footprint.key.clone()).collect();
         keys.sort_unstable();
         keys.dedup();
         keys.retain(is_proven);
         for key in keys {
-            if let Some(parking) = self.lying.parking_mut(&key) {
-                parking.leave(now);
+            if let Some(entries) = self.open.key_entries_mut(&key) {
+                entries.try_begin_unparking(now);
             }
         }
     }
 
-    /// No row waits for letters any more.
-    pub(crate) fn wait_no_longer(&mut self) {
-        self.lying.keys.values_mut().flat_map(|keys| keys.values_mut()).for_each(|parking| parking.leaves_until = None);
+    /// Stops all rows from waiting for their keys to be unparked.
+    pub(crate) fn cancel_all_unparking(&mut self) {
+        self.open
+            .keys
+            .values_mut()
+            .flat_map(|keys| keys.values_mut())
+            .for_each(|entries| entries.unparking_until = None);
     }
 }
 
-impl Parking {
-    fn leave(&mut self, now: Moment) {
-        let are_all_known = self.letters <= self.under_way.saturating_add(self.followers);
-        let is_tired = self.leaves_until.is_some_and(|until| now < until.after(10 * PATIENCE));
-        if self.letters <= FEW && are_all_known && !is_tired {
-            self.leaves_until = Some(now.after(PATIENCE));
+impl KeyEntries {
+    fn try_begin_unparking(&mut self, now: Moment) {
+        let are_all_leaving = self.count <= self.active_replays.saturating_add(self.followers);
+        let is_cooling_down = self.unparking_until.is_some_and(|until| now < until.after(10 * MAX_WAIT));
+        if self.count <= MAX_ENTRIES && are_all_leaving && !is_cooling_down {
+            self.unparking_until = Some(now.after(MAX_WAIT));
         }
     }
 }

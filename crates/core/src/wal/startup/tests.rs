@@ -47,7 +47,7 @@ fn checkpoint_at(position: u64) -> Checkpoint {
     }
 }
 
-fn wanted() -> Expected {
+fn config() -> Expected {
     Expected {
         relay: "relay".to_owned(),
         database: "app".to_owned(),
@@ -57,9 +57,9 @@ fn wanted() -> Expected {
     }
 }
 
-/// Where nothing may be published twice.
-fn wanted_once() -> Expected {
-    Expected { is_exactly_once: true, ..wanted() }
+/// Returns the configuration of exactly-once mode.
+fn exactly_once_config() -> Expected {
+    Expected { is_exactly_once: true, ..config() }
 }
 
 type Case = (ServerState, Option<SlotState>, Option<Checkpoint>, StartState);
@@ -68,13 +68,13 @@ fn slot_name() -> String {
     "walpost".to_owned()
 }
 
-fn other(change: fn(&mut Checkpoint)) -> Option<Checkpoint> {
+fn checkpoint_with(change: fn(&mut Checkpoint)) -> Option<Checkpoint> {
     let mut checkpoint = checkpoint_at(50);
     change(&mut checkpoint);
     Some(checkpoint)
 }
 
-fn odd(change: fn(&mut SlotState)) -> Option<SlotState> {
+fn slot_with(change: fn(&mut SlotState)) -> Option<SlotState> {
     let mut slot = slot_at(40);
     change(&mut slot);
     Some(slot)
@@ -92,18 +92,18 @@ fn busy(pid: Option<u32>, in_creation: bool) -> StartState {
     StartState::SlotBusy { slot: slot_name(), pid, in_creation }
 }
 
-/// Every state, from the least that makes it.
+/// Returns a minimal case for every state.
 fn cases() -> Vec<Case> {
-    [slot_cases(), position_cases(), cases_once()].concat()
+    [slot_cases(), position_cases(), exactly_once_cases()].concat()
 }
 
-/// Those of a relay that may publish nothing twice, where they are others.
-fn cases_once() -> Vec<Case> {
+/// Returns the cases that differ in exactly-once mode.
+fn exactly_once_cases() -> Vec<Case> {
     let state = StartState::CheckpointMissing { slot: slot_name(), confirmed: Lsn::new(40) };
     vec![(server(), Some(slot_at(40)), None, state)]
 }
 
-/// Those that the slot decides.
+/// Returns the cases that depend on the slot.
 fn slot_cases() -> Vec<Case> {
     use StartState as S;
     let lsn = Lsn::new;
@@ -114,18 +114,18 @@ fn slot_cases() -> Vec<Case> {
         (server(), Some(slot_at(40)), Some(checkpoint_at(100)), S::Resume { start: lsn(100) }),
         (server(), Some(slot_at(40)), None, S::SlotOnly { start: lsn(40) }),
         (server(), None, Some(checkpoint_at(50)), S::SlotMissing { slot: slot_name(), position: lsn(50) }),
-        (server(), odd(|s| s.active_pid = Some(9)), None, busy(Some(9), false)),
-        (server(), odd(|s| s.active_pid = Some(0)), None, busy(None, false)),
-        (server(), odd(|s| (s.active_pid, s.confirmed) = (Some(9), None)), None, busy(Some(9), true)),
+        (server(), slot_with(|s| s.active_pid = Some(9)), None, busy(Some(9), false)),
+        (server(), slot_with(|s| s.active_pid = Some(0)), None, busy(None, false)),
+        (server(), slot_with(|s| (s.active_pid, s.confirmed) = (Some(9), None)), None, busy(Some(9), true)),
         (
             server(),
-            odd(|s| (s.active_pid, s.confirmed) = (Some(9), Some(Lsn::INVALID))),
+            slot_with(|s| (s.active_pid, s.confirmed) = (Some(9), Some(Lsn::INVALID))),
             Some(checkpoint_at(50)),
             busy(Some(9), true),
         ),
         (
             server(),
-            odd(|s| s.lost = Some("wal_removed".to_owned())),
+            slot_with(|s| s.lost = Some("wal_removed".to_owned())),
             Some(checkpoint_at(50)),
             S::SlotLost { slot: slot_name(), reason: "wal_removed".to_owned() },
         ),
@@ -135,14 +135,14 @@ fn slot_cases() -> Vec<Case> {
             Some(checkpoint_at(50)),
             S::SlotAhead { slot: slot_name(), confirmed: lsn(51), position: lsn(50) },
         ),
-        (server(), odd(|s| s.confirmed = None), Some(checkpoint_at(50)), S::SlotUnfinished { slot: slot_name() }),
-        (server(), odd(|s| s.confirmed = Some(Lsn::INVALID)), None, S::SlotUnfinished { slot: slot_name() }),
-        (server(), odd(|s| s.kind = SlotKind::Physical), None, S::SlotPhysical { slot: slot_name() }),
-        (server(), odd(|s| s.temporary = true), None, S::SlotTemporary { slot: slot_name() }),
+        (server(), slot_with(|s| s.confirmed = None), Some(checkpoint_at(50)), S::SlotUnfinished { slot: slot_name() }),
+        (server(), slot_with(|s| s.confirmed = Some(Lsn::INVALID)), None, S::SlotUnfinished { slot: slot_name() }),
+        (server(), slot_with(|s| s.kind = SlotKind::Physical), None, S::SlotPhysical { slot: slot_name() }),
+        (server(), slot_with(|s| s.temporary = true), None, S::SlotTemporary { slot: slot_name() }),
     ]
 }
 
-/// Those that positions, timelines and owners decide.
+/// Returns the cases that depend on positions, timelines and ownership.
 fn position_cases() -> Vec<Case> {
     use StartState as S;
     let lsn = Lsn::new;
@@ -150,18 +150,18 @@ fn position_cases() -> Vec<Case> {
     vec![
         (
             server(),
-            odd(|s| s.plugin = Some("wal2json".to_owned())),
+            slot_with(|s| s.plugin = Some("wal2json".to_owned())),
             None,
             S::WrongPlugin { slot: slot_name(), plugin: "wal2json".to_owned(), wanted: "pgoutput".to_owned() },
         ),
-        (server(), odd(|s| s.database = Some("other".to_owned())), None, wrong("other")),
+        (server(), slot_with(|s| s.database = Some("other".to_owned())), None, wrong("other")),
         (ServerState { database: "else".to_owned(), ..server() }, None, None, wrong("else")),
         (server(), Some(slot_at(40)), Some(checkpoint_at(101)), S::Future { position: lsn(101), flushed: lsn(100) }),
         (server(), Some(slot_at(101)), None, S::Future { position: lsn(101), flushed: lsn(100) }),
         (
             server(),
             Some(slot_at(40)),
-            other(|c| c.timeline = Timeline(2)),
+            checkpoint_with(|c| c.timeline = Timeline(2)),
             S::TimelineBehind { checkpoint: Timeline(2), server: Timeline(1) },
         ),
         (promoted_server(), Some(slot_at(40)), Some(checkpoint_at(61)), promoted(lsn(61), Some(lsn(60)))),
@@ -199,57 +199,59 @@ fn position_cases() -> Vec<Case> {
         (
             server(),
             Some(slot_at(40)),
-            other(|c| c.system = SystemIdentifier(8)),
+            checkpoint_with(|c| c.system = SystemIdentifier(8)),
             S::OtherSystem { checkpoint: SystemIdentifier(8), server: SystemIdentifier(7) },
         ),
-        (server(), None, other(|c| c.relay = "x".to_owned()), foreign(Part::Relay, "x", "relay")),
-        (server(), None, other(|c| c.database = "x".to_owned()), foreign(Part::Database, "x", "app")),
-        (server(), None, other(|c| c.slot = "x".to_owned()), foreign(Part::Slot, "x", "walpost")),
+        (server(), None, checkpoint_with(|c| c.relay = "x".to_owned()), foreign(Part::Relay, "x", "relay")),
+        (server(), None, checkpoint_with(|c| c.database = "x".to_owned()), foreign(Part::Database, "x", "app")),
+        (server(), None, checkpoint_with(|c| c.slot = "x".to_owned()), foreign(Part::Slot, "x", "walpost")),
         (ServerState { in_recovery: true, ..server() }, Some(slot_at(40)), Some(checkpoint_at(50)), S::InRecovery),
     ]
 }
 
 #[test]
-fn each_state_follows_from_what_the_three_say() {
-    for (cases, wanted) in [([slot_cases(), position_cases()].concat(), wanted()), (cases_once(), wanted_once())] {
+fn compare_returns_the_expected_state() {
+    for (cases, config) in
+        [([slot_cases(), position_cases()].concat(), config()), (exactly_once_cases(), exactly_once_config())]
+    {
         for (server, slot, checkpoint, expected) in cases {
-            let state = compare(&server, slot.as_ref(), checkpoint.as_ref(), &wanted);
+            let state = compare(&server, slot.as_ref(), checkpoint.as_ref(), &config);
             assert_eq!(state, expected, "{server:?} {slot:?} {checkpoint:?}");
         }
     }
 }
 
 #[test]
-fn where_nothing_may_be_published_twice_no_other_state_is_another() {
+fn exactly_once_changes_only_the_slot_only_state() {
     for (server, slot, checkpoint, expected) in [slot_cases(), position_cases()].concat() {
-        let state = compare(&server, slot.as_ref(), checkpoint.as_ref(), &wanted_once());
+        let state = compare(&server, slot.as_ref(), checkpoint.as_ref(), &exactly_once_config());
         let is_only = matches!(expected, StartState::SlotOnly { .. });
         assert_eq!(state == expected, !is_only, "{server:?} {slot:?} {checkpoint:?}");
     }
 }
 
 #[test]
-fn a_checkpoint_that_was_written_before_its_slot_was_made_tells_a_fresh_slot_from_one_that_lost_its_checkpoint() {
+fn checkpoint_written_before_the_slot_allows_a_first_start() {
     let before = checkpoint_at(0);
     assert!(!before.has_begun());
-    for wanted in [wanted(), wanted_once()] {
-        let compared = |slot: Option<SlotState>| compare(&server(), slot.as_ref(), Some(&before), &wanted);
+    for config in [config(), exactly_once_config()] {
+        let compared = |slot: Option<SlotState>| compare(&server(), slot.as_ref(), Some(&before), &config);
         assert_eq!(compared(Some(slot_at(40))), StartState::Resume { start: Lsn::new(40) });
         assert_eq!(compared(None), StartState::Fresh { slot: slot_name() });
-        let lost = odd(|slot| slot.lost = Some("wal_removed".to_owned()));
+        let lost = slot_with(|slot| slot.lost = Some("wal_removed".to_owned()));
         assert!(matches!(compared(lost), StartState::SlotLost { .. }));
     }
 }
 
 #[test]
-fn a_busy_slot_is_busy_even_where_its_holder_has_moved_it_past_our_checkpoint() {
+fn busy_slot_takes_precedence_over_slot_ahead() {
     let slot = SlotState { active_pid: Some(9), ..slot_at(90) };
-    let state = compare(&server(), Some(&slot), Some(&checkpoint_at(50)), &wanted());
+    let state = compare(&server(), Some(&slot), Some(&checkpoint_at(50)), &config());
     assert_eq!(state, busy(Some(9), false));
 }
 
 #[test]
-fn what_refuses_has_a_sentence_a_remedy_and_an_exit_code_of_its_own() {
+fn each_refusal_has_a_message_a_remedy_and_a_unique_exit_code() {
     let mut codes = std::collections::BTreeMap::new();
     for (.., state) in cases() {
         assert!(!state.message().is_empty());
@@ -264,7 +266,7 @@ fn what_refuses_has_a_sentence_a_remedy_and_an_exit_code_of_its_own() {
 }
 
 #[test]
-fn each_state_has_a_name_of_its_own() {
+fn state_names_are_unique() {
     let states: Vec<_> = cases().into_iter().map(|(.., state)| state).collect();
     for state in &states {
         let others = states.iter().filter(|other| std::mem::discriminant(*other) != std::mem::discriminant(state));
@@ -286,7 +288,7 @@ fn remedies_name_only_commands_that_exist() {
 }
 
 #[test]
-fn a_history_file_is_read_and_a_broken_one_is_unknown() {
+fn parses_history_and_rejects_malformed_lines() {
     let text = "1\t0/16B3748\tno recovery target specified\n\n# comment\n2\t1/2\tbefore 2026-01-01\n";
     let switches = vec![
         Switch { timeline: Timeline(1), end: Lsn::new(0x16B_3748) },
@@ -318,8 +320,9 @@ prop_compose! {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 4096, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// The server skips everything below the later of start and confirmed. All of that must be settled on the server's own
-    /// history: by the checkpoint as far as its timeline reaches, or by a slot that the promotion carried over.
+    /// The server skips all WAL below the later of the start and confirmed positions. All of that WAL must be settled
+    /// on the server's own history, either by the checkpoint up to the end of its timeline, or by a slot that survived
+    /// the promotion.
     #[test]
     fn no_start_hides_a_gap(
         server in any_server(),
@@ -329,7 +332,7 @@ proptest! {
     ) {
         let checkpoint = Checkpoint { timeline: Timeline(timeline), ..checkpoint_at(position) };
         let slot = slot_at(confirmed);
-        let state = compare(&server, Some(&slot), Some(&checkpoint), &wanted());
+        let state = compare(&server, Some(&slot), Some(&checkpoint), &config());
         if let Some(start) = state.start() {
             let skipped = start.max(Lsn::new(confirmed));
             let switch = server.switch_of(checkpoint.timeline);
@@ -340,13 +343,13 @@ proptest! {
                 None => Lsn::INVALID,
             };
             prop_assert!(skipped <= settled, "{state:?}: skips to {skipped} and only {settled} is settled");
-            prop_assert!(start >= checkpoint.position, "{state:?} repeats what is settled");
+            prop_assert!(start >= checkpoint.position, "{state:?} publishes settled rows again");
         }
     }
 }
 
 #[test]
-fn a_slot_that_was_lost_brings_the_advice_for_the_servers_reason() {
+fn lost_slot_remedy_matches_the_invalidation_reason() {
     for (reason, advice) in [
         ("wal_removed", "max_slot_wal_keep_size"),
         ("wal_status is lost", "max_slot_wal_keep_size"),
