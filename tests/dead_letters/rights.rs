@@ -73,7 +73,7 @@ fn the_right_to_write_letters_that_is_taken_away_holds_a_bad_row_until_it_is_giv
     insert_large(&rig, "b", 1, 9_000);
     rig.insert("b", 2, 1);
     rig.insert("c", 3, 5);
-    let reason = "the dead letters cannot be written";
+    let reason = "cannot write to the DLQ";
     wait_until_unready(&relay, "holding", reason);
     let said = status(&rig, &relay);
     assert!(said.says(reason) && said.contains(&rights.letters), "{said}");

@@ -36,7 +36,9 @@ pub async fn check(settings: Settings) -> Outcome {
     findings.extend(sink_findings(&settings).await);
     findings.sort_by_key(|finding| Reverse(finding.severity));
     for finding in &findings {
-        say!("{finding}");
+        let text = finding.to_string();
+        let (severity, message) = text.split_once(": ").unwrap_or_default();
+        say!("{}", crate::output::labelled(severity, message));
     }
     let errors = findings.iter().filter(|finding| finding.severity == Severity::Error).count();
     if errors > 0 {

@@ -17,9 +17,6 @@ pub(crate) use server::read_server;
 pub use server::{Role, Server, encoding, is_walsender_busy, role, server_state, verified_role, version};
 pub use crate::wal::slot::slot_state;
 pub use table::{InspectedTable, OwnTable, Table, TableColumn, count_rows, inspect_table, missing_tables};
-use tokio_postgres::Row;
-use tokio_postgres::types::PgLsn;
-use walpost_core::protocol::lsn::Lsn;
 use walpost_core::table::TableName;
 use walpost_core::wal::startup::SlotState;
 
