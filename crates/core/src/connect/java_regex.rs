@@ -13,6 +13,7 @@
 
 mod class;
 mod escape;
+mod flags;
 mod group;
 mod pattern;
 mod property;

@@ -1,7 +1,8 @@
 //! Groups: capturing, named, atomic, looking around, and the switches of `(?idmsuxU-idmsuxU)`.
 
 use super::Refusal;
-use super::pattern::{Atom, Flags, Kind, Part, Translator};
+use super::flags::Flags;
+use super::pattern::{Atom, Kind, Part, Translator};
 
 impl Translator {
     /// From `(` to its `)`. `None` for switches alone, which last until the group around them ends.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use fancy_regex::{Captures, Regex, RegexBuilder};
 
 use super::Refusal;
+use super::flags::Flags;
 use super::set::{LINE_TERMINATORS, Set};
 use super::source::Cursor;
 
@@ -90,25 +91,6 @@ pub(super) struct Groups {
     pub(super) ended: Vec<usize>,
     /// The numbers of those that have a name.
     pub(super) named: BTreeMap<String, usize>,
-}
-
-/// What `(?…)` can switch. Each takes effect on what is translated while it is on.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Flags {
-    /// `i`
-    pub(super) case_insensitive: bool,
-    /// `m`
-    pub(super) multiline: bool,
-    /// `s`
-    pub(super) dot_all: bool,
-    /// `d`
-    pub(super) unix_lines: bool,
-    /// `u`
-    pub(super) unicode_case: bool,
-    /// `x`
-    pub(super) comments: bool,
-    /// `U`
-    pub(super) unicode_classes: bool,
 }
 
 /// A part of the translation.

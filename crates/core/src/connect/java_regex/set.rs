@@ -2,7 +2,7 @@
 
 use regex_syntax::hir::{ClassUnicode, ClassUnicodeRange};
 
-use super::pattern::Flags;
+use super::flags::Flags;
 
 /// `\n`, `\r`, `\u0085`, `\u2028`, `\u2029`: what ends a line in Java.
 pub(super) const LINE_TERMINATORS: &[(char, char)] =

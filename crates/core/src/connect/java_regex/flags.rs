@@ -1,0 +1,20 @@
+//! The inline flags of a pattern: `(?idmsuxU)`.
+
+/// What `(?…)` can switch. Each takes effect on what is translated while it is on.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Flags {
+    /// `i`
+    pub(super) case_insensitive: bool,
+    /// `m`
+    pub(super) multiline: bool,
+    /// `s`
+    pub(super) dot_all: bool,
+    /// `d`
+    pub(super) unix_lines: bool,
+    /// `u`
+    pub(super) unicode_case: bool,
+    /// `x`
+    pub(super) comments: bool,
+    /// `U`
+    pub(super) unicode_classes: bool,
+}
