@@ -1,4 +1,4 @@
-//! Whatever is taken for a frame has to be all of what was there, in the only way to write it.
+//! Fuzzes the frame parser. Encoding a parsed frame and parsing it again must produce the same frame.
 #![no_main]
 
 use bytes::{Bytes, BytesMut};

@@ -1,15 +1,15 @@
-//! A route: a regular expression, a replacement and a value, with line feeds between them. What is not refused beforehand routes the
-//! value or sets the row aside, within the engine's limit of steps.
+//! Fuzzes topic routing. The input is a regex, a replacement and a value, separated by line feeds. If the router
+//! accepts the options, it must route the value or return a row error, within the regex engine's step limit.
 #![no_main]
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use walpost_core::table::description::Description;
-use walpost_core::router::event::Event;
+use walpost_core::position::{Identity, Timeline};
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::protocol::pgoutput::{Cell, Column, Relation};
-use walpost_core::position::{Identity, Timeline};
+use walpost_core::router::event::Event;
 use walpost_core::router::{Options, Routed, Router};
+use walpost_core::table::description::Description;
 use walpost_core::time::Timestamp;
 
 const COLUMNS: [&str; 5] = ["id", "aggregatetype", "aggregateid", "type", "payload"];

@@ -1,4 +1,5 @@
-//! A payload is expanded by options that its first byte chooses. What is expanded was JSON, and what is published of it is JSON too.
+//! Fuzzes JSON expansion. The first byte selects the options. Any payload that is expanded must be valid JSON, and so
+//! must the output of `JsonConverter`.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
@@ -26,18 +27,18 @@ fuzz_target!(|data: &[u8]| {
         Expanded::Structure(schema, value) => (Some(schema), value),
         Expanded::Document(document) => (None, Value::Json(document)),
     };
-    assert!(is_json(text), "it was none: {text}");
+    assert!(is_json(text), "expanded invalid JSON: {text}");
     for (index, converter) in walpost_fuzz::converters().enumerate() {
-        let prepared = converter.prepare(schema.as_ref()).expect("it takes every schema");
-        let written = prepared.convert(&value).expect("the value is of its schema").expect("it is not null");
+        let prepared = converter.prepare(schema.as_ref()).expect("the converter accepts every schema");
+        let written = prepared.convert(&value).expect("the value fits its schema").expect("output is not null");
         if index < 3 {
             let written = std::str::from_utf8(&written).expect("JSON is UTF-8");
-            assert!(is_json(written), "it is none: {written}");
+            assert!(is_json(written), "output is not valid JSON: {written}");
         }
     }
 });
 
-/// Whether the text begins with a whole JSON value.
+/// Returns whether the text starts with a complete JSON value.
 fn is_json(text: &str) -> bool {
     let mut deserializer = Deserializer::from_str(text);
     deserializer.disable_recursion_limit();

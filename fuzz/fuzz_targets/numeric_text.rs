@@ -1,12 +1,12 @@
-//! Numbers: the first byte chooses the type, its modifier and `decimal.handling.mode`.
+//! Fuzzes number parsing. The first byte selects the type, its modifier and `decimal.handling.mode`.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
 use walpost_core::connect::{DecimalHandling, Options};
 
-/// `numeric`, `money`, `float4`, `float8`, `int8`
+/// The OIDs of `numeric`, `money`, `float4`, `float8` and `int8`.
 const NUMBERS: [u32; 5] = [1700, 790, 700, 701, 20];
-/// None, `(10,2)`, `(38,10)`, `(10,-2)`
+/// The type modifiers: none, `(10,2)`, `(38,10)` and `(10,-2)`.
 const MODIFIERS: [i32; 4] = [-1, (10 << 16 | 2) + 4, (38 << 16 | 10) + 4, (10 << 16 | 2046) + 4];
 const MODES: [DecimalHandling; 3] = [DecimalHandling::Precise, DecimalHandling::Double, DecimalHandling::String];
 

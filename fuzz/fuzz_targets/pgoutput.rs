@@ -1,4 +1,4 @@
-//! Whatever is taken for a message has to be all of what was there, in the only way to write it.
+//! Fuzzes the pgoutput parser. Encoding a parsed message must reproduce the input byte for byte.
 #![no_main]
 
 use bytes::BytesMut;

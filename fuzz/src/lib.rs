@@ -1,13 +1,13 @@
-//! What more than one target does: a column read from text, and its value written by every converter.
+//! Helpers shared by the fuzz targets: parse a column's text and serialize the value with each converter.
 
 use bytes::Bytes;
 use walpost_core::connect::column::ColumnType;
-use walpost_core::connect::{ConverterChoice, Options};
 use walpost_core::connect::convert::{Converter, Side};
-use walpost_core::table::description::Description;
+use walpost_core::connect::{ConverterChoice, Options};
 use walpost_core::protocol::pgoutput::Column;
+use walpost_core::table::description::Description;
 
-/// Reads the text of a column of this type, and writes what comes of it.
+/// Parses `text` as a column of the given type and serializes the value with each converter.
 pub fn read_and_write(type_id: u32, type_modifier: i32, options: &Options, text: &[u8]) {
     let column = Column { flags: 0, name: "fuzzed", type_id, type_modifier };
     let column = ColumnType::new(&column, &Description::default(), options);
@@ -19,7 +19,7 @@ pub fn read_and_write(type_id: u32, type_modifier: i32, options: &Options, text:
     }
 }
 
-/// Every converter that takes all types.
+/// Returns the converters that accept all types.
 pub fn converters() -> impl Iterator<Item = Converter> {
     let json = |name: &str, value: &str| ConverterChoice {
         options: vec![(name.to_owned(), value.to_owned())],

@@ -1,11 +1,11 @@
-//! From a column's text to the bytes of a key, a value or a header.
+//! Kafka Connect's converters, which serialize a Connect value as a record key, value or header.
 //!
-//! Connect's converters are here by their class names: `StringConverter`, `SimpleHeaderConverter`, `JsonConverter` with and without
-//! schemas, `ByteArrayConverter`, `BinaryDataConverter` and those for a single type. Each is made ready for a schema once and then
-//! takes what the router has chosen and gives bytes; none of them knows a topic or a role. Those that need a schema registry are
-//! refused by name.
+//! Converters are selected by their Java class names: `StringConverter`, `SimpleHeaderConverter`, `JsonConverter` (with
+//! or without schemas), `ByteArrayConverter`, `BinaryDataConverter` and the converters for primitive types. A converter
+//! is prepared once for a schema and then serializes the values that the router passes to it. It knows nothing about
+//! topics or column roles. Converters that need a schema registry are rejected by name.
 //!
-//! Text goes through none of them where a slice of the frame is what they would write ([`Prepared::passes`]).
+//! The router skips the converter when its output would equal the column's text in the frame ([`Prepared::passes`]).
 
 mod choice;
 mod converter;

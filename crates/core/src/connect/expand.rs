@@ -1,22 +1,26 @@
-//! A JSON payload made a structure, as `table.expand.json.payload` asks for.
+//! Expands a JSON payload into a Connect struct (`table.expand.json.payload`).
 //!
-//! Debezium's router parses the text with a stock Jackson, infers a schema from the document (`JsonSchemaData`) and then makes the
-//! document a value of that schema. Here is the same in three steps: [`parse`], [`shape`], [`fill`]. What is inferred and what
-//! is lost of a document, such as nulls, empty arrays and digits beyond a double's, is Debezium's own and stays so.
+//! Debezium's router parses the text with a default Jackson mapper, infers a schema from the document
+//! (`JsonSchemaData`) and converts the document to a value of that schema. This module has the same three steps:
+//! [`parse`], [`shape`] and [`fill`]. It deliberately infers the same types as Debezium and loses the same data, such
+//! as nulls, empty arrays and digits beyond double precision.
 //!
-//! Where it differs:
+//! Differences from Debezium:
 //!
-//! - Its inference may succeed where the value then does not fit: an integer beyond 64 bits, an array at the top, an array with
-//!   members of two types. Its task dies of that wherever the converter minds schemas. Here the document is published as it is.
-//! - Of an array of unlike objects it makes one schema whose order of fields, and whose choice between members that differ in
-//!   themselves, change from one run of the JVM to the next; a nested object may lose fields by it. Here the order is that of first
-//!   appearance in the document, and nested objects are united too, so that nothing is lost.
-//! - Of an array of many unlike objects it makes a value that is thousands of times as large as the document, since each object has a
-//!   null for every field of the others, and Kafka or its memory then refuse it. Here such a document is published as it is.
-//! - With `field.name.adjustment.mode` it renames a member in the schema, does not find the new name in the document, and publishes
-//!   null. Here the value stands under the new name. Where two names become one, the document is published as it is.
+//! - Debezium can infer a schema that the value does not fit: for an integer wider than 64 bits, a top-level array, or
+//!   an array with elements of two types. Its task then fails if the converter uses the schema. walpost publishes the
+//!   document unexpanded.
+//! - Debezium merges an array of differently shaped objects into one schema. The field order, and the choice between
+//!   conflicting members, vary between JVM runs, and nested objects can lose fields. walpost orders fields by first
+//!   appearance and also merges nested objects, so no field is lost.
+//! - An array of many differently shaped objects can expand to thousands of times the size of the document, because
+//!   each object gets a null for every field of the others. Kafka then rejects the record, or Debezium runs out of
+//!   memory. walpost publishes such a document unexpanded.
+//! - With `field.name.adjustment.mode`, Debezium renames a member in the schema, fails to find the new name in the
+//!   document, and publishes null. walpost publishes the value under the new name. If two adjusted names collide, it
+//!   publishes the document unexpanded.
 //!
-//! What it refuses to do: fail. Text that Jackson does not take, or that no schema comes of, stays the text that it is.
+//! Expansion never fails. If Jackson would reject the text, or no schema can be inferred, the payload stays text.
 
 mod document;
 mod fill;
@@ -36,7 +40,7 @@ use self::document::Document;
 use crate::connect::java_text::json_string;
 use crate::connect::{Schema, Value};
 
-/// The router's options about it.
+/// The router options that control expansion.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Settings {
     /// `table.json.payload.null.behavior`
@@ -47,21 +51,21 @@ pub struct Settings {
     pub names: FieldNameAdjustment,
 }
 
-/// What a payload becomes.
+/// The result of expanding a payload.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Expanded {
-    /// It stays the text that it is.
+    /// The payload stays text.
     Unchanged,
-    /// A structure. A surrogate without its other half, which an escape in the document can name, stands in its strings in the three
-    /// bytes that UTF-8 would have for it.
+    /// A struct and its schema. A `\u` escape in the document can produce an unpaired surrogate, which is stored in
+    /// strings as a three-byte UTF-8 style sequence (WTF-8).
     Structure(Arc<Schema>, Value),
-    /// A document of which no schema can be made: compact, with its numbers as they were written. Debezium's task dies of it where the
-    /// converter minds schemas. For an empty array it is the string of the whole text, for there Debezium keeps the text and
-    /// loses the schema alone.
+    /// A document that fits no schema, as compact JSON with its numbers unchanged. Debezium's task fails on such a
+    /// document if the converter uses the schema. For a top-level empty array, this is the whole text as a JSON string,
+    /// because Debezium keeps the text and only drops the schema.
     Document(Bytes),
 }
 
-/// Expands a payload. `name` is that of its column, which the names of structs begin with.
+/// Expands a payload. `name` is the column name, which becomes the prefix of struct names.
 #[must_use]
 pub fn expand(text: &str, name: &str, settings: Settings) -> Expanded {
     if !text.starts_with(['{', '[']) {
@@ -70,11 +74,11 @@ pub fn expand(text: &str, name: &str, settings: Settings) -> Expanded {
     let Ok(document) = Document::parse(text, settings.names) else { return Expanded::Unchanged };
     let shape = match shape::infer(&document, name, settings) {
         Ok(Some(shape)) => shape,
-        Ok(None) => return Expanded::Document(string_of(text)),
-        Err(shape::NoShape::Inconsistent) => return Expanded::Unchanged,
-        Err(shape::NoShape::TooLarge) => return Expanded::Document(document.compact()),
+        Ok(None) => return Expanded::Document(to_json_string(text)),
+        Err(shape::InferenceError::Inconsistent) => return Expanded::Unchanged,
+        Err(shape::InferenceError::TooLarge) => return Expanded::Document(document.compact()),
     };
-    if document.is_to_stay {
+    if document.has_invalid_names {
         return Expanded::Document(document.compact());
     }
     let schema = shape.into_schema();
@@ -84,8 +88,8 @@ pub fn expand(text: &str, name: &str, settings: Settings) -> Expanded {
     }
 }
 
-/// The text as a string in JSON.
-fn string_of(text: &str) -> Bytes {
+/// Encodes `text` as a JSON string.
+fn to_json_string(text: &str) -> Bytes {
     let mut out = Vec::new();
     json_string(&mut out, text.as_bytes());
     Bytes::from(out)

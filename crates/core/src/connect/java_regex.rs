@@ -1,15 +1,19 @@
-//! Regular expressions and replacement strings as `java.util.regex` reads them.
+//! Regular expressions and replacement strings with the semantics of `java.util.regex`.
 //!
-//! Debezium hands `route.topic.regex` and `route.topic.replacement` to Java. A configuration that was written for it has to
-//! route to the same topics here, so both are read by Java's grammar and Java's meaning, as of JDK 17: a [`Pattern`] is
-//! translated, a [`Replacement`] interpreted. The translation spells everything out (flags, classes, line terminators), so
-//! that no rule of the engine beneath can differ unnoticed; it runs in linear time unless the pattern itself looks around or
-//! back, and then under a step limit.
+//! Debezium passes `route.topic.regex` and `route.topic.replacement` to Java. A Debezium configuration must route to
+//! the same topics in walpost, so both options follow the syntax and semantics of JDK 17. A [`Pattern`] is translated
+//! for the `fancy_regex` engine, and a [`Replacement`] is interpreted. The translation makes flags, classes and line
+//! terminators explicit, so the engine's own rules cannot silently change the result. Matching takes linear time unless
+//! the pattern uses lookaround or backreferences, in which case a step limit applies.
 //!
-//! What it refuses to do: guess. A construct that cannot be translated exactly is refused when the relay starts, by name and
-//! position. What remains: the tables of Unicode are newer than those of JDK 17; `\b` follows JDK 19 (its word characters are
-//! those of `\w`), and a combining mark after a word does not extend it; and where an attempt failed after a look-ahead, an
-//! atomic group or a possessive quantifier, Java may keep what a group in there had captured, which here is gone.
+//! A construct that cannot be translated exactly is rejected at startup, with its name and position. These differences
+//! from JDK 17 remain:
+//!
+//! - The Unicode tables are newer.
+//! - `\b` follows JDK 19, where word characters are those of `\w`. A combining mark after a word does not extend the
+//!   word.
+//! - When a match attempt fails after a lookahead, atomic group or possessive quantifier, Java may keep the captures
+//!   made inside it. walpost discards them.
 
 mod class;
 mod escape;
@@ -24,25 +28,25 @@ mod source;
 pub(crate) use pattern::{Pattern, StepLimit};
 pub(crate) use replacement::Replacement;
 
-/// Why a pattern or a replacement is refused.
+/// Why a pattern or replacement string is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Refusal {
-    /// Something in it, at this character (from 1).
-    #[error("{what}, at character {position}")]
+    /// An error at one position.
+    #[error("at character {position}, {message}")]
     At {
-        /// Where it stands.
+        /// The position in characters, starting at 1.
         position: usize,
-        /// What is wrong with it.
-        what: String,
+        /// A description of the error.
+        message: String,
     },
-    /// All of it: the engine does not take the translation.
+    /// The regex engine cannot compile the translated pattern.
     #[error("{0}")]
-    Whole(String),
+    Compile(String),
 }
 
 impl Refusal {
-    fn at(position: usize, what: impl Into<String>) -> Self {
-        Self::At { position, what: what.into() }
+    fn at(position: usize, message: impl Into<String>) -> Self {
+        Self::At { position, message: message.into() }
     }
 }
 

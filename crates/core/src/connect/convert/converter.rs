@@ -1,10 +1,10 @@
-//! Connect's converters by their class names, each made ready once for a schema and then used for many values.
+//! The converter API: configure a [`Converter`], prepare it once for a schema, then convert many values.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::choice::{Class, Reading, Single};
+use super::choice::{ChoiceParser, Class, Primitive};
 use super::header_text::header_text;
 use super::json::JsonOptions;
 use super::text::text;
@@ -12,19 +12,19 @@ use crate::connect::column::TextForm;
 use crate::connect::{ConverterChoice, Schema, SchemaType, Value, logical};
 use crate::util::options::OptionError;
 
-/// What a converter is for: its options have another prefix and another default on each side.
+/// The part of a record that a converter writes. Each part has its own option prefix and default.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Side {
-    /// The key of a record.
+    /// The record key.
     Key,
-    /// Its value.
+    /// The record value.
     Value,
-    /// A header.
+    /// A record header.
     Header,
 }
 
 impl Side {
-    /// The option that names the converter.
+    /// Returns the name of the option that selects the converter.
     #[must_use]
     pub const fn option(self) -> &'static str {
         match self {
@@ -35,33 +35,34 @@ impl Side {
     }
 }
 
-/// A converter as it was chosen.
+/// A configured converter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Converter {
     class: Class,
     warnings: Vec<String>,
 }
 
-/// A converter made ready for the values of one schema.
+/// A converter that is prepared for one schema.
 #[derive(Debug, Clone)]
 pub struct Prepared {
     schema: Option<Arc<Schema>>,
     form: Form,
 }
 
-/// What is written.
+/// The output format.
 #[derive(Debug, Clone)]
 enum Form {
     Text,
     HeaderText,
-    /// With what stands before every value.
+    /// JSON, with the prefix that precedes every value.
     Json(JsonOptions, Bytes),
-    /// With what writes a decimal, which Java holds as a number although its schema says bytes: its null is that of bytes all the same.
+    /// Raw bytes, with the delegate's format if the schema is a decimal. A decimal has a bytes schema, but Java holds
+    /// it as a number, so it goes to the delegate. A null decimal is still treated as null bytes.
     Bytes(Option<Box<Form>>),
-    Single(Single),
+    Primitive(Primitive),
 }
 
-/// A value that the converter cannot write. It never tells what the value was.
+/// The converter cannot serialize a value. The message never includes the value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct ConvertError(String);
@@ -73,45 +74,45 @@ impl ConvertError {
 }
 
 impl Default for Converter {
-    /// `StringConverter`
+    /// Returns a `StringConverter`.
     fn default() -> Self {
         Self { class: Class::Text, warnings: Vec::new() }
     }
 }
 
 impl Converter {
-    /// The converter of this class with these options.
+    /// Creates a converter from its class name and options.
     ///
     /// # Errors
-    /// Nobody knows the class, an option is nearly one of its own, or a value makes no sense.
+    /// Fails if the class is unknown, an option name looks like a typo, or an option value is invalid.
     pub fn new(choice: &ConverterChoice, side: Side) -> Result<Self, OptionError> {
-        let mut reading = Reading { option: side.option().to_owned(), warnings: Vec::new() };
-        let class = reading.class(choice, side)?;
-        Ok(Self { class, warnings: reading.warnings })
+        let mut parser = ChoiceParser { option: side.option().to_owned(), warnings: Vec::new() };
+        let class = parser.class(choice, side)?;
+        Ok(Self { class, warnings: parser.warnings })
     }
 
-    /// A sentence for each of its options that changes nothing.
+    /// Returns warnings about ignored options and outdated class names.
     #[must_use]
     pub fn warnings(&self) -> &[String] {
         &self.warnings
     }
 
-    /// Whether what it writes tells of schemas, by name.
+    /// Returns whether the output includes schemas, and therefore schema names.
     #[must_use]
     pub fn writes_schemas(&self) -> bool {
         self.class.json().is_some_and(|options| options.has_schemas)
     }
 
-    /// Whether what it writes is JSON, so that a document without a schema can be part of it.
+    /// Returns whether the output is JSON, which can embed a document that has no schema.
     #[must_use]
     pub fn writes_json(&self) -> bool {
         self.class.json().is_some()
     }
 
-    /// Makes it ready for values of a schema; `None` for values without one ([`Value::Json`]).
+    /// Prepares the converter for a schema. Pass `None` for values without one ([`Value::Json`]).
     ///
     /// # Errors
-    /// It takes no values of such a schema. "It" in the sentence is the column.
+    /// Fails if the converter does not support the schema. The message does not name the column, so the caller must.
     pub fn prepare(&self, schema: Option<&Arc<Schema>>) -> Result<Prepared, String> {
         let form = form(&self.class, schema.map(Arc::as_ref))?;
         Ok(Prepared { schema: schema.cloned(), form })
@@ -119,12 +120,12 @@ impl Converter {
 }
 
 impl Class {
-    /// The options of the converter that writes what is no bytes, where that is JSON.
+    /// Returns the JSON options if this class or its delegate is `JsonConverter`.
     fn json(&self) -> Option<&JsonOptions> {
         match self {
             Self::Json(options) => Some(options),
             Self::BinaryData(Some(delegate)) => delegate.json(),
-            Self::Text | Self::HeaderText | Self::Bytes | Self::BinaryData(None) | Self::Single(_) => None,
+            Self::Text | Self::HeaderText | Self::Bytes | Self::BinaryData(None) | Self::Primitive(_) => None,
         }
     }
 }
@@ -136,10 +137,9 @@ fn form(class: &Class, schema: Option<&Schema>) -> Result<Form, String> {
         Class::Text => Ok(Form::Text),
         Class::HeaderText => Ok(Form::HeaderText),
         Class::Json(options) => {
-            let opening = options
-                .opening(schema)
-                .map_err(|error| format!("it has a schema that JsonConverter cannot write: {error}"))?;
-            Ok(Form::Json(*options, Bytes::from(opening)))
+            let prefix =
+                options.prefix(schema).map_err(|error| format!("JsonConverter cannot write the schema: {error}"))?;
+            Ok(Form::Json(*options, Bytes::from(prefix)))
         }
         Class::BinaryData(Some(delegate)) if is_bytes && is_decimal => {
             form(delegate, schema).map(|delegate| Form::Bytes(Some(Box::new(delegate))))
@@ -147,25 +147,27 @@ fn form(class: &Class, schema: Option<&Schema>) -> Result<Form, String> {
         Class::Bytes | Class::BinaryData(_) if is_bytes => Ok(Form::Bytes(None)),
         Class::BinaryData(Some(delegate)) => form(delegate, schema),
         Class::Bytes => Err(format!(
-            "it holds {}, and ByteArrayConverter takes bytes alone; choose StringConverter or JsonConverter, or BinaryDataConverter with \
-             a delegate.converter.type",
-            in_words(schema)
+            "the type is {}, but ByteArrayConverter only accepts bytes; choose StringConverter or JsonConverter, or \
+             BinaryDataConverter with a delegate.converter.type",
+            describe_type(schema)
         )),
         Class::BinaryData(None) => Err(format!(
-            "it holds {}, and BinaryDataConverter takes bytes alone unless delegate.converter.type names the converter of what is not, \
-             such as org.apache.kafka.connect.storage.StringConverter",
-            in_words(schema)
+            "the type is {}, but BinaryDataConverter only accepts bytes; set delegate.converter.type to a converter \
+             for other types, such as org.apache.kafka.connect.storage.StringConverter",
+            describe_type(schema)
         )),
-        Class::Single(single) if schema.is_some_and(|schema| single.takes(schema)) => Ok(Form::Single(*single)),
-        Class::Single(_) => Err(format!(
-            "it holds {}, which {} does not take; choose StringConverter or JsonConverter",
-            in_words(schema),
+        Class::Primitive(primitive) if schema.is_some_and(|schema| primitive.accepts(schema)) => {
+            Ok(Form::Primitive(*primitive))
+        }
+        Class::Primitive(_) => Err(format!(
+            "the type is {}, which {} does not accept; choose StringConverter or JsonConverter",
+            describe_type(schema),
             class.name()
         )),
     }
 }
 
-fn in_words(schema: Option<&Schema>) -> String {
+fn describe_type(schema: Option<&Schema>) -> String {
     match schema {
         Some(Schema { kind, name: Some(name), .. }) => format!("{} ({name})", kind.name()),
         Some(Schema { kind, .. }) => kind.name().to_owned(),
@@ -173,9 +175,10 @@ fn in_words(schema: Option<&Schema>) -> String {
     }
 }
 
-impl Single {
-    /// Java casts to the very class, and holds Connect's own dates in another.
-    fn takes(self, schema: &Schema) -> bool {
+impl Primitive {
+    /// Returns whether the converter accepts `schema`. Java casts the value to one exact class, so it rejects Connect's
+    /// date and time types, which it holds as `java.util.Date`.
+    fn accepts(self, schema: &Schema) -> bool {
         let is_date = [logical::CONNECT_DATE, logical::CONNECT_TIME, logical::CONNECT_TIMESTAMP]
             .iter()
             .any(|name| schema.is_named(name));
@@ -192,7 +195,7 @@ impl Single {
     }
 
     fn bytes(self, value: &Value) -> Result<Option<Bytes>, ConvertError> {
-        let out_of_range = |_| ConvertError::new("it is out of the range of its type".to_owned());
+        let out_of_range = |_| ConvertError::new("the value is out of range for its type".to_owned());
         Ok(Some(match (self, value) {
             (_, Value::Null) => return Ok(None),
             (Self::Short, Value::Integer(value)) => {
@@ -209,7 +212,7 @@ impl Single {
             }
             (Self::Double, Value::Float64(value)) => big_endian(&value.to_be_bytes()),
             (Self::Boolean, Value::Boolean(value)) => big_endian(&[u8::from(*value)]),
-            _ => return Err(not_of_its_schema()),
+            _ => return Err(schema_mismatch()),
         }))
     }
 }
@@ -218,37 +221,37 @@ fn big_endian(bytes: &[u8]) -> Bytes {
     Bytes::copy_from_slice(bytes)
 }
 
-fn not_of_its_schema() -> ConvertError {
-    ConvertError::new("its value is not what its schema says".to_owned())
+fn schema_mismatch() -> ConvertError {
+    ConvertError::new("the value does not match its schema".to_owned())
 }
 
 impl Prepared {
-    /// Whether text of this form, where it is not NULL, is what it would write: then nobody need read it.
+    /// Returns whether the output for non-NULL text of this form is the text itself, so the caller can skip parsing it.
     #[must_use]
     pub fn passes(&self, form: TextForm) -> bool {
         match (&self.form, form) {
-            (_, TextForm::Other) | (Form::Bytes(_) | Form::Single(_), _) => false,
+            (_, TextForm::Other) | (Form::Bytes(_) | Form::Primitive(_), _) => false,
             (Form::Text | Form::HeaderText, TextForm::Verbatim | TextForm::Digits) => true,
             (Form::Json(options, _), TextForm::Digits) => !options.has_schemas,
             (Form::Json(..), TextForm::Verbatim) => false,
         }
     }
 
-    /// How many bytes it keeps of the schema.
+    /// Returns the number of bytes that the cached, serialized schema occupies.
     pub(crate) fn length(&self) -> usize {
         match &self.form {
-            Form::Json(_, opening) => opening.len(),
-            Form::Text | Form::HeaderText | Form::Bytes(_) | Form::Single(_) => 0,
+            Form::Json(_, prefix) => prefix.len(),
+            Form::Text | Form::HeaderText | Form::Bytes(_) | Form::Primitive(_) => 0,
         }
     }
 
-    /// Writes a value; `None` is Kafka's null.
+    /// Serializes a value. Returns `None` for a Kafka null.
     ///
-    /// Null is null here, but for `JsonConverter`, which writes the default of the schema in its place or a null of its own. The
-    /// default that takes the place of a column's NULL before any converter sees it is for [`Schema::null`].
+    /// A null value becomes a Kafka null, except with `JsonConverter`, which writes the schema's default or a JSON
+    /// `null`. Use [`Schema::null`] to replace a column's NULL with its default before conversion.
     ///
     /// # Errors
-    /// The value cannot be written.
+    /// Fails if the converter cannot serialize the value.
     pub fn convert(&self, value: &Value) -> Result<Option<Bytes>, ConvertError> {
         write(&self.form, self.schema.as_deref(), value)
     }
@@ -258,39 +261,39 @@ fn write(form: &Form, schema: Option<&Schema>, value: &Value) -> Result<Option<B
     match (form, value) {
         (Form::Text, _) => Ok(text(schema, value)),
         (Form::HeaderText, _) => Ok(header_text(schema, value)),
-        (Form::Json(options, opening), _) => json(*options, opening, schema, value),
+        (Form::Json(options, prefix), _) => json(*options, prefix, schema, value),
         (Form::Bytes(_), Value::Null) => Ok(None),
         (Form::Bytes(_), Value::Bytes(bytes)) => Ok(Some(bytes.clone())),
         (Form::Bytes(Some(delegate)), _) => write(delegate, schema, value),
         (Form::Bytes(None), Value::Decimal(_)) => Err(ConvertError::new(
-            "it is a decimal, and the converter takes bytes alone; choose JsonConverter or StringConverter, or a \
-             delegate.converter.type for BinaryDataConverter",
+            "the value is a decimal, but the converter only accepts bytes; choose JsonConverter or StringConverter, or \
+             set delegate.converter.type for BinaryDataConverter",
         )),
-        (Form::Bytes(None), _) => Err(not_of_its_schema()),
-        (Form::Single(single), _) => single.bytes(value),
+        (Form::Bytes(None), _) => Err(schema_mismatch()),
+        (Form::Primitive(primitive), _) => primitive.bytes(value),
     }
 }
 
 fn json(
     options: JsonOptions,
-    opening: &Bytes,
+    prefix: &Bytes,
     schema: Option<&Schema>,
     value: &Value,
 ) -> Result<Option<Bytes>, ConvertError> {
-    let closing = options.closing();
+    let suffix = options.suffix();
     let length = match value {
         Value::String(text) | Value::Bytes(text) | Value::Json(text) => text.len(),
         _ => 0,
     };
-    let mut out = Vec::with_capacity(opening.len() + length + 2 + closing.len());
-    out.extend_from_slice(opening);
+    let mut out = Vec::with_capacity(prefix.len() + length + 2 + suffix.len());
+    out.extend_from_slice(prefix);
     match (schema, value) {
         (None, Value::Null) => return Ok(None),
-        (None, Value::Json(document)) if opening.is_empty() => return Ok(Some(document.clone())),
+        (None, Value::Json(document)) if prefix.is_empty() => return Ok(Some(document.clone())),
         (None, Value::Json(document)) => out.extend_from_slice(document),
-        (None, _) => return Err(not_of_its_schema()),
+        (None, _) => return Err(schema_mismatch()),
         (Some(schema), value) => options.value(&mut out, schema, value)?,
     }
-    out.extend_from_slice(closing);
+    out.extend_from_slice(suffix);
     Ok(Some(Bytes::from(out)))
 }

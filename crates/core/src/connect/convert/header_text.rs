@@ -1,14 +1,14 @@
-//! `SimpleHeaderConverter`: the text form of Connect's `Values.convertToString`, without a schema.
+//! `SimpleHeaderConverter`: the output of Connect's `Values.convertToString`, which includes no schema.
 //!
-//! A string is itself and bytes are Base64; lists, maps and structs look like JSON, with strings and bytes in quotes, of which
-//! nothing but `"` and `\` is escaped; dates stand without quotes. A struct's field that is null is its default.
+//! Strings are written unchanged and bytes as Base64. Lists, maps and structs resemble JSON: nested strings and bytes
+//! are quoted, only `"` and `\` are escaped, and dates are unquoted. A null struct field is replaced by its default.
 
 use bytes::Bytes;
 
 use super::text::{entry_of, fields_of, item_of, java_date, separate};
 use crate::connect::{Schema, Value, java_text};
 
-/// The text of a value; `None` for null.
+/// Formats a value as text. Returns `None` for null.
 pub(super) fn header_text(schema: Option<&Schema>, value: &Value) -> Option<Bytes> {
     match value {
         Value::Null => None,

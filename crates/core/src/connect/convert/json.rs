@@ -1,29 +1,29 @@
-//! `JsonConverter`, with and without schemas: compact, as Jackson writes it.
+//! `JsonConverter`, with or without schemas. The output is compact JSON, as Jackson writes it.
 //!
-//! What stands the same before every value of a schema (`{"schema":…,"payload":`) is written once, when the converter is made
-//! ready; a value is then written straight after it.
+//! All values of a schema share the same prefix (`{"schema":…,"payload":`). It is serialized once, when the converter
+//! is prepared, and each value is written directly after it.
 
 use super::ConvertError;
 use crate::connect::java_text::json_string;
 use crate::connect::{Decimal, Field, Schema, SchemaType, Value, java_text, logical};
 
-/// The converter's own options.
+/// The options of `JsonConverter`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct JsonOptions {
     /// `schemas.enable`: whether a value is wrapped with its schema.
     pub(super) has_schemas: bool,
-    /// `decimal.format`: whether decimals are numbers, and not the Base64 of their unscaled value.
+    /// `decimal.format`: whether decimals are written as numbers instead of the Base64 of their unscaled value.
     pub(super) has_numeric_decimals: bool,
-    /// `replace.null.with.default`: whether the default of a schema takes the place of null.
+    /// `replace.null.with.default`: whether the schema's default replaces null.
     pub(super) replaces_null: bool,
 }
 
 impl JsonOptions {
-    /// What Connect's converter does unless it is told otherwise.
+    /// Kafka Connect's defaults.
     pub(super) const DEFAULT: Self = Self { has_schemas: true, has_numeric_decimals: false, replaces_null: true };
 
-    /// What stands before every value of this schema.
-    pub(super) fn opening(self, schema: Option<&Schema>) -> Result<Vec<u8>, ConvertError> {
+    /// Returns the bytes that precede every value of this schema.
+    pub(super) fn prefix(self, schema: Option<&Schema>) -> Result<Vec<u8>, ConvertError> {
         let mut out = Vec::new();
         if self.has_schemas {
             out.extend_from_slice(br#"{"schema":"#);
@@ -36,12 +36,12 @@ impl JsonOptions {
         Ok(out)
     }
 
-    /// What stands after every value.
-    pub(super) const fn closing(self) -> &'static [u8] {
+    /// Returns the bytes that follow every value.
+    pub(super) const fn suffix(self) -> &'static [u8] {
         if self.has_schemas { b"}" } else { b"" }
     }
 
-    /// Writes a schema, of a field where it is one's.
+    /// Writes a schema. `field` is the field name if the schema belongs to a struct field.
     fn schema(self, out: &mut Vec<u8>, schema: &Schema, field: Option<&str>) -> Result<(), ConvertError> {
         text_member(out, br#"{"type":"#, schema.kind.name());
         match &schema.kind {
@@ -60,7 +60,7 @@ impl JsonOptions {
         }
         out.extend_from_slice(br#","optional":"#);
         out.extend_from_slice(if schema.is_optional { b"true" } else { b"false" });
-        what_is_said(out, schema);
+        schema_metadata(out, schema);
         if let Some(default) = &schema.default {
             out.extend_from_slice(br#","default":"#);
             self.value(out, schema, default)?;
@@ -95,11 +95,16 @@ impl JsonOptions {
             (Value::Decimal(decimal), _) => self.decimal(out, schema, decimal)?,
             (Value::Json(document), _) => out.extend_from_slice(document),
             (Value::Array(items), SchemaType::Array(item)) => self.array(out, item, items)?,
-            (Value::Map(entries), SchemaType::Map(key, of)) => self.map(out, key, of, entries)?,
+            (Value::Map(entries), SchemaType::Map(key, value_schema)) => self.map(out, key, value_schema, entries)?,
             (Value::Struct(values), SchemaType::Struct(fields)) if values.len() == fields.len() => {
                 self.structure(out, fields, values)?;
             }
-            _ => return Err(ConvertError::new(format!("it is not the {} that its schema says", schema.kind.name()))),
+            _ => {
+                return Err(ConvertError::new(format!(
+                    "the value does not match its schema type {}",
+                    schema.kind.name()
+                )));
+            }
         }
         Ok(())
     }
@@ -111,7 +116,9 @@ impl JsonOptions {
                 out.extend_from_slice(b"null");
                 Ok(())
             }
-            _ => Err(ConvertError::new("it is null where its schema knows neither null nor a default".to_owned())),
+            _ => Err(ConvertError::new(
+                "the value is null, but its schema is not optional and no default applies".to_owned(),
+            )),
         }
     }
 
@@ -123,7 +130,7 @@ impl JsonOptions {
         let scale =
             schema.parameters.iter().find(|(name, _)| &**name == "scale").and_then(|(_, scale)| scale.parse().ok());
         if scale != Some(decimal.scale) || !schema.is_named(logical::DECIMAL) {
-            return Err(ConvertError::new("it is a decimal of another scale than its schema says".to_owned()));
+            return Err(ConvertError::new("the decimal's scale does not match its schema".to_owned()));
         }
         base64(out, &java_text::unscaled_bytes(decimal));
         Ok(())
@@ -139,7 +146,7 @@ impl JsonOptions {
         Ok(())
     }
 
-    /// An object where the keys are strings, and an array of pairs elsewhere.
+    /// Writes a map as an object if the keys are strings, and as an array of pairs otherwise.
     fn map(
         self,
         out: &mut Vec<u8>,
@@ -185,8 +192,8 @@ impl JsonOptions {
     }
 }
 
-/// Name, version, doc and parameters.
-fn what_is_said(out: &mut Vec<u8>, schema: &Schema) {
+/// Writes the schema's name, version, doc and parameters.
+fn schema_metadata(out: &mut Vec<u8>, schema: &Schema) {
     if let Some(name) = &schema.name {
         text_member(out, br#","name":"#, name);
     }
@@ -219,7 +226,7 @@ fn comma(out: &mut Vec<u8>, index: usize) {
     }
 }
 
-/// What is no number in JSON, `NaN` and the infinities, stands in quotes.
+/// Writes a float. `NaN` and the infinities are quoted, because JSON has no numbers for them.
 fn number(out: &mut Vec<u8>, is_finite: bool, write: impl FnOnce(&mut Vec<u8>)) {
     if is_finite {
         return write(out);

@@ -15,8 +15,8 @@ fn prepared(class: &str, options: &[(&str, &str)], schema: Option<&Arc<Schema>>)
     Converter::new(&choice(class, options), Side::Header).unwrap().prepare(schema)
 }
 
-/// What a converter writes, as text; `None` for null.
-fn written(class: &str, options: &[(&str, &str)], schema: &Arc<Schema>, value: &Value) -> Option<String> {
+/// Returns the converter's output as text, or `None` for null.
+fn converted(class: &str, options: &[(&str, &str)], schema: &Arc<Schema>, value: &Value) -> Option<String> {
     let bytes = prepared(class, options, Some(schema)).unwrap().convert(value).unwrap();
     bytes.map(|bytes| String::from_utf8(bytes.to_vec()).unwrap())
 }
@@ -48,7 +48,7 @@ fn decimal_schema(scale: i32) -> Schema {
     Schema::of(SchemaType::Bytes).named(logical::DECIMAL, 1).with_parameter("scale", scale.to_string())
 }
 
-/// A struct of everything, and a value of it.
+/// Returns a struct schema that covers every kind of type, and a value for it.
 fn everything() -> (Arc<Schema>, Value) {
     let default = Some(text("d\"e"));
     let nested = Schema {
@@ -97,34 +97,34 @@ fn everything() -> (Arc<Schema>, Value) {
 }
 
 #[test]
-fn half_a_pair_of_surrogates_is_a_question_mark_where_java_writes_a_text_of_a_struct() {
+fn string_converter_replaces_unpaired_surrogates_in_structs() {
     let fields = vec![field("a", Schema::of(SchemaType::String)), field("b", Schema::of(SchemaType::String))];
     let value = |bytes: &'static [u8]| Value::String(Bytes::from_static(bytes));
     let cases: [(&'static [u8], &str); 4] =
         [(b"\xED\xA0\x80", "?"), (b"x\xED\xBF\xBFy\xED\xA0\xBD", "x?y?"), (b"\xED\x9F\xBF", "\u{D7FF}"), (b"", "")];
     for (bytes, expected) in cases {
         let both = Value::Struct(vec![value(bytes), text("é")]);
-        let written = written("StringConverter", &[], &of(SchemaType::Struct(fields.clone())), &both);
-        assert_eq!(written, Some(format!("Struct{{a={expected},b=é}}")));
+        let converted = converted("StringConverter", &[], &of(SchemaType::Struct(fields.clone())), &both);
+        assert_eq!(converted, Some(format!("Struct{{a={expected},b=é}}")));
     }
 }
 
 #[test]
-fn json_without_schemas_is_what_connect_writes() {
+fn json_without_schemas_matches_connect() {
     let (schema, value) = everything();
     let expected = concat!(
         r#"{"b":true,"f":1.5,"d":1.0E15,"nan":"NaN","t":"a\"b\\c\nd\uD83D\uDE00","by":"AP8=","dec":"AQ==","date":19756,"#,
         r#""time":14706789,"ts":1706933106789,"l":["x","y \"q\"",null],"lb":["AQ=="],"m":{"k":"v\\","z":null},"#,
         r#""mi":[[1,2],[3,4]],"n":{"t":"d\"e","x":null},"none":null,"e\\":{}}"#
     );
-    assert_eq!(written("JsonConverter", OFF, &schema, &value).unwrap(), expected);
+    assert_eq!(converted("JsonConverter", OFF, &schema, &value).unwrap(), expected);
     let numeric = [("schemas.enable", "false"), ("decimal.format", "numeric"), ("replace.null.with.default", "false")];
     let expected = expected.replace(r#""dec":"AQ==""#, r#""dec":1E-10"#).replace(r#""t":"d\"e""#, r#""t":null"#);
-    assert_eq!(written("JsonConverter", &numeric, &schema, &value).unwrap(), expected);
+    assert_eq!(converted("JsonConverter", &numeric, &schema, &value).unwrap(), expected);
 }
 
 #[test]
-fn json_with_schemas_is_what_connect_writes() {
+fn json_with_schemas_matches_connect() {
     let (schema, value) = everything();
     let nested = concat!(
         r#"{"type":"struct","fields":[{"type":"string","optional":true,"default":"d\"e","field":"t"},"#,
@@ -150,27 +150,27 @@ fn json_with_schemas_is_what_connect_writes() {
         r#"{"type":"struct","fields":[],"optional":false,"field":"e\\"}"#,
     ]
     .join(",");
-    let payload = written("JsonConverter", OFF, &schema, &value).unwrap();
+    let payload = converted("JsonConverter", OFF, &schema, &value).unwrap();
     let expected = format!(
         r#"{{"schema":{{"type":"struct","fields":[{fields}],"optional":false,"name":"s","version":3,"doc":"words \"here\""}},"payload":{payload}}}"#
     );
-    assert_eq!(written("JsonConverter", ON, &schema, &value).unwrap(), expected);
+    assert_eq!(converted("JsonConverter", ON, &schema, &value).unwrap(), expected);
 }
 
-/// But for the bytes, where Java writes an object's name.
+/// Bytes are the exception, because Java prints only an object description for them.
 #[test]
-fn text_is_what_java_makes_of_a_value() {
+fn string_converter_matches_java_to_string() {
     let (schema, value) = everything();
     let expected = concat!(
         "Struct{b=true,f=1.5,d=1.0E15,nan=NaN,t=a\"b\\c\nd😀,by=AP8=,dec=1E-10,date=Sat Feb 03 00:00:00 UTC 2024,",
         "time=Thu Jan 01 04:05:06 UTC 1970,ts=Sat Feb 03 04:05:06 UTC 2024,l=[x, y \"q\", null],lb=[AQ==],",
         "m={k=v\\, z=null},mi={1=2, 3=4},n=Struct{},e\\=Struct{}}"
     );
-    assert_eq!(written("StringConverter", &[], &schema, &value).unwrap(), expected);
+    assert_eq!(converted("StringConverter", &[], &schema, &value).unwrap(), expected);
 }
 
 #[test]
-fn a_header_is_what_connect_makes_of_a_value() {
+fn header_converter_matches_connect() {
     let (schema, value) = everything();
     let expected = concat!(
         r#"{"b":true,"f":1.5,"d":1.0E15,"nan":NaN,"t":"a\"b\\c"#,
@@ -179,11 +179,11 @@ fn a_header_is_what_connect_makes_of_a_value() {
         r#""l":["x","y \"q\"",null],"lb":["AQ=="],"m":{"k":"v\\","z":null},"mi":{1:2,3:4},"n":{"t":"d\"e","x":null},"#,
         r#""none":null,"e\\":{}}"#
     );
-    assert_eq!(written("SimpleHeaderConverter", &[], &schema, &value).unwrap(), expected);
+    assert_eq!(converted("SimpleHeaderConverter", &[], &schema, &value).unwrap(), expected);
 }
 
 #[test]
-fn a_single_value_is_written_by_each_converter_in_its_way() {
+fn each_converter_formats_scalars() {
     let int32 = of(SchemaType::Int32);
     let date = Arc::new(Schema::of(SchemaType::Int32).named(logical::CONNECT_DATE, 1));
     let cases = [
@@ -195,14 +195,14 @@ fn a_single_value_is_written_by_each_converter_in_its_way() {
         (date, Value::Integer(19_756), "Sat Feb 03 00:00:00 UTC 2024", "2024-02-03", "19756"),
     ];
     for (schema, value, as_text, as_header, as_json) in cases {
-        assert_eq!(written("StringConverter", &[], &schema, &value).as_deref(), Some(as_text));
-        assert_eq!(written("SimpleHeaderConverter", &[], &schema, &value).as_deref(), Some(as_header));
-        assert_eq!(written("JsonConverter", OFF, &schema, &value).as_deref(), Some(as_json));
+        assert_eq!(converted("StringConverter", &[], &schema, &value).as_deref(), Some(as_text));
+        assert_eq!(converted("SimpleHeaderConverter", &[], &schema, &value).as_deref(), Some(as_header));
+        assert_eq!(converted("JsonConverter", OFF, &schema, &value).as_deref(), Some(as_json));
     }
 }
 
 #[test]
-fn a_string_and_bytes_are_passed_on_without_a_copy() {
+fn strings_and_bytes_are_not_copied() {
     let original = Bytes::from_static(b"as it was");
     let cases = [
         ("StringConverter", SchemaType::String, Value::String(original.clone())),
@@ -212,16 +212,16 @@ fn a_string_and_bytes_are_passed_on_without_a_copy() {
         ("BinaryDataConverter", SchemaType::Bytes, Value::Bytes(original.clone())),
     ];
     for (class, kind, value) in cases {
-        let written = prepared(class, &[], Some(&of(kind))).unwrap().convert(&value).unwrap().unwrap();
-        assert_eq!(written.as_ptr(), original.as_ptr(), "{class}");
+        let converted = prepared(class, &[], Some(&of(kind))).unwrap().convert(&value).unwrap().unwrap();
+        assert_eq!(converted.as_ptr(), original.as_ptr(), "{class}");
     }
 }
 
 #[test]
-fn null_is_null_but_json_writes_one_of_its_own() {
+fn null_becomes_kafka_null_except_in_json() {
     let optional = Arc::new(Schema::of(SchemaType::Bytes).optional());
     for class in ["StringConverter", "SimpleHeaderConverter", "ByteArrayConverter", "BinaryDataConverter"] {
-        assert_eq!(written(class, &[], &optional, &Value::Null), None, "{class}");
+        assert_eq!(converted(class, &[], &optional, &Value::Null), None, "{class}");
     }
     let default = Some(Value::Integer(7));
     let with_default = Arc::new(Schema { default: default.clone(), ..Schema::of(SchemaType::Int32) });
@@ -236,23 +236,31 @@ fn null_is_null_but_json_writes_one_of_its_own() {
         (&optional_with_default, unreplaced, "null"),
     ];
     for (schema, options, expected) in cases {
-        assert_eq!(written("JsonConverter", options, schema, &Value::Null).as_deref(), Some(expected));
+        assert_eq!(converted("JsonConverter", options, schema, &Value::Null).as_deref(), Some(expected));
     }
 }
 
 #[test]
-fn json_refuses_what_its_schema_does_not_allow() {
+fn json_rejects_values_that_violate_the_schema() {
     let array = of(SchemaType::Array(of(SchemaType::String)));
     let cases = [
-        (of(SchemaType::String), Value::Null, "it is null where its schema knows neither null nor a default"),
+        (
+            of(SchemaType::String),
+            Value::Null,
+            "the value is null, but its schema is not optional and no default applies",
+        ),
         (
             array.clone(),
             Value::Array(vec![Value::Null]),
-            "it is null where its schema knows neither null nor a default",
+            "the value is null, but its schema is not optional and no default applies",
         ),
-        (Arc::new(decimal_schema(2)), decimal(1, 3), "it is a decimal of another scale than its schema says"),
-        (of(SchemaType::Int32), Value::Array(vec![]), "it is not the int32 that its schema says"),
-        (of(SchemaType::Struct(vec![])), Value::Struct(vec![Value::Null]), "it is not the struct that its schema says"),
+        (Arc::new(decimal_schema(2)), decimal(1, 3), "the decimal's scale does not match its schema"),
+        (of(SchemaType::Int32), Value::Array(vec![]), "the value does not match its schema type int32"),
+        (
+            of(SchemaType::Struct(vec![])),
+            Value::Struct(vec![Value::Null]),
+            "the value does not match its schema type struct",
+        ),
     ];
     for (schema, value, reason) in cases {
         let error = prepared("JsonConverter", OFF, Some(&schema)).unwrap().convert(&value).unwrap_err();
@@ -261,7 +269,7 @@ fn json_refuses_what_its_schema_does_not_allow() {
 }
 
 #[test]
-fn a_document_without_a_schema_is_written_as_it_is() {
+fn schemaless_document_is_written_unchanged() {
     let document = Value::Json(Bytes::from_static(br#"{"big":12345678901234567890}"#));
     let cases = [
         ("JsonConverter", OFF, r#"{"big":12345678901234567890}"#),
@@ -270,18 +278,18 @@ fn a_document_without_a_schema_is_written_as_it_is() {
         ("SimpleHeaderConverter", &[], r#"{"big":12345678901234567890}"#),
     ];
     for (class, options, expected) in cases {
-        let written = prepared(class, options, None).unwrap().convert(&document).unwrap();
-        assert_eq!(written.as_deref(), Some(expected.as_bytes()), "{class}");
+        let converted = prepared(class, options, None).unwrap().convert(&document).unwrap();
+        assert_eq!(converted.as_deref(), Some(expected.as_bytes()), "{class}");
         assert_eq!(prepared(class, options, None).unwrap().convert(&Value::Null), Ok(None), "{class}");
     }
     let envelope = of(SchemaType::Struct(vec![field("payload", Schema::of(SchemaType::String))]));
     let enveloped = Value::Struct(vec![document]);
     let expected = r#"{"payload":{"big":12345678901234567890}}"#;
-    assert_eq!(written("JsonConverter", OFF, &envelope, &enveloped).as_deref(), Some(expected));
+    assert_eq!(converted("JsonConverter", OFF, &envelope, &enveloped).as_deref(), Some(expected));
 }
 
 #[test]
-fn a_converter_for_one_type_writes_it_big_end_first() {
+fn primitive_converters_write_big_endian() {
     let cases: [(&str, SchemaType, Value, &[u8]); 9] = [
         ("ShortConverter", SchemaType::Int16, Value::Integer(-2), &[0xFF, 0xFE]),
         ("IntegerConverter", SchemaType::Int32, Value::Integer(258), &[0, 0, 1, 2]),
@@ -301,17 +309,17 @@ fn a_converter_for_one_type_writes_it_big_end_first() {
 }
 
 #[test]
-fn a_type_that_a_converter_does_not_take_is_refused_beforehand() {
+fn prepare_rejects_unsupported_types() {
     let date = Schema::of(SchemaType::Int32).named(logical::CONNECT_DATE, 1);
     let cases = [
         (
             "ByteArrayConverter",
             Schema::of(SchemaType::String),
-            "it holds string, and ByteArrayConverter takes bytes alone",
+            "the type is string, but ByteArrayConverter only accepts bytes",
         ),
-        ("BinaryDataConverter", Schema::of(SchemaType::String), "unless delegate.converter.type names the converter"),
-        ("LongConverter", Schema::of(SchemaType::Int32), "it holds int32, which LongConverter does not take"),
-        ("IntegerConverter", date, "it holds int32 (org.apache.kafka.connect.data.Date), which"),
+        ("BinaryDataConverter", Schema::of(SchemaType::String), "set delegate.converter.type to a converter"),
+        ("LongConverter", Schema::of(SchemaType::Int32), "the type is int32, which LongConverter does not accept"),
+        ("IntegerConverter", date, "the type is int32 (org.apache.kafka.connect.data.Date), which"),
     ];
     for (class, schema, expected) in cases {
         let reason = prepared(class, &[], Some(&Arc::new(schema))).unwrap_err();
@@ -319,21 +327,21 @@ fn a_type_that_a_converter_does_not_take_is_refused_beforehand() {
     }
     for class in ["ByteArrayConverter", "BinaryDataConverter", "LongConverter"] {
         let reason = prepared(class, &[], None).unwrap_err();
-        assert!(reason.starts_with("it holds a JSON document, "), "{reason}");
+        assert!(reason.starts_with("the type is a JSON document, "), "{reason}");
     }
 }
 
 #[test]
-fn binary_data_goes_past_the_delegate_and_all_else_goes_to_it() {
+fn binary_data_converter_delegates_everything_but_bytes() {
     let options = [
         ("delegate.converter.type.schemas.enable", "false"),
         ("delegate.converter.type", "org.apache.kafka.connect.json.JsonConverter"),
     ];
-    let written = |kind, value: Value| {
-        written("io.debezium.converters.BinaryDataConverter", &options, &of(kind), &value).unwrap()
+    let converted = |kind, value: Value| {
+        converted("io.debezium.converters.BinaryDataConverter", &options, &of(kind), &value).unwrap()
     };
-    assert_eq!(written(SchemaType::Bytes, bytes(b"{}")), "{}");
-    assert_eq!(written(SchemaType::String, text("{}")), r#""{}""#);
+    assert_eq!(converted(SchemaType::Bytes, bytes(b"{}")), "{}");
+    assert_eq!(converted(SchemaType::String, text("{}")), r#""{}""#);
     let decimals = Arc::new(decimal_schema(2).optional());
     let prepared = prepared("BinaryDataConverter", &options, Some(&decimals)).unwrap();
     assert_eq!(prepared.convert(&Value::Null), Ok(None));
@@ -341,7 +349,7 @@ fn binary_data_goes_past_the_delegate_and_all_else_goes_to_it() {
 }
 
 #[test]
-fn text_passes_where_it_is_what_would_be_written() {
+fn text_passes_through_when_output_would_be_identical() {
     let cases = [
         ("StringConverter", &[][..], SchemaType::String, [true, true, false]),
         ("SimpleHeaderConverter", &[], SchemaType::String, [true, true, false]),
@@ -364,7 +372,7 @@ fn text_passes_where_it_is_what_would_be_written() {
 }
 
 #[test]
-fn a_class_is_known_with_its_package_and_without_and_no_other() {
+fn accepts_only_known_classes_with_or_without_package() {
     for class in [
         "org.apache.kafka.connect.storage.StringConverter",
         "StringConverter",
@@ -378,33 +386,33 @@ fn a_class_is_known_with_its_package_and_without_and_no_other() {
             "org.apache.kafka.connect.json.JsonConvertor",
             "did you mean \"org.apache.kafka.connect.json.JsonConverter\"?",
         ),
-        ("io.confluent.connect.avro.AvroConverter", "needs a schema registry and is not offered"),
-        ("io.confluent.connect.json.JsonSchemaConverter", "needs a schema registry and is not offered"),
-        ("io.debezium.converters.CloudEventsConverter", "is not offered, for it wraps a change event"),
+        ("io.confluent.connect.avro.AvroConverter", "needs a schema registry and is not supported"),
+        ("io.confluent.connect.json.JsonSchemaConverter", "needs a schema registry and is not supported"),
+        ("io.debezium.converters.CloudEventsConverter", "is not supported, because it wraps the table's change event"),
         ("xConverter.StringConverter", "did you mean"),
-        ("nonsense", "there are StringConverter, JsonConverter, ByteArrayConverter,"),
-        ("SimpleHeaderConverter", "SimpleHeaderConverter makes headers only"),
+        ("nonsense", "choose one of StringConverter, JsonConverter, ByteArrayConverter,"),
+        ("SimpleHeaderConverter", "SimpleHeaderConverter only converts headers"),
     ];
     for (class, expected) in cases {
-        let fault = Converter::new(&choice(class, &[]), Side::Value).unwrap_err();
-        assert_eq!(fault.option, "value.converter");
-        assert!(fault.reason.contains(expected), "{}", fault.reason);
+        let error = Converter::new(&choice(class, &[]), Side::Value).unwrap_err();
+        assert_eq!(error.option, "value.converter");
+        assert!(error.reason.contains(expected), "{}", error.reason);
     }
 }
 
 #[test]
-fn an_option_that_is_nearly_one_is_refused_and_a_foreign_one_mentioned() {
+fn rejects_invalid_options_and_warns_about_unrelated_ones() {
     let cases = [
         ("JsonConverter", "schema.enable", "true", "did you mean \"schemas.enable\"?"),
         ("JsonConverter", "schemas.enable", "yes", "\"yes\" is none of true, false"),
-        ("JsonConverter", "schemas.cache.size", "many", "\"many\" is no number"),
+        ("JsonConverter", "schemas.cache.size", "many", "\"many\" is not an integer"),
         ("JsonConverter", "decimal.format", "text", "\"text\" is none of BASE64, NUMERIC"),
-        ("StringConverter", "converter.encoding", "ISO-8859-1", "text is published as UTF-8"),
+        ("StringConverter", "converter.encoding", "ISO-8859-1", "text is always published as UTF-8"),
     ];
     for (class, name, value, expected) in cases {
-        let fault = Converter::new(&choice(class, &[(name, value)]), Side::Key).unwrap_err();
-        assert_eq!(fault.option, format!("key.converter.{name}"));
-        assert!(fault.reason.contains(expected), "{}", fault.reason);
+        let error = Converter::new(&choice(class, &[(name, value)]), Side::Key).unwrap_err();
+        assert_eq!(error.option, format!("key.converter.{name}"));
+        assert!(error.reason.contains(expected), "{}", error.reason);
     }
     let accepted = [
         ("StringConverter", "converter.encoding", "utf8"),
@@ -416,13 +424,13 @@ fn an_option_that_is_nearly_one_is_refused_and_a_foreign_one_mentioned() {
         let converter = Converter::new(&choice(class, &[(name, value)]), Side::Key).unwrap();
         assert!(converter.warnings().is_empty(), "{name}");
     }
-    let foreign = Converter::new(&choice("JsonConverter", &[("schema.registry.url", "x")]), Side::Key).unwrap();
-    let expected = "key.converter.schema.registry.url: JsonConverter has no such option; it changes nothing";
-    assert_eq!(foreign.warnings(), [expected]);
+    let unrelated = Converter::new(&choice("JsonConverter", &[("schema.registry.url", "x")]), Side::Key).unwrap();
+    let expected = "key.converter.schema.registry.url: JsonConverter has no such option, so it is ignored";
+    assert_eq!(unrelated.warnings(), [expected]);
 }
 
 #[test]
-fn a_fault_of_a_delegate_bears_its_whole_name() {
+fn delegate_errors_name_the_full_option() {
     let cases = [
         (&[("delegate.converter.type", "SimpleHeaderConverter")][..], "value.converter.delegate.converter.type"),
         (
@@ -436,19 +444,22 @@ fn a_fault_of_a_delegate_bears_its_whole_name() {
         ),
     ];
     for (options, expected) in cases {
-        let fault = Converter::new(&choice("BinaryDataConverter", options), Side::Value).unwrap_err();
-        assert_eq!(fault.option, expected);
+        let error = Converter::new(&choice("BinaryDataConverter", options), Side::Value).unwrap_err();
+        assert_eq!(error.option, expected);
     }
 }
 
-/// Connect takes its schema for bytes, and so its null for theirs.
+/// A decimal has a bytes schema in Connect, so a null decimal is treated as null bytes.
 #[test]
-fn a_decimal_is_no_bytes_but_its_null_is() {
+fn byte_converters_reject_decimals_but_accept_null() {
     let schema = Arc::new(decimal_schema(2).optional());
     for class in ["ByteArrayConverter", "BinaryDataConverter"] {
         let prepared = prepared(class, &[], Some(&schema)).unwrap();
         assert_eq!(prepared.convert(&Value::Null), Ok(None), "{class}");
         let error = prepared.convert(&decimal(1230, 2)).unwrap_err();
-        assert!(error.to_string().starts_with("it is a decimal, and the converter takes bytes alone"), "{error}");
+        assert!(
+            error.to_string().starts_with("the value is a decimal, but the converter only accepts bytes"),
+            "{error}"
+        );
     }
 }

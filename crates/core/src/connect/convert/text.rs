@@ -1,14 +1,14 @@
-//! `StringConverter`: what Java's `toString` returns.
+//! `StringConverter`: the output of Java's `toString`.
 //!
-//! Where Java has no text but an object's name (`java.nio.HeapByteBuffer[pos=0 lim=4 cap=4]`, `[B@1b2c3d`), the bytes stand themselves:
-//! as they are where they are the whole value, and in Base64 within a struct, a list or a map, as `SimpleHeaderConverter` writes
-//! them there.
+//! For bytes, Java prints only an object description (`java.nio.HeapByteBuffer[pos=0 lim=4 cap=4]`, `[B@1b2c3d`).
+//! walpost writes the content instead: raw if the bytes are the whole value, and as Base64 inside a struct, list or
+//! map, as `SimpleHeaderConverter` does.
 
 use bytes::Bytes;
 
 use crate::connect::{Schema, SchemaType, Value, java_text, logical};
 
-/// The text of a value; `None` for null.
+/// Formats a value as text. Returns `None` for null.
 pub(super) fn text(schema: Option<&Schema>, value: &Value) -> Option<Bytes> {
     match value {
         Value::Null => None,
@@ -41,7 +41,7 @@ fn append(out: &mut Vec<u8>, schema: Option<&Schema>, value: &Value) {
     }
 }
 
-/// Java's encoder writes a question mark for a surrogate without its other half.
+/// Writes a string, replacing each unpaired surrogate with `?` as Java's encoder does.
 fn string(out: &mut Vec<u8>, text: &[u8]) {
     let mut rest = text;
     while let Some(found) = rest.windows(2).position(|pair| matches!(pair, [0xED, 0xA0..=0xBF])) {
@@ -75,7 +75,7 @@ fn map(out: &mut Vec<u8>, schema: Option<&Schema>, entries: &[(Value, Value)]) {
     out.push(b'}');
 }
 
-/// Fields that are null are left out.
+/// Writes a struct, omitting null fields.
 fn structure(out: &mut Vec<u8>, schema: Option<&Schema>, values: &[Value]) {
     out.extend_from_slice(b"Struct{");
     let fields = schema.map(fields_of).unwrap_or_default();
@@ -107,7 +107,7 @@ pub(super) fn fields_of(schema: &Schema) -> &[crate::connect::Field] {
     if let SchemaType::Struct(fields) = &schema.kind { fields } else { &[] }
 }
 
-/// The milliseconds since 1970 of a value that Java holds as a `java.util.Date`.
+/// Returns the milliseconds since the Unix epoch if Java holds values of this schema as `java.util.Date`.
 pub(super) fn java_date(schema: &Schema, value: i64) -> Option<i64> {
     match schema.name.as_deref()? {
         logical::CONNECT_DATE => Some(value.saturating_mul(86_400_000)),

@@ -1,42 +1,43 @@
-//! A JSON document in memory: the values that a schema is inferred from and filled with, and the text that they were read from.
+//! A parsed JSON document: its value tree and its source text.
 
 use std::borrow::Cow;
 
 use bytes::Bytes;
 
-/// A document.
+/// A parsed JSON document.
 #[derive(Debug)]
 pub(super) struct Document<'a> {
-    /// Its text, without what follows it.
+    /// The source text, up to the end of the root value.
     pub(super) text: &'a [u8],
-    /// The value.
+    /// The root value.
     pub(super) root: Node<'a>,
-    /// Whether no schema can name what it names: two names become one by the adjustment, or one is no Unicode.
-    pub(super) is_to_stay: bool,
+    /// Whether a schema cannot represent the member names, because two adjusted names collide or a name is not valid
+    /// Unicode.
+    pub(super) has_invalid_names: bool,
 }
 
-/// A value of a document.
+/// A JSON value.
 #[derive(Debug)]
 pub(super) enum Node<'a> {
     Null,
     Boolean(bool),
-    /// An integer of 64 bits.
+    /// An integer that fits in 64 bits.
     Integer(i64),
-    /// An integer beyond them.
-    Huge,
-    /// A number with a point or an exponent.
+    /// An integer that does not fit in 64 bits.
+    BigInteger,
+    /// A number with a decimal point or an exponent.
     Float(f64),
-    /// A string in UTF-8, in which a surrogate without its other half has three bytes of its own.
+    /// A UTF-8 string, except that an unpaired surrogate is encoded as three bytes (WTF-8).
     String(Cow<'a, [u8]>),
     Array(Vec<Node<'a>>),
     Object(Box<Object<'a>>),
 }
 
-/// The members of an object, each name once.
+/// A JSON object with unique member names.
 #[derive(Debug)]
 pub(super) struct Object<'a> {
     pub(super) members: Vec<Member<'a>>,
-    /// The members in the order of their names, where there are many.
+    /// Indexes into `members`, sorted by name. Empty for small objects.
     sorted: Vec<usize>,
 }
 
@@ -47,17 +48,17 @@ pub(super) struct Member<'a> {
 }
 
 impl<'a> Document<'a> {
-    /// How many bytes it has.
+    /// Returns the length of the source text in bytes.
     pub(super) fn length(&self) -> usize {
         self.text.len()
     }
 
-    /// The text without the blanks between its tokens.
+    /// Returns the source text without whitespace between tokens.
     pub(super) fn compact(&self) -> Bytes {
         let mut out = Vec::with_capacity(self.text.len());
         let (mut is_in_string, mut is_escaped) = (false, false);
         for &byte in self.text {
-            if is_in_string || !is_blank(byte) {
+            if is_in_string || !is_whitespace(byte) {
                 out.push(byte);
             }
             is_in_string ^= byte == b'"' && !is_escaped;
@@ -68,27 +69,28 @@ impl<'a> Document<'a> {
 }
 
 impl<'a> Object<'a> {
-    /// Above so many members a name is searched for in order.
-    const FEW: usize = 8;
+    /// Objects with more members than this use binary search.
+    const MAX_LINEAR_SEARCH: usize = 8;
 
+    /// Creates an object. A duplicate name keeps its first position and its last value, as in Jackson.
     pub(super) fn new(mut members: Vec<Member<'a>>) -> Self {
-        let sorted = if members.len() <= Self::FEW {
-            keep_last_of_few(&mut members);
+        let sorted = if members.len() <= Self::MAX_LINEAR_SEARCH {
+            dedup_by_scanning(&mut members);
             Vec::new()
         } else {
-            keep_last_of_many(&mut members);
+            dedup_by_sorting(&mut members);
             sorted(&members)
         };
         Self { members, sorted }
     }
 
-    /// Whether two members have one name.
-    pub(super) fn has_twins(&self) -> bool {
+    /// Returns whether two members have the same name.
+    pub(super) fn has_duplicate_names(&self) -> bool {
         let name = |index: &usize| self.members.get(*index).map(|member| &member.name);
         sorted(&self.members).windows(2).any(|pair| matches!(pair, [a, b] if name(a) == name(b)))
     }
 
-    /// Where the member of this name is. `hint` is where it probably is.
+    /// Returns the index of the member called `name`. The index `hint` is tried first.
     pub(super) fn position(&self, name: &str, hint: usize) -> Option<usize> {
         if self.members.get(hint).is_some_and(|member| member.name == name) {
             return Some(hint);
@@ -102,14 +104,14 @@ impl<'a> Object<'a> {
     }
 }
 
-/// The members' places in the order of their names, those of one name in order of appearance.
+/// Returns the members' indexes sorted by name. The sort is stable.
 fn sorted(members: &[Member<'_>]) -> Vec<usize> {
     let mut sorted: Vec<usize> = (0..members.len()).collect();
     sorted.sort_by_key(|&index| members.get(index).map(|member| member.name.as_ref()));
     sorted
 }
 
-fn keep_last_of_few(members: &mut Vec<Member<'_>>) {
+fn dedup_by_scanning(members: &mut Vec<Member<'_>>) {
     let mut index = 0;
     while let Some(member) = members.get(index) {
         match members.iter().take(index).position(|earlier| earlier.name == member.name) {
@@ -124,7 +126,7 @@ fn keep_last_of_few(members: &mut Vec<Member<'_>>) {
     }
 }
 
-fn keep_last_of_many(members: &mut Vec<Member<'_>>) {
+fn dedup_by_sorting(members: &mut Vec<Member<'_>>) {
     let order = sorted(members);
     let mut is_first = vec![true; members.len()];
     let mut first = None;
@@ -135,7 +137,7 @@ fn keep_last_of_many(members: &mut Vec<Member<'_>>) {
             first = Some(index);
             continue;
         };
-        members_swap_value(members, same, index);
+        swap_values(members, same, index);
         if let Some(is_first) = is_first.get_mut(index) {
             *is_first = false;
         }
@@ -144,13 +146,13 @@ fn keep_last_of_many(members: &mut Vec<Member<'_>>) {
     members.retain(|_| kept.next().unwrap_or(true));
 }
 
-fn members_swap_value(members: &mut [Member<'_>], first: usize, last: usize) {
+fn swap_values(members: &mut [Member<'_>], first: usize, last: usize) {
     if let Ok([first, last]) = members.get_disjoint_mut([first, last]) {
         std::mem::swap(&mut first.value, &mut last.value);
     }
 }
 
-/// What JSON allows between tokens.
-pub(super) const fn is_blank(byte: u8) -> bool {
+/// Returns whether `byte` is JSON whitespace.
+pub(super) const fn is_whitespace(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t' | b'\n' | b'\r')
 }

@@ -1,14 +1,16 @@
-//! The values of a document, put into a schema: `JsonSchemaData.toConnectData`, with what Connect's `Struct` checks.
+//! Converts a document to a value of its schema, like `JsonSchemaData.toConnectData` with the checks of Connect's
+//! `Struct`.
 
 use bytes::Bytes;
 
 use super::document::{Document, Node, Object};
 use crate::connect::{Field, Schema, SchemaType, Value};
 
-/// A document as a value of the schema; `None` where it does not fit, or would be many times as large as it is: the members of an
-/// array of unlike objects lack one another's fields, and of each lack there is a null.
+/// Converts a document to a value of `schema`. Returns `None` if the document does not fit or the value would be far
+/// larger than the document. That happens in an array of differently shaped objects, where each object gets a null for
+/// every field that it lacks.
 pub(super) fn fill(document: &Document<'_>, schema: &Schema) -> Option<Value> {
-    let mut fill = Fill { room: document.length().saturating_add(1 << 20) };
+    let mut fill = Fill { null_budget: document.length().saturating_add(1 << 20) };
     match &document.root {
         Node::Object(_) => fill.value(&document.root, schema),
         _ => None,
@@ -16,8 +18,8 @@ pub(super) fn fill(document: &Document<'_>, schema: &Schema) -> Option<Value> {
 }
 
 struct Fill {
-    /// How many further members may be lacking.
-    room: usize,
+    /// How many more missing members may be filled with null.
+    null_budget: usize,
 }
 
 impl Fill {
@@ -37,26 +39,26 @@ impl Fill {
         })
     }
 
-    /// A member that the document lacks is null; one that the schema lacks is left out.
+    /// Converts an object. Fields that the object lacks become null, and members that the schema lacks are dropped.
     fn structure(&mut self, object: &Object<'_>, fields: &[Field]) -> Option<Value> {
         let mut values = Vec::with_capacity(fields.len());
         let mut hint = 0;
         for field in fields {
-            let place = object.position(&field.name, hint);
-            values.push(match place.and_then(|place| object.members.get(place)) {
+            let index = object.position(&field.name, hint);
+            values.push(match index.and_then(|index| object.members.get(index)) {
                 Some(member) => self.value(&member.value, &field.schema)?,
                 None => {
-                    self.room = self.room.checked_sub(1)?;
+                    self.null_budget = self.null_budget.checked_sub(1)?;
                     Value::Null
                 }
             });
-            hint = place.map_or(hint, |place| place + 1);
+            hint = index.map_or(hint, |index| index + 1);
         }
         Some(Value::Struct(values))
     }
 }
 
-/// Whether Java holds the number in 32 bits.
+/// Returns whether the number fits in a Java `int`.
 fn is_int(number: i64) -> bool {
     i32::try_from(number).is_ok()
 }

@@ -1,10 +1,11 @@
-//! `field.name.adjustment.mode`: names of members made fit for Avro.
+//! `field.name.adjustment.mode`: turns member names into valid Avro names.
 
 use std::fmt::Write;
 
 use crate::connect::expand::FieldNameAdjustment;
 
-/// The name as it is adjusted; `None` where it stays. It goes by Java's characters, so one beyond the basic plane is replaced twice.
+/// Returns the adjusted name, or `None` if it needs no change. Java works on UTF-16 code units, so a character outside
+/// the Basic Multilingual Plane is replaced twice.
 pub(super) fn adjusted(name: &str, adjustment: FieldNameAdjustment) -> Option<String> {
     let is_allowed: fn(char) -> bool = match adjustment {
         FieldNameAdjustment::None => return None,
@@ -32,12 +33,12 @@ pub(super) fn adjusted(name: &str, adjustment: FieldNameAdjustment) -> Option<St
     Some(out)
 }
 
-/// The numbers of Java's characters, in hexadecimal digits as few as they are, or two zeros before one or two of them.
+/// Writes each UTF-16 code unit as `_u` and its unpadded hexadecimal value, with `00` before values up to `0xFF`.
 fn unicode(out: &mut String, char: char) {
     for unit in char.encode_utf16(&mut [0; 2]) {
         let zeros = if *unit <= 0xFF { "00" } else { "" };
-        let written = write!(out, "_u{zeros}{unit:x}");
-        debug_assert!(written.is_ok(), "writing to a string does not fail");
+        let result = write!(out, "_u{zeros}{unit:x}");
+        debug_assert!(result.is_ok(), "writing to a string does not fail");
     }
 }
 
@@ -47,7 +48,7 @@ mod tests {
     use crate::connect::expand::FieldNameAdjustment::{Avro, AvroUnicode, None as Unadjusted};
 
     #[test]
-    fn a_name_is_adjusted_as_debezium_adjusts_it() {
+    fn adjusts_names_like_debezium() {
         let cases = [
             ("ok_1", "ok_1", "ok_u005f1"),
             ("a.b", "a_b", "a_u002eb"),

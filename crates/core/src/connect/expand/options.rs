@@ -1,33 +1,33 @@
 //! The router options that control JSON expansion.
 
-/// What becomes of nulls in an expanded payload.
+/// How an expanded payload handles nulls.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum NullBehavior {
-    /// They are left out.
+    /// Omit nulls.
     #[default]
     Ignore,
-    /// They are kept, as optional bytes.
+    /// Keep nulls as optional bytes.
     OptionalBytes,
 }
 
-/// What becomes of empty arrays in an expanded payload.
+/// How an expanded payload handles empty arrays.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum EmptyArrayBehavior {
-    /// They are left out.
+    /// Omit empty arrays.
     #[default]
     Ignore,
-    /// They are kept, as arrays of optional strings.
+    /// Keep empty arrays as arrays of optional strings.
     OptionalString,
 }
 
-/// How the names in an expanded payload are adjusted.
+/// How field names in an expanded payload are adjusted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum FieldNameAdjustment {
-    /// Not at all.
+    /// Keep names unchanged.
     #[default]
     None,
-    /// What Avro does not allow becomes an underscore.
+    /// Replace each character that Avro does not allow with an underscore.
     Avro,
-    /// What Avro does not allow becomes its Unicode number.
+    /// Replace each character that Avro does not allow with a Unicode escape, such as `_u002e`.
     AvroUnicode,
 }

@@ -1,48 +1,49 @@
-//! JSON as Jackson's `ObjectMapper.readTree` reads it, with the numbers at hand as they were written.
+//! A JSON parser that matches Jackson's `ObjectMapper.readTree` and also keeps the source text, so numbers can be
+//! published unchanged.
 //!
-//! It is strict JSON (RFC 8259), and what follows the first value is passed over. Of members of one name the last value counts, in the
-//! place of the first. The limits are Jackson's (`StreamReadConstraints`): a document beyond them is none.
+//! It accepts strict JSON (RFC 8259) and ignores anything after the first value. A duplicate member name keeps its
+//! first position and its last value. A document that exceeds Jackson's limits (`StreamReadConstraints`) is rejected.
 
 use std::borrow::Cow;
 
-use super::document::{Document, Member, Node, Object, is_blank};
+use super::document::{Document, Member, Node, Object, is_whitespace};
 use super::names;
 use crate::connect::expand::FieldNameAdjustment;
 
-/// How deep values may lie in each other.
+/// The maximum nesting depth.
 const MAX_DEPTH: usize = 1000;
-/// How many digits a number may have, in all its parts; the zero in front of a point does not count.
+/// The maximum number of digits in a number, including its fraction and exponent. A leading zero does not count.
 const MAX_DIGITS: usize = 1000;
-/// How many characters a name may have.
+/// The maximum length of a member name, in UTF-16 code units.
 const MAX_NAME: usize = 50_000;
-/// How many characters a string may have.
+/// The maximum length of a string, in UTF-16 code units.
 const MAX_STRING: usize = 20_000_000;
 
-/// Text that Jackson does not take.
+/// Jackson would reject the text.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct NotJson;
 
 impl<'a> Document<'a> {
     /// Parses text that begins with an object or an array.
     pub(super) fn parse(text: &'a str, adjustment: FieldNameAdjustment) -> Result<Self, NotJson> {
-        let mut parser = Parser { rest: text.as_bytes(), adjustment, is_to_stay: false };
+        let mut parser = Parser { rest: text.as_bytes(), adjustment, has_invalid_names: false };
         let root = parser.value(0)?;
         let length = text.len() - parser.rest.len();
         let text = text.as_bytes().get(..length).unwrap_or_default();
-        Ok(Self { text, root, is_to_stay: parser.is_to_stay })
+        Ok(Self { text, root, has_invalid_names: parser.has_invalid_names })
     }
 }
 
 struct Parser<'a> {
     rest: &'a [u8],
     adjustment: FieldNameAdjustment,
-    is_to_stay: bool,
+    has_invalid_names: bool,
 }
 
 impl<'a> Parser<'a> {
     fn peek(&mut self) -> Option<u8> {
-        let blanks = self.rest.iter().take_while(|&&byte| is_blank(byte)).count();
-        self.skip(blanks);
+        let whitespace = self.rest.iter().take_while(|&&byte| is_whitespace(byte)).count();
+        self.skip(whitespace);
         self.rest.first().copied()
     }
 
@@ -58,7 +59,7 @@ impl<'a> Parser<'a> {
         Ok(())
     }
 
-    /// Whether the token is next, which is taken then.
+    /// Consumes `token` if it is next, and returns whether it was.
     fn take(&mut self, token: u8) -> bool {
         self.expect(token).is_ok()
     }
@@ -69,15 +70,15 @@ impl<'a> Parser<'a> {
             b'[' => self.array(depth + 1),
             b'"' => Ok(Node::String(self.string(MAX_STRING)?)),
             b'-' | b'0'..=b'9' => self.number(),
-            b't' => self.word(b"true", Node::Boolean(true)),
-            b'f' => self.word(b"false", Node::Boolean(false)),
-            b'n' => self.word(b"null", Node::Null),
+            b't' => self.literal(b"true", Node::Boolean(true)),
+            b'f' => self.literal(b"false", Node::Boolean(false)),
+            b'n' => self.literal(b"null", Node::Null),
             _ => Err(NotJson),
         }
     }
 
-    fn word(&mut self, word: &[u8], node: Node<'a>) -> Result<Node<'a>, NotJson> {
-        self.rest = self.rest.strip_prefix(word).ok_or(NotJson)?;
+    fn literal(&mut self, literal: &[u8], node: Node<'a>) -> Result<Node<'a>, NotJson> {
+        self.rest = self.rest.strip_prefix(literal).ok_or(NotJson)?;
         Ok(node)
     }
 
@@ -129,7 +130,7 @@ impl<'a> Parser<'a> {
             }
         }
         if is_changed {
-            self.is_to_stay |= object.has_twins();
+            self.has_invalid_names |= object.has_duplicate_names();
             object = Object::new(object.members);
         }
         object
@@ -142,21 +143,21 @@ impl<'a> Parser<'a> {
         Ok(match self.string(MAX_NAME)? {
             Cow::Borrowed(name) => std::str::from_utf8(name).map_or(Cow::Borrowed(""), Cow::Borrowed),
             Cow::Owned(name) => Cow::Owned(String::from_utf8(name).unwrap_or_else(|error| {
-                self.is_to_stay = true;
+                self.has_invalid_names = true;
                 String::from_utf8_lossy(error.as_bytes()).into_owned()
             })),
         })
     }
 
-    /// A string, whose quotation mark is next.
+    /// Parses a string, starting at its opening quote.
     fn string(&mut self, max_length: usize) -> Result<Cow<'a, [u8]>, NotJson> {
         self.skip(1);
         let mut decoded: Option<Vec<u8>> = None;
         loop {
             let plain = self.rest.iter().position(|byte| matches!(byte, 0..=0x1F | b'"' | b'\\')).ok_or(NotJson)?;
-            let (before, odd) = self.rest.split_at_checked(plain).ok_or(NotJson)?;
-            self.rest = odd.get(1..).unwrap_or_default();
-            match odd.first() {
+            let (before, special) = self.rest.split_at_checked(plain).ok_or(NotJson)?;
+            self.rest = special.get(1..).unwrap_or_default();
+            match special.first() {
                 Some(b'"') => {
                     let string = match decoded {
                         None => Cow::Borrowed(before),
@@ -165,7 +166,7 @@ impl<'a> Parser<'a> {
                             Cow::Owned(decoded)
                         }
                     };
-                    return if has_at_most(&string, max_length) { Ok(string) } else { Err(NotJson) };
+                    return if fits_utf16_length(&string, max_length) { Ok(string) } else { Err(NotJson) };
                 }
                 Some(b'\\') => {
                     let decoded = decoded.get_or_insert_default();
@@ -177,12 +178,12 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// What stands after a backslash.
+    /// Parses the escape sequence after a backslash.
     fn escape(&mut self, out: &mut Vec<u8>) -> Result<(), NotJson> {
-        let (&letter, rest) = self.rest.split_first().ok_or(NotJson)?;
+        let (&escaped, rest) = self.rest.split_first().ok_or(NotJson)?;
         self.rest = rest;
-        out.push(match letter {
-            b'"' | b'\\' | b'/' => letter,
+        out.push(match escaped {
+            b'"' | b'\\' | b'/' => escaped,
             b'b' => 0x08,
             b'f' => 0x0C,
             b'n' => b'\n',
@@ -194,11 +195,11 @@ impl<'a> Parser<'a> {
         Ok(())
     }
 
-    /// What stands after `\u`, with the other half of a pair of surrogates.
+    /// Parses the digits after `\u`, and a second escape if it completes a surrogate pair.
     fn unicode(&mut self, out: &mut Vec<u8>) -> Result<(), NotJson> {
         let mut code = self.four_digits()?;
         if let (0xD800..=0xDBFF, Some(rest)) = (code, self.rest.strip_prefix(br"\u")) {
-            let mut ahead = Self { rest, adjustment: self.adjustment, is_to_stay: false };
+            let mut ahead = Self { rest, adjustment: self.adjustment, has_invalid_names: false };
             let low = ahead.four_digits()?;
             if let 0xDC00..=0xDFFF = low {
                 code = 0x1_0000 + ((code - 0xD800) << 10) + (low - 0xDC00);
@@ -208,8 +209,8 @@ impl<'a> Parser<'a> {
         match char::from_u32(code) {
             Some(char) => out.extend_from_slice(char.encode_utf8(&mut [0; 4]).as_bytes()),
             None => {
-                let six = |shift: u32| 0x80 | u8::try_from(code >> shift & 0x3F).unwrap_or(0);
-                out.extend_from_slice(&[0xED, six(6), six(0)]);
+                let continuation_byte = |shift: u32| 0x80 | u8::try_from(code >> shift & 0x3F).unwrap_or(0);
+                out.extend_from_slice(&[0xED, continuation_byte(6), continuation_byte(0)]);
             }
         }
         Ok(())
@@ -225,31 +226,31 @@ impl<'a> Parser<'a> {
         let text = self.rest;
         self.take_sign(b"-");
         let begins_with_zero = self.rest.first() == Some(&b'0');
-        let whole = self.digits()?;
-        if begins_with_zero && whole > 1 {
+        let integer_digits = self.digits()?;
+        if begins_with_zero && integer_digits > 1 {
             return Err(NotJson);
         }
-        let mut more = 0;
+        let mut other_digits = 0;
         let has_point = self.rest.first() == Some(&b'.');
         if has_point {
             self.skip(1);
-            more += self.digits()?;
+            other_digits += self.digits()?;
         }
         let has_exponent = matches!(self.rest.first(), Some(b'e' | b'E'));
         if has_exponent {
             self.skip(1);
             self.take_sign(b"+-");
-            more += self.digits()?;
+            other_digits += self.digits()?;
         }
         let length = text.len() - self.rest.len();
         let text = text.get(..length).and_then(|text| std::str::from_utf8(text).ok()).ok_or(NotJson)?;
         let is_float = has_point || has_exponent;
-        if more + if begins_with_zero { 0 } else { whole } > MAX_DIGITS {
+        if other_digits + if begins_with_zero { 0 } else { integer_digits } > MAX_DIGITS {
             return Err(NotJson);
         }
         Ok(match is_float {
             true => Node::Float(text.parse().map_err(|_| NotJson)?),
-            false => text.parse().map_or(Node::Huge, Node::Integer),
+            false => text.parse().map_or(Node::BigInteger, Node::Integer),
         })
     }
 
@@ -259,7 +260,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// At least one digit.
+    /// Consumes one or more digits and returns their count.
     fn digits(&mut self) -> Result<usize, NotJson> {
         let count = self.rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
         self.skip(count);
@@ -267,8 +268,8 @@ impl<'a> Parser<'a> {
     }
 }
 
-/// Whether a string has no more than so many of Java's characters.
-fn has_at_most(text: &[u8], max: usize) -> bool {
+/// Returns whether a string has at most `max` UTF-16 code units, which is how Java measures length.
+fn fits_utf16_length(text: &[u8], max: usize) -> bool {
     let units = |&byte: &u8| match byte {
         0x80..=0xBF => 0,
         0xF0.. => 2,

@@ -1,6 +1,6 @@
-//! The schema of a document, inferred from its values: `JsonSchemaData.toConnectSchema`.
+//! Infers a schema from a document's values, like `JsonSchemaData.toConnectSchema`.
 //!
-//! A [`Shape`] is a schema that can still grow, as the objects of an array do one after the other.
+//! A [`Shape`] is a schema under construction. It gains fields as the objects of an array are merged into it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use super::document::{Document, Node, Object};
 use crate::connect::expand::{EmptyArrayBehavior, NullBehavior};
 use crate::connect::{Field, Schema, SchemaType};
 
-/// What a value is. Of a value that is left out (null, an empty array) there is none.
+/// The inferred type of a value. Omitted values (nulls and empty arrays) have no shape.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Shape {
     Text,
@@ -23,60 +23,61 @@ pub(super) enum Shape {
     Struct(Struct),
 }
 
-/// What an object is.
+/// The inferred type of an object.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Struct {
     name: Option<Arc<str>>,
     is_optional: bool,
     fields: Vec<(Arc<str>, Shape)>,
-    /// Where each field stands, once the shape has begun to grow.
-    places: BTreeMap<Arc<str>, usize>,
+    /// The index of each field by name, built on the first merge.
+    indexes: BTreeMap<Arc<str>, usize>,
 }
 
-/// Why a document has no shape.
+/// Why no shape can be inferred.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum NoShape {
-    /// Debezium finds none and keeps the text: a member without a name, an array of unlike members or of nothing but nulls.
+pub(super) enum InferenceError {
+    /// Debezium also infers no schema and keeps the text. The document has an empty member name, an array of mixed
+    /// types, or an array of only nulls.
     Inconsistent,
-    /// The names of its structs, each of which is a whole path, take more room than a document may claim.
+    /// The struct names, each of which is a full path, exceed the memory budget for the document.
     TooLarge,
 }
 
 /// Infers the shape of a document.
-pub(super) fn infer(document: &Document<'_>, name: &str, settings: Settings) -> Result<Option<Shape>, NoShape> {
+pub(super) fn infer(document: &Document<'_>, name: &str, settings: Settings) -> Result<Option<Shape>, InferenceError> {
     let mut inference = Inference {
         settings,
         path: name.to_owned(),
         is_named: true,
         names: BTreeMap::new(),
-        room: document.length().saturating_mul(16).saturating_add(1 << 20),
+        name_budget: document.length().saturating_mul(16).saturating_add(1 << 20),
     };
     inference.shape(&document.root)
 }
 
 struct Inference {
     settings: Settings,
-    /// The names on the way from the column to the value, with points between them.
+    /// The dot-separated path from the column to the current value.
     path: String,
-    /// Whether the value has such a name: the members of an array in an array have none.
+    /// Whether `path` names the current value. Elements of an array inside an array are unnamed.
     is_named: bool,
-    /// The names of structs so far, each once.
+    /// The interned struct names.
     names: BTreeMap<String, Arc<str>>,
-    /// What further names may take.
-    room: usize,
+    /// The number of bytes left for more struct names.
+    name_budget: usize,
 }
 
-/// The path outside of an object.
-struct Outer {
+/// The path state to restore after leaving an object.
+struct SavedPath {
     is_named: bool,
-    /// The path, where those of the members do not begin with it.
+    /// The whole path, if the members' paths do not start with it.
     path: Option<String>,
-    /// Its length, where they do.
+    /// The length of the path, if the members' paths start with it.
     length: usize,
 }
 
 impl Inference {
-    fn shape(&mut self, node: &Node<'_>) -> Result<Option<Shape>, NoShape> {
+    fn shape(&mut self, node: &Node<'_>) -> Result<Option<Shape>, InferenceError> {
         Ok(Some(match node {
             Node::Null => match self.settings.nulls {
                 NullBehavior::Ignore => return Ok(None),
@@ -85,7 +86,7 @@ impl Inference {
             Node::Boolean(_) => Shape::Boolean,
             Node::Integer(number) if i32::try_from(*number).is_ok() => Shape::Int32,
             Node::Integer(_) => Shape::Int64,
-            Node::Huge | Node::Float(_) => Shape::Float64,
+            Node::BigInteger | Node::Float(_) => Shape::Float64,
             Node::String(_) => Shape::Text,
             Node::Array(items) if items.is_empty() => match self.settings.empty_arrays {
                 EmptyArrayBehavior::Ignore => return Ok(None),
@@ -96,64 +97,65 @@ impl Inference {
         }))
     }
 
-    fn structure(&mut self, object: &Object<'_>) -> Result<Struct, NoShape> {
+    fn structure(&mut self, object: &Object<'_>) -> Result<Struct, InferenceError> {
         let name = self.name()?;
         let mut fields = Vec::with_capacity(object.members.len());
-        let outer = self.enter();
+        let saved = self.enter();
         for member in &object.members {
             let length = self.path.len();
             self.path.push_str(&member.name);
             let shape = self.shape(&member.value);
             self.path.truncate(length);
             match shape? {
-                Some(_) if member.name.is_empty() => return Err(NoShape::Inconsistent),
+                Some(_) if member.name.is_empty() => return Err(InferenceError::Inconsistent),
                 Some(shape) => fields.push((Arc::from(member.name.as_ref()), shape)),
                 None => {}
             }
         }
-        self.leave(outer);
-        Ok(Struct { name, is_optional: true, fields, places: BTreeMap::new() })
+        self.leave(saved);
+        Ok(Struct { name, is_optional: true, fields, indexes: BTreeMap::new() })
     }
 
-    /// Makes the path ready for the names of members; returns how it is restored.
-    fn enter(&mut self) -> Outer {
+    /// Prepares the path for appending member names, and returns the state to pass to `leave`.
+    fn enter(&mut self) -> SavedPath {
         let is_named = std::mem::replace(&mut self.is_named, true);
         if !is_named || is_blank(&self.path) {
-            return Outer { is_named, path: Some(std::mem::take(&mut self.path)), length: 0 };
+            return SavedPath { is_named, path: Some(std::mem::take(&mut self.path)), length: 0 };
         }
         let length = self.path.len();
         self.path.push('.');
-        Outer { is_named, path: None, length }
+        SavedPath { is_named, path: None, length }
     }
 
-    fn leave(&mut self, outer: Outer) {
-        self.is_named = outer.is_named;
-        match outer.path {
+    fn leave(&mut self, saved: SavedPath) {
+        self.is_named = saved.is_named;
+        match saved.path {
             Some(path) => self.path = path,
-            None => self.path.truncate(outer.length),
+            None => self.path.truncate(saved.length),
         }
     }
 
-    /// The name of a struct.
-    fn name(&mut self) -> Result<Option<Arc<str>>, NoShape> {
+    /// Returns the name for a struct at the current path.
+    fn name(&mut self) -> Result<Option<Arc<str>>, InferenceError> {
         if !self.is_named {
             return Ok(None);
         }
         if let Some(name) = self.names.get(&self.path) {
             return Ok(Some(name.clone()));
         }
-        self.room = self.room.checked_sub(self.path.len()).ok_or(NoShape::TooLarge)?;
+        self.name_budget = self.name_budget.checked_sub(self.path.len()).ok_or(InferenceError::TooLarge)?;
         let name: Arc<str> = Arc::from(self.path.as_str());
         self.names.insert(self.path.clone(), name.clone());
         Ok(Some(name))
     }
 
-    /// The shape of the members of an array: that of the first which is not null, or the union of all objects.
-    fn item(&mut self, items: &[Node<'_>]) -> Result<Shape, NoShape> {
+    /// Infers an array's element shape: the union of all elements if they are objects, otherwise the shape of the first
+    /// non-null element.
+    fn item(&mut self, items: &[Node<'_>]) -> Result<Shape, InferenceError> {
         let mut present = items.iter().filter(|item| !matches!(item, Node::Null));
         let sample = present.next().unwrap_or(&Node::Null);
-        if !present.all(|item| is_alike(sample, item)) {
-            return Err(NoShape::Inconsistent);
+        if !present.all(|item| is_same_type(sample, item)) {
+            return Err(InferenceError::Inconsistent);
         }
         if let Node::Object(first) = sample {
             return self.union(first, items).map(Shape::Struct);
@@ -163,51 +165,53 @@ impl Inference {
         let shape = self.shape(sample);
         self.path = path;
         self.is_named = was_named;
-        shape?.ok_or(NoShape::Inconsistent)
+        shape?.ok_or(InferenceError::Inconsistent)
     }
 
-    /// The union of objects of more than one shape is not optional, as in Debezium: there a null among them has no place.
-    fn union(&mut self, first: &Object<'_>, items: &[Node<'_>]) -> Result<Struct, NoShape> {
+    /// Merges the objects of an array. As in Debezium, a union of different shapes is not optional, so a null element
+    /// does not fit it.
+    fn union(&mut self, first: &Object<'_>, items: &[Node<'_>]) -> Result<Struct, InferenceError> {
         let mut union = self.structure(first)?;
         let objects = items.iter().filter_map(|item| if let Node::Object(object) = item { Some(object) } else { None });
         for object in objects.skip(1) {
             let shape = self.structure(object)?;
             if !union.is_optional || union != shape {
                 union.is_optional = false;
-                union.absorb(shape);
+                union.merge(shape);
             }
         }
         Ok(union)
     }
 }
 
-/// As Java's `trim` leaves nothing.
+/// Returns whether Java's `trim` would leave an empty string.
 fn is_blank(text: &str) -> bool {
     text.chars().all(|char| char <= ' ')
 }
 
-/// Whether two members of an array are of one kind, and numbers of one width.
-fn is_alike(a: &Node<'_>, b: &Node<'_>) -> bool {
+/// Returns whether two array elements have the same JSON type and, for numbers, the same width.
+fn is_same_type(a: &Node<'_>, b: &Node<'_>) -> bool {
     match (a, b) {
         (Node::Integer(a), Node::Integer(b)) => i32::try_from(*a).is_ok() == i32::try_from(*b).is_ok(),
-        (Node::Float(_) | Node::Huge, Node::Float(_) | Node::Huge) => true,
+        (Node::Float(_) | Node::BigInteger, Node::Float(_) | Node::BigInteger) => true,
         _ => std::mem::discriminant(a) == std::mem::discriminant(b),
     }
 }
 
 impl Shape {
-    /// Takes in another shape of the same member. What was null before gives way, objects and arrays of objects are united, and
-    /// elsewhere the first stays; whatever is not of it will not fit.
-    fn absorb(&mut self, other: Self) {
+    /// Merges another shape of the same member into this one. Any shape replaces that of a null, and objects and arrays
+    /// of objects merge recursively. Otherwise the first shape wins, and values of another type will not fit the
+    /// schema.
+    fn merge(&mut self, other: Self) {
         match (&mut *self, other) {
             (Self::Bytes, other) => *self = other,
-            (Self::Struct(own), Self::Struct(other)) => own.absorb(other),
-            (Self::Array(own), Self::Array(other)) => own.absorb(*other),
+            (Self::Struct(own), Self::Struct(other)) => own.merge(other),
+            (Self::Array(own), Self::Array(other)) => own.merge(*other),
             _ => {}
         }
     }
 
-    /// The schema, which grows no more. Everything but a union is optional.
+    /// Converts the shape to a schema. Everything except a union is optional.
     pub(super) fn into_schema(self) -> Arc<Schema> {
         let (kind, name, is_optional) = match self {
             Self::Text => (SchemaType::String, None, true),
@@ -227,15 +231,15 @@ impl Shape {
 }
 
 impl Struct {
-    fn absorb(&mut self, other: Self) {
-        if self.places.is_empty() {
-            self.places = self.fields.iter().enumerate().map(|(place, (name, _))| (name.clone(), place)).collect();
+    fn merge(&mut self, other: Self) {
+        if self.indexes.is_empty() {
+            self.indexes = self.fields.iter().enumerate().map(|(index, (name, _))| (name.clone(), index)).collect();
         }
         for (name, shape) in other.fields {
-            match self.places.get(&name).and_then(|place| self.fields.get_mut(*place)) {
-                Some((_, own)) => own.absorb(shape),
+            match self.indexes.get(&name).and_then(|index| self.fields.get_mut(*index)) {
+                Some((_, own)) => own.merge(shape),
                 None => {
-                    self.places.insert(name.clone(), self.fields.len());
+                    self.indexes.insert(name.clone(), self.fields.len());
                     self.fields.push((name, shape));
                 }
             }

@@ -18,7 +18,8 @@ fn json(schemas: &str, schema: &Arc<Schema>, value: &Value) -> String {
     String::from_utf8(prepared.convert(value).unwrap().unwrap().to_vec()).unwrap()
 }
 
-/// What is published without schemas: a structure, or `=` for text that stays, or a document after `!`.
+/// Returns the expanded struct as JSON without a schema, `=` if the payload is unchanged, or `!` followed by the
+/// unexpanded document.
 fn expanded(text: &str, settings: Settings) -> String {
     match expand(text, "payload", settings) {
         Expanded::Unchanged => "=".to_owned(),
@@ -35,7 +36,7 @@ fn assert_expanded(settings: Settings, cases: &[(&str, &str)]) {
 }
 
 #[test]
-fn an_object_becomes_a_structure() {
+fn expands_objects_to_structs() {
     assert_expanded(
         IGNORE,
         &[
@@ -75,7 +76,7 @@ fn numbers_are_int_long_or_double() {
 }
 
 #[test]
-fn nulls_and_empty_arrays_are_left_out() {
+fn omits_nulls_and_empty_arrays_by_default() {
     assert_expanded(
         IGNORE,
         &[
@@ -90,7 +91,7 @@ fn nulls_and_empty_arrays_are_left_out() {
 }
 
 #[test]
-fn nulls_and_empty_arrays_are_kept_where_that_is_asked_for() {
+fn keeps_nulls_and_empty_arrays_when_configured() {
     let nulls = Settings { nulls: NullBehavior::OptionalBytes, ..IGNORE };
     assert_expanded(
         nulls,
@@ -112,7 +113,7 @@ fn nulls_and_empty_arrays_are_kept_where_that_is_asked_for() {
 }
 
 #[test]
-fn the_members_of_an_array_are_of_one_kind_and_width() {
+fn array_elements_must_share_type_and_width() {
     assert_expanded(
         IGNORE,
         &[
@@ -134,7 +135,7 @@ fn the_members_of_an_array_are_of_one_kind_and_width() {
 }
 
 #[test]
-fn the_objects_of_an_array_are_united_in_the_order_of_the_document() {
+fn merges_array_objects_in_document_order() {
     assert_expanded(
         IGNORE,
         &[
@@ -156,7 +157,7 @@ fn the_objects_of_an_array_are_united_in_the_order_of_the_document() {
 }
 
 #[test]
-fn a_document_that_no_schema_fits_stays_whole() {
+fn document_that_fits_no_schema_is_not_expanded() {
     assert_expanded(
         IGNORE,
         &[
@@ -178,14 +179,14 @@ fn a_document_that_no_schema_fits_stays_whole() {
     );
 }
 
-/// Debezium keeps the text of an empty array and loses its schema alone.
+/// Debezium keeps the text of an empty array and only drops its schema.
 #[test]
-fn an_empty_array_becomes_a_string_without_a_schema() {
+fn empty_array_becomes_schemaless_string() {
     assert_expanded(IGNORE, &[("[]", r#"!"[]""#), ("[ ] \"x", r#"!"[ ] \"x""#)]);
 }
 
 #[test]
-fn what_jackson_does_not_take_stays_as_it_is() {
+fn text_that_jackson_rejects_is_unchanged() {
     let texts = [
         "",
         " {\"a\":1}",
@@ -241,7 +242,7 @@ fn what_jackson_does_not_take_stays_as_it_is() {
 }
 
 #[test]
-fn limits_are_those_of_jackson() {
+fn limits_match_jackson() {
     let nested = |open: &str, close: &str, depth: usize| format!("{}1{}", open.repeat(depth), close.repeat(depth));
     let number = |digits: &str| format!("{{\"n\":{digits}}}");
     let named = |name: &str, count: usize| format!("{{\"{}\":1}}", name.repeat(count));
@@ -266,26 +267,26 @@ fn limits_are_those_of_jackson() {
         (named("😀", 25_000), true),
         (named("😀", 25_001), false),
     ];
-    for (text, is_taken) in cases {
+    for (text, is_accepted) in cases {
         let is_unchanged = expand(&text, "payload", IGNORE) == Expanded::Unchanged;
-        assert_eq!(is_unchanged, !is_taken, "{} of {} bytes", text.get(..12).unwrap_or_default(), text.len());
+        assert_eq!(is_unchanged, !is_accepted, "{} of {} bytes", text.get(..12).unwrap_or_default(), text.len());
     }
 }
 
-/// A document may be as deep as Jackson allows and neither its schema nor its value overflows the stack.
+/// At Jackson's maximum depth, neither the schema nor the value overflows the stack.
 #[test]
-fn the_deepest_document_is_published() {
+fn expands_document_at_maximum_depth() {
     let text = format!("{}{}", "{\"a\":[".repeat(500), "]}".repeat(500));
     assert_eq!(expanded(&text, Settings { empty_arrays: EmptyArrayBehavior::OptionalString, ..IGNORE }), text);
     let text = format!("{}1{}", "{\"a\":".repeat(1000), "}".repeat(1000));
     assert_eq!(expanded(&text, IGNORE), text);
-    let Expanded::Structure(schema, value) = expand(&text, "payload", IGNORE) else { panic!("it is not expanded") };
+    let Expanded::Structure(schema, value) = expand(&text, "payload", IGNORE) else { panic!("expected a struct") };
     assert!(json("true", &schema, &value).ends_with(&format!(",\"payload\":{text}}}")));
 }
 
-/// The name of each struct is the whole path to it.
+/// Each struct is named by its full path.
 #[test]
-fn names_that_would_take_too_much_room_leave_the_document_whole() {
+fn oversized_struct_names_prevent_expansion() {
     let long = "k".repeat(40_000);
     let members: Vec<String> = (0..1000).map(|index| format!("\"{index}\":{{}}")).collect();
     let text = format!("{{\"{long}\":{{{}}}}}", members.join(","));
@@ -293,7 +294,7 @@ fn names_that_would_take_too_much_room_leave_the_document_whole() {
 }
 
 #[test]
-fn an_object_of_many_members_keeps_the_last_of_each_name_in_the_place_of_the_first() {
+fn duplicate_names_in_large_object_keep_first_position_and_last_value() {
     let members: Vec<String> = (0..100).map(|index| format!("\"m{}\":{index}", index * 7 % 30)).collect();
     let mut expected: Vec<(usize, usize)> = Vec::new();
     for index in 0..100 {
@@ -324,7 +325,7 @@ fn adjusted_names_keep_their_values() {
 }
 
 #[test]
-fn structs_are_named_by_the_path_to_them_and_optional_unless_united() {
+fn structs_are_named_by_path_and_optional_unless_merged() {
     let cases = [
         (
             r#"{"id": 1, "name": "x", "no": null, "tags": ["a"], "n": {"f": 1.25}}"#,
@@ -372,11 +373,11 @@ fn structs_are_named_by_the_path_to_them_and_optional_unless_united() {
 }
 
 #[test]
-fn a_document_does_not_grow_beyond_measure() {
+fn too_many_missing_fields_prevent_expansion() {
     let objects = |count: usize| (0..count).map(|at| format!(r#"{{"k{at}":1}}"#)).collect::<Vec<_>>().join(",");
     let few = expanded(&format!(r#"{{"a":[{}]}}"#, objects(100)), IGNORE);
     assert!(few.starts_with(r#"{"a":[{"k0":1,"k1":null,"#), "{few:.60}");
-    // Ten thousand objects of ten thousand fields.
+    // Expansion would produce 10,000 objects with 10,000 fields each.
     let many = format!(r#"{{"a":[{}]}}"#, objects(10_000));
     assert_eq!(expanded(&many, IGNORE), format!("!{many}"));
 }

@@ -1,25 +1,25 @@
 //! Character classes: `[a-z&&[^b]]`.
 //!
-//! The grammar is that of Java's own parser, down to where it surprises: `]` is itself when it comes first, a class stands for
-//! the union of its members, and what follows `&&` up to the next bracket is one operand, `&&` inside it included.
+//! The grammar follows Java's parser, including its quirks: a leading `]` is a literal, a class is the union of its
+//! members, and everything from `&&` to the next bracket is one operand, including any further `&&`.
 
 use super::Refusal;
 use super::escape::Escape;
-use super::pattern::{Translator, is_blank};
+use super::pattern::{Translator, is_whitespace};
 use super::set::Set;
 
 impl Translator {
-    /// From `[` to its `]`.
+    /// Parses a class from `[` through the matching `]`.
     pub(super) fn bracket(&mut self) -> Result<Set, Refusal> {
         let start = self.cursor.position();
         self.cursor.skip(1);
         let negated = self.cursor.take("^");
-        let set = self.deeper(|inner| inner.members(start))?;
+        let set = self.nested(|inner| inner.members(start))?;
         self.cursor.skip(1);
         Ok(set.negate_if(negated))
     }
 
-    /// Members up to the `]`, which stays.
+    /// Parses members up to the closing `]`, without consuming it.
     fn members(&mut self, start: usize) -> Result<Set, Refusal> {
         let mut all: Option<Set> = None;
         loop {
@@ -34,14 +34,16 @@ impl Translator {
                     all = Some(all.map_or(right.clone(), |left| left.intersect(&right)));
                     continue;
                 }
-                _ if self.cursor.token(0).is_none() => return Err(Refusal::at(start, "this class is not closed")),
+                _ if self.cursor.token(0).is_none() => {
+                    return Err(Refusal::at(start, "the character class is not closed"));
+                }
                 _ => self.range()?,
             };
             all = Some(all.map_or(member.clone(), |set| set.union(&member)));
         }
     }
 
-    /// What an `&&` intersects with. Only `]` or another `&&` may follow it.
+    /// Parses the right operand of `&&`. Only `]` or another `&&` may follow it.
     fn right_operand(&mut self, start: usize) -> Result<Set, Refusal> {
         let position = self.cursor.position();
         self.cursor.skip(2);
@@ -49,17 +51,17 @@ impl Translator {
         while !matches!(self.cursor.special(0), Some(']' | '&')) {
             let member = match self.cursor.special(0) {
                 Some('[') => self.bracket()?,
-                _ => self.deeper(|inner| inner.members(start))?,
+                _ => self.nested(|inner| inner.members(start))?,
             };
             all = Some(all.map_or(member.clone(), |set| set.union(&member)));
         }
         if self.cursor.starts_with("]") || self.cursor.starts_with("&&") {
-            return all.ok_or_else(|| Refusal::at(position, "nothing stands to the right of this \"&&\""));
+            return all.ok_or_else(|| Refusal::at(position, "\"&&\" has no right operand"));
         }
-        Err(self.cursor.refuse("a single \"&\" after an \"&&\"; write it as \\&"))
+        Err(self.cursor.error("a single \"&\" cannot follow \"&&\"; escape it as \\&"))
     }
 
-    /// One character, one range, or an escape that stands for several.
+    /// Parses a character, a range, or an escape for a set of characters.
     fn range(&mut self) -> Result<Set, Refusal> {
         let position = self.cursor.position();
         let from = match self.class_character()? {
@@ -75,25 +77,26 @@ impl Translator {
         self.cursor.skip(1);
         match self.class_character()? {
             Escape::Char(to) if from <= to => self.set_of(from, to, position),
-            Escape::Char(_) => Err(Refusal::at(position, "this range ends before it begins")),
-            Escape::Set(_) => Err(Refusal::at(position, "this range ends in something that is not one character")),
+            Escape::Char(_) => Err(Refusal::at(position, "the range ends before it begins")),
+            Escape::Set(_) => Err(Refusal::at(position, "the end of the range is not a single character")),
         }
     }
 
     fn class_character(&mut self) -> Result<Escape, Refusal> {
         match self.cursor.special(0) {
-            // Where a range begins, Java still reads it as it did before it became a class.
+            // At the start of a range, Java still reads `\v` as a vertical tab, its meaning before it became a class.
             Some('\\') if self.cursor.special(1) == Some('v') && self.cursor.special(2) == Some('-') => {
                 self.cursor.skip(2);
                 Ok(Escape::Char('\u{B}'))
             }
             Some('\\') => self.escape(),
-            Some(ch) if self.flags.comments && (is_blank(ch) || ch == '#') => {
-                Err(self.cursor.refuse("a blank or \"#\" in a class under (?x); write it with a backslash"))
-            }
+            Some(ch) if self.flags.comments && (is_whitespace(ch) || ch == '#') => Err(self.cursor.error(
+                "whitespace and \"#\" are not supported in a character class under (?x); escape them with a \
+                     backslash",
+            )),
             _ => match self.cursor.advance() {
                 Some(token) => Ok(Escape::Char(token.ch)),
-                None => Err(self.cursor.refuse("the class is not closed")),
+                None => Err(self.cursor.error("the character class is not closed")),
             },
         }
     }

@@ -1,24 +1,24 @@
-//! What a backslash introduces.
+//! Backslash escapes: characters, predefined classes, boundaries and backreferences.
 
 use super::Refusal;
 use super::pattern::{Atom, Kind, Part, Translator, text_end};
 use super::set::{DIGITS, HORIZONTAL, SPACE, Set, VERTICAL, WORD};
 
-/// `\R`.
+/// The translation of `\R`.
 const LINE_ENDING: &str = r"(?:\x{d}\x{a}|[\x{a}-\x{d}\x{85}\x{2028}\x{2029}])";
 
 fn part(text: &str, can_be_empty: bool) -> Part {
     Part { text: text.to_owned(), can_be_empty }
 }
 
-/// An escape that is allowed inside a class as well as outside.
+/// An escape that is valid both inside and outside a character class.
 pub(super) enum Escape {
     Char(char),
     Set(Set),
 }
 
 impl Translator {
-    /// An escape outside of a class.
+    /// Parses an escape outside a character class.
     pub(super) fn escaped_atom(&mut self) -> Result<Atom, Refusal> {
         let position = self.cursor.position();
         let atom = match self.cursor.special(1) {
@@ -28,7 +28,7 @@ impl Translator {
             Some('z') => Atom::assertion(r"\z"),
             Some('Z') => Atom::assertion(text_end(self.flags)),
             Some('b') if self.cursor.special(2) == Some('{') => {
-                return Err(self.cursor.refuse(r"\b{…} cannot be translated"));
+                return Err(self.cursor.error(r"\b{…} cannot be translated"));
             }
             Some('b') => self.word_boundary(true),
             Some('B') => self.word_boundary(false),
@@ -45,8 +45,8 @@ impl Translator {
         Ok(atom)
     }
 
-    fn word_boundary(&self, wanted: bool) -> Atom {
-        Atom::assertion(match (self.flags.unicode_classes, wanted) {
+    fn word_boundary(&self, is_boundary: bool) -> Atom {
+        Atom::assertion(match (self.flags.unicode_classes, is_boundary) {
             (true, true) => r"\b",
             (true, false) => r"\B",
             (false, true) => r"(?:(?<=[0-9A-Z_a-z])(?![0-9A-Z_a-z])|(?<![0-9A-Z_a-z])(?=[0-9A-Z_a-z]))",
@@ -54,7 +54,8 @@ impl Translator {
         })
     }
 
-    /// `\1`. Java takes a further digit only while a group of that number has been opened.
+    /// Parses a backreference such as `\1`. Java consumes another digit only if a group with the resulting number has
+    /// been opened.
     fn back_reference(&mut self) -> Result<Atom, Refusal> {
         let position = self.cursor.position();
         self.cursor.skip(1);
@@ -79,29 +80,35 @@ impl Translator {
         let name = self.group_name()?;
         match self.groups.named.get(&name).copied() {
             Some(number) => self.reference_to(number, position),
-            None => Err(Refusal::at(position, format!("no group before it is called \"{name}\""))),
+            None => Err(Refusal::at(position, format!("no earlier group is named \"{name}\""))),
         }
     }
 
     fn reference_to(&self, number: usize, position: usize) -> Result<Atom, Refusal> {
         if self.flags.case_insensitive {
-            return Err(Refusal::at(position, "a back-reference under (?i) cannot be translated"));
+            return Err(Refusal::at(position, "a backreference under (?i) cannot be translated"));
         }
-        if self.looking_behind > 0 {
-            return Err(Refusal::at(position, "a look-behind over a back-reference, which has no greatest length"));
+        if self.lookbehind_depth > 0 {
+            return Err(Refusal::at(
+                position,
+                "a lookbehind cannot contain a backreference, because its length is unbounded",
+            ));
         }
-        if !self.groups.ended.contains(&number) {
-            return Err(Refusal::at(position, format!("group {number} has not ended before this reference to it")));
+        if !self.groups.closed.contains(&number) {
+            return Err(Refusal::at(
+                position,
+                format!("the backreference to group {number} comes before the end of that group"),
+            ));
         }
-        Ok(Atom { part: part(&format!("(?:\\{number})"), true), kind: Kind::Taking })
+        Ok(Atom { part: part(&format!("(?:\\{number})"), true), kind: Kind::Consuming })
     }
 
-    /// An escape that stands for characters.
+    /// Parses an escape for a character or a set of characters.
     pub(super) fn escape(&mut self) -> Result<Escape, Refusal> {
         let position = self.cursor.position();
         self.cursor.skip(1);
         let Some(token) = self.cursor.advance() else {
-            return Err(Refusal::at(position, "the backslash at the end escapes nothing"));
+            return Err(Refusal::at(position, "the trailing backslash escapes nothing"));
         };
         Ok(match token.ch {
             'd' | 'D' | 'h' | 'H' | 's' | 'S' | 'v' | 'V' | 'w' | 'W' => Escape::Set(self.predefined(token.ch)),
@@ -120,7 +127,7 @@ impl Translator {
                 return Err(Refusal::at(position, format!("\\{} cannot be translated", token.ch)));
             }
             ch if ch.is_ascii_alphanumeric() => {
-                return Err(Refusal::at(position, format!("\\{ch} means nothing in Java, at least not here")));
+                return Err(Refusal::at(position, format!("\\{ch} is not a valid Java escape in this position")));
             }
             ch => Escape::Char(ch),
         })
@@ -140,14 +147,14 @@ impl Translator {
         set.negate_if(ch.is_ascii_uppercase())
     }
 
-    /// `\cX`: the character with its bit 6 turned over, whatever it is.
+    /// Parses `\cX`, which is any ASCII character `X` with bit 6 flipped.
     fn control(&mut self) -> Result<char, Refusal> {
-        let refusal = self.cursor.refuse(r"\c is not followed by a character of ASCII");
+        let error = self.cursor.error(r"\c is not followed by an ASCII character");
         let token = self.cursor.advance().filter(|token| token.ch.is_ascii());
-        token.and_then(|token| char::from_u32(u32::from(token.ch) ^ 64)).ok_or(refusal)
+        token.and_then(|token| char::from_u32(u32::from(token.ch) ^ 64)).ok_or(error)
     }
 
-    /// `\0n`, `\0nn`, `\0mnn` with `m` up to 3.
+    /// Parses `\0n`, `\0nn` or `\0mnn`, where `m` is at most 3.
     fn octal(&mut self, position: usize) -> Result<char, Refusal> {
         let longest = if matches!(self.cursor.special(0), Some('0'..='3')) { 3 } else { 2 };
         let digits: String =
@@ -157,7 +164,7 @@ impl Translator {
         value.and_then(char::from_u32).ok_or_else(|| Refusal::at(position, r"\0 is not followed by an octal number"))
     }
 
-    /// `\xhh` and `\x{h…}`.
+    /// Parses `\xhh` or `\x{h…}`.
     fn hexadecimal(&mut self, position: usize) -> Result<char, Refusal> {
         let is_hex = |ch: char| ch.is_ascii_hexdigit();
         let digits = if self.cursor.take("{") {
@@ -168,11 +175,11 @@ impl Translator {
         };
         let value = u32::from_str_radix(&digits, 16).ok();
         value.and_then(char::from_u32).ok_or_else(|| {
-            Refusal::at(position, r"\x is not followed by two hexadecimal digits or by {h…h} that name a character")
+            Refusal::at(position, r"\x is not followed by two hexadecimal digits or by a valid code point in {h…h}")
         })
     }
 
-    /// `\uhhhh`, twice for a character outside the basic plane.
+    /// Parses `\uhhhh`, or two such escapes that form a surrogate pair.
     fn utf16(&mut self, position: usize) -> Result<char, Refusal> {
         let first = u16::from_str_radix(&self.hex_digits(4), 16).ok();
         let first = first.ok_or_else(|| Refusal::at(position, r"\u is not followed by four hexadecimal digits"))?;
@@ -183,11 +190,11 @@ impl Translator {
         let decoded: Result<Vec<char>, _> = char::decode_utf16(units).collect();
         match decoded.as_deref() {
             Ok([ch]) => Ok(*ch),
-            _ => Err(Refusal::at(position, "half of a surrogate pair, which no text in UTF-8 can contain")),
+            _ => Err(Refusal::at(position, "the escape is an unpaired surrogate, which UTF-8 text cannot contain")),
         }
     }
 
-    /// So many hexadecimal digits; fewer if there are not so many, which no caller accepts.
+    /// Consumes exactly `count` hexadecimal digits. If there are fewer, returns an empty string, which callers reject.
     fn hex_digits(&mut self, count: usize) -> String {
         let digits: String =
             (0..count).map_while(|ahead| self.cursor.special(ahead).filter(char::is_ascii_hexdigit)).collect();

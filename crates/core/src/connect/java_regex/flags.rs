@@ -1,6 +1,6 @@
 //! The inline flags of a pattern: `(?idmsuxU)`.
 
-/// What `(?…)` can switch. Each takes effect on what is translated while it is on.
+/// The flags that `(?…)` sets. Each flag applies to the part of the pattern that is translated while it is on.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Flags {
     /// `i`

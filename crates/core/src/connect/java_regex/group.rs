@@ -1,53 +1,54 @@
-//! Groups: capturing, named, atomic, looking around, and the switches of `(?idmsuxU-idmsuxU)`.
+//! Groups: capturing, named, atomic, lookaround, and inline flags (`(?idmsuxU-idmsuxU)`).
 
 use super::Refusal;
 use super::flags::Flags;
 use super::pattern::{Atom, Kind, Part, Translator};
 
 impl Translator {
-    /// From `(` to its `)`. `None` for switches alone, which last until the group around them ends.
+    /// Parses a group from `(` through the matching `)`. Returns `None` for a group that only sets flags, which then
+    /// apply until the enclosing group ends.
     pub(super) fn group(&mut self) -> Result<Option<Atom>, Refusal> {
         let start = self.cursor.position();
         let outer = self.flags;
         self.cursor.skip(1);
         self.skip_comments();
         let (open, kind) = if !self.cursor.take("?") {
-            (self.open_capture(), Kind::Taking)
-        } else if let Some(open) = self.take_look_around() {
-            (open, Kind::Looking)
+            (self.open_capture(), Kind::Consuming)
+        } else if let Some(open) = self.take_lookaround() {
+            (open, Kind::ZeroWidth)
         } else if self.cursor.take(":") {
-            ("(?:", Kind::Taking)
+            ("(?:", Kind::Consuming)
         } else if self.cursor.take(">") {
-            ("(?>", Kind::Taking)
+            ("(?>", Kind::Consuming)
         } else if self.cursor.take("<") {
-            (self.open_named()?, Kind::Taking)
+            (self.open_named()?, Kind::Consuming)
         } else {
-            self.switches()?;
+            self.inline_flags()?;
             if self.cursor.take(")") {
                 return Ok(None);
             }
             if !self.cursor.take(":") {
-                return Err(self.cursor.refuse("an unknown kind of group or an unknown switch"));
+                return Err(self.cursor.error("the group type or inline flag is unknown"));
             }
-            ("(?:", Kind::Taking)
+            ("(?:", Kind::Consuming)
         };
         let number = self.groups.opened;
-        let behind = usize::from(open.starts_with("(?<"));
-        self.looking_behind += behind;
-        let inner = self.deeper(Self::alternatives)?;
-        self.looking_behind -= behind;
+        let lookbehind = usize::from(open.starts_with("(?<"));
+        self.lookbehind_depth += lookbehind;
+        let inner = self.nested(Self::alternatives)?;
+        self.lookbehind_depth -= lookbehind;
         if !self.cursor.take(")") {
-            return Err(Refusal::at(start, "this group is not closed"));
+            return Err(Refusal::at(start, "the group is not closed"));
         }
         if open == "(" {
-            self.groups.ended.push(number);
+            self.groups.closed.push(number);
         }
         self.flags = outer;
-        let can_be_empty = inner.can_be_empty || kind == Kind::Looking;
+        let can_be_empty = inner.can_be_empty || kind == Kind::ZeroWidth;
         Ok(Some(Atom { part: Part { text: format!("{open}{})", inner.text), can_be_empty }, kind }))
     }
 
-    fn take_look_around(&mut self) -> Option<&'static str> {
+    fn take_lookaround(&mut self) -> Option<&'static str> {
         [("=", "(?="), ("!", "(?!"), ("<=", "(?<="), ("<!", "(?<!")]
             .into_iter()
             .find_map(|(kind, open)| self.cursor.take(kind).then_some(open))
@@ -64,26 +65,26 @@ impl Translator {
         let open = self.open_capture();
         match self.groups.named.insert(name.clone(), self.groups.opened) {
             None => Ok(open),
-            Some(_) => Err(Refusal::at(position, format!("a second group is called \"{name}\""))),
+            Some(_) => Err(Refusal::at(position, format!("the group name \"{name}\" is already in use"))),
         }
     }
 
-    /// A name and the `>` after it.
+    /// Parses a group name and the closing `>`.
     pub(super) fn group_name(&mut self) -> Result<String, Refusal> {
         let position = self.cursor.position();
         let name = self.cursor.take_while(|ch| ch.is_ascii_alphanumeric());
         if !name.starts_with(|first: char| first.is_ascii_alphabetic()) || !self.cursor.take(">") {
-            let what = "the name of a group is a letter of ASCII, then letters and digits of it, then \">\"";
-            return Err(Refusal::at(position, what));
+            let message = "a group name must match [a-zA-Z][a-zA-Z0-9]* and end with \">\"";
+            return Err(Refusal::at(position, message));
         }
         Ok(name)
     }
 
-    fn switches(&mut self) -> Result<(), Refusal> {
+    fn inline_flags(&mut self) -> Result<(), Refusal> {
         let mut on = true;
-        while let Some(switch) = self.cursor.special(0) {
+        while let Some(flag) = self.cursor.special(0) {
             let Flags { case_insensitive, multiline, dot_all, unix_lines, .. } = &mut self.flags;
-            match switch {
+            match flag {
                 'i' => *case_insensitive = on,
                 'm' => *multiline = on,
                 's' => *dot_all = on,
@@ -94,7 +95,7 @@ impl Translator {
                     self.flags.unicode_case = on;
                     self.flags.unicode_classes = on;
                 }
-                'c' => return Err(self.cursor.refuse("canonical equivalence (?c) cannot be translated")),
+                'c' => return Err(self.cursor.error("canonical equivalence (?c) cannot be translated")),
                 '-' if on => on = false,
                 _ => return Ok(()),
             }

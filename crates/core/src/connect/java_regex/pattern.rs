@@ -1,4 +1,4 @@
-//! The grammar of a pattern: alternatives, sequences, quantifiers, and what matches without width.
+//! Compiles patterns, and parses their core grammar: alternation, sequences, quantifiers and anchors.
 
 use std::collections::BTreeMap;
 
@@ -9,51 +9,51 @@ use super::flags::Flags;
 use super::set::{LINE_TERMINATORS, Set};
 use super::source::Cursor;
 
-/// The steps of backtracking that one value may cost. Only patterns with look-around, back-references or possessive
-/// quantifiers backtrack at all; a million steps take some ten milliseconds.
+/// The maximum number of backtracking steps for one value. Only patterns with lookaround, backreferences or possessive
+/// quantifiers backtrack. A million steps take about ten milliseconds.
 const STEP_LIMIT: usize = 1_000_000;
 
-/// How deeply groups and classes may be nested.
+/// The maximum nesting depth of groups and classes.
 pub(super) const MAX_DEPTH: usize = 40;
 
 /// A compiled pattern.
 #[derive(Debug)]
 pub(crate) struct Pattern {
-    whole: Regex,
-    part: Regex,
+    anchored: Regex,
+    unanchored: Regex,
     groups: Groups,
 }
 
-/// The pattern takes too many steps on this value.
+/// Matching exceeded the backtracking step limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the pattern does not come to an end within {STEP_LIMIT} steps")]
+#[error("matching exceeded the limit of {STEP_LIMIT} backtracking steps")]
 pub(crate) struct StepLimit;
 
 impl Pattern {
     /// Compiles a pattern.
     ///
     /// # Errors
-    /// Java would refuse it too, or it cannot be translated exactly.
+    /// Fails if Java would reject the pattern or it cannot be translated exactly.
     pub(crate) fn new(pattern: &str) -> Result<Self, Refusal> {
         let (translation, groups) = translate(pattern)?;
-        let whole = compile(&format!("\\A(?:{translation})\\z"))?;
-        Ok(Self { whole, part: compile(&translation)?, groups })
+        let anchored = compile(&format!("\\A(?:{translation})\\z"))?;
+        Ok(Self { anchored, unanchored: compile(&translation)?, groups })
     }
 
-    /// `Matcher.matches()`: whether the pattern can match all of `text`.
+    /// Returns whether the pattern matches all of `text`, like `Matcher.matches()`.
     ///
     /// # Errors
-    /// The step limit.
+    /// Fails if matching exceeds the step limit.
     pub(crate) fn matches(&self, text: &str) -> Result<bool, StepLimit> {
-        self.whole.is_match(text).map_err(|_| StepLimit)
+        self.anchored.is_match(text).map_err(|_| StepLimit)
     }
 
-    /// `Matcher.find()`: the first match anywhere in `text`.
+    /// Returns the first match anywhere in `text`, like `Matcher.find()`.
     ///
     /// # Errors
-    /// The step limit.
+    /// Fails if matching exceeds the step limit.
     pub(crate) fn find<'t>(&self, text: &'t str) -> Result<Option<Captures<'t, str>>, StepLimit> {
-        self.part.captures(text).map_err(|_| StepLimit)
+        self.unanchored.captures(text).map_err(|_| StepLimit)
     }
 
     pub(super) fn groups(&self) -> &Groups {
@@ -61,23 +61,24 @@ impl Pattern {
     }
 }
 
-/// The engine's own error texts speak of the translation, so they are not repeated. Its rewriting of patterns is off: as of
-/// 0.20.2 it merges nested repetitions that differ, so that `(\S+?)*` takes one character.
+/// Compiles a translated pattern. The engine's error messages are replaced, because they refer to the translation. Its
+/// optimizer is disabled, because as of 0.20.2 it merges nested repetitions that differ, so that `(\S+?)*` matches only
+/// one character.
 fn compile(translation: &str) -> Result<Regex, Refusal> {
     RegexBuilder::new(translation).optimize(false).backtrack_limit(STEP_LIMIT).build().map_err(|error| {
-        Refusal::Whole(match error {
+        Refusal::Compile(match error {
             fancy_regex::Error::CompileError(error) => match *error {
                 fancy_regex::CompileError::InnerError(_) | fancy_regex::CompileError::PatternTooComplex => {
-                    "it is too large when its repetitions are written out".to_owned()
+                    "the pattern is too large once its repetitions are expanded".to_owned()
                 }
                 fancy_regex::CompileError::LookBehindNotConst
                 | fancy_regex::CompileError::VariableLookBehindRequiresFeature
                 | fancy_regex::CompileError::DfaBuildError(..) => {
-                    "it looks behind over an expression of varying length that cannot be translated".to_owned()
+                    "the pattern has a variable-length lookbehind that cannot be translated".to_owned()
                 }
-                _ => "it combines constructs that cannot be translated".to_owned(),
+                _ => "the pattern combines constructs that cannot be translated".to_owned(),
             },
-            _ => "it combines constructs that cannot be translated".to_owned(),
+            _ => "the pattern combines constructs that cannot be translated".to_owned(),
         })
     })
 }
@@ -85,81 +86,81 @@ fn compile(translation: &str) -> Result<Regex, Refusal> {
 /// The capturing groups of a pattern.
 #[derive(Debug, Default)]
 pub(super) struct Groups {
-    /// How many were opened; they are numbered from 1.
+    /// The number of groups opened so far. Groups are numbered from 1.
     pub(super) opened: usize,
-    /// The numbers of those that have ended.
-    pub(super) ended: Vec<usize>,
-    /// The numbers of those that have a name.
+    /// The numbers of the groups closed so far.
+    pub(super) closed: Vec<usize>,
+    /// The numbers of the named groups, by name.
     pub(super) named: BTreeMap<String, usize>,
 }
 
-/// A part of the translation.
+/// A fragment of the translated pattern.
 #[derive(Debug)]
 pub(super) struct Part {
     pub(super) text: String,
-    /// It can match without taking a character.
+    /// Whether the fragment can match the empty string.
     pub(super) can_be_empty: bool,
 }
 
-/// A part that a quantifier may follow.
+/// A fragment that a quantifier may follow.
 #[derive(Debug)]
 pub(super) struct Atom {
     pub(super) part: Part,
     pub(super) kind: Kind,
 }
 
-/// What a quantifier has to know of an atom.
+/// The kind of an atom, which determines how a quantifier treats it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// It takes characters.
-    Taking,
-    /// It only looks.
-    Looking,
-    /// It is `\R`, one or two characters.
+    /// Consumes characters.
+    Consuming,
+    /// An assertion, which consumes nothing.
+    ZeroWidth,
+    /// `\R`, which consumes one or two characters.
     LineEnding,
 }
 
 impl Atom {
-    /// One of a set of characters.
+    /// Creates an atom that matches one character from `set`.
     pub(super) fn one_of(set: &Set) -> Self {
-        Self { part: Part { text: set.translate(), can_be_empty: false }, kind: Kind::Taking }
+        Self { part: Part { text: set.translate(), can_be_empty: false }, kind: Kind::Consuming }
     }
 
-    /// A condition on where it stands.
+    /// Creates a zero-width assertion.
     pub(super) fn assertion(text: &str) -> Self {
-        Self { part: Part { text: text.to_owned(), can_be_empty: true }, kind: Kind::Looking }
+        Self { part: Part { text: text.to_owned(), can_be_empty: true }, kind: Kind::ZeroWidth }
     }
 }
 
-/// A pattern on its way into the syntax of the engine.
+/// Translates a Java pattern into the engine's syntax.
 #[derive(Debug)]
 pub(super) struct Translator {
     pub(super) cursor: Cursor,
     pub(super) flags: Flags,
     pub(super) groups: Groups,
     pub(super) depth: usize,
-    /// How many look-behinds are open. Java wants to know how far back they reach.
-    pub(super) looking_behind: usize,
+    /// The number of enclosing lookbehinds. Java requires a lookbehind to have a bounded length.
+    pub(super) lookbehind_depth: usize,
 }
 
-/// The pattern in the syntax of the engine, and its groups.
+/// Returns the pattern in the engine's syntax, and its groups.
 fn translate(pattern: &str) -> Result<(String, Groups), Refusal> {
     let mut translator = Translator {
         cursor: Cursor::new(pattern),
         flags: Flags::default(),
         groups: Groups::default(),
         depth: 0,
-        looking_behind: 0,
+        lookbehind_depth: 0,
     };
     let part = translator.alternatives()?;
     match translator.cursor.token(0) {
         None => Ok((part.text, translator.groups)),
-        Some(_) => Err(translator.cursor.refuse("this \")\" closes no group")),
+        Some(_) => Err(translator.cursor.error("\")\" has no matching \"(\"")),
     }
 }
 
 impl Translator {
-    /// Everything up to the end of the group.
+    /// Parses alternatives up to the end of the current group.
     pub(super) fn alternatives(&mut self) -> Result<Part, Refusal> {
         let mut all = self.sequence()?;
         while self.cursor.take("|") {
@@ -187,7 +188,7 @@ impl Translator {
         }
     }
 
-    /// What a quantifier may follow; `None` for switches alone.
+    /// Parses an atom. Returns `None` for a group that only sets flags.
     fn atom(&mut self) -> Result<Option<Atom>, Refusal> {
         let position = self.cursor.position();
         Ok(Some(match self.cursor.special(0) {
@@ -198,7 +199,7 @@ impl Translator {
             Some('$') => self.take_assertion(line_end(self.flags)),
             Some('.') => self.dot(),
             Some(quantifier @ ('*' | '+' | '?' | '{')) => {
-                return Err(self.cursor.refuse(format!("there is nothing for this \"{quantifier}\" to repeat")));
+                return Err(self.cursor.error(format!("\"{quantifier}\" has nothing to repeat")));
             }
             _ => match self.cursor.advance() {
                 Some(token) => Atom::one_of(&self.set_of(token.ch, token.ch, position)?),
@@ -222,36 +223,43 @@ impl Translator {
         Atom::one_of(&Set::from_ranges(excluded).negate())
     }
 
-    /// A character or a range under the flags.
+    /// Returns the set for a character range under the current flags.
     pub(super) fn set_of(&self, from: char, to: char, position: usize) -> Result<Set, Refusal> {
         Set::of_range(from, to, self.flags).ok_or_else(|| {
-            Refusal::at(position, "the case of a character outside ASCII under (?iu) cannot be translated")
+            Refusal::at(position, "case folding of non-ASCII characters under (?iu) cannot be translated")
         })
     }
 
-    /// The atom with the quantifier after it, if there is one. `groups_before` is how many groups were opened before it.
+    /// Applies the quantifier that follows `atom`, if any. `groups_before` is the number of groups opened before the
+    /// atom.
     ///
-    /// Java does not go back into a repetition of a possessive quantifier once it is over, not even to reach the number that
-    /// is asked for; nor into a repeated `\R`. What it captures of a repetition that took nothing is its own secret.
+    /// Java does not backtrack into a completed iteration of a possessive quantifier, even to reach the minimum count.
+    /// The same is true of a repeated `\R`. What Java captures in an empty iteration is unspecified, so such patterns
+    /// are rejected.
     fn quantified(&mut self, atom: Atom, groups_before: usize) -> Result<Part, Refusal> {
         self.skip_comments();
         let position = self.cursor.position();
         let Some((at_least, at_most)) = self.quantifier()? else { return Ok(atom.part) };
-        if atom.kind == Kind::Looking {
-            return Err(Refusal::at(position, "repeating what matches without width cannot be translated"));
+        if atom.kind == Kind::ZeroWidth {
+            return Err(Refusal::at(position, "a quantifier on a zero-width assertion cannot be translated"));
         }
-        if self.looking_behind > 0 && at_most.is_none() {
-            return Err(Refusal::at(position, "a look-behind over an unbounded repetition; give it an upper bound"));
+        if self.lookbehind_depth > 0 && at_most.is_none() {
+            return Err(Refusal::at(
+                position,
+                "a lookbehind cannot contain an unbounded repetition; give it an upper bound",
+            ));
         }
         let captures = self.groups.opened > groups_before;
         if captures && atom.part.can_be_empty && at_most != Some(1) {
-            return Err(Refusal::at(position, "repeating a capture that can be empty cannot be translated"));
+            return Err(Refusal::at(position, "a repeated capturing group that can be empty cannot be translated"));
         }
         self.skip_comments();
         let mode = self.cursor.take_if(|ch| matches!(ch, '?' | '+'));
         self.skip_comments();
         if self.cursor.starts_with("{") {
-            return Err(self.cursor.refuse("a quantifier after a quantifier; put the first one into a group"));
+            return Err(self
+                .cursor
+                .error("a quantifier cannot follow another quantifier; wrap the first repetition in a group"));
         }
         let is_atomic = mode == Some('+') || atom.kind == Kind::LineEnding;
         let mut text = if is_atomic { format!("(?>{})", atom.part.text) } else { atom.part.text };
@@ -261,7 +269,7 @@ impl Translator {
         Ok(Part { text, can_be_empty: atom.part.can_be_empty || at_least == 0 })
     }
 
-    /// How often: at least, and at most if there is a bound.
+    /// Parses a quantifier and returns its minimum count and, if it is bounded, its maximum count.
     fn quantifier(&mut self) -> Result<Option<(u32, Option<u32>)>, Refusal> {
         let start = self.cursor.position();
         match self.cursor.take_if(|ch| matches!(ch, '*' | '+' | '?' | '{')) {
@@ -277,40 +285,40 @@ impl Translator {
         if at_least.is_empty() || !self.cursor.take("}") {
             return Err(Refusal::at(
                 start,
-                "this \"{\" starts no repetition; write {n}, {n,}, {n,m}, or \\{ for itself",
+                "\"{\" does not start a valid quantifier; write {n}, {n,} or {n,m}, or \\{ for a literal brace",
             ));
         }
         let number =
-            |digits: &str| digits.parse::<u32>().map_err(|_| Refusal::at(start, "this repetition is too large"));
+            |digits: &str| digits.parse::<u32>().map_err(|_| Refusal::at(start, "the repetition count is too large"));
         let at_least = number(&at_least)?;
         let at_most = if at_most.is_empty() { None } else { Some(number(&at_most)?) };
         match at_most {
             Some(bound) if bound < at_least => {
-                Err(Refusal::at(start, "the upper bound of this repetition is below the lower one"))
+                Err(Refusal::at(start, "the quantifier's upper bound is below its lower bound"))
             }
             _ => Ok(Some((at_least, at_most))),
         }
     }
 
-    /// Under `(?x)`, blanks and what follows a `#` in its line are no part of the pattern.
+    /// Skips whitespace and `#` comments if `(?x)` is on.
     pub(super) fn skip_comments(&mut self) {
         while self.flags.comments {
-            let blanks = self.cursor.take_while(is_blank);
+            let whitespace = self.cursor.take_while(is_whitespace);
             if self.cursor.take("#") {
                 let unix = self.flags.unix_lines;
                 while self.cursor.token(0).is_some_and(|token| !ends_comment(token.ch, unix)) {
                     self.cursor.skip(1);
                 }
-            } else if blanks.is_empty() {
+            } else if whitespace.is_empty() {
                 return;
             }
         }
     }
 
-    /// Runs `inner` one level deeper.
-    pub(super) fn deeper<T>(&mut self, inner: impl FnOnce(&mut Self) -> Result<T, Refusal>) -> Result<T, Refusal> {
+    /// Runs `inner` one nesting level deeper. Fails beyond [`MAX_DEPTH`].
+    pub(super) fn nested<T>(&mut self, inner: impl FnOnce(&mut Self) -> Result<T, Refusal>) -> Result<T, Refusal> {
         if self.depth >= MAX_DEPTH {
-            return Err(self.cursor.refuse(format!("more than {MAX_DEPTH} groups or classes inside each other")));
+            return Err(self.cursor.error(format!("groups or classes are nested more than {MAX_DEPTH} deep")));
         }
         self.depth += 1;
         let result = inner(self);
@@ -319,8 +327,8 @@ impl Translator {
     }
 }
 
-/// A blank of ASCII, which `(?x)` skips.
-pub(super) fn is_blank(ch: char) -> bool {
+/// Returns whether `ch` is ASCII whitespace, which `(?x)` skips.
+pub(super) fn is_whitespace(ch: char) -> bool {
     matches!(ch, '\t'..='\r' | ' ')
 }
 
@@ -328,7 +336,7 @@ fn ends_comment(ch: char, unix_lines: bool) -> bool {
     if unix_lines { ch == '\n' } else { matches!(ch, '\n' | '\r' | '\u{85}' | '\u{2028}' | '\u{2029}') }
 }
 
-/// `^`. In multi-line mode it holds after every line terminator, but never at the end of the text.
+/// Translates `^`. In multiline mode it matches after every line terminator, but never at the end of the text.
 fn line_start(flags: Flags) -> &'static str {
     match flags {
         Flags { multiline: false, .. } => r"\A",
@@ -337,7 +345,8 @@ fn line_start(flags: Flags) -> &'static str {
     }
 }
 
-/// `$`. It holds at the end and before a line terminator: the last one, or in multi-line mode any.
+/// Translates `$`. It matches at the end of the text and before a final line terminator, or before any line terminator
+/// in multiline mode.
 fn line_end(flags: Flags) -> &'static str {
     match flags {
         Flags { multiline: true, unix_lines: true, .. } => r"(?:\z|(?=\x{a}))",
@@ -346,7 +355,8 @@ fn line_end(flags: Flags) -> &'static str {
     }
 }
 
-/// `\Z`, and `$` outside multi-line mode: at the end, or before the line terminator that is the last of the text.
+/// Translates `\Z`, and `$` outside multiline mode. Both match at the end of the text or before a final line
+/// terminator.
 pub(super) fn text_end(flags: Flags) -> &'static str {
     match flags {
         Flags { unix_lines: true, .. } => r"(?=\x{a}?\z)",

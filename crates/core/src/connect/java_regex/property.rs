@@ -1,6 +1,6 @@
-//! `\p{…}`: POSIX classes of ASCII, general categories, scripts, and a few binary properties.
+//! `\p{…}`: ASCII POSIX classes, general categories, scripts, and a few binary properties.
 //!
-//! Blocks and the properties of Java's own `Character` class have no equal elsewhere and are refused.
+//! Unicode blocks and the properties of Java's `Character` class are rejected, because the engine has no equivalent.
 
 use regex_syntax::hir::{Class, HirKind};
 
@@ -8,28 +8,30 @@ use super::Refusal;
 use super::pattern::Translator;
 use super::set::Set;
 
-/// General categories by Java's names for them, which are case-sensitive.
+/// Java's names for the general categories. They are case-sensitive.
 const CATEGORIES: &[&str] = &[
     "L", "Lu", "Ll", "Lt", "Lm", "Lo", "M", "Mn", "Mc", "Me", "N", "Nd", "Nl", "No", "P", "Pc", "Pd", "Ps", "Pe", "Pi",
     "Pf", "Po", "S", "Sm", "Sc", "Sk", "So", "Z", "Zs", "Zl", "Zp", "C", "Cc", "Cf", "Co", "Cn",
 ];
 
 impl Translator {
-    /// What follows `\p` or `\P`.
+    /// Parses the property name after `\p` or `\P`.
     pub(super) fn property(&mut self) -> Result<Set, Refusal> {
         let position = self.cursor.position();
         let name = if self.cursor.take("{") {
             let name = self.cursor.take_while(|ch| ch != '}');
             if !self.cursor.take("}") {
-                return Err(Refusal::at(position, "this property is not closed by a \"}\""));
+                return Err(Refusal::at(position, "the property name is not closed with \"}\""));
             }
             name
         } else {
             self.cursor.advance().map(|token| token.ch.to_string()).unwrap_or_default()
         };
         self.named(&name).ok_or_else(|| {
-            let what = format!("the property \"{name}\" cannot be translated; write its characters as a class");
-            Refusal::at(position, what)
+            let message = format!(
+                "the property \"{name}\" cannot be translated; list its characters in a character class instead"
+            );
+            Refusal::at(position, message)
         })
     }
 
@@ -46,7 +48,7 @@ impl Translator {
         }
         match name.strip_prefix("Is") {
             Some(short) => self.binary(short).or_else(|| self.category(short)).or_else(|| script(short)),
-            // Under (?U) Java gives the POSIX names another meaning.
+            // Under `(?U)`, Java gives the POSIX names a different meaning.
             None if self.flags.unicode_classes && posix(name).is_some() => None,
             None => self.category(name).or_else(|| self.posix(name)),
         }
@@ -59,7 +61,7 @@ impl Translator {
         }
     }
 
-    /// A general category. Under `(?i)` upper, lower and title case are one.
+    /// Returns a general category. Under `(?i)`, the uppercase, lowercase and titlecase categories are equivalent.
     fn category(&self, name: &str) -> Option<Set> {
         let cased = matches!(name, "Lu" | "Ll" | "Lt" | "LC");
         match name {
@@ -91,7 +93,7 @@ impl Translator {
     }
 }
 
-/// The POSIX classes, which are of ASCII.
+/// Returns a POSIX class. These contain only ASCII characters.
 fn posix(name: &str) -> Option<Set> {
     let ranges: &[(char, char)] = match name {
         "ASCII" => &[('\0', '\u{7F}')],
@@ -117,7 +119,7 @@ fn script(name: &str) -> Option<Set> {
     if is_name { look_up(&format!("\\p{{Script={name}}}")) } else { None }
 }
 
-/// What the tables say about one property.
+/// Looks up a property expression in the Unicode tables of `regex_syntax`.
 fn look_up(expression: &str) -> Option<Set> {
     match regex_syntax::parse(expression).ok()?.into_kind() {
         HirKind::Class(Class::Unicode(class)) => Some(Set::from_class(class)),
@@ -130,12 +132,12 @@ fn look_up(expression: &str) -> Option<Set> {
 }
 
 impl Set {
-    /// A property that the tables are known to hold.
+    /// Returns the set for a property that is known to be in the Unicode tables.
     pub(super) fn unicode(name: &str) -> Self {
         look_up(&format!("\\p{{{name}}}")).unwrap_or_else(|| Self::from_ranges(&[]))
     }
 
-    /// `\w` under `(?U)`.
+    /// Returns the set for `\w` under `(?U)`.
     pub(super) fn unicode_word() -> Self {
         look_up(r"\w").unwrap_or_else(|| Self::from_ranges(&[]))
     }

@@ -1,11 +1,11 @@
-//! Replacement strings: `$1`, `${name}` and backslashes, as `Matcher.replaceFirst` reads them.
+//! Replacement strings: `$1`, `${name}` and backslash escapes, as `Matcher.replaceFirst` interprets them.
 
 use fancy_regex::Captures;
 
 use super::Refusal;
 use super::pattern::{Groups, Pattern};
 
-/// A replacement string, read for one pattern.
+/// A replacement string, parsed for one pattern.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Replacement {
     parts: Vec<Part>,
@@ -18,18 +18,18 @@ enum Part {
 }
 
 impl Replacement {
-    /// Reads a replacement string that refers to the groups of `pattern`.
+    /// Parses a replacement string that refers to the groups of `pattern`.
     ///
-    /// Java finds its faults only when it replaces, that is once per record; here they are found at the start.
+    /// Java detects errors only when it applies the replacement, once per record. walpost detects them at startup.
     ///
     /// # Errors
-    /// A reference to a group that does not exist, or one that is not complete.
+    /// Fails if a group reference or escape is incomplete, or if a referenced group does not exist.
     pub(crate) fn new(text: &str, pattern: &Pattern) -> Result<Self, Refusal> {
         let characters: Vec<char> = text.chars().collect();
-        Reader { characters: &characters, next: 0, groups: pattern.groups(), parts: Vec::new() }.read()
+        Parser { characters: &characters, next: 0, groups: pattern.groups(), parts: Vec::new() }.parse()
     }
 
-    /// The text, if it refers to no group.
+    /// Returns the literal text if the replacement refers to no group.
     pub(crate) fn fixed(&self) -> Option<&str> {
         match self.parts.as_slice() {
             [] => Some(""),
@@ -38,7 +38,7 @@ impl Replacement {
         }
     }
 
-    /// The replacement for a match of which `group` tells the groups.
+    /// Builds the replacement text. `group` returns the text that a numbered group captured.
     pub(crate) fn expand<'t>(&self, group: impl Fn(usize) -> Option<&'t str>) -> String {
         let parts = self.parts.iter().map(|part| match part {
             Part::Text(text) => text.as_str(),
@@ -47,7 +47,7 @@ impl Replacement {
         parts.collect()
     }
 
-    /// `text` with the match replaced.
+    /// Returns `text` with the match `found` replaced.
     pub(crate) fn replace(&self, text: &str, found: &Captures<'_, str>) -> String {
         let expanded = self.expand(|number| found.get(number).map(|group| group.as_str()));
         let (before, after) = found.get(0).map_or((text, ""), |whole| {
@@ -57,20 +57,20 @@ impl Replacement {
     }
 }
 
-struct Reader<'r> {
+struct Parser<'r> {
     characters: &'r [char],
     next: usize,
     groups: &'r Groups,
     parts: Vec<Part>,
 }
 
-impl Reader<'_> {
-    fn read(mut self) -> Result<Replacement, Refusal> {
+impl Parser<'_> {
+    fn parse(mut self) -> Result<Replacement, Refusal> {
         while let Some(ch) = self.advance() {
             match ch {
                 '\\' => match self.advance() {
                     Some(escaped) => self.push(escaped),
-                    None => return Err(self.refuse("the backslash at the end escapes nothing")),
+                    None => return Err(self.error("the trailing backslash escapes nothing")),
                 },
                 '$' => {
                     let group = self.group()?;
@@ -86,7 +86,7 @@ impl Reader<'_> {
         match self.peek() {
             Some('{') => self.named(),
             Some('0'..='9') => self.numbered(),
-            _ => Err(self.refuse("this \"$\" is followed by neither a number nor {name}; write \\$ for itself")),
+            _ => Err(self.error("\"$\" is followed by neither a number nor {name}; write \\$ for a literal \"$\"")),
         }
     }
 
@@ -99,13 +99,14 @@ impl Reader<'_> {
             self.next += 1;
         }
         if self.advance() != Some('}') {
-            return Err(Refusal::at(dollar, "the group's name is not closed by a \"}\""));
+            return Err(Refusal::at(dollar, "the group name is not closed with \"}\""));
         }
         let number = self.groups.named.get(&name).copied();
-        number.ok_or_else(|| Refusal::at(dollar, format!("the pattern has no group called \"{name}\"")))
+        number.ok_or_else(|| Refusal::at(dollar, format!("the pattern has no group named \"{name}\"")))
     }
 
-    /// The first digit always counts, a further one only while there is a group of that number.
+    /// Parses a group number. The first digit is always consumed, and each further digit only if a group with the
+    /// resulting number exists.
     fn numbered(&mut self) -> Result<usize, Refusal> {
         let dollar = self.next;
         let mut number = None;
@@ -120,7 +121,7 @@ impl Reader<'_> {
         }
         let number = number.filter(|number| *number <= self.groups.opened);
         number.ok_or_else(|| {
-            Refusal::at(dollar, format!("the pattern has {} groups and not this one", self.groups.opened))
+            Refusal::at(dollar, format!("the group number exceeds the pattern's group count of {}", self.groups.opened))
         })
     }
 
@@ -141,7 +142,7 @@ impl Reader<'_> {
         Some(ch)
     }
 
-    fn refuse(&self, what: &str) -> Refusal {
-        Refusal::at(self.next, what)
+    fn error(&self, message: &str) -> Refusal {
+        Refusal::at(self.next, message)
     }
 }

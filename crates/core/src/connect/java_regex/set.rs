@@ -1,10 +1,10 @@
-//! Sets of characters: what a class, a dot or an escape stands for once flags and case have been applied.
+//! Character sets: the characters that a class, dot or escape matches after flags and case folding are applied.
 
 use regex_syntax::hir::{ClassUnicode, ClassUnicodeRange};
 
 use super::flags::Flags;
 
-/// `\n`, `\r`, `\u0085`, `\u2028`, `\u2029`: what ends a line in Java.
+/// Java's line terminators: `\n`, `\r`, `\u0085`, `\u2028` and `\u2029`.
 pub(super) const LINE_TERMINATORS: &[(char, char)] =
     &[('\n', '\n'), ('\r', '\r'), ('\u{85}', '\u{85}'), ('\u{2028}', '\u{2029}')];
 /// `\d`.
@@ -28,8 +28,8 @@ pub(super) const HORIZONTAL: &[(char, char)] = &[
 /// `\v`.
 pub(super) const VERTICAL: &[(char, char)] = &[('\n', '\r'), ('\u{85}', '\u{85}'), ('\u{2028}', '\u{2029}')];
 
-/// The characters outside ASCII that share a letter's case with one inside it, each with Java's simple upper case and the
-/// lower case of that: the dotted and the dotless i, the long s, the Kelvin sign.
+/// The non-ASCII characters that case-fold to ASCII: dotted I, dotless i, long s and the Kelvin sign. Each entry holds
+/// the character, its simple uppercase in Java, and the lowercase of that.
 const FOLDED_INTO_ASCII: &[(char, char, char)] =
     &[('\u{130}', '\u{130}', 'i'), ('\u{131}', 'I', 'i'), ('\u{17F}', 'S', 's'), ('\u{212A}', '\u{212A}', 'k')];
 
@@ -46,15 +46,15 @@ impl Set {
         Self(class)
     }
 
-    /// Every character.
+    /// Returns the set of all characters.
     pub(super) fn all() -> Self {
         Self::from_ranges(&[('\0', char::MAX)])
     }
 
-    /// The characters of a range under these flags. `None` where the case of a character outside ASCII would matter, which
-    /// Java takes from tables that nobody else has.
+    /// Returns the characters that a range matches under `flags`. Returns `None` if the result depends on the case of a
+    /// non-ASCII character, because Java uses its own tables for that.
     ///
-    /// Without `(?u)` Java's `(?i)` concerns the letters of ASCII alone.
+    /// Without `(?u)`, Java's `(?i)` affects only ASCII characters.
     pub(super) fn of_range(from: char, to: char, flags: Flags) -> Option<Self> {
         let within = |ch: char| from <= ch && ch <= to;
         let mut ranges = vec![(from, to)];
@@ -91,12 +91,12 @@ impl Set {
         self
     }
 
-    /// Negated if asked for.
+    /// Negates the set if `negate` is true.
     pub(super) fn negate_if(self, negate: bool) -> Self {
         if negate { self.negate() } else { self }
     }
 
-    /// As a regular expression for one of them.
+    /// Returns a regular expression that matches one character from the set.
     pub(super) fn translate(&self) -> String {
         match self.0.ranges() {
             [] => format!("[^{}-{}]", hex('\0'), hex(char::MAX)),
@@ -109,7 +109,7 @@ impl Set {
     }
 }
 
-/// One character as a regular expression for itself.
+/// Returns a regular expression that matches `ch` literally.
 fn literal(ch: char) -> String {
     if ch.is_ascii_alphanumeric() { ch.to_string() } else { hex(ch) }
 }

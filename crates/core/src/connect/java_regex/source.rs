@@ -1,4 +1,4 @@
-//! A pattern as a sequence of characters, each with its position, and with `\Q…\E` already resolved.
+//! Splits a pattern into characters with positions, and resolves `\Q…\E` quoting.
 
 use super::Refusal;
 
@@ -7,13 +7,13 @@ use super::Refusal;
 pub(super) struct Token {
     /// The character.
     pub(super) ch: char,
-    /// It stood between `\Q` and `\E`, so it means nothing but itself.
+    /// Whether the character is between `\Q` and `\E`, which makes it a literal.
     pub(super) quoted: bool,
-    /// Where it stands in the pattern, from 1.
+    /// The position in the pattern, starting at 1.
     pub(super) position: usize,
 }
 
-/// Reads `pattern`. Java too resolves quotations before anything else, so that `\Qab\E*` repeats the `b` alone.
+/// Tokenizes `pattern`. Java also resolves quoting first, so `\Qab\E*` repeats only the `b`.
 pub(super) fn tokens(pattern: &str) -> Vec<Token> {
     let mut out = Vec::new();
     let mut characters = pattern.chars().zip(1..).peekable();
@@ -37,8 +37,8 @@ pub(super) fn tokens(pattern: &str) -> Vec<Token> {
     out
 }
 
-/// Where a parser stands in its tokens. What it calls the next character is one that may have a meaning; a quoted one never
-/// has, so it answers to no character that is asked for by name.
+/// A parser's position in the tokens. Methods that look for specific characters never match a quoted token, because it
+/// has no special meaning.
 #[derive(Debug)]
 pub(super) struct Cursor {
     tokens: Vec<Token>,
@@ -50,22 +50,22 @@ impl Cursor {
         Self { tokens: tokens(pattern), next: 0 }
     }
 
-    /// The token `ahead` of the next one, which is 0.
+    /// Returns the token at offset `ahead`, where 0 is the next token.
     pub(super) fn token(&self, ahead: usize) -> Option<Token> {
         self.tokens.get(self.next.saturating_add(ahead)).copied()
     }
 
-    /// The character `ahead`, unless it is quoted.
+    /// Returns the character at offset `ahead`, unless it is quoted.
     pub(super) fn special(&self, ahead: usize) -> Option<char> {
         self.token(ahead).filter(|token| !token.quoted).map(|token| token.ch)
     }
 
-    /// Whether these characters come next, none of them quoted.
+    /// Returns whether `text` comes next, unquoted.
     pub(super) fn starts_with(&self, text: &str) -> bool {
         text.chars().enumerate().all(|(ahead, ch)| self.special(ahead) == Some(ch))
     }
 
-    /// Takes these characters if they come next.
+    /// Consumes `text` if it comes next, and returns whether it did.
     pub(super) fn take(&mut self, text: &str) -> bool {
         let found = self.starts_with(text);
         if found {
@@ -74,21 +74,21 @@ impl Cursor {
         found
     }
 
-    /// Takes one token.
+    /// Consumes one token.
     pub(super) fn advance(&mut self) -> Option<Token> {
         let token = self.token(0)?;
         self.next += 1;
         Some(token)
     }
 
-    /// Takes one character if it is unquoted and `accept`ed.
+    /// Consumes one character if it is unquoted and satisfies `accept`.
     pub(super) fn take_if(&mut self, accept: impl Fn(char) -> bool) -> Option<char> {
         let ch = self.special(0).filter(|ch| accept(*ch))?;
         self.next += 1;
         Some(ch)
     }
 
-    /// Takes as many characters as are unquoted and `accept`ed.
+    /// Consumes characters while they are unquoted and satisfy `accept`.
     pub(super) fn take_while(&mut self, accept: impl Fn(char) -> bool) -> String {
         std::iter::from_fn(|| self.take_if(&accept)).collect()
     }
@@ -97,15 +97,15 @@ impl Cursor {
         self.next = self.next.saturating_add(count).min(self.tokens.len());
     }
 
-    /// The position of the next token; after the last one at the end.
+    /// Returns the position of the next token, or one past the last token at the end.
     pub(super) fn position(&self) -> usize {
         let end = self.tokens.last().map_or(1, |last| last.position + 1);
         self.token(0).map_or(end, |token| token.position)
     }
 
-    /// A refusal of what stands here.
-    pub(super) fn refuse(&self, what: impl Into<String>) -> Refusal {
-        Refusal::at(self.position(), what)
+    /// Creates an error at the current position.
+    pub(super) fn error(&self, message: impl Into<String>) -> Refusal {
+        Refusal::at(self.position(), message)
     }
 }
 
@@ -118,19 +118,19 @@ mod tests {
     }
 
     #[test]
-    fn quotations_end_at_the_first_backslash_e_or_with_the_pattern() {
+    fn quoting_ends_at_backslash_e_or_end_of_pattern() {
         assert_eq!(read(r"a\Q.\E*"), [('a', false), ('.', true), ('*', false)]);
         assert_eq!(read(r"\Q.\"), [('.', true), ('\\', true)]);
         assert_eq!(read(r"\Q\E"), []);
     }
 
     #[test]
-    fn an_escaped_backslash_opens_no_quotation() {
+    fn escaped_backslash_does_not_start_quoting() {
         assert_eq!(read(r"\\Q"), [('\\', false), ('\\', false), ('Q', false)]);
     }
 
     #[test]
-    fn positions_are_those_of_the_pattern_as_it_was_written() {
+    fn positions_refer_to_the_original_pattern() {
         let positions: Vec<usize> = tokens(r"é\Qab\E\.").iter().map(|token| token.position).collect();
         assert_eq!(positions, [1, 4, 5, 8, 9]);
     }

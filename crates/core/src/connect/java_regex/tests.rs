@@ -1,32 +1,33 @@
-//! Patterns, inputs and results as JDK 17 gives them.
+//! Checks patterns and replacements against the results of JDK 17.
 
 use super::{Pattern, Refusal, Replacement};
 
-/// Pattern, input, whether it matches as a whole, replacement, and the input with the first match replaced.
+/// The pattern, the input, whether the whole input matches, the replacement, and the input with its first match
+/// replaced.
 type Case<'a> = (&'a str, &'a str, bool, &'a str, &'a str);
 
 fn assert_cases(cases: &[Case<'_>]) {
     for (pattern, input, matches, replacement, result) in cases {
-        let compiled = Pattern::new(pattern).unwrap_or_else(|refusal| panic!("{pattern}: {refusal}"));
-        let by = Replacement::new(replacement, &compiled).unwrap_or_else(|refusal| panic!("{replacement}: {refusal}"));
+        let compiled = Pattern::new(pattern).unwrap_or_else(|error| panic!("{pattern}: {error}"));
+        let parsed = Replacement::new(replacement, &compiled).unwrap_or_else(|error| panic!("{replacement}: {error}"));
         assert_eq!(compiled.matches(input), Ok(*matches), "{pattern} on {input:?}");
         let replaced = match compiled.find(input).unwrap() {
-            Some(found) => by.replace(input, &found),
+            Some(found) => parsed.replace(input, &found),
             None => (*input).to_owned(),
         };
         assert_eq!(replaced, *result, "{pattern} on {input:?} by {replacement}");
     }
 }
 
-fn refusal(pattern: &str) -> Refusal {
+fn pattern_error(pattern: &str) -> Refusal {
     match Pattern::new(pattern) {
-        Err(refusal) => refusal,
-        Ok(_) => panic!("{pattern} is accepted"),
+        Err(error) => error,
+        Ok(_) => panic!("{pattern} should be rejected"),
     }
 }
 
 #[test]
-fn a_find_starts_anew_and_may_find_less_than_the_whole() {
+fn find_may_match_less_than_the_whole_input() {
     assert_cases(&[
         ("(?<routedByValue>.*)", "Order", true, "outbox.event.${routedByValue}", "outbox.event.Order"),
         ("(?<routedByValue>.*)", "", true, "outbox.event.${routedByValue}", "outbox.event."),
@@ -39,7 +40,7 @@ fn a_find_starts_anew_and_may_find_less_than_the_whole() {
 }
 
 #[test]
-fn the_dot_stops_at_every_line_terminator_of_java() {
+fn dot_excludes_java_line_terminators() {
     for terminator in ["\n", "\r", "\u{85}", "\u{2028}", "\u{2029}"] {
         let input = format!("a{terminator}b");
         assert_cases(&[
@@ -52,7 +53,7 @@ fn the_dot_stops_at_every_line_terminator_of_java() {
 }
 
 #[test]
-fn the_dollar_also_holds_before_the_last_line_terminator() {
+fn dollar_matches_before_final_line_terminator() {
     assert_cases(&[
         ("a$", "a", true, "X", "X"),
         ("a$", "a\n", false, "X", "X\n"),
@@ -75,7 +76,7 @@ fn the_dollar_also_holds_before_the_last_line_terminator() {
 }
 
 #[test]
-fn the_short_classes_are_of_ascii() {
+fn predefined_classes_default_to_ascii() {
     assert_cases(&[
         ("\\d", "\u{663}", false, "X", "\u{663}"),
         ("\\w+", "éab", false, "X", "éX"),
@@ -94,7 +95,7 @@ fn the_short_classes_are_of_ascii() {
 }
 
 #[test]
-fn properties_are_posix_categories_and_scripts() {
+fn supports_posix_category_and_script_properties() {
     assert_cases(&[
         ("\\p{Alpha}", "é", false, "X", "é"),
         ("\\p{L}\\pL\\p{IsL}", "éaß", true, "X", "X"),
@@ -108,7 +109,7 @@ fn properties_are_posix_categories_and_scripts() {
 }
 
 #[test]
-fn classes_unite_and_intersect() {
+fn supports_class_union_and_intersection() {
     assert_cases(&[
         ("[a-z&&[^b]]+", "abc", false, "X", "Xbc"),
         ("[a-c[x-z]]+", "axd", false, "X", "Xd"),
@@ -129,7 +130,7 @@ fn classes_unite_and_intersect() {
 }
 
 #[test]
-fn escapes_name_characters() {
+fn supports_character_escapes() {
     assert_cases(&[
         ("\\u0041\\x42\\x{43}\\0104\\0105", "ABCDE", true, "X", "X"),
         ("\\uD83D\\uDE00\\x{1F600}", "😀😀", true, "X", "X"),
@@ -145,7 +146,7 @@ fn escapes_name_characters() {
 }
 
 #[test]
-fn switches_act_until_their_group_ends() {
+fn inline_flags_apply_until_their_group_ends() {
     assert_cases(&[
         ("(?i)order(.*)", "OrDeRs", true, "x.$1", "x.s"),
         ("(?i)é", "É", false, "X", "É"),
@@ -181,7 +182,7 @@ fn quantifiers_are_greedy_lazy_or_possessive() {
 }
 
 #[test]
-fn patterns_look_around_and_back() {
+fn supports_lookaround_and_backreferences() {
     assert_cases(&[
         ("(?=Order).*", "Orders", true, "X", "X"),
         ("(?!Order).*", "Orders", false, "X", "OX"),
@@ -195,7 +196,7 @@ fn patterns_look_around_and_back() {
 }
 
 #[test]
-fn replacements_take_the_longest_number_that_is_a_group() {
+fn replacement_uses_longest_valid_group_number() {
     assert_cases(&[
         ("(a)(b)", "ab", true, "$12", "a2"),
         ("(a)(b)", "ab", true, "$2$1$0", "baab"),
@@ -208,28 +209,28 @@ fn replacements_take_the_longest_number_that_is_a_group() {
 }
 
 #[test]
-fn what_cannot_be_translated_is_refused_by_name_and_position() {
+fn rejects_invalid_and_untranslatable_patterns_with_position() {
     let cases = [
         ("(", 1, "not closed"),
-        ("a)", 2, "closes no group"),
-        ("a(?<1>b)", 5, "name of a group"),
-        ("(?<a>b)(?<a>c)", 11, "second group"),
-        ("(?<a-b>c)", 4, "name of a group"),
-        ("a**", 3, "nothing for this \"*\""),
-        ("a{2}{3}", 5, "after a quantifier"),
-        ("a{,3}", 2, "starts no repetition"),
-        ("{", 1, "nothing for this \"{\""),
-        ("a{3,2}", 2, "below the lower"),
+        ("a)", 2, "has no matching"),
+        ("a(?<1>b)", 5, "a group name must"),
+        ("(?<a>b)(?<a>c)", 11, "already in use"),
+        ("(?<a-b>c)", 4, "a group name must"),
+        ("a**", 3, "\"*\" has nothing to repeat"),
+        ("a{2}{3}", 5, "cannot follow another quantifier"),
+        ("a{,3}", 2, "does not start a valid quantifier"),
+        ("{", 1, "\"{\" has nothing to repeat"),
+        ("a{3,2}", 2, "below its lower"),
         ("a{99999999999}", 2, "too large"),
-        ("^*", 2, "without width"),
+        ("^*", 2, "zero-width"),
         ("(a*)*", 5, "can be empty"),
         ("(?<=a+)b", 6, "upper bound"),
-        ("(a)(?<!\\1)b", 8, "back-reference"),
+        ("(a)(?<!\\1)b", 8, "backreference"),
         ("[a", 1, "not closed"),
         ("[]", 1, "not closed"),
         ("x[z-a]", 3, "ends before it begins"),
-        ("[a-\\d]", 2, "not one character"),
-        ("[a&&]", 3, "nothing stands"),
+        ("[a-\\d]", 2, "not a single character"),
+        ("[a&&]", 3, "no right operand"),
         ("[a&&[b]&]", 8, "single \"&\""),
         ("(?x)[a b]", 7, "(?x)"),
         ("\\", 1, "escapes nothing"),
@@ -263,32 +264,32 @@ fn what_cannot_be_translated_is_refused_by_name_and_position() {
         ("(?iu)é", 6, "(?iu)"),
     ];
     for (pattern, position, part) in cases {
-        match refusal(pattern) {
-            Refusal::At { position: found, what } => {
-                assert!(what.contains(part), "{pattern}: {what}");
-                assert_eq!(found, position, "{pattern}: {what}");
+        match pattern_error(pattern) {
+            Refusal::At { position: found, message } => {
+                assert!(message.contains(part), "{pattern}: {message}");
+                assert_eq!(found, position, "{pattern}: {message}");
             }
-            Refusal::Whole(what) => panic!("{pattern}: {what}"),
+            Refusal::Compile(message) => panic!("{pattern}: {message}"),
         }
     }
 }
 
 #[test]
-fn a_pattern_too_large_or_too_deep_is_refused() {
-    assert!(matches!(refusal("(?:\\w{1000}){1000}"), Refusal::Whole(what) if what.contains("too large")));
+fn rejects_oversized_and_deeply_nested_patterns() {
+    assert!(matches!(pattern_error("(?:\\w{1000}){1000}"), Refusal::Compile(message) if message.contains("too large")));
     let deep = format!("{}a{}", "(".repeat(100), ")".repeat(100));
-    assert!(refusal(&deep).to_string().contains("inside each other"));
+    assert!(pattern_error(&deep).to_string().contains("nested more than"));
     let deep = format!("{}a{}", "[".repeat(10_000), "]".repeat(10_000));
-    assert!(refusal(&deep).to_string().contains("inside each other"));
+    assert!(pattern_error(&deep).to_string().contains("nested more than"));
 }
 
 #[test]
-fn replacements_that_java_would_refuse_are_refused_with_their_position() {
+fn rejects_invalid_replacements_with_position() {
     let cases = [
         ("a$", 2, "neither a number"),
         ("a\\", 2, "escapes nothing"),
         ("$x", 1, "neither a number"),
-        ("$2", 1, "1 groups"),
+        ("$2", 1, "group count of 1"),
         ("${", 1, "not closed"),
         ("${}", 1, "\"\""),
         ("${y}", 1, "\"y\""),
@@ -298,9 +299,9 @@ fn replacements_that_java_would_refuse_are_refused_with_their_position() {
     let pattern = Pattern::new("(?<x>a)").unwrap();
     for (text, position, part) in cases {
         match Replacement::new(text, &pattern) {
-            Err(Refusal::At { position: found, what }) => {
-                assert!(what.contains(part), "{text}: {what}");
-                assert_eq!(found, position, "{text}: {what}");
+            Err(Refusal::At { position: found, message }) => {
+                assert!(message.contains(part), "{text}: {message}");
+                assert_eq!(found, position, "{text}: {message}");
             }
             other => panic!("{text}: {other:?}"),
         }
@@ -308,7 +309,7 @@ fn replacements_that_java_would_refuse_are_refused_with_their_position() {
 }
 
 #[test]
-fn a_pattern_that_backtracks_without_end_meets_the_step_limit() {
+fn catastrophic_backtracking_hits_step_limit() {
     let pattern = Pattern::new(r"(?:(a|aa)+(?!b))+\1$").unwrap();
     let input = format!("{}c", "a".repeat(200));
     assert!(pattern.matches(&input).is_err());
@@ -316,7 +317,7 @@ fn a_pattern_that_backtracks_without_end_meets_the_step_limit() {
 
 proptest::proptest! {
     #[test]
-    fn no_pattern_and_no_replacement_panics(
+    fn arbitrary_patterns_and_replacements_do_not_panic(
         pattern in "[\\\\()\\[\\]{}?*+|^$.&<>=!:,#a-c0-2A-ZQE -]{0,24}",
         input in "[a-c0-2\\n -]{0,8}",
         replacement in "[$\\\\{}a-c0-2]{0,8}",
@@ -324,8 +325,8 @@ proptest::proptest! {
         if let Ok(compiled) = Pattern::new(&pattern) {
             let found = compiled.find(&input);
             let _ = compiled.matches(&input);
-            if let (Ok(Some(found)), Ok(by)) = (found, Replacement::new(&replacement, &compiled)) {
-                by.replace(&input, &found);
+            if let (Ok(Some(found)), Ok(parsed)) = (found, Replacement::new(&replacement, &compiled)) {
+                parsed.replace(&input, &found);
             }
         }
     }
