@@ -321,8 +321,7 @@ fn check_tells_all_findings_at_once_the_worst_first() {
     let ended = rig.call(&["check"]);
     let repair = format!("ALTER PUBLICATION \"{name}\" SET (publish = 'insert, update, delete')");
     let right = format!("ALTER ROLE \"{role}\" REPLICATION");
-    let words =
-        ["public.absent", "public.shown", "aggregateid", &repair, &right, "127.0.0.1:1", "check failed"];
+    let words = ["public.absent", "public.shown", "aggregateid", &repair, &right, "127.0.0.1:1", "check failed"];
     ended.assert_said(5, &words);
     let severities: Vec<&str> =
         ended.output.lines().filter_map(|line| line.split_once(": ")).map(|(head, _)| head).collect();

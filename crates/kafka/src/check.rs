@@ -13,7 +13,7 @@ use walpost_core::diagnostics::finding::{Finding, Severity};
 
 use crate::client::context::Context;
 use crate::client::topic_configs::value_of;
-use crate::client::{Client, refusal_of_settings, topic_configs};
+use crate::client::{Client, creation_error_message, topic_configs};
 use crate::producer::is_legal_topic;
 use crate::settings::Settings;
 
@@ -66,7 +66,7 @@ fn check_brokers(settings: &Settings, topics: &[String], deadline: Instant) -> (
         Ok(client) => client,
         Err(error) => {
             let remedy = "correct the [sink.kafka] settings";
-            let finding = Finding::new(Severity::Error, "sink settings", refusal_of_settings(&error), remedy);
+            let finding = Finding::new(Severity::Error, "sink settings", creation_error_message(&error), remedy);
             return (vec![finding], Vec::new());
         }
     };
@@ -100,7 +100,7 @@ fn cluster_id(client: &Client, deadline: Instant) -> Option<String> {
         if let Some(cluster) = client.client().fetch_cluster_id(Duration::from_millis(250)) {
             return Some(cluster);
         }
-        if context.verdict().is_some() || (context.is_all_down() && Instant::now() > down_until) {
+        if context.fatal_login_error().is_some() || (context.is_all_down() && Instant::now() > down_until) {
             return None;
         }
     }
@@ -109,7 +109,7 @@ fn cluster_id(client: &Client, deadline: Instant) -> Option<String> {
 
 fn unreachable(settings: &Settings, context: &Context) -> Finding {
     let servers = settings.servers();
-    if let Some(failure) = context.verdict() {
+    if let Some(failure) = context.fatal_login_error() {
         let remedy = format!("check which security settings {servers} requires");
         return Finding::new(Severity::Error, "brokers", failure.reason, remedy);
     }

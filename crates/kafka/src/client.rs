@@ -95,7 +95,7 @@ impl Drop for Inner {
 }
 
 /// Returns the message for a failed client creation. The error's own text may contain a property's value.
-pub(crate) fn refusal_of_settings(error: &KafkaError) -> String {
+pub(crate) fn creation_error_message(error: &KafkaError) -> String {
     match error {
         KafkaError::ClientConfig(_, _, name, _) => {
             format!("[kafka_settings_refused] librdkafka rejects the value of {name}; correct it under [sink.kafka]")

@@ -98,7 +98,7 @@ async fn create_with(
 
 fn admin(settings: &Settings) -> Result<AdminClient<DefaultClientContext>, Failure> {
     AdminClient::from_config(&settings.client_config())
-        .map_err(|error: KafkaError| Failure::new(Class::Configuration, crate::client::refusal_of_settings(&error)))
+        .map_err(|error: KafkaError| Failure::new(Class::Configuration, crate::client::creation_error_message(&error)))
 }
 
 fn create_error(servers: &str, topic: &str, spec: &TopicSpec, code: Code, reason: &str) -> CreateError {

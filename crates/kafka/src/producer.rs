@@ -34,7 +34,7 @@ use crate::client::classify::Undelivered;
 use crate::client::context::Context;
 use crate::client::inbox::Report;
 use crate::client::reload::Reload;
-use crate::client::{Client, raw, refusal_of_settings};
+use crate::client::{Client, creation_error_message, raw};
 use crate::producer::batching::Batcher;
 use crate::producer::by_topic::ByTopic;
 use crate::producer::first_write::{Admission, Barrier, First};
@@ -172,7 +172,7 @@ impl Producer {
 
     /// Collects reports until no record is outstanding or the deadline passes.
     pub(crate) async fn collect_until(&mut self, deadline: Instant) {
-        self.flush_wave();
+        self.flush_batch();
         self.collect();
         while self.outstanding > 0 {
             let inbox = self.client.context().inbox();
@@ -234,7 +234,7 @@ impl Producer {
 
     /// Purges all records after a fatal login error, because they would otherwise never be reported.
     fn purge_if_fatal(&mut self) {
-        if !self.is_purged && self.outstanding > 0 && self.client.context().verdict().is_some() {
+        if !self.is_purged && self.outstanding > 0 && self.client.context().fatal_login_error().is_some() {
             self.withdraw_all();
         }
     }
@@ -317,7 +317,7 @@ impl Producer {
     }
 
     /// Flushes the current batch. Called before waiting for reports, when the caller has no more records for now.
-    pub(crate) fn flush_wave(&mut self) {
+    pub(crate) fn flush_batch(&mut self) {
         if std::mem::take(&mut self.is_unflushed)
             && !self.settings.is_linger_fixed()
             && self.batcher.end_batch(Instant::now())
@@ -363,7 +363,7 @@ impl Producer {
 
     /// Returns the reason why the client no longer accepts records.
     fn shut_reason(&self, record: &Undelivered<'_>) -> Failure {
-        self.client.context().verdict().unwrap_or_else(|| {
+        self.client.context().fatal_login_error().unwrap_or_else(|| {
             Failure::new(
                 Class::Withdrawn,
                 format!(
@@ -386,7 +386,7 @@ impl Sink for Producer {
     }
 
     async fn next_deliveries(&mut self, into: &mut Vec<Delivery>) {
-        self.flush_wave();
+        self.flush_batch();
         loop {
             if let Some(collect_at) = self.collect_at {
                 sleep_until(collect_at).await;
@@ -416,7 +416,7 @@ impl Sink for Producer {
     }
 
     fn verdict(&self) -> Option<Failure> {
-        self.client.context().verdict()
+        self.client.context().fatal_login_error()
     }
 
     fn away(&self) -> Option<&str> {
@@ -460,7 +460,7 @@ impl Sink for Producer {
 }
 
 fn connect(settings: &Settings, context: Context) -> Result<Client, Failure> {
-    Client::new(settings, context).map_err(|error| Failure::new(Class::Configuration, refusal_of_settings(&error)))
+    Client::new(settings, context).map_err(|error| Failure::new(Class::Configuration, creation_error_message(&error)))
 }
 
 #[cfg(test)]

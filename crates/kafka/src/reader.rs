@@ -18,7 +18,7 @@ use rdkafka::message::BorrowedMessage;
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 use tracing::debug;
 
-use crate::client::context::is_rejection;
+use crate::client::context::is_login_error;
 use crate::client::run_in_background;
 use crate::settings::{Settings, properties};
 
@@ -279,7 +279,7 @@ fn unreachable(consumer: &Client, error: &KafkaError) -> Option<ReadError> {
     let last = context.last.lock().unwrap_or_else(PoisonError::into_inner).take();
     let servers = context.servers.clone();
     Some(match last {
-        Some((code, reason)) if is_rejection(code) => ReadError::Locked { servers, reason },
+        Some((code, reason)) if is_login_error(code) => ReadError::Locked { servers, reason },
         Some((_, reason)) => ReadError::Unreachable { servers, reason },
         None => ReadError::Unreachable {
             servers,
@@ -477,7 +477,7 @@ fn config(settings: &Settings, servers: Option<&str>) -> ClientConfig {
 impl Settings {
     /// Returns the connection and authentication properties.
     fn connection_properties(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.properties().filter(|(name, _)| properties::is_about_connecting(name))
+        self.properties().filter(|(name, _)| properties::is_connection_property(name))
     }
 }
 

@@ -224,7 +224,7 @@ impl Transactional {
     ) -> Result<(), Failure> {
         loop {
             let enqueued = enqueue(self);
-            self.producer.flush_wave();
+            self.producer.flush_batch();
             match enqueued {
                 Ok(()) => return Ok(()),
                 // Poll for room. The only signal is the delivery reports, and those also belong to the session.
@@ -272,7 +272,7 @@ impl Transactional {
     fn dlq_failure(&self) -> Option<Failure> {
         let dlq = self.dlq.as_ref()?;
         let failure = dlq.failure()?.clone();
-        let abortion = self.producer.client.context().abortion();
+        let abortion = self.producer.client.context().abort_reason();
         let abortion = abortion.filter(|_| failure.class == Class::Withdrawn);
         Some(abortion.map_or_else(|| failure.clone(), |why| dlq.withdrawn(&why)))
     }
@@ -345,7 +345,7 @@ impl Transactional {
     /// transaction.
     fn checkpoint_failure(&self, failure: Failure) -> Failure {
         let context = self.producer.client.context();
-        match context.abortion().filter(|_| failure.class == Class::Withdrawn) {
+        match context.abort_reason().filter(|_| failure.class == Class::Withdrawn) {
             Some(why) => call::withdrawn_checkpoint(&self.servers, &self.topic, &why),
             None => call::checkpoint_failure(failure, &self.topic, context.has_delivered()),
         }

@@ -1,5 +1,5 @@
 //! The replication stream, and the catalog queries that complement it.
 
-pub(crate) mod slot;
 pub mod describe;
+pub(crate) mod slot;
 pub mod stream;

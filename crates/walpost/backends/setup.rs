@@ -34,7 +34,7 @@ const STATEMENT_TIMEOUT: Duration = Duration::from_secs(60);
 /// # Errors
 /// Fails if a server is unreachable or the plan cannot be applied. The caller decides whether to retry.
 pub async fn create(settings: &Settings) -> Result<(), SetupError> {
-    let mut preparation = Preparation::look(settings, Asker::Relay, is_out_of_order).await?;
+    let mut preparation = Preparation::inspect(settings, Caller::Relay, needs_repair).await?;
     // With nothing to create, the start reports the same problems.
     if !preparation.plan.steps.is_empty() {
         preparation.review(settings).await?;
@@ -48,13 +48,13 @@ pub async fn create(settings: &Settings) -> Result<(), SetupError> {
 /// # Errors
 /// Fails if a server is unreachable or the plan cannot be applied.
 pub(crate) async fn create_for_another_checkpoint(settings: &Settings) -> Result<(), SetupError> {
-    create_prepared(settings, Preparation::look(settings, Asker::Relay, |_| false).await?).await
+    create_prepared(settings, Preparation::inspect(settings, Caller::Relay, |_| false).await?).await
 }
 
 async fn create_prepared(settings: &Settings, mut preparation: Preparation) -> Result<(), SetupError> {
-    preparation.refuse_obstacles()?;
-    preparation.refuse_lacks()?;
-    if let Some(message) = create_letters(settings).await? {
+    preparation.check_obstacles()?;
+    preparation.check_privileges()?;
+    if let Some(message) = create_dlq_topic(settings).await? {
         tracing::info!(code = "dlq_topic_created", "{message}");
     }
     if preparation.plan.is_empty() {
@@ -120,8 +120,8 @@ impl From<CommandError> for SetupError {
 impl From<SetupError> for CommandError {
     fn from(error: SetupError) -> Self {
         match error {
-            SetupError::Postgres(error) => postgres_refused(&error),
-            SetupError::Checkpoint(error) => checkpoint_refused(&error),
+            SetupError::Postgres(error) => postgres_error(&error),
+            SetupError::Checkpoint(error) => checkpoint_error(&error),
             SetupError::Letters(error) => error.into(),
             SetupError::Refused(error) => error,
         }
@@ -130,13 +130,13 @@ impl From<SetupError> for CommandError {
 
 /// Returns whether `state` prevents a start and setup cannot fix it. A busy slot does not count, because a running
 /// relay holds its slot.
-pub(crate) fn is_out_of_order(state: &StartState) -> bool {
+pub(crate) fn needs_repair(state: &StartState) -> bool {
     state.start().is_none() && !matches!(state, StartState::Fresh { .. } | StartState::SlotBusy { .. })
 }
 
 /// The caller that requested the setup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Asker {
+pub(crate) enum Caller {
     /// An operator running `init`, who reads the errors and may ask for the outbox tables to be created.
     Operator { with_outbox: bool },
     /// A starting relay. It waits for a free replication slot, because base backups and subscriptions use slots
@@ -149,7 +149,7 @@ pub(crate) struct Preparation {
     sql: sql::Session,
     pub(crate) store: AnyStore,
     setup: setup::SetupSettings,
-    caller: Asker,
+    caller: Caller,
     facts: Facts,
     checkpoint: Option<Checkpoint>,
     pub(crate) plan: Plan,
@@ -160,24 +160,24 @@ pub(crate) struct Preparation {
 
 impl Preparation {
     /// Inspects the database and the checkpoint, and plans the setup. Fails if `is_refused` rejects the start state.
-    pub(crate) async fn look(
+    pub(crate) async fn inspect(
         settings: &Settings,
-        caller: Asker,
+        caller: Caller,
         is_refused: fn(&StartState) -> bool,
     ) -> Result<Self, SetupError> {
         let connection = settings.source().connection();
         let sql = sql::Session::connect(connection, STATEMENT_TIMEOUT).await?;
-        let setup = factory::setup(settings, caller == Asker::Operator { with_outbox: true });
+        let setup = factory::setup(settings, caller == Caller::Operator { with_outbox: true });
         let mut facts = setup::facts(&sql, &setup).await?;
         facts.role = inspect::verified_role(&sql, connection).await?;
-        if caller == Asker::Relay {
+        if caller == Caller::Relay {
             facts.no_room = None;
         }
         let mut store = factory::store(settings);
         let is_readable = !setup.with_checkpoint_table || facts.has_checkpoint_table;
         let (checkpoint, is_topic_missing) =
             if is_readable { load_checkpoint(&mut store).await? } else { (None, false) };
-        let replaces_slot = caller != Asker::Relay
+        let replaces_slot = caller != Caller::Relay
             && store.keeps_a_checkpoint()
             && !checkpoint.as_ref().is_some_and(Checkpoint::has_begun)
             && patroni::has_created(&sql, &setup.slot).await?;
@@ -269,19 +269,19 @@ impl Preparation {
                 result => return Ok(result?),
             }
             let report = |message: &str| match self.caller {
-                Asker::Operator { .. } => crate::output::error_line(message),
-                Asker::Relay => events::warning(message),
+                Caller::Operator { .. } => crate::output::error_line(message),
+                Caller::Relay => events::warning(message),
             };
             writers::wait(&self.sql, &added, deadline, report).await?;
             // Another instance may have applied the same plan in the meantime.
             self.facts = setup::facts(&self.sql, &self.setup).await?;
             self.plan = setup::plan(&self.setup, &self.facts, self.checkpoint.as_ref());
-            self.refuse_obstacles()?;
+            self.check_obstacles()?;
         }
     }
 
     /// Fails if no role could apply the plan. The error also lists any missing privileges.
-    pub(crate) fn refuse_obstacles(&self) -> Result<(), CommandError> {
+    pub(crate) fn check_obstacles(&self) -> Result<(), CommandError> {
         let Plan { obstacles, lacks, .. } = &self.plan;
         if obstacles.is_empty() {
             return Ok(());
@@ -290,7 +290,7 @@ impl Preparation {
     }
 
     /// Fails if this role lacks a privilege that the plan needs.
-    pub(crate) fn refuse_lacks(&self) -> Result<(), CommandError> {
+    pub(crate) fn check_privileges(&self) -> Result<(), CommandError> {
         if self.plan.lacks.is_empty() {
             return Ok(());
         }
@@ -344,7 +344,7 @@ impl Preparation {
 }
 
 /// Creates the DLQ topic if the configuration needs one. Returns a message if this call created it.
-pub(crate) async fn create_letters(settings: &Settings) -> Result<Option<String>, SetupError> {
+pub(crate) async fn create_dlq_topic(settings: &Settings) -> Result<Option<String>, SetupError> {
     if !settings.dead_letter().is_used() {
         return Ok(None);
     }
@@ -375,13 +375,13 @@ async fn load_checkpoint(store: &mut AnyStore) -> Result<(Option<Checkpoint>, bo
 }
 
 /// Converts a PostgreSQL error to a command error, with its remedy and exit code.
-pub(crate) fn postgres_refused(error: &PostgresError) -> CommandError {
+pub(crate) fn postgres_error(error: &PostgresError) -> CommandError {
     let message = events::with_remedy(&chain(error), error.remedy());
     CommandError::with_message(Exit::of_source(error.class()), message)
 }
 
 /// Converts a checkpoint store error to a command error, with its remedy and exit code.
-pub(crate) fn checkpoint_refused(error: &crate::backends::checkpoint::Error) -> CommandError {
+pub(crate) fn checkpoint_error(error: &crate::backends::checkpoint::Error) -> CommandError {
     let message = events::with_remedy(&error.message(), error.remedy().as_deref());
     CommandError::with_message(error.exit(), message)
 }

@@ -50,7 +50,7 @@ pub async fn check(settings: Settings) -> Outcome {
 }
 
 /// Runs the checks while the relay is streaming, and logs the findings.
-pub(super) async fn beside_the_stream(settings: &Settings) {
+pub(super) async fn log_findings(settings: &Settings) {
     match source_findings(settings, false).await {
         Ok(findings) => findings.iter().for_each(events::finding),
         Err(error) => {

@@ -11,7 +11,7 @@ use walpost_postgres::client::sql;
 
 use super::Outcome;
 use crate::backends::factory;
-use crate::backends::setup::{checkpoint_refused, postgres_refused};
+use crate::backends::setup::{checkpoint_error, postgres_error};
 use crate::config::Settings;
 use crate::config::settings::{Sink, Store as StoreKind};
 use crate::exit::{CommandError, Exit};
@@ -80,7 +80,7 @@ pub async fn checkpoint(settings: Settings, action: Checkpoint) -> Outcome {
 async fn show(settings: &Settings) -> Outcome {
     let (server, slot) = server_and_slot(settings).await?;
     let mut store = factory::store(settings);
-    let (stored, stale_warning) = store.peek().await.map_err(|error| checkpoint_refused(&error))?;
+    let (stored, stale_warning) = store.peek().await.map_err(|error| checkpoint_error(&error))?;
     stale_warning.iter().for_each(|stale_warning| complain!("{stale_warning}"));
     say!("store:      {}", store.place());
     match &stored {
@@ -122,10 +122,8 @@ async fn adopt_slot(settings: &Settings) -> Outcome {
         return Err(CommandError::with_message(Exit::SourceRefused, message));
     };
     let mut store = factory::store(settings);
-    let adopted = store
-        .adopt_slot(&server, &slot, &factory::wanted(settings))
-        .await
-        .map_err(|error| checkpoint_refused(&error))?;
+    let adopted =
+        store.adopt_slot(&server, &slot, &factory::wanted(settings)).await.map_err(|error| checkpoint_error(&error))?;
     say!("the checkpoint of relay {:?} is now at the slot's position, {}", adopted.relay, adopted.position);
     if let Some(pid) = slot.active_pid {
         say!(
@@ -138,7 +136,7 @@ async fn adopt_slot(settings: &Settings) -> Outcome {
 
 async fn forget(settings: &Settings) -> Outcome {
     let mut store = factory::store(settings);
-    if store.forget().await.map_err(|error| checkpoint_refused(&error))? {
+    if store.forget().await.map_err(|error| checkpoint_error(&error))? {
         say!("deleted the checkpoint in {}", store.place());
     } else {
         say!("there is no checkpoint to delete in {}", store.place());
@@ -148,17 +146,17 @@ async fn forget(settings: &Settings) -> Outcome {
 
 async fn copy(settings: &Settings, to: &Target) -> Outcome {
     let (mut from, mut to) = (factory::store(settings), factory::store_of(settings, &to.store(settings)?));
-    to.create().await.map_err(|error| checkpoint_refused(&error))?;
-    let copied = from.copy_to(&mut to).await.map_err(|error| checkpoint_refused(&error))?;
+    to.create().await.map_err(|error| checkpoint_error(&error))?;
+    let copied = from.copy_to(&mut to).await.map_err(|error| checkpoint_error(&error))?;
     say!("copied the checkpoint at {} from {} to {}", copied.position, from.place(), to.place());
     Ok(Exit::Success)
 }
 
 async fn server_and_slot(settings: &Settings) -> Result<(ServerState, Option<SlotState>), CommandError> {
     let connection = settings.source().connection();
-    let sql = sql::Session::connect(connection, STATEMENT_TIMEOUT).await.map_err(|error| postgres_refused(&error))?;
-    let slot = inspect::slot_state(&sql, settings.source().slot()).await.map_err(|error| postgres_refused(&error))?;
-    let server = inspect::server_state(&sql, connection).await.map_err(|error| postgres_refused(&error))?;
+    let sql = sql::Session::connect(connection, STATEMENT_TIMEOUT).await.map_err(|error| postgres_error(&error))?;
+    let slot = inspect::slot_state(&sql, settings.source().slot()).await.map_err(|error| postgres_error(&error))?;
+    let server = inspect::server_state(&sql, connection).await.map_err(|error| postgres_error(&error))?;
     Ok((server, slot))
 }
 

@@ -3,7 +3,7 @@
 use walpost_postgres::admin::setup::Plan;
 
 use super::hint;
-use crate::backends::setup::{Asker, Preparation, create_letters, is_out_of_order};
+use crate::backends::setup::{Caller, Preparation, create_dlq_topic, needs_repair};
 use crate::config::Settings;
 use crate::exit::{Exit, Outcome};
 use crate::telemetry::lock_wait;
@@ -26,19 +26,19 @@ pub async fn init(settings: Settings, options: Init) -> Outcome {
 }
 
 async fn prepare(settings: &Settings, options: Init) -> Outcome {
-    let asker = Asker::Operator { with_outbox: options.with_outbox };
-    let mut preparation = Preparation::look(settings, asker, is_out_of_order).await?;
+    let asker = Caller::Operator { with_outbox: options.with_outbox };
+    let mut preparation = Preparation::inspect(settings, asker, needs_repair).await?;
     preparation.review(settings).await?;
-    preparation.refuse_obstacles()?;
+    preparation.check_obstacles()?;
     if options.is_dry_run {
         say!("{}", preparation.plan.to_string().trim_end());
         say!("-- dry run: nothing was changed");
-        preparation.refuse_lacks()?;
+        preparation.check_privileges()?;
         return Ok(Exit::Success);
     }
-    preparation.refuse_lacks()?;
+    preparation.check_privileges()?;
     print_summary(&preparation.plan);
-    if let Some(created) = create_letters(settings).await? {
+    if let Some(created) = create_dlq_topic(settings).await? {
         say!("{created}");
     }
     let (applied, position) = preparation.apply(settings).await?;

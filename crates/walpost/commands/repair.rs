@@ -31,7 +31,7 @@ use walpost_postgres::client::sql;
 use super::Outcome;
 use crate::backends::checkpoint::AnyStore;
 use crate::backends::factory;
-use crate::backends::setup::{checkpoint_refused, postgres_refused};
+use crate::backends::setup::{checkpoint_error, postgres_error};
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 
@@ -133,7 +133,7 @@ impl Diagnosis {
 
     async fn read(settings: &Settings) -> Result<Self, CommandError> {
         let connection = settings.source().connection();
-        let refused = |error| postgres_refused(&error);
+        let refused = |error| postgres_error(&error);
         let sql = sql::Session::connect(connection, STATEMENT_TIMEOUT).await.map_err(refused)?;
         let setup = factory::setup(settings, false);
         let facts = setup::facts(&sql, &setup).await.map_err(refused)?;
@@ -141,7 +141,7 @@ impl Diagnosis {
         let mut store = factory::store(settings);
         let can_store_checkpoint = !setup.with_checkpoint_table || facts.has_checkpoint_table;
         let (stored, stale_warning) = match can_store_checkpoint {
-            true => store.peek().await.map_err(|error| checkpoint_refused(&error))?,
+            true => store.peek().await.map_err(|error| checkpoint_error(&error))?,
             false => (None, None),
         };
         let server = inspect::server_state(&sql, connection).await.map_err(refused)?;
@@ -220,7 +220,7 @@ impl Diagnosis {
     async fn lock(&self, settings: &Settings) -> Result<(), CommandError> {
         let slot = settings.source().slot();
         let locked =
-            walpost_postgres::admin::repair::lock(&self.sql, slot).await.map_err(|error| postgres_refused(&error))?;
+            walpost_postgres::admin::repair::lock(&self.sql, slot).await.map_err(|error| postgres_error(&error))?;
         locked.map_err(|pid| {
             let process = pid.map(|pid| format!(" (server process {pid})")).unwrap_or_default();
             CommandError::with_message(

@@ -64,7 +64,7 @@ async fn relay(settings: Settings, until: Option<Lsn>) -> Outcome {
         let check_settings = check_settings.clone();
         tokio::task::spawn_local(async move {
             tokio::time::sleep(CHECK_AFTER).await;
-            check::beside_the_stream(&check_settings).await;
+            check::log_findings(&check_settings).await;
         });
     };
     let supervisor = Supervisor::new(settings, until, sink, stop, clock, seed(), Recorder::new(status));

@@ -160,11 +160,7 @@ pub fn undelivered(failure: &Failure) {
 
 /// Logs the number of failed deliveries that were not logged individually.
 pub fn more_undelivered(records: u64) {
-    tracing::warn!(
-        code = "records_retried",
-        records,
-        "more records failed delivery; retrying in order"
-    );
+    tracing::warn!(code = "records_retried", records, "more records failed delivery; retrying in order");
 }
 
 /// Logs a record that the sink rejected.
@@ -186,11 +182,7 @@ pub fn refused(record: &Record, refusal: &Refusal) {
 
 /// Logs a failed sink reset.
 pub fn reset_failed(failure: &Failure) {
-    tracing::warn!(
-        code = "sink_reset_failed",
-        reason = failure.reason,
-        "cannot reset the sink; retrying"
-    );
+    tracing::warn!(code = "sink_reset_failed", reason = failure.reason, "cannot reset the sink; retrying");
 }
 
 /// How many dead letters per connection are logged individually, and the sampling interval after that.
@@ -231,11 +223,7 @@ pub fn concluded(id: DeadLetterId, conclusion: &Conclusion) {
 
 /// Logs that replay and drop requests cannot be read. Publishing continues.
 pub fn marks_unread(reason: &str) {
-    tracing::warn!(
-        code = "dlq_requests_unreadable",
-        reason,
-        "cannot read DLQ replay and drop requests; retrying"
-    );
+    tracing::warn!(code = "dlq_requests_unreadable", reason, "cannot read DLQ replay and drop requests; retrying");
 }
 
 /// Logs that replay and drop requests can be read again.
@@ -245,10 +233,7 @@ pub fn marks_read_again() {
 
 /// Logs that the DLQ writer's task has exited.
 pub fn letters_gone() {
-    tracing::error!(
-        code = "dlq_writer_exited",
-        "the DLQ writer exited; reconnecting"
-    );
+    tracing::error!(code = "dlq_writer_exited", "the DLQ writer exited; reconnecting");
 }
 
 /// Logs a failed DLQ store operation.

@@ -92,8 +92,8 @@ pub(crate) fn failure(code: Code, record: &Undelivered<'_>) -> Failure {
 
 /// Like [`failure`], for a principal that has delivered records before. A revoked ACL is treated as an outage, because
 /// an administrator can restore it without restarting the relay.
-pub(crate) fn failure_of_known_user(code: Code, record: &Undelivered<'_>) -> Failure {
-    if !is_lost_right(code) {
+pub(crate) fn failure_after_delivery(code: Code, record: &Undelivered<'_>) -> Failure {
+    if !is_non_topic_acl_error(code) {
         return failure(code, record);
     }
     let Undelivered { topic, size, .. } = *record;
@@ -115,7 +115,7 @@ pub(crate) fn with_servers(failure: &Failure, servers: &str) -> Failure {
 
 /// Whether the code reports a missing ACL on the cluster or the transactional id. Kafka allows idempotent writes to any
 /// principal that may write to some topic, so revoking the last topic ACL also causes a cluster-level error.
-pub(crate) fn is_lost_right(code: Code) -> bool {
+pub(crate) fn is_non_topic_acl_error(code: Code) -> bool {
     matches!(code, Code::ClusterAuthorizationFailed | Code::TransactionalIdAuthorizationFailed)
 }
 
@@ -314,7 +314,7 @@ mod tests {
 
     #[test]
     fn throttling_and_unsupported_codec_are_not_row_errors() {
-        for classify in [failure, failure_of_known_user] {
+        for classify in [failure, failure_after_delivery] {
             assert_eq!(classify(Code::PolicyViolation, &RECORD).class, Class::Sink);
             for code in [Code::UnsupportedForMessageFormat, Code::UnsupportedCompressionType] {
                 let failure = classify(code, &RECORD);
@@ -361,11 +361,11 @@ mod tests {
     fn revoked_acl_is_retried_after_a_delivery() {
         for code in [Code::ClusterAuthorizationFailed, Code::TransactionalIdAuthorizationFailed] {
             assert_eq!(failure(code, &RECORD).class, Class::Configuration);
-            let retried = failure_of_known_user(code, &RECORD);
+            let retried = failure_after_delivery(code, &RECORD);
             assert_eq!(retried.class, Class::Sink);
             assert!(retried.reason.contains("kafka-acls.sh"), "{retried}");
         }
-        assert_eq!(failure_of_known_user(Code::SSL, &RECORD), failure(Code::SSL, &RECORD));
+        assert_eq!(failure_after_delivery(Code::SSL, &RECORD), failure(Code::SSL, &RECORD));
     }
 
     #[test]
@@ -429,7 +429,7 @@ mod tests {
         let chosen = Undelivered { is_dated_by_row: true, ..RECORD };
         assert_eq!(failure(Code::InvalidTimestamp, &RECORD).class, Class::Route);
         assert_eq!(failure(Code::InvalidTimestamp, &chosen).class, Class::Row);
-        assert_eq!(failure_of_known_user(Code::InvalidTimestamp, &RECORD).class, Class::Route);
+        assert_eq!(failure_after_delivery(Code::InvalidTimestamp, &RECORD).class, Class::Route);
     }
 
     #[test]

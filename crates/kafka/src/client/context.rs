@@ -86,7 +86,7 @@ impl Context {
     }
 
     /// Returns a configuration error if every broker rejects the login and none has ever accepted it.
-    pub(crate) fn verdict(&self) -> Option<Failure> {
+    pub(crate) fn fatal_login_error(&self) -> Option<Failure> {
         self.connectivity().fatal_login_error()
     }
 
@@ -97,7 +97,7 @@ impl Context {
 
     /// Classifies a record's error, taking into account whether the principal has delivered before.
     pub(crate) fn failure(&self, code: Code, record: &Undelivered<'_>) -> Failure {
-        let to_failure = if self.has_delivered() { classify::failure_of_known_user } else { classify::failure };
+        let to_failure = if self.has_delivered() { classify::failure_after_delivery } else { classify::failure };
         classify::with_servers(&to_failure(code, record), &self.servers)
     }
 
@@ -118,7 +118,7 @@ impl Context {
     }
 
     /// Returns the reason why the transaction must be aborted, if librdkafka has logged one.
-    pub(crate) fn abortion(&self) -> Option<String> {
+    pub(crate) fn abort_reason(&self) -> Option<String> {
         self.connectivity().abort_reason.clone()
     }
 
@@ -189,7 +189,7 @@ impl Connectivity {
                 let is_known = std::mem::replace(&mut self.is_unreachable, true) || self.rejection.is_some();
                 if is_known { ErrorKind::Known } else { ErrorKind::Unreachable }
             }
-            code if is_rejection(code) => {
+            code if is_login_error(code) => {
                 // librdkafka appends the elapsed time and a repeat count.
                 let reason = reason.rsplit_once(" (after ").map_or(reason, |(reason, _)| reason);
                 let is_known = self.rejection.as_deref() == Some(reason);
@@ -205,7 +205,7 @@ impl Connectivity {
 }
 
 /// Whether the code reports a SASL or TLS failure on a broker that was reached.
-pub(crate) fn is_rejection(code: Code) -> bool {
+pub(crate) fn is_login_error(code: Code) -> bool {
     matches!(code, Code::Authentication | Code::SSL | Code::UnsupportedSASLMechanism | Code::IllegalSASLState)
 }
 
@@ -388,7 +388,7 @@ mod tests {
         ] {
             context.error(KafkaError::Global(code), reason);
         }
-        assert_eq!(context.verdict(), None);
+        assert_eq!(context.fatal_login_error(), None);
         assert!(!context.is_shut());
         assert_eq!(context.last_error().as_deref(), Some("invalid credentials"));
     }

@@ -11,7 +11,7 @@ use rdkafka::producer::Producer as _;
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 
-use crate::client::{Client, refusal_of_settings};
+use crate::client::{Client, creation_error_message};
 use crate::settings::Settings;
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -93,7 +93,7 @@ impl Reload {
                         code = "kafka_tls_files_unusable",
                         "cannot load the changed Kafka TLS or password files: {}; the previous ones stay in use until \
                          the files are corrected",
-                        refusal_of_settings(&error)
+                        creation_error_message(&error)
                     );
                     Outcome::Unusable(versions)
                 },

@@ -19,7 +19,7 @@ pub(super) enum PurgeCause {
 
 impl PurgeCause {
     pub(super) fn of(client: &Client) -> Self {
-        if let Some(failure) = client.context().verdict() {
+        if let Some(failure) = client.context().fatal_login_error() {
             return Self::LoginFailed(failure);
         }
         match client.client().fatal_error() {

@@ -207,7 +207,7 @@ pub(crate) fn java_advice(name: &str) -> Option<&'static str> {
 }
 
 /// Whether this property controls how to connect to brokers, and so applies to every kind of client.
-pub(crate) fn is_about_connecting(name: &str) -> bool {
+pub(crate) fn is_connection_property(name: &str) -> bool {
     const PREFIXES: &[&str] = &[
         "bootstrap.",
         "security.",
@@ -272,10 +272,10 @@ mod tests {
     #[test]
     fn recognizes_connection_properties() {
         for name in ["bootstrap.servers", "sasl.password", "ssl.ca.location", "client.id", "security.protocol"] {
-            assert!(is_about_connecting(name), "{name}");
+            assert!(is_connection_property(name), "{name}");
         }
         for name in ["acks", "linger.ms", "compression.type", "partitioner", "message.max.bytes"] {
-            assert!(!is_about_connecting(name), "{name}");
+            assert!(!is_connection_property(name), "{name}");
         }
     }
 

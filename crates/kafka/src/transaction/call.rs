@@ -77,7 +77,7 @@ fn retry(client: &Client, call: Call, may_retry: impl Fn() -> bool) -> Result<()
             Ok(()) => return Ok(()),
             Err(error) => error,
         };
-        if let Some(fatal) = client.context().verdict() {
+        if let Some(fatal) = client.context().fatal_login_error() {
             return Err(CallError::Fatal(fatal));
         }
         if !is_retriable(&error) || !may_retry() {
@@ -193,7 +193,7 @@ fn classify_error(
     };
     match remedy {
         // An operator can restore a revoked ACL without restarting the relay.
-        Some(remedy) if was_allowed && classify::is_lost_right(code) => {
+        Some(remedy) if was_allowed && classify::is_non_topic_acl_error(code) => {
             Failure::new(Class::Sink, format!("{what}: {error}; while walpost retries, {remedy}"))
         }
         Some(remedy) => Failure::new(Class::Configuration, format!("{what}: {error}; {remedy}")),
@@ -257,7 +257,7 @@ mod tests {
             timestamp_ms: None,
             is_dated_by_row: false,
         };
-        let classify_code = if was_allowed { classify::failure_of_known_user } else { classify::failure };
+        let classify_code = if was_allowed { classify::failure_after_delivery } else { classify::failure };
         checkpoint_failure(classify_code(code, &record), "checkpoints", was_allowed)
     }
 

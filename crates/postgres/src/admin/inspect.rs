@@ -9,13 +9,13 @@ mod publication;
 mod server;
 mod table;
 
+pub use crate::wal::slot::slot_state;
 pub use insert_path::{InsertPath, insert_paths};
 pub(crate) use insert_path::{Link, Target};
 pub use locks::{LockWait, Writer, describe_processes, lock_wait, writers};
 pub use publication::{Entry, LateMember, Publication, PublishedTable, late_members, publications};
 pub(crate) use server::read_server;
 pub use server::{Role, Server, encoding, is_walsender_busy, role, server_state, verified_role, version};
-pub use crate::wal::slot::slot_state;
 pub use table::{InspectedTable, OwnTable, Table, TableColumn, count_rows, inspect_table, missing_tables};
 use walpost_core::table::TableName;
 use walpost_core::wal::startup::SlotState;
@@ -123,7 +123,6 @@ async fn names(session: &Session, query: &str) -> Result<Vec<String>, Error> {
     rows.iter().map(|row| field(row, "name")).collect()
 }
 
-
 const SLOT_NAMES: &str = "
 SELECT slot_name::text AS name FROM pg_replication_slots
 WHERE plugin = 'pgoutput' AND database = current_database() AND NOT temporary ORDER BY 1 LIMIT 10000";
@@ -132,4 +131,3 @@ WHERE plugin = 'pgoutput' AND database = current_database() AND NOT temporary OR
 async fn slot_names(session: &Session) -> Result<Vec<String>, Error> {
     names(session, SLOT_NAMES).await
 }
-

@@ -13,12 +13,12 @@
 
 mod transport;
 
-use walpost_core::protocol::lsn::Lsn;
-use tokio_postgres::types::PgLsn;
 use std::fmt::Display;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio_postgres::types::PgLsn;
+use walpost_core::protocol::lsn::Lsn;
 
 use tokio::sync::watch;
 use tokio_postgres::row::RowIndex;

@@ -16,7 +16,6 @@ SELECT slot_name::text AS name, slot_type AS kind, temporary, plugin::text AS pl
                 CASE WHEN wal_status = 'lost' THEN 'wal_status is lost' END) AS lost
 FROM pg_replication_slots s WHERE slot_name = $1";
 
-
 /// Reads the state of the slot. Returns `None` if it does not exist.
 ///
 /// # Errors
@@ -41,4 +40,3 @@ fn slot_from(row: &Row) -> Result<SlotState, Error> {
         lost: field(row, "lost")?,
     })
 }
-

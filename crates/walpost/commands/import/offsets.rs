@@ -34,7 +34,7 @@ use walpost_postgres::checkpoint;
 use walpost_postgres::client::sql;
 
 use crate::backends::factory;
-use crate::backends::setup::{checkpoint_refused, create_for_another_checkpoint, postgres_refused};
+use crate::backends::setup::{checkpoint_error, create_for_another_checkpoint, postgres_error};
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 
@@ -102,10 +102,8 @@ pub(super) async fn import_slot_position(settings: &Settings) -> Result<(), Comm
     // Create the checkpoint table, which the connector did not need. The slot and the publication are left unchanged.
     create_for_another_checkpoint(settings).await?;
     let mut store = factory::store(settings);
-    let adopted = store
-        .adopt_slot(&server, &slot, &factory::wanted(settings))
-        .await
-        .map_err(|error| checkpoint_refused(&error))?;
+    let adopted =
+        store.adopt_slot(&server, &slot, &factory::wanted(settings)).await.map_err(|error| checkpoint_error(&error))?;
     let place = store.place();
     complain!(
         "the checkpoint of relay {:?} is now at the slot's position, {}, in {place}",
@@ -130,7 +128,7 @@ pub(super) async fn import_offset(settings: &Settings, from: &Offsets, owner: Ow
     // Create the checkpoint table, which the connector did not need. The slot and the publication are left unchanged.
     create_for_another_checkpoint(settings).await?;
     let base = checkpoint::at_slot(&server, &slot, &factory::wanted(settings))
-        .map_err(|error| checkpoint_refused(&error.into()))?;
+        .map_err(|error| checkpoint_error(&error.into()))?;
     if base.position > resume.commit() {
         return Err(CommandError::with_message(
             Exit::SlotAhead,
@@ -168,7 +166,7 @@ pub(super) async fn import_offset(settings: &Settings, from: &Offsets, owner: Ow
         ..base
     };
     let mut store = factory::store(settings);
-    store.replace(&checkpoint).await.map_err(|error| checkpoint_refused(&error))?;
+    store.replace(&checkpoint).await.map_err(|error| checkpoint_error(&error))?;
     let (place, Checkpoint { relay, position, .. }) = (store.place(), &checkpoint);
     complain!("the checkpoint of relay {relay:?} is now at {position}, in {place}: {}", resumed.message);
     Ok(())
@@ -177,9 +175,9 @@ pub(super) async fn import_offset(settings: &Settings, from: &Offsets, owner: Ow
 /// Reads the state of the server and the slot. Fails if the slot is missing or in use.
 async fn server_and_idle_slot(settings: &Settings) -> Result<(ServerState, SlotState), CommandError> {
     let connection = settings.source().connection();
-    let sql = sql::Session::connect(connection, STATEMENT_TIMEOUT).await.map_err(|error| postgres_refused(&error))?;
-    let slot = inspect::slot_state(&sql, settings.source().slot()).await.map_err(|error| postgres_refused(&error))?;
-    let server = inspect::server_state(&sql, connection).await.map_err(|error| postgres_refused(&error))?;
+    let sql = sql::Session::connect(connection, STATEMENT_TIMEOUT).await.map_err(|error| postgres_error(&error))?;
+    let slot = inspect::slot_state(&sql, settings.source().slot()).await.map_err(|error| postgres_error(&error))?;
+    let server = inspect::server_state(&sql, connection).await.map_err(|error| postgres_error(&error))?;
     let Some(slot) = slot else {
         let message = format!(
             "[slot_missing] cannot import the connector's position: the slot {} does not exist",

@@ -37,7 +37,7 @@ use walpost_postgres::snapshot::{NewSlot, Rows, SkippedRows, Table, place_of};
 
 use super::gap::{GapAnalysis, rows};
 use super::{
-    Diagnosis, Fill, Outcome, Repair, checkpoint_refused, dead_letters, impossible, options, postgres_refused, show,
+    Diagnosis, Fill, Outcome, Repair, checkpoint_error, dead_letters, impossible, options, postgres_error, show,
 };
 use crate::backends::dlq::AnyDlq;
 use crate::backends::sink::AnySink;
@@ -79,7 +79,7 @@ const RERUN_HINT: &str =
 pub(super) async fn fill(settings: &Settings, diagnosis: Diagnosis, request: &Repair) -> Outcome {
     diagnosis.ensure_slot_can_change()?;
     let analysis =
-        GapAnalysis::run(settings, &diagnosis, &request.fill).await.map_err(|error| postgres_refused(&error))?;
+        GapAnalysis::run(settings, &diagnosis, &request.fill).await.map_err(|error| postgres_error(&error))?;
     let outcome = options::filling(&diagnosis, &analysis, &request.fill).map_err(|reasons| impossible(&reasons))?;
     // The stdout sink reserves standard output for records.
     let is_quiet = request.is_agreed && *settings.sink() == Sink::Stdout;
@@ -177,7 +177,7 @@ impl<'a> Filling<'a> {
         }
         let parked = self.open_dlq().await?.map(|(_, inventory)| inventory.parked).unwrap_or_default();
         self.dead_lettered = Arc::new(SkippedRows::new(dead_letters::rows(self.settings).await?));
-        let refused = |error| postgres_refused(&error);
+        let refused = |error| postgres_error(&error);
         let begun = repair::now(&self.diagnosis.sql).await.map_err(refused)?;
         self.mark(begun).await?;
         let (source, for_standbys) = (self.settings.source(), self.diagnosis.is_for_standbys(self.settings));
@@ -224,7 +224,7 @@ impl<'a> Filling<'a> {
     /// Claims the checkpoint, which fences its previous owner, and sets it so that no relay can start from it once the
     /// new slot exists.
     async fn mark(&mut self, begun: Timestamp) -> Result<(), CommandError> {
-        let refused = |error| checkpoint_refused(&error);
+        let refused = |error| checkpoint_error(&error);
         let mark = match self.diagnosis.checkpoint_in_this_history() {
             Some(stored) if self.request.since.is_none() && self.request.margin <= Fill::default().margin => {
                 stored.clone()
@@ -252,7 +252,7 @@ impl<'a> Filling<'a> {
         last: Option<Timestamp>,
         begun: Timestamp,
     ) -> Result<(), CommandError> {
-        let refused = |error| postgres_refused(&error);
+        let refused = |error| postgres_error(&error);
         let source = self.settings.source();
         let slot = inspect::slot_state(&self.diagnosis.sql, source.slot()).await.map_err(refused)?;
         if slot.is_none_or(|slot| slot.confirmed != Some(consistent) || slot.lost.is_some()) {
@@ -267,7 +267,7 @@ impl<'a> Filling<'a> {
         let commit_time =
             last.or(self.diagnosis.stored.as_ref().and_then(|stored| stored.commit_time)).unwrap_or(self.since);
         let checkpoint = factory::checkpoint_at(self.settings, consistent, Some(commit_time.min(begun)), None, &server);
-        self.diagnosis.store.replace(&checkpoint).await.map_err(|error| checkpoint_refused(&error))?;
+        self.diagnosis.store.replace(&checkpoint).await.map_err(|error| checkpoint_error(&error))?;
         Ok(())
     }
 
@@ -276,7 +276,7 @@ impl<'a> Filling<'a> {
         let (connection, endpoint) = (self.settings.source().connection(), self.diagnosis.sql.endpoint());
         let (skipped, dead_lettered) = (self.skipped.clone(), Arc::clone(&self.dead_lettered));
         let opened = Rows::open(connection, endpoint, &slot.snapshot, &self.tables, since, skipped, dead_lettered);
-        opened.await.map_err(|error| postgres_refused(&error))
+        opened.await.map_err(|error| postgres_error(&error))
     }
 
     /// Locates the rows of dead letters among the table rows. This must happen before any row with their keys is
@@ -285,9 +285,9 @@ impl<'a> Filling<'a> {
         let (table_rows, _) = self.rows(slot, self.since).await?;
         let (mut stop, mut watcher) = (self.stop.clone(), self.diagnosis.sql.watcher());
         tokio::select! {
-            result = table_rows.match_dead_letters() => result.map_err(|error| postgres_refused(&error)),
+            result = table_rows.match_dead_letters() => result.map_err(|error| postgres_error(&error)),
             () = stop.asked() => Err(CommandError::with_message(Exit::ForcedStop, interrupted_message(0))),
-            error = watcher.ended() => Err(postgres_refused(&error)),
+            error = watcher.ended() => Err(postgres_error(&error)),
             never = ping_server(&self.diagnosis.sql, self.settings) => match never {},
         }
     }
@@ -459,7 +459,7 @@ async fn ping_server(sql: &sql::Session, settings: &Settings) -> Infallible {
 
 fn lookup_error(error: orphaned_dlq::LookupError) -> CommandError {
     match error {
-        orphaned_dlq::LookupError::Postgres(error) => postgres_refused(&error),
+        orphaned_dlq::LookupError::Postgres(error) => postgres_error(&error),
         orphaned_dlq::LookupError::Letters(error) => error.into(),
     }
 }

@@ -3,7 +3,7 @@
 use walpost_postgres::admin::{inspect, repair};
 
 use super::gap::GapAnalysis;
-use super::{Diagnosis, Fill, Outcome, checkpoint_refused, impossible, options, postgres_refused};
+use super::{Diagnosis, Fill, Outcome, checkpoint_error, impossible, options, postgres_error};
 use crate::backends::factory;
 use crate::config::Settings;
 use crate::exit::Exit;
@@ -20,7 +20,7 @@ pub(super) async fn adopt(settings: &Settings, diagnosis: &mut Diagnosis, is_agr
     diagnosis.lock(settings).await?;
     let Some(slot) = &diagnosis.slot else { return Ok(Exit::SlotMissing) };
     let adopted = diagnosis.store.adopt_slot(&diagnosis.server, slot, &factory::wanted(settings)).await;
-    let adopted = adopted.map_err(|error| checkpoint_refused(&error))?;
+    let adopted = adopted.map_err(|error| checkpoint_error(&error))?;
     say!(
         "the checkpoint of relay {:?} is now at the slot's position, {}; to resume streaming, run: walpost run",
         adopted.relay,
@@ -33,13 +33,13 @@ pub(super) async fn adopt(settings: &Settings, diagnosis: &mut Diagnosis, is_agr
 pub(super) async fn recreate(settings: &Settings, diagnosis: &mut Diagnosis, is_agreed: bool) -> Outcome {
     diagnosis.ensure_slot_can_change()?;
     let fill = Fill { rows_are_kept: true, ..Fill::default() };
-    let analysis = GapAnalysis::run(settings, diagnosis, &fill).await.map_err(|error| postgres_refused(&error))?;
+    let analysis = GapAnalysis::run(settings, diagnosis, &fill).await.map_err(|error| postgres_error(&error))?;
     say!("recreating the slot {}", options::recreating(diagnosis, &analysis));
     if !is_agreed {
         say!("dry run, nothing was changed; to apply, run: walpost repair --recreate --accept-gap --yes");
         return Ok(Exit::Success);
     }
-    let refused = |error| postgres_refused(&error);
+    let refused = |error| postgres_error(&error);
     diagnosis.lock(settings).await?;
     let name = settings.source().slot();
     if diagnosis.slot.is_some() {
@@ -52,7 +52,7 @@ pub(super) async fn recreate(settings: &Settings, diagnosis: &mut Diagnosis, is_
     if let Some(slot) = slot.filter(|_| diagnosis.store.keeps_a_checkpoint()) {
         let wanted = factory::wanted(settings);
         let adopted = diagnosis.store.adopt_slot(&server, &slot, &wanted);
-        let adopted = adopted.await.map_err(|error| checkpoint_refused(&error))?;
+        let adopted = adopted.await.map_err(|error| checkpoint_error(&error))?;
         say!(
             "recreated the slot {name}, and the checkpoint of relay {:?} is now at {}",
             adopted.relay,

@@ -4,10 +4,10 @@ use walpost_core::position::{SystemIdentifier, Timeline};
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::wal::startup::ServerState;
 
-use crate::client::sql::lsn;
 use crate::client::connection::ConnectionSettings;
 use crate::client::error::Error;
 use crate::client::replication;
+use crate::client::sql::lsn;
 use crate::client::sql::{Session, field};
 
 /// A server and its settings.

@@ -145,10 +145,7 @@ fn lock_out_writers(settings: &SetupSettings, facts: &Facts, plan: &mut Plan) {
 }
 
 fn create_publication(name: &str, tables: &[&TableName], plan: &mut Plan) {
-    plan.schema(
-        publication_sql::create(name, tables),
-        "creates the publication for inserts into the outboxes",
-    );
+    plan.schema(publication_sql::create(name, tables), "creates the publication for inserts into the outboxes");
 }
 
 fn add_tables(name: &str, tables: &[&TableName], plan: &mut Plan) {

@@ -5,11 +5,11 @@ use std::time::Duration;
 use walpost_core::protocol::lsn::Lsn;
 
 use super::{FINISH_TIMEOUT, StreamSettings};
-use crate::wal::slot::slot_state;
 use crate::client::connection::{ConnectionSettings, Endpoint};
 use crate::client::error::Error;
 use crate::client::identifier::SlotName;
 use crate::client::sql::Session;
+use crate::wal::slot::slot_state;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 

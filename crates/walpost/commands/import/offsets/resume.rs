@@ -16,7 +16,7 @@ use walpost_postgres::wal::stream::Stream;
 
 use super::STATEMENT_TIMEOUT;
 use super::stored::Resume;
-use crate::backends::setup::postgres_refused;
+use crate::backends::setup::postgres_error;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 
@@ -53,17 +53,16 @@ pub(super) async fn find_position(
 ) -> Result<Resumed, CommandError> {
     let source = settings.source();
     let connection = source.connection();
-    let session =
-        sql::Session::connect(connection, STATEMENT_TIMEOUT).await.map_err(|error| postgres_refused(&error))?;
+    let session = sql::Session::connect(connection, STATEMENT_TIMEOUT).await.map_err(|error| postgres_error(&error))?;
     let mut stream = Stream::connect(connection, session.endpoint(), &source.stream(confirmed, confirmed))
         .await
-        .map_err(|error| postgres_refused(&error))?;
+        .map_err(|error| postgres_error(&error))?;
     let outboxes = settings.outboxes().iter().map(|outbox| outbox.table.clone()).collect();
     let mut scanner = Scanner::new(resume, confirmed, server.flushed, outboxes);
     let mut frames = Vec::new();
     loop {
         match tokio::time::timeout(SILENCE_TIMEOUT, stream.next_frames(&mut frames)).await {
-            Ok(received) => received.map_err(|error| postgres_refused(&error))?,
+            Ok(received) => received.map_err(|error| postgres_error(&error))?,
             Err(_) => {
                 let message = format!("the server sent nothing for {} s; try again", SILENCE_TIMEOUT.as_secs());
                 return Err(CommandError::with_message(Exit::SourceRefused, message));
