@@ -13,6 +13,7 @@ use crate::connect::postgres_text::{
     Civil, LocalTime, ValueError, civil_date, civil_timestamp, civil_timestamptz, parse_time, parse_timetz,
 };
 use crate::connect::{Schema, SchemaType, TimePrecision, Value, logical};
+use crate::time::calendar::{Date, FIRST_GREGORIAN_DAY};
 
 const NANOS_PER_SECOND: i64 = 1_000_000_000;
 const NANOS_PER_DAY: i64 = 86_400 * NANOS_PER_SECOND;
@@ -284,38 +285,25 @@ pub(super) fn timestamptz_element(digits: i32, text: &Bytes) -> Result<Value, Va
 }
 
 const fn gregorian_days(year: i64, month: i64, day: i64) -> i64 {
-    midnight(year, month, day).unix_days()
+    Date { year, month, day }.gregorian_days()
 }
 
 const fn midnight(year: i64, month: i64, day: i64) -> LocalTime {
     LocalTime { year, month, day, second: 0, microsecond: 0, offset_from_utc: 0 }
 }
 
-/// 1582-10-15, the first day of `java.util.GregorianCalendar` that is not Julian.
-const FIRST_GREGORIAN_DAY: i64 = gregorian_days(1582, 10, 15);
-
 /// The day that `GregorianCalendar` takes a date for.
 const fn hybrid_days(date: &LocalTime) -> i64 {
-    const MARCH_OF_JULIAN_YEAR_0_TO_1970: i64 = 719_470;
     let days = date.unix_days();
-    if days >= FIRST_GREGORIAN_DAY {
-        return days;
-    }
-    let (year, month) = if date.month > 2 { (date.year, date.month - 3) } else { (date.year - 1, date.month + 9) };
-    365 * year + year.div_euclid(4) + (153 * month + 2) / 5 + date.day - 1 - MARCH_OF_JULIAN_YEAR_0_TO_1970
+    if days >= FIRST_GREGORIAN_DAY { days } else { date.date().julian_days() }
 }
 
 /// The day that a new date has which takes year, month and day from `GregorianCalendar`, and no era: so a leap day BC may be none.
 fn hybrid_fields(days: i64) -> Result<i64, ValueError> {
-    const DAYS_IN_4_YEARS: i64 = 1461;
     if days >= FIRST_GREGORIAN_DAY {
         return Ok(days);
     }
-    let from_march = days + 719_470;
-    let day_of_cycle = from_march.rem_euclid(DAYS_IN_4_YEARS);
-    let year_of_cycle = (day_of_cycle - day_of_cycle / 1460) / 365;
-    let (month, day) = month_and_day(day_of_cycle - year_of_cycle * 365);
-    let year = from_march.div_euclid(DAYS_IN_4_YEARS) * 4 + year_of_cycle + i64::from(month <= 2);
+    let Date { year, month, day } = Date::julian(days);
     let date = midnight(if year > 0 { year } else { 1 - year }, month, day);
     let is_there = date.is_in_calendar();
     is_there
@@ -323,30 +311,12 @@ fn hybrid_fields(days: i64) -> Result<i64, ValueError> {
         .ok_or(ValueError::Unrepresentable { expected: "a leap day before Christ in an array" })
 }
 
-/// Of a day that is counted from the first of March.
-const fn month_and_day(day_of_year: i64) -> (i64, i64) {
-    let from_march = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * from_march + 2) / 5 + 1;
-    (if from_march < 10 { from_march + 3 } else { from_march - 9 }, day)
-}
-
 /// Days since 1970, as `DateTimeFormatter.ISO_LOCAL_DATE` writes the date.
 struct IsoDate(i64);
 
-impl IsoDate {
-    fn fields(&self) -> (i64, i64, i64) {
-        const DAYS_IN_400_YEARS: i64 = 146_097;
-        let from_march = self.0 + 719_468;
-        let day_of_era = from_march.rem_euclid(DAYS_IN_400_YEARS);
-        let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-        let (month, day) = month_and_day(day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100));
-        (from_march.div_euclid(DAYS_IN_400_YEARS) * 400 + year_of_era + i64::from(month <= 2), month, day)
-    }
-}
-
 impl fmt::Display for IsoDate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (year, month, day) = self.fields();
+        let Date { year, month, day } = Date::gregorian(self.0);
         let sign = match year {
             10_000.. => "+",
             0..10_000 => "",
@@ -378,14 +348,6 @@ impl fmt::Display for IsoTime {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_date_is_written_as_it_was_read_over_all_years_that_there_are() {
-        for days in (-2_500_000..4_000_000).step_by(97).chain([-719_163, -719_162, 0, 2_145_042_905]) {
-            let (year, month, day) = IsoDate(days).fields();
-            assert_eq!(gregorian_days(year, month, day), days);
-        }
-    }
 
     #[test]
     fn the_calendar_of_arrays_is_julian_before_its_first_gregorian_day() {

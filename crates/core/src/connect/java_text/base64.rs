@@ -1,30 +1,24 @@
 //! Base64 with padding (RFC 4648, sections 4 and 5).
 
-const STANDARD: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-const URL_SAFE: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+use base64::Engine as _;
+use base64::engine::general_purpose::{GeneralPurpose, STANDARD, URL_SAFE};
 
 /// Appends what `Base64.getEncoder()` writes.
 pub(crate) fn base64(out: &mut Vec<u8>, bytes: &[u8]) {
-    encode(out, bytes, STANDARD);
+    encode(out, bytes, &STANDARD);
 }
 
 /// Appends what `Base64.getUrlEncoder()` writes.
 pub(crate) fn base64_url(out: &mut Vec<u8>, bytes: &[u8]) {
-    encode(out, bytes, URL_SAFE);
+    encode(out, bytes, &URL_SAFE);
 }
 
-fn encode(out: &mut Vec<u8>, bytes: &[u8], alphabet: &[u8; 64]) {
-    let letter = |bits: u8| alphabet.get(usize::from(bits & 63)).copied().unwrap_or(b'=');
-    out.reserve(bytes.len().div_ceil(3) * 4);
-    let (triples, rest) = bytes.as_chunks::<3>();
-    for &[a, b, c] in triples {
-        out.extend_from_slice(&[letter(a >> 2), letter(a << 4 | b >> 4), letter(b << 2 | c >> 6), letter(c)]);
-    }
-    match *rest {
-        [a] => out.extend_from_slice(&[letter(a >> 2), letter(a << 4), b'=', b'=']),
-        [a, b] => out.extend_from_slice(&[letter(a >> 2), letter(a << 4 | b >> 4), letter(b << 2), b'=']),
-        _ => {}
-    }
+fn encode(out: &mut Vec<u8>, bytes: &[u8], engine: &GeneralPurpose) {
+    let start = out.len();
+    out.resize(start + bytes.len().div_ceil(3) * 4, 0);
+    // `encode_slice` fails only if the slice is too short, and this one has exactly the padded length.
+    let encoded = engine.encode_slice(bytes, out.get_mut(start..).unwrap_or_default());
+    debug_assert_eq!(encoded, Ok(out.len() - start));
 }
 
 #[cfg(test)]
@@ -53,5 +47,13 @@ mod tests {
             let expected = expected.replace('+', "-").replace('/', "_");
             assert_eq!(String::from_utf8(url_safe).unwrap(), expected, "{bytes:?}");
         }
+    }
+
+    #[test]
+    fn appends_to_existing_output() {
+        let mut out = b"x:".to_vec();
+        base64(&mut out, b"f");
+        base64_url(&mut out, &[0xFB, 0xFF]);
+        assert_eq!(out, b"x:Zg==-_8=");
     }
 }

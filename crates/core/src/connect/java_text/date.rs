@@ -1,6 +1,8 @@
 //! Dates, as Java writes a `java.util.Date` in a JVM whose time zone is UTC. (Connect writes them in the time zone of its JVM; here
 //! the machine's zone changes no byte.)
 
+use crate::time::calendar::{Date, FIRST_GREGORIAN_DAY};
+
 const MILLIS_A_DAY: i64 = 86_400_000;
 
 /// Appends what `Date.toString` returns: `Sat Feb 03 04:05:06 UTC 2024`. Years before 1 are counted backwards without a word
@@ -8,9 +10,8 @@ const MILLIS_A_DAY: i64 = 86_400_000;
 pub(crate) fn date_text(out: &mut Vec<u8>, millis: i64) {
     const WEEKDAYS: [&str; 7] = ["Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed"];
     const MONTHS: [&str; 12] = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
-    const FIRST_GREGORIAN_DAY: i64 = -141_427;
     let days = millis.div_euclid(MILLIS_A_DAY);
-    let date = if days < FIRST_GREGORIAN_DAY { julian(days) } else { gregorian(days) };
+    let date = if days < FIRST_GREGORIAN_DAY { Date::julian(days) } else { Date::gregorian(days) };
     let pick = |names: &[&'static str], index: i64| {
         usize::try_from(index).ok().and_then(|index| names.get(index).copied()).unwrap_or_default()
     };
@@ -25,7 +26,7 @@ pub(crate) fn date_text(out: &mut Vec<u8>, millis: i64) {
 /// Appends what Connect's `Values.convertToString` makes of a date: the time alone before 2 January 1970 (a `Time` is such a
 /// date), the date alone at midnight, both elsewhere.
 pub(crate) fn iso_text(out: &mut Vec<u8>, millis: i64) {
-    let Date { year, month, day } = gregorian(millis.div_euclid(MILLIS_A_DAY));
+    let Date { year, month, day } = Date::gregorian(millis.div_euclid(MILLIS_A_DAY));
     let [hour, minute, second, milli] = time_of_day(millis);
     let date = format!("{year:04}-{month:02}-{day:02}");
     let time = format!("{hour:02}:{minute:02}:{second:02}.{milli:03}Z");
@@ -42,40 +43,6 @@ pub(crate) fn iso_text(out: &mut Vec<u8>, millis: i64) {
 fn time_of_day(millis: i64) -> [i64; 4] {
     let millis = millis.rem_euclid(MILLIS_A_DAY);
     [millis / 3_600_000, millis / 60_000 % 60, millis / 1000 % 60, millis % 1000]
-}
-
-/// A day of a calendar; the year 0 is 1 BC.
-struct Date {
-    year: i64,
-    month: i64,
-    day: i64,
-}
-
-/// Years are taken to begin in March, so that the leap day is the last one.
-fn gregorian(days_since_1970: i64) -> Date {
-    const DAYS_IN_400_YEARS: i64 = 146_097;
-    const MARCH_OF_YEAR_0_TO_1970: i64 = 719_468;
-    let days = days_since_1970 + MARCH_OF_YEAR_0_TO_1970;
-    let day_of_era = days.rem_euclid(DAYS_IN_400_YEARS);
-    let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    from_march(days.div_euclid(DAYS_IN_400_YEARS) * 400 + year_of_era, day_of_year)
-}
-
-fn julian(days_since_1970: i64) -> Date {
-    const DAYS_IN_4_YEARS: i64 = 1461;
-    const MARCH_OF_YEAR_0_TO_1970: i64 = 719_470;
-    let days = days_since_1970 + MARCH_OF_YEAR_0_TO_1970;
-    let day_of_era = days.rem_euclid(DAYS_IN_4_YEARS);
-    let year_of_era = (day_of_era - day_of_era / 1460) / 365;
-    from_march(days.div_euclid(DAYS_IN_4_YEARS) * 4 + year_of_era, day_of_era - 365 * year_of_era)
-}
-
-/// The lengths of the months from March on repeat every five (153 days).
-const fn from_march(year: i64, day_of_year: i64) -> Date {
-    let month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * month + 2) / 5 + 1;
-    if month < 10 { Date { year, month: month + 3, day } } else { Date { year: year + 1, month: month - 9, day } }
 }
 
 #[cfg(test)]

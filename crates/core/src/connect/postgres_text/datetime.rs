@@ -8,6 +8,8 @@
 //! range here.
 
 use super::ValueError;
+use crate::time::Timestamp;
+use crate::time::calendar::Date;
 
 /// A `timestamp` or `timestamptz`. The order is that of PostgreSQL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -34,6 +36,24 @@ pub fn parse_timestamp(text: &[u8]) -> Result<PointInTime, ValueError> {
 /// [`ValueError`], when the text is not of the ISO form, or beyond what 64 bits of microseconds hold.
 pub fn parse_timestamptz(text: &[u8]) -> Result<PointInTime, ValueError> {
     parse(text, "a timestamp with time zone in the ISO style", |scanner| scanner.offset_from_utc())
+}
+
+impl Timestamp {
+    /// Parses an RFC 3339 timestamp, or returns `None` for invalid text.
+    ///
+    /// The format differs from PostgreSQL's ISO output only in the letters `T` and `Z`, so both use the same parser.
+    #[must_use]
+    pub fn from_rfc3339(text: &str) -> Option<Self> {
+        let (date, time) = text.split_once(['T', 't', ' '])?;
+        let time = match time.strip_suffix(['Z', 'z']) {
+            Some(time) => format!("{time}+00"),
+            None => time.to_owned(),
+        };
+        match parse_timestamptz(format!("{date} {time}").as_bytes()).ok()? {
+            PointInTime::UnixMicros(micros) => Self::from_unix_micros(micros),
+            _ => None,
+        }
+    }
 }
 
 fn parse(
@@ -185,17 +205,14 @@ impl LocalTime {
         self.day <= last
     }
 
-    /// Days since 1970-01-01 in the Gregorian calendar, which PostgreSQL extends to all times. Years are taken to begin
-    /// in March, so that the leap day is the last one and the lengths of the months before it repeat every five (153
-    /// days).
+    /// Returns the year, month and day.
+    pub(crate) const fn date(&self) -> Date {
+        Date { year: self.year, month: self.month, day: self.day }
+    }
+
+    /// Returns the days since 1970-01-01 in the proleptic Gregorian calendar, which PostgreSQL uses for all dates.
     pub(crate) const fn unix_days(&self) -> i64 {
-        const DAYS_IN_400_YEARS: i64 = 146_097;
-        const MARCH_OF_YEAR_0_TO_1970: i64 = 719_468;
-        let (year, month) = if self.month > 2 { (self.year, self.month - 3) } else { (self.year - 1, self.month + 9) };
-        let year_of_era = year.rem_euclid(400);
-        let day_of_year = (153 * month + 2) / 5 + self.day - 1;
-        let day_of_era = year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year;
-        year.div_euclid(400) * DAYS_IN_400_YEARS + day_of_era - MARCH_OF_YEAR_0_TO_1970
+        self.date().gregorian_days()
     }
 
     /// The products stay far below 64 bits up to the last: a year has at most six digits.
@@ -427,6 +444,15 @@ mod tests {
                 let beyond = format!("{year:04}-{month:02}-{:02} 00:00:00", days + 1);
                 assert!(parse_timestamp(beyond.as_bytes()).is_err(), "{beyond}");
             }
+        }
+    }
+
+    #[test]
+    fn rfc_3339_round_trips_for_every_day_of_400_years() {
+        for day in 0..146_097 {
+            let timestamp = Timestamp::from_postgres_micros(day * 86_400_000_000 + 45_296_000_000);
+            let text = timestamp.to_rfc3339();
+            assert_eq!(Timestamp::from_rfc3339(&text), Some(timestamp), "{text}");
         }
     }
 
