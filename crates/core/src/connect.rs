@@ -1,16 +1,18 @@
-//! Kafka Connect's data model: what a column's value is between the text that PostgreSQL sent and the bytes of a key, a value or
-//! a header.
+//! Kafka Connect's data model: the intermediate form between a column's text from PostgreSQL and the bytes of a key,
+//! value or header.
 //!
-//! Why it exists: Debezium gives every column a schema and a value of this model, and Connect's converters make bytes of the two.
-//! Whoever wants the same bytes has to know the same model: `int32` and `int64` are written alike but named differently where
-//! schemas are published, a `Decimal` is bytes to one converter and digits to another, and a column's DEFAULT is part of its
-//! schema and takes the place of NULL.
+//! Debezium gives every column a schema and a value in this model, and Connect's converters serialize the pair.
+//! Producing the same bytes requires the same model:
 //!
-//! What it refuses to do: read text (that is for [`column`](crate::connect::column)) or write bytes (that is for
-//! [`convert`](crate::connect::convert)).
+//! - `int32` and `int64` values serialize identically, but published schemas name them differently.
+//! - One converter writes a `Decimal` as bytes, and another writes it as digits.
+//! - A column's DEFAULT is part of its schema and replaces NULL.
 //!
-//! Rows whose key, value and headers are text, as most are, never come here: the binding of their table knows that text passes
-//! as it is.
+//! [`column`](crate::connect::column) parses column text into this model, and [`convert`](crate::connect::convert)
+//! serializes it.
+//!
+//! Most rows have a text key, value and headers. Those rows bypass this module, because their table's binding passes
+//! text through unchanged.
 
 pub mod column;
 pub mod convert;

@@ -1,35 +1,52 @@
-//! From the text of a column to a value of Connect's data model, as Debezium's PostgreSQL connector reads it.
+//! Converts a column's text to a Connect value, as Debezium's PostgreSQL connector does.
 //!
-//! Why it exists: what a converter writes depends on the schema of a value, and the schema on the column's type, its modifier, what
-//! the catalogue tells, and the connector's options. All of that is settled once, when the shape of a table is known; what is
-//! left for each row is one match and one reader.
+//! A converter's output depends on the value's schema. The schema depends on the column's type and type modifier, the
+//! catalog, and the connector options. [`ColumnType::new`] resolves these once per table definition, so each value
+//! costs only one `match` and one parser call.
 //!
-//! What Debezium publishes is published, byte for byte, also where it is odd: overflows, dates of arrays in the Julian calendar,
-//! null for what its converters cannot convert (`NaN` as a decimal, a multidimensional array of integers, every `name`), for it only
-//! warns of those; no elements of `int2vector`.
-//! Where it cannot publish, the rule is to publish what leaves no doubt and to refuse the rest:
+//! # Compatibility with Debezium
 //!
-//! | type or value | Debezium | here |
+//! The output matches Debezium's byte for byte, including its quirks:
+//!
+//! - Integer overflows are reproduced.
+//! - Dates in arrays use the Julian calendar before 1582-10-15.
+//! - A value that Debezium cannot convert becomes null, because Debezium only logs a warning. Examples are `NaN` as a
+//!   decimal, a multidimensional integer array, and every `name`.
+//! - An `int2vector` has no elements.
+//!
+//! Where Debezium cannot publish a value, walpost publishes it if the result is unambiguous and rejects it otherwise:
+//!
+//! | type or value | Debezium | walpost |
 //! |---|---|---|
-//! | composite types, ranges of one's own, multiranges, `tsquery`, `pg_lsn`, `box`, domains in arrays, … | leaves the column out | the text that PostgreSQL writes, a string without a name; with `include.unknown.datatypes` the bytes that Debezium makes of it |
-//! | arrays of `money`, `name`, `interval`, `varbit`, `xml`, `point` | leaves the column out, in either case | the text that PostgreSQL writes |
-//! | `name` that is NOT NULL | dies (it publishes null for every `name`, and so do we where there is a null) | the text |
-//! | a domain over an enum | does not start | as the enum |
-//! | a multidimensional array of texts | the names of Java objects | the literals of the inner arrays |
-//! | `timetz` with seconds in its offset, an `interval` of more hours than 32 bits hold | dies | by the rule of the others |
-//! | null for what cannot be converted, where the column is NOT NULL without a default | dies | refused: [`ValueError::Unrepresentable`] |
+//! | unknown types | omits the column | PostgreSQL's text, as a string with no schema name |
+//! | arrays of `money`, `name`, `interval`, `varbit`, `xml`, `point` | always omits the column | PostgreSQL's text |
+//! | `name` in a NOT NULL column | fails, because it converts every `name` to null | the text |
+//! | a domain over an enum | does not start | same as the enum |
+//! | a multidimensional text array | publishes Java object names | the literals of the inner arrays |
+//! | `timetz` with seconds in its offset | fails | same as any other `timetz` |
+//! | `interval` whose hours overflow 32 bits | fails | same as any other `interval` |
+//! | an unconvertible value in a NOT NULL column with no default | fails | [`ValueError::Unrepresentable`] |
 //!
-//! What it refuses to do: guess. A text that PostgreSQL does not write under the settings of the replication session is
-//! [`ValueError::Malformed`]. Those settings are `DateStyle=ISO`, `IntervalStyle=postgres`, `TimeZone=UTC` (any offset is reckoned in;
-//! only `tstzrange` shows it), `extra_float_digits=1` (the shortest digits that tell the number), `lc_monetary=C`; `bytea_output` may
-//! be either.
+//! Unknown types include composite types, user-defined ranges, multiranges, `tsquery`, `pg_lsn`, `box` and domains in
+//! arrays. With `include.unknown.datatypes`, walpost publishes the same bytes for them as Debezium.
+//!
+//! # Input format
+//!
+//! Text that PostgreSQL does not emit under the replication session's settings is [`ValueError::Malformed`]. The
+//! settings are:
+//!
+//! - `DateStyle=ISO`, `IntervalStyle=postgres` and `lc_monetary=C`.
+//! - `TimeZone=UTC`. Any other offset is converted to UTC, so only `tstzrange` exposes this setting.
+//! - `extra_float_digits=1`, which gives the shortest digits that round-trip.
+//! - Either value of `bytea_output`.
 //!
 //! # Sources
 //!
-//! Debezium 3.6.1: `PostgresValueConverter`, `JdbcValueConverters`, `TypeRegistry`, `ReplicationMessageColumnValueResolver`,
-//! `TableSchemaBuilder`, `PostgresDefaultValueConverter`; pgjdbc 42.7.11: `ArrayDecoding`, `TypeInfoCache`, `TimestampUtils`,
-//! `PGInterval`, `HStoreConverter`. What their classes make of the values of some two hundred columns stands in `recorded.txt`, and
-//! the tests compare with it.
+//! - Debezium 3.6.1: `PostgresValueConverter`, `JdbcValueConverters`, `TypeRegistry`,
+//!   `ReplicationMessageColumnValueResolver`, `TableSchemaBuilder`, `PostgresDefaultValueConverter`.
+//! - pgjdbc 42.7.11: `ArrayDecoding`, `TypeInfoCache`, `TimestampUtils`, `PGInterval`, `HStoreConverter`.
+//!
+//! `recorded.txt` holds the output of those classes for several hundred columns, and the tests compare against it.
 
 mod array;
 mod binary;
@@ -51,35 +68,35 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 pub(crate) use labels::Labels;
-use reader::Reader;
+use reader::ValueReader;
 
 use crate::connect::postgres_text::ValueError;
 use crate::connect::{Options, Schema, SchemaType, Value};
 use crate::protocol::pgoutput::Column;
 use crate::table::description::{Description, TypeKind};
 
-/// The schema of a column, and how its text becomes a value.
+/// A column's schema, and the reader that converts its text to a value.
 #[derive(Debug, Clone)]
 pub struct ColumnType {
     schema: Arc<Schema>,
-    reader: Reader,
+    reader: ValueReader,
     /// Whether an explicit NULL stays NULL although the column has a DEFAULT.
     keeps_null: bool,
 }
 
-/// What the text of a column is to those who would write it again.
+/// How a column's text relates to its value, which determines whether a converter can copy the text without parsing it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TextForm {
     /// The value is a string, and the text is that string.
     Verbatim,
-    /// The value is an integer, and the text is its digits.
+    /// The value is an integer, and the text is its decimal form.
     Digits,
-    /// The value has to be read.
+    /// The text must be parsed.
     Other,
 }
 
 impl ColumnType {
-    /// The type of a column of a relation.
+    /// Resolves the schema and reader for a column of a relation.
     #[must_use]
     pub fn new(column: &Column<'_>, description: &Description, options: &Options) -> Self {
         let described = description.column(column.name);
@@ -88,14 +105,14 @@ impl ColumnType {
             || matches!(domain, Some(TypeKind::Domain { not_null: true, .. }));
         let Some((schema, reader)) = resolve::column_type(column, description, options) else {
             let schema = Schema { is_optional: !is_required, ..Schema::of(SchemaType::String) };
-            return Self { schema: Arc::new(schema), reader: Reader::Text, keeps_null: false };
+            return Self { schema: Arc::new(schema), reader: ValueReader::Text, keeps_null: false };
         };
         let default = described.and_then(|described| described.default.as_deref()).and_then(|expression| {
             default::value(expression, &reader, column.type_id, description.type_of(column.type_id))
         });
         let is_optional = schema.is_optional || !is_required;
         let reader = match reader {
-            Reader::DroppedText if !is_optional => Reader::Text,
+            ValueReader::TextAsNull if !is_optional => ValueReader::Text,
             reader => reader,
         };
         Self { schema: Arc::new(Schema { is_optional, default, ..schema }), reader, keeps_null: false }
@@ -106,33 +123,35 @@ impl ColumnType {
         Self { keeps_null, ..self }
     }
 
-    /// The value that an explicit NULL is published as.
+    /// Returns the value to publish for an explicit NULL.
     pub(crate) fn null(&self) -> Value {
         if self.keeps_null { Value::Null } else { self.schema.null() }
     }
 
-    /// Its schema, with the column's DEFAULT and whether it is optional.
+    /// Returns the schema, including the column's DEFAULT and optionality.
     #[must_use]
     pub fn schema(&self) -> &Arc<Schema> {
         &self.schema
     }
 
-    /// What the text is to those who would write it again.
+    /// Returns how the column's text relates to its value.
     #[must_use]
     pub fn text_form(&self) -> TextForm {
         match self.reader {
-            Reader::Text => TextForm::Verbatim,
-            Reader::Integer => TextForm::Digits,
+            ValueReader::Text => TextForm::Verbatim,
+            ValueReader::Integer => TextForm::Digits,
             _ => TextForm::Other,
         }
     }
 
-    /// Reads the text of a value that is not NULL. It may be null all the same, where Debezium publishes null with a warning:
-    /// then it is to be treated as a NULL would be, with the schema's default in its place.
+    /// Converts the text of a non-NULL value.
+    ///
+    /// The result is [`Value::Null`] where Debezium logs a warning and publishes null. The caller must treat that like
+    /// NULL and substitute the schema's default.
     ///
     /// # Errors
-    /// The text is not one that PostgreSQL writes for such a value, or the value is one that the schema cannot hold, and the
-    /// schema has no null in its place.
+    /// Fails if the text is not in PostgreSQL's output format for the type. Also fails if the schema cannot represent
+    /// the value and is neither optional nor has a default.
     pub fn read(&self, text: &Bytes) -> Result<Value, ValueError> {
         let value = match self.reader.read(text) {
             Err(unrepresentable @ ValueError::Unrepresentable { .. }) => Err(unrepresentable),

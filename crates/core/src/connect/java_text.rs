@@ -1,7 +1,6 @@
-//! How Java and the libraries beside it write numbers, dates, bytes and strings as text.
+//! Formats numbers, dates, bytes and strings exactly as Java and its libraries do.
 //!
-//! Columns that Debezium reads into text and converters that write text lean on the same few forms; each is here once. None of them
-//! knows a schema.
+//! The column readers and the converters share these formats. Nothing in this module depends on a schema.
 
 mod base64;
 mod date;
@@ -15,14 +14,14 @@ pub(crate) use decimal::{decimal_text, plain_text, unscaled_bytes};
 pub(crate) use float::{double_text, float_text};
 pub(crate) use json::{json_chars, json_string};
 
-/// Appends an integer.
+/// Appends an integer in decimal.
 pub(crate) fn integer(out: &mut Vec<u8>, value: i64) {
-    const LONGEST: usize = "-9223372036854775808".len();
-    let mut digits = [0; LONGEST];
+    const MAX_LENGTH: usize = "-9223372036854775808".len();
+    let mut digits = [0; MAX_LENGTH];
     let mut rest = value.unsigned_abs();
     let mut length = 0;
-    for place in digits.iter_mut().rev() {
-        *place = b'0' + u8::try_from(rest % 10).unwrap_or(0);
+    for digit in digits.iter_mut().rev() {
+        *digit = b'0' + u8::try_from(rest % 10).unwrap_or(0);
         rest /= 10;
         length += 1;
         if rest == 0 {
@@ -32,7 +31,7 @@ pub(crate) fn integer(out: &mut Vec<u8>, value: i64) {
     if value < 0 {
         out.push(b'-');
     }
-    out.extend_from_slice(digits.get(LONGEST - length..).unwrap_or_default());
+    out.extend_from_slice(digits.get(MAX_LENGTH - length..).unwrap_or_default());
 }
 
 #[cfg(test)]
@@ -49,13 +48,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_integer_has_its_digits(value in any::<i64>()) {
+        fn formats_any_integer(value in any::<i64>()) {
             prop_assert_eq!(digits(value), value.to_string());
         }
     }
 
     #[test]
-    fn the_ends_of_the_integers_have_their_digits() {
+    fn formats_boundary_integers() {
         for value in [0, 9, 10, -1, i64::MIN, i64::MAX] {
             assert_eq!(digits(value), value.to_string());
         }

@@ -1,23 +1,23 @@
-//! The options of the Debezium connector and of Connect's converters that decide what bytes a value becomes.
+//! The Debezium connector options and Connect converter options that control how values are serialized.
 
 use crate::util::options;
 use crate::util::options::{KnownOption, OptionError, Parsed, boolean, word};
 
-/// What decides the bytes of keys, values and headers, under the names that the options have in Debezium and Kafka Connect, with
-/// `_` for `.`.
+/// Options that control the serialization of keys, values and headers. Each field has its Debezium or Kafka Connect
+/// name, with `_` in place of `.`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Options {
-    /// `key.converter`, with its own options.
+    /// `key.converter` and its options.
     pub key_converter: ConverterChoice,
-    /// `value.converter`, with its own options.
+    /// `value.converter` and its options.
     pub value_converter: ConverterChoice,
-    /// `header.converter`, with its own options.
+    /// `header.converter` and its options.
     pub header_converter: ConverterChoice,
-    /// `topic.prefix`: the connector's logical name, which names of schemas begin with.
+    /// `topic.prefix`: the connector's logical name, which prefixes schema names.
     pub topic_prefix: Option<String>,
-    /// `topic.delimiter`: what stands between prefix, schema and table in such a name.
+    /// `topic.delimiter`: the separator between the prefix, schema and table in schema names.
     pub topic_delimiter: String,
-    /// `extended.headers.enabled`: whether four headers tell of the connector.
+    /// `extended.headers.enabled`: whether to add four headers that identify the connector.
     pub extended_headers_enabled: bool,
     /// `decimal.handling.mode`
     pub decimal_handling_mode: DecimalHandling,
@@ -31,23 +31,23 @@ pub struct Options {
     pub interval_handling_mode: IntervalHandling,
     /// `money.fraction.digits`
     pub money_fraction_digits: u8,
-    /// `include.unknown.datatypes`
+    /// `include.unknown_option_message.datatypes`
     pub include_unknown_datatypes: bool,
     /// `schema.name.adjustment.mode`
     pub schema_name_adjustment_mode: SchemaNameAdjustment,
 }
 
-/// A converter by its class, and its options without the prefix.
+/// A converter class and its options. Option names omit the prefix, such as `key.converter.`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConverterChoice {
-    /// The class, with or without its package.
+    /// The class name, with or without its package.
     pub class: String,
-    /// The options, in the order in which they were given.
+    /// The options, in the order given.
     pub options: Vec<(String, String)>,
 }
 
 impl ConverterChoice {
-    /// A converter without options.
+    /// Returns a converter choice with no options.
     #[must_use]
     pub fn plain(class: &str) -> Self {
         Self { class: class.to_owned(), options: Vec::new() }
@@ -75,27 +75,27 @@ impl Default for Options {
     }
 }
 
-/// What becomes of `numeric` and `money`.
+/// How `numeric` and `money` values are represented.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DecimalHandling {
-    /// Decimals with every digit.
+    /// Exact decimals.
     Precise,
-    /// Floating point, which rounds.
+    /// Floating-point numbers, which may lose precision.
     Double,
-    /// Digits as text.
+    /// Decimal strings.
     String,
 }
 
-/// What becomes of dates, times and timestamps without time zone.
+/// How `date`, `time` and `timestamp` values without a time zone are represented.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TimePrecision {
-    /// Days, and milliseconds or microseconds by the column's precision.
+    /// Days for dates. Milliseconds or microseconds for times and timestamps, depending on the column's precision.
     Adaptive,
-    /// As adaptive, times always in microseconds.
+    /// Like `Adaptive`, but times always use microseconds.
     AdaptiveTimeMicroseconds,
-    /// Connect's own types, in milliseconds.
+    /// Connect's logical types, with millisecond precision.
     Connect,
-    /// ISO 8601 as text.
+    /// ISO 8601 strings.
     IsoString,
     /// Microseconds.
     Microseconds,
@@ -103,65 +103,65 @@ pub enum TimePrecision {
     Nanoseconds,
 }
 
-/// What becomes of `bytea`.
+/// How `bytea` values are represented.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BinaryHandling {
-    /// Bytes.
+    /// Raw bytes.
     Bytes,
-    /// Base64 as text.
+    /// A Base64 string.
     Base64,
-    /// Base64 with the alphabet for URLs, as text.
+    /// A URL-safe Base64 string.
     Base64UrlSafe,
-    /// Hexadecimal digits as text.
+    /// A hexadecimal string.
     Hex,
 }
 
-/// What becomes of `hstore`.
+/// How `hstore` values are represented.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HstoreHandling {
-    /// JSON as text.
+    /// A JSON string.
     Json,
     /// A map.
     Map,
 }
 
-/// What becomes of `interval`.
+/// How `interval` values are represented.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum IntervalHandling {
-    /// Microseconds, a month taken for 30.4375 days.
+    /// Microseconds, counting a month as 30.4375 days.
     Numeric,
-    /// ISO 8601 as text.
+    /// An ISO 8601 string.
     String,
 }
 
-/// How names of schemas are made fit for Avro.
+/// How schema names are adjusted to be valid in Avro.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SchemaNameAdjustment {
-    /// Not at all.
+    /// No adjustment.
     None,
-    /// What Avro does not allow becomes an underscore.
+    /// Characters that Avro does not allow become underscores.
     Avro,
-    /// What Avro does not allow becomes its Unicode number.
+    /// Characters that Avro does not allow become Unicode escapes.
     AvroUnicode,
 }
 
 impl Options {
-    /// Every option, but for the converters' own ones.
+    /// Returns all options except the converter-specific ones.
     #[must_use]
     pub fn known() -> &'static [KnownOption<Self>] {
         KNOWN
     }
 
-    /// Reads options by name, from text. What is not given keeps its default.
+    /// Parses options from name-value pairs. Omitted options keep their defaults.
     ///
     /// # Errors
-    /// Every fault of a name or a value, all at once. Whether a converter exists and takes its options is for
-    /// [`Converter::new`](crate::connect::convert::Converter::new) to say.
+    /// Returns one error for each invalid name or value. [`Converter::new`](crate::connect::convert::Converter::new)
+    /// checks separately that each converter exists and accepts its options.
     pub fn from_pairs<'a>(
         pairs: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<Parsed<Self>, Vec<OptionError>> {
-        let (options, _, faults) = options::read(pairs, Self::set);
-        if faults.is_empty() { Ok(Parsed { options, warnings: Vec::new() }) } else { Err(faults) }
+        let (options, _, errors) = options::read(pairs, Self::set);
+        if errors.is_empty() { Ok(Parsed { options, warnings: Vec::new() }) } else { Err(errors) }
     }
 
     fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
@@ -174,58 +174,59 @@ impl Options {
             ("header.converter.", &mut self.header_converter),
         ];
         for (prefix, converter) in converters {
-            if let Some(own) = name.strip_prefix(prefix) {
-                converter.options.push((own.to_owned(), value.to_owned()));
+            if let Some(converter_option) = name.strip_prefix(prefix) {
+                converter.options.push((converter_option.to_owned(), value.to_owned()));
                 return Ok(());
             }
         }
-        Err(unknown(name))
+        Err(unknown_option_message(name))
     }
 }
 
-fn unknown(name: &str) -> String {
+fn unknown_option_message(name: &str) -> String {
     match crate::util::nearest::nearest(name, KNOWN.iter().map(|option| option.name)) {
-        Some(known) => format!("no such option decides the bytes of a record; did you mean \"{known}\"?"),
-        None => "no such option decides the bytes of a record".to_owned(),
+        Some(known) => format!("unknown connector or converter option; did you mean \"{known}\"?"),
+        None => "unknown connector or converter option".to_owned(),
     }
 }
 
-/// The table of the options.
+/// The supported options, with their documentation and setters.
 static KNOWN: &[KnownOption<Options>] = &[
     KnownOption {
         name: "key.converter",
         kind: "class",
         default: Some("StringConverter"),
-        doc: "What makes bytes of the key: `StringConverter`, `JsonConverter`, `ByteArrayConverter` or `BinaryDataConverter`, with \
-              or without the package, or one of Kafka's for a single type (`LongConverter` and so on). Its own options follow \
-              the name: `key.converter.schemas.enable`.",
+        doc: "The converter that serializes the key: `StringConverter`, `JsonConverter`, `ByteArrayConverter`, \
+              `BinaryDataConverter`, or one of Kafka's single-type converters such as `LongConverter`. The package \
+              name is optional. Converter options use this key as a prefix: `key.converter.schemas.enable`.",
         set: |options, value| class(value).map(|to| options.key_converter.class = to),
     },
     KnownOption {
         name: "value.converter",
         kind: "class",
         default: Some("StringConverter"),
-        doc: "What makes bytes of the value: as for the key. With `StringConverter` a payload of text, `json`, `jsonb` or `bytea` \
-              passes byte for byte.",
+        doc: "The converter that serializes the value. It accepts the same classes as `key.converter`. With \
+              `StringConverter`, a text, `json`, `jsonb` or `bytea` payload passes through byte for byte.",
         set: |options, value| class(value).map(|to| options.value_converter.class = to),
     },
     KnownOption {
         name: "header.converter",
         kind: "class",
         default: Some("SimpleHeaderConverter"),
-        doc: "What makes bytes of the headers: `SimpleHeaderConverter`, or any converter that a key may have.",
+        doc: "The converter that serializes headers: `SimpleHeaderConverter`, or any class that `key.converter` \
+              accepts.",
         set: |options, value| class(value).map(|to| options.header_converter.class = to),
     },
     KnownOption {
         name: "topic.prefix",
         kind: "string",
         default: None,
-        doc: "The connector's logical name. Names of schemas begin with it, and one of the extended headers holds it; nothing else \
-              does, and no topic.",
+        doc: "The connector's logical name. It appears only at the start of schema names and in one extended header. \
+              It does not affect topic names.",
         set: |options, value| {
             let value = value.trim();
             if value.is_empty() {
-                return Err("an empty prefix names nothing".to_owned());
+                return Err("the prefix must not be empty".to_owned());
             }
             options.topic_prefix = Some(value.to_owned());
             Ok(())
@@ -235,12 +236,12 @@ static KNOWN: &[KnownOption<Options>] = &[
         name: "topic.delimiter",
         kind: "string",
         default: Some("."),
-        doc: "What stands between prefix, schema and table in the names of schemas. No topic has it.",
+        doc: "The separator between the prefix, schema and table in schema names. It does not affect topic names.",
         set: |options, value| {
             let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
             let value = value.trim();
             if value.is_empty() || !value.bytes().all(is_legal) {
-                return Err(format!("\"{value}\" is not of ASCII letters, digits, \".\", \"_\" and \"-\""));
+                return Err(format!("\"{value}\" must consist of ASCII letters, digits, \".\", \"_\" and \"-\""));
             }
             options.topic_delimiter = value.to_owned();
             Ok(())
@@ -250,54 +251,56 @@ static KNOWN: &[KnownOption<Options>] = &[
         name: "extended.headers.enabled",
         kind: "boolean",
         default: Some("false"),
-        doc: "Whether four headers come first that tell of the connector: `__debezium.context.connectorLogicalName` (the \
-              `topic.prefix`), `.taskId`, `.connectorName` and `.runId`, which is new whenever the process starts. (Debezium sends \
-              them unless told not to.)",
+        doc: "Whether each record starts with four headers that identify the connector: \
+              `__debezium.context.connectorLogicalName` (the `topic.prefix`), `.taskId`, `.connectorName` and \
+              `.runId`, which changes each time the process starts. Debezium sends them by default.",
         set: |options, value| boolean(value).map(|to| options.extended_headers_enabled = to),
     },
     KnownOption {
         name: "decimal.handling.mode",
         kind: "precise | double | string",
         default: Some("precise"),
-        doc: "What becomes of `numeric` and `money`: decimals with every digit, floating point (which rounds), or text.",
+        doc: "How to represent `numeric` and `money`: as exact decimals, floating-point numbers (which may lose \
+              precision) or strings.",
         set: |options, value| word(value, DECIMALS).map(|to| options.decimal_handling_mode = to),
     },
     KnownOption {
         name: "time.precision.mode",
         kind: "adaptive | adaptive_time_microseconds | connect | isostring | microseconds | nanoseconds",
         default: Some("adaptive"),
-        doc: "What becomes of `date`, `time` and `timestamp`: numbers in the unit of the column's precision, in Connect's own \
-              milliseconds, in microseconds or nanoseconds, or ISO 8601 as text.",
+        doc: "How to represent `date`, `time` and `timestamp`: as numbers in a unit that fits the column's precision, \
+              Connect's millisecond types, microseconds, nanoseconds or ISO 8601 strings.",
         set: |options, value| word(value, PRECISIONS).map(|to| options.time_precision_mode = to),
     },
     KnownOption {
         name: "binary.handling.mode",
         kind: "bytes | base64 | base64-url-safe | hex",
         default: Some("bytes"),
-        doc: "What becomes of `bytea`: bytes, or one of three texts.",
+        doc: "How to represent `bytea`: as raw bytes, or as a Base64, URL-safe Base64 or hexadecimal string.",
         set: |options, value| word(value, BINARIES).map(|to| options.binary_handling_mode = to),
     },
     KnownOption {
         name: "hstore.handling.mode",
         kind: "json | map",
         default: Some("json"),
-        doc: "What becomes of `hstore`: JSON as text, or a map.",
+        doc: "How to represent `hstore`: as a JSON string or a map.",
         set: |options, value| word(value, HSTORES).map(|to| options.hstore_handling_mode = to),
     },
     KnownOption {
         name: "interval.handling.mode",
         kind: "numeric | string",
         default: Some("numeric"),
-        doc: "What becomes of `interval`: microseconds, with a month of 30.4375 days, or ISO 8601 as text.",
+        doc: "How to represent `interval`: as microseconds, counting a month as 30.4375 days, or as an ISO 8601 \
+              string.",
         set: |options, value| word(value, INTERVALS).map(|to| options.interval_handling_mode = to),
     },
     KnownOption {
         name: "money.fraction.digits",
         kind: "number",
         default: Some("2"),
-        doc: "How many digits of `money` stand after the point.",
+        doc: "The number of digits after the decimal point in `money` values.",
         set: |options, value| {
-            let digits = value.trim().parse().map_err(|_| format!("\"{value}\" is no number from 0 to 255"))?;
+            let digits = value.trim().parse().map_err(|_| format!("\"{value}\" is not an integer from 0 to 255"))?;
             options.money_fraction_digits = digits;
             Ok(())
         },
@@ -306,15 +309,15 @@ static KNOWN: &[KnownOption<Options>] = &[
         name: "include.unknown.datatypes",
         kind: "boolean",
         default: Some("false"),
-        doc: "Whether columns of types that Debezium does not know are published as the bytes of their text. Without it they are \
-              published as text. (Debezium leaves them out, and its router then dies of the missing field.)",
+        doc: "Whether to publish columns of types that Debezium does not support as the bytes of their text. If false, \
+              walpost publishes them as strings. Debezium omits them, and its router then fails on the missing field.",
         set: |options, value| boolean(value).map(|to| options.include_unknown_datatypes = to),
     },
     KnownOption {
         name: "schema.name.adjustment.mode",
         kind: "none | avro | avro_unicode",
         default: Some("none"),
-        doc: "How the names of schemas are made fit for Avro.",
+        doc: "How to adjust schema names so that they are valid in Avro.",
         set: |options, value| word(value, ADJUSTMENTS).map(|to| options.schema_name_adjustment_mode = to),
     },
 ];
@@ -346,5 +349,5 @@ const ADJUSTMENTS: &[(&str, SchemaNameAdjustment)] = &[
 
 fn class(value: &str) -> Result<String, String> {
     let value = value.trim();
-    if value.is_empty() { Err("it names no class".to_owned()) } else { Ok(value.to_owned()) }
+    if value.is_empty() { Err("the class name must not be empty".to_owned()) } else { Ok(value.to_owned()) }
 }

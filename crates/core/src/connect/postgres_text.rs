@@ -1,61 +1,60 @@
-//! How to read a column's value from the text that the server sent. What a column holds is told by its [`Kind`].
+//! Parses column values from PostgreSQL's text format. [`Kind`] classifies a column's type.
 //!
-//! Why it exists: a payload passes byte for byte and needs no reading, but a timestamp, a partition, a key or a header
-//! may have to become a number, a truth or raw bytes. Each reader takes exactly the forms that the server writes under
-//! the settings of the replication session (`DateStyle=ISO`, `TimeZone=UTC`, either `bytea_output`) and refuses
-//! everything else: a value that is read loosely is a value that is altered.
+//! A payload passes through byte for byte, but a timestamp, partition, key or header may have to become a number, a
+//! boolean or raw bytes. Each parser accepts only the formats that the server emits under the replication session's
+//! settings (`DateStyle=ISO`, `TimeZone=UTC`, either `bytea_output`), because lenient parsing could alter a value.
 //!
-//! What it refuses to do: round, wrap, guess a format, or tell in an error what the value was.
+//! The parsers never round, wrap or guess a format, and their errors never include the value.
 //!
 //! # Sources
 //!
-//! - `bool.c`, `int.c` and `int8.c` (`boolout`, `int4out`, `int8out`) write `t` or `f`, and digits with at most a minus
-//!   before them.
-//! - "Binary Data Types" in the manual, and `byteaout`, have the two forms of bytea. They cannot be
-//!   mistaken for each other: the escape form doubles every backslash, so it never begins with `\x`.
+//! - `boolout`, `int4out` and `int8out` (`bool.c`, `int.c`, `int8.c`) emit `t` or `f`, and digits with an optional
+//!   minus sign.
+//! - "Binary Data Types" in the manual and `byteaout` define the two `bytea` formats. They are unambiguous: the escape
+//!   format doubles every backslash, so it never starts with `\x`.
 //!
-//! Those of the timestamps stand with their readers.
+//! The `datetime` module lists the sources for timestamps.
 
 mod datetime;
 mod kind;
 pub mod oid;
 
 pub(crate) use datetime::{
-    Civil, LocalTime, civil_date, civil_of_any_form, civil_timestamp, civil_timestamptz, parse_time, parse_timetz,
+    Civil, LocalTime, civil_date, civil_default, civil_timestamp, civil_timestamptz, parse_time, parse_timetz,
 };
 pub use datetime::{PointInTime, parse_timestamp, parse_timestamptz};
 pub use kind::Kind;
 
-/// Text that is not a value of the type that it should be. It tells where it stops making sense, never what it says.
+/// An error from parsing or converting a column value. It may include a byte offset, but never the value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ValueError {
-    /// The text is not one that PostgreSQL writes for such a value.
-    #[error("the value is not {expected}: its text makes no sense from byte {offset} on")]
+    /// The text is not in PostgreSQL's output format for the type.
+    #[error("the value is not {expected}: invalid text at byte {offset}")]
     Malformed {
-        /// What the value should be.
+        /// A description of the expected type.
         expected: &'static str,
-        /// How far the text made sense.
+        /// The byte offset at which parsing failed.
         offset: usize,
     },
-    /// The value is what it should be, but none that its column's schema can hold, and its column has no null in its place.
-    #[error("the value is {expected}, which the schema of its column cannot hold")]
+    /// The value is valid, but the column's schema cannot represent it and does not allow null instead.
+    #[error("the value is {expected}, which the column's schema cannot represent")]
     Unrepresentable {
-        /// What the value is.
+        /// A description of the value.
         expected: &'static str,
     },
-    /// The value is what it should be, but too large or too small to be kept.
-    #[error("the value is {expected}, but out of the range that can be kept")]
+    /// The value is valid, but too large or too small for the target type.
+    #[error("the value is {expected} outside the supported range")]
     OutOfRange {
-        /// What the value is.
+        /// A description of the value's type.
         expected: &'static str,
     },
 }
 
-/// Reads a `boolean`.
+/// Parses a `boolean`.
 ///
 /// # Errors
-/// [`ValueError::Malformed`] for anything but `t` and `f`.
+/// Returns [`ValueError::Malformed`] for any text other than `t` and `f`.
 pub const fn parse_bool(text: &[u8]) -> Result<bool, ValueError> {
     match text {
         b"t" => Ok(true),
@@ -64,33 +63,33 @@ pub const fn parse_bool(text: &[u8]) -> Result<bool, ValueError> {
     }
 }
 
-/// Reads an `integer` or a `smallint`.
+/// Parses an `integer` or a `smallint`.
 ///
 /// # Errors
-/// [`ValueError`], when the text is not a decimal number of 32 bits.
+/// Returns a [`ValueError`] if the text is not a decimal integer that fits in 32 bits.
 pub fn parse_i32(text: &[u8]) -> Result<i32, ValueError> {
     const EXPECTED: &str = "an integer";
     let wide = integer(text, EXPECTED)?;
     i32::try_from(wide).map_err(|_| ValueError::OutOfRange { expected: EXPECTED })
 }
 
-/// Reads a `bigint`, an `integer` or a `smallint`.
+/// Parses a `bigint`, an `integer` or a `smallint`.
 ///
 /// # Errors
-/// [`ValueError`], when the text is not a decimal number of 64 bits.
+/// Returns a [`ValueError`] if the text is not a decimal integer that fits in 64 bits.
 pub fn parse_i64(text: &[u8]) -> Result<i64, ValueError> {
     integer(text, "a bigint")
 }
 
-/// Accumulates below zero, where the one number more lies.
+/// Parses a decimal integer. It accumulates the negated value, because `i64::MIN` has no positive counterpart.
 fn integer(text: &[u8], expected: &'static str) -> Result<i64, ValueError> {
     let (is_negative, digits) = text.strip_prefix(b"-").map_or((false, text), |digits| (true, digits));
     let sign_length = text.len() - digits.len();
     if digits.is_empty() {
         return Err(ValueError::Malformed { expected, offset: sign_length });
     }
-    if let Some(odd) = digits.iter().position(|byte| !byte.is_ascii_digit()) {
-        return Err(ValueError::Malformed { expected, offset: sign_length + odd });
+    if let Some(invalid_at) = digits.iter().position(|byte| !byte.is_ascii_digit()) {
+        return Err(ValueError::Malformed { expected, offset: sign_length + invalid_at });
     }
     digits
         .iter()
@@ -99,13 +98,13 @@ fn integer(text: &[u8], expected: &'static str) -> Result<i64, ValueError> {
         .ok_or(ValueError::OutOfRange { expected })
 }
 
-/// Reads a `bytea`, in the form of either `bytea_output`.
+/// Parses a `bytea` in either `bytea_output` format.
 ///
 /// # Errors
-/// [`ValueError::Malformed`], when the text is neither.
+/// Returns [`ValueError::Malformed`] if the text is in neither the hex nor the escape format.
 pub fn parse_bytea(text: &[u8]) -> Result<Vec<u8>, ValueError> {
     match text.strip_prefix(br"\x") {
-        Some(digits) => from_hex(digits).map_err(|odd| malformed_bytea(odd + 2)),
+        Some(digits) => from_hex(digits).map_err(|invalid_at| malformed_bytea(invalid_at + 2)),
         None => from_escapes(text).map_err(malformed_bytea),
     }
 }
@@ -114,11 +113,11 @@ const fn malformed_bytea(offset: usize) -> ValueError {
     ValueError::Malformed { expected: "a bytea", offset }
 }
 
-/// The error is the offset of the pair that is none.
+/// Decodes the hex format. The error is the offset of the first invalid digit pair.
 fn from_hex(digits: &[u8]) -> Result<Vec<u8>, usize> {
-    let (pairs, left) = digits.as_chunks::<2>();
-    if !left.is_empty() {
-        return Err(digits.len() - left.len());
+    let (pairs, remainder) = digits.as_chunks::<2>();
+    if !remainder.is_empty() {
+        return Err(digits.len() - remainder.len());
     }
     let nibble = |digit: u8| match digit {
         b'0'..=b'9' => Some(digit - b'0'),
@@ -130,19 +129,19 @@ fn from_hex(digits: &[u8]) -> Result<Vec<u8>, usize> {
     pairs.iter().enumerate().map(|(index, pair)| byte(pair).ok_or(index * 2)).collect()
 }
 
-/// The error is the offset of the backslash that introduces nothing.
+/// Decodes the escape format. The error is the offset of the backslash that starts an invalid escape.
 fn from_escapes(text: &[u8]) -> Result<Vec<u8>, usize> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text;
-    while let Some((&first, behind)) = rest.split_first() {
+    while let Some((&first, tail)) = rest.split_first() {
         let byte;
-        (rest, byte) = match (first, behind) {
-            (b'\\', [b'\\', behind @ ..]) => (behind, b'\\'),
-            (b'\\', [a @ b'0'..=b'3', b @ b'0'..=b'7', c @ b'0'..=b'7', behind @ ..]) => {
-                (behind, ((a - b'0') << 6) | ((b - b'0') << 3) | (c - b'0'))
+        (rest, byte) = match (first, tail) {
+            (b'\\', [b'\\', tail @ ..]) => (tail, b'\\'),
+            (b'\\', [a @ b'0'..=b'3', b @ b'0'..=b'7', c @ b'0'..=b'7', tail @ ..]) => {
+                (tail, ((a - b'0') << 6) | ((b - b'0') << 3) | (c - b'0'))
             }
             (b'\\', _) => return Err(text.len() - rest.len()),
-            _ => (behind, first),
+            _ => (tail, first),
         };
         bytes.push(byte);
     }
@@ -156,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_boolean_is_t_or_f_and_nothing_else() {
+    fn parses_only_t_and_f_as_booleans() {
         assert_eq!(parse_bool(b"t"), Ok(true));
         assert_eq!(parse_bool(b"f"), Ok(false));
         for text in ["", "true", "T", "1", "t ", " f", "\0"] {
@@ -164,13 +163,13 @@ mod tests {
         }
     }
 
-    type Read<T> = Result<T, ValueError>;
+    type ParseResult<T> = Result<T, ValueError>;
 
     #[test]
-    fn an_integer_outside_of_its_range_is_told_apart_from_what_is_none() {
+    fn distinguishes_out_of_range_from_malformed_integers() {
         let malformed = |expected, offset| ValueError::Malformed { expected, offset };
         let out_of_range = |expected| ValueError::OutOfRange { expected };
-        let cases: [(&str, Read<i32>, Read<i64>); 14] = [
+        let cases: [(&str, ParseResult<i32>, ParseResult<i64>); 14] = [
             ("0", Ok(0), Ok(0)),
             ("-0", Ok(0), Ok(0)),
             ("007", Ok(7), Ok(7)),
@@ -192,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bytea_is_read_in_either_form_of_output() {
+    fn parses_bytea_in_both_formats() {
         let cases: [(&str, &[u8]); 9] = [
             (r"\x", b""),
             ("", b""),
@@ -210,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bytea_that_makes_no_sense_is_refused_where_it_stops_making_sense() {
+    fn rejects_malformed_bytea_with_offset() {
         let cases = [
             (r"\x4", 2),
             (r"\x414", 4),
@@ -228,14 +227,14 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_does_not_tell_the_value() {
+    fn errors_do_not_include_the_value() {
         let error = parse_i64(b"12secret").unwrap_err();
-        assert_eq!(error.to_string(), "the value is not a bigint: its text makes no sense from byte 2 on");
+        assert_eq!(error.to_string(), "the value is not a bigint: invalid text at byte 2");
         let error = parse_i32(b"4294967296").unwrap_err();
-        assert_eq!(error.to_string(), "the value is an integer, but out of the range that can be kept");
+        assert_eq!(error.to_string(), "the value is an integer outside the supported range");
     }
 
-    /// As `byteaout` writes them.
+    /// Encodes `bytes` in both formats, like `byteaout`.
     fn hex_and_escape_form(bytes: &[u8]) -> (String, String) {
         let hex = bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
         let escape = |byte: &u8| match byte {
@@ -248,20 +247,20 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_integer_is_read_as_it_is_written(narrow in any::<i32>(), wide in any::<i64>()) {
+        fn integers_round_trip(narrow in any::<i32>(), wide in any::<i64>()) {
             prop_assert_eq!(parse_i32(narrow.to_string().as_bytes()), Ok(narrow));
             prop_assert_eq!(parse_i64(wide.to_string().as_bytes()), Ok(wide));
         }
 
         #[test]
-        fn every_bytea_is_read_as_it_is_written(bytes in proptest::collection::vec(any::<u8>(), 0..64)) {
+        fn bytea_round_trips(bytes in proptest::collection::vec(any::<u8>(), 0..64)) {
             let (hex, escape) = hex_and_escape_form(&bytes);
             prop_assert_eq!(parse_bytea(hex.as_bytes()), Ok(bytes.clone()));
             prop_assert_eq!(parse_bytea(escape.as_bytes()), Ok(bytes));
         }
 
         #[test]
-        fn reading_never_panics(text in proptest::collection::vec(prop_oneof![any::<u8>(), (b'0'..=b'9')], 0..40)) {
+        fn parsing_never_panics(text in proptest::collection::vec(prop_oneof![any::<u8>(), (b'0'..=b'9')], 0..40)) {
             let _ = (parse_bool(&text), parse_i32(&text), parse_i64(&text), parse_bytea(&text));
             let _ = (parse_timestamp(&text), parse_timestamptz(&text));
         }

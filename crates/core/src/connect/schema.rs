@@ -1,18 +1,18 @@
-//! Schemas, as `org.apache.kafka.connect.data.Schema` has them.
+//! Schemas, modeled on `org.apache.kafka.connect.data.Schema`.
 
 use std::sync::Arc;
 
 use super::Value;
 
-/// Names of logical types: what Debezium and Connect mean by a schema of that name.
+/// The schema names of Debezium's and Connect's logical types.
 pub mod logical {
     /// An arbitrary-precision number, as the bytes of its unscaled value.
     pub const DECIMAL: &str = "org.apache.kafka.connect.data.Decimal";
-    /// Days since 1970, in Connect's own mode.
+    /// Connect's date type: days since 1970.
     pub const CONNECT_DATE: &str = "org.apache.kafka.connect.data.Date";
-    /// Milliseconds since midnight, in Connect's own mode.
+    /// Connect's time type: milliseconds since midnight.
     pub const CONNECT_TIME: &str = "org.apache.kafka.connect.data.Time";
-    /// Milliseconds since 1970, in Connect's own mode.
+    /// Connect's timestamp type: milliseconds since 1970.
     pub const CONNECT_TIMESTAMP: &str = "org.apache.kafka.connect.data.Timestamp";
     /// JSON as text.
     pub const JSON: &str = "io.debezium.data.Json";
@@ -20,13 +20,13 @@ pub mod logical {
     pub const XML: &str = "io.debezium.data.Xml";
     /// A UUID as text.
     pub const UUID: &str = "io.debezium.data.Uuid";
-    /// A label of an enum; the parameter `allowed` names them all.
+    /// An enum label. The `allowed` parameter lists all labels.
     pub const ENUM: &str = "io.debezium.data.Enum";
-    /// Bits in little-endian bytes; the parameter `length` tells how many there may be.
+    /// A bit string in little-endian bytes. The `length` parameter is the maximum number of bits.
     pub const BITS: &str = "io.debezium.data.Bits";
-    /// A path of labels.
+    /// An `ltree` label path.
     pub const LTREE: &str = "io.debezium.data.Ltree";
-    /// What a text search looks through.
+    /// A `tsvector` document for full-text search.
     pub const TSVECTOR: &str = "io.debezium.data.Tsvector";
     /// Days since 1970.
     pub const DATE: &str = "io.debezium.time.Date";
@@ -48,46 +48,46 @@ pub mod logical {
     pub const MICRO_TIMESTAMP: &str = "io.debezium.time.MicroTimestamp";
     /// Nanoseconds since 1970.
     pub const NANO_TIMESTAMP: &str = "io.debezium.time.NanoTimestamp";
-    /// A point in time as text.
+    /// A timestamp as text.
     pub const ISO_TIMESTAMP: &str = "io.debezium.time.IsoTimestamp";
-    /// A point in time in UTC, as text.
+    /// A timestamp in UTC, as text.
     pub const ZONED_TIMESTAMP: &str = "io.debezium.time.ZonedTimestamp";
-    /// Microseconds, with a month of 30.4375 days.
+    /// A duration in microseconds, counting a month as 30.4375 days.
     pub const MICRO_DURATION: &str = "io.debezium.time.MicroDuration";
     /// A duration as text.
     pub const INTERVAL: &str = "io.debezium.time.Interval";
-    /// A number that brings its own scale: a struct of `scale` and `value`.
+    /// A decimal whose scale varies by value: a struct of `scale` and `value`.
     pub const VARIABLE_SCALE_DECIMAL: &str = "io.debezium.data.VariableScaleDecimal";
-    /// A point of the plane: a struct of `x`, `y`, `wkb` and `srid`.
+    /// A two-dimensional point: a struct of `x`, `y`, `wkb` and `srid`.
     pub const POINT: &str = "io.debezium.data.geometry.Point";
-    /// A shape of PostGIS: a struct of `wkb` and `srid`.
+    /// A PostGIS `geometry`: a struct of `wkb` and `srid`.
     pub const GEOMETRY: &str = "io.debezium.data.geometry.Geometry";
-    /// A shape on the globe: a struct of `wkb` and `srid`.
+    /// A PostGIS `geography`: a struct of `wkb` and `srid`.
     pub const GEOGRAPHY: &str = "io.debezium.data.geometry.Geography";
     /// A vector of doubles.
     pub const DOUBLE_VECTOR: &str = "io.debezium.data.DoubleVector";
     /// A vector of floats.
     pub const FLOAT_VECTOR: &str = "io.debezium.data.FloatVector";
-    /// A vector of which only what is not zero is told: a struct of `dimensions` and `vector`.
+    /// A vector that stores only its nonzero elements: a struct of `dimensions` and `vector`.
     pub const SPARSE_DOUBLE_VECTOR: &str = "io.debezium.data.SparseDoubleVector";
 }
 
-/// What a value is, and what is said about it.
+/// The type and metadata of a value.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Schema {
     /// The type.
     pub kind: SchemaType,
-    /// Whether null is a value of it.
+    /// Whether the value may be null.
     pub is_optional: bool,
     /// The name of a logical type or of a struct.
     pub name: Option<Arc<str>>,
-    /// The version of what the name names.
+    /// The version of the named type.
     pub version: Option<i32>,
-    /// A word for people.
+    /// A human-readable description.
     pub doc: Option<Arc<str>>,
-    /// Parameters of a logical type, in the order in which they are written.
+    /// The parameters of a logical type, in serialization order.
     pub parameters: Vec<(Arc<str>, Arc<str>)>,
-    /// What takes the place of null.
+    /// The value that replaces null.
     pub default: Option<Value>,
 }
 
@@ -121,7 +121,7 @@ pub enum SchemaType {
 }
 
 impl SchemaType {
-    /// As JsonConverter writes it.
+    /// Returns the type's name as `JsonConverter` writes it.
     #[must_use]
     pub const fn name(&self) -> &'static str {
         match self {
@@ -144,51 +144,51 @@ impl SchemaType {
 /// A field of a struct.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Field {
-    /// Its name.
+    /// The field's name.
     pub name: Arc<str>,
-    /// Its schema; equal fields share one.
+    /// The field's schema. Fields with equal schemas share it.
     pub schema: Arc<Schema>,
 }
 
 impl Schema {
-    /// A schema of this type, required, with nothing said about it.
+    /// Returns a required schema of this type with no metadata.
     #[must_use]
     pub const fn of(kind: SchemaType) -> Self {
         Self { kind, is_optional: false, name: None, version: None, doc: None, parameters: Vec::new(), default: None }
     }
 
-    /// The same with a name and a version: a logical type.
+    /// Sets the name and version of the logical type.
     #[must_use]
     pub fn named(self, name: &str, version: i32) -> Self {
         Self { name: Some(Arc::from(name)), version: Some(version), ..self }
     }
 
-    /// The same, where null is a value.
+    /// Makes the schema optional, so that it allows null.
     #[must_use]
     pub fn optional(self) -> Self {
         Self { is_optional: true, ..self }
     }
 
-    /// The same with a word for people.
+    /// Sets the description.
     #[must_use]
     pub fn documented(self, doc: &str) -> Self {
         Self { doc: Some(Arc::from(doc)), ..self }
     }
 
-    /// The same with a parameter more.
+    /// Appends a parameter.
     #[must_use]
     pub fn with_parameter(mut self, name: &str, value: impl AsRef<str>) -> Self {
         self.parameters.push((Arc::from(name), Arc::from(value.as_ref())));
         self
     }
 
-    /// Whether it is this logical type.
+    /// Returns whether the schema has this logical type name.
     #[must_use]
     pub fn is_named(&self, name: &str) -> bool {
         self.name.as_deref() == Some(name)
     }
 
-    /// The value that a reader gets where there is none: the default, or null.
+    /// Returns the value that replaces a missing value: the default if there is one, otherwise null.
     #[must_use]
     pub fn null(&self) -> Value {
         self.default.clone().unwrap_or(Value::Null)

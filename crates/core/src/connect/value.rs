@@ -1,22 +1,23 @@
-//! Values, as Java objects hold them in Connect.
+//! Values of Connect's data model, which mirror the Java objects that Connect uses.
 
 use bytes::Bytes;
 use num_bigint::BigInt;
 
-/// A value. What the integer types, the logical types and the names of fields are is told by its schema.
+/// A Connect value. Its schema supplies the integer width, the logical type and the field names.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Value {
-    /// Nothing.
+    /// Null.
     Null,
     /// `boolean`
     Boolean(bool),
-    /// `int8`, `int16`, `int32` or `int64`, and Connect's own date, time and timestamp, which Java holds as a `Date`.
+    /// `int8`, `int16`, `int32` or `int64`. Also Connect's date, time and timestamp types, which Java stores as a
+    /// `Date`.
     Integer(i64),
     /// `float`
     Float32(f32),
     /// `double`
     Float64(f64),
-    /// `string`: UTF-8, most often a slice of the frame that brought it.
+    /// `string`, in UTF-8. Usually a slice of the replication frame.
     String(Bytes),
     /// `bytes`
     Bytes(Bytes),
@@ -24,20 +25,20 @@ pub enum Value {
     Decimal(Decimal),
     /// `array`
     Array(Vec<Value>),
-    /// `map`, in the order in which Java's map gives its entries.
+    /// `map`, in the iteration order of Java's map.
     Map(Vec<(Value, Value)>),
-    /// `struct`: a value for each field of the schema, in its order.
+    /// `struct`: one value per field, in schema order.
     Struct(Vec<Value>),
-    /// A JSON document that has no schema, compact and with its numbers as they were written. Debezium never makes one: it stands
-    /// where its task would have died of an inconsistent document.
+    /// A compact JSON document with no schema, whose numbers keep their original text. Debezium has no equivalent:
+    /// walpost uses it where an inconsistent document would make Debezium's task fail.
     Json(Bytes),
 }
 
-/// A decimal number, as `java.math.BigDecimal` has it: `unscaled × 10^-scale`.
+/// A decimal number, represented like `java.math.BigDecimal`: `unscaled × 10^-scale`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Decimal {
-    /// The digits.
+    /// The digits as an integer.
     pub unscaled: BigInt,
-    /// How many of them stand after the point; negative where zeros follow.
+    /// The number of digits after the decimal point. A negative scale appends zeros.
     pub scale: i32,
 }

@@ -1,24 +1,25 @@
-//! Arrays: the literal, taken apart at its outermost level.
+//! Splits an array literal into its top-level elements.
 //!
-//! `array_out` (`arrayfuncs.c`) puts quotes around an element that is empty, is the word NULL, or holds braces, quotes, backslashes,
-//! white space or the delimiter of its type; inside of them a backslash goes before quotes and backslashes. Bounds other than
-//! from one come first, `[0:1]=`, and no one asks for them: Connect's arrays have none.
+//! `array_out` (`arrayfuncs.c`) quotes an element that is empty, is the word NULL, or contains braces, quotes,
+//! backslashes, whitespace or the type's delimiter. Inside the quotes, it escapes quotes and backslashes with a
+//! backslash. If a lower bound is not 1, the literal starts with the bounds (`[0:1]=`). The parser skips them, because
+//! Connect's arrays have no bounds.
 
 use bytes::{Bytes, BytesMut};
 
 use crate::connect::postgres_text::ValueError;
 
-/// An element of the outermost level.
+/// A top-level array element.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Element {
     Null,
-    /// Its own text.
+    /// The unescaped text of a scalar.
     Text(Bytes),
-    /// The literal of an array in the array.
+    /// The literal of a nested array.
     Array(Bytes),
 }
 
-/// Takes an array apart. What needs no unescaping is a slice of the text.
+/// Splits an array literal. Elements without escapes are slices of `text`.
 pub(super) fn elements(text: &Bytes, delimiter: u8) -> Result<Vec<Element>, ValueError> {
     let mut cursor = Cursor { text, at: 0, delimiter };
     let elements = cursor.elements();
@@ -48,7 +49,7 @@ impl Cursor<'_> {
         (self.at == self.text.len()).then_some(elements)
     }
 
-    /// `[1:2][0:3]=`
+    /// Skips the optional bounds prefix, such as `[1:2][0:3]=`.
     fn skip_bounds(&mut self) -> Option<()> {
         if self.peek() == Some(b'[') {
             let bounds = self.text.get(self.at..)?.iter().position(|byte| *byte == b'=')?;
@@ -61,11 +62,11 @@ impl Cursor<'_> {
         match self.peek()? {
             b'{' => self.nested().map(Element::Array),
             b'"' => self.quoted().map(Element::Text),
-            _ => self.bare(),
+            _ => self.unquoted(),
         }
     }
 
-    fn bare(&mut self) -> Option<Element> {
+    fn unquoted(&mut self) -> Option<Element> {
         let start = self.at;
         while self.peek().is_some_and(|byte| byte != self.delimiter && !matches!(byte, b'{' | b'}' | b'"' | b'\\')) {
             self.at += 1;
@@ -87,7 +88,7 @@ impl Cursor<'_> {
         Some(if is_escaped { unescape(&raw) } else { raw })
     }
 
-    /// Tells whether there was a backslash.
+    /// Advances to the closing quote and returns whether it passed a backslash.
     fn skip_to_quote(&mut self) -> Option<bool> {
         let mut is_escaped = false;
         loop {
@@ -102,7 +103,7 @@ impl Cursor<'_> {
         }
     }
 
-    /// With its braces.
+    /// Consumes a nested array and returns its literal, including the braces.
     fn nested(&mut self) -> Option<Bytes> {
         let start = self.at;
         let mut depth = 0_usize;
@@ -147,14 +148,12 @@ mod tests {
 
     use super::*;
 
-    /// As `array_out` writes an element.
-    fn written(element: Option<&str>) -> String {
+    /// Formats an element like `array_out`.
+    fn array_out(element: Option<&str>) -> String {
         let Some(text) = element else { return "NULL".to_owned() };
         let is_plain = !text.is_empty()
             && !text.eq_ignore_ascii_case("null")
-            && !text.contains(|letter: char| {
-                "{}\"\\,".contains(letter) || letter.is_ascii_whitespace() || letter == '\u{b}'
-            });
+            && !text.contains(|ch: char| "{}\"\\,".contains(ch) || ch.is_ascii_whitespace() || ch == '\u{b}');
         if is_plain { text.to_owned() } else { format!("\"{}\"", text.replace('\\', r"\\").replace('"', "\\\"")) }
     }
 
@@ -163,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn an_array_is_taken_apart_at_its_outermost_level() {
+    fn splits_top_level_elements() {
         let nested = |text: &'static str| Element::Array(Bytes::from_static(text.as_bytes()));
         let cases = [
             ("{}", vec![]),
@@ -181,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_array_is_refused_where_it_stops_making_sense() {
+    fn rejects_malformed_array_with_offset() {
         let cases = [
             ("", 0),
             ("1", 0),
@@ -203,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn an_element_without_escapes_is_a_slice_of_the_array() {
+    fn elements_without_escapes_are_not_copied() {
         let text = Bytes::from_static(b"{abc,\"d,e\"}");
         for element in elements(&text, b',').unwrap() {
             let Element::Text(element) = element else { panic!("{element:?}") };
@@ -213,16 +212,19 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_array_is_read_as_it_is_written(
+        fn arrays_round_trip(
             list in proptest::collection::vec(proptest::option::of(r#"[a{}"\\, NUL]{0,6}"#), 0..8)
         ) {
-            let written: Vec<_> = list.iter().map(|item| written(item.as_deref())).collect();
+            let literals: Vec<_> = list.iter().map(|item| array_out(item.as_deref())).collect();
             let expected: Vec<_> = list.iter().map(|item| element(item.as_deref())).collect();
-            prop_assert_eq!(elements(&Bytes::from(format!("{{{}}}", written.join(","))), b','), Ok(expected));
+            prop_assert_eq!(elements(&Bytes::from(format!("{{{}}}", literals.join(","))), b','), Ok(expected));
         }
 
         #[test]
-        fn reading_never_panics(text in proptest::collection::vec(prop_oneof![any::<u8>(), Just(b'{'), Just(b'}'), Just(b'"'), Just(b',')], 0..40)) {
+        fn parsing_never_panics(text in proptest::collection::vec(
+            prop_oneof![any::<u8>(), Just(b'{'), Just(b'}'), Just(b'"'), Just(b',')],
+            0..40,
+        )) {
             let _ = elements(&Bytes::from(text), b',');
         }
     }

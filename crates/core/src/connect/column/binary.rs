@@ -1,4 +1,5 @@
-//! `bytea`, in each `binary.handling.mode`; and the text of what Debezium does not know, where it is asked to publish that.
+//! Converts `bytea` according to `binary.handling.mode`. The text of unknown types uses the same mode if
+//! `include.unknown.datatypes` is set.
 
 use bytes::Bytes;
 
@@ -14,7 +15,7 @@ pub(super) fn schema(mode: BinaryHandling) -> Schema {
     }
 }
 
-/// A `bytea` in the form of either `bytea_output`.
+/// Converts a `bytea` in either `bytea_output` format.
 pub(super) fn read(mode: BinaryHandling, text: &[u8]) -> Result<Value, ValueError> {
     match (mode, text.strip_prefix(br"\x")) {
         (BinaryHandling::Hex, Some(digits)) if digits.len().is_multiple_of(2) && digits.iter().all(is_lower_hex) => {
@@ -24,12 +25,12 @@ pub(super) fn read(mode: BinaryHandling, text: &[u8]) -> Result<Value, ValueErro
     }
 }
 
-/// Bytes that have been read.
+/// Converts raw bytes to the representation that `mode` selects.
 pub(super) fn value(mode: BinaryHandling, bytes: Bytes) -> Value {
     match mode {
         BinaryHandling::Bytes => Value::Bytes(bytes),
-        BinaryHandling::Base64 => written(base64, &bytes),
-        BinaryHandling::Base64UrlSafe => written(base64_url, &bytes),
+        BinaryHandling::Base64 => encoded_string(base64, &bytes),
+        BinaryHandling::Base64UrlSafe => encoded_string(base64_url, &bytes),
         BinaryHandling::Hex => string(hex(&bytes)),
     }
 }
@@ -38,12 +39,12 @@ const fn is_lower_hex(digit: &u8) -> bool {
     matches!(digit, b'0'..=b'9' | b'a'..=b'f')
 }
 
-/// Reads pairs of hexadecimal digits.
+/// Decodes pairs of hexadecimal digits.
 pub(super) fn from_hex(digits: &[u8]) -> Result<Vec<u8>, ValueError> {
     parse_bytea(&[br"\x", digits].concat())
 }
 
-fn written(encode: fn(&mut Vec<u8>, &[u8]), bytes: &[u8]) -> Value {
+fn encoded_string(encode: fn(&mut Vec<u8>, &[u8]), bytes: &[u8]) -> Value {
     let mut out = Vec::new();
     encode(&mut out, bytes);
     Value::String(Bytes::from(out))

@@ -1,14 +1,16 @@
-//! `bit` and `varbit`: one bit is a boolean, more are bytes, the lowest first, and no more of them than the highest bit that is set
-//! needs. An empty `varbit(1)` is no boolean: Debezium warns and publishes null.
+//! Converts `bit` and `varbit`.
+//!
+//! A one-bit column is a boolean. A longer one becomes little-endian bytes, up to the highest set bit. An empty
+//! `varbit(1)` has no boolean value, so Debezium logs a warning and publishes null.
 
 use bytes::Bytes;
 
 use crate::connect::postgres_text::ValueError;
 use crate::connect::{Schema, SchemaType, Value, logical};
 
-const EXPECTED: &str = "a string of bits";
+const EXPECTED: &str = "a bit string";
 
-/// Of a column with so many bits.
+/// Returns the schema for a column of up to `length` bits.
 pub(super) fn schema(length: i32) -> Schema {
     if length <= 1 {
         return Schema::of(SchemaType::Boolean);
@@ -16,16 +18,16 @@ pub(super) fn schema(length: i32) -> Schema {
     Schema::of(SchemaType::Bytes).named(logical::BITS, 1).with_parameter("length", length.to_string())
 }
 
-/// Of the number of bits that a column may have.
+/// Converts a value from a column of up to `length` bits.
 pub(super) fn read(length: i32, text: &[u8]) -> Result<Value, ValueError> {
-    if let Some(odd) = text.iter().position(|byte| !matches!(byte, b'0' | b'1')) {
-        return Err(ValueError::Malformed { expected: EXPECTED, offset: odd });
+    if let Some(invalid_at) = text.iter().position(|byte| !matches!(byte, b'0' | b'1')) {
+        return Err(ValueError::Malformed { expected: EXPECTED, offset: invalid_at });
     }
     if length > 1 {
         return Ok(Value::Bytes(little_endian(text)));
     }
     if text.is_empty() {
-        return Err(ValueError::Unrepresentable { expected: "no bit at all" });
+        return Err(ValueError::Unrepresentable { expected: "an empty bit string" });
     }
     Ok(Value::Boolean(text.contains(&b'1')))
 }

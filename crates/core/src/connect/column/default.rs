@@ -1,70 +1,73 @@
-//! The default of a schema, from the expression of a column's DEFAULT.
+//! Derives a schema's default value from a column's DEFAULT expression.
 //!
-//! Debezium evaluates nothing: it takes the first quoted literal out of the expression, or the whole expression where nothing is
-//! quoted, and a placeholder (zero, the empty text, the epoch) where the expression begins like the call of a function. That goes
-//! wrong in ways that consumers may know, and here alike: `'it''s'` becomes `it`, `(now() AT TIME ZONE 'utc')::text` becomes `utc`.
-//! What cannot be read has no default, and neither have types that are not named below, structs, and domains.
+//! Debezium does not evaluate the expression. It uses the first quoted literal, or the whole expression if nothing is
+//! quoted. If the expression starts like a function call, it uses a placeholder: zero, the empty string or the epoch.
+//! Consumers may depend on the resulting quirks, so walpost reproduces them: `'it''s'` becomes `it`, and
+//! `(now() AT TIME ZONE 'utc')::text` becomes `utc`.
 //!
-//! Source: `PostgresDefaultValueConverter`, and pgjdbc's `TimestampUtils` for the dates in it.
+//! Unparseable expressions, structs, domains and types that [`value`] does not list have no default.
+//!
+//! Sources: `PostgresDefaultValueConverter`, and pgjdbc's `TimestampUtils` for dates.
 
 use bytes::Bytes;
 
 use super::bits;
 use super::interval::Interval;
 use super::numeric::Digits;
-use super::reader::Reader;
-use super::temporal::{self, Moment};
-use crate::connect::postgres_text::{Civil, civil_of_any_form, oid, parse_time};
+use super::reader::ValueReader;
+use super::temporal::{self, DateTime};
+use crate::connect::postgres_text::{Civil, civil_default, oid, parse_time};
 use crate::connect::{Decimal, Value};
 use crate::table::description::{TypeDescription, TypeKind};
 
-/// What stands in an expression.
+/// The part of a DEFAULT expression that Debezium uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Found<'a> {
-    /// The call of a function, whose value is not known.
+enum Extracted<'a> {
+    /// A function call, whose result is unknown.
     Call,
     Literal(&'a str),
 }
 
-/// The default, if Debezium finds one. `described` is the column's type.
+/// Returns the default that Debezium derives from `expression`, if any. `described` is the catalog entry of the
+/// column's type.
 pub(super) fn value(
     expression: &str,
-    reader: &Reader,
+    reader: &ValueReader,
     type_id: u32,
     described: Option<&TypeDescription>,
 ) -> Option<Value> {
     if let Some(TypeDescription { name, kind: TypeKind::Enum { .. }, .. }) = described {
         return label(name, expression).map(text);
     }
-    let found = found(if is_trimmed(type_id) { trimmed(expression) } else { expression })?;
+    let extracted = extract(if is_trimmed(type_id) { trimmed(expression) } else { expression })?;
     let default = match (type_id, reader) {
-        (oid::TEXT | oid::VARCHAR | oid::BPCHAR | oid::XML, _) => text(found.or("")),
-        (oid::JSON | oid::JSONB, _) => text(found.or("{}")),
-        (oid::UUID, _) => text(&uuid(found.or("0-0-0-0-0"))?),
-        (oid::BOOL, _) => Value::Boolean(found.or("false").eq_ignore_ascii_case("true")),
-        (oid::INT2, _) => Value::Integer(found.or("0").parse::<i16>().ok()?.into()),
-        (oid::INT4, _) => Value::Integer(found.or("0").parse::<i32>().ok()?.into()),
-        (oid::INT8, _) => Value::Integer(found.or("0").parse().ok()?),
-        (oid::FLOAT4, _) => Value::Float32(number(found.or("0.0"))?.parse().ok()?),
-        (oid::FLOAT8, _) => Value::Float64(number(found.or("0.0"))?.parse().ok()?),
-        (oid::NUMERIC, Reader::Numeric(numeric)) => numeric.value(decimal(found.or("0.0"))?).ok()?,
-        (oid::BIT, Reader::Bits(length)) => bit_string(*length, found.or("00"))?,
-        (oid::VARBIT, Reader::Bits(length)) => bits_of(*length, found.or("0"))?,
-        (oid::DATE, Reader::Date(mode)) => temporal::date_value(*mode, moment(found)?.days),
-        (oid::TIME, Reader::Time(unit)) => temporal::time_value(*unit, time(found)?),
-        (oid::TIMESTAMP, Reader::Timestamp(unit)) => moment(found)?.value(*unit),
-        (oid::TIMESTAMPTZ, Reader::Timestamptz(digits)) => zoned(moment(found)?, *digits)?,
-        (oid::INTERVAL, Reader::Interval(mode)) => interval(found)?.value(*mode),
+        (oid::TEXT | oid::VARCHAR | oid::BPCHAR | oid::XML, _) => text(extracted.or("")),
+        (oid::JSON | oid::JSONB, _) => text(extracted.or("{}")),
+        (oid::UUID, _) => text(&uuid(extracted.or("0-0-0-0-0"))?),
+        (oid::BOOL, _) => Value::Boolean(extracted.or("false").eq_ignore_ascii_case("true")),
+        (oid::INT2, _) => Value::Integer(extracted.or("0").parse::<i16>().ok()?.into()),
+        (oid::INT4, _) => Value::Integer(extracted.or("0").parse::<i32>().ok()?.into()),
+        (oid::INT8, _) => Value::Integer(extracted.or("0").parse().ok()?),
+        (oid::FLOAT4, _) => Value::Float32(number(extracted.or("0.0"))?.parse().ok()?),
+        (oid::FLOAT8, _) => Value::Float64(number(extracted.or("0.0"))?.parse().ok()?),
+        (oid::NUMERIC, ValueReader::Numeric(numeric)) => numeric.value(decimal(extracted.or("0.0"))?).ok()?,
+        (oid::BIT, ValueReader::Bits(length)) => bit_string(*length, extracted.or("00"))?,
+        (oid::VARBIT, ValueReader::Bits(length)) => bits_of(*length, extracted.or("0"))?,
+        (oid::DATE, ValueReader::Date(mode)) => temporal::date_value(*mode, date_time(extracted)?.days),
+        (oid::TIME, ValueReader::Time(unit)) => temporal::time_value(*unit, time(extracted)?),
+        (oid::TIMESTAMP, ValueReader::Timestamp(unit)) => date_time(extracted)?.value(*unit),
+        (oid::TIMESTAMPTZ, ValueReader::Timestamptz(digits)) => zoned(date_time(extracted)?, *digits)?,
+        (oid::INTERVAL, ValueReader::Interval(mode)) => interval(extracted)?.value(*mode),
         _ => return None,
     };
     match default {
-        // Connect cannot compare structs (KAFKA-12694), so Debezium leaves them out.
+        // Connect cannot compare structs (KAFKA-12694), so Debezium omits struct defaults.
         Value::Struct(_) | Value::Null => None,
         default => Some(default),
     }
 }
 
-impl<'a> Found<'a> {
+impl<'a> Extracted<'a> {
     fn or(self, placeholder: &'a str) -> &'a str {
         match self {
             Self::Call => placeholder,
@@ -77,30 +80,30 @@ fn text(literal: &str) -> Value {
     Value::String(Bytes::copy_from_slice(literal.as_bytes()))
 }
 
-/// `TRIM_DATA_TYPES`
+/// Returns whether Debezium trims the expression for this type (`TRIM_DATA_TYPES`).
 const fn is_trimmed(type_id: u32) -> bool {
     !matches!(type_id, oid::TEXT | oid::VARCHAR | oid::BPCHAR | oid::XML | oid::JSON | oid::JSONB)
 }
 
-/// As `String.trim` does.
+/// Trims like Java's `String.trim`.
 fn trimmed(text: &str) -> &str {
-    text.trim_matches(|letter| letter <= ' ')
+    text.trim_matches(|ch| ch <= ' ')
 }
 
-fn found(expression: &str) -> Option<Found<'_>> {
+fn extract(expression: &str) -> Option<Extracted<'_>> {
     if is_call(expression) || is_current_time(expression) {
-        return Some(Found::Call);
+        return Some(Extracted::Call);
     }
     if expression.contains('\'') {
-        return first_literal(expression).map(Found::Literal);
+        return first_literal(expression).map(Extracted::Literal);
     }
-    (!expression.starts_with("NULL::")).then_some(Found::Literal(expression))
+    (!expression.starts_with("NULL::")).then_some(Extracted::Literal(expression))
 }
 
-/// `^[(]?[A-Za-z0-9_.]+\((?:.+(?:, ?.+)*)?\)`
+/// Returns whether the expression matches Debezium's pattern `^[(]?[A-Za-z0-9_.]+\((?:.+(?:, ?.+)*)?\)`.
 fn is_call(expression: &str) -> bool {
     let name_and_rest = expression.strip_prefix('(').unwrap_or(expression);
-    let name = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '_' | '.');
+    let name = |ch: char| ch.is_ascii_alphanumeric() || matches!(ch, '_' | '.');
     let rest = name_and_rest.trim_start_matches(name);
     rest.len() < name_and_rest.len() && rest.strip_prefix('(').is_some_and(|rest| first_line(rest).contains(')'))
 }
@@ -111,18 +114,18 @@ fn is_current_time(expression: &str) -> bool {
         .any(|word| expression.eq_ignore_ascii_case(word))
 }
 
-/// `'(.*?)'`
+/// Returns the first capture of Debezium's pattern `'(.*?)'`.
 fn first_literal(expression: &str) -> Option<&str> {
-    let behind_quotes = expression.match_indices('\'').filter_map(|(at, quote)| expression.get(at + quote.len()..));
-    behind_quotes.filter_map(|rest| first_line(rest).split_once('\'')).map(|(literal, _)| literal).next()
+    let after_quotes = expression.match_indices('\'').filter_map(|(at, quote)| expression.get(at + quote.len()..));
+    after_quotes.filter_map(|rest| first_line(rest).split_once('\'')).map(|(literal, _)| literal).next()
 }
 
-/// What a dot of Java's patterns does not pass.
+/// Returns the text before the first line terminator, which `.` does not match in a Java regex.
 fn first_line(text: &str) -> &str {
     text.split(['\n', '\r', '\u{85}', '\u{2028}', '\u{2029}']).next().unwrap_or(text)
 }
 
-/// The label of an enum: what stands in quotes before a cast to the enum's type, and the quotes inside of it as they are.
+/// Returns the quoted enum label that precedes a cast to the enum's type. Doubled quotes in the label stay doubled.
 fn label<'a>(type_name: &str, expression: &'a str) -> Option<&'a str> {
     let (quoted, cast) = expression.rsplit_once("::")?;
     let (own_schema, own_name) = type_parts(type_name)?;
@@ -131,17 +134,17 @@ fn label<'a>(type_name: &str, expression: &'a str) -> Option<&'a str> {
     if is_own_type { quoted.strip_prefix('\'')?.strip_suffix('\'') } else { None }
 }
 
-/// The schema and the name of a type, without the quotes.
+/// Splits a type name into its unquoted schema and name.
 fn type_parts(text: &str) -> Option<(Option<String>, String)> {
     let mut parts = vec![String::new()];
     let mut is_quoted = false;
-    let mut letters = text.chars().peekable();
-    while let Some(letter) = letters.next() {
-        match (letter, parts.last_mut()) {
-            ('"', Some(part)) if is_quoted && letters.next_if_eq(&'"').is_some() => part.push('"'),
+    let mut chars = text.chars().peekable();
+    while let Some(ch) = chars.next() {
+        match (ch, parts.last_mut()) {
+            ('"', Some(part)) if is_quoted && chars.next_if_eq(&'"').is_some() => part.push('"'),
             ('"', _) => is_quoted = !is_quoted,
             ('.', _) if !is_quoted => parts.push(String::new()),
-            (letter, Some(part)) => part.push(letter),
+            (ch, Some(part)) => part.push(ch),
             (_, None) => {}
         }
     }
@@ -150,31 +153,39 @@ fn type_parts(text: &str) -> Option<(Option<String>, String)> {
     Some(parts.next().map_or((None, first.clone()), |second| (Some(first), second)))
 }
 
-/// As `UUID.fromString` reads it and `toString` writes it: five hexadecimal numbers, each cut to its width.
+/// Normalizes a UUID like `UUID.fromString` followed by `toString`: five hexadecimal numbers, each truncated to its
+/// width.
 fn uuid(text: &str) -> Option<String> {
     let numbers = text.split('-').map(|part| u64::from_str_radix(part, 16).ok()).collect::<Option<Vec<_>>>()?;
     let [a, b, c, d, e] = numbers.as_slice() else { return None };
-    let cut = |number: &u64, digits: u32| number & ((1 << (4 * digits)) - 1);
-    Some(format!("{:08x}-{:04x}-{:04x}-{:04x}-{:012x}", cut(a, 8), cut(b, 4), cut(c, 4), cut(d, 4), cut(e, 12)))
+    let truncate = |number: &u64, digits: u32| number & ((1 << (4 * digits)) - 1);
+    Some(format!(
+        "{:08x}-{:04x}-{:04x}-{:04x}-{:012x}",
+        truncate(a, 8),
+        truncate(b, 4),
+        truncate(c, 4),
+        truncate(d, 4),
+        truncate(e, 12)
+    ))
 }
 
-/// A floating-point number as Java writes it and the server does.
+/// Returns `literal` if it is a floating-point number in a form that both Java and PostgreSQL use.
 fn number(literal: &str) -> Option<&str> {
-    let is_word = matches!(literal.trim_start_matches(['+', '-']), "NaN" | "Infinity");
+    let is_non_finite = matches!(literal.trim_start_matches(['+', '-']), "NaN" | "Infinity");
     let is_number = literal.bytes().all(|byte| byte.is_ascii_digit() || b"+-.eE".contains(&byte));
-    (is_word || is_number).then_some(literal)
+    (is_non_finite || is_number).then_some(literal)
 }
 
-/// With the exponent that a literal of a floating-point type may have.
+/// Parses a decimal with an optional exponent, which a floating-point literal may have.
 fn decimal(literal: &str) -> Option<Decimal> {
-    const LARGEST_EXPONENT: i32 = 1000;
+    const MAX_EXPONENT: i32 = 1000;
     let (digits, exponent) = literal.split_once(['e', 'E']).unwrap_or((literal, "0"));
-    let exponent: i32 = exponent.parse().ok().filter(|exponent: &i32| exponent.abs() <= LARGEST_EXPONENT)?;
+    let exponent: i32 = exponent.parse().ok().filter(|exponent: &i32| exponent.abs() <= MAX_EXPONENT)?;
     let number = Digits::parse(digits.as_bytes(), "a numeric").and_then(|digits| digits.decimal("a numeric")).ok()?;
     Some(Decimal { scale: number.scale - exponent, ..number })
 }
 
-/// One bit counts as a boolean, also where the column has more of them.
+/// Converts a `bit` default. A single bit is treated as a boolean, even if the column is longer.
 fn bit_string(length: i32, literal: &str) -> Option<Value> {
     match literal.as_bytes() {
         [bit] if length > 1 => Some(Value::Bytes(Bytes::copy_from_slice(&[u8::from(*bit == b'1')]))),
@@ -183,36 +194,36 @@ fn bit_string(length: i32, literal: &str) -> Option<Value> {
     }
 }
 
-/// Where a column has several bits, whatever is not a one counts as a zero: `(5)::bit(3)` too.
+/// Converts a bit string. In a multi-bit column every character other than `1` counts as 0, even in `(5)::bit(3)`.
 fn bits_of(length: i32, literal: &str) -> Option<Value> {
-    let is_one = |letter| if letter == '1' { b'1' } else { b'0' };
-    let bits: Vec<u8> = if length > 1 { literal.chars().map(is_one).collect() } else { literal.bytes().collect() };
+    let to_bit = |ch| if ch == '1' { b'1' } else { b'0' };
+    let bits: Vec<u8> = if length > 1 { literal.chars().map(to_bit).collect() } else { literal.bytes().collect() };
     bits::read(length, &bits).ok()
 }
 
-fn moment(found: Found<'_>) -> Option<Moment> {
-    let Found::Literal(literal) = found else { return Some(Moment { days: 0, nanos: 0 }) };
-    Some(match civil_of_any_form(literal.as_bytes()).ok()? {
-        Civil::NegativeInfinity => Moment::MIN,
-        Civil::Infinity => Moment::MAX,
-        Civil::At(local) => Moment::of_local(&local),
+fn date_time(extracted: Extracted<'_>) -> Option<DateTime> {
+    let Extracted::Literal(literal) = extracted else { return Some(DateTime { days: 0, nanos: 0 }) };
+    Some(match civil_default(literal.as_bytes()).ok()? {
+        Civil::NegativeInfinity => DateTime::MIN,
+        Civil::Infinity => DateTime::MAX,
+        Civil::At(local) => DateTime::from_local(&local),
     })
 }
 
-/// The infinities are no points in time of a zone.
-fn zoned(moment: Moment, digits: i32) -> Option<Value> {
-    (moment != Moment::MIN && moment != Moment::MAX).then(|| moment.zoned(digits))
+/// Formats a `timestamptz` default. The infinities have no zoned form, so they give no default.
+fn zoned(date_time: DateTime, digits: i32) -> Option<Value> {
+    (date_time != DateTime::MIN && date_time != DateTime::MAX).then(|| date_time.zoned(digits))
 }
 
-/// Nanoseconds of the day, of which 24:00 is the last (`LocalTime.MAX`).
-fn time(found: Found<'_>) -> Option<i64> {
+/// Returns nanoseconds since midnight. 24:00 becomes the last nanosecond of the day (`LocalTime.MAX`).
+fn time(extracted: Extracted<'_>) -> Option<i64> {
     const LAST: i64 = 86_399_999_999_999;
-    let Found::Literal(literal) = found else { return Some(0) };
+    let Extracted::Literal(literal) = extracted else { return Some(0) };
     parse_time(literal.as_bytes()).ok().map(|micros| (micros * 1000).min(LAST))
 }
 
-fn interval(found: Found<'_>) -> Option<Interval> {
-    let Found::Literal(literal) = found else { return Some(Interval::default()) };
+fn interval(extracted: Extracted<'_>) -> Option<Interval> {
+    let Extracted::Literal(literal) = extracted else { return Some(Interval::default()) };
     Interval::parse(literal.as_bytes()).ok()
 }
 
@@ -221,31 +232,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_literal_is_the_first_that_ends_on_its_line() {
+    fn extracts_first_single_line_literal() {
         let cases = [
-            ("5", Some(Found::Literal("5"))),
-            ("'a'::text", Some(Found::Literal("a"))),
-            ("'it''s'::text", Some(Found::Literal("it"))),
-            ("('a'::text || 'b'::text)", Some(Found::Literal("a"))),
+            ("5", Some(Extracted::Literal("5"))),
+            ("'a'::text", Some(Extracted::Literal("a"))),
+            ("'it''s'::text", Some(Extracted::Literal("it"))),
+            ("('a'::text || 'b'::text)", Some(Extracted::Literal("a"))),
             ("'a\nb'::text", None),
-            ("'a\nb'::text || 'c'::text", Some(Found::Literal("::text || "))),
+            ("'a\nb'::text || 'c'::text", Some(Extracted::Literal("::text || "))),
             ("NULL::numeric", None),
-            ("nextval('s'::regclass)", Some(Found::Call)),
-            ("(now() AT TIME ZONE 'utc'::text)", Some(Found::Call)),
-            ("((now() AT TIME ZONE 'utc'::text))::text", Some(Found::Literal("utc"))),
-            ("CURRENT_TIMESTAMP", Some(Found::Call)),
-            ("CURRENT_TIMESTAMP(3)", Some(Found::Call)),
-            ("CURRENT_USER", Some(Found::Literal("CURRENT_USER"))),
-            ("s.f(\n1)", Some(Found::Literal("s.f(\n1)"))),
-            ("\"S\".f(1)", Some(Found::Literal("\"S\".f(1)"))),
+            ("nextval('s'::regclass)", Some(Extracted::Call)),
+            ("(now() AT TIME ZONE 'utc'::text)", Some(Extracted::Call)),
+            ("((now() AT TIME ZONE 'utc'::text))::text", Some(Extracted::Literal("utc"))),
+            ("CURRENT_TIMESTAMP", Some(Extracted::Call)),
+            ("CURRENT_TIMESTAMP(3)", Some(Extracted::Call)),
+            ("CURRENT_USER", Some(Extracted::Literal("CURRENT_USER"))),
+            ("s.f(\n1)", Some(Extracted::Literal("s.f(\n1)"))),
+            ("\"S\".f(1)", Some(Extracted::Literal("\"S\".f(1)"))),
         ];
         for (expression, expected) in cases {
-            assert_eq!(found(expression), expected, "{expression}");
+            assert_eq!(extract(expression), expected, "{expression}");
         }
     }
 
     #[test]
-    fn a_label_needs_a_cast_to_its_own_type() {
+    fn enum_label_requires_cast_to_its_type() {
         let cases = [
             ("mood", "'ok'::mood", Some("ok")),
             ("mood", "'ok'::c.mood", Some("ok")),

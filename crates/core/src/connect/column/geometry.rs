@@ -1,4 +1,5 @@
-//! PostgreSQL's `point`, and PostGIS's `geometry` and `geography`, whose text is an EWKB in hexadecimal digits.
+//! Converts PostgreSQL's `point` and PostGIS's `geometry` and `geography`. The text of the PostGIS types is hex-encoded
+//! EWKB.
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 
@@ -17,7 +18,7 @@ pub(super) fn point_schema() -> Schema {
     Schema::of(SchemaType::Struct(fields)).named(logical::POINT, 1).documented("Geometry (POINT)")
 }
 
-/// A geometry may be null even where its column may not.
+/// Returns the `geometry` schema, which is optional even for a NOT NULL column.
 pub(super) fn geometry_schema() -> Schema {
     ewkb_schema().named(logical::GEOMETRY, 1).documented("Geometry").optional()
 }
@@ -35,7 +36,7 @@ fn field(name: &str, schema: Schema) -> Field {
     Field { name: name.into(), schema: schema.into() }
 }
 
-/// A `point`: `(1.5,2)`.
+/// Converts a `point`, such as `(1.5,2)`.
 pub(super) fn point(text: &[u8]) -> Result<Value, ValueError> {
     let (x, y) = coordinates(text).ok_or(ValueError::Malformed { expected: "a point", offset: 0 })?;
     Ok(Value::Struct(vec![Value::Float64(x), Value::Float64(y), Value::Bytes(wkb_point(x, y)), Value::Null]))
@@ -58,7 +59,7 @@ fn wkb_point(x: f64, y: f64) -> Bytes {
     wkb.freeze()
 }
 
-/// A `geometry` or a `geography`; null where the text is neither, as Debezium publishes it with a warning.
+/// Converts a `geometry` or `geography`. Invalid text becomes null, as in Debezium, which also logs a warning.
 pub(super) fn ewkb(text: &[u8]) -> Value {
     let Ok(ewkb) = from_hex(text) else { return Value::Null };
     match srid(&ewkb) {
@@ -67,7 +68,7 @@ pub(super) fn ewkb(text: &[u8]) -> Value {
     }
 }
 
-/// What stands after the type, where the type says that it stands there.
+/// Returns the SRID that follows the EWKB type word, or null if the type word has no SRID flag.
 fn srid(ewkb: &[u8]) -> Option<Value> {
     const HAS_SRID: u32 = 0x2000_0000;
     let (order, rest) = ewkb.split_first()?;
@@ -78,20 +79,20 @@ fn srid(ewkb: &[u8]) -> Option<Value> {
     Some(if number(*kind) & HAS_SRID == 0 { Value::Null } else { Value::Integer(i64::from(srid)) })
 }
 
-/// The text of a shape (`box`, `path`, …), with its numbers as Java writes them.
+/// Reformats the numbers in the text of a geometric type (`box`, `path`, …) as Java prints them.
 pub(super) fn java_text(text: &Bytes) -> Bytes {
     let Ok(text) = std::str::from_utf8(text) else { return text.clone() };
     let mut out = Vec::with_capacity(text.len() + 8);
     let mut rest = text;
     while let Some(first) = rest.chars().next() {
-        let is_in_number = |letter: char| !matches!(letter, '(' | ')' | '[' | ']' | '{' | '}' | '<' | '>' | ',');
-        let end = rest.find(|letter| !is_in_number(letter)).unwrap_or(rest.len());
-        let (number, behind) = rest.split_at_checked(end.max(first.len_utf8())).unwrap_or((rest, ""));
+        let is_in_number = |ch: char| !matches!(ch, '(' | ')' | '[' | ']' | '{' | '}' | '<' | '>' | ',');
+        let end = rest.find(|ch| !is_in_number(ch)).unwrap_or(rest.len());
+        let (number, tail) = rest.split_at_checked(end.max(first.len_utf8())).unwrap_or((rest, ""));
         match number.parse::<f64>() {
             Ok(number) => double_text(&mut out, number),
             Err(_) => out.extend_from_slice(number.as_bytes()),
         }
-        rest = behind;
+        rest = tail;
     }
     Bytes::from(out)
 }
@@ -101,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_numbers_of_a_shape_are_javas() {
+    fn formats_shape_numbers_like_java() {
         let cases = [("((5e-324,1e+15),(-0,0.5))", "((4.9E-324,1.0E15),(-0.0,0.5))"), ("<(1,2),x>", "<(1.0,2.0),x>")];
         for (text, expected) in cases {
             assert_eq!(java_text(&Bytes::from_static(text.as_bytes())), expected);

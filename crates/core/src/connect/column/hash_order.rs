@@ -1,33 +1,35 @@
-//! In which order `java.util.HashMap` gives its entries.
+//! Reproduces the iteration order of `java.util.HashMap`.
 //!
-//! hstore and sparse vectors go through one in Debezium, so the order of what it publishes is that of the map's bins. A bin is a list
-//! until a ninth entry comes to it; then the table grows if it is small, else the bin becomes a red-black tree, whose entries come
-//! in the order of insertion too, but for two things: the root is always moved to the front, and an entry that comes to a
-//! tree follows its parent. Both are what OpenJDK's `HashMap` has done since version 8 (`treeifyBin`, `putTreeVal`,
-//! `moveRootToFront`, `split`).
+//! Debezium stores hstore values and sparse vectors in a `HashMap`, so it publishes their entries in bin order. A bin
+//! is a list until it receives a ninth entry. At that point a small table grows, and a large table turns the bin into a
+//! red-black tree.
+//!
+//! A tree bin also iterates in insertion order, with two exceptions: the root always moves to the front, and an entry
+//! added to an existing tree follows its parent. OpenJDK has behaved this way since version 8 (`treeifyBin`,
+//! `putTreeVal`, `moveRootToFront`, `split`).
 
 use std::cmp::Ordering;
 use std::mem;
 
-/// A key, as far as its place depends on it.
+/// The parts of a key that determine its position in the map.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Key {
-    /// Its hash code, spread over the lower bits.
+    /// The hash code, with the high bits mixed into the low bits.
     hash: i32,
-    /// What orders keys of one hash code.
+    /// The UTF-16 code units, which order keys with equal hash codes.
     units: Vec<u16>,
 }
 
 impl Key {
-    /// A `String`.
-    pub(super) fn of_text(text: &str) -> Self {
+    /// Returns the key for a Java `String`.
+    pub(super) fn from_text(text: &str) -> Self {
         let units: Vec<u16> = text.encode_utf16().collect();
         let code = units.iter().fold(0_i32, |code, unit| code.wrapping_mul(31).wrapping_add(i32::from(*unit)));
         Self { hash: spread(code), units }
     }
 
-    /// A `Short`.
-    pub(super) fn of_number(number: i16) -> Self {
+    /// Returns the key for a Java `Short`.
+    pub(super) fn from_number(number: i16) -> Self {
         Self { hash: spread(i32::from(number)), units: Vec::new() }
     }
 }
@@ -36,7 +38,8 @@ const fn spread(code: i32) -> i32 {
     code ^ (code.cast_unsigned() >> 16).cast_signed()
 }
 
-/// In which order a map gives the keys that were put into it in this one. `capacity` is what it was made for.
+/// Returns the indexes of `keys` in iteration order, for a map with this initial capacity that received the keys in
+/// slice order.
 pub(super) fn iteration_order(keys: &[Key], capacity: usize) -> Vec<usize> {
     let mut table = Table { keys, bins: Vec::new(), len: 0 };
     table.bins.resize_with(capacity.next_power_of_two(), Bin::default);
@@ -46,16 +49,16 @@ pub(super) fn iteration_order(keys: &[Key], capacity: usize) -> Vec<usize> {
     table.bins.into_iter().flat_map(Bin::into_order).collect()
 }
 
-/// More entries than this make a tree of a bin (`TREEIFY_THRESHOLD`).
-const LONGEST_LIST: usize = 8;
-/// A tree of no more than this becomes a list when the table grows (`UNTREEIFY_THRESHOLD`).
-const SMALLEST_TREE: usize = 6;
-/// In a smaller table there are no trees (`MIN_TREEIFY_CAPACITY`).
-const SMALLEST_TABLE_WITH_TREES: usize = 64;
+/// A list with more entries than this becomes a tree.
+const TREEIFY_THRESHOLD: usize = 8;
+/// When the table grows, a tree with at most this many entries becomes a list.
+const UNTREEIFY_THRESHOLD: usize = 6;
+/// A table with fewer bins than this grows instead of creating a tree.
+const MIN_TREEIFY_CAPACITY: usize = 64;
 
 struct Table<'a> {
     keys: &'a [Key],
-    /// As many as a power of two.
+    /// The length is always a power of two.
     bins: Vec<Bin>,
     len: usize,
 }
@@ -63,12 +66,12 @@ struct Table<'a> {
 impl Table<'_> {
     fn put(&mut self, key: usize) {
         let at = bin_of(self.keys, key, self.bins.len());
-        let is_large = self.bins.len() >= SMALLEST_TABLE_WITH_TREES;
+        let is_large = self.bins.len() >= MIN_TREEIFY_CAPACITY;
         let Some(bin) = self.bins.get_mut(at) else { return };
         let is_too_long = match bin {
             Bin::List(list) => {
                 list.push(key);
-                list.len() > LONGEST_LIST
+                list.len() > TREEIFY_THRESHOLD
             }
             Bin::Tree(tree) => {
                 tree.put(self.keys, key);
@@ -86,20 +89,20 @@ impl Table<'_> {
         }
     }
 
-    /// Splits each bin in two, the order kept.
+    /// Doubles the table by splitting each bin in two, preserving order.
     fn grow(&mut self) {
         let half = self.bins.len();
         let mut upper = Vec::with_capacity(half);
         for (at, bin) in self.bins.iter_mut().enumerate() {
             let belongs_here = |key: &usize| bin_of(self.keys, *key, half * 2) == at;
             let was_tree = matches!(bin, Bin::Tree(_));
-            let (stay, go): (Vec<_>, Vec<_>) = bin.order().into_iter().partition(belongs_here);
-            match (stay.is_empty(), go.is_empty()) {
-                (_, true) if was_tree && stay.len() > SMALLEST_TREE => upper.push(Bin::default()),
-                (true, _) if was_tree && go.len() > SMALLEST_TREE => upper.push(mem::take(bin)),
+            let (low, high): (Vec<_>, Vec<_>) = bin.order().into_iter().partition(belongs_here);
+            match (low.is_empty(), high.is_empty()) {
+                (_, true) if was_tree && low.len() > UNTREEIFY_THRESHOLD => upper.push(Bin::default()),
+                (true, _) if was_tree && high.len() > UNTREEIFY_THRESHOLD => upper.push(mem::take(bin)),
                 _ => {
-                    *bin = Bin::split_off(self.keys, stay, was_tree);
-                    upper.push(Bin::split_off(self.keys, go, was_tree));
+                    *bin = Bin::split_off(self.keys, low, was_tree);
+                    upper.push(Bin::split_off(self.keys, high, was_tree));
                 }
             }
         }
@@ -113,7 +116,7 @@ fn bin_of(keys: &[Key], key: usize, bins: usize) -> usize {
 }
 
 enum Bin {
-    /// Keys in their order.
+    /// Key indexes in iteration order.
     List(Vec<usize>),
     Tree(Tree),
 }
@@ -130,7 +133,7 @@ impl Bin {
     }
 
     fn split_off(keys: &[Key], list: Vec<usize>, was_tree: bool) -> Self {
-        if was_tree && list.len() > SMALLEST_TREE { Self::tree(keys, list) } else { Self::List(list) }
+        if was_tree && list.len() > UNTREEIFY_THRESHOLD { Self::tree(keys, list) } else { Self::List(list) }
     }
 
     fn order(&self) -> Vec<usize> {
@@ -151,15 +154,16 @@ impl Bin {
 const LEFT: usize = 0;
 const RIGHT: usize = 1;
 
-/// A red-black tree and the order in which its nodes are given, a list that is linked both ways: whoever chooses the keys can make
-/// one tree of all of them, and moving the root to the front must not cost more then.
+/// A red-black tree, with a doubly linked list of its nodes in iteration order.
+///
+/// Adversarial keys can all land in one tree, so moving the root to the front must take constant time.
 struct Tree {
     nodes: Vec<Node>,
     root: usize,
     first: usize,
 }
 
-/// Nodes name each other by their places; no node is [`NONE`].
+/// A tree node. Links are indexes into `Tree::nodes`, or [`NONE`].
 #[derive(Clone, Copy)]
 struct Node {
     key: usize,
@@ -172,7 +176,7 @@ struct Node {
 
 const NONE: usize = usize::MAX;
 
-/// What is told of no node.
+/// The placeholder that a lookup of [`NONE`] returns.
 const ABSENT: Node = Node { key: NONE, parent: NONE, children: [NONE; 2], is_red: false, previous: NONE, next: NONE };
 
 impl Tree {
@@ -200,16 +204,16 @@ impl Tree {
         self.link(NONE, root);
     }
 
-    /// The nodes' keys in order.
+    /// Returns the keys in iteration order.
     fn order(&self) -> Vec<usize> {
         let some = |at: usize| self.nodes.get(at);
         std::iter::successors(some(self.first), |node| some(node.next)).map(|node| node.key).collect()
     }
 
-    /// Puts a node into the order after another, or first.
-    fn link(&mut self, behind: usize, node: usize) {
-        let next = if behind == NONE { self.first } else { self.node(behind).next };
-        self.set_next(behind, node);
+    /// Links `node` into the iteration order after `previous`, or at the front if `previous` is [`NONE`].
+    fn link(&mut self, previous: usize, node: usize) {
+        let next = if previous == NONE { self.first } else { self.node(previous).next };
+        self.set_next(previous, node);
         self.set_next(node, next);
     }
 
@@ -223,7 +227,7 @@ impl Tree {
         }
     }
 
-    /// Gives the parent under which the key was put.
+    /// Inserts the key into the tree and returns the parent that it had before rebalancing.
     fn insert(&mut self, keys: &[Key], key: usize) -> usize {
         let (mut parent, mut side, mut at) = (NONE, LEFT, self.root);
         while at != NONE {
@@ -250,7 +254,7 @@ impl Tree {
             let parent = self.node(at).parent;
             let grandparent = self.node(parent).parent;
             if parent == NONE {
-                return self.paint(at, false);
+                return self.set_red(at, false);
             }
             if !self.node(parent).is_red || grandparent == NONE {
                 return;
@@ -258,9 +262,9 @@ impl Tree {
             let side = self.side_of(parent, grandparent);
             let uncle = self.child(grandparent, 1 - side);
             if self.node(uncle).is_red {
-                self.paint(uncle, false);
-                self.paint(parent, false);
-                self.paint(grandparent, true);
+                self.set_red(uncle, false);
+                self.set_red(parent, false);
+                self.set_red(grandparent, true);
                 at = grandparent;
                 continue;
             }
@@ -268,13 +272,13 @@ impl Tree {
                 self.rotate(parent, side);
                 at = parent;
             }
-            self.paint(self.node(at).parent, false);
-            self.paint(grandparent, true);
+            self.set_red(self.node(at).parent, false);
+            self.set_red(grandparent, true);
             self.rotate(grandparent, 1 - side);
         }
     }
 
-    /// Puts a node on this side below its child of the other side.
+    /// Rotates `node` down towards `side`, so that its child on the other side takes its place.
     fn rotate(&mut self, node: usize, side: usize) {
         let up = self.child(node, 1 - side);
         let parent = self.node(node).parent;
@@ -282,7 +286,7 @@ impl Tree {
         self.set_child(node, 1 - side, inner);
         if parent == NONE {
             self.root = up;
-            self.paint(up, false);
+            self.set_red(up, false);
             self.set_parent(up, NONE);
         } else {
             self.set_child(parent, self.side_of(node, parent), up);
@@ -315,7 +319,7 @@ impl Tree {
         }
     }
 
-    fn paint(&mut self, at: usize, is_red: bool) {
+    fn set_red(&mut self, at: usize, is_red: bool) {
         if let Some(node) = self.nodes.get_mut(at) {
             node.is_red = is_red;
         }
@@ -328,14 +332,14 @@ mod tests {
 
     use super::*;
 
-    /// The order as it was told above, by a list that is searched through.
-    fn told(keys: &[Key], treeified: usize) -> Vec<usize> {
+    /// Computes the order described in the module documentation with a plain list and linear searches.
+    fn reference_order(keys: &[Key], treeified: usize) -> Vec<usize> {
         let mut tree = Tree { nodes: Vec::new(), root: NONE, first: NONE };
         let mut order = Vec::new();
         for key in 0..keys.len() {
             let parent = tree.insert(keys, key);
-            let behind = order.iter().position(|node| *node == parent).filter(|_| key >= treeified);
-            order.insert(behind.map_or(order.len(), |at| at + 1), key);
+            let parent_position = order.iter().position(|node| *node == parent).filter(|_| key >= treeified);
+            order.insert(parent_position.map_or(order.len(), |at| at + 1), key);
             if key + 1 >= treeified {
                 order.retain(|node| *node != tree.root);
                 order.insert(0, tree.root);
@@ -346,13 +350,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_root_comes_first_and_a_new_key_after_its_parent(numbers in proptest::collection::vec(any::<i16>(), 9..200)) {
-            let keys: Vec<Key> = numbers.into_iter().map(Key::of_number).collect();
+        fn root_is_first_and_new_key_follows_parent(numbers in proptest::collection::vec(any::<i16>(), 9..200)) {
+            let keys: Vec<Key> = numbers.into_iter().map(Key::from_number).collect();
             let mut tree = Tree::of(&keys, (0..9).collect());
             for key in 9..keys.len() {
                 tree.put(&keys, key);
             }
-            prop_assert_eq!(tree.order(), told(&keys, 9));
+            prop_assert_eq!(tree.order(), reference_order(&keys, 9));
         }
     }
 }

@@ -1,7 +1,8 @@
-//! `hstore`, in either `hstore.handling.mode`.
+//! Converts `hstore` according to `hstore.handling.mode`.
 //!
-//! As JSON its document is what Jackson writes of a Java map, as a map it is that map: in both the entries come in the map's order
-//! (see [`hash_order`](super::hash_order)). The text's form is that of `hstore_out`: `"key"=>"value", "key"=>NULL`.
+//! Debezium builds a Java map. It publishes that map in `map` mode, and Jackson's serialization of it in `json` mode.
+//! Both use the map's iteration order (see [`hash_order`](super::hash_order)). The input is the output of `hstore_out`:
+//! `"key"=>"value", "key"=>NULL`.
 
 use bytes::Bytes;
 
@@ -20,14 +21,14 @@ pub(super) fn schema(mode: HstoreHandling) -> Schema {
     }
 }
 
-/// An `hstore`.
+/// Converts an `hstore`.
 pub(super) fn read(mode: HstoreHandling, text: &[u8]) -> Result<Value, ValueError> {
-    /// What `new HashMap()` is made for.
+    /// The initial capacity of `new HashMap()`.
     const CAPACITY: usize = 16;
     let malformed = |offset| ValueError::Malformed { expected: "an hstore", offset };
     let whole = std::str::from_utf8(text).map_err(|error| malformed(error.valid_up_to()))?;
     let entries = entries(whole).map_err(|rest| malformed(whole.len() - rest))?;
-    let keys: Vec<Key> = entries.iter().map(|(key, _)| Key::of_text(key)).collect();
+    let keys: Vec<Key> = entries.iter().map(|(key, _)| Key::from_text(key)).collect();
     let in_order = iteration_order(&keys, CAPACITY).into_iter().filter_map(|at| entries.get(at));
     Ok(match mode {
         HstoreHandling::Json => Value::String(Bytes::from(json(in_order))),
@@ -43,41 +44,41 @@ fn string(text: &str) -> Value {
 
 type Entry = (String, Option<String>);
 
-/// The error is how many bytes are left where the text stops making sense.
+/// Parses the entries. The error is the number of bytes that remained when parsing failed.
 fn entries(text: &str) -> Result<Vec<Entry>, usize> {
     let mut entries = Vec::new();
     let mut rest = text;
     while !rest.is_empty() {
-        let left = rest.len();
+        let remaining = rest.len();
         if !entries.is_empty() {
-            rest = rest.strip_prefix(", ").ok_or(left)?;
+            rest = rest.strip_prefix(", ").ok_or(remaining)?;
         }
-        let (key, behind) = quoted(rest).ok_or(rest.len())?;
-        let behind = behind.strip_prefix("=>").ok_or(behind.len())?;
-        let (value, behind) = match behind.strip_prefix("NULL") {
-            Some(behind) => (None, behind),
-            None => quoted(behind).map(|(value, behind)| (Some(value), behind)).ok_or(behind.len())?,
+        let (key, tail) = quoted(rest).ok_or(rest.len())?;
+        let tail = tail.strip_prefix("=>").ok_or(tail.len())?;
+        let (value, tail) = match tail.strip_prefix("NULL") {
+            Some(tail) => (None, tail),
+            None => quoted(tail).map(|(value, tail)| (Some(value), tail)).ok_or(tail.len())?,
         };
         entries.push((key, value));
-        rest = behind;
+        rest = tail;
     }
     Ok(entries)
 }
 
-/// Reads up to the closing quote; a backslash takes the next letter as it is.
+/// Parses a quoted string and returns it with the remaining text. A backslash escapes the next character.
 fn quoted(text: &str) -> Option<(String, &str)> {
-    let mut letters = text.strip_prefix('"')?.chars();
+    let mut chars = text.strip_prefix('"')?.chars();
     let mut out = String::new();
     loop {
-        match letters.next()? {
-            '"' => return Some((out, letters.as_str())),
-            '\\' => out.push(letters.next()?),
-            letter => out.push(letter),
+        match chars.next()? {
+            '"' => return Some((out, chars.as_str())),
+            '\\' => out.push(chars.next()?),
+            ch => out.push(ch),
         }
     }
 }
 
-/// As Jackson writes an object of strings and nulls.
+/// Serializes the entries as a JSON object, as Jackson does.
 fn json<'a>(entries: impl Iterator<Item = &'a Entry>) -> Vec<u8> {
     let mut out = vec![b'{'];
     for (index, (key, value)) in entries.enumerate() {

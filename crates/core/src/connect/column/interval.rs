@@ -1,15 +1,17 @@
-//! `interval`, in either `interval.handling.mode`, from the form that `IntervalStyle=postgres` has.
+//! Converts `interval` text in `IntervalStyle=postgres` according to `interval.handling.mode`.
 //!
-//! pgjdbc reads years, months, days, hours and minutes as 32 bits each, and Debezium then reckons in doubles, a month for 30.4375
-//! days. What is too much for 64 bits sticks at the largest number; `infinity`, which PostgreSQL 17 added, is read as nothing at
-//! all, which is zero. Only where more hours are told than 32 bits hold (Debezium's task dies there) the hours count as they are:
-//! the formula knows no other answer.
+//! pgjdbc parses years, months, days, hours and minutes as 32-bit integers. Debezium then sums them as doubles,
+//! counting a month as 30.4375 days, and the result saturates at 64 bits. `infinity`, which PostgreSQL 17 added, parses
+//! as zero.
+//!
+//! walpost differs in one case. If the hours overflow 32 bits, Debezium's task fails, but walpost applies the same
+//! formula because the result is unambiguous.
 
 use super::temporal::string;
 use crate::connect::postgres_text::ValueError;
 use crate::connect::{IntervalHandling, Schema, SchemaType, Value, logical};
 
-const EXPECTED: &str = "an interval in the style postgres";
+const EXPECTED: &str = "an interval in the postgres style";
 
 pub(super) fn schema(mode: IntervalHandling) -> Schema {
     match mode {
@@ -18,7 +20,7 @@ pub(super) fn schema(mode: IntervalHandling) -> Schema {
     }
 }
 
-/// An interval.
+/// Converts an `interval`.
 pub(super) fn read(mode: IntervalHandling, text: &[u8]) -> Result<Value, ValueError> {
     Interval::parse(text).map(|interval| interval.value(mode))
 }
@@ -31,7 +33,7 @@ pub(super) struct Interval {
     days: i32,
     hours: i64,
     minutes: i32,
-    /// With the seconds.
+    /// The seconds and their fraction, in microseconds.
     micros: i64,
 }
 
@@ -50,22 +52,22 @@ impl Interval {
         if text.is_empty() { Err(ValueError::Malformed { expected: EXPECTED, offset: 0 }) } else { Ok(interval) }
     }
 
-    /// Takes a number with its unit or the time, and the space after it.
+    /// Consumes a number and its unit, or a time, plus the following space. Returns the remaining text.
     fn take_part<'a>(&mut self, text: &'a [u8]) -> Option<&'a [u8]> {
-        let (word, behind) = split_word(text);
+        let (word, tail) = split_word(text);
         if word.contains(&b':') {
             self.take_time(word)?;
-            return Some(behind);
+            return Some(tail);
         }
         let number = integer(word)?;
-        let (unit, behind) = split_word(behind);
+        let (unit, tail) = split_word(tail);
         match unit {
             b"year" | b"years" => self.years = i32::try_from(number).ok()?,
             b"mon" | b"mons" => self.months = i32::try_from(number).ok()?,
             b"day" | b"days" => self.days = i32::try_from(number).ok()?,
             _ => return None,
         }
-        Some(behind)
+        Some(tail)
     }
 
     fn take_time(&mut self, word: &[u8]) -> Option<()> {
@@ -90,8 +92,8 @@ impl Interval {
         }
     }
 
-    /// In the order in which Java adds it up, so that it rounds alike.
-    #[expect(clippy::cast_precision_loss, clippy::cast_possible_truncation, reason = "it is what Java does")]
+    /// Returns the total in microseconds. It adds the parts in the same order as Debezium, so that rounding matches.
+    #[expect(clippy::cast_precision_loss, clippy::cast_possible_truncation, reason = "matches Java's casts")]
     fn total_micros(self) -> i64 {
         const DAYS_PER_MONTH: f64 = 365.25 / 12.0;
         let months = self.years.wrapping_mul(12).wrapping_add(self.months);
@@ -100,7 +102,7 @@ impl Interval {
         ((minutes * 60.0 + self.seconds()) * 1e6) as i64
     }
 
-    /// As pgjdbc adds them up, which leaves traces: of 1.235 seconds it makes 1.2349999999999999.
+    /// Returns the seconds as pgjdbc computes them, including its rounding error: 1.235 becomes 1.2349999999999999.
     #[expect(clippy::cast_precision_loss, reason = "both parts are small")]
     fn seconds(self) -> f64 {
         (self.micros / 1_000_000) as f64 + (self.micros % 1_000_000) as f64 / 1_000_000.0
@@ -113,7 +115,7 @@ impl Interval {
     }
 }
 
-/// A number without what stands after its ninth digit after the point, and without zeros at the end.
+/// Truncates a number to nine fractional digits and removes trailing zeros from the fraction.
 fn nine_digits(number: &str) -> String {
     let Some((whole, fraction)) = number.split_once('.') else { return number.to_owned() };
     let fraction = fraction.get(..9).unwrap_or(fraction).trim_end_matches('0');
@@ -130,7 +132,7 @@ fn integer(word: &[u8]) -> Option<i64> {
     crate::connect::postgres_text::parse_i64(word.strip_prefix(b"+").unwrap_or(word)).ok()
 }
 
-/// Seconds with at most six digits after the point.
+/// Parses seconds with at most six fractional digits into microseconds.
 fn micros(seconds: &[u8]) -> Option<i64> {
     let end = seconds.iter().position(|byte| *byte == b'.').unwrap_or(seconds.len());
     let (whole, fraction) = seconds.split_at_checked(end)?;
@@ -147,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_no_interval_of_the_style_postgres_is_refused_where_it_stops_making_sense() {
+    fn rejects_malformed_interval_with_offset() {
         let cases = [
             ("", 0),
             ("1", 0),
@@ -169,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn more_hours_than_32_bits_hold_are_counted_all_the_same() {
+    fn accepts_hours_that_overflow_32_bits() {
         let interval = Interval::parse(b"-2562047788:00:54.775807").unwrap();
         assert_eq!(interval.value(IntervalHandling::Numeric), Value::Integer(i64::MIN));
         assert_eq!(interval.iso(), "P0Y0M0DT-2562047788H0M-54.775807S");
@@ -177,7 +179,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn reading_never_panics(text in "[-+ :.0-9a-z]{0,40}") {
+        fn parsing_never_panics(text in "[-+ :.0-9a-z]{0,40}") {
             let _ = read(IntervalHandling::Numeric, text.as_bytes());
             let _ = read(IntervalHandling::String, text.as_bytes());
         }

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 
 use super::array::{self, Element};
-use super::reader::{ArrayReader, Reader};
+use super::reader::{ArrayReader, ValueReader};
 use super::{ColumnType, temporal};
 use crate::connect::{DecimalHandling, Value};
 
@@ -22,46 +22,46 @@ impl ColumnType {
     }
 }
 
-fn can_lose(reader: &Reader) -> bool {
+fn can_lose(reader: &ValueReader) -> bool {
     match reader {
-        Reader::Text
-        | Reader::Integer
-        | Reader::Boolean
-        | Reader::Float4
-        | Reader::Float8
-        | Reader::Money(_)
-        | Reader::Bytea(_)
-        | Reader::Opaque(_)
-        | Reader::OpaqueShape(_)
-        | Reader::Time(_)
-        | Reader::Timetz
-        | Reader::Timestamptz(_)
-        | Reader::Hstore(_) => false,
-        Reader::Numeric(_)
-        | Reader::Bits(_)
-        | Reader::Date(_)
-        | Reader::Timestamp(_)
-        | Reader::Interval(_)
-        | Reader::Point
-        | Reader::Ewkb
-        | Reader::DoubleVector
-        | Reader::FloatVector
-        | Reader::SparseVector
-        | Reader::Array(_)
-        | Reader::Nothing
-        | Reader::DroppedText
-        | Reader::NoElements => true,
+        ValueReader::Text
+        | ValueReader::Integer
+        | ValueReader::Boolean
+        | ValueReader::Float4
+        | ValueReader::Float8
+        | ValueReader::Money(_)
+        | ValueReader::Bytea(_)
+        | ValueReader::Opaque(_)
+        | ValueReader::OpaqueShape(_)
+        | ValueReader::Time(_)
+        | ValueReader::Timetz
+        | ValueReader::Timestamptz(_)
+        | ValueReader::Hstore(_) => false,
+        ValueReader::Numeric(_)
+        | ValueReader::Bits(_)
+        | ValueReader::Date(_)
+        | ValueReader::Timestamp(_)
+        | ValueReader::Interval(_)
+        | ValueReader::Point
+        | ValueReader::Ewkb
+        | ValueReader::DoubleVector
+        | ValueReader::FloatVector
+        | ValueReader::SparseVector
+        | ValueReader::Array(_)
+        | ValueReader::AlwaysNull
+        | ValueReader::TextAsNull
+        | ValueReader::EmptyArray => true,
     }
 }
 
-fn loses(reader: &Reader, text: &Bytes) -> bool {
+fn loses(reader: &ValueReader, text: &Bytes) -> bool {
     let is_infinite = matches!(text.as_ref(), b"infinity" | b"-infinity");
     match reader {
         _ if !can_lose(reader) => false,
-        Reader::Date(_) => is_infinite,
-        Reader::Timestamp(unit) => is_infinite || temporal::overflows(*unit, text),
-        Reader::Interval(_) => is_infinite || matches!(reader.read(text), Ok(Value::Integer(i64::MIN | i64::MAX))),
-        Reader::Numeric(numeric) => {
+        ValueReader::Date(_) => is_infinite,
+        ValueReader::Timestamp(unit) => is_infinite || temporal::overflows(*unit, text),
+        ValueReader::Interval(_) => is_infinite || matches!(reader.read(text), Ok(Value::Integer(i64::MIN | i64::MAX))),
+        ValueReader::Numeric(numeric) => {
             let is_number = text.last().is_some_and(u8::is_ascii_digit);
             match numeric.mode {
                 DecimalHandling::Precise => !is_number,
@@ -71,8 +71,8 @@ fn loses(reader: &Reader, text: &Bytes) -> bool {
                 }
             }
         }
-        Reader::NoElements => !text.is_empty(),
-        Reader::Array(reader) => array::elements(text, reader.delimiter)
+        ValueReader::EmptyArray => !text.is_empty(),
+        ValueReader::Array(reader) => array::elements(text, reader.delimiter)
             .is_ok_and(|elements| elements.iter().any(|element| loses_element(reader, element))),
         _ => matches!(reader.read(text), Ok(Value::Null) | Err(_)),
     }
@@ -81,12 +81,16 @@ fn loses(reader: &Reader, text: &Bytes) -> bool {
 fn loses_element(array: &ArrayReader, element: &Element) -> bool {
     let reader = &array.element;
     match element {
-        Element::Null => !array.has_nulls,
-        Element::Array(_) => !array.has_literals,
+        Element::Null => !array.allows_nulls,
+        Element::Array(_) => !array.nested_as_literal,
         Element::Text(text) => match reader {
-            Reader::Numeric(_) if !text.last().is_some_and(u8::is_ascii_digit) => true,
+            ValueReader::Numeric(_) if !text.last().is_some_and(u8::is_ascii_digit) => true,
             // pgjdbc reads elements through `java.sql`, which drops the era and fractions of a second.
-            Reader::Date(_) | Reader::Time(_) | Reader::Timetz | Reader::Timestamp(_) | Reader::Timestamptz(_) => {
+            ValueReader::Date(_)
+            | ValueReader::Time(_)
+            | ValueReader::Timetz
+            | ValueReader::Timestamp(_)
+            | ValueReader::Timestamptz(_) => {
                 loses(reader, text) || reader.read_element(text).ok() != reader.read(text).ok()
             }
             _ => loses(reader, text),

@@ -1,13 +1,16 @@
-//! `numeric` and `money`, in each `decimal.handling.mode`.
+//! Converts `numeric` and `money` according to `decimal.handling.mode`.
 //!
-//! A numeric with a declared scale is a decimal of that scale; without one, each value brings its own. What is not a number has no
-//! decimal: Debezium warns and publishes null, except where the mode has a word for it (`NAN`, `POSITIVE_INFINITY`,
-//! `NEGATIVE_INFINITY`, the names of a Java enum). PostgreSQL 15's negative scales appear as Debezium reads them off the modifier,
-//! eleven bits without sign: `numeric(5,-2)` is a decimal with 2046 digits after the point.
+//! A `numeric` column with a declared scale produces decimals of that scale. Without one, each value carries its own
+//! scale. NaN and the infinities have no decimal form, so in `precise` mode Debezium logs a warning and publishes null.
+//! In `string` mode it publishes the Java enum names `NAN`, `POSITIVE_INFINITY` and `NEGATIVE_INFINITY`.
 //!
-//! The text of a `money` is that of `lc_monetary=C`, which the replication session sets: a minus, a dollar sign, commas, two
-//! digits after the point. A database whose money has another number of digits is not read right, here as in Debezium, whose
-//! session leaves the setting to the database and then takes the first letter off and the commas out.
+//! Debezium reads PostgreSQL 15's negative scales from the type modifier as 11 unsigned bits, and so does walpost:
+//! `numeric(5,-2)` becomes a decimal with scale 2046.
+//!
+//! The replication session sets `lc_monetary=C`, so `money` text has an optional minus sign, a dollar sign, commas and
+//! two fractional digits. If the database's currency has a different number of fractional digits, the amount is
+//! misread. Debezium has the same limit: it keeps the database's setting, then strips the first character and the
+//! commas.
 
 use bytes::Bytes;
 use num_bigint::BigInt;
@@ -17,12 +20,12 @@ use crate::connect::postgres_text::ValueError;
 use crate::connect::{Decimal, DecimalHandling, Field, Schema, SchemaType, Value, logical};
 
 const EXPECTED: &str = "a numeric";
-const NO_NUMBER: ValueError = ValueError::Unrepresentable { expected: "a numeric that is not a number" };
+const NOT_FINITE: ValueError = ValueError::Unrepresentable { expected: "a numeric that is not a number" };
 
-/// What pgjdbc tells of a numeric without modifier instead of a precision.
+/// The precision that pgjdbc reports for a `numeric` with no type modifier.
 const UNBOUNDED: i32 = 131_089;
 
-/// How a column's numerics are published.
+/// The conversion settings of a `numeric` column.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Numeric {
     pub(super) mode: DecimalHandling,
@@ -31,7 +34,7 @@ pub(super) struct Numeric {
 }
 
 impl Numeric {
-    /// Of a column with this modifier.
+    /// Extracts the precision and scale from the column's type modifier.
     pub(super) const fn new(mode: DecimalHandling, type_modifier: i32) -> Self {
         if type_modifier == -1 {
             return Self { mode, precision: UNBOUNDED, scale: 0 };
@@ -55,25 +58,25 @@ impl Numeric {
         }
     }
 
-    /// A value of a column.
+    /// Converts a column value.
     pub(super) fn read(self, text: &Bytes) -> Result<Value, ValueError> {
-        let words = match text.as_ref() {
+        let (name, double) = match text.as_ref() {
             b"NaN" => ("NAN", f64::NAN),
             b"Infinity" => ("POSITIVE_INFINITY", f64::INFINITY),
             b"-Infinity" => ("NEGATIVE_INFINITY", f64::NEG_INFINITY),
             _ => return self.read_number(text),
         };
         match self.mode {
-            DecimalHandling::Precise => Err(NO_NUMBER),
-            DecimalHandling::String => Ok(Value::String(Bytes::from_static(words.0.as_bytes()))),
-            DecimalHandling::Double => Ok(Value::Float64(words.1)),
+            DecimalHandling::Precise => Err(NOT_FINITE),
+            DecimalHandling::String => Ok(Value::String(Bytes::from_static(name.as_bytes()))),
+            DecimalHandling::Double => Ok(Value::Float64(double)),
         }
     }
 
-    /// A value of an array, where pgjdbc knows no word for what is not a number.
+    /// Converts an array element. pgjdbc does not support NaN or the infinities in arrays.
     pub(super) fn read_element(self, text: &Bytes) -> Result<Value, ValueError> {
         if matches!(text.as_ref(), b"NaN" | b"Infinity" | b"-Infinity") {
-            Err(NO_NUMBER)
+            Err(NOT_FINITE)
         } else {
             self.read_number(text)
         }
@@ -81,10 +84,11 @@ impl Numeric {
 
     fn read_number(self, text: &Bytes) -> Result<Value, ValueError> {
         let digits = Digits::parse(text, EXPECTED)?;
-        let is_as_declared = self.precision == UNBOUNDED || usize::try_from(self.scale) == Ok(digits.fraction.len());
+        let has_declared_scale =
+            self.precision == UNBOUNDED || usize::try_from(self.scale) == Ok(digits.fraction.len());
         match self.mode {
-            DecimalHandling::String if is_as_declared => Ok(Value::String(text.clone())),
-            // Off the text, for a number of ten thousand zeros would be divided as often.
+            DecimalHandling::String if has_declared_scale => Ok(Value::String(text.clone())),
+            // Strip the zeros from the text, which avoids big-integer division for a number with thousands of them.
             DecimalHandling::Precise if self.is_variable() => {
                 self.value(digits.without_trailing_zeros().decimal(EXPECTED)?)
             }
@@ -92,11 +96,11 @@ impl Numeric {
         }
     }
 
-    /// The value of a number, which is brought to the scale that was declared.
+    /// Rescales `number` to the declared scale and converts it.
     pub(super) fn value(self, number: Decimal) -> Result<Value, ValueError> {
         let scale = if self.precision == UNBOUNDED { number.scale.max(self.scale) } else { self.scale };
-        let number =
-            rescale(number, scale).ok_or(ValueError::Unrepresentable { expected: "a numeric of another scale" })?;
+        let number = rescale(number, scale)
+            .ok_or(ValueError::Unrepresentable { expected: "a numeric that exceeds the declared scale" })?;
         Ok(match self.mode {
             DecimalHandling::Precise if self.is_variable() => variable_scale(&without_trailing_zeros(number)),
             DecimalHandling::Precise => Value::Decimal(number),
@@ -106,7 +110,7 @@ impl Numeric {
     }
 }
 
-/// How a column's money is published.
+/// The conversion settings of a `money` column.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Money {
     pub(super) mode: DecimalHandling,
@@ -132,7 +136,7 @@ impl Money {
     }
 }
 
-/// Without the dollar sign before the digits and the commas among them.
+/// Removes the dollar sign and the thousands separators.
 fn without_currency(text: &[u8]) -> Vec<u8> {
     let (sign, amount) = text.strip_prefix(b"-").map_or((&b""[..], text), |amount| (&b"-"[..], amount));
     let amount = amount.strip_prefix(b"$").unwrap_or(amount);
@@ -156,7 +160,7 @@ fn variable_scale(number: &Decimal) -> Value {
     Value::Struct(vec![Value::Integer(i64::from(number.scale)), value])
 }
 
-/// A number in the parts that its text has.
+/// The sign, integer digits and fractional digits of a number's text.
 pub(super) struct Digits<'a> {
     is_negative: bool,
     whole: &'a [u8],
@@ -164,27 +168,27 @@ pub(super) struct Digits<'a> {
 }
 
 impl<'a> Digits<'a> {
-    /// Digits with at most a minus before and a point among them.
+    /// Parses digits with an optional minus sign and an optional decimal point.
     pub(super) fn parse(text: &'a [u8], expected: &'static str) -> Result<Self, ValueError> {
         let unsigned = text.strip_prefix(b"-").unwrap_or(text);
         let count = unsigned.iter().take_while(|byte| byte.is_ascii_digit()).count();
         let (whole, rest) = unsigned.split_at_checked(count).unwrap_or_default();
         let fraction = rest.strip_prefix(b".").unwrap_or(rest);
-        let odd = fraction.iter().position(|byte| !byte.is_ascii_digit());
-        let left = if whole.is_empty() { unsigned.len() } else { fraction.len() - odd.unwrap_or(0) };
-        if whole.is_empty() || odd.is_some() || (fraction.is_empty() && !rest.is_empty()) {
-            return Err(ValueError::Malformed { expected, offset: text.len() - left });
+        let invalid_at = fraction.iter().position(|byte| !byte.is_ascii_digit());
+        let remaining = if whole.is_empty() { unsigned.len() } else { fraction.len() - invalid_at.unwrap_or(0) };
+        if whole.is_empty() || invalid_at.is_some() || (fraction.is_empty() && !rest.is_empty()) {
+            return Err(ValueError::Malformed { expected, offset: text.len() - remaining });
         }
         Ok(Self { is_negative: unsigned.len() != text.len(), whole, fraction })
     }
 
-    /// The same number, without the zeros at its end that stand after the point.
+    /// Removes trailing zeros from the fraction.
     fn without_trailing_zeros(self) -> Self {
         let zeros = self.fraction.iter().rev().take_while(|digit| **digit == b'0').count();
         Self { fraction: self.fraction.get(..self.fraction.len() - zeros).unwrap_or_default(), ..self }
     }
 
-    /// The number with as many digits after the point as the text has.
+    /// Returns the number as a decimal whose scale is the number of fractional digits.
     pub(super) fn decimal(&self, expected: &'static str) -> Result<Decimal, ValueError> {
         let scale = i32::try_from(self.fraction.len()).map_err(|_| ValueError::OutOfRange { expected })?;
         let magnitude = if self.whole.len() + self.fraction.len() <= 18 {
@@ -198,7 +202,7 @@ impl<'a> Digits<'a> {
     }
 }
 
-/// The same number with another scale, if it has one.
+/// Returns the number at a different scale, or `None` if that would lose digits.
 fn rescale(number: Decimal, scale: i32) -> Option<Decimal> {
     if scale >= number.scale {
         return Some(widen(number, scale));
@@ -215,7 +219,7 @@ fn widen(number: Decimal, scale: i32) -> Decimal {
     Decimal { unscaled: number.unscaled * power_of_ten(scale - number.scale), scale }
 }
 
-/// The nearest number with that scale, halves away from zero (`RoundingMode.HALF_UP`).
+/// Rounds to `scale`, with ties away from zero (`RoundingMode.HALF_UP`).
 fn round(number: Decimal, scale: i32) -> Decimal {
     if scale >= number.scale {
         return widen(number, scale);
@@ -226,7 +230,8 @@ fn round(number: Decimal, scale: i32) -> Decimal {
     Decimal { unscaled: shifted / divisor, scale }
 }
 
-/// `BigDecimal.stripTrailingZeros`, of a scale that is not negative and becomes none. In one division, for there may be thousands.
+/// Strips zeros like `BigDecimal.stripTrailingZeros`, but never makes the scale negative. It uses a single division,
+/// because there may be thousands of zeros.
 fn without_trailing_zeros(number: Decimal) -> Decimal {
     if number.unscaled == BigInt::ZERO {
         return Decimal { scale: 0, ..number };
@@ -247,7 +252,7 @@ fn plain(number: &Decimal) -> Vec<u8> {
     out
 }
 
-/// The nearest double.
+/// Returns the nearest double.
 fn double(number: &Decimal) -> f64 {
     std::str::from_utf8(&plain(number)).ok().and_then(|digits| digits.parse().ok()).unwrap_or(f64::NAN)
 }
@@ -259,17 +264,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_no_numeric_is_refused_where_it_stops_making_sense() {
+    fn rejects_malformed_numeric_with_offset() {
         let cases =
             [("", 0), ("-", 1), (".5", 0), ("1.", 2), ("1e5", 1), ("1.5e3", 3), ("--1", 1), ("1,5", 1), ("$1", 0)];
         for (text, offset) in cases {
-            let refused = Digits::parse(text.as_bytes(), EXPECTED).err();
-            assert_eq!(refused, Some(ValueError::Malformed { expected: EXPECTED, offset }), "{text}");
+            let error = Digits::parse(text.as_bytes(), EXPECTED).err();
+            assert_eq!(error, Some(ValueError::Malformed { expected: EXPECTED, offset }), "{text}");
         }
     }
 
     #[test]
-    fn zeros_after_the_last_digit_are_left_out_however_many_they_are() {
+    fn strips_any_number_of_trailing_zeros() {
         let many = 10_000;
         let cases = [
             ("0".to_owned(), 3, "0".to_owned(), 0),
@@ -285,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn halves_of_money_are_rounded_away_from_zero() {
+    fn rounds_money_half_away_from_zero() {
         for (cents, rounded) in [(49, 0), (50, 1), (149, 1), (150, 2), (-49, 0), (-50, -1), (-150, -2)] {
             let number = Decimal { unscaled: BigInt::from(cents), scale: 2 };
             assert_eq!(round(number, 0), Decimal { unscaled: BigInt::from(rounded), scale: 0 }, "{cents}");
@@ -294,14 +299,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_number_is_read_as_it_is_written(unscaled in any::<i128>(), scale in 0..60_i32) {
+        fn decimals_round_trip(unscaled in any::<i128>(), scale in 0..60_i32) {
             let number = Decimal { unscaled: BigInt::from(unscaled), scale };
             let text = plain(&number);
             prop_assert_eq!(Digits::parse(&text, EXPECTED).and_then(|digits| digits.decimal(EXPECTED)), Ok(number));
         }
 
         #[test]
-        fn zeros_at_the_end_are_taken_off_the_text_as_off_the_number(unscaled in any::<i64>(), scale in 0..30_i32, zeros in 0..30_usize) {
+        fn text_and_decimal_zero_stripping_agree(unscaled in any::<i64>(), scale in 0..30_i32, zeros in 0..30_usize) {
             let mut text = plain(&Decimal { unscaled: BigInt::from(unscaled), scale });
             if scale > 0 {
                 text.extend(std::iter::repeat_n(b'0', zeros));
@@ -312,7 +317,10 @@ mod tests {
         }
 
         #[test]
-        fn reading_never_panics(text in proptest::collection::vec(prop_oneof![any::<u8>(), Just(b'1'), Just(b'.')], 0..40)) {
+        fn parsing_never_panics(text in proptest::collection::vec(
+            prop_oneof![any::<u8>(), Just(b'1'), Just(b'.')],
+            0..40,
+        )) {
             let text = Bytes::from(text);
             for modifier in [-1, 3, 655_366, 329_730, i32::MIN, i32::MAX] {
                 for mode in [DecimalHandling::Precise, DecimalHandling::String, DecimalHandling::Double] {

@@ -1,4 +1,4 @@
-//! The one match of each row: what is to be done with the text of a column.
+//! Dispatches a column's text to the parser for its type.
 
 use bytes::Bytes;
 
@@ -9,10 +9,10 @@ use super::{binary, bits, geometry, hstore, interval, vector};
 use crate::connect::postgres_text::{ValueError, parse_bool, parse_i64};
 use crate::connect::{BinaryHandling, HstoreHandling, IntervalHandling, TimePrecision, Value};
 
-/// How a text is read.
+/// How to convert a column's text to a Connect value.
 #[derive(Debug, Clone)]
-pub(super) enum Reader {
-    /// As the string that it is.
+pub(super) enum ValueReader {
+    /// The text is the value.
     Text,
     /// `smallint`, `integer`, `bigint` and `oid`.
     Integer,
@@ -21,18 +21,18 @@ pub(super) enum Reader {
     Float8,
     Numeric(Numeric),
     Money(Money),
-    /// `bit` and `varbit`, by the number of bits.
+    /// `bit` and `varbit`, with the column's length in bits.
     Bits(i32),
     Bytea(BinaryHandling),
-    /// The text of a type that Debezium does not know, as bytes.
+    /// A type that Debezium does not support, published as the bytes of its text.
     Opaque(BinaryHandling),
-    /// The same of a shape whose numbers Java writes in its own way.
+    /// Like `Opaque`, for a geometric type whose numbers Java reformats.
     OpaqueShape(BinaryHandling),
     Date(TimePrecision),
     Time(Unit),
     Timetz,
     Timestamp(Unit),
-    /// By the number of digits after the second.
+    /// `timestamptz`, with the number of fractional digits.
     Timestamptz(i32),
     Interval(IntervalHandling),
     Hstore(HstoreHandling),
@@ -43,26 +43,26 @@ pub(super) enum Reader {
     FloatVector,
     SparseVector,
     Array(Box<ArrayReader>),
-    /// Whatever it is, Debezium publishes null.
-    Nothing,
-    /// A text for which Debezium publishes null; where there is no null it is published after all.
-    DroppedText,
-    /// Whatever it is, Debezium publishes an array of nothing.
-    NoElements,
+    /// Debezium publishes null for every value.
+    AlwaysNull,
+    /// Text that Debezium publishes as null. A NOT NULL column uses `Text` instead.
+    TextAsNull,
+    /// Debezium publishes an empty array for every value.
+    EmptyArray,
 }
 
-/// How an array is read.
+/// How to convert an array.
 #[derive(Debug, Clone)]
 pub(super) struct ArrayReader {
-    pub(super) element: Reader,
+    pub(super) element: ValueReader,
     /// Whether an element may be null.
-    pub(super) has_nulls: bool,
-    /// Whether an array in the array is published as its literal; else it is null.
-    pub(super) has_literals: bool,
+    pub(super) allows_nulls: bool,
+    /// Whether a nested array is published as its literal text. Otherwise it becomes null.
+    pub(super) nested_as_literal: bool,
     pub(super) delimiter: u8,
 }
 
-impl Reader {
+impl ValueReader {
     pub(super) fn read(&self, text: &Bytes) -> Result<Value, ValueError> {
         match self {
             Self::Text => Ok(Value::String(text.clone())),
@@ -89,12 +89,12 @@ impl Reader {
             Self::FloatVector => vector::floats(text),
             Self::SparseVector => vector::sparse(text),
             Self::Array(array) => array.read(text),
-            Self::Nothing | Self::DroppedText => Ok(Value::Null),
-            Self::NoElements => Ok(Value::Array(Vec::new())),
+            Self::AlwaysNull | Self::TextAsNull => Ok(Value::Null),
+            Self::EmptyArray => Ok(Value::Array(Vec::new())),
         }
     }
 
-    /// Some types are read in another way in an array, where pgjdbc is between.
+    /// Converts an array element. Debezium reads elements through pgjdbc, which converts some types differently.
     pub(super) fn read_element(&self, text: &Bytes) -> Result<Value, ValueError> {
         match self {
             Self::Numeric(numeric) => numeric.read_element(text),
@@ -118,17 +118,19 @@ impl ArrayReader {
         let value = match element {
             Element::Null => Value::Null,
             Element::Text(text) => self.element.read_element(&text)?,
-            Element::Array(literal) if self.has_literals => Value::String(literal),
+            Element::Array(literal) if self.nested_as_literal => Value::String(literal),
             Element::Array(_) => Value::Null,
         };
         match value {
-            Value::Null if !self.has_nulls => Err(ValueError::Unrepresentable { expected: "an array with a null" }),
+            Value::Null if !self.allows_nulls => {
+                Err(ValueError::Unrepresentable { expected: "an array with a null element" })
+            }
             value => Ok(value),
         }
     }
 }
 
-/// The server's own form (`float8out`): `NaN`, `Infinity` and numbers that Rust reads alike.
+/// Parses the output of `float8out`. Rust's parser accepts its numbers, `NaN` and `Infinity` unchanged.
 fn float<T: std::str::FromStr>(text: &[u8]) -> Result<T, ValueError> {
     let number = std::str::from_utf8(text).ok().and_then(|text| text.parse().ok());
     number.ok_or(ValueError::Malformed { expected: "a floating-point number", offset: 0 })

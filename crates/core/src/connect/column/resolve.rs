@@ -1,10 +1,10 @@
-//! Which schema and which reader a column has, from its type, its modifier and the catalogue.
+//! Resolves a column's schema and reader from its type, its type modifier and the catalog.
 //!
-//! Built-in types go by their OIDs, those of extensions by their names, in whatever schema they are, as in Debezium's `TypeRegistry`;
-//! a domain goes by what it is made of.
+//! As in Debezium's `TypeRegistry`, built-in types are matched by OID, and extension types by name in any schema. A
+//! domain resolves to its base type.
 
 use super::numeric::{Money, Numeric};
-use super::reader::{ArrayReader, Reader};
+use super::reader::{ArrayReader, ValueReader};
 use super::temporal::{self, Unit};
 use super::{binary, bits, geometry, hstore, interval, vector};
 use crate::connect::postgres_text::oid;
@@ -12,15 +12,16 @@ use crate::connect::{Options, Schema, SchemaType, logical};
 use crate::protocol::pgoutput::Column;
 use crate::table::description::{Description, TypeKind};
 
-/// The schema without optionality and default, and the reader; nothing where Debezium has neither.
+/// Returns the column's reader and its schema, without the column's optionality and default. Returns `None` if Debezium
+/// does not support the type.
 pub(super) fn column_type(
     column: &Column<'_>,
     description: &Description,
     options: &Options,
-) -> Option<(Schema, Reader)> {
+) -> Option<(Schema, ValueReader)> {
     let resolver = Resolver { description, options };
-    let (type_id, modifier) = resolver.undressed(column.type_id, column.type_modifier);
-    resolver.any(type_id, modifier)
+    let (type_id, modifier) = resolver.base_type(column.type_id, column.type_modifier);
+    resolver.resolve(type_id, modifier)
 }
 
 #[derive(Clone, Copy)]
@@ -30,8 +31,8 @@ struct Resolver<'a> {
 }
 
 impl Resolver<'_> {
-    /// What a domain is made of, however deep.
-    fn undressed(self, type_id: u32, modifier: i32) -> (u32, i32) {
+    /// Follows nested domains down to the base type and its modifier.
+    fn base_type(self, type_id: u32, modifier: i32) -> (u32, i32) {
         let (mut type_id, mut modifier) = (type_id, modifier);
         for _ in 0..=self.description.types.len() {
             let Some(TypeKind::Domain { base, type_modifier, .. }) = self.kind(type_id) else { break };
@@ -45,13 +46,13 @@ impl Resolver<'_> {
         self.description.type_of(type_id).map(|described| &described.kind)
     }
 
-    fn any(self, type_id: u32, modifier: i32) -> Option<(Schema, Reader)> {
+    fn resolve(self, type_id: u32, modifier: i32) -> Option<(Schema, ValueReader)> {
         match (built_in_array(type_id), self.kind(type_id)) {
             (Some(BuiltInArray::Of(element)), _) => self.array(type_id, element, modifier),
-            (Some(BuiltInArray::OfBits), _) => Some((bits::schema(modifier), Reader::Nothing)),
+            (Some(BuiltInArray::OfBits), _) => Some((bits::schema(modifier), ValueReader::AlwaysNull)),
             (Some(BuiltInArray::Unpublished), _) => None,
             (Some(BuiltInArray::Vector(item)), _) => {
-                Some((Schema::of(SchemaType::Array(Schema::of(item).into())), Reader::NoElements))
+                Some((Schema::of(SchemaType::Array(Schema::of(item).into())), ValueReader::EmptyArray))
             }
             (None, Some(TypeKind::Array { element })) => self.array(type_id, *element, modifier),
             (None, _) if type_id == oid::NAME => Some((Schema::of(SchemaType::String), self.name())),
@@ -59,29 +60,30 @@ impl Resolver<'_> {
         }
     }
 
-    /// Debezium has a schema for `name`, and drops its values like those of a type that it does not know.
-    const fn name(self) -> Reader {
-        if self.options.include_unknown_datatypes { Reader::Text } else { Reader::DroppedText }
+    /// Returns the reader for `name`. Debezium has a schema for the type, but drops its values as if it were unknown.
+    const fn name(self) -> ValueReader {
+        if self.options.include_unknown_datatypes { ValueReader::Text } else { ValueReader::TextAsNull }
     }
 
-    fn array(self, type_id: u32, element: u32, modifier: i32) -> Option<(Schema, Reader)> {
+    fn array(self, type_id: u32, element: u32, modifier: i32) -> Option<(Schema, ValueReader)> {
         let (schema, reader) = self.scalar(element, modifier).or_else(|| self.unknown(element))?;
         let name = self.extension_name(element);
         let is_listed = matches!(built_in_array(type_id), Some(BuiltInArray::Of(_)))
             || matches!(name, Some("citext" | "geometry" | "geography" | "hstore" | "ltree"));
         let array = ArrayReader {
-            has_nulls: is_listed && name != Some("ltree"),
-            has_literals: matches!(reader, Reader::Text) && !matches!(name, Some("citext" | "isbn")),
+            allows_nulls: is_listed && name != Some("ltree"),
+            nested_as_literal: matches!(reader, ValueReader::Text) && !matches!(name, Some("citext" | "isbn")),
             delimiter: self.delimiter(element),
-            // A struct of the element's schema is not one of the array's, which differ in optionality: it is never published.
-            element: if matches!(reader, Reader::SparseVector) { Reader::Nothing } else { reader },
+            // Debezium never publishes a sparse vector in an array, because the struct's schema differs from the
+            // array's element schema in optionality.
+            element: if matches!(reader, ValueReader::SparseVector) { ValueReader::AlwaysNull } else { reader },
         };
         let is_optional = schema.is_optional || is_listed;
         let item = Schema { is_optional, ..schema };
-        Some((Schema::of(SchemaType::Array(item.into())), Reader::Array(Box::new(array))))
+        Some((Schema::of(SchemaType::Array(item.into())), ValueReader::Array(Box::new(array))))
     }
 
-    /// `typdelim` of `pg_type`: only `box` has another than the comma, and PostGIS's types.
+    /// Returns the type's `pg_type.typdelim`. Only `box` and the PostGIS types do not use a comma.
     fn delimiter(self, element: u32) -> u8 {
         match self.extension_name(element) {
             Some("geometry" | "geography") => b':',
@@ -90,25 +92,25 @@ impl Resolver<'_> {
         }
     }
 
-    fn unknown(self, type_id: u32) -> Option<(Schema, Reader)> {
+    fn unknown(self, type_id: u32) -> Option<(Schema, ValueReader)> {
         if !self.options.include_unknown_datatypes {
             return None;
         }
         let mode = self.options.binary_handling_mode;
         let is_shape = matches!(type_id, oid::BOX | oid::LINE | oid::LSEG | oid::PATH | oid::POLYGON | oid::CIRCLE);
-        Some((binary::schema(mode), if is_shape { Reader::OpaqueShape(mode) } else { Reader::Opaque(mode) }))
+        Some((binary::schema(mode), if is_shape { ValueReader::OpaqueShape(mode) } else { ValueReader::Opaque(mode) }))
     }
 
-    fn scalar(self, type_id: u32, modifier: i32) -> Option<(Schema, Reader)> {
+    fn scalar(self, type_id: u32, modifier: i32) -> Option<(Schema, ValueReader)> {
         text_type(type_id)
-            .map(|schema| (schema, Reader::Text))
+            .map(|schema| (schema, ValueReader::Text))
             .or_else(|| self.number(type_id, modifier))
             .or_else(|| self.time(type_id, modifier))
             .or_else(|| self.extension(type_id))
             .or_else(|| self.enumeration(type_id))
     }
 
-    fn number(self, type_id: u32, modifier: i32) -> Option<(Schema, Reader)> {
+    fn number(self, type_id: u32, modifier: i32) -> Option<(Schema, ValueReader)> {
         let options = self.options;
         let mode = options.decimal_handling_mode;
         let numeric = Numeric::new(mode, modifier);
@@ -118,50 +120,52 @@ impl Resolver<'_> {
             _ => modifier,
         };
         Some(match type_id {
-            oid::BOOL => (Schema::of(SchemaType::Boolean), Reader::Boolean),
-            oid::INT2 => (Schema::of(SchemaType::Int16), Reader::Integer),
-            oid::INT4 => (Schema::of(SchemaType::Int32), Reader::Integer),
-            oid::INT8 | oid::OID => (Schema::of(SchemaType::Int64), Reader::Integer),
-            oid::FLOAT4 => (Schema::of(SchemaType::Float32), Reader::Float4),
-            oid::FLOAT8 => (Schema::of(SchemaType::Float64), Reader::Float8),
-            oid::NUMERIC => (numeric.schema(), Reader::Numeric(numeric)),
-            oid::MONEY => (money.schema(), Reader::Money(money)),
-            oid::BIT | oid::VARBIT => (bits::schema(bits), Reader::Bits(bits)),
-            oid::BYTEA => (binary::schema(options.binary_handling_mode), Reader::Bytea(options.binary_handling_mode)),
-            oid::POINT => (geometry::point_schema(), Reader::Point),
+            oid::BOOL => (Schema::of(SchemaType::Boolean), ValueReader::Boolean),
+            oid::INT2 => (Schema::of(SchemaType::Int16), ValueReader::Integer),
+            oid::INT4 => (Schema::of(SchemaType::Int32), ValueReader::Integer),
+            oid::INT8 | oid::OID => (Schema::of(SchemaType::Int64), ValueReader::Integer),
+            oid::FLOAT4 => (Schema::of(SchemaType::Float32), ValueReader::Float4),
+            oid::FLOAT8 => (Schema::of(SchemaType::Float64), ValueReader::Float8),
+            oid::NUMERIC => (numeric.schema(), ValueReader::Numeric(numeric)),
+            oid::MONEY => (money.schema(), ValueReader::Money(money)),
+            oid::BIT | oid::VARBIT => (bits::schema(bits), ValueReader::Bits(bits)),
+            oid::BYTEA => {
+                (binary::schema(options.binary_handling_mode), ValueReader::Bytea(options.binary_handling_mode))
+            }
+            oid::POINT => (geometry::point_schema(), ValueReader::Point),
             _ => return None,
         })
     }
 
-    fn time(self, type_id: u32, modifier: i32) -> Option<(Schema, Reader)> {
+    fn time(self, type_id: u32, modifier: i32) -> Option<(Schema, ValueReader)> {
         let mode = self.options.time_precision_mode;
         let digits = if modifier == -1 { 6 } else { modifier };
-        let (time, timestamp) = (Unit::of_time(mode, digits), Unit::of_timestamp(mode, digits));
+        let (time, timestamp) = (Unit::for_time(mode, digits), Unit::for_timestamp(mode, digits));
         let text = |name| Schema::of(SchemaType::String).named(name, 1);
-        let intervals = self.options.interval_handling_mode;
+        let interval_mode = self.options.interval_handling_mode;
         Some(match type_id {
-            oid::DATE => (temporal::date_schema(mode), Reader::Date(mode)),
-            oid::TIME => (temporal::time_schema(time), Reader::Time(time)),
-            oid::TIMETZ => (text(logical::ZONED_TIME), Reader::Timetz),
-            oid::TIMESTAMP => (temporal::timestamp_schema(timestamp), Reader::Timestamp(timestamp)),
-            oid::TIMESTAMPTZ => (text(logical::ZONED_TIMESTAMP), Reader::Timestamptz(digits)),
-            oid::INTERVAL => (interval::schema(intervals), Reader::Interval(intervals)),
+            oid::DATE => (temporal::date_schema(mode), ValueReader::Date(mode)),
+            oid::TIME => (temporal::time_schema(time), ValueReader::Time(time)),
+            oid::TIMETZ => (text(logical::ZONED_TIME), ValueReader::Timetz),
+            oid::TIMESTAMP => (temporal::timestamp_schema(timestamp), ValueReader::Timestamp(timestamp)),
+            oid::TIMESTAMPTZ => (text(logical::ZONED_TIMESTAMP), ValueReader::Timestamptz(digits)),
+            oid::INTERVAL => (interval::schema(interval_mode), ValueReader::Interval(interval_mode)),
             _ => return None,
         })
     }
 
-    fn extension(self, type_id: u32) -> Option<(Schema, Reader)> {
-        let hstores = self.options.hstore_handling_mode;
+    fn extension(self, type_id: u32) -> Option<(Schema, ValueReader)> {
+        let hstore_mode = self.options.hstore_handling_mode;
         let text = Schema::of(SchemaType::String);
         Some(match self.extension_name(type_id)? {
-            "citext" | "isbn" => (text, Reader::Text),
-            "ltree" => (text.named(logical::LTREE, 1), Reader::Text),
-            "hstore" => (hstore::schema(hstores), Reader::Hstore(hstores)),
-            "geometry" => (geometry::geometry_schema(), Reader::Ewkb),
-            "geography" => (geometry::geography_schema(), Reader::Ewkb),
-            "vector" => (vector::double_schema(), Reader::DoubleVector),
-            "halfvec" => (vector::float_schema(), Reader::FloatVector),
-            "sparsevec" => (vector::sparse_schema(), Reader::SparseVector),
+            "citext" | "isbn" => (text, ValueReader::Text),
+            "ltree" => (text.named(logical::LTREE, 1), ValueReader::Text),
+            "hstore" => (hstore::schema(hstore_mode), ValueReader::Hstore(hstore_mode)),
+            "geometry" => (geometry::geometry_schema(), ValueReader::Ewkb),
+            "geography" => (geometry::geography_schema(), ValueReader::Ewkb),
+            "vector" => (vector::double_schema(), ValueReader::DoubleVector),
+            "halfvec" => (vector::float_schema(), ValueReader::FloatVector),
+            "sparsevec" => (vector::sparse_schema(), ValueReader::SparseVector),
             _ => return None,
         })
     }
@@ -171,14 +175,14 @@ impl Resolver<'_> {
         (described.kind == TypeKind::Base).then_some(described.name.as_str())
     }
 
-    fn enumeration(self, type_id: u32) -> Option<(Schema, Reader)> {
+    fn enumeration(self, type_id: u32) -> Option<(Schema, ValueReader)> {
         let TypeKind::Enum { labels } = self.kind(type_id)? else { return None };
         let schema = Schema::of(SchemaType::String).named(logical::ENUM, 1).with_parameter("allowed", labels.join(","));
-        Some((schema, Reader::Text))
+        Some((schema, ValueReader::Text))
     }
 }
 
-/// The schema of a built-in type whose text is its value.
+/// Returns the schema of a built-in type whose text is its value.
 fn text_type(type_id: u32) -> Option<Schema> {
     let text = Schema::of(SchemaType::String);
     Some(match type_id {
@@ -193,19 +197,20 @@ fn text_type(type_id: u32) -> Option<Schema> {
     })
 }
 
-/// What Debezium makes of an array that it knows by its OID.
+/// How Debezium handles a built-in array type.
 enum BuiltInArray {
-    /// An array of the type with this OID; its elements may be null.
+    /// An array of the type with this OID. Its elements may be null.
     Of(u32),
-    /// It has a schema (not of an array) and no converter.
+    /// `bit[]`, which has a scalar schema and no converter.
     OfBits,
-    /// `int2vector` and `oidvector`, which count as arrays and are not written as such: no element of theirs is found.
+    /// `int2vector` and `oidvector`. They count as arrays but do not use the array text format, so Debezium finds no
+    /// elements.
     Vector(SchemaType),
-    /// It has no schema.
+    /// Debezium has no schema for the type.
     Unpublished,
 }
 
-/// The arrays of `pg_type.dat` that `PostgresValueConverter` names.
+/// Looks up the array types from `pg_type.dat` that `PostgresValueConverter` lists.
 const fn built_in_array(type_id: u32) -> Option<BuiltInArray> {
     Some(BuiltInArray::Of(match type_id {
         1561 => return Some(BuiltInArray::OfBits),

@@ -1,9 +1,12 @@
-//! Dates, times and points in time, in the units of each `time.precision.mode`.
+//! Converts dates, times and timestamps according to `time.precision.mode`.
 //!
-//! Java counts in ways that show at the edges, and consumers may know the results, so they are the same here: seconds that are
-//! too many for 64 bits of microseconds stick at the largest (`TimeUnit.toMicros`), what is then added runs over; days are cut
-//! to 32 bits; both infinities are points of a calendar. Elements of arrays go through `java.sql`, which reads days before
-//! 1582-10-15 in the Julian calendar, forgets the era and keeps milliseconds of a time.
+//! Consumers may depend on Java's behavior for extreme values, so walpost reproduces it:
+//!
+//! - Seconds saturate when converted to 64-bit microseconds (`TimeUnit.toMicros`), and adding the fraction then wraps.
+//! - Day counts are truncated to 32 bits.
+//! - Both infinities map to finite dates.
+//! - Array elements go through `java.sql`, which uses the Julian calendar before 1582-10-15, drops the era, and
+//!   truncates times to milliseconds.
 
 use std::fmt;
 
@@ -19,29 +22,29 @@ const NANOS_PER_SECOND: i64 = 1_000_000_000;
 const NANOS_PER_DAY: i64 = 86_400 * NANOS_PER_SECOND;
 const SECONDS_PER_DAY: i64 = 86_400;
 
-/// What counts a time or a timestamp.
+/// The representation of a time or timestamp.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Unit {
     Millis,
     Micros,
     Nanos,
-    /// Milliseconds, in Connect's own types.
+    /// Milliseconds, with Connect's logical types.
     Connect,
-    /// Text.
+    /// An ISO 8601 string.
     Iso,
 }
 
 impl Unit {
-    /// Of a `time` with this many digits after the second.
-    pub(super) const fn of_time(mode: TimePrecision, digits: i32) -> Self {
+    /// Returns the unit for a `time` column with this many fractional digits.
+    pub(super) const fn for_time(mode: TimePrecision, digits: i32) -> Self {
         match mode {
             TimePrecision::AdaptiveTimeMicroseconds => Self::Micros,
-            _ => Self::of_timestamp(mode, digits),
+            _ => Self::for_timestamp(mode, digits),
         }
     }
 
-    /// Of a `timestamp` with this many digits after the second.
-    pub(super) const fn of_timestamp(mode: TimePrecision, digits: i32) -> Self {
+    /// Returns the unit for a `timestamp` column with this many fractional digits.
+    pub(super) const fn for_timestamp(mode: TimePrecision, digits: i32) -> Self {
         match mode {
             TimePrecision::Adaptive | TimePrecision::AdaptiveTimeMicroseconds if digits <= 3 => Self::Millis,
             TimePrecision::Adaptive | TimePrecision::AdaptiveTimeMicroseconds | TimePrecision::Microseconds => {
@@ -82,35 +85,35 @@ pub(super) fn timestamp_schema(unit: Unit) -> Schema {
     }
 }
 
-/// A point in time by a clock that no zone moves, like `java.time.LocalDateTime`.
+/// A date and time with no time zone, like `java.time.LocalDateTime`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Moment {
-    /// Since 1970-01-01.
+pub(super) struct DateTime {
+    /// Days since 1970-01-01.
     pub(super) days: i64,
-    /// Of the day.
+    /// Nanoseconds since midnight.
     pub(super) nanos: i64,
 }
 
-impl Moment {
-    /// What Debezium takes for `infinity`, and what for `-infinity`: `PGStatement`'s numbers, taken for microseconds.
-    const INFINITY: Self = Self::of_unix_micros(9_223_372_036_825_200_000);
-    const NEGATIVE_INFINITY: Self = Self::of_unix_micros(-9_223_372_036_832_400_000);
-    /// `LocalDateTime.MAX` and `MIN`, which pgjdbc takes for the infinities of a DEFAULT.
+impl DateTime {
+    /// Debezium's values for `infinity` and `-infinity`: the `PGStatement` constants, interpreted as microseconds.
+    const INFINITY: Self = Self::from_unix_micros(9_223_372_036_825_200_000);
+    const NEGATIVE_INFINITY: Self = Self::from_unix_micros(-9_223_372_036_832_400_000);
+    /// `LocalDateTime.MAX` and `MIN`, which pgjdbc uses for the infinities in a DEFAULT.
     pub(super) const MAX: Self = Self { days: 365_241_780_471, nanos: NANOS_PER_DAY - 1 };
     pub(super) const MIN: Self = Self { days: -365_243_219_162, nanos: 0 };
 
-    const fn of_unix_micros(micros: i64) -> Self {
+    const fn from_unix_micros(micros: i64) -> Self {
         let micros_per_day = NANOS_PER_DAY / 1000;
         Self { days: micros.div_euclid(micros_per_day), nanos: micros.rem_euclid(micros_per_day) * 1000 }
     }
 
-    /// In UTC.
-    pub(super) const fn of_local(local: &LocalTime) -> Self {
-        Self::of_seconds(local.unix_days(), local)
+    /// Converts parsed fields to UTC.
+    pub(super) const fn from_local(local: &LocalTime) -> Self {
+        Self::from_day_and_time(local.unix_days(), local)
     }
 
-    /// The time of the text on the day that the text is taken for.
-    const fn of_seconds(days: i64, local: &LocalTime) -> Self {
+    /// Combines `days` with the time of day in `local`, and converts the result to UTC.
+    const fn from_day_and_time(days: i64, local: &LocalTime) -> Self {
         let second = local.second - local.offset_from_utc;
         Self {
             days: days + second.div_euclid(SECONDS_PER_DAY),
@@ -122,7 +125,7 @@ impl Moment {
         self.days * SECONDS_PER_DAY + self.nanos / NANOS_PER_SECOND
     }
 
-    /// In the past too, the milliseconds that have passed.
+    /// Returns the milliseconds since 1970, rounded down even before 1970, or `None` on overflow.
     fn unix_millis(self) -> Option<i64> {
         self.unix_seconds().checked_mul(1000)?.checked_add(self.nanos % NANOS_PER_SECOND / 1_000_000)
     }
@@ -135,7 +138,7 @@ impl Moment {
         self.days.checked_mul(NANOS_PER_DAY)?.checked_add(self.nanos)
     }
 
-    /// Null where the unit cannot count so far.
+    /// Returns the value in `unit`. Milliseconds and nanoseconds become null on overflow.
     pub(super) fn value(self, unit: Unit) -> Value {
         match unit {
             Unit::Millis | Unit::Connect => self.unix_millis().map_or(Value::Null, Value::Integer),
@@ -145,7 +148,7 @@ impl Moment {
         }
     }
 
-    /// As `ZonedTimestamp` writes it, with so many digits after the second, where zero means as many as there are.
+    /// Formats the value like `ZonedTimestamp`, with `digits` fractional digits. Zero means as many as needed.
     pub(super) fn zoned(self, digits: i32) -> Value {
         let digits = usize::try_from(digits).ok().filter(|digits| (1..=9).contains(digits));
         string(format!("{}T{}Z", IsoDate(self.days), IsoTime { nanos: self.nanos, digits }))
@@ -156,17 +159,17 @@ pub(super) fn string(text: String) -> Value {
     Value::String(Bytes::from(text))
 }
 
-/// Days since 1970, cut to 32 bits as Java cuts them.
+/// Converts days since 1970 to a date value. The integer form is truncated to 32 bits, as in Java.
 pub(super) fn date_value(mode: TimePrecision, days: i64) -> Value {
-    #[expect(clippy::cast_possible_truncation, reason = "the wrong number is the one that consumers know")]
-    let cut = days as i32;
+    #[expect(clippy::cast_possible_truncation, reason = "consumers expect Debezium's truncated value")]
+    let truncated = days as i32;
     match mode {
         TimePrecision::IsoString => string(format!("{}Z", IsoDate(days))),
-        _ => Value::Integer(i64::from(cut)),
+        _ => Value::Integer(i64::from(truncated)),
     }
 }
 
-/// Of nanoseconds since midnight, up to and with 24:00.
+/// Converts nanoseconds since midnight to a time value. 24:00 is valid.
 pub(super) fn time_value(unit: Unit, nanos: i64) -> Value {
     match unit {
         Unit::Millis | Unit::Connect => Value::Integer(nanos / 1_000_000),
@@ -176,7 +179,7 @@ pub(super) fn time_value(unit: Unit, nanos: i64) -> Value {
     }
 }
 
-/// A `date`.
+/// Converts a `date`.
 pub(super) fn date(mode: TimePrecision, text: &[u8]) -> Result<Value, ValueError> {
     let days = match civil_date(text)? {
         Civil::Infinity => gregorian_days(-5_877_611, 6, 21),
@@ -186,12 +189,13 @@ pub(super) fn date(mode: TimePrecision, text: &[u8]) -> Result<Value, ValueError
     Ok(date_value(mode, days))
 }
 
-/// A `time`.
+/// Converts a `time`.
 pub(super) fn time(unit: Unit, text: &[u8]) -> Result<Value, ValueError> {
     parse_time(text).map(|micros| time_value(unit, micros * 1000))
 }
 
-/// A `timetz`, in UTC. Debezium dies of an offset with seconds, which leaves no more doubt than any other.
+/// Converts a `timetz` to UTC. Debezium fails on an offset with seconds, but the value is unambiguous, so walpost
+/// accepts it.
 pub(super) fn timetz(text: &[u8]) -> Result<Value, ValueError> {
     utc_nanos(text).map(|nanos| string(format!("{}Z", IsoTime { nanos, digits: None })))
 }
@@ -201,22 +205,23 @@ fn utc_nanos(text: &[u8]) -> Result<i64, ValueError> {
     Ok((micros * 1000 - offset * NANOS_PER_SECOND).rem_euclid(NANOS_PER_DAY))
 }
 
-/// A `timestamp`.
+/// Converts a `timestamp`.
 pub(super) fn timestamp(unit: Unit, text: &[u8]) -> Result<Value, ValueError> {
     Ok(match (civil_timestamp(text)?, unit) {
-        (Civil::At(local), _) => Moment::of_local(&local).value(unit),
+        (Civil::At(local), _) => DateTime::from_local(&local).value(unit),
         (infinity, _) => infinite(&infinity, unit),
     })
 }
 
-/// Whether a finite `timestamp` is out of range for 64 bits of this unit.
+/// Returns whether a finite `timestamp` overflows 64 bits in this unit.
 pub(super) fn overflows(unit: Unit, text: &[u8]) -> bool {
     let Ok(Civil::At(local)) = civil_timestamp(text) else { return false };
-    let moment = Moment::of_local(&local);
+    let date_time = DateTime::from_local(&local);
     match unit {
-        Unit::Nanos => moment.unix_nanos().is_none(),
+        Unit::Nanos => date_time.unix_nanos().is_none(),
         Unit::Micros => {
-            let micros = i128::from(moment.days) * i128::from(NANOS_PER_DAY / 1000) + i128::from(moment.nanos / 1000);
+            let micros =
+                i128::from(date_time.days) * i128::from(NANOS_PER_DAY / 1000) + i128::from(date_time.nanos / 1000);
             i64::try_from(micros).is_err()
         }
         Unit::Millis | Unit::Connect | Unit::Iso => false,
@@ -226,60 +231,60 @@ pub(super) fn overflows(unit: Unit, text: &[u8]) -> bool {
 fn infinite(infinity: &Civil, unit: Unit) -> Value {
     match (infinity, unit) {
         (Civil::NegativeInfinity, Unit::Nanos) => Value::Integer(i64::MIN),
-        (Civil::NegativeInfinity, _) => Moment::NEGATIVE_INFINITY.value(unit),
+        (Civil::NegativeInfinity, _) => DateTime::NEGATIVE_INFINITY.value(unit),
         (_, Unit::Nanos) => Value::Integer(i64::MAX),
-        _ => Moment::INFINITY.value(unit),
+        _ => DateTime::INFINITY.value(unit),
     }
 }
 
-/// A `timestamptz` with so many digits after the second.
+/// Converts a `timestamptz` with this many fractional digits.
 pub(super) fn timestamptz(digits: i32, text: &Bytes) -> Result<Value, ValueError> {
     Ok(match civil_timestamptz(text)? {
         Civil::Infinity | Civil::NegativeInfinity => Value::String(text.clone()),
-        Civil::At(local) => Moment::of_local(&local).zoned(digits),
+        Civil::At(local) => DateTime::from_local(&local).zoned(digits),
     })
 }
 
-/// A `date` of an array.
+/// Converts a `date` array element.
 pub(super) fn date_element(mode: TimePrecision, text: &[u8]) -> Result<Value, ValueError> {
     let days = match civil_date(text)? {
         Civil::Infinity => gregorian_days(292_278_994, 8, 16),
         Civil::NegativeInfinity => gregorian_days(292_269_055, 12, 2),
-        Civil::At(local) => hybrid_fields(hybrid_days(&local))?,
+        Civil::At(local) => reinterpret_as_gregorian(hybrid_days(&local))?,
     };
     Ok(date_value(mode, days))
 }
 
-/// A `time` of an array.
+/// Converts a `time` array element.
 pub(super) fn time_element(unit: Unit, text: &[u8]) -> Result<Value, ValueError> {
     let millis = parse_time(text)? / 1000 % (SECONDS_PER_DAY * 1000);
     Ok(time_value(unit, millis * 1_000_000))
 }
 
-/// A `timetz` of an array.
+/// Converts a `timetz` array element.
 pub(super) fn timetz_element(text: &[u8]) -> Result<Value, ValueError> {
     let nanos = utc_nanos(text)? / NANOS_PER_SECOND * NANOS_PER_SECOND;
     Ok(string(format!("{}Z", IsoTime { nanos, digits: None })))
 }
 
-/// A `timestamp` of an array.
+/// Converts a `timestamp` array element.
 pub(super) fn timestamp_element(unit: Unit, text: &[u8]) -> Result<Value, ValueError> {
     Ok(match civil_timestamp(text)? {
-        Civil::At(local) => Moment::of_seconds(hybrid_days(&local), &local).value(unit),
+        Civil::At(local) => DateTime::from_day_and_time(hybrid_days(&local), &local).value(unit),
         infinity => infinite(&infinity, unit),
     })
 }
 
-/// A `timestamptz` of an array.
+/// Converts a `timestamptz` array element.
 pub(super) fn timestamptz_element(digits: i32, text: &Bytes) -> Result<Value, ValueError> {
     Ok(match civil_timestamptz(text)? {
         Civil::Infinity => Value::String(text.clone()),
         Civil::NegativeInfinity => {
-            Moment { days: gregorian_days(292_269_055, 12, 2), nanos: 23 * 3600 * NANOS_PER_SECOND }.zoned(digits)
+            DateTime { days: gregorian_days(292_269_055, 12, 2), nanos: 23 * 3600 * NANOS_PER_SECOND }.zoned(digits)
         }
         Civil::At(local) => {
-            let moment = Moment::of_seconds(hybrid_days(&local), &local);
-            Moment { days: hybrid_fields(moment.days)?, ..moment }.zoned(digits)
+            let date_time = DateTime::from_day_and_time(hybrid_days(&local), &local);
+            DateTime { days: reinterpret_as_gregorian(date_time.days)?, ..date_time }.zoned(digits)
         }
     })
 }
@@ -292,26 +297,27 @@ const fn midnight(year: i64, month: i64, day: i64) -> LocalTime {
     LocalTime { year, month, day, second: 0, microsecond: 0, offset_from_utc: 0 }
 }
 
-/// The day that `GregorianCalendar` takes a date for.
+/// Returns the days since 1970 as `GregorianCalendar` computes them, treating dates before 1582-10-15 as Julian.
 const fn hybrid_days(date: &LocalTime) -> i64 {
     let days = date.unix_days();
     if days >= FIRST_GREGORIAN_DAY { days } else { date.date().julian_days() }
 }
 
-/// The day that a new date has which takes year, month and day from `GregorianCalendar`, and no era: so a leap day BC may be none.
-fn hybrid_fields(days: i64) -> Result<i64, ValueError> {
+/// Takes the year, month and day that `GregorianCalendar` reports for `days`, drops the era, and returns the days since
+/// 1970 of the Gregorian date with those fields. Fails for a leap day that does not exist in the resulting year, such
+/// as one BC.
+fn reinterpret_as_gregorian(days: i64) -> Result<i64, ValueError> {
     if days >= FIRST_GREGORIAN_DAY {
         return Ok(days);
     }
     let Date { year, month, day } = Date::julian(days);
     let date = midnight(if year > 0 { year } else { 1 - year }, month, day);
-    let is_there = date.is_in_calendar();
-    is_there
+    date.is_valid_date()
         .then(|| date.unix_days())
-        .ok_or(ValueError::Unrepresentable { expected: "a leap day before Christ in an array" })
+        .ok_or(ValueError::Unrepresentable { expected: "an array with a BC leap day" })
 }
 
-/// Days since 1970, as `DateTimeFormatter.ISO_LOCAL_DATE` writes the date.
+/// Formats days since 1970 like `DateTimeFormatter.ISO_LOCAL_DATE`.
 struct IsoDate(i64);
 
 impl fmt::Display for IsoDate {
@@ -326,7 +332,8 @@ impl fmt::Display for IsoDate {
     }
 }
 
-/// Nanoseconds of a day, as `DateTimeFormatter.ISO_LOCAL_TIME` writes the time, or with a set number of digits after the second.
+/// Formats nanoseconds since midnight like `DateTimeFormatter.ISO_LOCAL_TIME`, or with a fixed number of fractional
+/// digits.
 struct IsoTime {
     nanos: i64,
     digits: Option<usize>,
@@ -350,7 +357,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_calendar_of_arrays_is_julian_before_its_first_gregorian_day() {
+    fn array_dates_are_julian_before_15_october_1582() {
         let cases = [
             (midnight(1582, 10, 15), -141_427, -141_427),
             (midnight(1582, 10, 4), -141_428, -141_438),
@@ -361,8 +368,8 @@ mod tests {
         ];
         for (date, days, fields) in cases {
             let hybrid = hybrid_days(&date);
-            assert_eq!((hybrid, hybrid_fields(hybrid)), (days, Ok(fields)), "{date:?}");
+            assert_eq!((hybrid, reinterpret_as_gregorian(hybrid)), (days, Ok(fields)), "{date:?}");
         }
-        assert!(hybrid_fields(hybrid_days(&midnight(0, 2, 29))).is_err());
+        assert!(reinterpret_as_gregorian(hybrid_days(&midnight(0, 2, 29))).is_err());
     }
 }

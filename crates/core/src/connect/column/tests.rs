@@ -1,4 +1,4 @@
-//! Every column that was recorded, read again.
+//! Tests column conversion, mainly against Debezium's output in `recorded.txt`.
 
 use std::fmt::Write as _;
 
@@ -10,7 +10,7 @@ use crate::table::description::{ColumnDescription, TypeDescription};
 
 const RECORDED: &str = include_str!("recorded.txt");
 
-/// What a recording says about a column under one set of options.
+/// Debezium's recorded schema and values for a column under one set of options.
 struct Recorded {
     options: Options,
     schema: Option<String>,
@@ -50,7 +50,7 @@ fn case(block: &str) -> Case {
     };
     for line in lines {
         match (line[0].as_str(), case.recorded.last_mut()) {
-            ("T", _) => case.description.types.push(described(&line)),
+            ("T", _) => case.description.types.push(type_description(&line)),
             ("O", _) => {
                 let pairs = line[1].split(' ').filter_map(|pair| pair.split_once('='));
                 let options = Options::from_pairs(pairs).unwrap().options;
@@ -64,7 +64,7 @@ fn case(block: &str) -> Case {
     case
 }
 
-fn described(line: &[String]) -> TypeDescription {
+fn type_description(line: &[String]) -> TypeDescription {
     let kind = match line[4].as_str() {
         "array" => TypeKind::Array { element: line[5].parse().unwrap() },
         "enum" => TypeKind::Enum { labels: line[5..].to_vec() },
@@ -83,14 +83,14 @@ fn described(line: &[String]) -> TypeDescription {
     TypeDescription { id: line[1].parse().unwrap(), schema: line[2].clone(), name: line[3].clone(), kind }
 }
 
-/// Schemas and values are not escaped once more.
+/// Splits a line into unescaped fields. Recorded schemas and values are stored verbatim, so they are not unescaped.
 fn fields(line: &str) -> Vec<String> {
-    let as_written = match line.as_bytes() {
+    let verbatim_field = match line.as_bytes() {
         [b'S', ..] => 1,
         [b'V', ..] => 2,
         _ => usize::MAX,
     };
-    let field = |(at, text): (usize, &str)| if at == as_written { text.to_owned() } else { unescaped(text) };
+    let field = |(at, text): (usize, &str)| if at == verbatim_field { text.to_owned() } else { unescaped(text) };
     line.split('\t').enumerate().map(field).collect()
 }
 
@@ -99,10 +99,10 @@ fn unescaped(text: &str) -> String {
         return text.to_owned();
     }
     let mut out = String::new();
-    let mut letters = text.chars();
-    while let Some(letter) = letters.next() {
-        out.push(match letter {
-            '\\' => match letters.next().unwrap() {
+    let mut chars = text.chars();
+    while let Some(ch) = chars.next() {
+        out.push(match ch {
+            '\\' => match chars.next().unwrap() {
                 't' => '\t',
                 'n' => '\n',
                 'r' => '\r',
@@ -147,11 +147,11 @@ fn schema_text(schema: &Schema) -> String {
 
 fn quoted(text: &str) -> String {
     let mut out = String::from("\"");
-    for letter in text.chars() {
-        match letter {
-            '"' | '\\' => out.extend(['\\', letter]),
-            '\0'..=' ' if letter != ' ' => write!(out, "\\u{:04x}", u32::from(letter)).unwrap(),
-            _ => out.push(letter),
+    for ch in text.chars() {
+        match ch {
+            '"' | '\\' => out.extend(['\\', ch]),
+            '\0'..=' ' if ch != ' ' => write!(out, "\\u{:04x}", u32::from(ch)).unwrap(),
+            _ => out.push(ch),
         }
     }
     out.push('"');
@@ -162,7 +162,7 @@ fn value_text(value: &Value) -> String {
     let list = |values: &[Value]| values.iter().map(value_text).collect::<Vec<_>>().join(", ");
     match value {
         Value::Null => "null".to_owned(),
-        Value::Boolean(truth) => truth.to_string(),
+        Value::Boolean(value) => value.to_string(),
         Value::Integer(number) => number.to_string(),
         Value::Float32(number) => format!("f32:{:08x}", number.to_bits()),
         Value::Float64(number) => format!("f64:{:016x}", number.to_bits()),
@@ -177,7 +177,7 @@ fn value_text(value: &Value) -> String {
             let entries = entries.iter().map(|(key, value)| format!("{}: {}", value_text(key), value_text(value)));
             format!("{{{}}}", entries.collect::<Vec<_>>().join(", "))
         }
-        Value::Json(_) => unreachable!("no column is one"),
+        Value::Json(_) => unreachable!("columns never convert to Value::Json"),
     }
 }
 
@@ -187,11 +187,11 @@ impl Case {
         ColumnType::new(&column, &self.description, options)
     }
 
-    fn compare(&self, recorded: &Recorded, faults: &mut Vec<String>) {
+    fn compare(&self, recorded: &Recorded, mismatches: &mut Vec<String>) {
         let column_type = self.column_type(&recorded.options);
         let mut compare = |what: &str, ours: String, theirs: &str| {
             if ours != theirs {
-                faults.push(format!("{}: {what}\n  ours   {ours}\n  theirs {theirs}", self.declaration));
+                mismatches.push(format!("{}: {what}\n  walpost  {ours}\n  Debezium {theirs}", self.declaration));
             }
         };
         let schema = schema_text(column_type.schema());
@@ -223,25 +223,25 @@ impl Case {
 }
 
 #[test]
-fn every_recorded_column_has_debeziums_schema_and_values() {
+fn recorded_columns_match_debezium() {
     let cases = cases();
-    let mut faults = Vec::new();
+    let mut mismatches = Vec::new();
     for case in &cases {
         for recorded in &case.recorded {
-            case.compare(recorded, &mut faults);
+            case.compare(recorded, &mut mismatches);
         }
     }
-    assert!(faults.is_empty(), "{} of {} columns\n{}", faults.len(), cases.len(), faults.join("\n"));
+    assert!(mismatches.is_empty(), "{} of {} columns\n{}", mismatches.len(), cases.len(), mismatches.join("\n"));
     assert!(cases.len() > 300);
 }
 
-fn of_built_in(type_id: u32, options: &Options) -> ColumnType {
+fn built_in_column(type_id: u32, options: &Options) -> ColumnType {
     let column = Column { flags: 0, name: "v", type_id, type_modifier: -1 };
     ColumnType::new(&column, &Description::default(), options)
 }
 
 #[test]
-fn a_built_in_type_needs_no_catalogue_and_is_optional_without_one() {
+fn built_in_types_resolve_as_optional_without_catalog() {
     let cases = [
         (23, "int32?"),
         (25, "string?"),
@@ -251,12 +251,12 @@ fn a_built_in_type_needs_no_catalogue_and_is_optional_without_one() {
         (16_384, "string?"),
     ];
     for (type_id, schema) in cases {
-        assert_eq!(schema_text(of_built_in(type_id, &Options::default()).schema()), schema, "{type_id}");
+        assert_eq!(schema_text(built_in_column(type_id, &Options::default()).schema()), schema, "{type_id}");
     }
 }
 
 #[test]
-fn a_domain_over_an_enum_is_read_as_the_enum() {
+fn domain_over_enum_resolves_to_enum() {
     let described = |id, kind| TypeDescription { id, schema: "s".to_owned(), name: format!("t{id}"), kind };
     let domain = TypeKind::Domain { base: 2, type_modifier: -1, not_null: true, default: None };
     let labels = TypeKind::Enum { labels: vec!["sad".to_owned(), "ok".to_owned()] };
@@ -268,7 +268,7 @@ fn a_domain_over_an_enum_is_read_as_the_enum() {
 }
 
 #[test]
-fn a_name_is_lost_as_debezium_loses_it_unless_there_is_no_null() {
+fn name_becomes_null_unless_column_is_not_null() {
     let column =
         ColumnDescription { name: "v".to_owned(), type_id: 19, type_modifier: -1, not_null: true, default: None };
     let required = Description { columns: vec![column], types: Vec::new() };
@@ -281,7 +281,7 @@ fn a_name_is_lost_as_debezium_loses_it_unless_there_is_no_null() {
 }
 
 #[test]
-fn what_passes_as_it_is_is_told_and_is_a_slice_of_the_frame() {
+fn reports_text_form_and_does_not_copy_verbatim_text() {
     let forms = [
         (25, TextForm::Verbatim),
         (3802, TextForm::Verbatim),
@@ -295,15 +295,17 @@ fn what_passes_as_it_is_is_told_and_is_a_slice_of_the_frame() {
         (1009, TextForm::Other),
     ];
     for (type_id, form) in forms {
-        assert_eq!(of_built_in(type_id, &Options::default()).text_form(), form, "{type_id}");
+        assert_eq!(built_in_column(type_id, &Options::default()).text_form(), form, "{type_id}");
     }
     let text = Bytes::from_static(b"as it is");
-    let Ok(Value::String(value)) = of_built_in(25, &Options::default()).read(&text) else { panic!("no string") };
+    let Ok(Value::String(value)) = built_in_column(25, &Options::default()).read(&text) else {
+        panic!("expected a string")
+    };
     assert_eq!(value.as_ptr(), text.as_ptr());
 }
 
 #[test]
-fn a_bytea_is_the_same_whichever_way_the_server_writes_it() {
+fn bytea_value_does_not_depend_on_output_format() {
     let (hex, escape) = (Bytes::from_static(br"\x7b00ff5c"), Bytes::from_static(br"{\000\377\\"));
     let cases = [
         ("bytes", "x'7b00ff5c'"),
@@ -313,7 +315,7 @@ fn a_bytea_is_the_same_whichever_way_the_server_writes_it() {
     ];
     for (mode, expected) in cases {
         let options = Options::from_pairs([("binary.handling.mode", mode)]).unwrap().options;
-        let column_type = of_built_in(17, &options);
+        let column_type = built_in_column(17, &options);
         for text in [&hex, &escape] {
             assert_eq!(column_type.read(text).as_ref().map(value_text), Ok(expected.to_owned()), "{mode}");
         }
@@ -321,7 +323,7 @@ fn a_bytea_is_the_same_whichever_way_the_server_writes_it() {
 }
 
 #[test]
-fn what_has_no_null_in_its_place_is_refused_and_the_refusal_tells_the_kind_and_not_the_value() {
+fn rejects_unrepresentable_value_in_not_null_column() {
     let column = ColumnDescription {
         name: "v".to_owned(),
         type_id: 1700,
@@ -331,24 +333,24 @@ fn what_has_no_null_in_its_place_is_refused_and_the_refusal_tells_the_kind_and_n
     };
     let description = Description { columns: vec![column], types: Vec::new() };
     let column = Column { flags: 0, name: "v", type_id: 1700, type_modifier: 655_366 };
-    let refused = ColumnType::new(&column, &description, &Options::default()).read(&Bytes::from_static(b"NaN"));
-    let sentence = "the value is a numeric that is not a number, which the schema of its column cannot hold";
-    assert_eq!(refused.unwrap_err().to_string(), sentence);
+    let result = ColumnType::new(&column, &description, &Options::default()).read(&Bytes::from_static(b"NaN"));
+    let message = "the value is a numeric that is not a number, which the column's schema cannot represent";
+    assert_eq!(result.unwrap_err().to_string(), message);
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// Texts that were recorded, cut and put together, so that readers come far before they fail.
+    /// Splices fragments of recorded values, so that the parsers get far into the input before they fail.
     #[test]
-    fn no_reader_panics(cuts in proptest::collection::vec((any::<u16>(), any::<u16>(), any::<u8>()), 1..4)) {
+    fn no_reader_panics(fragments in proptest::collection::vec((any::<u16>(), any::<u16>(), any::<u8>()), 1..4)) {
         let cases = cases();
         let texts: Vec<_> = cases.iter().flat_map(|case| &case.recorded).flat_map(|one| &one.values).collect();
         let mut mixed = Vec::new();
-        for (which, end, letter) in cuts {
+        for (which, end, byte) in fragments {
             let text = texts[usize::from(which) % texts.len()].0.as_bytes();
             mixed.extend_from_slice(&text[..usize::from(end) % (text.len() + 1)]);
-            mixed.push(letter);
+            mixed.push(byte);
         }
         let mixed = Bytes::from(mixed);
         for case in &cases {

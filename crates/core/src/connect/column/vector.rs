@@ -1,7 +1,7 @@
-//! pgvector's `vector`, `halfvec` and `sparsevec`.
+//! Converts pgvector's `vector`, `halfvec` and `sparsevec`.
 //!
-//! What Debezium cannot read (it expects a number where `[]` has none, and indexes of a sparse vector within 16 bits) it publishes as
-//! null, with a warning.
+//! Debezium cannot parse an empty vector (`[]`) or a sparse vector whose indexes exceed 16 bits. It logs a warning and
+//! publishes null for those.
 
 use std::str::FromStr;
 
@@ -9,7 +9,7 @@ use super::hash_order::{Key, iteration_order};
 use crate::connect::postgres_text::ValueError;
 use crate::connect::{Field, Schema, SchemaType, Value, logical};
 
-const UNREADABLE: ValueError = ValueError::Unrepresentable { expected: "a vector that Debezium cannot read" };
+const UNREADABLE: ValueError = ValueError::Unrepresentable { expected: "a vector that Debezium cannot parse" };
 
 pub(super) fn double_schema() -> Schema {
     Schema::of(SchemaType::Array(Schema::of(SchemaType::Float64).into())).named(logical::DOUBLE_VECTOR, 1)
@@ -26,12 +26,12 @@ pub(super) fn sparse_schema() -> Schema {
     Schema::of(SchemaType::Struct(fields)).named(logical::SPARSE_DOUBLE_VECTOR, 1).documented("Sparse double vector")
 }
 
-/// A `vector`: `[1,2.5,-3]`.
+/// Converts a `vector`, such as `[1,2.5,-3]`.
 pub(super) fn doubles(text: &[u8]) -> Result<Value, ValueError> {
     numbers(text, Value::Float64)
 }
 
-/// A `halfvec`: `[1,2.5,-3]`.
+/// Converts a `halfvec`, such as `[1,2.5,-3]`.
 pub(super) fn floats(text: &[u8]) -> Result<Value, ValueError> {
     numbers(text, Value::Float32)
 }
@@ -42,7 +42,7 @@ fn numbers<T: FromStr>(text: &[u8], value: impl Fn(T) -> Value) -> Result<Value,
     numbers.collect::<Result<_, _>>().map(Value::Array).map_err(|_| UNREADABLE)
 }
 
-/// A `sparsevec`: `{1:1.5,3:2}/5`.
+/// Converts a `sparsevec`, such as `{1:1.5,3:2}/5`.
 pub(super) fn sparse(text: &[u8]) -> Result<Value, ValueError> {
     std::str::from_utf8(text).ok().and_then(read_sparse).ok_or(UNREADABLE)
 }
@@ -55,7 +55,7 @@ fn read_sparse(text: &str) -> Option<Value> {
         Some((index.parse::<i16>().ok()?, number.parse::<f64>().ok()?))
     });
     let elements = elements.collect::<Option<Vec<_>>>()?;
-    let keys: Vec<Key> = elements.iter().map(|(index, _)| Key::of_number(*index)).collect();
+    let keys: Vec<Key> = elements.iter().map(|(index, _)| Key::from_number(*index)).collect();
     let entry = |at: usize| {
         elements.get(at).map(|(index, number)| (Value::Integer(i64::from(*index)), Value::Float64(*number)))
     };

@@ -3,12 +3,12 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::{GeneralPurpose, STANDARD, URL_SAFE};
 
-/// Appends what `Base64.getEncoder()` writes.
+/// Appends `bytes` in standard Base64, like `Base64.getEncoder()`.
 pub(crate) fn base64(out: &mut Vec<u8>, bytes: &[u8]) {
     encode(out, bytes, &STANDARD);
 }
 
-/// Appends what `Base64.getUrlEncoder()` writes.
+/// Appends `bytes` in URL-safe Base64, like `Base64.getUrlEncoder()`.
 pub(crate) fn base64_url(out: &mut Vec<u8>, bytes: &[u8]) {
     encode(out, bytes, &URL_SAFE);
 }
@@ -26,7 +26,7 @@ mod tests {
     use super::{base64, base64_url};
 
     #[test]
-    fn base64_is_that_of_the_standard() {
+    fn encodes_as_rfc_4648() {
         let cases: [(&[u8], &str); 10] = [
             (b"", ""),
             (b"f", "Zg=="),

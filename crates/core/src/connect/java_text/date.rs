@@ -1,16 +1,17 @@
-//! Dates, as Java writes a `java.util.Date` in a JVM whose time zone is UTC. (Connect writes them in the time zone of its JVM; here
-//! the machine's zone changes no byte.)
+//! Formats a `java.util.Date` as a JVM in the UTC time zone does.
+//!
+//! Connect uses its JVM's time zone. walpost's output does not depend on the host's time zone.
 
 use crate::time::calendar::{Date, FIRST_GREGORIAN_DAY};
 
-const MILLIS_A_DAY: i64 = 86_400_000;
+const MILLIS_PER_DAY: i64 = 86_400_000;
 
-/// Appends what `Date.toString` returns: `Sat Feb 03 04:05:06 UTC 2024`. Years before 1 are counted backwards without a word
-/// about it, and days before 15 October 1582 are those of the Julian calendar, both as in Java.
+/// Appends a date like `Date.toString`: `Sat Feb 03 04:05:06 UTC 2024`. As in Java, years BC have no sign or era, and
+/// dates before 15 October 1582 use the Julian calendar.
 pub(crate) fn date_text(out: &mut Vec<u8>, millis: i64) {
     const WEEKDAYS: [&str; 7] = ["Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed"];
     const MONTHS: [&str; 12] = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
-    let days = millis.div_euclid(MILLIS_A_DAY);
+    let days = millis.div_euclid(MILLIS_PER_DAY);
     let date = if days < FIRST_GREGORIAN_DAY { Date::julian(days) } else { Date::gregorian(days) };
     let pick = |names: &[&'static str], index: i64| {
         usize::try_from(index).ok().and_then(|index| names.get(index).copied()).unwrap_or_default()
@@ -23,17 +24,17 @@ pub(crate) fn date_text(out: &mut Vec<u8>, millis: i64) {
     out.extend_from_slice(text.as_bytes());
 }
 
-/// Appends what Connect's `Values.convertToString` makes of a date: the time alone before 2 January 1970 (a `Time` is such a
-/// date), the date alone at midnight, both elsewhere.
+/// Appends a date like Connect's `Values.convertToString`. It writes only the time before 2 January 1970 (which covers
+/// every Connect `Time`), only the date at midnight, and both otherwise.
 pub(crate) fn iso_text(out: &mut Vec<u8>, millis: i64) {
-    let Date { year, month, day } = Date::gregorian(millis.div_euclid(MILLIS_A_DAY));
+    let Date { year, month, day } = Date::gregorian(millis.div_euclid(MILLIS_PER_DAY));
     let [hour, minute, second, milli] = time_of_day(millis);
     let date = format!("{year:04}-{month:02}-{day:02}");
     let time = format!("{hour:02}:{minute:02}:{second:02}.{milli:03}Z");
     out.extend_from_slice(
         match () {
-            () if millis < MILLIS_A_DAY => time,
-            () if millis % MILLIS_A_DAY == 0 => date,
+            () if millis < MILLIS_PER_DAY => time,
+            () if millis % MILLIS_PER_DAY == 0 => date,
             () => format!("{date}T{time}"),
         }
         .as_bytes(),
@@ -41,7 +42,7 @@ pub(crate) fn iso_text(out: &mut Vec<u8>, millis: i64) {
 }
 
 fn time_of_day(millis: i64) -> [i64; 4] {
-    let millis = millis.rem_euclid(MILLIS_A_DAY);
+    let millis = millis.rem_euclid(MILLIS_PER_DAY);
     [millis / 3_600_000, millis / 60_000 % 60, millis / 1000 % 60, millis % 1000]
 }
 
@@ -49,9 +50,9 @@ fn time_of_day(millis: i64) -> [i64; 4] {
 mod tests {
     use super::{date_text, iso_text};
 
-    /// What a JVM writes.
+    /// The expected strings are a JVM's output.
     #[test]
-    fn a_date_is_written_as_java_writes_it() {
+    fn formats_dates_like_java() {
         let cases = [
             (0, "Thu Jan 01 00:00:00 UTC 1970", "00:00:00.000Z"),
             (1_706_933_106_789, "Sat Feb 03 04:05:06 UTC 2024", "2024-02-03T04:05:06.789Z"),
@@ -82,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn no_number_is_too_large_for_a_date() {
+    fn formats_extreme_dates_without_overflow() {
         for millis in [i64::MIN, i64::MAX] {
             let mut out = Vec::new();
             date_text(&mut out, millis);

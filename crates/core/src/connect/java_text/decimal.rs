@@ -1,11 +1,11 @@
-//! Decimals, as `BigDecimal.toString` writes them and as `BigInteger.toByteArray` gives their digits.
+//! Formats decimals like `BigDecimal.toString`, and their unscaled values like `BigInteger.toByteArray`.
 
 use num_bigint::Sign;
 
 use crate::connect::Decimal;
 
-/// Appends what `BigDecimal.toString` returns: plain digits while nothing but digits stands after the point and no more than
-/// six places of zeros lead, scientific elsewhere (`1E-10`, `1.23E+5`).
+/// Appends a decimal like `BigDecimal.toString`. It uses plain notation if the scale is not negative and the exponent
+/// is at least -6, and scientific notation otherwise (`1E-10`, `1.23E+5`).
 pub(crate) fn decimal_text(out: &mut Vec<u8>, decimal: &Decimal) {
     if decimal.unscaled.sign() == Sign::Minus {
         out.push(b'-');
@@ -27,7 +27,7 @@ pub(crate) fn decimal_text(out: &mut Vec<u8>, decimal: &Decimal) {
     }
 }
 
-/// Appends what `BigDecimal.toPlainString` returns of a decimal whose scale is not negative.
+/// Appends a decimal like `BigDecimal.toPlainString`. The scale must not be negative.
 pub(crate) fn plain_text(out: &mut Vec<u8>, decimal: &Decimal) {
     if decimal.unscaled.sign() == Sign::Minus {
         out.push(b'-');
@@ -35,24 +35,25 @@ pub(crate) fn plain_text(out: &mut Vec<u8>, decimal: &Decimal) {
     plain(out, &decimal.unscaled.magnitude().to_string(), decimal.scale);
 }
 
-/// Digits of which the last `scale` stand after the point. (A format pads no further than 65535.)
+/// Appends `digits` with a decimal point before the last `scale` of them. It pads without `format!`, whose width is
+/// limited to 65535.
 fn plain(out: &mut Vec<u8>, digits: &str, scale: i32) {
     let scale = usize::try_from(scale).unwrap_or(0);
     let zeros = (scale + 1).saturating_sub(digits.len());
-    let (before, behind) = digits.split_at(digits.len().saturating_sub(scale));
-    out.extend_from_slice(before.as_bytes());
+    let (whole, fraction) = digits.split_at(digits.len().saturating_sub(scale));
+    out.extend_from_slice(whole.as_bytes());
     if scale == 0 {
         return;
     }
-    if before.is_empty() {
+    if whole.is_empty() {
         out.push(b'0');
     }
     out.push(b'.');
     out.resize(out.len() + zeros.saturating_sub(1), b'0');
-    out.extend_from_slice(behind.as_bytes());
+    out.extend_from_slice(fraction.as_bytes());
 }
 
-/// The unscaled value in two's complement, big end first, in as few bytes as hold its sign.
+/// Returns the unscaled value in big-endian two's complement, in the fewest bytes that preserve the sign.
 pub(crate) fn unscaled_bytes(decimal: &Decimal) -> Vec<u8> {
     decimal.unscaled.to_signed_bytes_be()
 }
@@ -69,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn plain_digits_have_all_their_zeros() {
+    fn plain_text_keeps_all_zeros() {
         let cases = [
             ("0", 0, "0"),
             ("0", 2, "0.00"),
@@ -89,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_decimal_is_written_as_java_writes_it() {
+    fn formats_decimals_like_java() {
         let cases = [
             (("0", 0), "0"),
             (("0", 3), "0.000"),
@@ -119,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unscaled_value_takes_as_few_bytes_as_hold_its_sign() {
+    fn unscaled_bytes_are_minimal_twos_complement() {
         let cases: [(i64, &[u8]); 8] = [
             (0, &[0]),
             (127, &[0x7F]),

@@ -1,26 +1,27 @@
-//! Floating point, as `Double.toString` and `Float.toString` write it since JDK 19: the fewest digits that give the same number
-//! again, of these the nearest to it, and never fewer than two. (JDK 18 and earlier write a digit too many for some numbers,
-//! `2.0E-3` for `0.002` among them; the difference is Java's.)
+//! Formats floating-point numbers like `Double.toString` and `Float.toString` in JDK 19 and later.
 //!
-//! Digits stand as `123.45` from 10^-3 up to 10^7, and as `1.2345E10` elsewhere.
+//! Java uses the fewest digits that round-trip, but at least two, and picks the candidate closest to the value. JDK 18
+//! and earlier print extra digits for some numbers, so the output also differs between Java versions.
+//!
+//! Magnitudes from 10^-3 up to 10^7 use plain notation (`123.45`). Others use scientific notation (`1.2345E10`).
 
-/// Appends what `Double.toString` returns.
+/// Appends `value` like `Double.toString`.
 pub(crate) fn double_text(out: &mut Vec<u8>, value: f64) {
-    match word(value) {
-        Some(word) => out.extend_from_slice(word),
-        None => lay_out(out, &shortest(value, |text| text.parse() == Ok(value))),
+    match non_finite_name(value) {
+        Some(name) => out.extend_from_slice(name),
+        None => append_java_notation(out, &shortest(value, |text| text.parse() == Ok(value))),
     }
 }
 
-/// Appends what `Float.toString` returns.
+/// Appends `value` like `Float.toString`.
 pub(crate) fn float_text(out: &mut Vec<u8>, value: f32) {
-    match word(f64::from(value)) {
-        Some(word) => out.extend_from_slice(word),
-        None => lay_out(out, &shortest(value, |text| text.parse() == Ok(value))),
+    match non_finite_name(f64::from(value)) {
+        Some(name) => out.extend_from_slice(name),
+        None => append_java_notation(out, &shortest(value, |text| text.parse() == Ok(value))),
     }
 }
 
-const fn word(value: f64) -> Option<&'static [u8]> {
+const fn non_finite_name(value: f64) -> Option<&'static [u8]> {
     match value {
         f64::INFINITY => Some(b"Infinity"),
         f64::NEG_INFINITY => Some(b"-Infinity"),
@@ -29,18 +30,20 @@ const fn word(value: f64) -> Option<&'static [u8]> {
     }
 }
 
-/// The digits in Rust's scientific form, `-1.25e-7`. How many it takes Rust knows too; but of two numbers equally near Java
-/// takes the even one, and one of two digits rather than one (`4.9E-324`, where `5E-324` would do).
-fn shortest(value: impl std::fmt::LowerExp, is_same: impl Fn(&str) -> bool) -> String {
+/// Returns Java's digits for `value` in Rust's scientific notation (`-1.25e-7`).
+///
+/// Rust finds the same number of digits, with two differences: Java breaks ties towards the even digit, and it uses at
+/// least two digits (`4.9E-324`, although `5E-324` round-trips).
+fn shortest(value: impl std::fmt::LowerExp, round_trips: impl Fn(&str) -> bool) -> String {
     let text = format!("{value:e}");
-    let behind_point =
+    let precision =
         text.split_once('e').and_then(|(mantissa, _)| mantissa.split_once('.')).map_or(1, |(_, digits)| digits.len());
-    let nearest = format!("{value:.behind_point$e}");
-    if is_same(&nearest) { nearest } else { text }
+    let nearest = format!("{value:.precision$e}");
+    if round_trips(&nearest) { nearest } else { text }
 }
 
-/// Lays scientific digits out as Java does.
-fn lay_out(out: &mut Vec<u8>, scientific: &str) {
+/// Appends a number that is given in Rust's scientific notation, using Java's notation.
+fn append_java_notation(out: &mut Vec<u8>, scientific: &str) {
     let (mantissa, exponent) = scientific.split_once('e').unwrap_or((scientific, "0"));
     let mantissa = mantissa.strip_prefix('-').inspect(|_| out.push(b'-')).unwrap_or(mantissa);
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, "0"));
@@ -49,9 +52,9 @@ fn lay_out(out: &mut Vec<u8>, scientific: &str) {
     match exponent {
         0..=6 => {
             let digits = format!("{fraction:0<width$}", width = usize::try_from(exponent).unwrap_or(0));
-            let (before, behind) = digits.split_at(usize::try_from(exponent).unwrap_or(0));
-            let behind = or_zero(behind);
-            extend(out, &[whole, before, ".", &behind]);
+            let (before, after) = digits.split_at(usize::try_from(exponent).unwrap_or(0));
+            let after = or_zero(after);
+            extend(out, &[whole, before, ".", &after]);
         }
         -3..0 => {
             let zeros = "0".repeat(usize::try_from(-exponent - 1).unwrap_or(0));
@@ -84,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn a_double_is_written_as_java_writes_it() {
+    fn formats_doubles_like_java() {
         let cases = [
             (0.0, "0.0"),
             (-0.0, "-0.0"),
@@ -128,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_float_is_written_as_java_writes_it() {
+    fn formats_floats_like_java() {
         let cases = [
             (0.1, "0.1"),
             (1.5, "1.5"),

@@ -1,16 +1,17 @@
-//! Strings in JSON, as Jackson writes them.
+//! Escapes JSON strings as Jackson does.
 
-/// Appends a string as Jackson's generator of UTF-8 writes it: `"`, `\` and controls escaped, `/` and U+007F as they are, and a
-/// character beyond the basic plane as an escaped pair of surrogates, in capitals.
+/// Appends a quoted string as Jackson's UTF-8 generator does. It escapes `"`, `\` and control characters, but not `/`
+/// or U+007F. A character outside the Basic Multilingual Plane (BMP) becomes an escaped surrogate pair in uppercase
+/// hex.
 ///
-/// A surrogate without its other half, which Java's strings can hold and the escapes of a JSON document can name, comes here in
-/// the three bytes that UTF-8 would have for it, and leaves as an escape again.
+/// Java strings and JSON escapes can contain unpaired surrogates. `text` holds each of those as a three-byte
+/// UTF-8-style sequence, which this function writes as an escape again.
 pub(crate) fn json_string(out: &mut Vec<u8>, text: &[u8]) {
     quoted(out, text, is_plain);
 }
 
-/// Appends a string as Jackson's generator of characters writes it, whose result is a string again: a character beyond the basic
-/// plane stays as it is.
+/// Appends a quoted string as Jackson's character-based generator does. Unlike [`json_string`], it does not escape
+/// characters outside the BMP.
 pub(crate) fn json_chars(out: &mut Vec<u8>, text: &str) {
     quoted(out, text.as_bytes(), |byte| !byte.is_ascii() || is_plain(byte));
 }
@@ -20,21 +21,21 @@ fn quoted(out: &mut Vec<u8>, text: &[u8], is_plain: impl Fn(u8) -> bool) {
     out.push(b'"');
     let mut rest = text;
     while let Some(plain) = rest.iter().position(|&byte| !is_plain(byte)) {
-        let (before, odd) = rest.split_at(plain);
+        let (before, special) = rest.split_at(plain);
         out.extend_from_slice(before);
-        rest = odd.get(escape(out, odd)..).unwrap_or_default();
+        rest = special.get(escape(out, special)..).unwrap_or_default();
     }
     out.extend_from_slice(rest);
     out.push(b'"');
 }
 
-/// Whether Jackson writes the byte as it is: all of ASCII but controls, `"` and `\`, and characters of two and three bytes, but for
-/// surrogates, which begin with 0xED.
+/// Returns whether the byte can be copied unescaped. The exceptions are control characters, `"`, `\`, the first byte of
+/// a four-byte character, and 0xED, which may start a surrogate.
 const fn is_plain(byte: u8) -> bool {
     !matches!(byte, 0..=0x1F | b'"' | b'\\' | 0xED | 0xF0..)
 }
 
-/// Escapes the first character, where that is needed, and returns how many bytes it has.
+/// Appends the first character of `text`, escaped if necessary, and returns the number of bytes consumed.
 fn escape(out: &mut Vec<u8>, text: &[u8]) -> usize {
     let bits = |byte: u8| u32::from(byte & 0x3F);
     match *text {
@@ -43,9 +44,10 @@ fn escape(out: &mut Vec<u8>, text: &[u8]) -> usize {
             3
         }
         [a @ 0xF0..=0xFF, b, c, d, ..] => {
-            let beyond = (u32::from(a & 7) << 18 | bits(b) << 12 | bits(c) << 6 | bits(d)).saturating_sub(0x1_0000);
-            unicode(out, 0xD800 | beyond >> 10 & 0x3FF);
-            unicode(out, 0xDC00 | beyond & 0x3FF);
+            let supplementary =
+                (u32::from(a & 7) << 18 | bits(b) << 12 | bits(c) << 6 | bits(d)).saturating_sub(0x1_0000);
+            unicode(out, 0xD800 | supplementary >> 10 & 0x3FF);
+            unicode(out, 0xDC00 | supplementary & 0x3FF);
             4
         }
         [byte, ..] => {
@@ -79,14 +81,14 @@ mod tests {
 
     use super::{json_chars, json_string};
 
-    fn written(text: &[u8]) -> String {
+    fn escaped(text: &[u8]) -> String {
         let mut out = Vec::new();
         json_string(&mut out, text);
         String::from_utf8(out).unwrap()
     }
 
     #[test]
-    fn a_string_is_escaped_as_jackson_escapes_it() {
+    fn escapes_strings_like_jackson() {
         let cases: [(&[u8], &str); 9] = [
             (b"", r#""""#),
             (b"just text", r#""just text""#),
@@ -99,12 +101,12 @@ mod tests {
             (b"\xED\xBF\xBF", r#""\uDFFF""#),
         ];
         for (text, expected) in cases {
-            assert_eq!(written(text), expected, "{text:?}");
+            assert_eq!(escaped(text), expected, "{text:?}");
         }
     }
 
     #[test]
-    fn a_string_of_characters_is_escaped_the_same_but_beyond_the_basic_plane() {
+    fn json_chars_does_not_escape_characters_outside_bmp() {
         let cases =
             [("a\"b\\c/d\u{B}\u{7F}é\u{2028}", "\"a\\\"b\\\\c/d\\u000B\u{7F}é\u{2028}\""), ("😀\n", "\"😀\\n\"")];
         for (text, expected) in cases {
@@ -116,7 +118,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn bytes_that_are_no_text_are_no_trouble(bytes in proptest::collection::vec(any::<u8>(), 0..16)) {
+        fn invalid_utf8_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..16)) {
             let mut out = Vec::new();
             json_string(&mut out, &bytes);
             prop_assert!(out.len() >= bytes.len() + 2);

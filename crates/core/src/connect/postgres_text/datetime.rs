@@ -1,39 +1,42 @@
-//! Timestamps, from the ISO form in which the server writes them.
+//! Parses dates, times and timestamps in PostgreSQL's ISO output format.
 //!
-//! "Date/Time Types" in the manual and `datetime.c` (`EncodeDateTime`, `EncodeTimezone`) have that form: a year of at
-//! least four digits, a fraction of at most six, the offset from UTC for the type with time zone (hours, and minutes
-//! and seconds where they are not zero; east is positive), and ` BC` last. There is no year 0, so 1 BC is the year 0 of
-//! the calendar. `timestamp.c` (`EncodeSpecialTimestamp`) writes the two infinities as words. PostgreSQL's years end at
-//! 294276, a few decades after the last microsecond since 1970 that 64 bits can count: what lies between is out of
-//! range here.
+//! "Date/Time Types" in the manual and `datetime.c` (`EncodeDateTime`, `EncodeTimezone`) define the format:
+//!
+//! - The year has at least four digits, and the fraction has at most six.
+//! - Types with a time zone add the UTC offset: hours, then minutes and seconds if they are not zero. East is positive.
+//! - ` BC` comes last. PostgreSQL has no year 0, so 1 BC is the astronomical year 0.
+//! - The infinities are `infinity` and `-infinity` (`EncodeSpecialTimestamp` in `timestamp.c`).
+//!
+//! PostgreSQL's timestamps end in the year 294276, a few decades after a 64-bit count of microseconds since 1970
+//! overflows. [`PointInTime`] cannot represent those last decades, so they are out of range.
 
 use super::ValueError;
 use crate::time::Timestamp;
 use crate::time::calendar::Date;
 
-/// A `timestamp` or `timestamptz`. The order is that of PostgreSQL.
+/// A `timestamp` or `timestamptz` value. Values sort as they do in PostgreSQL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum PointInTime {
     /// `-infinity`
     NegativeInfinity,
-    /// Microseconds since 1970-01-01 00:00: in UTC for a `timestamptz`, by the wall's clock for a `timestamp`.
+    /// Microseconds since 1970-01-01 00:00, in UTC for a `timestamptz` and in wall-clock time for a `timestamp`.
     UnixMicros(i64),
     /// `infinity`
     Infinity,
 }
 
-/// Reads a `timestamp without time zone`, such as `2019-03-24 20:52:59.123456`.
+/// Parses a `timestamp without time zone`, such as `2019-03-24 20:52:59.123456`.
 ///
 /// # Errors
-/// [`ValueError`], when the text is not of the ISO form, or beyond what 64 bits of microseconds hold.
+/// Returns a [`ValueError`] if the text is not in ISO format or the microseconds do not fit in 64 bits.
 pub fn parse_timestamp(text: &[u8]) -> Result<PointInTime, ValueError> {
     parse(text, "a timestamp without time zone in the ISO style", |_| Some(0))
 }
 
-/// Reads a `timestamp with time zone`, such as `2019-03-24 20:52:59.1+00`. An offset other than UTC's is reckoned in.
+/// Parses a `timestamp with time zone`, such as `2019-03-24 20:52:59.1+00`, and converts it to UTC.
 ///
 /// # Errors
-/// [`ValueError`], when the text is not of the ISO form, or beyond what 64 bits of microseconds hold.
+/// Returns a [`ValueError`] if the text is not in ISO format or the microseconds do not fit in 64 bits.
 pub fn parse_timestamptz(text: &[u8]) -> Result<PointInTime, ValueError> {
     parse(text, "a timestamp with time zone in the ISO style", |scanner| scanner.offset_from_utc())
 }
@@ -68,39 +71,39 @@ fn parse(
     }
 }
 
-/// A date or a time of a date, in the parts that the text names.
+/// A date or timestamp as calendar fields, or an infinity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Civil {
     /// `-infinity`
     NegativeInfinity,
-    /// Any other.
+    /// A finite value.
     At(LocalTime),
     /// `infinity`
     Infinity,
 }
 
-/// Reads a `timestamp without time zone` of any year.
+/// Parses a `timestamp without time zone` of any year.
 ///
 /// # Errors
-/// [`ValueError::Malformed`], when the text is not of the ISO form.
+/// Returns [`ValueError::Malformed`] if the text is not in ISO format.
 pub(crate) fn civil_timestamp(text: &[u8]) -> Result<Civil, ValueError> {
     parse_civil(text, "a timestamp without time zone in the ISO style", |scanner| scanner.local_time(|_| Some(0)))
 }
 
-/// Reads a `timestamp with time zone` of any year.
+/// Parses a `timestamp with time zone` of any year.
 ///
 /// # Errors
-/// [`ValueError::Malformed`], when the text is not of the ISO form.
+/// Returns [`ValueError::Malformed`] if the text is not in ISO format.
 pub(crate) fn civil_timestamptz(text: &[u8]) -> Result<Civil, ValueError> {
     parse_civil(text, "a timestamp with time zone in the ISO style", |scanner| {
         scanner.local_time(|scanner| scanner.offset_from_utc())
     })
 }
 
-/// Reads a `date`.
+/// Parses a `date`.
 ///
 /// # Errors
-/// [`ValueError::Malformed`], when the text is not of the ISO form.
+/// Returns [`ValueError::Malformed`] if the text is not in ISO format.
 pub(crate) fn civil_date(text: &[u8]) -> Result<Civil, ValueError> {
     parse_civil(text, "a date in the ISO style", |scanner| {
         let date = scanner.date()?;
@@ -108,8 +111,8 @@ pub(crate) fn civil_date(text: &[u8]) -> Result<Civil, ValueError> {
     })
 }
 
-/// Reads a date with a time, an offset and an era, each of which may be missing: what stands in a DEFAULT.
-pub(crate) fn civil_of_any_form(text: &[u8]) -> Result<Civil, ValueError> {
+/// Parses a date with an optional time, UTC offset and era, as found in a column's DEFAULT.
+pub(crate) fn civil_default(text: &[u8]) -> Result<Civil, ValueError> {
     parse_civil(text, "a date in the ISO style", |scanner| {
         let date = scanner.date()?;
         let (second, microsecond) = match scanner.rest.strip_prefix(b" ") {
@@ -124,18 +127,18 @@ pub(crate) fn civil_of_any_form(text: &[u8]) -> Result<Civil, ValueError> {
     })
 }
 
-/// Reads a `time without time zone`: microseconds since midnight, up to and with 24:00.
+/// Parses a `time without time zone` into microseconds since midnight. 24:00 is valid.
 ///
 /// # Errors
-/// [`ValueError::Malformed`], when the text is not of the ISO form.
+/// Returns [`ValueError::Malformed`] if the text is not in ISO format.
 pub(crate) fn parse_time(text: &[u8]) -> Result<i64, ValueError> {
     time_of_day(text, "a time without time zone", |_| Some(0)).map(|(micros, _)| micros)
 }
 
-/// Reads a `time with time zone`: microseconds since midnight and seconds east of UTC.
+/// Parses a `time with time zone` into microseconds since midnight and seconds east of UTC.
 ///
 /// # Errors
-/// [`ValueError::Malformed`], when the text is not of the ISO form.
+/// Returns [`ValueError::Malformed`] if the text is not in ISO format.
 pub(crate) fn parse_timetz(text: &[u8]) -> Result<(i64, i64), ValueError> {
     time_of_day(text, "a time with time zone", |scanner| scanner.offset_from_utc())
 }
@@ -172,20 +175,20 @@ fn parse_civil(
     let Some(local) = local.filter(|_| scanner.rest.is_empty()) else {
         return Err(ValueError::Malformed { expected, offset });
     };
-    if !local.is_in_calendar() {
+    if !local.is_valid_date() {
         return Err(ValueError::Malformed { expected, offset: 0 });
     }
     Ok(Civil::At(local))
 }
 
-/// What the text says, each part within its own bounds.
+/// The fields of a parsed date or timestamp. Each field is within its own range, but the month may not have the day.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct LocalTime {
-    /// Counted through: 0 is 1 BC.
+    /// The astronomical year, in which 0 is 1 BC.
     pub(crate) year: i64,
     pub(crate) month: i64,
     pub(crate) day: i64,
-    /// Of the day.
+    /// Seconds since midnight.
     pub(crate) second: i64,
     pub(crate) microsecond: i64,
     /// Seconds east of UTC.
@@ -193,8 +196,8 @@ pub(crate) struct LocalTime {
 }
 
 impl LocalTime {
-    /// Whether the month has that day.
-    pub(crate) const fn is_in_calendar(&self) -> bool {
+    /// Returns whether the day exists in the month.
+    pub(crate) const fn is_valid_date(&self) -> bool {
         let is_leap = self.year % 4 == 0 && (self.year % 100 != 0 || self.year % 400 == 0);
         let last = match self.month {
             2 if is_leap => 29,
@@ -215,39 +218,40 @@ impl LocalTime {
         self.date().gregorian_days()
     }
 
-    /// The products stay far below 64 bits up to the last: a year has at most six digits.
+    /// Returns the microseconds since 1970-01-01 00:00 UTC, or `None` on overflow. Only the last step can overflow,
+    /// because a timestamp's year has at most six digits.
     fn unix_micros(&self) -> Option<i64> {
         let seconds = self.unix_days() * 86_400 + self.second - self.offset_from_utc;
         i64::try_from(i128::from(seconds) * 1_000_000 + i128::from(self.microsecond)).ok()
     }
 }
 
-/// What is left of the text.
+/// A cursor over the unparsed text.
 struct Scanner<'a> {
     rest: &'a [u8],
 }
 
 impl Scanner<'_> {
     fn local_time(&mut self, offset_from_utc: impl FnOnce(&mut Self) -> Option<i64>) -> Option<LocalTime> {
-        let date = self.dated(4..=6)?;
+        let date = self.year_month_day(4..=6)?;
         let (second, microsecond) = self.after(b" ")?.time_of_day(23)?;
         let offset_from_utc = offset_from_utc(self)?;
         self.era(LocalTime { second, microsecond, offset_from_utc, ..date })
     }
 
-    /// A date alone may lie further ahead than a timestamp.
+    /// Parses a date. Its year may have seven digits, because `date` has a larger range than `timestamp`.
     fn date(&mut self) -> Option<LocalTime> {
-        self.dated(4..=7)
+        self.year_month_day(4..=7)
     }
 
-    fn dated(&mut self, digits_of_year: std::ops::RangeInclusive<usize>) -> Option<LocalTime> {
-        let year = self.digits(digits_of_year)?;
+    fn year_month_day(&mut self, year_digits: std::ops::RangeInclusive<usize>) -> Option<LocalTime> {
+        let year = self.digits(year_digits)?;
         let month = self.after(b"-")?.two_digits(1..=12)?;
         let day = self.after(b"-")?.two_digits(1..=31)?;
         Some(LocalTime { year, month, day, second: 0, microsecond: 0, offset_from_utc: 0 })
     }
 
-    /// The second of the day and the microsecond of the second.
+    /// Parses a time into seconds since midnight and the microseconds within that second.
     fn time_of_day(&mut self, last_hour: i64) -> Option<(i64, i64)> {
         let hour = self.two_digits(0..=last_hour)?;
         let minute = self.after(b":")?.two_digits(0..=59)?;
@@ -255,10 +259,10 @@ impl Scanner<'_> {
         Some((hour * 3600 + minute * 60 + second, self.fraction()?))
     }
 
-    /// Counts the year through, now that all has been read that stands before the era.
+    /// Parses the optional ` BC` suffix and converts the year to an astronomical year.
     fn era(&mut self, local: LocalTime) -> Option<LocalTime> {
-        let is_before_christ = self.after(b" BC").is_some();
-        let year = match (local.year, is_before_christ) {
+        let is_bc = self.after(b" BC").is_some();
+        let year = match (local.year, is_bc) {
             (0, _) => return None,
             (year, true) => 1 - year,
             (year, false) => year,
@@ -266,7 +270,7 @@ impl Scanner<'_> {
         Some(LocalTime { year, ..local })
     }
 
-    /// Microseconds; none are there without a point.
+    /// Parses optional fractional seconds into microseconds.
     fn fraction(&mut self) -> Option<i64> {
         if self.after(b".").is_none() {
             return Some(0);
@@ -277,7 +281,7 @@ impl Scanner<'_> {
         Some(digits * 10_i64.pow(6_u32.saturating_sub(count)))
     }
 
-    /// Seconds east of UTC.
+    /// Parses a UTC offset into seconds east of UTC.
     fn offset_from_utc(&mut self) -> Option<i64> {
         let sign = if self.after(b"+").is_some() { 1 } else { self.after(b"-").map(|_| -1)? };
         let mut offset = self.two_digits(0..=15)? * 3600;
@@ -288,7 +292,7 @@ impl Scanner<'_> {
         Some(sign * offset)
     }
 
-    /// Takes what has to come next.
+    /// Consumes `literal`, or returns `None` if the text does not continue with it.
     fn after(&mut self, literal: &[u8]) -> Option<&mut Self> {
         self.rest = self.rest.strip_prefix(literal)?;
         Some(self)
@@ -303,10 +307,10 @@ impl Scanner<'_> {
         number
     }
 
-    /// Takes as many digits as there are, if there are as many as there may be.
+    /// Consumes a run of digits, or returns `None` if its length is not in `count`.
     fn digits(&mut self, count: std::ops::RangeInclusive<usize>) -> Option<i64> {
-        let there = self.rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
-        let (digits, rest) = self.rest.split_at_checked(there).filter(|_| count.contains(&there))?;
+        let length = self.rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
+        let (digits, rest) = self.rest.split_at_checked(length).filter(|_| count.contains(&length))?;
         self.rest = rest;
         Some(digits.iter().fold(0, |sum, digit| sum * 10 + i64::from(digit - b'0')))
     }
@@ -317,7 +321,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_timestamp_is_microseconds_since_the_unix_epoch() {
+    fn parses_timestamp_as_unix_micros() {
         let cases = [
             ("1970-01-01 00:00:00", 0),
             ("1970-01-01 00:00:00.000001", 1),
@@ -341,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn a_timestamp_with_time_zone_is_in_utc_whatever_its_offset() {
+    fn converts_timestamptz_to_utc() {
         let cases = [
             ("2019-03-24 20:52:59+00", 1_553_460_779_000_000),
             ("2019-03-24 20:52:59.1+00", 1_553_460_779_100_000),
@@ -357,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn infinity_lies_beyond_every_point_in_time() {
+    fn infinities_sort_outside_finite_values() {
         for parse in [parse_timestamp, parse_timestamptz] {
             assert_eq!(parse(b"infinity"), Ok(PointInTime::Infinity));
             assert_eq!(parse(b"-infinity"), Ok(PointInTime::NegativeInfinity));
@@ -367,15 +371,15 @@ mod tests {
     }
 
     #[test]
-    fn a_timestamp_beyond_what_64_bits_hold_is_out_of_range() {
+    fn rejects_timestamp_that_overflows_64_bits() {
         for text in ["294247-01-10 04:00:54.775808", "294276-12-31 23:59:59.999999", "999999-12-31 23:59:59"] {
-            let refused = parse_timestamp(text.as_bytes());
-            assert!(matches!(refused, Err(ValueError::OutOfRange { .. })), "{text}: {refused:?}");
+            let result = parse_timestamp(text.as_bytes());
+            assert!(matches!(result, Err(ValueError::OutOfRange { .. })), "{text}: {result:?}");
         }
     }
 
     #[test]
-    fn what_is_not_a_timestamp_of_the_iso_style_is_refused_where_it_stops_making_sense() {
+    fn rejects_malformed_timestamp_with_offset() {
         let cases = [
             ("", 0),
             ("now", 0),
@@ -411,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn a_timestamp_with_time_zone_needs_its_offset() {
+    fn timestamptz_requires_valid_utc_offset() {
         let cases = [
             ("2019-03-24 20:52:59", 19),
             ("2019-03-24 20:52:59Z", 19),
@@ -428,7 +432,7 @@ mod tests {
     }
 
     #[test]
-    fn days_are_counted_as_a_calendar_on_the_wall_counts_them() {
+    fn day_count_matches_gregorian_calendar() {
         let mut expected = -62_135_596_800_000_000;
         for year in 1..=2400 {
             let is_leap = year % 400 == 0 || (year % 4 == 0 && year % 100 != 0);
@@ -441,8 +445,8 @@ mod tests {
                     assert_eq!(parse_timestamp(text.as_bytes()), Ok(PointInTime::UnixMicros(micros)), "{text}");
                 }
                 expected += days * 86_400_000_000;
-                let beyond = format!("{year:04}-{month:02}-{:02} 00:00:00", days + 1);
-                assert!(parse_timestamp(beyond.as_bytes()).is_err(), "{beyond}");
+                let invalid = format!("{year:04}-{month:02}-{:02} 00:00:00", days + 1);
+                assert!(parse_timestamp(invalid.as_bytes()).is_err(), "{invalid}");
             }
         }
     }
@@ -464,7 +468,7 @@ mod tests {
     }
 
     #[test]
-    fn a_date_is_days_since_the_unix_epoch_in_years_of_up_to_seven_digits() {
+    fn parses_dates_with_up_to_seven_year_digits() {
         let cases = [
             ("1970-01-01", Some(0)),
             ("0044-03-15 BC", Some(-735_160)),
@@ -482,7 +486,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_goes_up_to_24_hours_and_may_have_an_offset() {
+    fn parses_time_and_timetz() {
         let malformed = |expected, offset| ValueError::Malformed { expected, offset };
         let cases = [
             ("00:00:00", Ok(0)),

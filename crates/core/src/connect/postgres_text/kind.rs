@@ -1,12 +1,12 @@
-//! What a column holds, as far as its type tells without a look into the catalogue.
+//! Classifies a column's type by its OID alone, without a catalog lookup.
 //!
-//! It decides which reader a value goes to and reads none itself. Of a type that it does not name it keeps the OID and guesses nothing.
+//! The kind selects the parser for a value. An unrecognized type keeps its OID.
 
 use std::fmt;
 
 use super::oid;
 
-/// What a column holds, as far as its type's OID tells.
+/// A column's type, as determined from the type's OID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Kind {
     /// `boolean`
@@ -17,14 +17,14 @@ pub enum Kind {
     Int4,
     /// `bigint`
     Int8,
-    /// `text`, `character varying`, `character(n)`, `name`, `"char"`, `xml`, `inet`, `cidr` and `macaddr`: what PostgreSQL
-    /// writes is what the value is.
+    /// `text`, `character varying`, `character(n)`, `name`, `"char"`, `xml`, `inet`, `cidr` and `macaddr`. PostgreSQL's
+    /// text output is the value.
     Text,
     /// `uuid`
     Uuid,
     /// `json`: the text as it was inserted.
     Json,
-    /// `jsonb`: the server's own rendering.
+    /// `jsonb`: the server's normalized text.
     Jsonb,
     /// `bytea`
     Bytea,
@@ -32,13 +32,13 @@ pub enum Kind {
     Timestamp,
     /// `timestamp with time zone`
     Timestamptz,
-    /// Any other type, by its OID. Those of extensions (citext, hstore, …) and enums differ from database to database, and so do
-    /// those of domains, in whose place the catalog puts the base type where it can be read.
+    /// Any other type, with its OID. The OIDs of extension types (citext, hstore, …), enums and domains differ between
+    /// databases. A domain is replaced by its base type if the catalog can be read.
     Other(u32),
 }
 
 impl Kind {
-    /// The kind of the type with this OID.
+    /// Returns the kind of the type with this OID.
     #[must_use]
     pub const fn of(type_id: u32) -> Self {
         match type_id {
@@ -58,8 +58,8 @@ impl Kind {
         }
     }
 
-    /// Whether its text form is taken for its value: text in any sense, and every type that is not built in (an enum,
-    /// citext), as Debezium takes enums and citext.
+    /// Returns whether the text format is used as the value. That is true for text, UUID and JSON types. It is also
+    /// true for every type that is not built in, because Debezium treats enums and citext as text.
     #[must_use]
     pub const fn is_textual(self) -> bool {
         match self {
@@ -75,18 +75,18 @@ impl Kind {
         }
     }
 
-    /// Whether it is a whole number.
+    /// Returns whether this is an integer type.
     #[must_use]
     pub const fn is_integer(self) -> bool {
         matches!(self, Self::Int2 | Self::Int4 | Self::Int8)
     }
 }
 
-/// The first OID that a type which is not built in can have (`FirstNormalObjectId` in `transam.h`).
+/// The lowest OID that a user-defined type can have (`FirstNormalObjectId` in `transam.h`).
 const FIRST_NORMAL_OID: u32 = 16384;
 
 impl fmt::Display for Kind {
-    /// As SQL names the type.
+    /// Writes the type's SQL name.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Boolean => "boolean",
@@ -110,14 +110,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn types_beyond_the_built_in_range_are_text() {
+    fn user_defined_types_are_textual() {
         for (type_id, is_textual) in [(16383, false), (16384, true), (u32::MAX, true), (1700, false), (869, true)] {
             assert_eq!(Kind::of(type_id).is_textual(), is_textual, "{type_id}");
         }
     }
 
     #[test]
-    fn a_kind_is_known_by_the_oid_of_its_type() {
+    fn maps_oids_to_kinds() {
         let cases = [
             (16, Kind::Boolean, "boolean"),
             (17, Kind::Bytea, "bytea"),

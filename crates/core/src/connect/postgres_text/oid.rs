@@ -1,6 +1,6 @@
-//! OIDs of built-in types, as `src/include/catalog/pg_type.dat` has them; they never change.
+//! OIDs of built-in types, from `src/include/catalog/pg_type.dat`. They never change.
 //!
-//! Types that are not built in have another OID in every database, and are not here.
+//! Other types are not listed, because their OIDs differ between databases.
 
 /// `boolean`
 pub const BOOL: u32 = 16;
@@ -93,7 +93,7 @@ pub const DATERANGE: u32 = 3912;
 /// `int8range`
 pub const INT8RANGE: u32 = 3926;
 
-/// The OID of the type that the catalogue has under this name, if it is one of these.
+/// Returns the OID for a `pg_type` name, or `None` if the name is not one of the common types recognized here.
 #[must_use]
 pub fn of_name(name: &str) -> Option<u32> {
     Some(match name {
