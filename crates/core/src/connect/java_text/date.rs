@@ -1,16 +1,18 @@
-//! Dates, as Java writes a `java.util.Date` in a JVM whose time zone is UTC. (Connect writes them in the time zone of its JVM; here
-//! the machine's zone changes no byte.)
+//! Formats a `java.util.Date` as a JVM in the UTC time zone does.
+//!
+//! Connect uses its JVM's time zone. walpost's output does not depend on the host's time zone.
 
-const MILLIS_A_DAY: i64 = 86_400_000;
+use crate::time::calendar::{Date, FIRST_GREGORIAN_DAY};
 
-/// Appends what `Date.toString` returns: `Sat Feb 03 04:05:06 UTC 2024`. Years before 1 are counted backwards without a word
-/// about it, and days before 15 October 1582 are those of the Julian calendar, both as in Java.
+const MILLIS_PER_DAY: i64 = 86_400_000;
+
+/// Appends a date like `Date.toString`: `Sat Feb 03 04:05:06 UTC 2024`. As in Java, years BC have no sign or era, and
+/// dates before 15 October 1582 use the Julian calendar.
 pub(crate) fn date_text(out: &mut Vec<u8>, millis: i64) {
     const WEEKDAYS: [&str; 7] = ["Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed"];
     const MONTHS: [&str; 12] = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
-    const FIRST_GREGORIAN_DAY: i64 = -141_427;
-    let days = millis.div_euclid(MILLIS_A_DAY);
-    let date = if days < FIRST_GREGORIAN_DAY { julian(days) } else { gregorian(days) };
+    let days = millis.div_euclid(MILLIS_PER_DAY);
+    let date = if days < FIRST_GREGORIAN_DAY { Date::julian(days) } else { Date::gregorian(days) };
     let pick = |names: &[&'static str], index: i64| {
         usize::try_from(index).ok().and_then(|index| names.get(index).copied()).unwrap_or_default()
     };
@@ -22,17 +24,17 @@ pub(crate) fn date_text(out: &mut Vec<u8>, millis: i64) {
     out.extend_from_slice(text.as_bytes());
 }
 
-/// Appends what Connect's `Values.convertToString` makes of a date: the time alone before 2 January 1970 (a `Time` is such a
-/// date), the date alone at midnight, both elsewhere.
+/// Appends a date like Connect's `Values.convertToString`. It writes only the time before 2 January 1970 (which covers
+/// every Connect `Time`), only the date at midnight, and both otherwise.
 pub(crate) fn iso_text(out: &mut Vec<u8>, millis: i64) {
-    let Date { year, month, day } = gregorian(millis.div_euclid(MILLIS_A_DAY));
+    let Date { year, month, day } = Date::gregorian(millis.div_euclid(MILLIS_PER_DAY));
     let [hour, minute, second, milli] = time_of_day(millis);
     let date = format!("{year:04}-{month:02}-{day:02}");
     let time = format!("{hour:02}:{minute:02}:{second:02}.{milli:03}Z");
     out.extend_from_slice(
         match () {
-            () if millis < MILLIS_A_DAY => time,
-            () if millis % MILLIS_A_DAY == 0 => date,
+            () if millis < MILLIS_PER_DAY => time,
+            () if millis % MILLIS_PER_DAY == 0 => date,
             () => format!("{date}T{time}"),
         }
         .as_bytes(),
@@ -40,51 +42,17 @@ pub(crate) fn iso_text(out: &mut Vec<u8>, millis: i64) {
 }
 
 fn time_of_day(millis: i64) -> [i64; 4] {
-    let millis = millis.rem_euclid(MILLIS_A_DAY);
+    let millis = millis.rem_euclid(MILLIS_PER_DAY);
     [millis / 3_600_000, millis / 60_000 % 60, millis / 1000 % 60, millis % 1000]
-}
-
-/// A day of a calendar; the year 0 is 1 BC.
-struct Date {
-    year: i64,
-    month: i64,
-    day: i64,
-}
-
-/// Years are taken to begin in March, so that the leap day is the last one.
-fn gregorian(days_since_1970: i64) -> Date {
-    const DAYS_IN_400_YEARS: i64 = 146_097;
-    const MARCH_OF_YEAR_0_TO_1970: i64 = 719_468;
-    let days = days_since_1970 + MARCH_OF_YEAR_0_TO_1970;
-    let day_of_era = days.rem_euclid(DAYS_IN_400_YEARS);
-    let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    from_march(days.div_euclid(DAYS_IN_400_YEARS) * 400 + year_of_era, day_of_year)
-}
-
-fn julian(days_since_1970: i64) -> Date {
-    const DAYS_IN_4_YEARS: i64 = 1461;
-    const MARCH_OF_YEAR_0_TO_1970: i64 = 719_470;
-    let days = days_since_1970 + MARCH_OF_YEAR_0_TO_1970;
-    let day_of_era = days.rem_euclid(DAYS_IN_4_YEARS);
-    let year_of_era = (day_of_era - day_of_era / 1460) / 365;
-    from_march(days.div_euclid(DAYS_IN_4_YEARS) * 4 + year_of_era, day_of_era - 365 * year_of_era)
-}
-
-/// The lengths of the months from March on repeat every five (153 days).
-const fn from_march(year: i64, day_of_year: i64) -> Date {
-    let month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * month + 2) / 5 + 1;
-    if month < 10 { Date { year, month: month + 3, day } } else { Date { year: year + 1, month: month - 9, day } }
 }
 
 #[cfg(test)]
 mod tests {
     use super::{date_text, iso_text};
 
-    /// What a JVM writes.
+    /// The expected strings are a JVM's output.
     #[test]
-    fn a_date_is_written_as_java_writes_it() {
+    fn formats_dates_like_java() {
         let cases = [
             (0, "Thu Jan 01 00:00:00 UTC 1970", "00:00:00.000Z"),
             (1_706_933_106_789, "Sat Feb 03 04:05:06 UTC 2024", "2024-02-03T04:05:06.789Z"),
@@ -115,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn no_number_is_too_large_for_a_date() {
+    fn formats_extreme_dates_without_overflow() {
         for millis in [i64::MIN, i64::MAX] {
             let mut out = Vec::new();
             date_text(&mut out, millis);
