@@ -1,7 +1,7 @@
-//! What walpost knows of Debezium's configuration: one table with an entry an option, which the page `docs/debezium.md` is rendered from
-//! and the importer goes by, so that they cannot disagree.
+//! Debezium's configuration options, and the importer that converts them.
 //!
-//! The router's own options are not in it: `walpost-core` has them, with their former names.
+//! One table has an entry for each option. Both `docs/debezium.md` and the importer use that table, so they cannot
+//! disagree. The router's options and their old names are defined in `walpost-core` instead.
 
 pub(crate) mod import;
 pub mod options;

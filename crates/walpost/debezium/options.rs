@@ -1,4 +1,4 @@
-//! The table of options: what each was for, which versions of Debezium knew it, and what becomes of it here.
+//! The table of Debezium's options, with their defaults, versions and support in walpost.
 
 mod capture;
 mod connect;
@@ -11,26 +11,26 @@ use walpost_core::util::nearest::nearest;
 #[doc(hidden)]
 pub use crate::compat::in_debezium_options::*;
 
-/// The prefix of a key that the importer writes so that the file is refused until the user has made a decision.
+/// The prefix of a key that the importer writes to make walpost reject the file until the user has decided.
 pub(crate) const DECIDE_PREFIX: &str = "decide.";
 
-/// What becomes of an option.
+/// How walpost supports an option.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Support {
-    /// It means the same here.
+    /// The option has the same meaning in walpost.
     Same,
-    /// What it is for is done otherwise here, for the reason that the note gives.
+    /// walpost achieves the option's purpose in another way, which the note explains.
     Better,
-    /// What it is for does not arise here.
+    /// walpost does not need the option.
     Needless,
-    /// It cannot be had here, and what consumers get of the outbox is the same without it.
+    /// The option is not supported, but consumers get the same outbox records without it.
     Cannot,
-    /// It cannot be had here, and consumers would get other records: somebody has to decide.
+    /// The option is not supported, and consumers would get different records. The user must decide what to do.
     Decide,
 }
 
 impl Support {
-    /// The word for it in tables and comments.
+    /// Returns the label used in the generated tables.
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
@@ -43,25 +43,25 @@ impl Support {
     }
 }
 
-/// One option, or a family of them.
+/// One option, or a family of options that match a pattern.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Entry {
-    /// Its name, in which `*` stands for one or more characters.
+    /// The option's name. `*` matches one or more characters.
     pub name: &'static str,
-    /// Its default; empty where it has none.
+    /// The default value, or empty if there is none.
     pub default: &'static str,
-    /// The first version that knew it (`0.9` stands for all earlier ones too); empty for what is Kafka's.
+    /// The first Debezium version with this option (`0.9` includes earlier versions). Empty for Kafka's options.
     pub since: &'static str,
-    /// The last version that knew it; empty where the newest does.
+    /// The last Debezium version with this option. Empty if the latest version still has it.
     pub until: &'static str,
-    /// What becomes of it.
+    /// How walpost supports the option.
     pub fate: Support,
-    /// A sentence about that.
+    /// A short explanation for users. It appears in `docs/debezium.md` and in imported files.
     pub note: &'static str,
 }
 
 impl Entry {
-    /// Whether this is the entry of an option of that name.
+    /// Returns whether this entry matches the option `name`.
     #[must_use]
     pub fn covers(&self, name: &str) -> bool {
         let mut parts = self.name.split('*');
@@ -70,16 +70,16 @@ impl Entry {
         let Some((last, middle)) = parts.split_last() else { return rest.is_empty() };
         let mut rest = rest;
         for part in middle {
-            // What a `*` stands for is never empty.
+            // A `*` must match at least one character.
             let Some(at) = rest.char_indices().skip(1).find_map(|(at, _)| rest.get(at..)?.strip_prefix(part)) else {
                 return false;
             };
             rest = at;
         }
-        rest.strip_suffix(last).is_some_and(|stands_for| !stands_for.is_empty())
+        rest.strip_suffix(last).is_some_and(|matched| !matched.is_empty())
     }
 
-    /// Which versions knew it, for people.
+    /// Formats the range of Debezium versions that have this option.
     #[must_use]
     pub fn versions(&self) -> String {
         match (self.since, self.until) {
@@ -91,35 +91,35 @@ impl Entry {
     }
 }
 
-/// Entries that belong together.
+/// Related entries, which form one section of `docs/debezium.md`.
 #[derive(Debug, Clone, Copy)]
 pub struct Group {
-    /// The heading.
+    /// The section's heading.
     pub title: &'static str,
-    /// What stands in front of the names in a configuration.
+    /// The prefix that the option names have in a connector's configuration.
     pub prefix: &'static str,
-    /// A paragraph.
+    /// The section's introduction. May be empty.
     pub about: &'static str,
-    /// The entries.
+    /// The options in this group.
     pub entries: &'static [Entry],
 }
 
-/// Defines entries, one a line: name, default, versions, fate, note.
+/// Defines entries, each as: name, default, versions, support, note.
 macro_rules! entries {
-    ($( $name:literal, $default:literal, $since:literal .. $until:literal, $fate:ident: $note:literal; )+) => {
+    ($( $name:literal, $default:literal, $since:literal .. $until:literal, $support:ident: $note:literal; )+) => {
         &[$( $crate::debezium::options::Entry {
             name: $name,
             default: $default,
             since: $since,
             until: $until,
-            fate: $crate::debezium::options::Support::$fate,
+            fate: $crate::debezium::options::Support::$support,
             note: $note,
         }, )+]
     };
 }
 use entries;
 
-/// Every group that may stand in a connector's configuration, in the order of the page.
+/// The options of a connector, in the order of `docs/debezium.md`.
 pub static CONNECTOR: &[Group] = &[
     connector::DATABASE,
     connector::SLOT,
@@ -132,31 +132,35 @@ pub static CONNECTOR: &[Group] = &[
     connect::CONVERTERS,
 ];
 
-/// What may stand in a worker's configuration besides.
+/// The options that only a Kafka Connect worker has.
 pub static WORKER: &[Group] = &[connect::WORKER];
 
 /// The properties of Kafka's Java producer.
 pub static PRODUCER: &[Group] = &[producer::PRODUCER];
 
-/// What may stand in the configuration of Debezium Server besides.
+/// The options that only Debezium Server has.
 pub static SERVER: &[Group] = &[server::SERVER];
 
-/// Transformations that may stand beside the router.
+/// The transformations that a connector's chain may contain.
 pub static TRANSFORMS: &[Group] = &[connect::TRANSFORMS];
 
-/// Every group.
+/// Returns all groups.
 pub fn groups() -> impl Iterator<Item = &'static Group> {
     [CONNECTOR, WORKER, PRODUCER, SERVER, TRANSFORMS].into_iter().flatten()
 }
 
-/// The entry of an option among some groups. A family goes before a larger one that it belongs to.
+/// Finds an option's entry in `groups`. An exact name takes precedence over a pattern, and a longer pattern over a
+/// shorter one.
 #[must_use]
 pub fn find(groups: &[Group], name: &str) -> Option<&'static Entry> {
     let entries = groups.iter().flat_map(|group| group.entries);
     entries.filter(|entry| entry.covers(name)).max_by_key(|entry| (!entry.name.contains('*'), entry.name.len()))
 }
 
-/// The entry of an option that an import left to decide, and that a configuration may therefore hold. No key of walpost's has its name.
+/// Returns the option's entry if its support is [`Support::Decide`].
+///
+/// The importer leaves such options in the file, so the configuration loader may encounter them. No walpost key has the
+/// same name.
 #[must_use]
 pub fn to_decide(name: &str, value: &str) -> Option<&'static Entry> {
     let is_transformation = name.starts_with("transforms.") && name.ends_with(".type");
@@ -165,7 +169,7 @@ pub fn to_decide(name: &str, value: &str) -> Option<&'static Entry> {
     entry.filter(|entry| entry.fate == Support::Decide)
 }
 
-/// The name that was probably meant by one that no entry covers.
+/// Suggests the closest known name for an unknown option.
 #[must_use]
 pub fn meant(groups: &[Group], name: &str) -> Option<&'static str> {
     let names = groups.iter().flat_map(|group| group.entries).map(|entry| entry.name);
@@ -177,7 +181,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_star_stands_for_one_character_or_more() {
+    fn star_matches_one_or_more_characters() {
         let entry = |name| Entry { name, default: "", since: "", until: "", fate: Support::Same, note: "" };
         for (pattern, name, expected) in [
             ("a.b", "a.b", true),
@@ -195,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn no_option_stands_twice_in_a_table_and_each_has_a_sentence() {
+    fn options_are_unique_and_have_notes() {
         for groups in [CONNECTOR, WORKER, PRODUCER, SERVER, TRANSFORMS] {
             let mut names: Vec<&str> = groups.iter().flat_map(|group| group.entries).map(|entry| entry.name).collect();
             let count = names.len();
@@ -210,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn an_exact_entry_goes_before_a_family_and_a_slip_of_the_finger_is_guessed() {
+    fn prefers_exact_entry_and_suggests_name_for_typo() {
         assert_eq!(find(CONNECTOR, "database.hostname").map(|entry| entry.fate), Some(Support::Same));
         assert_eq!(find(CONNECTOR, "database.history.kafka.topic").map(|entry| entry.fate), Some(Support::Needless));
         assert_eq!(find(CONNECTOR, "slot.nam"), None);
@@ -219,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn what_somebody_has_to_decide_is_told_from_what_is_only_missing() {
+    fn to_decide_finds_only_options_that_change_records() {
         for (name, value, expected) in [
             ("converters", "isbn", true),
             ("column.mask.with.10.chars", "public.outbox.payload", true),

@@ -1,14 +1,14 @@
-//! One connector, one file.
+//! Converts one connector into one walpost.toml.
 
 use super::converters::{self, Worker};
 use super::draft::{Draft, Heading};
-use super::given::{Connector, Everything, Given, Home};
+use super::given::{Connector, Everything, OptionMap, Runtime};
 use super::manifest::STRIMZI_SECURITY;
 use super::outboxes::Plan;
 use super::producer::{self, Properties};
 use super::router::{self, Chain, Routing};
 use super::section::Section;
-use super::tables::{self, Listed};
+use super::tables::{self, TableList};
 use super::text::{has_reference, is_secret, literal};
 use super::version::Version;
 use super::{database, variables};
@@ -17,21 +17,21 @@ use crate::debezium::options::{self, CONNECTOR, Entry, PRODUCER, SERVER, Support
 const CONNECTOR_CLASSES: [&str; 3] =
     ["io.debezium.connector.postgresql.PostgresConnector", "PostgresConnector", "Postgres"];
 
-/// A connector made into a walpost.toml.
+/// The result of importing a connector.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Imported {
     /// The connector's name.
     pub(crate) name: String,
     /// `topic.prefix`, under which Connect stores its offsets.
     pub(crate) prefix: String,
-    /// The file.
+    /// The content of the walpost.toml.
     pub(crate) toml: String,
-    /// Its lines that walpost refuses until somebody decides.
+    /// The lines of `toml` that walpost rejects until the user has decided.
     pub(super) undecided: Vec<String>,
 }
 
 impl Imported {
-    /// The file without what is to be decided, which has no part in where the relay goes on.
+    /// Returns the file without its undecided lines. They do not affect where the relay resumes.
     pub(crate) fn without_undecided(&self) -> String {
         // SASL settings are invalid without a supported mechanism, so a placeholder replaces an unsupported one.
         let blocked_mechanism = self.undecided.iter().find(|line| line.contains("sasl.mechanism\" = "));
@@ -44,10 +44,10 @@ impl Imported {
     }
 }
 
-/// Makes a walpost.toml of a connector.
+/// Converts a connector into a walpost.toml.
 ///
 /// # Errors
-/// Why it is none that walpost could stand in for.
+/// The connector is not a PostgreSQL connector, or has no outbox event router.
 pub(crate) fn import(
     connector: &Connector,
     everything: &Everything,
@@ -56,72 +56,83 @@ pub(crate) fn import(
     let mut options = connector.options.clone();
     let class = options.take("connector.class").unwrap_or_default();
     if !CONNECTOR_CLASSES.contains(&class.trim()) {
-        return Err(format!(
-            "its connector.class is {class}; only Debezium's connector for PostgreSQL can be imported"
-        ));
+        return Err(format!("connector.class is {class}, but only Debezium's PostgreSQL connector can be imported"));
     }
     options.take("name");
-    let (version, how) = which_version(&options, version);
+    let (version, version_reason) = detect_version(&options, version);
     let prefix = options.take("topic.prefix").or_else(|| options.take("database.server.name")).unwrap_or_default();
     let mut draft = Draft::default();
-    let mut worker = if connector.home == Home::Connect { everything.worker.clone() } else { Given::default() };
+    let mut worker =
+        if connector.runtime == Runtime::Connect { everything.worker.clone() } else { OptionMap::default() };
     let Chain { routings, undecided } = router::chain(&mut options, &prefix, version, &mut draft);
     if routings.is_empty() {
-        return Err("its transforms hold no outbox event router (io.debezium.transforms.outbox.EventRouter), and walpost publishes outboxes only".to_owned());
+        return Err(
+            "transforms does not include io.debezium.transforms.outbox.EventRouter, and walpost only publishes \
+                    outbox tables"
+                .to_owned(),
+        );
     }
     database::source(&mut options, &mut draft);
-    let is_given = !everything.worker_files.is_empty() || connector.home == Home::Server;
+    let is_given = !everything.worker_files.is_empty() || connector.runtime == Runtime::Server;
     let mut connect =
         converters::connect(&mut options, &prefix, &Worker { options: &worker, is_given }, version, &mut draft);
     connect.append(undecided);
-    leave_undecided(&mut options, version, &mut connect);
-    let mut given = worker.clone();
-    connector.options.iter().for_each(|(name, value)| given.put(name, value));
-    block_unresolved(&given, &mut connect);
+    block_unsupported(&mut options, version, &mut connect);
+    let mut merged = worker.clone();
+    connector.options.iter().for_each(|(name, value)| merged.put(name, value));
+    block_unresolved(&merged, &mut connect);
     block_missing(&connector.options, &mut connect);
     block_omissions(&mut options, &connector.options, &mut connect);
     outboxes(&mut options, &routings, connect, &mut draft);
-    sink(&mut options, &mut worker, connector.home, &mut draft);
-    leave_rest(&options, connector.home, version, &mut draft);
-    leave_worker(&worker, &mut draft);
-    let opening = opening(connector, everything, version, how);
-    let (toml, undecided) = draft.finish(&opening);
+    sink(&mut options, &mut worker, connector.runtime, &mut draft);
+    omit_remaining(&options, connector.runtime, version, &mut draft);
+    omit_worker_options(&worker, &mut draft);
+    let header = header(connector, everything, version, version_reason);
+    let (toml, undecided) = draft.finish(&header);
     Ok(Imported { name: connector.name.clone(), prefix, toml, undecided })
 }
 
-/// What the configuration itself tells of the version, where nobody says it.
-fn which_version(options: &Given, asked: Option<Version>) -> (Version, &'static str) {
-    match asked {
-        Some(version) => (version, "as --debezium-version says"),
+/// Returns the Debezium version and the reason for choosing it. Without `requested`, infers it from the options.
+fn detect_version(options: &OptionMap, requested: Option<Version>) -> (Version, &'static str) {
+    match requested {
+        Some(version) => (version, "set by --debezium-version"),
         None if options.has("database.server.name") && !options.has("topic.prefix") => {
-            (Version::LAST_WITH_SERVER_NAME, "because it has database.server.name; --debezium-version says otherwise")
+            (Version::LAST_WITH_SERVER_NAME, "inferred from database.server.name; override with --debezium-version")
         }
-        None => (Version::CURRENT, "the newest; --debezium-version says otherwise"),
+        None => (Version::CURRENT, "the latest version; override with --debezium-version"),
     }
 }
 
-fn opening(connector: &Connector, everything: &Everything, version: Version, how: &str) -> Vec<String> {
-    let of = match connector.home {
-        Home::Connect => format!("connector {:?} in {}", connector.name, connector.file),
-        Home::Server => format!("Debezium Server's {}", connector.file),
+/// Returns the comments at the top of the file.
+fn header(connector: &Connector, everything: &Everything, version: Version, version_reason: &str) -> Vec<String> {
+    let source = match connector.runtime {
+        Runtime::Connect => format!("connector {:?} in {}", connector.name, connector.file),
+        Runtime::Server => format!("Debezium Server's {}", connector.file),
     };
-    let worker = match (connector.home, everything.worker_files.as_slice()) {
-        (Home::Connect, [_, ..]) => format!(", with the worker's {}", everything.worker_files.join(", ")),
+    let worker = match (connector.runtime, everything.worker_files.as_slice()) {
+        (Runtime::Connect, [_, ..]) => {
+            format!(" and the worker configuration in {}", everything.worker_files.join(", "))
+        }
         _ => String::new(),
     };
     vec![
-        format!("Made by `walpost import debezium` of {of}{worker}, for Debezium {version} ({how})."),
-        "Above each key stands the option that it comes from; what has no key is at the end. How to hand over: docs/handover.md.".to_owned(),
+        format!(
+            "Generated by `walpost import debezium` from {source}{worker}, for Debezium {version} \
+                 ({version_reason})."
+        ),
+        "The comment above each key names the original option. Options without a key are listed at the end. For the \
+         migration steps, see docs/handover.md."
+            .to_owned(),
     ]
 }
 
 /// Blocks the file where the connector leaves out data that walpost would publish. `all` includes the options that were
 /// already taken from `options`.
-fn block_omissions(options: &mut Given, all: &Given, connect: &mut Section) {
+fn block_omissions(options: &mut OptionMap, all: &OptionMap, connect: &mut Section) {
     let is_routed = |column: &str| {
-        let names_it = |value: &str| value.split([',', ':']).any(|part| part.trim().eq_ignore_ascii_case(column));
+        let names_column = |value: &str| value.split([',', ':']).any(|part| part.trim().eq_ignore_ascii_case(column));
         ["id", "aggregateid", "aggregatetype", "payload"].contains(&column.to_lowercase().as_str())
-            || all.iter().any(|(name, value)| name.contains(".table.field") && names_it(value))
+            || all.iter().any(|(name, value)| name.contains(".table.field") && names_column(value))
     };
     let excludes_routed = |entry: &str| entry.rsplit('.').next().is_some_and(is_routed);
     type Applies<'a> = &'a dyn Fn(&str) -> bool;
@@ -139,7 +150,7 @@ fn block_omissions(options: &mut Given, all: &Given, connect: &mut Section) {
 }
 
 /// Blocks the file for each option that would be carried over with template syntax as its literal value.
-fn block_unresolved(options: &Given, connect: &mut Section) {
+fn block_unresolved(options: &OptionMap, connect: &mut Section) {
     const CARRIED: [&str; 9] = [
         "database.",
         "slot.name",
@@ -160,17 +171,18 @@ fn block_unresolved(options: &Given, connect: &mut Section) {
             connect.block(
                 name,
                 value,
-                "the plugin decides whether the slot can be reused; write its name and import again.",
+                "the plugin determines whether the slot can be reused; fill in its name and import again.",
             );
         } else if variables::is_unresolved(value, is_replacement) {
-            let why = "the value looks like a placeholder, or includes quotes or a comment; write the real value in this file.";
+            let why = "the value looks like a placeholder, or includes quotes or a comment; write the real value in \
+                       this file.";
             connect.block(name, value, why);
         }
     }
 }
 
 /// Blocks the file if its URL would have a placeholder for the host, the user or the database.
-fn block_missing(options: &Given, connect: &mut Section) {
+fn block_missing(options: &OptionMap, connect: &mut Section) {
     for name in ["database.hostname", "database.user", "database.dbname"] {
         if options.get(name).is_none_or(str::is_empty) {
             connect.block(name, "(not set)", "source.url has a placeholder for it; correct the URL.");
@@ -178,8 +190,8 @@ fn block_missing(options: &Given, connect: &mut Section) {
     }
 }
 
-/// One section for each table and router.
-fn outboxes(options: &mut Given, routings: &[Routing], mut connect: Section, draft: &mut Draft) {
+/// Writes an `[[outbox]]` section for each table of each router.
+fn outboxes(options: &mut OptionMap, routings: &[Routing], mut connect: Section, draft: &mut Draft) {
     let (name, list) = ["table.include.list", "table.whitelist"]
         .iter()
         .find_map(|name| options.take(name).map(|list| (*name, list)))
@@ -187,14 +199,14 @@ fn outboxes(options: &mut Given, routings: &[Routing], mut connect: Section, dra
     let listed = tables::listed(&list);
     let predicates: Vec<_> = routings.iter().map(|routing| &routing.predicate).collect();
     let plan = Plan::new(&listed, &predicates, options);
-    if !plan.doubts.is_empty() {
-        connect.block(name, &list, &plan.doubts.join(" "));
+    if !plan.questions.is_empty() {
+        connect.block(name, &list, &plan.questions.join(" "));
     }
     let mut is_first = true;
     for (routing, found) in routings.iter().zip(&plan.tables) {
         if found.is_empty() {
-            let why = "no table reaches it.";
-            draft.leave(Heading::Needless, "transforms", "a further EventRouter", why);
+            let why = "it receives no table.";
+            draft.omit(Heading::Needless, "transforms", "an additional EventRouter", why);
         }
         for (index, table) in found.iter().enumerate() {
             draft.section("[[outbox]]");
@@ -202,7 +214,7 @@ fn outboxes(options: &mut Given, routings: &[Routing], mut connect: Section, dra
                 comment_on_tables(name, &listed, &plan, draft);
             }
             if table.chars().any(char::is_uppercase) {
-                draft.check("Debezium's lists match in any case; write the name as the catalogue has it.");
+                draft.check("Debezium ignores case in table names; spell the name as it is in the database.");
             }
             draft.raw("table", &tables::as_sql(table));
             routing.section.write("[outbox.router]", index == 0, draft);
@@ -212,31 +224,38 @@ fn outboxes(options: &mut Given, routings: &[Routing], mut connect: Section, dra
     }
 }
 
-fn comment_on_tables(name: &str, listed: &Listed, plan: &Plan, draft: &mut Draft) {
+fn comment_on_tables(name: &str, listed: &TableList, plan: &Plan, draft: &mut Draft) {
     for pattern in &listed.patterns {
-        draft.check(&format!("{name} has the pattern {pattern}: list the tables that it matches, one [[outbox]] each; of a partitioned table its root alone."));
+        draft.check(&format!(
+            "{name} has the pattern {pattern}: add an [[outbox]] for each matching table. For a \
+                              partitioned table, add only the root."
+        ));
     }
     if !plan.unrouted.is_empty() {
         let others = plan.unrouted.join(", ");
-        draft.check(&format!("{others}: captured and no outbox; the changes of such tables are not published, and need a connector of their own, with a slot of its own."));
+        draft.check(&format!(
+            "{others}: captured, but not an outbox. walpost does not publish these changes; use a \
+                              separate connector and slot for them."
+        ));
     }
     if !plan.auxiliary.is_empty() {
-        draft.remark(&format!(
-            "Left out, because walpost needs no heartbeat or signal table: {}.",
+        draft.comment(&format!(
+            "Omitted because walpost needs no heartbeat or signal table: {}.",
             plan.auxiliary.join(", ")
         ));
     }
-    draft.remark(name);
+    draft.comment(name);
 }
 
-fn sink(options: &mut Given, worker: &mut Given, home: Home, draft: &mut Draft) {
-    let prefix = match home {
-        Home::Connect => "producer.override.",
-        Home::Server => "debezium.sink.kafka.producer.",
+fn sink(options: &mut OptionMap, worker: &mut OptionMap, runtime: Runtime, draft: &mut Draft) {
+    let prefix = match runtime {
+        Runtime::Connect => "producer.override.",
+        Runtime::Server => "debezium.sink.kafka.producer.",
     };
     let properties = Properties::new(&worker.take_prefixed("producer."), options.take_prefixed(prefix), prefix);
     producer::sink(properties, worker.take("bootstrap.servers").as_deref(), draft);
-    if let Some(kind) = options.take("debezium.sink.type").filter(|kind| home == Home::Server && kind != "kafka") {
+    if let Some(kind) = options.take("debezium.sink.type").filter(|kind| runtime == Runtime::Server && kind != "kafka")
+    {
         let why = "walpost publishes only to Kafka or standard output; configure [sink] for one of them.";
         draft.block("debezium.sink.type", &kind, why);
     }
@@ -247,9 +266,10 @@ fn sink(options: &mut Given, worker: &mut Given, home: Home, draft: &mut Draft) 
     }
 }
 
-/// Leaves what cannot be had and changes what consumers get, as lines that walpost refuses. What Debezium ignores changes nothing.
-fn leave_undecided(options: &mut Given, version: Version, connect: &mut Section) {
-    let is_undecided = |entry: &Entry| entry.fate == Support::Decide && !is_gone(entry, version);
+/// Writes a rejected line for each unsupported option that would change the records. Skips options that this Debezium
+/// version ignores, because they have no effect.
+fn block_unsupported(options: &mut OptionMap, version: Version, connect: &mut Section) {
+    let is_undecided = |entry: &Entry| entry.fate == Support::Decide && !is_removed(entry, version);
     let found: Vec<_> = options
         .iter()
         .filter_map(|(name, _)| {
@@ -262,36 +282,36 @@ fn leave_undecided(options: &mut Given, version: Version, connect: &mut Section)
     }
 }
 
-/// Whether Debezium ignores the option by now.
-fn is_gone(entry: &Entry, version: Version) -> bool {
+/// Returns whether the option was removed before `version`, which therefore ignores it.
+fn is_removed(entry: &Entry, version: Version) -> bool {
     entry.until.parse().is_ok_and(|until: Version| version > until)
 }
 
-/// Tells every option that nobody took.
-fn leave_rest(options: &Given, home: Home, version: Version, draft: &mut Draft) {
+/// Lists the remaining connector options at the end of the file.
+fn omit_remaining(options: &OptionMap, runtime: Runtime, version: Version, draft: &mut Draft) {
     for (name, value) in options.iter() {
-        let server = if home == Home::Server { options::find(SERVER, name) } else { None };
+        let server = if runtime == Runtime::Server { options::find(SERVER, name) } else { None };
         match options::find(CONNECTOR, name).or(server) {
-            Some(entry) => draft.leave(entry.fate.into(), name, value, &sentence(entry, version)),
+            Some(entry) => draft.omit(entry.fate.into(), name, value, &note_for(entry, version)),
             None => {
                 let guess = options::meant(CONNECTOR, name);
-                let why = guess.map_or_else(|| "nobody reads it.".to_owned(), |known| format!("was {known} meant?"));
-                draft.leave(Heading::Unknown, name, value, &why);
+                let why = guess.map_or_else(|| "unknown option.".to_owned(), |known| format!("did you mean {known}?"));
+                draft.omit(Heading::Unknown, name, value, &why);
             }
         }
     }
 }
 
-fn sentence(entry: &Entry, version: Version) -> String {
-    if is_gone(entry, version) {
-        format!("{} (Debezium ignores it since the version after {}.)", entry.note, entry.until)
+fn note_for(entry: &Entry, version: Version) -> String {
+    if is_removed(entry, version) {
+        format!("{} (Debezium versions after {} ignore it.)", entry.note, entry.until)
     } else {
         entry.note.to_owned()
     }
 }
 
-/// Tells what the worker's file holds besides.
-fn leave_worker(worker: &Given, draft: &mut Draft) {
+/// Lists the remaining worker options at the end of the file.
+fn omit_worker_options(worker: &OptionMap, draft: &mut Draft) {
     for (name, value) in worker.iter() {
         let is_converter =
             ["key.converter", "value.converter", "header.converter"].iter().any(|key| name.starts_with(key));
@@ -299,14 +319,14 @@ fn leave_worker(worker: &Given, draft: &mut Draft) {
             continue;
         }
         if let Some(entry) = options::find(WORKER, name) {
-            draft.leave(entry.fate.into(), name, value, entry.note);
+            draft.omit(entry.fate.into(), name, value, entry.note);
         } else if options::find(CONNECTOR, name).is_some_and(|entry| entry.fate == Support::Needless) {
-            draft.leave(Heading::Needless, name, value, "an option that workers have for all of their connectors.");
+            draft.omit(Heading::Needless, name, value, "a worker-wide option for all connectors.");
         } else if options::find(PRODUCER, name).is_some() {
-            let why = "it concerns the worker's own connections; its producers have what begins with `producer.`.";
-            draft.leave(Heading::Needless, name, value, why);
+            let why = "it only affects the worker's own connections. Producers use the `producer.` options.";
+            draft.omit(Heading::Needless, name, value, why);
         } else {
-            draft.leave(Heading::Unknown, name, value, "nobody reads it.");
+            draft.omit(Heading::Unknown, name, value, "unknown option.");
         }
     }
 }

@@ -1,24 +1,24 @@
-//! `[outbox.connect]`: converters, and the connector's options that decide bytes.
+//! Builds `[outbox.connect]`: the converters, and the connector options that affect a record's bytes.
 
 use walpost_core::connect::convert::{Converter, Side};
 use walpost_core::connect::{ConverterChoice, Options};
 use walpost_core::util::options::OptionError;
 
 use super::draft::{Draft, Heading};
-use super::given::Given;
+use super::given::OptionMap;
 use super::section::Section;
-use super::text::{Reference, has_reference, is_secret, literal, notation};
+use super::text::{Reference, has_reference, is_secret, literal, translate};
 use super::version::Version;
 
-/// What the worker says of converters, and whether it was given at all.
+/// The worker's options, and whether the user provided a worker file.
 pub(super) struct Worker<'a> {
-    pub(super) options: &'a Given,
+    pub(super) options: &'a OptionMap,
     pub(super) is_given: bool,
 }
 
-/// Takes everything that decides bytes.
+/// Takes all options that affect a record's bytes, and returns them as a section.
 pub(super) fn connect(
-    options: &mut Given,
+    options: &mut OptionMap,
     prefix: &str,
     worker: &Worker<'_>,
     version: Version,
@@ -31,30 +31,32 @@ pub(super) fn connect(
     if prefix.is_empty() {
         let name = if version <= Version::LAST_WITH_SERVER_NAME { "database.server.name" } else { "topic.prefix" };
         section.check(&format!(
-            "{name}: the connector has none, and Debezium {version} does not start without it. Names of schemas begin with it and a context header holds \
-             it; write \"topic.prefix\" here."
+            "{name}: not set, but Debezium {version} requires it. It is the prefix of schema names and the value of a \
+             context header; set \"topic.prefix\" here."
         ));
     } else {
-        section.remark("topic.prefix");
+        section.comment("topic.prefix");
         pair("topic.prefix", prefix, &mut section, draft);
     }
     context_headers(options, version, &mut section, draft);
-    adjustment(options, version);
+    default_name_adjustment(options, version);
     for known in Options::known() {
         if let Some(value) = options.take(known.name) {
-            section.remark(known.name);
+            section.comment(known.name);
             pair(known.name, &value, &mut section, draft);
         }
     }
     section
 }
 
-/// One of the three. A connector without a converter of its own has its worker's, with the worker's options and none of its own
-/// (`Worker.startTask` of Kafka Connect).
+/// Imports the key, value or header converter.
+///
+/// A connector that sets no converter uses the worker's converter and the worker's options for it. Its own converter
+/// options are ignored (see `Worker.startTask` in Kafka Connect).
 fn converter(
     name: &str,
     side: Side,
-    options: &mut Given,
+    options: &mut OptionMap,
     worker: &Worker<'_>,
     section: &mut Section,
     draft: &mut Draft,
@@ -63,70 +65,71 @@ fn converter(
     let prefix = format!("{key}.");
     let class = options.take(&key);
     let mut own = options.take_prefixed(&prefix);
-    // The framework's own, and no option of the converter.
+    // Connect itself reads `plugin.version`. It is not a converter option.
     if let Some(version) = own.take("plugin.version") {
         options.put(format!("{prefix}plugin.version"), version);
     }
-    let mut leave_all = |own: &Given, heading: Heading, why: &str| {
-        own.iter().for_each(|(option, value)| draft.leave(heading, &format!("{prefix}{option}"), value, why));
+    let mut omit_all = |own: &OptionMap, heading: Heading, why: &str| {
+        own.iter().for_each(|(option, value)| draft.omit(heading, &format!("{prefix}{option}"), value, why));
     };
-    let (class, own, whose) = match (class, worker.options.get(&key)) {
+    let (class, own, origin) = match (class, worker.options.get(&key)) {
         (Some(class), _) => (class, own, ""),
         (None, Some(class)) => {
-            let why = format!("Connect ignores it, because the connector has no {key} of its own.");
-            leave_all(&own, Heading::Needless, &why);
-            (class.to_owned(), worker.options.clone().take_prefixed(&prefix), " of the worker")
+            let why = format!("Connect ignores it because the connector does not set {key}.");
+            omit_all(&own, Heading::Needless, &why);
+            (class.to_owned(), worker.options.clone().take_prefixed(&prefix), " (from the worker)")
         }
         (None, None) => {
-            leave_all(&own, Heading::Cannot, &format!("there is no {key} that it could belong to."));
+            omit_all(&own, Heading::Cannot, &format!("{key} is not set."));
             if side != Side::Header {
-                without(&key, worker.is_given, section);
+                warn_unset(&key, worker.is_given, section);
             }
             return;
         }
     };
     let choice = ConverterChoice {
-        class: renamed(class.trim()).to_owned(),
+        class: current_class_name(class.trim()).to_owned(),
         options: own.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
     };
     match Converter::new(&choice, side) {
         Ok(_) => {
-            section.remark(&format!("{key}{whose}"));
+            section.comment(&format!("{key}{origin}"));
             section.pair(&key, &literal(&choice.class));
             for (option, value) in &choice.options {
-                own_option(&format!("{prefix}{option}"), value, section, draft);
+                converter_option(&format!("{prefix}{option}"), value, section, draft);
             }
         }
-        Err(fault) => refused(&key, whose, &choice, &fault, section),
+        Err(error) => block_converter(&key, origin, &choice, &error, section),
     }
 }
 
-/// An option of a converter's own. One that holds a secret is another converter's, and is not shown.
-fn own_option(name: &str, value: &str, section: &mut Section, draft: &mut Draft) {
-    if is_secret(name) || super::text::holds_password(value) {
-        draft.leave(Heading::Needless, name, value, "no converter that is built in has such an option.");
+/// Imports a converter option. No built-in converter takes a secret, so a secret is omitted and never printed.
+fn converter_option(name: &str, value: &str, section: &mut Section, draft: &mut Draft) {
+    if is_secret(name) || super::text::contains_password(value) {
+        draft.omit(Heading::Needless, name, value, "no built-in converter has this option.");
     } else {
         pair(name, value, section, draft);
     }
 }
 
-/// A converter that cannot be had, or not with one of its options: the line at fault stays, and walpost refuses it with the same reason.
-fn refused(key: &str, whose: &str, choice: &ConverterChoice, fault: &OptionError, section: &mut Section) {
-    let is_class = fault.option == key;
+/// Writes an unsupported converter, or one with an invalid option. The offending line stays in the file, so that
+/// walpost rejects it with the same reason.
+fn block_converter(key: &str, origin: &str, choice: &ConverterChoice, error: &OptionError, section: &mut Section) {
+    let is_class = error.option == key;
     let names: Vec<String> = choice.options.iter().map(|(option, _)| format!("{key}.{option}")).collect();
-    let with =
-        if !is_class || names.is_empty() { String::new() } else { format!(" With it goes {}.", names.join(", ")) };
-    let stop = if fault.reason.ends_with(['.', '?']) { "" } else { "." };
-    let why = format!("{}{stop}{with}", fault.reason);
+    let also_omitted =
+        if !is_class || names.is_empty() { String::new() } else { format!(" Also omitted: {}.", names.join(", ")) };
+    let period = if error.reason.ends_with(['.', '?']) { "" } else { "." };
+    let why = format!("{}{period}{also_omitted}", error.reason);
     if is_class {
-        let option = format!("{key}{whose}");
+        let option = format!("{key}{origin}");
         section.undecided((&option, &choice.class), key, &literal(&choice.class), &why);
         return;
     }
-    section.remark(&format!("{key}{whose}"));
+    section.comment(&format!("{key}{origin}"));
     section.pair(key, &literal(&choice.class));
     for ((_, value), name) in choice.options.iter().zip(&names).filter(|(_, name)| !is_secret(name)) {
-        if fault.option == name.as_str() {
+        if error.option == name.as_str() {
             section.undecided((name, value), name, &literal(value), &why);
         } else {
             section.pair(name, &literal(value));
@@ -134,18 +137,21 @@ fn refused(key: &str, whose: &str, choice: &ConverterChoice, fault: &OptionError
     }
 }
 
-/// Says that nobody said which converter.
-fn without(key: &str, has_worker: bool, section: &mut Section) {
+/// Adds a CHECK comment for a converter that is not set.
+fn warn_unset(key: &str, has_worker: bool, section: &mut Section) {
     let why = if has_worker {
-        "neither the connector nor the worker has one"
+        "neither the connector nor the worker sets it"
     } else {
-        "the worker's decides, and its file was not given: import it together with the connector"
+        "inherited from the worker; import the worker's file together with the connector"
     };
-    section.check(&format!("{key}: {why}. Without one here text, JSON and bytea pass byte for byte, as with StringConverter and ByteArrayConverter."));
+    section.check(&format!(
+        "{key}: {why}. Without a converter, walpost publishes text, JSON and bytea unchanged, like \
+                            StringConverter and ByteArrayConverter."
+    ));
 }
 
-/// `ByteBufferConverter` is what `BinaryDataConverter` was called up to 1.9.
-fn renamed(class: &str) -> &str {
+/// Returns a converter's current class name. Up to Debezium 1.9, `BinaryDataConverter` was `ByteBufferConverter`.
+fn current_class_name(class: &str) -> &str {
     if class == "io.debezium.converters.ByteBufferConverter" {
         "io.debezium.converters.BinaryDataConverter"
     } else {
@@ -153,54 +159,55 @@ fn renamed(class: &str) -> &str {
     }
 }
 
-fn context_headers(options: &mut Given, version: Version, section: &mut Section, draft: &mut Draft) {
+fn context_headers(options: &mut OptionMap, version: Version, section: &mut Section, draft: &mut Draft) {
     const NAME: &str = "extended.headers.enabled";
     if let Some(value) = options.take(NAME) {
-        section.remark(NAME);
+        section.comment(NAME);
         pair(NAME, &value, section, draft);
     } else if version >= Version::FIRST_WITH_CONTEXT_HEADERS {
-        section.remark(&format!(
-            "{NAME} is not set, and Debezium {version} then sends four context headers with each record; false drops them"
+        section.comment(&format!(
+            "{NAME}: by default Debezium {version} adds four context headers to each record; set false to drop them"
         ));
         section.pair(NAME, "true");
     } else {
-        section.remark(&format!("{NAME}: Debezium {version} sends no context headers"));
+        section.comment(&format!("{NAME}: Debezium {version} sends no context headers"));
     }
 }
 
-/// Up to 1.9 names of schemas were made fit for Avro unless told not to.
-fn adjustment(options: &mut Given, version: Version) {
+/// Applies the old default: up to 1.9, Debezium adjusted schema names for Avro.
+fn default_name_adjustment(options: &mut OptionMap, version: Version) {
     const NAME: &str = "schema.name.adjustment.mode";
     if version < Version::FIRST_WITHOUT_ADJUSTMENT && !options.has(NAME) {
         options.put(NAME, "avro");
     }
 }
 
-/// Carries an option over, if it can be read. What a reference stands for is not known here.
+/// Validates and imports an option. A value with a reference is not validated, because it is only known at run time.
 fn pair(name: &str, value: &str, section: &mut Section, draft: &mut Draft) {
     let mut is_foreign = false;
-    let written = notation(value, |reference| {
+    let translated = translate(value, |reference| {
         if let Reference::Variable(variable) = reference {
-            draft.needs(variable);
+            draft.require_variable(variable);
         }
-        reference.written().unwrap_or_else(|| {
+        reference.to_walpost().unwrap_or_else(|| {
             is_foreign = true;
             value.to_owned()
         })
     });
     if is_foreign {
-        section.undecided((name, value), name, value, "only Connect can read that; write what it stands for.");
+        let why = "only Connect can resolve this reference; replace it with its value.";
+        section.undecided((name, value), name, value, why);
         return;
     }
     if has_reference(value) {
-        section.pair(name, &written);
+        section.pair(name, &translated);
         return;
     }
     match Options::from_pairs([(name, value)]) {
-        Ok(_) => section.pair(name, &written),
-        Err(faults) => {
-            let reasons: Vec<_> = faults.iter().map(|fault| fault.reason.as_str()).collect();
-            section.undecided((name, value), name, &written, &format!("{}.", reasons.join("; ")));
+        Ok(_) => section.pair(name, &translated),
+        Err(errors) => {
+            let reasons: Vec<_> = errors.iter().map(|error| error.reason.as_str()).collect();
+            section.undecided((name, value), name, &translated, &format!("{}.", reasons.join("; ")));
         }
     }
 }

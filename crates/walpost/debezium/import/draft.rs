@@ -1,36 +1,37 @@
-//! A walpost.toml in the making: keys with what they come from above them, and at the end what has no key.
+//! Builds the text of a walpost.toml. A comment above each key names the original option, and options without a key are
+//! listed at the end.
 
 use std::fmt::Write;
 
-use super::text::{Reference, literal, notation, quoted, shown};
+use super::text::{Reference, literal, quoted, redacted, translate};
 use crate::debezium::Support;
 use crate::debezium::options::DECIDE_PREFIX;
 
-/// The value of a line whose only purpose is to be refused.
+/// The value of a line whose only purpose is to make walpost reject the file.
 pub(super) const BLOCKED: &str = "delete this line when decided";
 
-/// Lines of comments are no longer than this.
+/// The column at which comments wrap.
 const WIDTH: usize = 120;
 
-/// A file in the making.
+/// A walpost.toml under construction.
 #[derive(Debug, Default)]
 pub(super) struct Draft {
     body: String,
     checks: usize,
-    /// The lines that walpost refuses until somebody decides.
+    /// The lines that walpost rejects until the user has decided.
     undecided: Vec<String>,
     variables: Vec<String>,
-    leftovers: Vec<Leftover>,
+    omitted: Vec<Omitted>,
 }
 
-/// An option that has no key here.
+/// An option that has no key in walpost.
 #[derive(Debug)]
-struct Leftover {
+struct Omitted {
     heading: Heading,
-    sentence: String,
+    text: String,
 }
 
-/// Under which heading an option is told that has no key.
+/// The heading under which an omitted option is listed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Heading {
     Unknown,
@@ -42,19 +43,17 @@ pub(super) enum Heading {
 impl Heading {
     fn line(self) -> &'static str {
         match self {
-            Self::Unknown => {
-                "UNKNOWN: no option of Debezium, of Kafka Connect or of Kafka's producer that is known here"
-            }
-            Self::Cannot => "CANNOT: walpost does not do this",
-            Self::Better => "Otherwise here, and needs no key",
-            Self::Needless => "Needless here",
+            Self::Unknown => "UNKNOWN: not a known option of Debezium, Kafka Connect or the Kafka producer",
+            Self::Cannot => "CANNOT: not supported by walpost",
+            Self::Better => "Handled differently by walpost",
+            Self::Needless => "Not needed by walpost",
         }
     }
 }
 
 impl From<Support> for Heading {
-    fn from(fate: Support) -> Self {
-        match fate {
+    fn from(support: Support) -> Self {
+        match support {
             Support::Cannot | Support::Decide => Self::Cannot,
             Support::Needless => Self::Needless,
             Support::Same | Support::Better => Self::Better,
@@ -63,131 +62,135 @@ impl From<Support> for Heading {
 }
 
 impl Draft {
-    /// Begins a section.
+    /// Starts a section.
     pub(super) fn section(&mut self, header: &str) {
         let gap = if self.body.is_empty() { "" } else { "\n" };
         self.body.push_str(&format!("{gap}{header}\n"));
     }
 
-    /// A comment.
-    pub(super) fn remark(&mut self, text: &str) {
+    /// Writes a comment.
+    pub(super) fn comment(&mut self, text: &str) {
         wrap(&mut self.body, "# ", text);
     }
 
-    /// A comment on what somebody has to look at.
+    /// Writes a CHECK comment, which the user should review.
     pub(super) fn check(&mut self, text: &str) {
         self.checks += 1;
         wrap(&mut self.body, "# ", &format!("CHECK {text}"));
     }
 
-    /// A comment on an option that cannot be had though consumers would get other records without it. Its line follows.
+    /// Writes a DECIDE comment for an unsupported option that would change the records. Call [`Self::undecided`] next.
     pub(super) fn decide(&mut self, option: &str, value: &str, why: &str) {
-        let value = shown(option, value);
+        let value = redacted(option, value);
         wrap(&mut self.body, "# ", &format!("DECIDE {option} = {value}: {why}"));
     }
 
-    /// A line that walpost refuses, so that nobody runs the file before that is decided. `key` is none of walpost's, or its value is none.
-    pub(super) fn undecided(&mut self, key: &str, written: &str) {
-        let line = format!("{} = {}", quoted(key), quoted(&shown(key, written)));
+    /// Writes a line that walpost rejects, so that the file cannot run until the user has decided. Either the key or
+    /// the value must be invalid for walpost.
+    pub(super) fn undecided(&mut self, key: &str, translated: &str) {
+        let line = format!("{} = {}", quoted(key), quoted(&redacted(key, translated)));
         let _ = writeln!(self.body, "{line}");
         self.undecided.push(line);
     }
 
-    /// A DECIDE comment, and a line that makes walpost refuse the file. The section must be one of properties.
+    /// Writes a DECIDE comment and a line that makes walpost reject the file. The current section must be one that
+    /// holds properties, such as `[sink.kafka]`.
     pub(super) fn block(&mut self, option: &str, value: &str, why: &str) {
         self.decide(option, value, why);
         self.undecided(&format!("{DECIDE_PREFIX}{option}"), BLOCKED);
     }
 
-    /// A key with a value that means itself, whatever `$` is in it.
+    /// Writes a key with a literal value, escaping `$` where needed.
     pub(super) fn key(&mut self, key: &str, value: &str) {
-        self.written(key, &literal(value));
+        self.interpolated(key, &literal(value));
     }
 
-    /// A key with a value in walpost's own notation, in which `${…}` is a reference.
-    pub(super) fn written(&mut self, key: &str, written: &str) {
-        self.raw(key, &quoted(written));
+    /// Writes a key with a value in walpost's syntax, in which `${…}` is a reference.
+    pub(super) fn interpolated(&mut self, key: &str, translated: &str) {
+        self.raw(key, &quoted(translated));
     }
 
-    /// A value of Connect's in walpost's own notation. What only Connect can read stays as it is, for walpost refuses it with its reason.
-    pub(super) fn notation(&mut self, value: &str) -> String {
-        notation(value, |reference| {
+    /// Translates a value's Connect references into walpost's syntax. A reference that only Connect can resolve stays
+    /// unchanged, so that walpost rejects it and explains why.
+    pub(super) fn translate(&mut self, value: &str) -> String {
+        translate(value, |reference| {
             if let Reference::Variable(name) = reference {
-                self.needs(name);
+                self.require_variable(name);
             }
-            reference.written().unwrap_or_else(|| {
+            reference.to_walpost().unwrap_or_else(|| {
                 let Reference::Foreign(text) = reference else { return String::new() };
-                self.check(&format!("{text} can only be read by Connect; write what it stands for."));
+                self.check(&format!("only Connect can resolve {text}; replace it with its value."));
                 text.clone()
             })
         })
     }
 
-    /// A key with a value that is TOML already.
+    /// Writes a key with a value that is already formatted as TOML.
     pub(super) fn raw(&mut self, key: &str, value: &str) {
         // Writing to a `String` cannot fail.
         let _ = writeln!(self.body, "{key} = {value}");
     }
 
-    /// An option as key, by its own name, with a value in the notation of its section.
-    pub(super) fn option(&mut self, name: &str, written: &str) {
-        self.raw(&quoted(name), &quoted(written));
+    /// Writes an option under its quoted name. The value must use the reference syntax of the current section.
+    pub(super) fn option(&mut self, name: &str, translated: &str) {
+        self.raw(&quoted(name), &quoted(translated));
     }
 
-    /// An environment variable that has to be set before the start.
-    pub(super) fn needs(&mut self, variable: &str) {
+    /// Records an environment variable that must be set before walpost starts, unless it has a default.
+    pub(super) fn require_variable(&mut self, variable: &str) {
         let has_default = variable.contains(":-");
         if !has_default && !self.variables.iter().any(|known| known == variable) {
             self.variables.push(variable.to_owned());
         }
     }
 
-    /// An option that has no key.
-    pub(super) fn leave(&mut self, heading: Heading, name: &str, value: &str, why: &str) {
-        let value = shown(name, value);
-        self.leftovers.push(Leftover { heading, sentence: format!("{name} = {value}: {why}") });
+    /// Records an option that has no key, to be listed at the end of the file.
+    pub(super) fn omit(&mut self, heading: Heading, name: &str, value: &str, why: &str) {
+        let value = redacted(name, value);
+        self.omitted.push(Omitted { heading, text: format!("{name} = {value}: {why}") });
     }
 
-    /// The whole file after these opening comments, and its lines that walpost refuses.
-    pub(super) fn finish(mut self, opening: &[String]) -> (String, Vec<String>) {
+    /// Returns the complete file, which starts with the `header` comments, and the lines in it that walpost rejects.
+    pub(super) fn finish(mut self, header: &[String]) -> (String, Vec<String>) {
         let mut file = String::new();
-        for paragraph in opening {
+        for paragraph in header {
             wrap(&mut file, "# ", paragraph);
         }
         if !self.variables.is_empty() {
-            wrap(&mut file, "# ", &format!("Set before the start: {}.", self.variables.join(", ")));
+            wrap(&mut file, "# ", &format!("Required environment variables: {}.", self.variables.join(", ")));
         }
-        let cannot = self.leftovers.iter().filter(|left| left.heading <= Heading::Cannot).count();
+        let cannot = self.omitted.iter().filter(|option| option.heading <= Heading::Cannot).count();
         if self.checks + cannot > 0 {
-            let sentence = format!(
-                "To look at before the first start: {} of CHECK, {cannot} of CANNOT or UNKNOWN (at the end).",
+            let summary = format!(
+                "Review before the first start: {} marked CHECK, {cannot} marked CANNOT or UNKNOWN (at the end).",
                 self.checks
             );
-            wrap(&mut file, "# ", &sentence);
+            wrap(&mut file, "# ", &summary);
         }
         if !self.undecided.is_empty() {
-            let sentence = "walpost refuses this file until what DECIDE says is decided: it cannot be had, and consumers would get other records. Delete the \
-                            line under it, or write there what they are to get.";
-            wrap(&mut file, "# ", sentence);
+            let warning = "walpost rejects this file until you resolve each DECIDE comment, because consumers would \
+                           receive different records. Delete the line below the comment, or replace it with a supported \
+                           setting.";
+            wrap(&mut file, "# ", warning);
         }
         file.push('\n');
         file.push_str(&self.body);
-        self.leftovers.sort_by_key(|left| left.heading);
+        self.omitted.sort_by_key(|option| option.heading);
         let mut last = None;
-        for Leftover { heading, sentence } in &self.leftovers {
+        for Omitted { heading, text } in &self.omitted {
             if last.replace(*heading) != Some(*heading) {
                 let _ = writeln!(file, "\n# {}", heading.line());
             }
-            wrap(&mut file, "#   ", sentence);
+            wrap(&mut file, "#   ", text);
         }
         (file, self.undecided)
     }
 }
 
-/// Writes a comment, broken at blanks.
+/// Writes a comment, wrapped at whitespace.
 fn wrap(out: &mut String, prefix: &str, text: &str) {
     let mut line = String::new();
-    // TOML allows no controls in a comment, nor should a terminal see them.
+    // TOML forbids control characters in comments, and they should not reach a terminal either.
     let text: String =
         text.chars().map(|ch| if ch.is_control() && !ch.is_whitespace() { '\u{FFFD}' } else { ch }).collect();
     for word in text.split_whitespace() {
@@ -208,50 +211,52 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_begins_with_what_to_do_and_ends_with_what_has_no_key() {
+    fn file_starts_with_summary_and_ends_with_omitted_options() {
         let mut draft = Draft::default();
-        draft.needs("PGPASSWORD");
+        draft.require_variable("PGPASSWORD");
         draft.section("[source]");
         draft.check("this: it may be otherwise.");
         draft.key("slot", "s");
         draft.decide("converters", "isbn", "they are Java.");
         draft.undecided("converters", "isbn");
-        draft.leave(Heading::Needless, "b", "2", "why not.");
-        draft.leave(Heading::Cannot, "a.password", "hunter2", "why.");
+        draft.omit(Heading::Needless, "b", "2", "why not.");
+        draft.omit(Heading::Cannot, "a.password", "hunter2", "why.");
         draft.section("[sink]");
         let (file, undecided) = draft.finish(&["Made so.".to_owned()]);
         assert_eq!(undecided, ["\"converters\" = \"isbn\""]);
-        let expected = "# Made so.\n# Set before the start: PGPASSWORD.\n\
-                        # To look at before the first start: 1 of CHECK, 1 of CANNOT or UNKNOWN (at the end).\n\
-                        # walpost refuses this file until what DECIDE says is decided: it cannot be had, and consumers would get other records.\n\
-                        # Delete the line under it, or write there what they are to get.\n\n\
-                        [source]\n# CHECK this: it may be otherwise.\nslot = \"s\"\n# DECIDE converters = isbn: they are Java.\n\
+        let expected = "# Made so.\n# Required environment variables: PGPASSWORD.\n\
+                        # Review before the first start: 1 marked CHECK, 1 marked CANNOT or UNKNOWN (at the end).\n\
+                        # walpost rejects this file until you resolve each DECIDE comment, because consumers would \
+                        receive different records.\n\
+                        # Delete the line below the comment, or replace it with a supported setting.\n\n\
+                        [source]\n# CHECK this: it may be otherwise.\nslot = \"s\"\n\
+                        # DECIDE converters = isbn: they are Java.\n\
                         \"converters\" = \"isbn\"\n\n[sink]\n\n\
-                        # CANNOT: walpost does not do this\n#   a.password = (not shown): why.\n\n\
-                        # Needless here\n#   b = 2: why not.\n";
+                        # CANNOT: not supported by walpost\n#   a.password = (not shown): why.\n\n\
+                        # Not needed by walpost\n#   b = 2: why not.\n";
         assert_eq!(file, expected);
     }
 
     #[test]
-    fn whatever_a_comment_says_the_file_is_toml() {
+    fn control_characters_cannot_break_the_toml() {
         let mut draft = Draft::default();
         let odd = "\u{0}\u{1b}[31m\u{7f}\n[sink]\r\ntype = 'x'\u{85}a = 1\u{2028}\u{b}\u{c}b = 2";
         draft.section("[source]");
         draft.check(odd);
         draft.option(odd, odd);
-        draft.leave(Heading::Unknown, odd, odd, odd);
+        draft.omit(Heading::Unknown, odd, odd, odd);
         let (file, _) = draft.finish(&[odd.to_owned()]);
-        let (table, mistakes) = toml::de::DeTable::parse_recoverable(&file);
-        assert!(mistakes.is_empty(), "{mistakes:?}: {file:?}");
+        let (table, errors) = toml::de::DeTable::parse_recoverable(&file);
+        assert!(errors.is_empty(), "{errors:?}: {file:?}");
         let source = table.get_ref().get("source").unwrap().get_ref().as_table().unwrap();
         assert_eq!((table.get_ref().len(), source.len()), (1, 1), "{file}");
         assert_eq!(source.get(odd).unwrap().get_ref().as_str(), Some(odd));
     }
 
     #[test]
-    fn a_long_comment_is_broken_at_blanks() {
+    fn wraps_long_comments() {
         let mut draft = Draft::default();
-        draft.remark(&"word ".repeat(60));
+        draft.comment(&"word ".repeat(60));
         assert!(draft.body.lines().count() > 2 && draft.body.lines().all(|line| line.len() <= WIDTH), "{}", draft.body);
     }
 }

@@ -1,7 +1,7 @@
-//! What was given: connectors and workers, from JSON as Connect's REST interface takes and gives it, from properties files, and from Debezium
-//! Server's `application.properties`.
+//! Reads connector and worker configurations from the input files.
 //!
-//! Those may also be inside a Kubernetes manifest or a shell script.
+//! A file may be JSON in the shapes of Connect's REST API, a properties file, or Debezium Server's
+//! `application.properties`. Each of these may also be inside a Kubernetes manifest or a shell script.
 
 use std::collections::BTreeMap;
 
@@ -15,11 +15,11 @@ const MAX_NESTING: usize = 3;
 /// The most options that one connector or worker may have.
 const MAX_OPTIONS: usize = 2000;
 
-/// Options by name, of which each is taken once.
+/// Options by name. The importer removes each option that it handles, and reports the rest.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Given(BTreeMap<String, String>);
+pub(super) struct OptionMap(BTreeMap<String, String>);
 
-impl Given {
+impl OptionMap {
     pub(super) fn new(pairs: impl IntoIterator<Item = (String, String)>) -> Self {
         Self(pairs.into_iter().collect())
     }
@@ -36,7 +36,7 @@ impl Given {
         self.0.remove(name)
     }
 
-    /// Takes what begins so, without the beginning.
+    /// Removes the options that start with `prefix`, and returns them without the prefix.
     pub(super) fn take_prefixed(&mut self, prefix: &str) -> Self {
         let names: Vec<String> = self.0.keys().filter(|name| name.starts_with(prefix)).cloned().collect();
         let taken = names.into_iter().filter_map(|name| {
@@ -57,8 +57,8 @@ impl Given {
 
 /// Where a connector runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Home {
-    /// In a worker of Kafka Connect.
+pub(super) enum Runtime {
+    /// In a Kafka Connect worker.
     Connect,
     /// In Debezium Server.
     Server,
@@ -67,46 +67,46 @@ pub(super) enum Home {
 /// A connector's configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Connector {
-    /// Its name, or what stands for it.
+    /// The connector's name, or a default if it has none.
     pub(crate) name: String,
-    /// The file that it comes from.
+    /// The file that defines the connector.
     pub(crate) file: String,
-    pub(super) home: Home,
-    pub(super) options: Given,
+    pub(super) runtime: Runtime,
+    pub(super) options: OptionMap,
 }
 
-/// The text of a file.
+/// Decodes a file as UTF-8, or else as ISO-8859-1.
 ///
-/// `java.util.Properties` reads ISO-8859-1, and older files are written in it. Newer ones are in UTF-8, which text in ISO-8859-1 that has
-/// letters beyond ASCII all but never is by chance. JSON is UTF-8 alone.
+/// `java.util.Properties` reads ISO-8859-1, so older files use it, while newer files use UTF-8. ISO-8859-1 text with
+/// non-ASCII characters is almost never valid UTF-8 by chance. JSON must be UTF-8.
 ///
 /// # Errors
-/// It is JSON and not UTF-8.
+/// The file is JSON, but not valid UTF-8.
 pub(crate) fn decoded(bytes: Vec<u8>) -> Result<String, String> {
     String::from_utf8(bytes).or_else(|error| {
         let bytes = error.as_bytes();
         match bytes.trim_ascii_start().first() {
-            Some(b'{' | b'[') => Err(format!("this is no JSON: {}", error.utf8_error())),
+            Some(b'{' | b'[') => Err(format!("invalid JSON: {}", error.utf8_error())),
             _ => Ok(bytes.iter().map(|byte| char::from(*byte)).collect()),
         }
     })
 }
 
-/// Everything that was given.
+/// The connectors and workers from all input files.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Everything {
     pub(crate) connectors: Vec<Connector>,
-    /// The workers' files, as one.
-    pub(super) worker: Given,
-    /// The names of the workers' files.
+    /// The merged options of all worker files.
+    pub(super) worker: OptionMap,
+    /// The names of the worker files.
     pub(super) worker_files: Vec<String>,
 }
 
 impl Everything {
-    /// Reads a file.
+    /// Adds the connectors and workers in a file.
     ///
     /// # Errors
-    /// Why nobody can make sense of it.
+    /// The file cannot be parsed, exceeds a limit, or contains no connector or worker.
     pub(crate) fn read(&mut self, file: &str, text: &str) -> Result<(), String> {
         let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n");
         self.read_text(file, &text, MAX_NESTING)?;
@@ -152,17 +152,16 @@ impl Everything {
             }
             return connectors.iter().try_for_each(|json| self.read_json(file, None, json));
         }
-        let pairs = Given::new(properties::parse(text)?);
+        let pairs = OptionMap::new(properties::parse(text)?);
         if pairs.iter().any(|(name, _)| name.starts_with("debezium.")) {
-            self.connectors.push(of_server(file, pairs));
+            self.connectors.push(server_connector(file, pairs));
         } else if pairs.has("connector.class") {
             self.add(file, None, &pairs);
         } else if is_worker(&pairs) {
             self.add_worker(file, &pairs);
         } else {
             return Err(
-                "it is neither a connector (there is no connector.class) nor a worker (there is no bootstrap.servers)"
-                    .to_owned(),
+                "the file is neither a connector (no connector.class) nor a worker (no bootstrap.servers)".to_owned()
             );
         }
         Ok(())
@@ -194,7 +193,7 @@ impl Everything {
                     self.add(file, own_name, &pairs(members)?);
                     return Ok(());
                 }
-                // As it is posted and as it is listed: {"name": …, "config": {…}} and {"NAME": {"info": {…}}}.
+                // The REST API accepts {"name": …, "config": {…}} and lists connectors as {"NAME": {"info": {…}}}.
                 if let Some(inner) = members.get("config").or_else(|| members.get("info")) {
                     return self.read_json(file, own_name, inner);
                 }
@@ -206,53 +205,53 @@ impl Everything {
                     self.add_worker(file, &pairs);
                     return Ok(());
                 }
-                Err("there is no connector.class in it".to_owned())
+                Err("the JSON has no connector.class".to_owned())
             }
-            _ => Err("a connector's configuration is a JSON object".to_owned()),
+            _ => Err("a connector's configuration must be a JSON object".to_owned()),
         }
     }
 
-    fn add_worker(&mut self, file: &str, options: &Given) {
+    fn add_worker(&mut self, file: &str, options: &OptionMap) {
         self.worker_files.push(file.to_owned());
         self.worker.0.extend(variables::normalized(options, false).0);
     }
 
-    fn add(&mut self, file: &str, name: Option<&str>, options: &Given) {
+    fn add(&mut self, file: &str, name: Option<&str>, options: &OptionMap) {
         let options = variables::normalized(options, false);
         let name = options.get("name").or(name).unwrap_or("connector").to_owned();
-        self.connectors.push(Connector { name, file: file.to_owned(), home: Home::Connect, options });
+        self.connectors.push(Connector { name, file: file.to_owned(), runtime: Runtime::Connect, options });
     }
 }
 
-fn is_worker(pairs: &Given) -> bool {
+fn is_worker(pairs: &OptionMap) -> bool {
     ["bootstrap.servers", "key.converter", "value.converter", "offset.storage.topic", "offset.storage.file.filename"]
         .iter()
         .any(|name| pairs.has(name))
 }
 
-/// Numbers and truth values count as their text, as Connect takes them.
-fn pairs(members: &serde_json::Map<String, Value>) -> Result<Given, String> {
+/// Converts a JSON object into options. Numbers and booleans become strings, as they do in Connect.
+fn pairs(members: &serde_json::Map<String, Value>) -> Result<OptionMap, String> {
     let mut pairs = Vec::new();
     for (name, value) in members {
         let text = match value {
             Value::Null => continue,
             Value::String(text) => text.clone(),
             Value::Bool(_) | Value::Number(_) => value.to_string(),
-            Value::Array(_) | Value::Object(_) => return Err(format!("the value of {name:?} is no text")),
+            Value::Array(_) | Value::Object(_) => return Err(format!("the value of {name:?} is not a string")),
         };
         pairs.push((name.clone(), text));
     }
-    Ok(Given::new(pairs))
+    Ok(OptionMap::new(pairs))
 }
 
-/// What Debezium Server makes of its properties, as `DebeziumServer.java` does: the connector's own options lose their prefix, and a
-/// format is a converter.
-fn of_server(file: &str, mut pairs: Given) -> Connector {
+/// Converts Debezium Server's properties into a connector, as `DebeziumServer.java` does: connector options lose their
+/// prefix, and each format becomes a converter.
+fn server_connector(file: &str, mut pairs: OptionMap) -> Connector {
     // A packaged Quarkus application runs with the profile `prod`.
     let production = pairs.take_prefixed("%prod.");
     pairs.0.extend(production.0);
     let mut pairs = variables::normalized(&pairs, true);
-    let mut options = Given::default();
+    let mut options = OptionMap::default();
     for (name, value) in pairs.take_prefixed("debezium.source.").0 {
         let is_store = name.starts_with("offset.");
         options.put(if is_store { format!("debezium.source.{name}") } else { name }, value);
@@ -291,10 +290,10 @@ fn of_server(file: &str, mut pairs: Given) -> Connector {
         }
     }
     options.0.extend(pairs.0);
-    Connector { name: "kafka".to_owned(), file: file.to_owned(), home: Home::Server, options }
+    Connector { name: "kafka".to_owned(), file: file.to_owned(), runtime: Runtime::Server, options }
 }
 
-/// The converter of a format of Debezium Server.
+/// Returns the converter class for a Debezium Server format.
 fn converter_of(format: &str) -> Option<&'static str> {
     match format.to_lowercase().as_str() {
         "json" | "jsonbytearray" => Some("org.apache.kafka.connect.json.JsonConverter"),
@@ -314,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn connectors_are_found_in_whatever_shape_connect_gives_them() {
+    fn reads_every_json_shape_of_the_rest_api() {
         let map = r#"{"connector.class":"P","tasks.max":1,"a":true,"b":null}"#;
         for (text, names) in [
             (map.to_owned(), vec!["connector"]),
@@ -336,29 +335,29 @@ mod tests {
     }
 
     #[test]
-    fn properties_are_a_connector_a_worker_or_debezium_server() {
+    fn detects_connector_worker_and_server_properties() {
         let everything = read("name=x\nconnector.class=P").unwrap();
-        assert_eq!((everything.connectors[0].name.as_str(), everything.connectors[0].home), ("x", Home::Connect));
+        assert_eq!((everything.connectors[0].name.as_str(), everything.connectors[0].runtime), ("x", Runtime::Connect));
         let everything = read("bootstrap.servers=k:9092\nkey.converter=X").unwrap();
         assert_eq!(everything.worker.get("key.converter"), Some("X"));
         let everything = read("debezium.source.connector.class=P\ndebezium.format.value=simplestring").unwrap();
-        assert_eq!(everything.connectors[0].home, Home::Server);
+        assert_eq!(everything.connectors[0].runtime, Runtime::Server);
     }
 
     #[test]
-    fn a_file_is_utf_8_or_else_iso_8859_1() {
+    fn decodes_utf_8_or_else_iso_8859_1() {
         for (bytes, expected) in [
             ("a=\u{fc}".as_bytes(), Ok("a=\u{fc}")),
             (b"a=\xfc", Ok("a=\u{fc}")),
             (b"a=\xe9t\xe9 \xa7", Ok("a=\u{e9}t\u{e9} \u{a7}")),
-            (b" {\"a\":\"\xfc\"}", Err("this is no JSON: invalid utf-8 sequence of 1 bytes from index 7")),
+            (b" {\"a\":\"\xfc\"}", Err("invalid JSON: invalid utf-8 sequence of 1 bytes from index 7")),
         ] {
             assert_eq!(decoded(bytes.to_vec()), expected.map(str::to_owned).map_err(str::to_owned), "{bytes:?}");
         }
     }
 
     #[test]
-    fn the_formats_of_debezium_server_are_converters() {
+    fn server_formats_become_converters() {
         let text = "debezium.source.slot.name=s\ndebezium.source.offset.storage.file.filename=/o\ndebezium.transforms=outbox\n\
                     debezium.transforms.outbox.type=T\ndebezium.sink.type=kafka\ndebezium.sink.kafka.producer.acks=1\n\
                     debezium.format.value=binary\ndebezium.format.value.delegate.converter.type=D\n\
@@ -383,20 +382,20 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_is_told() {
+    fn reports_invalid_files() {
         for (text, word) in [
-            ("{", "no JSON"),
+            ("{", "invalid JSON"),
             ("[1]", "JSON object"),
             (r#"{"a":"b"}"#, "connector.class"),
-            (r#"{"connector.class":["P"]}"#, "no text"),
+            (r#"{"connector.class":["P"]}"#, "not a string"),
             ("a=b", "neither"),
             (&(0..2000).fold("connector.class=P".to_owned(), |text, key| format!("{text}\n{key}=1")), "2000"),
             ("kind: DebeziumServer\nspec: {source: {config: {connector.class: P}}}", "spec.class"),
             ("apiVersion: kafka.strimzi.io/v1\nkind: KafkaConnector", "YAML"),
             ("a=\\u1", "line 1"),
         ] {
-            let fault = read(text).unwrap_err();
-            assert!(fault.contains(word), "{text}: {fault}");
+            let error = read(text).unwrap_err();
+            assert!(error.contains(word), "{text}: {error}");
         }
     }
 }

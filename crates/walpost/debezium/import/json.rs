@@ -1,23 +1,23 @@
-//! Reads JSON as people keep it: with comments, trailing commas, unquoted `${VARIABLE}` values, or several documents.
+//! Parses lenient JSON, with comments, trailing commas, unquoted `${VARIABLE}` values, or several documents.
 
 use std::iter::Peekable;
 use std::str::Chars;
 
 use serde_json::{Deserializer, Value};
 
-/// The documents of a text, or `None` if it does not start like JSON after its comments.
+/// Parses all documents in `text`. Returns `None` if the text does not start like JSON after any comments.
 pub(super) fn parse(text: &str) -> Option<Result<Vec<Value>, String>> {
     let strict = to_strict(text);
     strict.trim_start().starts_with(['{', '[']).then(|| {
         let documents: Result<_, _> = Deserializer::from_str(&strict).into_iter().collect();
         documents.map_err(|error| {
             let hint = if text.contains("{{") { "; if this is a template, render it first" } else { "" };
-            format!("this is no JSON: {error}{hint}")
+            format!("invalid JSON: {error}{hint}")
         })
     })
 }
 
-/// The first document of a text, ignoring whatever follows it.
+/// Parses the first document in `text` and ignores the rest.
 pub(super) fn parse_first(text: &str) -> Result<Value, String> {
     let first = Deserializer::from_str(&to_strict(text)).into_iter().next().unwrap_or(Ok(Value::Null));
     first.map_err(|error| format!("the JSON inside this file is invalid: {error} of the JSON text"))

@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
-/// The worker option that stands for the `tls` and `authentication` fields of a Strimzi `KafkaConnect`.
+/// A synthetic worker option that represents the `tls` and `authentication` fields of a Strimzi `KafkaConnect`.
 pub(super) const STRIMZI_SECURITY: &str = "KafkaConnect.spec.authentication";
 
 /// A configuration inside a document.
@@ -13,7 +13,7 @@ pub(super) enum Part<'a> {
     File(&'a str),
 }
 
-/// Whether a document is a Kubernetes resource or a list of them.
+/// Returns whether a document is a Kubernetes resource or a list of them.
 pub(super) fn is_resource(document: &Value) -> bool {
     document.get("apiVersion").is_some() && document.get("kind").is_some()
 }
@@ -23,7 +23,7 @@ pub(super) fn collect<'a>(node: &'a Value, key: &str, parts: &mut Vec<Part<'a>>)
     match node {
         Value::String(text) if is_embedded_file(key, text) => parts.push(Part::File(text)),
         Value::Array(items) => items.iter().for_each(|item| collect(item, key, parts)),
-        // The Debezium Operator keeps the transformations outside the connector's options, in a schema of its own.
+        // The Debezium Operator keeps transformations outside the connector's options, in its own schema.
         Value::Object(members) if members.get("kind").is_some_and(|kind| kind == "DebeziumServer") => {}
         Value::Object(members) => match configuration(node) {
             Some(found) => parts.push(Part::Json(found)),
@@ -45,7 +45,7 @@ fn is_embedded_file(key: &str, text: &str) -> bool {
     is_connector || is_worker || has_line("connector.class") || has_line("debezium.source.connector.class")
 }
 
-/// The connector or worker that this very node describes.
+/// Returns the connector or worker that this node itself describes, without searching its children.
 fn configuration(node: &Value) -> Option<Value> {
     if node.get("connector.class").is_some() || node.pointer("/config/connector.class").is_some() {
         return Some(node.clone());

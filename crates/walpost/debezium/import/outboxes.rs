@@ -1,19 +1,19 @@
 //! Decides which captured tables each router receives, and which choices only the user can make.
 
-use super::given::Given;
-use super::tables::{self, Listed};
-use super::text::notation;
+use super::given::OptionMap;
+use super::tables::{self, TableList};
+use super::text::translate;
 
 /// The tables that a router's predicate lets through.
 #[derive(Debug)]
 pub(super) enum Predicate {
     /// There is no predicate, or one that does not depend on the table.
     All,
-    /// The pattern is the topic of exactly this table.
+    /// The pattern matches only the topic of this table.
     Table(String),
     /// The pattern is matched against each table's topic, which is `prefix` followed by `schema.table`.
     Topics { pattern: Box<fancy_regex::Regex>, prefix: String, is_negated: bool },
-    /// The importer cannot evaluate it.
+    /// The importer cannot evaluate the predicate.
     Unknown,
 }
 
@@ -29,7 +29,7 @@ impl Predicate {
             return Self::Table(table);
         }
         // The same variable in the prefix and in the pattern has the same value.
-        let resolved = |text: &str| notation(text, |reference| format!("{reference:?}").replace(['(', ')', '"'], ""));
+        let resolved = |text: &str| translate(text, |reference| format!("{reference:?}").replace(['(', ')', '"'], ""));
         match fancy_regex::Regex::new(&format!("^(?:{})$", resolved(pattern))) {
             Ok(pattern) => Self::Topics { pattern: Box::new(pattern), prefix: resolved(prefix) + ".", is_negated },
             Err(_) => Self::Unknown,
@@ -58,12 +58,12 @@ pub(super) struct Plan {
     pub(super) auxiliary: Vec<String>,
     /// Captured tables that reach no router.
     pub(super) unrouted: Vec<String>,
-    /// Why the result may differ from the connector's job. The user must decide each of these.
-    pub(super) doubts: Vec<String>,
+    /// Ways in which the result may differ from the connector's behavior. The user must decide on each.
+    pub(super) questions: Vec<String>,
 }
 
 impl Plan {
-    pub(super) fn new(listed: &Listed, predicates: &[&Predicate], options: &Given) -> Self {
+    pub(super) fn new(listed: &TableList, predicates: &[&Predicate], options: &OptionMap) -> Self {
         let mut plan = Self::default();
         let signals = options.get("signal.data.collection").unwrap_or_default();
         let is_auxiliary = |table: &String| {
@@ -89,12 +89,12 @@ impl Plan {
         let routed = plan.tables.concat();
         for table in routed.iter().filter(|table| routed.len() > 1 && is_in_query(table)) {
             if !bare_name(table).contains("outbox") {
-                plan.doubts.push(format!(
+                plan.questions.push(format!(
                     "heartbeat.action.query names {table}; delete its [[outbox]] unless it is an outbox."
                 ));
             }
         }
-        plan.add_doubts(listed, predicates);
+        plan.add_questions(listed, predicates);
         plan
     }
 
@@ -102,29 +102,29 @@ impl Plan {
         self.tables.iter().flatten().any(|routed| routed.eq_ignore_ascii_case(table))
     }
 
-    fn add_doubts(&mut self, listed: &Listed, predicates: &[&Predicate]) {
+    fn add_questions(&mut self, listed: &TableList, predicates: &[&Predicate]) {
         if predicates.iter().any(|predicate| matches!(predicate, Predicate::Unknown)) {
-            self.doubts
+            self.questions
                 .push("The router's predicate cannot be evaluated; keep only the tables that it selects.".to_owned());
         }
         if !listed.patterns.is_empty() {
             let patterns = listed.patterns.join(", ");
-            self.doubts.push(format!("Add an [[outbox]] for each outbox table that matches {patterns}."));
+            self.questions.push(format!("Add an [[outbox]] for each outbox table that matches {patterns}."));
         }
         if !self.unrouted.is_empty() {
             let tables = self.unrouted.join(", ");
-            self.doubts.push(format!("The connector also publishes the changes of {tables}, and walpost does not."));
+            self.questions.push(format!("The connector also publishes the changes of {tables}, and walpost does not."));
         }
         if self.tables.iter().all(Vec::is_empty)
             && let Some(first) = self.tables.first_mut()
         {
             first.push("public.outbox".to_owned());
-            self.doubts.push("No outbox table is named; public.outbox is a placeholder for yours.".to_owned());
+            self.questions.push("No outbox table is named; public.outbox is a placeholder for yours.".to_owned());
         }
     }
 }
 
-/// A table's name without its schema, in lower case.
+/// Returns a table's name without its schema, in lower case.
 fn bare_name(table: &str) -> String {
     table.rsplit('.').next().unwrap_or(table).to_lowercase()
 }

@@ -1,26 +1,26 @@
-//! The format of `java.util.Properties`, in which workers, standalone connectors and Debezium Server are configured.
+//! Parses the `java.util.Properties` format, which workers, standalone connectors and Debezium Server use.
 //!
-//! It goes by the manual of `Properties.load`: a logical line may go on over several when it ends with an odd number of backslashes; the
-//! name ends at the first `=`, `:` or blank that is not escaped; `#` and `!` begin a comment. As there, no line is ever wrong, but for an
-//! escape `\u` without four digits.
+//! The parser follows the documentation of `Properties.load`. A line that ends with an odd number of backslashes
+//! continues on the next line. The name ends at the first unescaped `=`, `:` or whitespace. `#` and `!` start a
+//! comment. As in Java, the only syntax error is a `\u` escape without four hex digits.
 
-/// The pairs in the order of the file.
+/// Returns the name-value pairs in file order.
 ///
 /// # Errors
-/// What cannot be read, with its line.
+/// A `\u` escape is invalid. The message includes the line number.
 pub(super) fn parse(text: &str) -> Result<Vec<(String, String)>, String> {
     let mut pairs = Vec::new();
     let mut lines = text.lines().enumerate();
     while let Some((index, line)) = lines.next() {
-        let line = line.trim_start_matches(BLANK);
+        let line = line.trim_start_matches(WHITESPACE);
         if line.is_empty() || line.starts_with(['#', '!']) {
             continue;
         }
         let mut logical = line.to_owned();
-        while goes_on(&logical) {
+        while is_continued(&logical) {
             logical.pop();
             match lines.next() {
-                Some((_, next)) => logical.push_str(next.trim_start_matches(BLANK)),
+                Some((_, next)) => logical.push_str(next.trim_start_matches(WHITESPACE)),
                 None => break,
             }
         }
@@ -31,26 +31,26 @@ pub(super) fn parse(text: &str) -> Result<Vec<(String, String)>, String> {
     Ok(pairs)
 }
 
-const BLANK: [char; 3] = [' ', '\t', '\u{c}'];
+const WHITESPACE: [char; 3] = [' ', '\t', '\u{c}'];
 
-fn goes_on(line: &str) -> bool {
+fn is_continued(line: &str) -> bool {
     let backslashes = line.bytes().rev().take_while(|byte| *byte == b'\\').count();
     backslashes % 2 == 1
 }
 
-/// Name and value, both still escaped.
+/// Splits a logical line into its name and value, both still escaped.
 fn split(line: &str) -> (&str, &str) {
     let mut is_escaped = false;
     let end = line.char_indices().find(|(_, ch)| {
-        let ends = !is_escaped && (BLANK.contains(ch) || matches!(ch, '=' | ':'));
+        let ends = !is_escaped && (WHITESPACE.contains(ch) || matches!(ch, '=' | ':'));
         is_escaped = !is_escaped && *ch == '\\';
         ends
     });
     let Some((end, _)) = end else { return (line, "") };
     let (name, rest) = line.split_at(end);
-    let rest = rest.trim_start_matches(BLANK);
+    let rest = rest.trim_start_matches(WHITESPACE);
     let rest = rest.strip_prefix(['=', ':']).unwrap_or(rest);
-    (name, rest.trim_start_matches(BLANK))
+    (name, rest.trim_start_matches(WHITESPACE))
 }
 
 fn unescape(text: &str) -> Option<String> {
@@ -85,7 +85,7 @@ mod tests {
     use super::parse;
 
     #[test]
-    fn pairs_are_read_as_java_reads_them() {
+    fn parses_like_java() {
         let cases = [
             ("a=b", vec![("a", "b")]),
             ("  a = b ", vec![("a", "b ")]),
@@ -111,10 +111,10 @@ mod tests {
     }
 
     #[test]
-    fn an_escape_without_its_digits_is_told_with_its_line() {
+    fn reports_line_of_invalid_unicode_escape() {
         for text in [r"a=\u12", r"a=\u12g4", r"a=\u", r"a=\u+123"] {
-            let fault = parse(&format!("x=y\n{text}")).unwrap_err();
-            assert!(fault.starts_with("line 2"), "{text}: {fault}");
+            let error = parse(&format!("x=y\n{text}")).unwrap_err();
+            assert!(error.starts_with("line 2"), "{text}: {error}");
         }
     }
 }

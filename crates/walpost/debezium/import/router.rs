@@ -1,9 +1,9 @@
-//! `[outbox.router]`: the chain of transformations, of which the outbox event router alone can be carried over.
+//! Builds `[outbox.router]` from the transformation chain. Only the outbox event router can be imported.
 
 use walpost_core::router::{FormerName, Options};
 
 use super::draft::{Draft, Heading};
-use super::given::Given;
+use super::given::OptionMap;
 use super::outboxes::Predicate;
 use super::section::Section;
 use super::text::{Reference, has_reference, literal};
@@ -12,23 +12,24 @@ use crate::debezium::options::{self, Support, TRANSFORMS};
 
 const EVENT_ROUTER: &str = "io.debezium.transforms.outbox.EventRouter";
 
-/// A router of the chain.
+/// One outbox event router in the chain.
 #[derive(Debug)]
 pub(super) struct Routing {
     pub(super) section: Section,
     pub(super) predicate: Predicate,
 }
 
-/// A chain taken apart.
+/// A parsed transformation chain.
 #[derive(Debug, Default)]
 pub(super) struct Chain {
     pub(super) routings: Vec<Routing>,
-    /// Transformations that cannot be had though they change what consumers get.
+    /// Unsupported transformations that would change the records.
     pub(super) undecided: Section,
 }
 
-/// Takes the chain apart. What is no router and changes nothing is left to `draft`.
-pub(super) fn chain(options: &mut Given, prefix: &str, version: Version, draft: &mut Draft) -> Chain {
+/// Parses the transformation chain. Other transformations that do not change the records are listed in `draft` as
+/// omitted.
+pub(super) fn chain(options: &mut OptionMap, prefix: &str, version: Version, draft: &mut Draft) -> Chain {
     let aliases = options.take("transforms").unwrap_or_default();
     let predicates = options.take_prefixed("predicates.");
     let mut used = Vec::new();
@@ -41,35 +42,35 @@ pub(super) fn chain(options: &mut Given, prefix: &str, version: Version, draft: 
         if class.trim() == EVENT_ROUTER {
             chain.routings.push(routing(alias, own, (&predicates, &mut used), (prefix, &delimiter), version, draft));
         } else {
-            leave(alias, &class, &own, &mut chain.undecided, draft);
+            report_transformation(alias, &class, &own, &mut chain.undecided, draft);
         }
     }
     for (name, value) in predicates.iter().filter(|(name, _)| !used.iter().any(|used| name.starts_with(used))) {
-        let why = "a predicate of a transformation that is not carried over.";
-        draft.leave(Heading::Needless, &format!("predicates.{name}"), value, why);
+        let why = "no imported transformation uses this predicate.";
+        draft.omit(Heading::Needless, &format!("predicates.{name}"), value, why);
     }
     chain
 }
 
-/// Tells a transformation that is no router, with all of its options.
-fn leave(alias: &str, class: &str, own: &Given, undecided: &mut Section, draft: &mut Draft) {
+/// Reports a transformation other than the router, together with the names of its options.
+fn report_transformation(alias: &str, class: &str, own: &OptionMap, undecided: &mut Section, draft: &mut Draft) {
     let Some(entry) = options::find(TRANSFORMS, if class.is_empty() { "?" } else { class }) else { return };
-    let mut sentence = entry.note.to_owned();
+    let mut note = entry.note.to_owned();
     let names: Vec<String> = own.iter().map(|(name, _)| format!("transforms.{alias}.{name}")).collect();
     if !names.is_empty() {
-        sentence = format!("{sentence} With it goes {}.", names.join(", "));
+        note = format!("{note} Also omitted: {}.", names.join(", "));
     }
     let name = format!("transforms.{alias}.type");
     match entry.fate {
-        Support::Decide => undecided.undecided((&name, class), &name, &literal(class), &sentence),
-        _ => draft.leave(entry.fate.into(), &name, class, &sentence),
+        Support::Decide => undecided.undecided((&name, class), &name, &literal(class), &note),
+        _ => draft.omit(entry.fate.into(), &name, class, &note),
     }
 }
 
 fn routing(
     alias: &str,
-    mut own: Given,
-    (predicates, used): (&Given, &mut Vec<String>),
+    mut own: OptionMap,
+    (predicates, used): (&OptionMap, &mut Vec<String>),
     (prefix, delimiter): (&str, &str),
     version: Version,
     draft: &mut Draft,
@@ -77,105 +78,106 @@ fn routing(
     let is_negated = own.take("negate").is_some_and(|negate| negate.trim().eq_ignore_ascii_case("true"));
     own.take("plugin.version");
     let mut section = Section::default();
-    section.remark(&format!("transforms.{alias}: {EVENT_ROUTER}"));
+    section.comment(&format!("transforms.{alias}: {EVENT_ROUTER}"));
     let predicate = own.take("predicate").map_or(Predicate::All, |name| {
         // Several routers may share one predicate.
         let option = |option: &str| predicates.get(&format!("{name}.{option}")).unwrap_or_default();
         let (class, pattern) = (option("type"), option("pattern"));
         let negation = if is_negated { ", negated" } else { "" };
-        section.remark(&format!("predicates.{name}: {class} {pattern}{negation}"));
+        section.comment(&format!("predicates.{name}: {class} {pattern}{negation}"));
         used.push(format!("{name}."));
         Predicate::new(class, pattern, is_negated, prefix, delimiter)
     });
-    carry(alias, own, version, &mut section, draft);
+    import_options(alias, own, version, &mut section, draft);
     Routing { section, predicate }
 }
 
-/// Carries the router's own options over, in the order of the manual.
-fn carry(alias: &str, mut own: Given, version: Version, section: &mut Section, draft: &mut Draft) {
-    let full = |name: &str| format!("transforms.{alias}.{name}");
+/// Imports the router's options, in the order of Debezium's documentation.
+fn import_options(alias: &str, mut own: OptionMap, version: Version, section: &mut Section, draft: &mut Draft) {
+    let full_name = |name: &str| format!("transforms.{alias}.{name}");
     for former in Options::former() {
         if let Some(value) = own.take(former.name) {
-            carry_former(former, (&full(former.name), &value), version, &mut own, section, draft);
+            import_old_name(former, (&full_name(former.name), &value), version, &mut own, section, draft);
         }
     }
     for known in Options::known() {
         if let Some(value) = own.take(known.name) {
-            carry_known(known.name, (&full(known.name), &value), section, draft);
+            import_option(known.name, (&full_name(known.name), &value), section, draft);
         }
     }
     for (name, value) in own.iter() {
         let names = Options::known().iter().map(|known| known.name);
         let guess = walpost_core::util::nearest::nearest(name, names);
-        let guess = guess.map_or_else(String::new, |known| format!(" Was {known} meant?"));
+        let guess = guess.map_or_else(String::new, |known| format!(" Did you mean {known}?"));
         let why = format!("the router has no such option, and Debezium ignores it.{guess}");
-        draft.leave(Heading::Unknown, &full(name), value, &why);
+        draft.omit(Heading::Unknown, &full_name(name), value, &why);
     }
 }
 
-/// An option under a former name becomes one of `own` under its present name, unless Debezium itself would pass it over.
-fn carry_former(
+/// Moves an option with an old name into `own` under its current name, unless that would change the records.
+fn import_old_name(
     former: &FormerName,
     (option, value): (&str, &str),
     version: Version,
-    own: &mut Given,
+    own: &mut OptionMap,
     section: &mut Section,
     draft: &mut Draft,
 ) {
     let gone: Option<Version> = former.gone.parse().ok();
-    let is_gone = gone.is_some_and(|gone| version >= gone);
+    let is_removed = gone.is_some_and(|gone| version >= gone);
     if own.has(former.now) {
-        let why = format!("a former name of {}, which is set too.", former.now);
-        return draft.leave(Heading::Needless, option, value, &why);
+        let why = format!("the old name of {}, which is also set.", former.now);
+        return draft.omit(Heading::Needless, option, value, &why);
     }
-    if is_gone && former.now.starts_with("table.field.event.") {
-        // Honouring it would change the records.
-        let why = format!("Debezium ignores it since {}, so {} keeps its default.", former.gone, former.now);
-        return draft.leave(Heading::Needless, option, value, &why);
+    if is_removed && former.now.starts_with("table.field.event.") {
+        // This Debezium version ignores the option, so applying it would change the records.
+        let why = format!("Debezium has ignored it since {}, so {} keeps its default.", former.gone, former.now);
+        return draft.omit(Heading::Needless, option, value, &why);
     }
     match former.value(value) {
         Ok(now) => {
-            let since = if is_gone { format!(", which Debezium ignores since {}", former.gone) } else { String::new() };
-            section.remark(&format!("{option}: the former name of {}{since}", former.now));
+            let since = if is_removed { format!(", ignored by Debezium since {}", former.gone) } else { String::new() };
+            section.comment(&format!("{option}: the old name of {}{since}", former.now));
             own.put(former.now, now);
         }
         Err(reason) => section.undecided((option, value), former.name, value, &format!("{reason}.")),
     }
 }
 
-/// A value with its references as `[outbox.router]` spells them, or `None` if only Connect can read one of them.
+/// Translates a value's references into the syntax of `[outbox.router]`. Returns `None` if only Connect can resolve one
+/// of them.
 fn with_references(value: &str, draft: &mut Draft) -> Option<String> {
     let mut parts = value.split("${");
-    let mut written = parts.next().unwrap_or_default().to_owned();
+    let mut translated = parts.next().unwrap_or_default().to_owned();
     for part in parts {
         let found =
             part.split_once('}').and_then(|(inner, rest)| Some((Reference::of(&format!("${{{inner}}}"))?, rest)));
         match found {
             Some((Reference::Variable(name), rest)) => {
-                draft.needs(&name);
-                written.extend(["${env:", &name, "}", rest]);
+                draft.require_variable(&name);
+                translated.extend(["${env:", &name, "}", rest]);
             }
-            Some((Reference::File(path), rest)) => written.extend(["${file:", &path, "}", rest]),
+            Some((Reference::File(path), rest)) => translated.extend(["${file:", &path, "}", rest]),
             Some((Reference::Foreign(_), _)) => return None,
-            None => written.extend(["${", part]),
+            None => translated.extend(["${", part]),
         }
     }
-    Some(written)
+    Some(translated)
 }
 
-fn carry_known(name: &str, (option, value): (&str, &str), section: &mut Section, draft: &mut Draft) {
-    let Some(written) = with_references(value, draft) else {
-        // Under its own name it could pass for a column's.
-        let why = format!("only Connect can read that reference; write \"{name}\" with what it stands for.");
+fn import_option(name: &str, (option, value): (&str, &str), section: &mut Section, draft: &mut Draft) {
+    let Some(translated) = with_references(value, draft) else {
+        // Use the full option name as the key. Under the short name, the reference could pass for a column name.
+        let why = format!("only Connect can resolve this reference; set \"{name}\" to its value.");
         return section.undecided((option, value), option, value, &why);
     };
     if has_reference(value) {
-        return section.pair(name, &written);
+        return section.pair(name, &translated);
     }
     match Options::from_pairs([(name, value)]) {
         Ok(_) => section.pair(name, value),
-        Err(faults) => {
-            let reasons: Vec<_> = faults.iter().map(|fault| fault.reason.as_str()).collect();
+        Err(errors) => {
+            let reasons: Vec<_> = errors.iter().map(|error| error.reason.as_str()).collect();
             section.undecided((option, value), name, value, &format!("{}.", reasons.join("; ")));
         }
     }

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::json;
 
-/// The connectors in a script. Shell variables become `${NAME}`.
+/// Returns the connectors in a script. Shell variables become `${NAME}`.
 ///
 /// # Errors
 /// A connector's JSON is invalid.
@@ -14,7 +14,7 @@ pub(super) fn connectors(text: &str) -> Result<Vec<Value>, String> {
     bodies.extend(words.iter().cloned());
     let mut found: Vec<&str> = bodies.iter().filter_map(|body| json_in(body)).collect();
     if found.is_empty() {
-        // An `.http` request or a Markdown page has the JSON on lines of its own.
+        // An `.http` request or a Markdown page has the JSON on separate lines.
         found.extend(text.find("\n{").and_then(|start| json_in(text.get(start..)?)));
     }
     let mut connectors = found.into_iter().map(json::parse_first).collect::<Result<Vec<_>, _>>()?;
@@ -27,7 +27,7 @@ pub(super) fn connectors(text: &str) -> Result<Vec<Value>, String> {
     Ok(connectors)
 }
 
-/// The text from the first JSON object on, if that text has a connector class.
+/// Returns `text` from its first JSON object onward, if it contains a connector class.
 fn json_in(text: &str) -> Option<&str> {
     let (before, _) = text.split_once("\"connector.class\"")?;
     let is_variable = |at: usize| before.get(..at).is_some_and(|start| start.ends_with('$'));

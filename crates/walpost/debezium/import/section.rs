@@ -1,23 +1,23 @@
-//! A section that is written several times: once with its comments, then for each further outbox without.
+//! Buffers a section that several outboxes share, so that it can be written once with comments and then without.
 
 use super::draft::{BLOCKED, Draft};
 use crate::debezium::options::DECIDE_PREFIX;
 
-/// Options and the comments on them.
+/// A section's options and comments.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Section(Vec<Line>);
 
 #[derive(Debug, Clone)]
 enum Line {
-    Remark(String),
+    Comment(String),
     Check(String),
     Pair(String, String),
-    Undecided { option: String, key: String, value: String, written: String, why: String },
+    Undecided { option: String, key: String, value: String, translated: String, why: String },
 }
 
 impl Section {
-    pub(super) fn remark(&mut self, text: &str) {
-        self.0.push(Line::Remark(text.to_owned()));
+    pub(super) fn comment(&mut self, text: &str) {
+        self.0.push(Line::Comment(text.to_owned()));
     }
 
     pub(super) fn check(&mut self, text: &str) {
@@ -28,24 +28,24 @@ impl Section {
         self.0.push(Line::Pair(name.to_owned(), value.to_owned()));
     }
 
-    /// An option that cannot be had though consumers would get other records without it: a line that walpost refuses. `written` is its
-    /// value in the notation of the section.
-    pub(super) fn undecided(&mut self, (option, value): (&str, &str), key: &str, written: &str, why: &str) {
-        let [option, key, value, written, why] = [option, key, value, written, why].map(str::to_owned);
-        self.0.push(Line::Undecided { option, key, value, written, why });
+    /// Adds an unsupported option that would change the records, as a line that walpost rejects. `translated` is its
+    /// value in the section's syntax.
+    pub(super) fn undecided(&mut self, (option, value): (&str, &str), key: &str, translated: &str, why: &str) {
+        let [option, key, value, translated, why] = [option, key, value, translated, why].map(str::to_owned);
+        self.0.push(Line::Undecided { option, key, value, translated, why });
     }
 
-    /// Like [`Draft::block`].
+    /// Adds a DECIDE comment and a rejected line, like [`Draft::block`].
     pub(super) fn block(&mut self, option: &str, value: &str, why: &str) {
         self.undecided((option, value), &format!("{DECIDE_PREFIX}{option}"), BLOCKED, why);
     }
 
-    /// Puts another one after it.
+    /// Appends the lines of `other`.
     pub(super) fn append(&mut self, other: Self) {
         self.0.extend(other.0);
     }
 
-    /// Writes it under its header, or only the comments where there is nothing else.
+    /// Writes the section. The header is omitted if the section has only comments.
     pub(super) fn write(&self, header: &str, with_comments: bool, draft: &mut Draft) {
         let has_pairs = self.0.iter().any(|line| matches!(line, Line::Pair(..) | Line::Undecided { .. }));
         if has_pairs {
@@ -53,15 +53,15 @@ impl Section {
         }
         for line in &self.0 {
             match line {
-                Line::Remark(text) if with_comments => draft.remark(text),
+                Line::Comment(text) if with_comments => draft.comment(text),
                 Line::Check(text) if with_comments => draft.check(text),
-                Line::Remark(_) | Line::Check(_) => {}
+                Line::Comment(_) | Line::Check(_) => {}
                 Line::Pair(name, value) => draft.option(name, value),
-                Line::Undecided { option, key, value, written, why } => {
+                Line::Undecided { option, key, value, translated, why } => {
                     if with_comments {
                         draft.decide(option, value, why);
                     }
-                    draft.undecided(key, written);
+                    draft.undecided(key, translated);
                 }
             }
         }

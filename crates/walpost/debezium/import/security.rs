@@ -1,4 +1,4 @@
-//! How the producer proves who it is, and how it knows the broker: JAAS and key stores, which only Java has.
+//! Translates the producer's SASL and TLS settings, including Java's JAAS configuration and key stores.
 
 use std::collections::BTreeMap;
 
@@ -7,15 +7,15 @@ use super::producer::{Properties, property};
 use super::text::{Reference, has_reference};
 use crate::debezium::options::{self, PRODUCER};
 
-/// Takes what has to be translated.
-pub(super) fn carry(properties: &mut Properties, draft: &mut Draft) {
+/// Imports the security properties that need translation.
+pub(super) fn import(properties: &mut Properties, draft: &mut Draft) {
     block_unsupported(properties, draft);
     mechanism(properties, draft);
     login(properties, draft);
     truststore(properties, draft);
     keystore(properties, draft);
     if let Some(algorithm) = properties.take("ssl.endpoint.identification.algorithm") {
-        draft.remark(&properties.full("ssl.endpoint.identification.algorithm"));
+        draft.comment(&properties.full_name("ssl.endpoint.identification.algorithm"));
         let algorithm = if algorithm.trim().is_empty() { "none" } else { algorithm.trim() };
         property("ssl.endpoint.identification.algorithm", algorithm, draft);
     }
@@ -38,28 +38,35 @@ fn block_unsupported(properties: &Properties, draft: &mut Draft) {
     }
 }
 
-/// Amazon's mechanism signs with keys of its own, which librdkafka cannot.
+/// Omits `AWS_MSK_IAM`, because librdkafka cannot sign requests with AWS credentials.
 fn mechanism(properties: &mut Properties, draft: &mut Draft) {
     if properties.get("sasl.mechanism") != Some("AWS_MSK_IAM") {
         return;
     }
-    let full = properties.full("sasl.mechanism");
+    let full = properties.full_name("sasl.mechanism");
     draft.check(&format!(
-        "{full} = AWS_MSK_IAM cannot be had: librdkafka does not sign with Amazon's keys. Give the relay a SCRAM user (sasl.mechanism = \
-         SCRAM-SHA-512, port 9096) or a client certificate (port 9094)."
+        "{full} = AWS_MSK_IAM is not supported: librdkafka cannot sign with AWS credentials. Use a SCRAM user \
+         (sasl.mechanism = SCRAM-SHA-512, port 9096) or a client certificate (port 9094)."
     ));
-    draft.leave(Heading::Cannot, &full, "AWS_MSK_IAM", note("sasl.mechanism"));
+    draft.omit(Heading::Cannot, &full, "AWS_MSK_IAM", note("sasl.mechanism"));
     properties.take("sasl.mechanism");
     if let Some(jaas) = properties.take("sasl.jaas.config") {
-        draft.leave(Heading::Cannot, &properties.full("sasl.jaas.config"), &jaas, "it belongs to AWS_MSK_IAM.");
+        draft.omit(
+            Heading::Cannot,
+            &properties.full_name("sasl.jaas.config"),
+            &jaas,
+            "it only applies to AWS_MSK_IAM.",
+        );
     }
 }
 
 fn login(properties: &mut Properties, draft: &mut Draft) {
     let Some(jaas) = properties.take("sasl.jaas.config") else { return };
-    let full = properties.full("sasl.jaas.config");
+    let full = properties.full_name("sasl.jaas.config");
     let Some(Login { module, options }) = Login::parse(&jaas) else {
-        draft.check(&format!("{full}: only Connect can read it; it holds user and password."));
+        draft.check(&format!(
+            "{full}: the importer cannot read it; provide its user name and password in the variables below."
+        ));
         property("sasl.username", "${foreign:sasl.username}", draft);
         property("sasl.password", "${foreign:sasl.password}", draft);
         return;
@@ -68,11 +75,11 @@ fn login(properties: &mut Properties, draft: &mut Draft) {
     let targets: &[(&str, &str)] = match name {
         "PlainLoginModule" | "ScramLoginModule" => &[("username", "sasl.username"), ("password", "sasl.password")],
         _ => {
-            draft.leave(Heading::Cannot, &full, &jaas, &format!("walpost does not support {module}."));
+            draft.omit(Heading::Cannot, &full, &jaas, &format!("walpost does not support {module}."));
             return;
         }
     };
-    draft.remark(&format!("{full}: {module}"));
+    draft.comment(&format!("{full}: {module}"));
     for (option, target) in targets {
         if let Some(value) = options.get(*option) {
             property(target, value, draft);
@@ -80,7 +87,7 @@ fn login(properties: &mut Properties, draft: &mut Draft) {
     }
 }
 
-/// A login of JAAS: a module and its options.
+/// A JAAS login module and its options.
 #[derive(Debug, PartialEq, Eq)]
 struct Login {
     module: String,
@@ -88,18 +95,18 @@ struct Login {
 }
 
 impl Login {
-    /// Reads `module flag name="value" …;`.
+    /// Parses `module flag name="value" …;`.
     fn parse(text: &str) -> Option<Self> {
         let text = text.trim().trim_end_matches(';');
         let (module, rest) = text.split_once(char::is_whitespace)?;
         let (_flag, mut rest) = rest.trim_start().split_once(char::is_whitespace).unwrap_or((rest, ""));
         let mut options = BTreeMap::new();
-        while let Some((name, behind)) = rest.split_once('=') {
-            let behind = behind.trim_start();
-            let (value, next) = match behind.chars().next() {
-                Some(quote @ ('"' | '\'')) => quoted(behind.get(1..)?, quote)?,
+        while let Some((name, after)) = rest.split_once('=') {
+            let after = after.trim_start();
+            let (value, next) = match after.chars().next() {
+                Some(quote @ ('"' | '\'')) => quoted(after.get(1..)?, quote)?,
                 _ => {
-                    let (value, next) = behind.split_once(char::is_whitespace).unwrap_or((behind, ""));
+                    let (value, next) = after.split_once(char::is_whitespace).unwrap_or((after, ""));
                     (value.to_owned(), next)
                 }
             };
@@ -110,7 +117,7 @@ impl Login {
     }
 }
 
-/// What stands before the closing quote, and what after it.
+/// Returns the unescaped text before the closing quote, and the text after it.
 fn quoted(text: &str, quote: char) -> Option<(String, &str)> {
     let mut value = String::new();
     let mut chars = text.char_indices();
@@ -124,17 +131,17 @@ fn quoted(text: &str, quote: char) -> Option<(String, &str)> {
     None
 }
 
-/// What kind of store a path or a type names.
+/// The format of a key store or trust store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Store {
+enum StoreFormat {
     Pem,
     Pkcs12,
     Jks,
 }
 
-impl Store {
+impl StoreFormat {
     fn of(kind: Option<&str>, path: &str) -> Self {
-        let ends = |endings: &[&str]| endings.iter().any(|ending| path.to_lowercase().ends_with(ending));
+        let ends = |extensions: &[&str]| extensions.iter().any(|extension| path.to_lowercase().ends_with(extension));
         match kind.map(|kind| kind.trim().to_uppercase()).as_deref() {
             Some("PEM") => Self::Pem,
             Some("PKCS12") => Self::Pkcs12,
@@ -146,16 +153,16 @@ impl Store {
     }
 }
 
-/// The names of what goes with a store, as far as it was given.
-fn beside(properties: &Properties, names: &[&str]) -> String {
-    let given: Vec<String> =
-        names.iter().filter(|name| properties.get(name).is_some()).map(|name| properties.full(name)).collect();
-    if given.is_empty() { String::new() } else { format!(" (with {})", given.join(", ")) }
+/// Formats those of `names` that are set as ` (with …)`, for a comment.
+fn related(properties: &Properties, names: &[&str]) -> String {
+    let present: Vec<String> =
+        names.iter().filter(|name| properties.get(name).is_some()).map(|name| properties.full_name(name)).collect();
+    if present.is_empty() { String::new() } else { format!(" (with {})", present.join(", ")) }
 }
 
 fn stem(path: &str) -> &str {
     match path.rsplit_once('.') {
-        Some((stem, ending)) if !ending.contains('/') => stem,
+        Some((stem, extension)) if !extension.contains('/') => stem,
         _ => path,
     }
 }
@@ -164,20 +171,21 @@ fn truststore(properties: &mut Properties, draft: &mut Draft) {
     if properties.get("ssl.truststore.location").is_none() {
         return;
     }
-    let with = beside(properties, &["ssl.truststore.type", "ssl.truststore.password"]);
+    let with = related(properties, &["ssl.truststore.type", "ssl.truststore.password"]);
     let kind = properties.take("ssl.truststore.type");
     properties.take("ssl.truststore.password");
     let Some(path) = properties.take("ssl.truststore.location") else { return };
-    let full = properties.full("ssl.truststore.location");
-    if Store::of(kind.as_deref(), &path) == Store::Pem || Reference::of(&path).is_some() {
-        draft.remark(&format!("{full}{with}"));
+    let full = properties.full_name("ssl.truststore.location");
+    if StoreFormat::of(kind.as_deref(), &path) == StoreFormat::Pem || Reference::of(&path).is_some() {
+        draft.comment(&format!("{full}{with}"));
         property("ssl.ca.location", &path, draft);
         return;
     }
     let pem = format!("{}.pem", stem(&path));
     draft.check(&format!(
-        "{full} = {path}{with}: a Java store, and here it is a PEM file, which needs no password: \
-         keytool -list -keystore {path}, then for each alias keytool -exportcert -rfc -keystore {path} -alias ALIAS >> {pem}"
+        "{full} = {path}{with}: walpost needs a PEM file, without a password. Run \
+         keytool -list -keystore {path}, then for each alias run \
+         keytool -exportcert -rfc -keystore {path} -alias ALIAS >> {pem}"
     ));
     property("ssl.ca.location", &pem, draft);
 }
@@ -186,24 +194,24 @@ fn keystore(properties: &mut Properties, draft: &mut Draft) {
     if properties.get("ssl.keystore.location").is_none() {
         return;
     }
-    let with = beside(properties, &["ssl.keystore.type"]);
+    let with = related(properties, &["ssl.keystore.type"]);
     let kind = properties.take("ssl.keystore.type");
     let Some(path) = properties.take("ssl.keystore.location") else { return };
-    let full = properties.full("ssl.keystore.location");
-    match Store::of(kind.as_deref(), &path) {
-        Store::Pem => {
-            draft.remark(&format!("{full}{with}"));
+    let full = properties.full_name("ssl.keystore.location");
+    match StoreFormat::of(kind.as_deref(), &path) {
+        StoreFormat::Pem => {
+            draft.comment(&format!("{full}{with}"));
             property("ssl.certificate.location", &path, draft);
             property("ssl.key.location", &path, draft);
         }
-        Store::Pkcs12 => {
-            draft.remark(&format!("{full}{with}"));
+        StoreFormat::Pkcs12 => {
+            draft.comment(&format!("{full}{with}"));
             property("ssl.keystore.location", &path, draft);
         }
-        Store::Jks => {
+        StoreFormat::Jks => {
             let store = format!("{}.p12", stem(&path));
             draft.check(&format!(
-                "{full} = {path}{with}: a Java store, and here it is PKCS#12: \
+                "{full} = {path}{with}: walpost needs PKCS#12 instead of JKS. Run \
                  keytool -importkeystore -srckeystore {path} -destkeystore {store} -deststoretype PKCS12"
             ));
             property("ssl.keystore.location", &store, draft);
@@ -216,7 +224,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_login_of_jaas_is_read() {
+    fn parses_jaas_login() {
         let text = r#"org.apache.kafka.common.security.scram.ScramLoginModule required username="al\"ice"  password='p=1; x' n=1;"#;
         let login = Login::parse(text).unwrap();
         assert_eq!(login.module, "org.apache.kafka.common.security.scram.ScramLoginModule");
@@ -229,17 +237,17 @@ mod tests {
     }
 
     #[test]
-    fn a_store_is_told_by_its_type_and_else_by_its_name() {
+    fn detects_store_format_by_type_then_extension() {
         for (kind, path, expected) in [
-            (None, "/a/ca.pem", Store::Pem),
-            (None, "/a/store.P12", Store::Pkcs12),
-            (None, "/a/store.jks", Store::Jks),
-            (None, "/a/store", Store::Jks),
-            (Some("pem"), "/a/store.jks", Store::Pem),
-            (Some("PKCS12"), "/a/store", Store::Pkcs12),
-            (Some("JKS"), "/a/store.p12", Store::Jks),
+            (None, "/a/ca.pem", StoreFormat::Pem),
+            (None, "/a/store.P12", StoreFormat::Pkcs12),
+            (None, "/a/store.jks", StoreFormat::Jks),
+            (None, "/a/store", StoreFormat::Jks),
+            (Some("pem"), "/a/store.jks", StoreFormat::Pem),
+            (Some("PKCS12"), "/a/store", StoreFormat::Pkcs12),
+            (Some("JKS"), "/a/store.p12", StoreFormat::Jks),
         ] {
-            assert_eq!(Store::of(kind, path), expected, "{kind:?} {path}");
+            assert_eq!(StoreFormat::of(kind, path), expected, "{kind:?} {path}");
         }
         assert_eq!((stem("/a/store.jks"), stem("/a.b/store")), ("/a/store", "/a.b/store"));
     }

@@ -1,19 +1,20 @@
-//! Which tables are outboxes. Debezium lists them by patterns that match whole names in any case; walpost by their names.
+//! Converts Debezium's table patterns into table names. Debezium matches whole names case-insensitively, whereas
+//! walpost needs exact names.
 
 use super::text::quoted;
 
-/// What a list says.
+/// A parsed `table.include.list`.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Listed {
-    /// Tables, each `schema.table` as the list has it.
+pub(super) struct TableList {
+    /// Plain `schema.table` names, spelled as in the list.
     pub(super) names: Vec<String>,
-    /// Patterns that stand for nobody knows what.
+    /// Patterns that cannot be reduced to one name.
     pub(super) patterns: Vec<String>,
 }
 
-/// Reads `table.include.list`: patterns between commas, of which one that is escaped belongs to a pattern.
-pub(super) fn listed(list: &str) -> Listed {
-    let mut listed = Listed::default();
+/// Parses `table.include.list`, a comma-separated list of patterns. An escaped comma is part of a pattern.
+pub(super) fn listed(list: &str) -> TableList {
+    let mut listed = TableList::default();
     for pattern in split(list) {
         match plain(&pattern) {
             Some(name) if !listed.names.contains(&name) => listed.names.push(name),
@@ -24,7 +25,7 @@ pub(super) fn listed(list: &str) -> Listed {
     listed
 }
 
-/// The table that a topic's pattern of a predicate stands for, after the connector's own prefix.
+/// Returns the table that a predicate's topic pattern names after the connector's prefix, if it names exactly one.
 pub(super) fn of_topic(pattern: &str, prefix: &str) -> Option<String> {
     let pattern = pattern.trim().trim_start_matches('^').trim_end_matches('$');
     let unescaped = pattern.replace("\\.", ".");
@@ -51,7 +52,7 @@ fn split(list: &str) -> Vec<String> {
     patterns.iter().map(|pattern| pattern.trim().to_owned()).filter(|pattern| !pattern.is_empty()).collect()
 }
 
-/// The name that a pattern is, where it is one: its dots are meant as dots.
+/// Returns the table name if the pattern is just a name. Unescaped dots count as literal dots.
 fn plain(pattern: &str) -> Option<String> {
     let name =
         pattern.trim_start_matches('^').trim_end_matches('$').replace("\\.", ".").replace("[.]", ".").replace('"', "");
@@ -61,7 +62,7 @@ fn plain(pattern: &str) -> Option<String> {
     (is_name(schema) && is_name(table)).then_some(name)
 }
 
-/// A table's name for `outbox.table`, which is folded to lower case unless it is quoted.
+/// Formats a table name as the TOML value of `outbox.table`, which is folded to lower case unless it is quoted.
 pub(super) fn as_sql(name: &str) -> String {
     let parts = name.split('.').map(|part| {
         let is_folded = part.chars().all(|ch| ch.is_ascii_lowercase() || ch.is_ascii_digit() || ch == '_')
@@ -76,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_told_from_patterns() {
+    fn separates_names_from_patterns() {
         for (list, names, patterns) in [
             ("public.outbox", vec!["public.outbox"], vec![]),
             (" public\\.outbox , sales.outbox_.*", vec!["public.outbox"], vec!["sales.outbox_.*"]),
@@ -89,7 +90,7 @@ mod tests {
         ] {
             assert_eq!(
                 listed(list),
-                Listed {
+                TableList {
                     names: names.into_iter().map(str::to_owned).collect(),
                     patterns: patterns.into_iter().map(str::to_owned).collect(),
                 }
@@ -98,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn a_predicate_on_the_topic_names_its_table() {
+    fn finds_table_in_topic_predicate() {
         for (pattern, expected) in [
             ("app.public.outbox", Some("public.outbox")),
             ("^app\\.public\\.outbox$", Some("public.outbox")),
@@ -112,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_with_capital_letters_is_quoted() {
+    fn quotes_names_that_need_it() {
         for (name, expected) in [
             ("public.outbox", "\"public.outbox\""),
             ("public.Outbox", "'public.\"Outbox\"'"),

@@ -1,4 +1,4 @@
-//! Configurations as they are found, and what becomes of them.
+//! Imports sample configurations and checks the generated files.
 
 mod cases;
 mod formats;
@@ -46,8 +46,8 @@ fn imported(files: &[&str], version: Option<Version>) -> Vec<Imported> {
     imports.filter_map(Result::ok).collect()
 }
 
-/// The machine that it will run on: what is to be set is set.
-fn around() -> Fake {
+/// Returns an environment with all the variables and files that the imported samples need.
+fn environment() -> Fake {
     Fake::default()
         .with_variable("KAFKA_SASL_USERNAME", "u")
         .with_variable("KAFKA_SASL_PASSWORD", "secret")
@@ -63,25 +63,25 @@ fn around() -> Fake {
         .with_file("/etc/client.p12", "PKCS#12")
 }
 
-fn faults(toml: &str) -> Vec<Finding> {
-    config::parse(toml, false, &around()).err().unwrap_or_default()
+fn errors(toml: &str) -> Vec<Finding> {
+    config::parse(toml, false, &environment()).err().unwrap_or_default()
 }
 
-/// The file is good but for what is to be decided, and it is not while anything is.
+/// Asserts that the file is valid without its undecided lines, and that those lines make it invalid.
 #[track_caller]
-fn assert_good(imported: &Imported) {
+fn assert_valid(imported: &Imported) {
     let Imported { toml, undecided, .. } = imported;
-    let rest = faults(&imported.without_undecided());
+    let rest = errors(&imported.without_undecided());
     assert!(rest.is_empty(), "{rest:?}\n{toml}");
-    let faults = faults(toml);
-    assert_eq!(faults.is_empty(), undecided.is_empty(), "{faults:?}\n{toml}");
-    for fault in &faults {
-        let line = fault.place.and_then(|place| toml.lines().nth(place.line - 1)).unwrap_or_default();
-        assert!(undecided.iter().any(|undecided| undecided == line), "{fault}\n{toml}");
+    let errors = errors(toml);
+    assert_eq!(errors.is_empty(), undecided.is_empty(), "{errors:?}\n{toml}");
+    for error in &errors {
+        let line = error.place.and_then(|place| toml.lines().nth(place.line - 1)).unwrap_or_default();
+        assert!(undecided.iter().any(|undecided| undecided == line), "{error}\n{toml}");
     }
 }
 
-fn of_json(options: &str) -> Imported {
+fn import_json(options: &str) -> Imported {
     let mut everything = Everything::default();
     let text = format!(
         r#"{{"connector.class":"PostgresConnector","database.hostname":"db","database.user":"u","database.dbname":"app","plugin.name":"pgoutput",
@@ -92,17 +92,17 @@ fn of_json(options: &str) -> Imported {
     connector::import(&everything.connectors[0], &everything, None).unwrap()
 }
 
-/// Names that a line names by another one, or that every file begins with.
-fn is_understood(name: &str) -> bool {
+/// Returns whether the output may leave an option unnamed, because it is implied or appears under another name.
+fn is_implied(name: &str) -> bool {
     ["connector.class", "name", "transforms", "predicates", "debezium.sink.type"].contains(&name)
         || name.starts_with("predicates.")
         || name.starts_with("transforms.")
-        // The connector's name for it is the same thing.
+        // These may appear under an equivalent name.
         || ["database.server.name", "converters"].contains(&name)
 }
 
 #[test]
-fn what_comes_out_can_be_run_and_names_every_option_and_no_secret() {
+fn output_is_valid_names_every_option_and_hides_secrets() {
     let worker = read(&["worker.properties"]).worker;
     for (file, _) in SAMPLES {
         for with_worker in [false, true] {
@@ -110,18 +110,18 @@ fn what_comes_out_can_be_run_and_names_every_option_and_no_secret() {
             let everything = read(files);
             for connector in &everything.connectors {
                 let Ok(imported) = connector::import(connector, &everything, None) else { continue };
-                assert_good(&imported);
+                assert_valid(&imported);
                 assert!(!imported.toml.contains("hunter2"), "{}", imported.toml);
-                let whole = imported.toml.replace("\n#   ", " ").replace("\n# ", " ");
-                for (name, _) in connector.options.iter().filter(|(name, _)| !is_understood(name)) {
-                    assert!(whole.contains(name), "{file}: {name} is not named\n{}", imported.toml);
+                let unwrapped = imported.toml.replace("\n#   ", " ").replace("\n# ", " ");
+                for (name, _) in connector.options.iter().filter(|(name, _)| !is_implied(name)) {
+                    assert!(unwrapped.contains(name), "{file}: {name} is not named\n{}", imported.toml);
                 }
                 let uses_worker = with_worker && *file != "application.properties";
                 let is_overridden =
                     |name: &str| connector.options.has(&name.replacen("producer.", "producer.override.", 1));
                 let is_left = |name: &str| uses_worker && !name.contains("converter") && !is_overridden(name);
                 for (name, _) in worker.iter().filter(|(name, _)| is_left(name)) {
-                    assert!(whole.contains(name), "{file}: {name} of the worker is not named\n{}", imported.toml);
+                    assert!(unwrapped.contains(name), "{file}: {name} of the worker is not named\n{}", imported.toml);
                 }
             }
         }
@@ -129,14 +129,14 @@ fn what_comes_out_can_be_run_and_names_every_option_and_no_secret() {
 }
 
 #[test]
-fn each_sample_becomes_what_it_says() {
+fn samples_produce_expected_text() {
     for (file, expected, absent) in CASES {
         let all = imported(&[file], None);
         assert_eq!(all.len(), 1, "{file}");
         let toml = &all[0].toml;
-        let whole = toml.replace("\n#   ", " ").replace("\n# ", " ");
+        let unwrapped = toml.replace("\n#   ", " ").replace("\n# ", " ");
         for text in *expected {
-            assert!(toml.contains(text) || whole.contains(text), "{file}: {text} is not in\n{toml}");
+            assert!(toml.contains(text) || unwrapped.contains(text), "{file}: {text} is not in\n{toml}");
         }
         for text in *absent {
             assert!(!toml.contains(text), "{file}: {text} is in\n{toml}");
@@ -145,7 +145,7 @@ fn each_sample_becomes_what_it_says() {
 }
 
 #[test]
-fn several_connectors_become_several_files_with_the_workers_defaults() {
+fn each_connector_gets_a_file_with_worker_defaults() {
     let all = imported(&["several.json", "worker.properties"], None);
     let names: Vec<_> = all.iter().map(|imported| imported.name.as_str()).collect();
     assert_eq!(names, ["orders", "invoices"]);
@@ -172,18 +172,18 @@ fn several_connectors_become_several_files_with_the_workers_defaults() {
 }
 
 #[test]
-fn the_version_decides_what_was_left_out() {
+fn defaults_depend_on_debezium_version() {
     let headers = |version: &str| {
         let all = imported(&["documentation.json"], Some(version.parse().unwrap()));
         all[0].toml.contains("\"extended.headers.enabled\" = \"true\"")
     };
     assert!(headers("3.2") && headers("3.6") && !headers("3.1") && !headers("2.7"));
     let key = |version: &str| imported(&["old.json"], Some(version.parse().unwrap()))[0].toml.contains("\"order_id\"");
-    assert!(key("1.9") && !key("2.0"), "Debezium 2.0 ignores the former name");
+    assert!(key("1.9") && !key("2.0"), "Debezium 2.0 ignores the old name");
 }
 
 #[test]
-fn what_is_no_outbox_connector_is_refused_with_the_reason() {
+fn rejects_non_outbox_connectors() {
     let everything = read(&["several.json"]);
     let refused =
         everything.connectors.iter().find_map(|connector| connector::import(connector, &everything, None).err());
@@ -194,7 +194,7 @@ fn what_is_no_outbox_connector_is_refused_with_the_reason() {
     assert!(refused.contains("EventRouter"), "{refused}");
 }
 
-/// A value of an option that nothing else depends on.
+/// Returns a plausible value for an option.
 fn any_value(name: &str) -> &'static str {
     match name {
         _ if name.ends_with(".ms") || name.contains("size") || name.contains("port") || name.contains("digits") => "1",
@@ -204,7 +204,7 @@ fn any_value(name: &str) -> &'static str {
 }
 
 #[test]
-fn every_option_of_the_table_is_named_in_what_comes_out() {
+fn output_names_every_option_in_the_table() {
     let base = read(&["overrides.json"]);
     for group in CONNECTOR.iter().chain(PRODUCER).chain(SERVER).chain(WORKER) {
         for entry in group.entries {
@@ -214,19 +214,19 @@ fn every_option_of_the_table_is_named_in_what_comes_out() {
             if is_worker {
                 everything.worker_files.push("w".to_owned());
                 everything.worker.put(name.as_str(), any_value(&name));
-            } else if base.connectors[0].options.has(&name) || is_understood(&name) {
+            } else if base.connectors[0].options.has(&name) || is_implied(&name) {
                 continue;
             } else {
                 if name.starts_with("debezium.") || name.starts_with("quarkus.") || name.starts_with('%') {
-                    everything.connectors[0].home = super::given::Home::Server;
+                    everything.connectors[0].runtime = super::given::Runtime::Server;
                 }
                 everything.connectors[0].options.put(name.as_str(), any_value(&name));
             }
             let imported = connector::import(&everything.connectors[0], &everything, None).unwrap();
-            let whole = imported.toml.replace("\n#   ", " ").replace("\n# ", " ");
-            // What a connector says itself it does not take from its worker.
+            let unwrapped = imported.toml.replace("\n#   ", " ").replace("\n# ", " ");
+            // The connector's own setting overrides the worker's.
             let is_overridden = is_worker && name == "bootstrap.servers";
-            assert!(is_overridden || whole.contains(&name), "{name} is not named\n{}", imported.toml);
+            assert!(is_overridden || unwrapped.contains(&name), "{name} is not named\n{}", imported.toml);
             let unknown = imported.toml.split("UNKNOWN:").nth(1).and_then(|rest| {
                 rest.split(
                     "
@@ -242,7 +242,7 @@ fn every_option_of_the_table_is_named_in_what_comes_out() {
 }
 
 #[test]
-fn a_transformation_that_cannot_be_had_is_named_with_the_reason() {
+fn unsupported_transformation_is_listed_with_its_note() {
     for entry in TRANSFORMS.iter().flat_map(|group| group.entries).filter(|entry| entry.fate != Support::Same) {
         let class = entry.name.replace('*', "Value");
         let text = format!(
@@ -253,18 +253,18 @@ fn a_transformation_that_cannot_be_had_is_named_with_the_reason() {
         let mut everything = Everything::default();
         everything.read("f", &text).unwrap();
         let imported = connector::import(&everything.connectors[0], &everything, None).unwrap();
-        let whole = imported.toml.replace("\n#   ", " ").replace("\n# ", " ");
+        let unwrapped = imported.toml.replace("\n#   ", " ").replace("\n# ", " ");
         assert_eq!(imported.undecided.is_empty(), entry.fate != Support::Decide, "{}", imported.toml);
-        let sentence = format!("transforms.t.type = {class}: {}", entry.note);
-        assert!(whole.contains(&sentence) && whole.contains("transforms.t.a"), "{sentence}\n{}", imported.toml);
+        let expected = format!("transforms.t.type = {class}: {}", entry.note);
+        assert!(unwrapped.contains(&expected) && unwrapped.contains("transforms.t.a"), "{expected}\n{}", imported.toml);
     }
 }
 
 const PREFIX: &str = r#","topic.prefix":"app""#;
 
 #[test]
-fn what_cannot_be_had_and_changes_records_keeps_the_file_from_running_until_it_is_decided() {
-    for (options, line, fault) in [
+fn unsupported_option_that_changes_records_blocks_the_file() {
+    for (options, line, reason) in [
         (
             r#""value.converter":"io.confluent.connect.avro.AvroConverter""#,
             "value.converter",
@@ -281,51 +281,51 @@ fn what_cannot_be_had_and_changes_records_keeps_the_file_from_running_until_it_i
         (
             r#""transforms.outbox.table.field.event.key":"${secrets:ns/name:key}""#,
             "transforms.outbox.table.field.event.key",
-            "write \"table.field.event.key\"",
+            "set \"table.field.event.key\"",
         ),
         (
             r#""transforms.outbox.route.topic.replacement":"${secrets:ns/name:p}.${routedByValue}""#,
             "transforms.outbox.route.topic.replacement",
-            "write \"route.topic.replacement\"",
+            "set \"route.topic.replacement\"",
         ),
         (r#""topic.delimiter":"${secrets:ns/name:d}""#, "topic.delimiter", "neither a variable"),
         (r#""converters":"isbn""#, "converters", "custom converters are Java classes"),
-        (r#""column.mask.with.3.chars":"public.outbox.payload""#, "column.mask.with.3.chars", "as they are"),
+        (r#""column.mask.with.3.chars":"public.outbox.payload""#, "column.mask.with.3.chars", "values unchanged"),
         (r#""producer.override.partitioner.class":"com.acme.Mine""#, "partitioner.class", "murmur2"),
-        (r#""producer.override.partitioner.ignore.keys":"true""#, "partitioner.ignore.keys", "order per key"),
+        (r#""producer.override.partitioner.ignore.keys":"true""#, "partitioner.ignore.keys", "per-key ordering"),
         (
             r#""transforms":"outbox,t","transforms.t.type":"org.apache.kafka.connect.transforms.RegexRouter""#,
             "transforms.t.type",
-            "topics are not renamed",
+            "does not rename topics",
         ),
     ] {
-        let imported = of_json(&format!("{PREFIX},{options}"));
-        assert_good(&imported);
+        let imported = import_json(&format!("{PREFIX},{options}"));
+        assert_valid(&imported);
         assert_eq!(imported.undecided.len(), 1, "{}", imported.toml);
         assert!(imported.undecided[0].starts_with(&format!("\"{line}\" = ")), "{:?}", imported.undecided);
         assert!(
-            imported.toml.contains("# DECIDE ") && imported.toml.contains("until what DECIDE says"),
+            imported.toml.contains("# DECIDE ") && imported.toml.contains("until you resolve each DECIDE"),
             "{}",
             imported.toml
         );
-        let faults = faults(&imported.toml);
-        assert_eq!(faults.len(), 1, "{faults:?}");
-        assert!(faults[0].reason.contains(fault), "{line}: {}", faults[0]);
+        let errors = errors(&imported.toml);
+        assert_eq!(errors.len(), 1, "{errors:?}");
+        assert!(errors[0].reason.contains(reason), "{line}: {}", errors[0]);
     }
 }
 
 #[test]
-fn everything_that_is_to_be_decided_is_told_at_once() {
-    let imported = of_json(&format!(
+fn reports_all_undecided_options_at_once() {
+    let imported = import_json(&format!(
         r#"{PREFIX},"key.converter":"com.acme.Mine","converters":"isbn","decimal.handling.mode":"roman",
            "transforms.outbox.table.op.invalid.behavior":"explode","producer.override.partitioner.class":"com.acme.Mine""#
     ));
-    let faults = faults(&imported.toml);
-    assert_eq!((faults.len(), imported.undecided.len()), (5, 5), "{faults:?}");
+    let errors = errors(&imported.toml);
+    assert_eq!((errors.len(), imported.undecided.len()), (5, 5), "{errors:?}");
 }
 
 #[test]
-fn what_cannot_be_had_and_changes_no_record_keeps_no_file_from_running() {
+fn unsupported_option_that_changes_no_record_does_not_block() {
     for options in [
         r#""exactly.once.support":"required""#,
         r#""connection.factory.class":"x""#,
@@ -333,51 +333,48 @@ fn what_cannot_be_had_and_changes_no_record_keeps_no_file_from_running() {
         r#""provide.transaction.metadata":"true""#,
         r#""value.converter":"JsonConverter","value.converter.basic.auth.user.info":"u:hunter2""#,
     ] {
-        let imported = of_json(&format!("{PREFIX},{options}"));
-        assert_good(&imported);
+        let imported = import_json(&format!("{PREFIX},{options}"));
+        assert_valid(&imported);
         assert!(imported.undecided.is_empty() && !imported.toml.contains("hunter2"), "{}", imported.toml);
     }
 }
 
 #[test]
-fn a_slot_that_standbys_have_stays_one_with_either_plugin() {
+fn imports_slot_failover_with_either_plugin() {
     for (value, line) in [
         ("true", "failover = true"),
         (" True ", "failover = true"),
         ("false", "failover = false"),
-        (
-            "${env:FAILOVER}",
-            "# CHECK slot.failover = ${env:FAILOVER}: write failover = true for it, or failover = false.",
-        ),
+        ("${env:FAILOVER}", "# CHECK slot.failover = ${env:FAILOVER}: set failover = true or failover = false."),
     ] {
         for plugin in ["pgoutput", "decoderbufs"] {
-            let imported = of_json(&format!(r#"{PREFIX},"slot.failover":"{value}","plugin.name":"{plugin}""#));
-            assert_good(&imported);
+            let imported = import_json(&format!(r#"{PREFIX},"slot.failover":"{value}","plugin.name":"{plugin}""#));
+            assert_valid(&imported);
             assert!(imported.toml.lines().any(|found| found == line), "{line}\n{}", imported.toml);
         }
     }
-    assert!(!of_json(PREFIX).toml.contains("failover"));
+    assert!(!import_json(PREFIX).toml.contains("failover"));
 }
 
 #[test]
-fn a_connector_without_the_prefix_that_debezium_requires_is_told_so() {
-    let imported = of_json("");
-    let whole = imported.toml.replace("\n# ", " ");
-    assert!(whole.contains("CHECK topic.prefix: the connector has none"), "{}", imported.toml);
-    let faults = faults(&imported.toml);
-    assert!(faults.len() == 1 && faults[0].reason.contains("topic.prefix"), "{faults:?}");
-    assert!(!of_json(PREFIX).toml.contains("CHECK topic.prefix"));
+fn reports_missing_topic_prefix() {
+    let imported = import_json("");
+    let unwrapped = imported.toml.replace("\n# ", " ");
+    assert!(unwrapped.contains("CHECK topic.prefix: not set"), "{}", imported.toml);
+    let errors = errors(&imported.toml);
+    assert!(errors.len() == 1 && errors[0].reason.contains("topic.prefix"), "{errors:?}");
+    assert!(!import_json(PREFIX).toml.contains("CHECK topic.prefix"));
 }
 
 #[test]
-fn a_dollar_of_connects_is_read_back_as_what_it_meant() {
+fn dollar_signs_keep_their_meaning() {
     let options = |host: &str, slot: &str| {
         let options = format!(
             r#"{PREFIX},"database.hostname":"{host}","slot.name":"{slot}","publication.name":"{slot}","database.sslrootcert":"{slot}""#
         );
-        of_json(&options).toml
+        import_json(&options).toml
     };
-    for (value, written) in [
+    for (value, expected) in [
         ("a${x}b", "a$${x}b"),
         ("a$$b", "a$$$b"),
         ("a$b", "a$b"),
@@ -388,15 +385,15 @@ fn a_dollar_of_connects_is_read_back_as_what_it_meant() {
     ] {
         let toml = options(value, value);
         for line in [
-            format!("url = \"postgres://u@{written}/app\""),
-            format!("slot = \"{written}\""),
-            format!("publication = \"{written}\""),
-            format!("sslrootcert = \"{written}\""),
+            format!("url = \"postgres://u@{expected}/app\""),
+            format!("slot = \"{expected}\""),
+            format!("publication = \"{expected}\""),
+            format!("sslrootcert = \"{expected}\""),
         ] {
             assert!(toml.lines().any(|found| found == line), "{line}\n{toml}");
         }
     }
     let with_port = options("${env:A},b${x}:5433", "s").replace("\n# ", " ");
     assert!(with_port.contains("url = \"postgres://u@${A},b$${x}:5433/app\""), "{with_port}");
-    assert!(with_port.contains("Set before the start: A."), "{with_port}");
+    assert!(with_port.contains("Required environment variables: A."), "{with_port}");
 }

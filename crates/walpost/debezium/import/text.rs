@@ -1,8 +1,8 @@
-//! Values on their way from Connect's configuration into TOML: quotes, secrets, and references of Connect's `ConfigProvider`s.
+//! Converts Connect values into TOML: quoting, redacting secrets, and translating `ConfigProvider` references.
 
 use std::fmt::Write;
 
-/// A value as TOML writes it.
+/// Formats a value as a TOML string.
 pub(super) fn quoted(value: &str) -> String {
     let is_plain = value.chars().all(|ch| !ch.is_control());
     if is_plain && value.contains(['\\', '"']) && !value.contains('\'') {
@@ -24,8 +24,8 @@ pub(super) fn quoted(value: &str) -> String {
     quoted
 }
 
-/// A value that means itself, for a place where walpost replaces references: `$$` is one `$`, and one before anything but `{` and
-/// `$` is itself.
+/// Escapes a value so that walpost finds no reference in it. walpost reads `$$` as one `$`, and needs the escape only
+/// before `{` or `$`.
 pub(super) fn literal(value: &str) -> String {
     let mut literal = String::with_capacity(value.len());
     let mut chars = value.chars().peekable();
@@ -38,9 +38,10 @@ pub(super) fn literal(value: &str) -> String {
     literal
 }
 
-/// A value in walpost's notation: what Connect takes for a reference is `written`, wherever it stands, and the rest means itself.
-pub(super) fn notation(value: &str, mut written: impl FnMut(&Reference) -> String) -> String {
-    let mut notation = String::new();
+/// Translates a value into walpost's syntax: replaces each Connect reference with the result of `replace`, and escapes
+/// the rest.
+pub(super) fn translate(value: &str, mut replace: impl FnMut(&Reference) -> String) -> String {
+    let mut result = String::new();
     let (mut text, mut rest) = (String::new(), value);
     while let Some((before, opened)) = rest.split_once("${") {
         text.push_str(before);
@@ -48,8 +49,8 @@ pub(super) fn notation(value: &str, mut written: impl FnMut(&Reference) -> Strin
         let (inside, after) = opened.split_at(end);
         match Reference::of(&format!("${{{inside}")) {
             Some(reference) => {
-                notation.push_str(&literal_before_reference(&text));
-                notation.push_str(&written(&reference));
+                result.push_str(&literal_before_reference(&text));
+                result.push_str(&replace(&reference));
                 text.clear();
                 rest = after;
             }
@@ -60,30 +61,30 @@ pub(super) fn notation(value: &str, mut written: impl FnMut(&Reference) -> Strin
         }
     }
     text.push_str(rest);
-    notation + &literal(&text)
+    result + &literal(&text)
 }
 
-/// A dollar sign at the end would escape that of the reference.
+/// Escapes text that precedes a reference. A trailing `$` would otherwise escape the reference's `$`.
 fn literal_before_reference(text: &str) -> String {
     let mut literal = literal(&format!("{text}$"));
     literal.pop();
     literal
 }
 
-/// Whether Connect replaces anything in a value.
+/// Returns whether a value contains a Connect reference.
 pub(super) fn has_reference(value: &str) -> bool {
     let mut has_one = false;
-    notation(value, |_| {
+    translate(value, |_| {
         has_one = true;
         String::new()
     });
     has_one
 }
 
-/// Whether a value must not be shown, by its option's name.
+/// Returns whether an option's name indicates a secret.
 pub(super) fn is_secret(name: &str) -> bool {
     let name = name.to_lowercase();
-    let letters = name.replace(['.', '-', '_'], "");
+    let compact = name.replace(['.', '-', '_'], "");
     let parts = [
         "password",
         "passwd",
@@ -97,48 +98,49 @@ pub(super) fn is_secret(name: &str) -> bool {
         "privatekey",
         "connectionstring",
     ];
-    // The address of a token's issuer and how long one is buffered are no secrets.
-    let is_open = name.ends_with("url") || name.ends_with("seconds") || name.ends_with(".ms");
-    let is_named = parts.iter().any(|part| letters.contains(part)) || name.ends_with("keystore.key");
-    (is_named && !is_open) || name.contains("user.info")
+    // A token endpoint's URL and a token's buffer time are not secrets.
+    let is_public = name.ends_with("url") || name.ends_with("seconds") || name.ends_with(".ms");
+    let is_named = parts.iter().any(|part| compact.contains(part)) || name.ends_with("keystore.key");
+    (is_named && !is_public) || name.contains("user.info")
 }
 
-/// What may be shown of an option: its value, unless it is a secret or holds one.
-pub(super) fn shown(name: &str, value: &str) -> String {
+/// Returns an option's value for printing, or `(not shown)` if it is or contains a secret.
+pub(super) fn redacted(name: &str, value: &str) -> String {
     let is_reference = Reference::of(value).is_some();
-    if (is_secret(name) && !is_reference && !value.is_empty()) || holds_password(value) {
+    if (is_secret(name) && !is_reference && !value.is_empty()) || contains_password(value) {
         return "(not shown)".to_owned();
     }
     value.replace(['\n', '\r'], " ")
 }
 
-/// A URL with a password, or what looks like a login.
-pub(super) fn holds_password(value: &str) -> bool {
+/// Returns whether a value contains a password, in a URL or in an assignment such as `password=`.
+pub(super) fn contains_password(value: &str) -> bool {
     let authorities = value.split("://").skip(1).filter_map(|rest| rest.split(['/', '?']).next());
     let mut logins = authorities.filter_map(|authority| authority.rsplit_once('@'));
     let assigned: String = value.to_lowercase().split_whitespace().collect();
     logins.any(|(user, _)| user.contains(':')) || ["password=", "accesskey="].iter().any(|part| assigned.contains(part))
 }
 
-/// Whether a name is valid for an environment variable.
+/// Returns whether a name is valid for an environment variable.
 pub(super) fn is_variable_name(name: &str) -> bool {
     name.starts_with(|first: char| first.is_ascii_alphabetic() || first == '_')
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
 }
 
-/// A reference of a `ConfigProvider` that makes up a whole value.
+/// A `ConfigProvider` reference.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Reference {
     /// An environment variable, as `NAME` or `NAME:-default`.
     Variable(String),
-    /// A file that holds the value and nothing else.
+    /// A file that contains only the value.
     File(String),
-    /// A key in some place that only Connect's provider can read.
+    /// A reference that only Connect's provider can resolve.
     Foreign(String),
 }
 
 impl Reference {
-    /// Reads `${provider:path:key}`. The names of providers are the operator's own; these are the customary ones.
+    /// Parses a value that consists of one `${provider:path:key}`. Operators choose the provider names, so this
+    /// recognizes the customary ones.
     pub(super) fn of(value: &str) -> Option<Self> {
         let inner = value.strip_prefix("${")?.strip_suffix('}')?;
         let (provider, rest) = inner.split_once(':')?;
@@ -152,17 +154,17 @@ impl Reference {
         let last = rest.rsplit(':').next().unwrap_or(rest);
         Some(match provider.as_str() {
             _ if provider.contains("env") && is_variable_name(last) => Self::Variable(last.to_owned()),
-            // DirectoryConfigProvider: a folder, and a file in it.
+            // DirectoryConfigProvider takes a directory and a file name.
             _ if provider.contains("dir") => match rest.rsplit_once(':') {
-                Some((folder, file)) => Self::File(format!("{}/{file}", folder.trim_end_matches('/'))),
+                Some((directory, file)) => Self::File(format!("{}/{file}", directory.trim_end_matches('/'))),
                 None => Self::Foreign(value.to_owned()),
             },
             _ => Self::Foreign(value.to_owned()),
         })
     }
 
-    /// As walpost writes it, if it can.
-    pub(super) fn written(&self) -> Option<String> {
+    /// Returns the reference in walpost's syntax, or `None` if walpost cannot resolve it.
+    pub(super) fn to_walpost(&self) -> Option<String> {
         match self {
             Self::Variable(name) => Some(format!("${{{name}}}")),
             Self::File(path) => Some(format!("${{file:{path}}}")),
@@ -176,17 +178,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_quoted_is_read_back_by_toml() {
+    fn quoted_values_round_trip_through_toml() {
         for value in ["", "a", r"\d+", "it's", "a\"b", "a\\'b", "tab\tline\n\u{1}", "${x}", "ü"] {
             let text = format!("a = {}", quoted(value));
-            let (table, mistakes) = toml::de::DeTable::parse_recoverable(&text);
-            assert!(mistakes.is_empty(), "{text}");
+            let (table, errors) = toml::de::DeTable::parse_recoverable(&text);
+            assert!(errors.is_empty(), "{text}");
             assert_eq!(table.get_ref().get("a").unwrap().get_ref().as_str(), Some(value), "{text}");
         }
     }
 
     #[test]
-    fn references_are_those_of_the_customary_providers() {
+    fn parses_references_of_customary_providers() {
         for (value, expected) in [
             ("${env:DB_PASS}", Some(Reference::Variable("DB_PASS".to_owned()))),
             ("${strimzienv:X}", Some(Reference::Variable("X".to_owned()))),
@@ -204,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn secrets_are_not_shown_and_references_to_them_are() {
+    fn redacts_secrets_but_not_references() {
         for (name, value, expected) in [
             ("database.password", "hunter2", "(not shown)"),
             ("database.password", "${env:PW}", "${env:PW}"),
@@ -221,12 +223,12 @@ mod tests {
             ("sasl.oauthbearer.token.endpoint.url", "https://idp", "https://idp"),
             ("heartbeat.action.query", "INSERT\nINTO", "INSERT INTO"),
         ] {
-            assert_eq!(shown(name, value), expected, "{name}");
+            assert_eq!(redacted(name, value), expected, "{name}");
         }
     }
 
     #[test]
-    fn references_are_translated_wherever_they_stand() {
+    fn translates_references_anywhere_in_a_value() {
         for (value, expected) in [
             ("plain", "plain"),
             ("${env:A}", "<A>"),
@@ -237,17 +239,17 @@ mod tests {
             ("${x", "$${x"),
             ("${secrets:a:b}", "<?>"),
         ] {
-            let written = |reference: &Reference| match reference {
+            let replace = |reference: &Reference| match reference {
                 Reference::Variable(name) => format!("<{name}>"),
                 _ => "<?>".to_owned(),
             };
-            assert_eq!(notation(value, written), expected, "{value}");
+            assert_eq!(translate(value, replace), expected, "{value}");
             assert_eq!(has_reference(value), expected.contains('<'), "{value}");
         }
     }
 
     #[test]
-    fn a_dollar_that_means_itself_is_written_so_that_it_does() {
+    fn escapes_literal_dollar_signs() {
         for (value, expected) in [("a$b", "a$b"), ("${x}", "$${x}"), ("a$$b", "a$$$b"), ("$${x}", "$$$${x}")] {
             assert_eq!(literal(value), expected);
         }

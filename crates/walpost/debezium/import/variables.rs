@@ -5,15 +5,15 @@
 //! | envsubst, shell, Docker Compose | `${NAME}`, `$NAME` | `${NAME:-x}` | `$${`, `\${` |
 //! | Debezium Server (SmallRye Config) | `${NAME}`, `${other.property}` | `${NAME:x}` | `$${`, `\${` |
 
-use super::given::Given;
+use super::given::OptionMap;
 use super::text::{is_secret, is_variable_name};
 
 const REPLACEMENT: &str = "route.topic.replacement";
 
-/// Trims every value and rewrites its variables. In a file of Debezium Server a variable may also be another property.
-pub(super) fn normalized(options: &Given, is_server: bool) -> Given {
+/// Trims every value and rewrites its variables. In Debezium Server, a variable may also refer to another property.
+pub(super) fn normalized(options: &OptionMap, is_server: bool) -> OptionMap {
     let context = Context { options, is_server };
-    Given::new(options.iter().map(|(name, value)| {
+    OptionMap::new(options.iter().map(|(name, value)| {
         let value = value.trim();
         let value = if name.ends_with(REPLACEMENT) { unescaped_groups(value) } else { value.to_owned() };
         (name.trim().to_owned(), context.rewrite(name, &value, true))
@@ -30,7 +30,7 @@ fn unescaped_groups(replacement: &str) -> String {
 }
 
 struct Context<'a> {
-    options: &'a Given,
+    options: &'a OptionMap,
     is_server: bool,
 }
 
@@ -59,7 +59,7 @@ impl Context<'_> {
         rewritten + rest
     }
 
-    /// The rewritten form of `${inner}`, or `None` if that is a regex group, a reference of Connect, or unknown.
+    /// Rewrites `${inner}`. Returns `None` if it is a regex group, a Connect reference, or unknown syntax.
     fn braced(&self, option: &str, inner: &str, follows_properties: bool) -> Option<String> {
         let (name, default) = inner.split_once(':').map_or((inner, None), |(name, default)| (name, Some(default)));
         let is_provider = ["env", "file", "dir", "directory"].contains(&name);
@@ -103,7 +103,7 @@ fn is_upper_case(name: &str) -> bool {
     is_variable_name(name) && !name.bytes().any(|byte| byte.is_ascii_lowercase())
 }
 
-/// The default of a secret is dropped, because the importer never prints secrets.
+/// Formats a variable as a Connect reference. A secret's default is dropped, because the importer never prints secrets.
 fn reference(option: &str, name: &str, default: Option<&str>) -> String {
     match default.filter(|_| !is_secret(option) && !is_secret(name)) {
         Some(default) => format!("${{env:{name}:-{default}}}"),
@@ -111,7 +111,8 @@ fn reference(option: &str, name: &str, default: Option<&str>) -> String {
     }
 }
 
-/// Whether a normalized value still holds template syntax, or text that a properties file does not treat as syntax.
+/// Returns whether a normalized value still contains template syntax, or quotes or a comment that a properties file
+/// treats as part of the value.
 ///
 /// In a replacement string, `${name}` is a regex group.
 pub(super) fn is_unresolved(value: &str, is_replacement: bool) -> bool {

@@ -1,9 +1,9 @@
-//! Which Debezium a configuration was written for: what it left out depends on it.
+//! The Debezium version that a configuration was written for, which determines its defaults.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// A version, as far as it matters here.
+/// A major and minor Debezium version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Version {
     major: u32,
@@ -11,16 +11,16 @@ pub struct Version {
 }
 
 impl Version {
-    /// The newest that is known here.
+    /// The latest version that the importer knows.
     pub const CURRENT: Self = Self::new(3, 7);
-    /// The last that had `database.server.name`.
+    /// The last version with `database.server.name`.
     pub const LAST_WITH_SERVER_NAME: Self = Self::new(1, 9);
-    /// The first that sent context headers.
+    /// The first version that sends context headers.
     pub const FIRST_WITH_CONTEXT_HEADERS: Self = Self::new(3, 2);
-    /// The first that left names of schemas alone.
+    /// The first version that does not adjust schema names by default.
     pub const FIRST_WITHOUT_ADJUSTMENT: Self = Self::new(2, 0);
 
-    /// A version.
+    /// Creates a version.
     #[must_use]
     pub const fn new(major: u32, minor: u32) -> Self {
         Self { major, minor }
@@ -36,13 +36,13 @@ impl fmt::Display for Version {
 impl FromStr for Version {
     type Err = String;
 
-    /// Reads `3.6`, and of `3.6.1.Final` the same.
+    /// Parses `3.6`, ignoring any further parts as in `3.6.1.Final`.
     fn from_str(text: &str) -> Result<Self, String> {
         let mut parts = text.split('.');
         let mut number = || parts.next().and_then(|part| part.parse().ok());
         match (number(), number()) {
             (Some(major), Some(minor)) => Ok(Self { major, minor }),
-            _ => Err("write major and minor version, such as 3.6".to_owned()),
+            _ => Err("expected a major and minor version, such as 3.6".to_owned()),
         }
     }
 }
@@ -52,7 +52,7 @@ mod tests {
     use super::Version;
 
     #[test]
-    fn a_version_is_read_up_to_its_minor_number() {
+    fn parses_major_and_minor_version() {
         for (text, expected) in [("3.6", Version::new(3, 6)), ("1.9.7.Final", Version::new(1, 9))] {
             assert_eq!(text.parse(), Ok(expected));
         }

@@ -12,7 +12,7 @@ const MAX_DEPTH: usize = 64;
 /// How much text all aliases of a file may add.
 const MAX_ALIAS_BYTES: usize = 1 << 20;
 
-/// The documents of a text.
+/// Parses all documents in `text`.
 ///
 /// # Errors
 /// The text is not YAML, or exceeds a limit.
@@ -60,7 +60,7 @@ impl<'a> Loader<'a> {
 
     fn node(&mut self, event: Event<'a>, depth: usize) -> Result<Value, String> {
         let (value, anchor) = match event {
-            _ if depth > MAX_DEPTH => return Err(format!("it is nested more than {MAX_DEPTH} levels deep")),
+            _ if depth > MAX_DEPTH => return Err(format!("the document is nested more than {MAX_DEPTH} levels deep")),
             Event::Scalar(text, ScalarStyle::Plain, anchor, _) if matches!(&*text, "" | "~" | "null") => {
                 (Value::Null, anchor)
             }
@@ -80,7 +80,7 @@ impl<'a> Loader<'a> {
         let text = self.anchors.get(&anchor).ok_or("an alias refers to the node that contains it")?;
         self.alias_bytes += text.len();
         if self.alias_bytes > MAX_ALIAS_BYTES {
-            return Err(format!("its aliases expand to more than {MAX_ALIAS_BYTES} bytes"));
+            return Err(format!("aliases expand to more than {MAX_ALIAS_BYTES} bytes"));
         }
         serde_json::from_str(text).map_err(|error| error.to_string())
     }

@@ -1,36 +1,44 @@
-//! What only Debezium Server has, or other runtimes of the engine.
+//! Options that only Debezium Server and other runtimes of the Debezium engine have.
 
 use super::{Group, entries};
 
 pub(super) const SERVER: Group = Group {
     title: "Debezium Server",
     prefix: "",
-    about: "In its `application.properties` the connector's options begin with `debezium.source.`, the transformations with `debezium.transforms.`, and \
-            the producer's properties with `debezium.sink.kafka.producer.`. It drops headers that are null, which Connect and walpost do not.",
+    about: "In `application.properties`, connector options start with `debezium.source.`, transformations with \
+            `debezium.transforms.`, and producer properties with `debezium.sink.kafka.producer.`. Debezium Server \
+            drops null headers, whereas Kafka Connect and walpost keep them.",
     entries: entries! {
-        "debezium.source.*", "", "1.2" .. "", Same: "as the connector's option of that name.";
-        "debezium.transforms", "", "1.2" .. "", Same: "as the connector's option of that name.";
-        "debezium.transforms.*", "", "1.2" .. "", Same: "as the connector's option of that name.";
-        "debezium.predicates", "", "2.1" .. "", Same: "as the connector's option of that name.";
-        "debezium.predicates.*", "", "2.1" .. "", Same: "as the connector's option of that name.";
-        "debezium.sink.type", "", "1.2" .. "", Same: "`sink.type`, where it is `kafka`; with any other sink the imported file is refused.";
-        "debezium.sink.kafka.producer.*", "", "1.2" .. "", Same: "`[sink.kafka]`.";
+        "debezium.source.*", "", "1.2" .. "", Same: "treated like the connector option of the same name.";
+        "debezium.transforms", "", "1.2" .. "", Same: "treated like the connector option of the same name.";
+        "debezium.transforms.*", "", "1.2" .. "", Same: "treated like the connector option of the same name.";
+        "debezium.predicates", "", "2.1" .. "", Same: "treated like the connector option of the same name.";
+        "debezium.predicates.*", "", "2.1" .. "", Same: "treated like the connector option of the same name.";
+        "debezium.sink.type", "", "1.2" .. "", Same:
+            "becomes `sink.type` if it is `kafka`. With any other sink, walpost rejects the imported file.";
+        "debezium.sink.kafka.producer.*", "", "1.2" .. "", Same: "set in `[sink.kafka]`.";
         "debezium.sink.kafka.*", "", "1.2" .. "", Needless: "walpost waits for every delivery.";
-        "debezium.sink.*", "", "1.2" .. "", Cannot: "records go to Kafka or to standard output.";
-        "debezium.format.key", "json", "1.2" .. "", Same: "`key.converter` of `[outbox.connect]`: json, simplestring or binary.";
-        "debezium.format.value", "json", "1.2" .. "", Same: "`value.converter` of `[outbox.connect]`: json, simplestring or binary.";
-        "debezium.format.header", "json", "2.1" .. "", Same: "`header.converter` of `[outbox.connect]`.";
-        "debezium.format.key.*", "", "1.2" .. "", Same: "the converter's own option in `[outbox.connect]`.";
-        "debezium.format.value.*", "", "1.2" .. "", Same: "the converter's own option in `[outbox.connect]`.";
-        "debezium.format.header.*", "", "2.1" .. "", Same: "the converter's own option in `[outbox.connect]`.";
-        "debezium.format.*", "", "1.2" .. "", Same: "an option of all three converters.";
-        "debezium.source.offset.storage", "", "1.2" .. "", Better: "`[checkpoint]`.";
-        "debezium.source.offset.storage.*", "", "1.2" .. "", Better: "`[checkpoint]`; `--offsets FILE` takes over what a file holds.";
-        "debezium.source.offset.flush.interval.ms", "60000", "1.2" .. "", Better: "`checkpoint.interval_ms` is a second.";
-        "debezium.engine.*", "", "2.5" .. "", Needless: "there is no engine.";
-        "debezium.api.*", "", "2.5" .. "", Needless: "there is no REST interface.";
-        "debezium.*", "", "1.2" .. "", Cannot: "nothing here does that.";
-        "quarkus.*", "", "" .. "", Needless: "there is no Quarkus; `[log]` has the log's level and form.";
-        "%*", "", "" .. "", Needless: "a Quarkus profile. The importer applies `%prod`; for another profile, put its values in place first.";
+        "debezium.sink.*", "", "1.2" .. "", Cannot: "walpost only publishes to Kafka or standard output.";
+        "debezium.format.key", "json", "1.2" .. "", Same:
+            "becomes `key.converter` in `[outbox.connect]`. Supports json, simplestring and binary.";
+        "debezium.format.value", "json", "1.2" .. "", Same:
+            "becomes `value.converter` in `[outbox.connect]`. Supports json, simplestring and binary.";
+        "debezium.format.header", "json", "2.1" .. "", Same: "becomes `header.converter` in `[outbox.connect]`.";
+        "debezium.format.key.*", "", "1.2" .. "", Same: "becomes an option of that converter in `[outbox.connect]`.";
+        "debezium.format.value.*", "", "1.2" .. "", Same: "becomes an option of that converter in `[outbox.connect]`.";
+        "debezium.format.header.*", "", "2.1" .. "", Same: "becomes an option of that converter in `[outbox.connect]`.";
+        "debezium.format.*", "", "1.2" .. "", Same: "becomes an option of all three converters.";
+        "debezium.source.offset.storage", "", "1.2" .. "", Better: "use `[checkpoint]`.";
+        "debezium.source.offset.storage.*", "", "1.2" .. "", Better:
+            "use `[checkpoint]`. `--offsets FILE` imports the offset from a file.";
+        "debezium.source.offset.flush.interval.ms", "60000", "1.2" .. "", Better:
+            "`checkpoint.interval_ms` defaults to one second.";
+        "debezium.engine.*", "", "2.5" .. "", Needless: "walpost does not use the Debezium engine.";
+        "debezium.api.*", "", "2.5" .. "", Needless: "walpost has no management API.";
+        "debezium.*", "", "1.2" .. "", Cannot: "walpost has no equivalent.";
+        "quarkus.*", "", "" .. "", Needless: "walpost does not use Quarkus. Set the log level and format in `[log]`.";
+        "%*", "", "" .. "", Needless:
+            "a Quarkus profile. The importer applies `%prod`. For another profile, remove its prefix before you \
+             import.";
     },
 };

@@ -1,9 +1,8 @@
-//! What becomes of each sample.
+//! The expected output for each sample.
 
-/// A sample, what has to be in the file that is made of it, and what may not.
+/// A sample's file name, text that its output must contain, and text that it must not contain.
 type Case = (&'static str, &'static [&'static str], &'static [&'static str]);
 
-/// Each of them.
 pub(super) const CASES: &[Case] = &[
     (
         "documentation.json",
@@ -17,9 +16,9 @@ pub(super) const CASES: &[Case] = &[
             "\"table.fields.additional.placement\" = \"type:header:eventType\"",
             "\"extended.headers.enabled\" = \"true\"",
             "\"allow.auto.create.topics\" = \"true\"",
-            "# Set before the start: PGPASSWORD.",
+            "# Required environment variables: PGPASSWORD.",
             "CHECK bootstrap.servers",
-            "tombstones.on.delete = false: deletes",
+            "tombstones.on.delete = false: walpost does not publish deletes",
         ],
         &["header.converter", "UNKNOWN:"],
     ),
@@ -36,15 +35,15 @@ pub(super) const CASES: &[Case] = &[
             "\"extended.headers.enabled\" = \"false\"",
             "\"decimal.handling.mode\" = \"string\"",
             "\"time.precision.mode\" = \"connect\"",
-            "snapshot.mode = no_data: no snapshot",
-            "heartbeat.action.query = UPDATE heartbeat SET ts = now(): the slot moves on",
+            "snapshot.mode = no_data: walpost takes no snapshots",
+            "heartbeat.action.query = UPDATE heartbeat SET ts = now(): the slot advances",
         ],
         &[],
     ),
     (
         "old.json",
         &[
-            "for Debezium 1.9 (because",
+            "for Debezium 1.9 (inferred from",
             "table = \"public.outbox\"",
             "\"table.op.invalid.behavior\" = \"error\"",
             "\"table.field.event.key\" = \"order_id\"",
@@ -60,14 +59,14 @@ pub(super) const CASES: &[Case] = &[
     (
         "application.properties",
         &[
-            "of Debezium Server's application.properties",
+            "from Debezium Server's application.properties",
             "table = \"inventory.outbox\"",
             "\"route.by.field\" = \"aggregate\"",
             "\"key.converter\" = \"org.apache.kafka.connect.storage.StringConverter\"",
             "\"value.converter.schemas.enable\" = \"false\"",
             "\"header.converter\" = \"org.apache.kafka.connect.json.JsonConverter\"",
             "\"bootstrap.servers\" = \"kafka:9092\"",
-            "debezium.source.offset.storage.file.filename = data/offsets.dat: `[checkpoint]`",
+            "debezium.source.offset.storage.file.filename = data/offsets.dat: use `[checkpoint]`",
         ],
         &["UNKNOWN:", "CHECK"],
     ),
@@ -104,11 +103,12 @@ pub(super) const CASES: &[Case] = &[
         "predicate.json",
         &[
             "table = \"public.outbox\"",
-            "CHECK public.customers: captured and no outbox",
+            "CHECK public.customers: captured, but not an outbox",
             "transforms.unwrap.type = io.debezium.transforms.ExtractNewRecordState",
-            "DECIDE transforms.rename.type = org.apache.kafka.connect.transforms.RegexRouter: topics are not renamed",
+            "DECIDE transforms.rename.type = org.apache.kafka.connect.transforms.RegexRouter: walpost does not rename \
+             topics",
             "DECIDE key.converter = io.confluent.connect.avro.AvroConverter",
-            "slot.nme = typo: was slot.name meant?",
+            "slot.nme = typo: did you mean slot.name?",
             "failover = true",
             "\"value.converter\" = \"org.apache.kafka.connect.json.JsonConverter\"",
         ],
@@ -122,8 +122,8 @@ pub(super) const CASES: &[Case] = &[
             "publication = \"walpost\"",
             "\"table.field.additional.missing\" = \"ignore\"",
             "transforms.outbox.table.feild.event.key = x",
-            "Was table.field.event.key meant?",
-            "CHECK key.converter: the worker's decides",
+            "Did you mean table.field.event.key?",
+            "CHECK key.converter: inherited from the worker",
         ],
         &[],
     ),
@@ -133,7 +133,7 @@ pub(super) const CASES: &[Case] = &[
             "url = \"postgres://u@[::1]:5432/app\"",
             "CHECK table.include.list has the pattern public.outbox_p\\d{4}_.*",
             "table = \"public.outbox\"",
-            "io.debezium.transforms.ByLogicalTableRouter: the router names the topics",
+            "io.debezium.transforms.ByLogicalTableRouter: the router chooses the topic names",
         ],
         &[],
     ),

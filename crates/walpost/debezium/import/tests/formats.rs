@@ -46,11 +46,11 @@ fn import(text: &str) -> Imported {
 }
 
 fn settings(text: &str) -> Settings {
-    let around =
-        around().with_variable("APP_USER", "cdc").with_variable("APP_PORT", "5433").with_variable("ENV", "shop");
+    let environment =
+        environment().with_variable("APP_USER", "cdc").with_variable("APP_PORT", "5433").with_variable("ENV", "shop");
     let toml = import(text).toml;
     assert!(!toml.contains("hunter2"), "{toml}");
-    config::parse(&toml, false, &around).unwrap_or_else(|faults| panic!("{faults:?}\n{text}\n{toml}")).settings
+    config::parse(&toml, false, &environment).unwrap_or_else(|errors| panic!("{errors:?}\n{text}\n{toml}")).settings
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn every_file_format_gives_the_same_settings() {
 }
 
 #[test]
-fn the_variables_of_each_host_are_read_at_run_time() {
+fn host_variables_are_resolved_at_run_time() {
     for (clean, changes) in [
         (
             json(),
@@ -126,7 +126,7 @@ fn the_variables_of_each_host_are_read_at_run_time() {
 const PREDICATE: &str = "transforms.o.predicate=p\npredicates.p.type=TopicNameMatches\npredicates.p.pattern";
 
 #[test]
-fn what_the_connector_does_not_route_or_read_changes_nothing() {
+fn unrouted_tables_and_ignored_options_do_not_change_settings() {
     for extra in [
         format!(
             "table.include.list=public.outbox,public.ping\nheartbeat.action.query=UPDATE ping\n{PREDICATE}=.*outbox"
@@ -141,7 +141,7 @@ fn what_the_connector_does_not_route_or_read_changes_nothing() {
 }
 
 #[test]
-fn an_import_that_cannot_do_the_connectors_job_is_refused_by_config_check() {
+fn config_check_rejects_import_that_cannot_replace_connector() {
     let sasl = "producer.override.security.protocol=SASL_SSL";
     let connectors = [
         "table.include.list=",
@@ -170,12 +170,12 @@ fn an_import_that_cannot_do_the_connectors_job_is_refused_by_config_check() {
     for text in connectors.into_iter().chain([server() + "debezium.sink.type=nats-jetstream", strimzi]) {
         let imported = import(&text);
         assert!(!imported.undecided.is_empty(), "{}", imported.toml);
-        assert_good(&imported);
+        assert_valid(&imported);
     }
 }
 
 #[test]
-fn yaml_that_expands_without_bound_is_refused() {
+fn rejects_unbounded_yaml_expansion() {
     let aliases: String = (1..40).map(|n| format!("a{n}: &a{n} [*a{0}, *a{0}]\n", n - 1)).collect();
     for text in [format!("a0: &a0 x\n{aliases}"), format!("a:\n{}x", "- ".repeat(1000)), "a: &a [*a]".to_owned()] {
         let error = Everything::default().read("f", &format!("kind: List\n{text}")).unwrap_err();
@@ -184,7 +184,7 @@ fn yaml_that_expands_without_bound_is_refused() {
 }
 
 #[test]
-fn a_connector_that_leaves_out_data_is_blocked() {
+fn blocks_connector_that_omits_data() {
     for (option, is_blocked) in [
         ("skipped.operations=u, c", true),
         ("skipped.operations=u,d", false),
@@ -195,12 +195,12 @@ fn a_connector_that_leaves_out_data_is_blocked() {
         let mut everything = Everything::default();
         everything.read("connector.properties", &(properties() + option)).unwrap();
         let imported = connector::import(&everything.connectors[0], &everything, None).unwrap();
-        assert_eq!(!faults(&imported.toml).is_empty(), is_blocked, "{}", imported.toml);
+        assert_eq!(!errors(&imported.toml).is_empty(), is_blocked, "{}", imported.toml);
     }
 }
 
 #[test]
-fn a_password_in_the_url_of_a_converter_option_is_not_printed() {
+fn hides_password_in_converter_url() {
     let converter = "value.converter=org.apache.kafka.connect.json.JsonConverter
                      value.converter.schema.registry.url=https://user:opal@registry.example";
     let mut everything = Everything::default();
