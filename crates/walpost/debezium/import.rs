@@ -7,13 +7,13 @@ pub(crate) mod draft;
 pub(crate) mod given;
 pub(crate) mod json;
 pub(crate) mod manifest;
+pub(crate) mod option_map;
 pub(crate) mod outboxes;
 pub(crate) mod producer;
 pub(crate) mod properties;
 pub(crate) mod router;
 pub(crate) mod script;
 pub(crate) mod section;
-pub(crate) mod security;
 pub(crate) mod tables;
 #[cfg(test)]
 pub(crate) mod tests;

@@ -2,8 +2,9 @@
 
 use super::converters::{self, Worker};
 use super::draft::{Draft, Heading};
-use super::given::{Connector, Everything, OptionMap, Runtime};
+use super::given::{Connector, Everything, Runtime};
 use super::manifest::STRIMZI_SECURITY;
+use super::option_map::OptionMap;
 use super::outboxes::Plan;
 use super::producer::{self, Properties};
 use super::router::{self, Chain, Routing};

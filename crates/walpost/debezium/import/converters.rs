@@ -5,7 +5,7 @@ use walpost_core::connect::{ConverterChoice, Options};
 use walpost_core::util::options::OptionError;
 
 use super::draft::{Draft, Heading};
-use super::given::OptionMap;
+use super::option_map::OptionMap;
 use super::section::Section;
 use super::text::{Reference, has_reference, is_secret, literal, translate};
 use super::version::Version;

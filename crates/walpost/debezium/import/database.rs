@@ -1,7 +1,7 @@
 //! Writes `[source]`: the URL, TLS settings, slot and publication.
 
 use super::draft::{Draft, Heading};
-use super::given::OptionMap;
+use super::option_map::OptionMap;
 use super::text::{Reference, has_reference, literal, quoted};
 
 /// Debezium's default for `plugin.name`, even though `pgoutput` is usually recommended.

@@ -3,57 +3,16 @@
 //! A file may be JSON in the shapes of Connect's REST API, a properties file, or Debezium Server's
 //! `application.properties`. Each of these may also be inside a Kubernetes manifest or a shell script.
 
-use std::collections::BTreeMap;
-
 use serde_json::Value;
 
 use super::manifest::{self, Part};
+use super::option_map::OptionMap;
 use super::{json, properties, script, variables, yaml};
 
 /// How many manifests may be nested inside each other.
 const MAX_NESTING: usize = 3;
 /// The most options that one connector or worker may have.
 const MAX_OPTIONS: usize = 2000;
-
-/// Options by name. The importer removes each option that it handles, and reports the rest.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct OptionMap(BTreeMap<String, String>);
-
-impl OptionMap {
-    pub(super) fn new(pairs: impl IntoIterator<Item = (String, String)>) -> Self {
-        Self(pairs.into_iter().collect())
-    }
-
-    pub(super) fn get(&self, name: &str) -> Option<&str> {
-        self.0.get(name).map(String::as_str)
-    }
-
-    pub(super) fn has(&self, name: &str) -> bool {
-        self.0.contains_key(name)
-    }
-
-    pub(super) fn take(&mut self, name: &str) -> Option<String> {
-        self.0.remove(name)
-    }
-
-    /// Removes the options that start with `prefix`, and returns them without the prefix.
-    pub(super) fn take_prefixed(&mut self, prefix: &str) -> Self {
-        let names: Vec<String> = self.0.keys().filter(|name| name.starts_with(prefix)).cloned().collect();
-        let taken = names.into_iter().filter_map(|name| {
-            let value = self.0.remove(&name)?;
-            Some((name.strip_prefix(prefix)?.to_owned(), value))
-        });
-        Self(taken.collect())
-    }
-
-    pub(super) fn put(&mut self, name: impl Into<String>, value: impl Into<String>) {
-        self.0.insert(name.into(), value.into());
-    }
-
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.0.iter().map(|(name, value)| (name.as_str(), value.as_str()))
-    }
-}
 
 /// Where a connector runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -111,7 +70,7 @@ impl Everything {
         let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n");
         self.read_text(file, &text, MAX_NESTING)?;
         let mut all = self.connectors.iter().map(|connector| &connector.options).chain([&self.worker]);
-        if all.any(|options| options.0.len() > MAX_OPTIONS) {
+        if all.any(|options| options.len() > MAX_OPTIONS) {
             return Err(format!(
                 "a connector or worker has more than {MAX_OPTIONS} options; check that this is the right file"
             ));
@@ -213,7 +172,7 @@ impl Everything {
 
     fn add_worker(&mut self, file: &str, options: &OptionMap) {
         self.worker_files.push(file.to_owned());
-        self.worker.0.extend(variables::normalized(options, false).0);
+        self.worker.extend(variables::normalized(options, false));
     }
 
     fn add(&mut self, file: &str, name: Option<&str>, options: &OptionMap) {
@@ -249,15 +208,15 @@ fn pairs(members: &serde_json::Map<String, Value>) -> Result<OptionMap, String> 
 fn server_connector(file: &str, mut pairs: OptionMap) -> Connector {
     // A packaged Quarkus application runs with the profile `prod`.
     let production = pairs.take_prefixed("%prod.");
-    pairs.0.extend(production.0);
+    pairs.extend(production);
     let mut pairs = variables::normalized(&pairs, true);
     let mut options = OptionMap::default();
-    for (name, value) in pairs.take_prefixed("debezium.source.").0 {
+    for (name, value) in pairs.take_prefixed("debezium.source.") {
         let is_store = name.starts_with("offset.");
         options.put(if is_store { format!("debezium.source.{name}") } else { name }, value);
     }
     for prefix in ["transforms", "predicates"] {
-        for (name, value) in pairs.take_prefixed(&format!("debezium.{prefix}")).0 {
+        for (name, value) in pairs.take_prefixed(&format!("debezium.{prefix}")) {
             options.put(format!("{prefix}{name}"), value);
         }
     }
@@ -267,7 +226,7 @@ fn server_connector(file: &str, mut pairs: OptionMap) -> Connector {
             options.put(format!("{side}.converter"), class);
         }
     }
-    for (name, value) in common.0 {
+    for (name, value) in common {
         let own = ["key", "value", "header"].iter().find(|side| name.starts_with(&format!("{side}.")));
         match own {
             _ if ["key", "value", "header"].contains(&name.as_str()) => {
@@ -289,7 +248,7 @@ fn server_connector(file: &str, mut pairs: OptionMap) -> Connector {
             }
         }
     }
-    options.0.extend(pairs.0);
+    options.extend(pairs);
     Connector { name: "kafka".to_owned(), file: file.to_owned(), runtime: Runtime::Server, options }
 }
 

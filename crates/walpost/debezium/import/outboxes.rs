@@ -1,6 +1,6 @@
 //! Decides which captured tables each router receives, and which choices only the user can make.
 
-use super::given::OptionMap;
+use super::option_map::OptionMap;
 use super::tables::{self, TableList};
 use super::text::translate;
 

@@ -1,9 +1,13 @@
 //! Writes `[sink]` and `[sink.kafka]`, translating the Java producer's properties into librdkafka's.
 
+mod properties;
+mod security;
+
+pub(super) use properties::Properties;
+use properties::property;
+
 use super::draft::{Draft, Heading};
-use super::given::OptionMap;
-use super::security;
-use super::text::{Reference, has_reference, is_secret, literal};
+use super::text::{has_reference, literal};
 use crate::debezium::Support;
 use crate::debezium::options::{self, PRODUCER};
 
@@ -16,41 +20,6 @@ const RENAMED: &[(&str, &str)] = &[
     ("ssl.keystore.certificate.chain", "ssl.certificate.pem"),
     ("ssl.keystore.key", "ssl.key.pem"),
 ];
-
-/// The producer properties of a connector, merged with those of its worker.
-pub(super) struct Properties {
-    /// The merged properties that have not been imported yet.
-    remaining: OptionMap,
-    /// The properties that the connector itself sets.
-    own: OptionMap,
-    /// The prefix that the connector's properties had.
-    prefix: &'static str,
-}
-
-impl Properties {
-    /// Merges the properties. The connector's take precedence over the worker's.
-    pub(super) fn new(worker: &OptionMap, own: OptionMap, prefix: &'static str) -> Self {
-        let mut remaining = worker.clone();
-        for (name, value) in own.iter() {
-            remaining.put(name, value);
-        }
-        Self { remaining, own, prefix }
-    }
-
-    pub(super) fn take(&mut self, name: &str) -> Option<String> {
-        self.remaining.take(name)
-    }
-
-    pub(super) fn get(&self, name: &str) -> Option<&str> {
-        self.remaining.get(name)
-    }
-
-    /// Returns a property's name with the prefix that it had in the input.
-    pub(super) fn full_name(&self, name: &str) -> String {
-        let prefix = if self.own.has(name) { self.prefix } else { "producer." };
-        format!("{prefix}{name}")
-    }
-}
 
 /// Writes `[sink]` and `[sink.kafka]`. `servers` is the worker's `bootstrap.servers`.
 pub(super) fn sink(mut properties: Properties, servers: Option<&str>, draft: &mut Draft) {
@@ -128,29 +97,6 @@ fn import_property(name: &str, value: &str, properties: &Properties, draft: &mut
         (Err(reason), Some(_)) => draft.omit(Heading::Cannot, &full, value, &format!("{reason}.")),
         (Err(reason), None) => draft.omit(Heading::Unknown, &full, value, &format!("{reason}.")),
     }
-}
-
-/// Writes a property. A secret is replaced with a reference.
-pub(super) fn property(name: &str, value: &str, draft: &mut Draft) {
-    let translated = match Reference::of(value) {
-        Some(Reference::Variable(variable)) => {
-            draft.require_variable(&variable);
-            format!("${{{variable}}}")
-        }
-        Some(Reference::File(path)) => format!("${{file:{path}}}"),
-        Some(Reference::Foreign(_)) => variable_for(name, draft),
-        None if is_secret(name) || name == "ssl.key.pem" => variable_for(name, draft),
-        None => draft.translate(value),
-    };
-    draft.option(name, &translated);
-}
-
-/// Returns a reference to a new environment variable, to replace a value that is secret or that only Connect can
-/// resolve.
-fn variable_for(name: &str, draft: &mut Draft) -> String {
-    let variable = format!("KAFKA_{}", name.to_uppercase().replace(['.', '-'], "_"));
-    draft.require_variable(&variable);
-    format!("${{{variable}}}")
 }
 
 /// Checks that walpost's producer accepts the property.

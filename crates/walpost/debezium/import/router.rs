@@ -3,7 +3,7 @@
 use walpost_core::router::{FormerName, Options};
 
 use super::draft::{Draft, Heading};
-use super::given::OptionMap;
+use super::option_map::OptionMap;
 use super::outboxes::Predicate;
 use super::section::Section;
 use super::text::{Reference, has_reference, literal};

@@ -5,7 +5,7 @@
 //! | envsubst, shell, Docker Compose | `${NAME}`, `$NAME` | `${NAME:-x}` | `$${`, `\${` |
 //! | Debezium Server (SmallRye Config) | `${NAME}`, `${other.property}` | `${NAME:x}` | `$${`, `\${` |
 
-use super::given::OptionMap;
+use super::option_map::OptionMap;
 use super::text::{is_secret, is_variable_name};
 
 const REPLACEMENT: &str = "route.topic.replacement";

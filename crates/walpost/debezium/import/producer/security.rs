@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::draft::{Draft, Heading};
-use super::producer::{Properties, property};
-use super::text::{Reference, has_reference};
+use super::properties::{Properties, property};
+use crate::debezium::import::draft::{Draft, Heading};
+use crate::debezium::import::text::{Reference, has_reference};
 use crate::debezium::options::{self, PRODUCER};
 
 /// Imports the security properties that need translation.

@@ -1,0 +1,61 @@
+//! The options of one connector or worker.
+
+use std::collections::{BTreeMap, btree_map};
+
+/// Options by name. The importer removes each option that it handles, and reports the rest.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct OptionMap(BTreeMap<String, String>);
+
+impl OptionMap {
+    pub(super) fn new(pairs: impl IntoIterator<Item = (String, String)>) -> Self {
+        Self(pairs.into_iter().collect())
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(String::as_str)
+    }
+
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.0.contains_key(name)
+    }
+
+    pub(super) fn take(&mut self, name: &str) -> Option<String> {
+        self.0.remove(name)
+    }
+
+    /// Removes the options that start with `prefix`, and returns them without the prefix.
+    pub(super) fn take_prefixed(&mut self, prefix: &str) -> Self {
+        let names: Vec<String> = self.0.keys().filter(|name| name.starts_with(prefix)).cloned().collect();
+        let taken = names.into_iter().filter_map(|name| {
+            let value = self.0.remove(&name)?;
+            Some((name.strip_prefix(prefix)?.to_owned(), value))
+        });
+        Self(taken.collect())
+    }
+
+    pub(super) fn put(&mut self, name: impl Into<String>, value: impl Into<String>) {
+        self.0.insert(name.into(), value.into());
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.iter().map(|(name, value)| (name.as_str(), value.as_str()))
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Adds the options of `other`, which take precedence.
+    pub(super) fn extend(&mut self, other: Self) {
+        self.0.extend(other.0);
+    }
+}
+
+impl IntoIterator for OptionMap {
+    type Item = (String, String);
+    type IntoIter = btree_map::IntoIter<String, String>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.0.into_iter()
+    }
+}
