@@ -145,8 +145,8 @@ fn warn_unset(key: &str, has_worker: bool, section: &mut Section) {
         "inherited from the worker; import the worker's file together with the connector"
     };
     section.check(&format!(
-        "{key}: {why}. Without a converter, walpost publishes text, JSON and bytea unchanged, like \
-                            StringConverter and ByteArrayConverter."
+        "{key}: {why}. Without a converter, walpost publishes text, JSON and bytea unchanged, like StringConverter and \
+         ByteArrayConverter."
     ));
 }
 

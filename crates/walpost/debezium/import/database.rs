@@ -203,8 +203,8 @@ fn failover(options: &mut OptionMap, draft: &mut Draft) {
     match failover.trim().to_lowercase().as_str() {
         "true" => {
             draft.comment(
-                "slot.failover = true: needs PostgreSQL 17 or later. On older servers Debezium ignores it, \
-                           but `walpost init` fails.",
+                "slot.failover = true: needs PostgreSQL 17 or later. On older servers Debezium ignores it, but \
+                 `walpost init` fails.",
             );
             draft.raw("failover", "true");
         }

@@ -169,8 +169,8 @@ impl Draft {
         }
         if !self.undecided.is_empty() {
             let warning = "walpost rejects this file until you resolve each DECIDE comment, because consumers would \
-                           receive different records. Delete the line below the comment, or replace it with a supported \
-                           setting.";
+                           receive different records. Delete the line below the comment, or replace it with a \
+                           supported setting.";
             wrap(&mut file, "# ", warning);
         }
         file.push('\n');

@@ -43,8 +43,8 @@ pub(super) fn sink(mut properties: Properties, servers: Option<&str>, draft: &mu
         }
     }
     draft.comment(
-        "Connect lets the broker create missing topics. Once all topics exist, set false so that a typo \
-                   cannot create one.",
+        "Connect lets the broker create missing topics. Once all topics exist, set false so that a typo cannot create \
+         one.",
     );
     draft.option("allow.auto.create.topics", "true");
     security::import(&mut properties, draft);
