@@ -1,5 +1,5 @@
-//! What one row costs to be decoded, to be routed by the way its value is written, and to be kept in the books. No server, no
-//! broker, no clock: `cargo bench`.
+//! Measures the cost per row of decoding, routing (for each value format) and ledger tracking. Run with `cargo bench`.
+//! It needs no database, broker or clock.
 
 use std::hint::black_box;
 
@@ -26,7 +26,7 @@ const UUID: u32 = 2950;
 const VARCHAR: u32 = 1043;
 const JSONB: u32 = 3802;
 
-/// The row of the documentation: name, type, text.
+/// The example row from the documentation: name, type, text.
 const ROW: [(&str, u32, &str); 5] = [
     ("id", UUID, "4d47e190-0402-4048-bc2c-89dd54343cdc"),
     ("aggregatetype", VARCHAR, "Order"),
@@ -39,15 +39,15 @@ const ROW: [(&str, u32, &str); 5] = [
     ),
 ];
 
-/// The ways of writing, by their options: those of the connector and those of the router.
-type Way = (&'static str, &'static [(&'static str, &'static str)], &'static [(&'static str, &'static str)]);
+/// A value format: benchmark name, connector options, router options.
+type Format = (&'static str, &'static [(&'static str, &'static str)], &'static [(&'static str, &'static str)]);
 
 const JSON: (&str, &str) = ("value.converter", "JsonConverter");
 const WITHOUT_SCHEMAS: (&str, &str) = ("value.converter.schemas.enable", "false");
 const ENVELOPE: (&str, &str) = ("table.fields.additional.placement", "type:envelope:eventType");
 const EXPANSION: (&str, &str) = ("table.expand.json.payload", "true");
 
-const WAYS: [Way; 7] = [
+const FORMATS: [Format; 7] = [
     ("text", &[], &[]),
     ("json", &[JSON, WITHOUT_SCHEMAS], &[]),
     ("json with schemas", &[JSON], &[]),
@@ -63,7 +63,7 @@ fn relation() -> Relation<'static> {
     Relation { id: 1, namespace: "shop", name: "outbox", replica_identity: b'd', columns }
 }
 
-/// The message that inserts the row, as the server sends it.
+/// Returns the Insert message for the row, as the server sends it.
 fn insert() -> Bytes {
     let cells = ROW.into_iter().map(|(_, _, text)| Cell::Text(text.as_bytes())).collect();
     let mut bytes = BytesMut::new();
@@ -94,7 +94,7 @@ fn route(criterion: &mut Criterion) {
     let cells = &parse(&frame).new.cells;
     let event = Event { identity: IDENTITY, commit_time: Timestamp::default(), cells, frame: &frame };
     let mut group = criterion.benchmark_group("route");
-    for (name, connector, options) in WAYS {
+    for (name, connector, options) in FORMATS {
         let router = router(connector, options);
         let mut binding = router.bind(&relation(), &Description::default());
         group.bench_function(name, |bencher| {
@@ -104,8 +104,8 @@ fn route(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// The row as a session takes it into the books.
-fn taken() -> impl Fn() -> Item {
+/// Returns a factory for the ledger item that a session would create for the row.
+fn item_factory() -> impl Fn() -> Item {
     let table = TableName { schema: "shop".to_owned(), table: "outbox".to_owned() };
     let mut catalog = Catalog::new([Outbox { table, router: router(&[], &[]) }].into());
     catalog.learn(&relation());
@@ -120,27 +120,27 @@ fn taken() -> impl Fn() -> Item {
     move || Item { identity: IDENTITY, made: Ok(record.clone()), origin: Origin::Log(row.clone()) }
 }
 
-/// A wave of transactions of one row is issued and handed over, and settles partition by partition.
+/// Issues and sends a batch of single-row transactions, then acknowledges them partition by partition.
 fn ledger(criterion: &mut Criterion) {
-    const WAVE: u64 = 3_000;
-    let item = taken();
+    const BATCH: u64 = 3_000;
+    let item = item_factory();
     let mut group = criterion.benchmark_group("ledger");
-    group.throughput(Throughput::Elements(WAVE));
+    group.throughput(Throughput::Elements(BATCH));
     for partitions in [1, 3, 500] {
         let mut ledger = Ledger::new(Ticket(0), Lsn::new(0), None);
-        let mut wave = || {
+        let mut batch = || {
             let first = ledger.next_ticket().0;
-            for _ in 0..WAVE {
+            for _ in 0..BATCH {
                 let ticket = ledger.issue(item());
                 ledger.close_transaction(Lsn::new(ticket.0 + 1), Timestamp::default());
                 ledger.mark_in_flight(ticket);
             }
-            for number in (first..).take(partitions).flat_map(|from| (from..first + WAVE).step_by(partitions)) {
+            for number in (first..).take(partitions).flat_map(|from| (from..first + BATCH).step_by(partitions)) {
                 ledger.acknowledge(Ticket(number));
             }
             assert!(ledger.is_settled_at_boundary());
         };
-        group.bench_function(format!("{partitions} partitions"), |bencher| bencher.iter(&mut wave));
+        group.bench_function(format!("{partitions} partitions"), |bencher| bencher.iter(&mut batch));
     }
     group.finish();
 }

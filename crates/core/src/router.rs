@@ -1,16 +1,16 @@
-//! From a row to a record, as Debezium's Outbox Event Router would make it.
+//! Turns an outbox row into a record, as Debezium's Outbox Event Router does.
 //!
-//! A row is looked at in Debezium's order (`EventRouterDelegate.apply`): payload column, timestamp, headers and partition,
-//! value, key, topic. So a row with several faults is refused for the one that Debezium would have died of. Where Debezium
-//! dies of what can be published without a guess, it is published: a `timestamptz` as the timestamp, an integer as the route.
+//! The router checks a row in Debezium's order (`EventRouterDelegate.apply`): payload column, timestamp, headers and
+//! partition, value, key, topic. A row with several errors therefore reports the one that would fail Debezium's task.
+//! The router also accepts some rows that Debezium fails on, if their meaning is unambiguous: a `timestamptz` as the
+//! timestamp, or an integer as the route.
 //!
-//! What it refuses to do: change a payload unasked. Without a converter in the configuration the value is the payload column's
-//! own bytes, a slice of what PostgreSQL sent. What cannot be honoured is refused by name when the relay starts, never ignored at
-//! a row.
+//! The router changes a payload only if the configuration asks for it. Without a converter, the record's value is a
+//! slice of the bytes that PostgreSQL sent. Unsupported options are rejected by name at startup, never ignored.
 //!
-//! On the plain path an event costs no allocation: the parts of the record are slices of the frame, header names and topics
-//! are shared. Who asks for more pays for it: a column that has to be read is read into a value of
-//! [Connect's model](crate::connect) and written by a [converter](crate::connect::convert).
+//! The default path does not allocate per row: the parts of the record are slices of the frame, and header names and
+//! topics are shared. A column that needs conversion costs more, because it is parsed into a [Connect
+//! value](crate::connect) and then serialized by a [converter](crate::connect::convert).
 
 mod binding;
 mod body;
@@ -31,7 +31,7 @@ use bytes::BytesMut;
 
 pub use self::binding::Binding;
 use self::binding::{Column, Placed, Slot};
-use self::body::Surroundings;
+use self::body::EnvelopeParts;
 pub use self::connector::Connector;
 pub use self::options::{
     EmptyArrayBehavior, FieldNameAdjustment, FormerName, InvalidOperation, Missing, NullBehavior, Options,
@@ -48,7 +48,7 @@ use crate::table::TableName;
 use crate::table::description::Description;
 use crate::util::options::OptionError;
 
-/// What a row becomes.
+/// The result of routing a row.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Routed {
     /// A record to publish.
@@ -64,50 +64,50 @@ pub struct Router {
 }
 
 impl Router {
-    /// A router with these options, in the name of no connector in particular: text passes as it is.
+    /// Creates a router with the default connector settings, which pass text through unchanged.
     ///
     /// # Errors
-    /// Every option that cannot be honoured, all at once.
+    /// Returns all invalid options at once.
     pub fn new(options: Options) -> Result<Self, Vec<OptionError>> {
         Self::of_connector(options, Connector::default())
     }
 
-    /// A router with these options in the name of a connector.
+    /// Creates a router that uses the converters and names of `connector`.
     ///
     /// # Errors
-    /// Every option that cannot be honoured, all at once.
+    /// Returns all invalid options at once.
     pub fn of_connector(options: Options, connector: Connector) -> Result<Self, Vec<OptionError>> {
-        let mut faults = unnamed_columns(&options);
-        faults.extend(envelope_faults(&options, &connector));
+        let mut errors = empty_column_errors(&options);
+        errors.extend(envelope_errors(&options, &connector));
         match Routes::new(&options) {
-            Ok(routes) if faults.is_empty() => Ok(Self { options, connector, routes }),
-            Ok(_) => Err(faults),
-            Err(fault) => {
-                faults.push(fault);
-                Err(faults)
+            Ok(routes) if errors.is_empty() => Ok(Self { options, connector, routes }),
+            Ok(_) => Err(errors),
+            Err(error) => {
+                errors.push(error);
+                Err(errors)
             }
         }
     }
 
-    /// The connector in whose name it publishes.
+    /// Returns the connector settings that the router uses.
     #[must_use]
     pub fn connector(&self) -> &Connector {
         &self.connector
     }
 
-    /// What the operator should know although nothing is refused.
+    /// Returns a warning if the options are accepted but will fail for some rows.
     #[must_use]
     pub fn warning(&self) -> Option<String> {
         self.routes.warning()
     }
 
-    /// The options that it was made with.
+    /// Returns the router's options.
     #[must_use]
     pub fn options(&self) -> &Options {
         &self.options
     }
 
-    /// The columns without which no row can be published, in the order in which they are looked for, each once.
+    /// Returns the columns that every row needs, without duplicates, in the order in which the router checks them.
     #[must_use]
     pub fn required_columns(&self) -> Vec<&str> {
         let options = &self.options;
@@ -123,55 +123,58 @@ impl Router {
         columns
     }
 
-    /// The topic that every row goes to, where the options leave no choice.
+    /// Returns the topic if the options send every row to the same one.
     #[must_use]
     pub fn only_topic(&self) -> Option<&str> {
         self.routes.only_topic()
     }
 
-    /// What an update of a row of this outbox leads to. It is for the session to act on it; deletes and truncations are
-    /// ignored.
+    /// Returns how the session must react to an UPDATE of an outbox row. DELETE and TRUNCATE are always ignored.
     #[must_use]
     pub fn on_update(&self) -> InvalidOperation {
         self.options.table_op_invalid_behavior
     }
 
-    /// Finds the columns that play a role for this router in a relation. Never fails: a missing column is a fault of each row,
-    /// and a column may be missing from the description.
+    /// Resolves the configured column names against a relation.
+    ///
+    /// This never fails. A column missing from the relation becomes an error for each row, and `description` may be
+    /// incomplete.
     #[must_use]
     pub fn bind(&self, relation: &Relation<'_>, description: &Description) -> Binding {
         Binding::new(&self.options, &self.connector, relation, description)
     }
 
-    /// What the letters of this relation's rows have in common. Its columns are found by their names alone, so that a row which cannot be
-    /// converted has its key too.
+    /// Returns the row layout shared by all dead letters of this relation.
+    ///
+    /// Columns are matched by name only, so a row that cannot be converted still has a key.
     #[must_use]
     pub fn dead_letter_fields(&self, table: TableName, relation: &Relation<'_>) -> RowLayout {
-        let place_of = |name: &str| relation.columns.iter().position(|column| column.name == name);
-        let mut told = BytesMut::new();
-        Message::Relation(relation.clone()).encode(&mut told);
+        let index_of = |name: &str| relation.columns.iter().position(|column| column.name == name);
+        let mut encoded = BytesMut::new();
+        Message::Relation(relation.clone()).encode(&mut encoded);
         RowLayout {
             table,
-            relation: told.freeze(),
-            id: place_of(&self.options.table_field_event_id),
-            route: place_of(&self.options.route_by_field),
-            key: place_of(&self.options.table_field_event_key),
+            relation: encoded.freeze(),
+            id: index_of(&self.options.table_field_event_id),
+            route: index_of(&self.options.route_by_field),
+            key: index_of(&self.options.table_field_event_key),
         }
     }
 
-    /// Makes the record of a row. `binding` is that of the row's relation, made by this router.
+    /// Builds the record for a row. `binding` must come from [`bind`](Self::bind) on this router, for the row's
+    /// relation.
     ///
     /// # Errors
-    /// The row cannot be published: what is missing or does not fit.
+    /// The row cannot be published because a column is missing or a value is unusable.
     pub fn route(&self, binding: &mut Binding, event: &Event<'_>) -> Result<Routed, RowError> {
         if event.cells.len() != binding.width {
             let (cells, width, table) = (event.cells.len(), binding.width, &binding.table);
             return Err(RowError::new(format!(
-                "[row_width_mismatch] the row has {cells} values and {table} has {width} columns"
+                "[row_width_mismatch] the row has {cells} values, but {table} has {width} columns"
             )));
         }
-        let Binding { body, timestamp, context, placed, version, key, route, memory, .. } = binding;
-        let body = body.as_mut().map_err(|fault| fault.clone())?;
+        let Binding { body, timestamp, context, placed, version, key, route, topics, .. } = binding;
+        let body = body.as_mut().map_err(|error| error.clone())?;
         let column_ms = column_ms(timestamp.as_ref(), event)?;
         let mut placements = Placements { headers: context.iter().cloned().collect(), ..Placements::default() };
         for placed in placed {
@@ -185,11 +188,11 @@ impl Router {
         let key = present(key)?.bytes(event)?;
         let column = present(route)?;
         let route =
-            column.route(event)?.ok_or_else(|| column.fault("[route_null] is NULL, so the row routes to no topic"))?;
-        let topic = self.routes.topic(route, memory).map_err(|reason| column.fault(&reason))?;
+            column.route(event)?.ok_or_else(|| column.error("[route_null] is NULL, so the row has no topic"))?;
+        let topic = self.routes.topic(route, topics).map_err(|reason| column.error(&reason))?;
         let value = match body.is_plain() {
             true => body.plain(event)?,
-            false => body.structured(event, Surroundings { fields, route, version })?,
+            false => body.structured(event, EnvelopeParts { fields, route, version })?,
         };
         Ok(Routed::Record(Record {
             identity: event.identity,
@@ -197,7 +200,7 @@ impl Router {
             key,
             value,
             headers,
-            // The time of the commit, so that a repeat carries the same.
+            // Default to the commit time, so that a duplicate has the same timestamp.
             timestamp_ms: column_ms.unwrap_or_else(|| event.commit_time.unix_millis()),
             is_dated_by_row: column_ms.is_some(),
             partition,
@@ -209,7 +212,7 @@ fn present<T>(slot: &Slot<T>) -> Result<&T, RowError> {
     slot.as_ref().map_err(Clone::clone)
 }
 
-/// The timestamp that the row brings along, where a column for it is configured and holds one.
+/// Returns the value of the timestamp column, if one is configured and the row has a value in it.
 fn column_ms(slot: Option<&Slot<Column>>, event: &Event<'_>) -> Result<Option<i64>, RowError> {
     match slot {
         Some(slot) => present(slot)?.timestamp_ms(event),
@@ -217,13 +220,13 @@ fn column_ms(slot: Option<&Slot<Column>>, event: &Event<'_>) -> Result<Option<i6
     }
 }
 
-/// What the placed columns of a row come to.
+/// The headers, partition and envelope fields collected from one row.
 #[derive(Default)]
 struct Placements {
     headers: Headers,
-    /// What the last entry chooses.
+    /// The last `partition` entry wins.
     partition: Option<i32>,
-    /// The fields beside the payload.
+    /// The envelope's fields other than the payload.
     fields: Vec<Value>,
 }
 
@@ -240,8 +243,8 @@ impl Placements {
     }
 }
 
-/// A fault for each option that has to name a column and names none.
-fn unnamed_columns(options: &Options) -> Vec<OptionError> {
+/// Returns an error for each option that must name a column but is empty.
+fn empty_column_errors(options: &Options) -> Vec<OptionError> {
     let columns = [
         ("table.field.event.id", Some(&options.table_field_event_id)),
         ("table.field.event.key", Some(&options.table_field_event_key)),
@@ -249,31 +252,33 @@ fn unnamed_columns(options: &Options) -> Vec<OptionError> {
         ("table.field.event.timestamp", options.table_field_event_timestamp.as_ref()),
         ("route.by.field", Some(&options.route_by_field)),
     ];
-    let unnamed = columns.into_iter().filter(|(_, column)| column.is_some_and(String::is_empty));
-    unnamed.map(|(option, _)| OptionError::new(option, "it names no column")).collect()
+    let empty = columns.into_iter().filter(|(_, column)| column.is_some_and(String::is_empty));
+    empty.map(|(option, _)| OptionError::new(option, "the column name is empty")).collect()
 }
 
-/// What makes an envelope impossible: Debezium dies of it at every row (`SchemaBuilder.field`).
-fn envelope_faults(options: &Options, connector: &Connector) -> Vec<OptionError> {
-    let fault = |reason: String| OptionError::new("table.fields.additional.placement", reason);
-    let mut faults = Vec::new();
+/// Checks that the envelope can be built. Debezium accepts such options and then fails on every row
+/// (`SchemaBuilder.field`).
+fn envelope_errors(options: &Options, connector: &Connector) -> Vec<OptionError> {
+    let error = |reason: String| OptionError::new("table.fields.additional.placement", reason);
+    let mut errors = Vec::new();
     let mut names = std::collections::BTreeSet::from([body::PAYLOAD_FIELD]);
     for placement in &options.table_fields_additional_placement {
         if let Target::Envelope(name) = &placement.target
             && !names.insert(name)
         {
-            faults.push(fault(format!(
-                "the value would have two fields \"{name}\"; give column \"{}\" another alias: {}:envelope:alias",
+            errors.push(error(format!(
+                "the envelope would have two fields named \"{name}\"; give column \"{}\" another alias, as in \
+                 {}:envelope:alias",
                 placement.column, placement.column
             )));
         }
     }
     if options.is_enveloped() && connector.value.writes_schemas() && connector.options.topic_prefix.is_none() {
-        let reason =
-            "the name of the value's schema begins with the connector's \"topic.prefix\"; set it beside the converters";
-        faults.push(fault(reason.to_owned()));
+        let reason = "the envelope's schema name starts with the connector's \"topic.prefix\", which is not set; \
+                      set it in the same section as the converters";
+        errors.push(error(reason.to_owned()));
     }
-    faults
+    errors
 }
 
 #[cfg(test)]

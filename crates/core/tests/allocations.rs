@@ -1,7 +1,7 @@
-//! What a row costs a session in allocations: none where its parts are published as they came, once the first row of its route was seen.
-//! So no pattern is matched for it either, for the name that comes of one is allocated.
+//! Checks that a session allocates nothing for a row that needs no conversion, once its route is cached. This also
+//! shows that no regex runs for such a row, because a match allocates the topic name.
 //!
-//! The frame is a slice of a buffer that others share, as the edge cuts it.
+//! Each frame is a slice of a shared buffer, as it is in the source adapter.
 
 #![cfg(test)]
 
@@ -27,12 +27,12 @@ thread_local! {
     static ALLOCATIONS: Counter<usize> = const { Counter::new(0) };
 }
 
-/// Counts what its thread asks for, and passes it on.
-struct Counting;
+/// Counts allocations per thread and forwards them to the system allocator.
+struct CountingAllocator;
 
-// SAFETY: all is passed to the system's allocator as it came, and counting allocates nothing.
-#[allow(unsafe_code, reason = "an allocator cannot be written without")]
-unsafe impl GlobalAlloc for Counting {
+// SAFETY: every call is forwarded unchanged to the system allocator, and counting does not allocate.
+#[allow(unsafe_code, reason = "GlobalAlloc is an unsafe trait")]
+unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         ALLOCATIONS.with(|count| count.set(count.get() + 1));
         unsafe { System.alloc(layout) }
@@ -49,7 +49,7 @@ unsafe impl GlobalAlloc for Counting {
 }
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 const ROW: [(&str, u32, &str); 6] = [
     ("id", 2950, "4d47e190-0402-4048-bc2c-89dd54343cdc"),
@@ -75,7 +75,7 @@ fn relation() -> Frame {
     frame(&Message::Relation(Relation { id: 1, namespace: "shop", name: "outbox", replica_identity: b'd', columns }))
 }
 
-/// Each inserts the row.
+/// Returns the frames of transactions that each insert the row once.
 fn transactions(numbers: Range<u64>) -> Vec<Frame> {
     let messages = numbers.flat_map(|number| {
         let (commit_lsn, end_lsn, commit_time) = (Lsn::new(number * 8), Lsn::new(number * 8 + 4), Timestamp::default());
@@ -95,7 +95,7 @@ fn router(connector: &[(&str, &str)], options: &[(&str, &str)]) -> Router {
     Router::of_connector(options, Connector::new(connector, "run").unwrap()).unwrap()
 }
 
-/// Gives a session frames, and does all that it says at once. Answers how many records it published.
+/// Feeds frames to a session and completes each action immediately. Returns the number of published records.
 fn feed(session: &mut Session, frames: &[Frame]) -> usize {
     let (now, mut published) = (Moment::default(), 0);
     for frame in frames {
@@ -115,7 +115,7 @@ fn feed(session: &mut Session, frames: &[Frame]) -> usize {
     published
 }
 
-/// How often rows allocate between their frames and the checkpoint behind them, once others have been seen.
+/// Counts the allocations for 100 rows, from frame to checkpoint, after a warm-up.
 fn allocations(connector: &[(&str, &str)], options: &[(&str, &str)]) -> usize {
     let table = TableName { schema: "shop".to_owned(), table: "outbox".to_owned() };
     let outboxes = [Outbox { table, router: router(connector, options) }].into();
@@ -130,21 +130,21 @@ fn allocations(connector: &[(&str, &str)], options: &[(&str, &str)]) -> usize {
 }
 
 #[test]
-fn a_row_whose_parts_pass_allocates_nothing() {
+fn passthrough_row_allocates_nothing() {
     const PLACED: (&str, &str) =
         ("table.fields.additional.placement", "type:header:eventType,aggregateid:header:version");
     const TIMESTAMP: (&str, &str) = ("table.field.event.timestamp", "created");
     const TOMBSTONES: (&str, &str) = ("route.tombstone.on.empty.payload", "true");
     const ONE_TOPIC: (&str, &str) = ("route.topic.replacement", "all.events");
     const PATTERN: (&str, &str) = ("route.topic.regex", "(?<routedByValue>[A-Z].*)");
-    let ways: [&[(&str, &str)]; 5] =
+    let cases: [&[(&str, &str)]; 5] =
         [&[], &[PLACED, TIMESTAMP], &[TOMBSTONES], &[ONE_TOPIC], &[PATTERN, PLACED, TIMESTAMP, TOMBSTONES]];
-    for options in ways {
+    for options in cases {
         assert_eq!(allocations(&[], options), 0, "{options:?}");
     }
 }
 
 #[test]
-fn an_allocation_is_noticed_where_a_value_has_to_be_written() {
+fn counter_detects_allocations_of_a_converted_value() {
     assert!(allocations(&JSON, &[]) > 0);
 }

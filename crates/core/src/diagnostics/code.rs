@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_leading_lowercase_word_in_brackets_is_a_code() {
+    fn only_leading_lowercase_word_in_brackets_is_a_code() {
         assert_eq!(split("[slot_missing] a [b] c"), (Some("slot_missing"), "a [b] c"));
         for text in ["", "a: [b] c", "[] a", "[sink.kafka] a", "[::1]:9464 a", "[[outbox]] a", "[a]", "[a b] c"] {
             assert_eq!(split(text), (None, text));
@@ -43,13 +43,13 @@ mod tests {
     }
 
     #[test]
-    fn a_default_code_does_not_replace_an_existing_one() {
+    fn default_code_does_not_replace_existing_code() {
         assert_eq!(or_default("usage", "text"), "[usage] text");
         assert_eq!(or_default("usage", "[slot_busy] text"), "[slot_busy] text");
     }
 
     #[test]
-    fn the_code_stays_in_front_of_added_context() {
+    fn code_stays_in_front_of_added_context() {
         assert_eq!(in_context("source.slot", "[slot_busy] text"), "[slot_busy] source.slot: text");
         assert_eq!(in_context("source.slot", "text"), "source.slot: text");
     }

@@ -1,21 +1,23 @@
-//! Why a record was not delivered, in the classes that decide what is done about it.
+//! Delivery failures, and the classes that determine how the relay handles them.
 //!
-//! Each edge classifies its errors once, where they arise; nobody downstream reads error texts.
+//! Each adapter classifies its errors where they occur. No code downstream parses error messages.
 
 use std::error::Error;
 
-/// What a failure says about the future.
+/// The kind of a delivery failure, which determines whether and when a retry can succeed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Class {
-    /// The row is at fault: the broker will never take it, however often it is sent.
+    /// The record itself is invalid. The broker will reject it on every retry.
     Row,
-    /// The topic is closed to us (missing, not authorised, or to records of this age): everything routed to it waits for an operator.
+    /// The topic is missing, is not authorized, or rejects records of this age. Every record routed to it waits for an
+    /// operator.
     Route,
-    /// The broker is away or overloaded, or said what nobody foresaw: try again, and say so.
+    /// The broker is unreachable or overloaded, or returned an unexpected error. The relay logs the failure and
+    /// retries.
     Sink,
-    /// The sink took the record back because it was told to (purged), or because another record failed in front of it.
+    /// The sink gave the record back, because it was purged or because an earlier record failed.
     Withdrawn,
-    /// The sink is gone for good and the process has to end: a closed pipe, a wrong password.
+    /// The sink has failed permanently, for example on a closed pipe or a wrong password. The process must exit.
     Configuration,
 }
 
@@ -23,31 +25,30 @@ pub enum Class {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
 pub struct Failure {
-    /// What follows from it.
+    /// Determines how the relay handles the failure.
     pub class: Class,
-    /// What is wrong, where, and what to do, in one sentence that needs no context. It starts with a
+    /// A self-contained message that says what failed, where, and what to do. It starts with a
     /// [code](crate::diagnostics::code).
     pub reason: String,
 }
 
 impl Failure {
-    /// A failure of this class for this reason.
+    /// Creates a failure.
     pub fn new(class: Class, reason: impl Into<String>) -> Self {
         Self { class, reason: reason.into() }
     }
 }
 
-/// An error with its causes, from the outermost to the root, in one line. A cause that the text before it ends with already
-/// is not said again.
+/// Formats an error and its causes on one line, outermost first. Skips a cause if the text already ends with it.
 #[must_use]
 pub fn chain(error: &dyn Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(inner) = cause {
-        let said = inner.to_string();
-        if !text.ends_with(&said) {
+        let message = inner.to_string();
+        if !text.ends_with(&message) {
             text.push_str(": ");
-            text.push_str(&said);
+            text.push_str(&message);
         }
         cause = inner.source();
     }
@@ -67,16 +68,16 @@ mod tests {
     }
 
     #[test]
-    fn a_chain_says_every_cause_once() {
+    fn chain_includes_each_cause_once() {
         let of = |texts: [&'static str; 3]| {
             texts.into_iter().rev().fold(None, |cause, text| Some(Box::new(Layer { text, cause })))
         };
-        for (texts, said) in [
+        for (texts, expected) in [
             (["it failed", "no network", "cable"], "it failed: no network: cable"),
             (["it failed: cable", "cable", "cable"], "it failed: cable"),
             (["it failed", "no network: cable", "cable"], "it failed: no network: cable"),
         ] {
-            assert_eq!(chain(of(texts).as_deref().unwrap()), said);
+            assert_eq!(chain(of(texts).as_deref().unwrap()), expected);
         }
     }
 }

@@ -1,62 +1,62 @@
-//! What a look at a database or a broker brought up: how bad it is, what it is about, what is the case, and what to do.
+//! The results of checking a database or a broker: severity, subject, description and next step.
 
 use std::fmt;
 
 use crate::diagnostics::code;
 
-/// How bad a finding is.
+/// How serious a finding is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Severity {
-    /// Worth knowing.
+    /// Information only.
     Note,
-    /// It runs, and something may go wrong one day that walpost cannot prevent.
+    /// The relay can run, but a problem that walpost cannot prevent may occur later.
     Warning,
-    /// It cannot run, or would lose rows.
+    /// The relay cannot run, or would lose rows.
     Error,
 }
 
-/// One thing that was found.
+/// One result of a check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
-    /// How bad it is.
+    /// How serious the finding is.
     pub severity: Severity,
-    /// What it is about, as the configuration, the server or the broker names it.
+    /// The affected object, as the configuration, the server or the broker names it.
     pub subject: String,
     /// The description of the problem. It starts with a [code](crate::diagnostics::code).
     pub sentence: String,
-    /// What to do about it; empty where nothing is to be done.
+    /// The next step, or an empty string if no action is needed.
     pub remedy: String,
 }
 
 impl Finding {
-    /// A finding of this severity.
+    /// Creates a finding with the given severity.
     pub fn new(
         severity: Severity,
         subject: impl Into<String>,
-        sentence: impl Into<String>,
+        message: impl Into<String>,
         remedy: impl Into<String>,
     ) -> Self {
-        Self { severity, subject: subject.into(), sentence: sentence.into(), remedy: remedy.into() }
+        Self { severity, subject: subject.into(), sentence: message.into(), remedy: remedy.into() }
     }
 
-    /// What keeps a relay from running.
-    pub fn error(subject: impl Into<String>, sentence: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self::new(Severity::Error, subject, sentence, remedy)
+    /// Creates a finding that prevents the relay from running.
+    pub fn error(subject: impl Into<String>, message: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self::new(Severity::Error, subject, message, remedy)
     }
 
-    /// What may go wrong one day.
-    pub fn warning(subject: impl Into<String>, sentence: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self::new(Severity::Warning, subject, sentence, remedy)
+    /// Creates a finding about a problem that may occur later.
+    pub fn warning(subject: impl Into<String>, message: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self::new(Severity::Warning, subject, message, remedy)
     }
 
-    /// What is worth knowing.
-    pub fn note(subject: impl Into<String>, sentence: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self::new(Severity::Note, subject, sentence, remedy)
+    /// Creates an informational finding.
+    pub fn note(subject: impl Into<String>, message: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self::new(Severity::Note, subject, message, remedy)
     }
 }
 
 impl Finding {
-    /// All of it but how bad it is, for where that is said otherwise, such as by the level of a log.
+    /// Formats the finding without its severity, for output that shows the severity separately, such as a log level.
     #[must_use]
     pub fn without_severity(&self) -> String {
         let Self { subject, sentence, remedy, .. } = self;
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_finding_is_one_line_and_ends_with_its_remedy_if_there_is_one() {
+    fn formats_as_one_line_with_optional_remedy() {
         assert_eq!(Finding::error("slot", "it is gone", "make it").to_string(), "error: slot: it is gone; make it");
         assert_eq!(Finding::error("slot", "it is gone", "make it").without_severity(), "slot: it is gone; make it");
         assert_eq!(Finding::note("brokers", "[a_code] three", "").to_string(), "note: [a_code] brokers: three");

@@ -1,15 +1,15 @@
-//! The error of a row that cannot become a record.
+//! The error for a row that cannot become a record.
 
-/// A row that cannot become a record, or that the broker will never take.
+/// A row cannot become a record, or the broker will never accept its record.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
 pub struct RowError {
-    /// What is wrong with the row, and where: it names the column or the value's kind, never its content.
+    /// What is wrong with the row. It names the column or the value's type, never the value.
     pub reason: String,
 }
 
 impl RowError {
-    /// A fault for this reason.
+    /// Creates an error with this message.
     pub fn new(reason: impl Into<String>) -> Self {
         Self { reason: reason.into() }
     }

@@ -1,15 +1,12 @@
-//! The frames of a replication stream: what CopyData carries in either direction.
+//! The frames of a replication stream, which CopyData messages carry in both directions.
 //!
-//! Why it exists: the source edge brings bytes and knows nothing of their meaning; the session wants to know how far
-//! the server is, whether it waits for an answer, and which bytes are the output plugin's. A frame keeps those bytes as
-//! they came (a slice of what was received, not a copy), because a record's payload is cut out of them.
+//! A frame gives the session the server's WAL position, whether the server wants a reply, and the output plugin's
+//! bytes. Those bytes are a slice of the received buffer and not a copy, because record payloads are sliced from them.
 //!
-//! What it refuses: a frame that is cut short, one of a kind that a server never sends, and a keepalive with bytes to
-//! spare.
+//! The parser rejects truncated frames, unknown tags, and keepalives with trailing bytes.
 //!
-//! The layouts are those of "Streaming Replication Protocol" in PostgreSQL's manual (the messages under
-//! `START_REPLICATION`), where all integers are big-endian; recordings of PostgreSQL 14 to 18 in `tests/golden` confirm
-//! them.
+//! The layouts are in "Streaming Replication Protocol" in the PostgreSQL manual, under `START_REPLICATION`. All
+//! integers are big-endian. The recordings of PostgreSQL 14 to 18 in `tests/golden` confirm them.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -21,17 +18,17 @@ use crate::time::Timestamp;
 pub enum Frame {
     /// A message of the output plugin.
     XLogData(XLogData),
-    /// A sign of life, and how far the server has read.
+    /// A heartbeat that reports how far the server has read the WAL.
     Keepalive(Keepalive),
 }
 
 /// `XLogData` (`w`).
 #[derive(Clone, PartialEq, Eq)]
 pub struct XLogData {
-    /// The start of the WAL data. It identifies nothing: rows of one COPY share it, and it is `0/0` for a relation, a
-    /// type, and whatever the server sends together with something else (a Begin before its Origin).
+    /// The start of the WAL data. It is not unique: the rows of one COPY share it. It is `0/0` for Relation and Type
+    /// messages, and for any message sent together with a following one, such as a Begin before its Origin.
     pub wal_start: Lsn,
-    /// The server's WAL end as it says here. `walsender.c` sends a logical slot's message with both LSNs alike.
+    /// The end of WAL that the server reports. For a logical slot, `walsender.c` sets it equal to `wal_start`.
     pub wal_end: Lsn,
     /// When the server sent it.
     pub server_time: Timestamp,
@@ -42,48 +39,48 @@ pub struct XLogData {
 /// `Primary keepalive message` (`k`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Keepalive {
-    /// Everything before it has been decoded, and what was committed there has been sent.
+    /// The server has decoded all WAL before this LSN, and has sent every transaction committed in it.
     pub wal_end: Lsn,
     /// When the server sent it.
     pub server_time: Timestamp,
-    /// The server wants an answer at once, or it ends the connection.
+    /// The server wants an immediate reply, and will disconnect without one.
     pub reply_requested: bool,
 }
 
-/// `Standby status update` (`r`), as the session asks for it. Written, flushed and applied are the same for a relay.
+/// `Standby status update` (`r`). The relay reports one LSN as written, flushed and applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StatusUpdate {
-    /// The server may forget everything before it.
+    /// The server may discard the WAL before this LSN.
     pub confirmed: Lsn,
-    /// Ask the server for a keepalive at once.
+    /// Asks the server to send a keepalive immediately.
     pub reply_requested: bool,
 }
 
-/// Bytes that are not a frame. It names tags and lengths, never content.
+/// An invalid frame. The error includes tags and lengths, never content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum FrameError {
-    /// A CopyData without a single byte.
-    #[error("the server sent an empty CopyData; a frame of a replication stream begins with a tag")]
+    /// The CopyData message is empty.
+    #[error("the server sent an empty CopyData message instead of a replication frame")]
     Empty,
-    /// Neither `w` nor `k`.
+    /// The tag is neither `w` nor `k`.
     #[error(
-        "the server sent a frame with the tag {:?}; a logical replication stream has only 'w' and 'k'",
+        "the server sent a replication frame with the tag {:?}: expected 'w' or 'k'",
         char::from(*.0)
     )]
     UnknownTag(u8),
-    /// The frame ends within its header.
-    #[error("a frame '{}' has {length} bytes, but its header alone takes {header}", char::from(*.tag))]
+    /// The frame is shorter than its header.
+    #[error("replication frame '{}' has {length} bytes, but its header needs {header}", char::from(*.tag))]
     Truncated {
         /// `w` or `k`.
         tag: u8,
-        /// How long the frame is, tag included.
+        /// The length of the frame, including the tag.
         length: usize,
-        /// How long its header is, tag included.
+        /// The length of its header, including the tag.
         header: usize,
     },
-    /// A keepalive, which is all header, goes on after its end.
-    #[error("a keepalive goes on for {0} bytes after its end")]
+    /// A keepalive has this many trailing bytes.
+    #[error("the server sent a keepalive with {0} trailing bytes")]
     Trailing(usize),
 }
 
@@ -97,10 +94,10 @@ const XLOG_DATA_HEADER: usize = 25;
 const KEEPALIVE_LENGTH: usize = 18;
 
 impl Frame {
-    /// Reads what one CopyData carried, without its own header. The data of [`XLogData`] is a slice of `payload`.
+    /// Parses the body of a CopyData message. The data of [`XLogData`] is a slice of `payload`.
     ///
     /// # Errors
-    /// [`FrameError`], when the payload is not a whole frame of a known kind.
+    /// Returns [`FrameError`] if the payload is not a complete frame of a known kind.
     #[inline]
     pub fn parse(mut payload: Bytes) -> Result<Self, FrameError> {
         let length = payload.len();
@@ -120,7 +117,8 @@ impl Frame {
         }
     }
 
-    /// Appends what one CopyData would carry: the inverse of [`parse`](Self::parse), for tests and the simulation.
+    /// Appends the frame as a CopyData body. This is the inverse of [`parse`](Self::parse), for tests and the
+    /// simulation.
     pub fn encode(&self, into: &mut BytesMut) {
         match self {
             Self::XLogData(frame) => {
@@ -153,7 +151,7 @@ impl XLogData {
 }
 
 impl std::fmt::Debug for XLogData {
-    /// Tells how long the data is and not what it is: it carries payloads.
+    /// Shows only the length of the data, because it contains payloads.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("XLogData")
             .field("wal_start", &self.wal_start)
@@ -165,7 +163,7 @@ impl std::fmt::Debug for XLogData {
 }
 
 impl Keepalive {
-    /// Any flag but 0 asks for a reply, as PostgreSQL's own receiver reads it.
+    /// Treats any non-zero flag as a reply request, as PostgreSQL's own receiver does.
     #[inline]
     fn parse(rest: &mut Bytes) -> Option<Self> {
         Some(Self { wal_end: lsn(rest)?, server_time: timestamp(rest)?, reply_requested: rest.try_get_u8().ok()? != 0 })
@@ -173,14 +171,13 @@ impl Keepalive {
 }
 
 impl StatusUpdate {
-    /// How long the message is.
+    /// The length of the encoded message.
     pub const LENGTH: usize = 34;
 
-    /// Appends the message as a CopyData carries it. `client_time` is informative; the server keeps it for its
-    /// statistics.
+    /// Appends the message as a CopyData body. The server uses `client_time` only for statistics.
     ///
-    /// The three positions of the protocol (written, flushed, applied) are one here: what is confirmed is delivered, so
-    /// there is nothing that was written and could still be lost.
+    /// The written, flushed and applied positions are all `confirmed`. The relay confirms only what it has delivered,
+    /// so it has no position that is written but could still be lost.
     pub fn encode(&self, client_time: Timestamp, into: &mut BytesMut) {
         into.reserve(Self::LENGTH);
         into.put_u8(STATUS_UPDATE);
@@ -237,7 +234,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_frame_survives_encoding_and_parsing(frame in frames()) {
+        fn frame_round_trips(frame in frames()) {
             prop_assert_eq!(Frame::parse(encoded(&frame)), Ok(frame));
         }
 
@@ -247,7 +244,7 @@ mod tests {
         }
 
         #[test]
-        fn a_header_cut_short_is_refused_with_its_tag_and_length(frame in frames()) {
+        fn truncated_header_error_has_tag_and_length(frame in frames()) {
             let whole = encoded(&frame);
             let header = if matches!(frame, Frame::XLogData(_)) { XLOG_DATA_HEADER } else { KEEPALIVE_LENGTH };
             for length in 1..header {
@@ -258,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn the_data_of_a_frame_is_a_slice_of_what_was_received() {
+    fn frame_data_is_a_slice_of_the_received_buffer() {
         let received = encoded(&Frame::XLogData(XLogData {
             wal_start: Lsn::new(1),
             wal_end: Lsn::new(2),
@@ -272,22 +269,22 @@ mod tests {
     }
 
     #[test]
-    fn what_a_server_never_sends_is_refused_and_named() {
+    fn rejects_invalid_frames() {
         let cases: [(&[u8], FrameError, &str); 4] = [
             (b"", FrameError::Empty, "empty CopyData"),
             (b"r123", FrameError::UnknownTag(b'r'), "the tag 'r'"),
             (b"\0", FrameError::UnknownTag(0), "the tag '\\0'"),
-            (b"k0123456701234567\x01xy", FrameError::Trailing(2), "2 bytes after its end"),
+            (b"k0123456701234567\x01xy", FrameError::Trailing(2), "2 trailing bytes"),
         ];
-        for (bytes, expected, sentence) in cases {
+        for (bytes, expected, message) in cases {
             let error = Frame::parse(Bytes::from_static(bytes)).unwrap_err();
             assert_eq!(error, expected);
-            assert!(error.to_string().contains(sentence), "{error}");
+            assert!(error.to_string().contains(message), "{error}");
         }
     }
 
     #[test]
-    fn any_flag_but_zero_asks_for_a_reply() {
+    fn any_nonzero_flag_requests_a_reply() {
         for (flag, expected) in [(0, false), (1, true), (0xFF, true)] {
             let bytes = [b"k0123456701234567".as_slice(), &[flag]].concat();
             let Ok(Frame::Keepalive(frame)) = Frame::parse(bytes.into()) else { panic!("not a keepalive") };
@@ -296,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn a_status_update_confirms_one_position_three_times() {
+    fn status_update_repeats_one_lsn_three_times() {
         let mut bytes = BytesMut::new();
         let status = StatusUpdate { confirmed: Lsn::new(0x16_B374_D848), reply_requested: true };
         status.encode(Timestamp::from_postgres_micros(-2), &mut bytes);
@@ -308,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_is_described_without_its_data() {
+    fn debug_output_omits_data() {
         let frame = XLogData {
             wal_start: Lsn::new(1),
             wal_end: Lsn::new(2),

@@ -1,17 +1,17 @@
-//! Positions in the write-ahead log, and the glossary of every one that walpost names.
+//! Positions in the write-ahead log (WAL), and the names that walpost uses for them.
 //!
-//! | name | what it is |
+//! | name | meaning |
 //! |---|---|
-//! | `start` | where this connection was told to begin: the server sends every transaction whose commit LSN is not below it |
-//! | `commit_lsn` | the LSN of the commit record itself (`Begin.final_lsn`, `Commit.commit_lsn`): it identifies a transaction |
-//! | `commit_end` | the end of the commit record (`Commit.end_lsn`): the position *after* a transaction, the only one worth confirming |
-//! | `wal_end` | how far the server has read its log when it sent a keepalive |
-//! | `received` | the end of what the session has taken in |
+//! | `start` | where this connection started; the server sends every transaction that commits at or after it |
+//! | `commit_lsn` | the start of a commit record (`Begin.final_lsn`, `Commit.commit_lsn`); identifies a transaction |
+//! | `commit_end` | the end of a commit record (`Commit.end_lsn`); the position to confirm for that transaction |
+//! | `wal_end` | how far the server had read the WAL when it sent a keepalive |
+//! | `received` | the end of the data that the session has received |
 //! | `watermark` | everything before it is settled: delivered, dropped by rule, or a durable dead letter |
 //! | `checkpointed` | the watermark that the checkpoint store holds durably |
-//! | `confirmed` | what the server was told; it may throw away the log before it |
+//! | `confirmed` | the position reported to the server, which may discard the WAL before it |
 //!
-//! Always `confirmed ≤ checkpointed ≤ watermark ≤ received`, and none of them ever falls.
+//! `confirmed ≤ checkpointed ≤ watermark ≤ received` always holds, and none of them ever decreases.
 
 use std::fmt;
 use std::str::FromStr;
@@ -24,25 +24,25 @@ impl Lsn {
     /// `0/0`, which PostgreSQL calls invalid: no record starts there.
     pub const INVALID: Self = Self(0);
 
-    /// The position at this byte of the log.
+    /// Creates an LSN from a byte offset in the WAL.
     #[must_use]
     pub const fn new(byte: u64) -> Self {
         Self(byte)
     }
 
-    /// The byte of the log.
+    /// Returns the byte offset in the WAL.
     #[must_use]
     pub const fn get(self) -> u64 {
         self.0
     }
 
-    /// Whether this is a position at all.
+    /// Returns whether this is not [`INVALID`](Self::INVALID).
     #[must_use]
     pub const fn is_valid(self) -> bool {
         self.0 != 0
     }
 
-    /// How many bytes of log lie from `earlier` to here; none when it is not earlier.
+    /// Returns the number of WAL bytes from `earlier` to `self`, or 0 if `earlier` is not before `self`.
     #[must_use]
     pub const fn bytes_since(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0)
@@ -64,7 +64,8 @@ impl fmt::Debug for Lsn {
 /// Text that is not an LSN.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "\"{0}\" is not an LSN: two hexadecimal numbers of at most eight digits with a slash between, such as 16/B374D848"
+    "\"{0}\" is not an LSN: expected two hexadecimal numbers of up to eight digits separated by a slash, such as \
+     16/B374D848"
 )]
 pub struct ParseLsnError(String);
 
@@ -87,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_lsn_is_written_as_postgresql_writes_it() {
+    fn formats_and_parses_like_postgresql() {
         for (byte, text) in
             [(0, "0/0"), (0x16_B374_D848, "16/B374D848"), (u64::MAX, "FFFFFFFF/FFFFFFFF"), (255, "0/FF")]
         {
@@ -98,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_an_lsn_is_refused() {
+    fn rejects_malformed_lsn() {
         for text in ["", "/", "1", "1/", "/1", "1/2/3", "123456789/0", "0/123456789", "+1/2", "g/1", " 1/2"] {
             assert!(text.parse::<Lsn>().is_err(), "{text:?}");
         }

@@ -1,31 +1,30 @@
 //! The messages of PostgreSQL's `pgoutput` plugin, protocol version 1.
 //!
-//! Why it exists: every byte that becomes a record passes through here, so this is where the server's bytes are
-//! checked, once, and where the hot path runs: one pass over a message, nothing copied, nothing allocated for a row of
-//! up to sixteen columns.
+//! This module is the only place that validates the plugin's bytes, and it is on the hot path. It makes one pass over a
+//! message, copies nothing, and does not allocate for rows of up to sixteen columns.
 //!
-//! What it refuses ([`ParseError`]): whatever is not exactly one message. Lengths and counts are believed only as far
-//! as there are bytes for them, so that a short message that announces thirty thousand columns costs nothing. What it
-//! does not do: give meaning to values (that is [`value`](crate::connect::postgres_text)), remember relations (that is the catalogue),
-//! or count what it does not know (that is the session; see [`Message::Unknown`]).
+//! Input that is not exactly one message is a [`ParseError`]. Lengths and counts are checked against the remaining
+//! bytes, so a short message that claims thirty thousand columns allocates nothing.
+//!
+//! Other modules interpret values ([`postgres_text`](crate::connect::postgres_text)), cache relations (the catalog) and
+//! count [`Message::Unknown`] (the session).
 //!
 //! # Sources
 //!
-//! - "Logical Replication Message Formats" in PostgreSQL's manual has the layout of every message. Protocol 1 has
-//!   neither the transaction ids that version 2 puts into the messages of a streamed transaction, nor its tags (`S`,
-//!   `E`, `c`, `A`), nor those of two-phase commit (`b`, `P`, `K`, `r`, `p`): they are [`Message::Unknown`].
-//! - `src/backend/replication/logical/proto.c` has what the manual leaves out: the schema `pg_catalog` is sent as an
-//!   empty name (`logicalrep_write_namespace`); a domain is announced under its own OID with the name of its *base*
-//!   type (`logicalrep_write_typ`).
-//! - `src/backend/replication/pgoutput/pgoutput.c`: a relation, and before it the types of its columns that are not
-//!   built in, comes before the first row that needs it, and again after an invalidation. Where a publication has
-//!   `publish_via_partition_root`, the root is announced and then the leaf too, but rows come under the root. `M` comes
-//!   only where the option `messages` asks for it, `O` only at the head of a transaction that has an origin. Since
-//!   PostgreSQL 15 a transaction without a published change is not sent at all; PostgreSQL 14 sends its `B` and `C`.
-//! - `src/backend/access/heap/heapam.c` (`ExtractReplicaIdentity`): in an old key, the columns that are not part of it
-//!   are nulls.
+//! - "Logical Replication Message Formats" in the PostgreSQL manual gives the layout of every message. Protocol 1 lacks
+//!   the transaction IDs and tags of streamed transactions (`S`, `E`, `c`, `A`) and the tags of two-phase commit (`b`,
+//!   `P`, `K`, `r`, `p`). Those tags parse as [`Message::Unknown`].
+//! - `src/backend/replication/logical/proto.c` covers what the manual omits. The schema `pg_catalog` is sent as an
+//!   empty name (`logicalrep_write_namespace`). A domain is sent with its own OID but the name of its *base* type
+//!   (`logicalrep_write_typ`).
+//! - `src/backend/replication/pgoutput/pgoutput.c` determines the order. A Relation message precedes the first row that
+//!   needs it, and is sent again after an invalidation. Type messages for types that are not built in precede the
+//!   Relation. With `publish_via_partition_root`, the server sends the root and then the leaf, but rows refer to the
+//!   root. `M` is sent only with the `messages` option, and `O` only at the start of a transaction that has an origin.
+//!   PostgreSQL 15 and later skip a transaction without published changes; PostgreSQL 14 sends its `B` and `C`.
+//! - `src/backend/access/heap/heapam.c` (`ExtractReplicaIdentity`): in an old key, the non-key columns are null.
 //!
-//! The frames in `tests/golden` were recorded from servers of every major version since 14 and hold all this.
+//! The frames in `tests/golden`, recorded from every major version since 14, confirm all of this.
 
 mod cursor;
 mod encode;
@@ -45,16 +44,16 @@ use crate::time::Timestamp;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(
     clippy::large_enum_variant,
-    reason = "it lives on the stack for one match; a box would cost an allocation a row"
+    reason = "it lives on the stack for one match; boxing it would allocate for every row"
 )]
 pub enum Message<'a> {
-    /// A transaction follows. It has committed already.
+    /// The start of a transaction that has already committed.
     Begin(Begin),
-    /// The transaction is complete.
+    /// The end of the transaction.
     Commit(Commit),
     /// Where a replicated transaction came from.
     Origin(Origin<'a>),
-    /// The shape of a table, sent before its first row and again after a change.
+    /// A table's definition, sent before its first row and again after it changes.
     Relation(Relation<'a>),
     /// The name of a type that is not built in.
     Type(Type<'a>),
@@ -66,24 +65,24 @@ pub enum Message<'a> {
     Delete(Delete<'a>),
     /// Tables were truncated.
     Truncate(Truncate),
-    /// `pg_logical_emit_message`.
+    /// A message from `pg_logical_emit_message`.
     Logical(LogicalMessage<'a>),
-    /// A tag that protocol 1 does not know; skipped and counted. What follows the tag is not kept.
+    /// A tag that protocol 1 does not define. The body is discarded, and the session counts and skips the message.
     Unknown(u8),
 }
 
-/// `B`.
+/// The Begin message (`B`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Begin {
-    /// The LSN of the commit record: the identity of the transaction.
+    /// The LSN of the commit record, which identifies the transaction.
     pub final_lsn: Lsn,
-    /// When it committed, by the server's clock; by the origin's where the transaction was replicated from one.
+    /// The commit time by the server's clock, or by the origin's clock for a replicated transaction.
     pub commit_time: Timestamp,
     /// The transaction id, without its epoch.
     pub xid: u32,
 }
 
-/// `C`.
+/// The Commit message (`C`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Commit {
     /// Unused by the server, always 0.
@@ -92,11 +91,11 @@ pub struct Commit {
     pub commit_lsn: Lsn,
     /// The end of the commit record.
     pub end_lsn: Lsn,
-    /// When it committed.
+    /// The commit time.
     pub commit_time: Timestamp,
 }
 
-/// `O`.
+/// The Origin message (`O`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Origin<'a> {
     /// The commit's LSN on the origin.
@@ -105,18 +104,18 @@ pub struct Origin<'a> {
     pub name: &'a [u8],
 }
 
-/// `R`.
+/// The Relation message (`R`).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Relation<'a> {
     /// The table's OID.
     pub id: u32,
-    /// Its schema; the server sends the empty name for `pg_catalog`.
+    /// The table's schema. The server sends an empty name for `pg_catalog`.
     pub namespace: &'a str,
-    /// Its name.
+    /// The table's name.
     pub name: &'a str,
-    /// `d`, `n`, `f` or `i`.
+    /// The table's `relreplident`: `d`, `n`, `f` or `i`.
     pub replica_identity: u8,
-    /// The published columns, in the order of the tuples.
+    /// The published columns, in the order of a tuple's cells.
     pub columns: SmallVec<[Column<'a>; 16]>,
 }
 
@@ -129,11 +128,11 @@ pub struct Column<'a> {
     pub name: &'a str,
     /// The OID of its type.
     pub type_id: u32,
-    /// Its `atttypmod`; -1 where there is none.
+    /// The column's `atttypmod`, or -1 if it has none.
     pub type_modifier: i32,
 }
 
-/// `Y`.
+/// The Type message (`Y`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Type<'a> {
     /// The type's OID.
@@ -144,7 +143,7 @@ pub struct Type<'a> {
     pub name: &'a str,
 }
 
-/// `I`.
+/// The Insert message (`I`).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Insert<'a> {
     /// The table's OID.
@@ -153,18 +152,18 @@ pub struct Insert<'a> {
     pub new: Tuple<'a>,
 }
 
-/// `U`.
+/// The Update message (`U`).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Update<'a> {
     /// The table's OID.
     pub relation: u32,
-    /// The old key (`K`) or row (`O`), where the replica identity asks for it.
+    /// The old key (`K`) or row (`O`), if the replica identity requires it.
     pub old: Option<OldTuple<'a>>,
     /// The new row.
     pub new: Tuple<'a>,
 }
 
-/// `D`.
+/// The Delete message (`D`).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Delete<'a> {
     /// The table's OID.
@@ -173,7 +172,7 @@ pub struct Delete<'a> {
     pub old: OldTuple<'a>,
 }
 
-/// What is told of a row that was.
+/// The previous values of an updated or deleted row.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OldTuple<'a> {
     /// `K`: the columns of the replica identity; the others are null.
@@ -182,7 +181,7 @@ pub enum OldTuple<'a> {
     Row(Tuple<'a>),
 }
 
-/// `T`.
+/// The Truncate message (`T`).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Truncate {
     /// Bit 0: CASCADE, bit 1: RESTART IDENTITY.
@@ -191,12 +190,12 @@ pub struct Truncate {
     pub relations: SmallVec<[u32; 4]>,
 }
 
-/// `M`.
+/// A logical decoding message (`M`).
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct LogicalMessage<'a> {
     /// Bit 0: transactional.
     pub flags: u8,
-    /// Where it stands in the log.
+    /// The message's position in the WAL.
     pub lsn: Lsn,
     /// The prefix that its sender chose, without its NUL.
     pub prefix: &'a [u8],
@@ -207,7 +206,7 @@ pub struct LogicalMessage<'a> {
 /// The values of a row, in the order of the relation's columns.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tuple<'a> {
-    /// One cell a column.
+    /// One cell for each column.
     pub cells: SmallVec<[Cell<'a>; 16]>,
 }
 
@@ -225,7 +224,7 @@ pub enum Cell<'a> {
 }
 
 impl<'a> Cell<'a> {
-    /// The bytes of the value; `None` where there are none to show ([`Cell::Null`], [`Cell::Unchanged`]).
+    /// Returns the value's bytes, or `None` for [`Cell::Null`] and [`Cell::Unchanged`].
     #[must_use]
     #[inline]
     pub const fn bytes(self) -> Option<&'a [u8]> {
@@ -235,10 +234,9 @@ impl<'a> Cell<'a> {
         }
     }
 
-    /// The bytes of the value as a slice of the frame that it was parsed from, which stays alive for as long as the
-    /// slice does.
+    /// Returns the value's bytes as a slice of the frame that it was parsed from. The slice keeps the frame alive.
     ///
-    /// Bytes that lie outside of `frame` are copied, so a cell of another frame gives the right value too, only slower.
+    /// Bytes outside `frame` are copied, so passing the wrong frame is slower but still correct.
     #[must_use]
     #[inline]
     pub fn slice_of(self, frame: &Bytes) -> Option<Bytes> {
@@ -253,7 +251,7 @@ impl<'a> Cell<'a> {
 }
 
 impl fmt::Debug for Cell<'_> {
-    /// Tells how long a value is and not what it is.
+    /// Shows only the length of a value, never its content.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Null => f.write_str("Null"),
@@ -265,7 +263,7 @@ impl fmt::Debug for Cell<'_> {
 }
 
 impl fmt::Debug for LogicalMessage<'_> {
-    /// Tells how long the content is and not what it is.
+    /// Shows only the length of the content.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("LogicalMessage")
             .field("flags", &self.flags)

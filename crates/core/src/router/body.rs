@@ -1,12 +1,13 @@
-//! The value of a record: the payload alone, or an envelope of the payload and further columns; as it is, or expanded from JSON.
+//! Builds a record's value: either the payload alone or an envelope of the payload and additional columns. A JSON
+//! payload can be expanded into a struct.
 //!
-//! The schema of an envelope bears the row's route in its name. Debezium keeps one schema for all routes, or for all rows of a
-//! version, so that the first row's name leaks into others'; here each route and each version has its own.
+//! An envelope's schema name contains the row's route. Debezium caches one schema for all routes, or one for each
+//! version, so the first row's route leaks into later records. walpost keeps a schema for each route and version.
 //!
-//! # What is published where Debezium's task would have died
+//! # JSON that fails Debezium's task
 //!
-//! A document of which no schema can be made (a top-level array, a number beyond 64 bits, unlike objects in an array) is published
-//! whole by converters that write JSON, and as its text by those that do not.
+//! No schema can be inferred for some documents: a top-level array, a number beyond 64 bits, or an array of objects
+//! with different shapes. JSON converters publish such a document whole, and other converters publish its text.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use bytes::Bytes;
 use super::binding::Column;
 use super::connector::Connector;
 use super::options::Options;
-use super::written::Written;
+use super::written::ConvertedColumn;
 use crate::connect::column::ColumnType;
 use crate::connect::convert::{ConvertError, Converter, Prepared};
 use crate::connect::expand::Expanded;
@@ -24,166 +25,166 @@ use crate::connect::{Field, Schema, SchemaType, Value, expand};
 use crate::diagnostics::row_error::RowError;
 use crate::router::event::Event;
 
-/// The name of the payload within an envelope.
+/// The name of the payload field in an envelope.
 pub(super) const PAYLOAD_FIELD: &str = "payload";
 
-/// See the module's documentation.
+/// Builds record values for the rows of one relation.
 #[derive(Debug)]
 pub(super) struct Body {
-    payload: Written,
+    payload: ConvertedColumn,
     converter: Converter,
     /// `route.tombstone.on.empty.payload`
-    may_vanish: bool,
-    /// How JSON is expanded, if it is, and the name of the payload's column.
+    tombstone_on_empty: bool,
+    /// The JSON expansion settings and the payload column's name, if expansion is enabled.
     expansion: Option<(expand::Settings, String)>,
     envelope: Option<Envelope>,
 }
 
-/// What further values an enveloped value has, and what is known about it.
+/// The layout of an envelope, and the data needed to name its schema.
 #[derive(Debug)]
 struct Envelope {
-    /// The schemas of payload and fields.
+    /// The schemas of the payload and the additional fields.
     fields: Vec<Field>,
     connector: Connector,
     schema: String,
     table: String,
-    memory: Memory,
+    cache: SchemaCache,
 }
 
-/// The schemas of the routes and versions seen so far, ready to be written. Bounded: when it is full it is forgotten, and what would
-/// take too large a part of it is not kept at all.
+/// Prepared schemas by route and version. The cache is cleared when it is full, and oversized entries are not stored.
 #[derive(Debug, Default)]
-struct Memory {
+struct SchemaCache {
     schemas: BTreeMap<(Box<[u8]>, Option<i32>), Prepared>,
-    /// What they take, about.
+    /// The approximate memory that the entries use.
     bytes: usize,
 }
 
-impl Memory {
+impl SchemaCache {
     const MAX_BYTES: usize = 16 << 20;
-    const MAX_BYTES_OF_ONE: usize = 1 << 20;
+    const MAX_ENTRY_BYTES: usize = 1 << 20;
 
-    fn learn(&mut self, key: (Box<[u8]>, Option<i32>), fields: usize, made: &Prepared) {
-        const A_SCHEMA: usize = 512;
-        // The route stands in the key and in the name of the schema.
-        let bytes = A_SCHEMA + 2 * key.0.len() + fields * size_of::<Field>() + made.length();
-        if bytes > Self::MAX_BYTES_OF_ONE {
+    fn insert(&mut self, key: (Box<[u8]>, Option<i32>), fields: usize, prepared: &Prepared) {
+        const ENTRY_OVERHEAD: usize = 512;
+        // The route is stored twice: in the key and in the schema name.
+        let bytes = ENTRY_OVERHEAD + 2 * key.0.len() + fields * size_of::<Field>() + prepared.length();
+        if bytes > Self::MAX_ENTRY_BYTES {
             return;
         }
         if self.bytes + bytes > Self::MAX_BYTES {
             *self = Self::default();
         }
         self.bytes += bytes;
-        self.schemas.insert(key, made.clone());
+        self.schemas.insert(key, prepared.clone());
     }
 }
 
-/// A column that is a field of an enveloped value.
+/// A column that becomes a field of the envelope.
 #[derive(Debug)]
 pub(super) struct EnvelopeField {
     column: Column,
-    read: ColumnType,
+    column_type: ColumnType,
     alias: Arc<str>,
 }
 
 impl EnvelopeField {
-    pub(super) fn new(column: Column, read: ColumnType, alias: Arc<str>) -> Self {
-        Self { column, read, alias }
+    pub(super) fn new(column: Column, column_type: ColumnType, alias: Arc<str>) -> Self {
+        Self { column, column_type, alias }
     }
 
     pub(super) fn schema(&self) -> Field {
-        Field { name: Arc::clone(&self.alias), schema: Arc::clone(self.read.schema()) }
+        Field { name: Arc::clone(&self.alias), schema: Arc::clone(self.column_type.schema()) }
     }
 
     pub(super) fn value(&self, event: &Event<'_>) -> Result<Value, RowError> {
-        self.column.value_or_default(&self.read, event)
+        self.column.value_or_default(&self.column_type, event)
     }
 }
 
-/// What the rest of the row says about the value.
+/// The parts of an envelope that come from columns other than the payload.
 #[derive(Debug)]
-pub(super) struct Surroundings<'a> {
+pub(super) struct EnvelopeParts<'a> {
     /// The values of the envelope's fields, in order.
     pub(super) fields: Vec<Value>,
-    /// The raw value that routes the row.
+    /// The raw value of the route column.
     pub(super) route: &'a [u8],
     /// The version of the envelope's schema.
     pub(super) version: Option<i32>,
 }
 
 impl Body {
-    /// `names` are those of the table's schema and of the table, `fields` those of an envelope.
+    /// Prepares the conversion. `names` is `(schema, table)`, and `fields` holds the additional fields if the value is
+    /// an envelope.
     pub(super) fn new(
         options: &Options,
         connector: &Connector,
         names: (&str, &str),
-        (column, read): (Column, ColumnType),
+        (column, column_type): (Column, ColumnType),
         fields: Option<Vec<Field>>,
     ) -> Result<Self, String> {
-        let own = Field { name: Arc::from(PAYLOAD_FIELD), schema: Arc::clone(read.schema()) };
-        // An envelope is what has to be written then, and a payload of bytes may be part of one.
-        let alone = if fields.is_some() { Converter::default() } else { connector.value.clone() };
-        let envelope = fields.map(|further| Envelope {
-            fields: std::iter::once(own).chain(further).collect(),
+        let payload_field = Field { name: Arc::from(PAYLOAD_FIELD), schema: Arc::clone(column_type.schema()) };
+        // With an envelope, the converter must accept the envelope and not the payload alone, which may be bytes.
+        let payload_converter = if fields.is_some() { Converter::default() } else { connector.value.clone() };
+        let envelope = fields.map(|additional| Envelope {
+            fields: std::iter::once(payload_field).chain(additional).collect(),
             connector: connector.clone(),
             schema: names.0.to_owned(),
             table: names.1.to_owned(),
-            memory: Memory::default(),
+            cache: SchemaCache::default(),
         });
         if let Some(envelope) = &envelope {
             connector.value.prepare(Some(&envelope.schema_of(envelope.fields.clone(), b"", None)))?;
         }
-        let payload = Written::new(column, read, &alone).map_err(|(_, reason)| reason)?;
+        let payload = ConvertedColumn::new(column, column_type, &payload_converter).map_err(|(_, reason)| reason)?;
         Ok(Self {
             payload,
             converter: connector.value.clone(),
-            may_vanish: options.route_tombstone_on_empty_payload,
+            tombstone_on_empty: options.route_tombstone_on_empty_payload,
             expansion: options.expansion().map(|settings| (settings, options.table_field_event_payload.clone())),
             envelope,
         })
     }
 
-    /// Whether a row's value is its payload and nothing is asked of it: then [`plain`](Self::plain) gives it.
+    /// Returns whether the value is the unexpanded payload alone, which [`plain`](Self::plain) builds.
     pub(super) fn is_plain(&self) -> bool {
         self.envelope.is_none() && self.expansion.is_none()
     }
 
-    /// The payload through the converter.
+    /// Converts the payload, without an envelope or JSON expansion.
     pub(super) fn plain(&self, event: &Event<'_>) -> Result<Option<Bytes>, RowError> {
-        if !self.may_vanish {
+        if !self.tombstone_on_empty {
             return self.payload.bytes(event);
         }
-        if self.payload.passes() && self.payload.column().text(event)?.is_some_and(|text| !is_blank(text)) {
+        if self.payload.is_passthrough() && self.payload.column().text(event)?.is_some_and(|text| !is_blank(text)) {
             return self.payload.bytes(event);
         }
         let value = self.payload.value(event)?;
         if is_empty(&value) { Ok(None) } else { self.payload.convert(&value) }
     }
 
-    /// The value of an outbox that envelopes or expands.
+    /// Builds a value that needs an envelope or JSON expansion.
     pub(super) fn structured(
         &mut self,
         event: &Event<'_>,
-        around: Surroundings<'_>,
+        parts: EnvelopeParts<'_>,
     ) -> Result<Option<Bytes>, RowError> {
         let value = self.payload.value(event)?;
-        if self.may_vanish && is_empty(&value) {
+        if self.tombstone_on_empty && is_empty(&value) {
             return Ok(None);
         }
         let expanded = self.expand(&value);
-        let written = match (&mut self.envelope, expanded) {
-            (Some(envelope), expanded) => envelope.convert(&self.converter, value, expanded, around),
+        let converted = match (&mut self.envelope, expanded) {
+            (Some(envelope), expanded) => envelope.convert(&self.converter, value, expanded, parts),
             (None, Expanded::Unchanged) => return self.payload.convert(&value),
-            (None, Expanded::Structure(schema, value)) => prepared(&self.converter, Some(&schema), &value),
+            (None, Expanded::Structure(schema, value)) => convert_uncached(&self.converter, Some(&schema), &value),
             (None, Expanded::Document(document)) if self.converter.writes_json() => {
-                prepared(&self.converter, None, &Value::Json(document))
+                convert_uncached(&self.converter, None, &Value::Json(document))
             }
             (None, Expanded::Document(_)) => return self.payload.convert(&value),
         };
-        written.map_err(|error| self.payload.column().unwritable(&error))
+        converted.map_err(|error| self.payload.column().conversion_error(&error))
     }
 
-    /// What is text is expanded; what is not UTF-8 is no JSON.
+    /// Expands a string payload. Other values are left unchanged, as is invalid UTF-8, which cannot be JSON.
     fn expand(&self, value: &Value) -> Expanded {
         let text = match value {
             Value::String(text) => std::str::from_utf8(text).ok(),
@@ -202,24 +203,24 @@ impl Envelope {
         converter: &Converter,
         payload: Value,
         expanded: Expanded,
-        around: Surroundings<'_>,
+        parts: EnvelopeParts<'_>,
     ) -> Result<Option<Bytes>, ConvertError> {
         let (schema, payload) = match expanded {
             Expanded::Structure(schema, value) => (Some(schema), value),
             Expanded::Document(document) if converter.writes_json() => (None, Value::Json(document)),
             Expanded::Document(_) | Expanded::Unchanged => (None, payload),
         };
-        let value = Value::Struct(std::iter::once(payload).chain(around.fields).collect());
+        let value = Value::Struct(std::iter::once(payload).chain(parts.fields).collect());
         match schema {
-            // Each document has a schema of its own.
+            // Each expanded document has its own schema, so it is not cached.
             Some(schema) => {
                 let mut fields = self.fields.clone();
                 if let Some(payload) = fields.first_mut() {
                     payload.schema = schema;
                 }
-                prepared(converter, Some(&self.schema_of(fields, around.route, around.version)), &value)
+                convert_uncached(converter, Some(&self.schema_of(fields, parts.route, parts.version)), &value)
             }
-            None => self.write(converter, around.route, around.version, &value),
+            None => self.write(converter, parts.route, parts.version, &value),
         }
     }
 
@@ -231,13 +232,13 @@ impl Envelope {
         value: &Value,
     ) -> Result<Option<Bytes>, ConvertError> {
         let key = (Box::from(route), version);
-        if let Some(known) = self.memory.schemas.get(&key) {
-            return known.convert(value);
+        if let Some(cached) = self.cache.schemas.get(&key) {
+            return cached.convert(value);
         }
         let schema = self.schema_of(self.fields.clone(), route, version);
-        let made = converter.prepare(Some(&schema)).map_err(ConvertError::new)?;
-        self.memory.learn(key, self.fields.len(), &made);
-        made.convert(value)
+        let prepared = converter.prepare(Some(&schema)).map_err(ConvertError::new)?;
+        self.cache.insert(key, self.fields.len(), &prepared);
+        prepared.convert(value)
     }
 
     fn schema_of(&self, fields: Vec<Field>, route: &[u8], version: Option<i32>) -> Arc<Schema> {
@@ -246,11 +247,16 @@ impl Envelope {
     }
 }
 
-fn prepared(converter: &Converter, schema: Option<&Arc<Schema>>, value: &Value) -> Result<Option<Bytes>, ConvertError> {
+fn convert_uncached(
+    converter: &Converter,
+    schema: Option<&Arc<Schema>>,
+    value: &Value,
+) -> Result<Option<Bytes>, ConvertError> {
     converter.prepare(schema).map_err(ConvertError::new)?.convert(value)
 }
 
-/// Whether Java's `toString().trim()` leaves nothing of it. Only a string is ever empty so; an empty `bytea` is not.
+/// Returns whether the payload is NULL or a string that Java's `toString().trim()` leaves empty. An empty `bytea` does
+/// not count.
 fn is_empty(value: &Value) -> bool {
     match value {
         Value::Null => true,
@@ -271,7 +277,7 @@ mod tests {
     use crate::connect::convert::Side;
 
     #[test]
-    fn the_memory_of_schemas_is_bounded_by_what_they_take() {
+    fn schema_cache_is_bounded_by_size() {
         let json = Converter::new(&ConverterChoice::plain("JsonConverter"), Side::Value).unwrap();
         let prepared = |fields: usize| {
             let field =
@@ -279,15 +285,15 @@ mod tests {
             let schema = Schema::of(SchemaType::Struct((0..fields).map(field).collect()));
             json.prepare(Some(&schema.into())).unwrap()
         };
-        let mut memory = Memory::default();
+        let mut cache = SchemaCache::default();
         let wide = prepared(1000);
         for number in 0..1000_u32 {
-            memory.learn((Box::from(number.to_be_bytes()), None), 1000, &wide);
-            assert!(memory.bytes <= Memory::MAX_BYTES && memory.schemas.len() < 500, "{number}");
-            assert!(memory.schemas.contains_key(&(Box::from(number.to_be_bytes()), None)), "{number}");
+            cache.insert((Box::from(number.to_be_bytes()), None), 1000, &wide);
+            assert!(cache.bytes <= SchemaCache::MAX_BYTES && cache.schemas.len() < 500, "{number}");
+            assert!(cache.schemas.contains_key(&(Box::from(number.to_be_bytes()), None)), "{number}");
         }
-        let kept = memory.schemas.len();
-        memory.learn((vec![b'x'; Memory::MAX_BYTES_OF_ONE].into(), None), 1, &prepared(1));
-        assert_eq!(memory.schemas.len(), kept, "a route of a megabyte is not kept");
+        let kept = cache.schemas.len();
+        cache.insert((vec![b'x'; SchemaCache::MAX_ENTRY_BYTES].into(), None), 1, &prepared(1));
+        assert_eq!(cache.schemas.len(), kept, "a 1 MiB route is not cached");
     }
 }

@@ -52,7 +52,7 @@ impl ValueChecks {
         checks
     }
 
-    /// The names of the columns whose value the record does not preserve.
+    /// Returns the names of the columns whose value the record does not preserve.
     pub(crate) fn lossy_columns<'a>(
         &'a self,
         cells: &'a [Cell<'_>],
@@ -63,7 +63,7 @@ impl ValueChecks {
         })
     }
 
-    /// The row's enum labels that the schema does not list, each with the OID of its type.
+    /// Returns the row's enum labels that the schema does not list, each with the OID of its type.
     pub(crate) fn unknown_labels(&self, cells: &[Cell<'_>], frame: &Bytes) -> Vec<(u32, Vec<u8>)> {
         let mut unknown = Vec::new();
         for (index, labels) in &self.enums {

@@ -1,4 +1,4 @@
-//! What a Debezium connector and its Connect worker decide about the bytes of a record, ready to be used.
+//! The Debezium connector and Kafka Connect worker settings that determine a record's bytes.
 
 use std::sync::Arc;
 
@@ -7,34 +7,35 @@ use crate::connect::{Options, Schema, SchemaNameAdjustment, SchemaType, Value};
 use crate::record::Header;
 use crate::util::options::OptionError;
 
-/// The connector that the records are made in the name of.
+/// The validated settings of the Debezium connector that walpost emulates.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Connector {
     pub(super) options: Options,
     pub(super) key: Converter,
     pub(super) value: Converter,
     pub(super) header: Converter,
-    /// The headers that tell of the connector; none unless they were asked for.
+    /// The `__debezium.context.*` headers. Empty unless `extended.headers.enabled` is set.
     pub(super) context: Vec<Header>,
     /// Whether a column's DEFAULT replaces an explicit NULL, as in Debezium.
     pub(super) replaces_null: bool,
 }
 
 impl Default for Connector {
-    /// Without options: no name, and text passes as it is.
+    /// Returns a connector that has no topic prefix and passes text through unchanged.
     fn default() -> Self {
         Self::new(Options::default(), "").expect("the defaults are valid")
     }
 }
 
 impl Connector {
-    /// A connector with these options. `run_id` is what the header `__debezium.context.runId` says: a UUID of this process.
+    /// Validates the options and builds the converters. `run_id` is a UUID for this process, published in the
+    /// `__debezium.context.runId` header.
     ///
     /// # Errors
-    /// Every option that cannot be honoured, all at once.
+    /// Returns all invalid options at once.
     pub fn new(options: Options, run_id: &str) -> Result<Self, Vec<OptionError>> {
-        let mut faults = Vec::new();
-        let mut converter = |choice, side| Converter::new(choice, side).map_err(|fault| faults.push(fault)).ok();
+        let mut errors = Vec::new();
+        let mut converter = |choice, side| Converter::new(choice, side).map_err(|error| errors.push(error)).ok();
         let key = converter(&options.key_converter, Side::Key);
         let value = converter(&options.value_converter, Side::Value);
         let header = converter(&options.header_converter, Side::Header);
@@ -42,16 +43,16 @@ impl Connector {
             Some(header) if options.extended_headers_enabled => context_headers(&options, header, run_id),
             _ => Ok(Vec::new()),
         };
-        let context = context.map_err(|fault| faults.push(fault)).ok();
+        let context = context.map_err(|error| errors.push(error)).ok();
         match (key, value, header, context) {
-            (Some(key), Some(value), Some(header), Some(context)) if faults.is_empty() => {
+            (Some(key), Some(value), Some(header), Some(context)) if errors.is_empty() => {
                 let plain = Options::default();
                 let replaces_null = options.key_converter != plain.key_converter
                     || options.value_converter != plain.value_converter
                     || options.header_converter != plain.header_converter;
                 Ok(Self { options, key, value, header, context, replaces_null })
             }
-            _ => Err(faults),
+            _ => Err(errors),
         }
     }
 
@@ -63,47 +64,48 @@ impl Connector {
         Self { replaces_null: true, ..self }
     }
 
-    /// Whether any converter writes schemas into records.
+    /// Returns whether any converter writes schemas into records.
     pub(super) fn writes_schemas(&self) -> bool {
         [&self.key, &self.value, &self.header].into_iter().any(Converter::writes_schemas)
     }
 
-    /// The options that it was made with.
+    /// Returns the connector's options.
     #[must_use]
     pub fn options(&self) -> &Options {
         &self.options
     }
 
-    /// A sentence for each option that changes nothing.
+    /// Returns a warning for each converter option that has no effect.
     pub fn warnings(&self) -> impl Iterator<Item = &str> {
         [&self.key, &self.value, &self.header].into_iter().flat_map(Converter::warnings).map(String::as_str)
     }
 
-    /// The name of the schema of an enveloped value: the table's own (`<prefix>.<schema>.<table>.Value`), with the value that
-    /// routes the row before its last part (`EventRouterDelegate.getSchemaName`). The table's own begins with the topic that its
-    /// changes would go to, made a legal name of one, and is adjusted then; the route stays as it is.
+    /// Returns the schema name of an envelope (`EventRouterDelegate.getSchemaName`).
+    ///
+    /// The name is the table's schema name, `<prefix>.<schema>.<table>.Value`, with the route inserted before the last
+    /// part. The table's part is first sanitized as a topic name and then adjusted for Avro. The route is left
+    /// unchanged.
     pub(super) fn envelope_name(&self, schema: &str, table: &str, route: &str) -> String {
         let prefix = self.options.topic_prefix.as_deref().unwrap_or_default();
-        let between = &self.options.topic_delimiter;
-        let topic = sanitized(&format!("{prefix}{between}{schema}{between}{table}"));
-        let own = adjusted(&format!("{topic}.Value"), self.options.schema_name_adjustment_mode);
-        match own.rsplit_once('.') {
+        let delimiter = &self.options.topic_delimiter;
+        let topic = sanitized(&format!("{prefix}{delimiter}{schema}{delimiter}{table}"));
+        let table_name = adjusted(&format!("{topic}.Value"), self.options.schema_name_adjustment_mode);
+        match table_name.rsplit_once('.') {
             Some((before, last)) => format!("{before}.{route}.{last}"),
-            None => format!("{route}.{own}"),
+            None => format!("{route}.{table_name}"),
         }
     }
 }
 
-/// Debezium 3.6 writes these four, in this order, before all others (`CommonConnectorConfig`, `ExtendedHeaders`).
+/// Builds the four headers that Debezium 3.6 writes before all others, in this order (`CommonConnectorConfig`,
+/// `ExtendedHeaders`).
 fn context_headers(options: &Options, converter: &Converter, run_id: &str) -> Result<Vec<Header>, OptionError> {
-    let fault = |reason: String| OptionError::new("extended.headers.enabled", reason);
+    let error = |reason: String| OptionError::new("extended.headers.enabled", reason);
     let Some(prefix) = &options.topic_prefix else {
-        return Err(fault("one of these headers says the connector's \"topic.prefix\"; set that too".to_owned()));
+        return Err(error("the context headers include \"topic.prefix\", which is not set; set it too".to_owned()));
     };
     let text: Prepared = converter.prepare(Some(&Arc::new(Schema::of(SchemaType::String)))).map_err(|reason| {
-        fault(format!(
-            "these headers are text, and a column of text cannot be a header of this header.converter: {reason}"
-        ))
+        error(format!("header.converter cannot write the context headers, which are text: {reason}"))
     })?;
     let parts = [
         ("connectorLogicalName", prefix.as_str()),
@@ -112,14 +114,14 @@ fn context_headers(options: &Options, converter: &Converter, run_id: &str) -> Re
         ("runId", run_id),
     ];
     let header = |(name, value): (&str, &str)| {
-        let value = text.convert(&Value::String(value.to_owned().into())).map_err(|error| fault(error.to_string()))?;
+        let value = text.convert(&Value::String(value.to_owned().into())).map_err(|cause| error(cause.to_string()))?;
         Ok(Header { name: format!("__debezium.context.{name}").into(), value })
     };
     parts.into_iter().map(header).collect()
 }
 
-/// A legal name of a topic: an underscore for each UTF-16 unit that is none of its characters, and no longer than it may be
-/// (`AbstractTopicNamingStrategy.sanitizedTopicName`).
+/// Returns a legal topic name: replaces each illegal UTF-16 code unit with an underscore, and truncates to the maximum
+/// length (`AbstractTopicNamingStrategy.sanitizedTopicName`).
 fn sanitized(topic: &str) -> String {
     const MAX_LENGTH: usize = 249;
     let is_legal = |character: char| character.is_ascii_alphanumeric() || matches!(character, '.' | '_' | '-');
@@ -130,7 +132,7 @@ fn sanitized(topic: &str) -> String {
     units.take(MAX_LENGTH).collect()
 }
 
-/// A name made fit for Avro, by UTF-16 units as Java counts them (`SchemaNameAdjuster.validFullname`).
+/// Returns a valid Avro name. Like Java, it works on UTF-16 code units (`SchemaNameAdjuster.validFullname`).
 fn adjusted(name: &str, mode: SchemaNameAdjustment) -> String {
     let is_unicode = match mode {
         SchemaNameAdjustment::None => return name.to_owned(),
@@ -139,15 +141,15 @@ fn adjusted(name: &str, mode: SchemaNameAdjustment) -> String {
     };
     let mut adjusted = String::with_capacity(name.len());
     for (index, character) in name.chars().enumerate() {
-        let starts = character.is_ascii_alphabetic() || (character == '_' && !is_unicode);
-        if starts || (index > 0 && (character == '.' || character.is_ascii_digit())) {
+        let is_valid_start = character.is_ascii_alphabetic() || (character == '_' && !is_unicode);
+        if is_valid_start || (index > 0 && (character == '.' || character.is_ascii_digit())) {
             adjusted.push(character);
             continue;
         }
         for unit in character.encode_utf16(&mut [0; 2]) {
             adjusted.push_str(&if is_unicode { unicode_replacement(*unit) } else { "_".to_owned() });
         }
-        // Two names that differ in their first digit alone stay apart.
+        // Keep a leading digit, so that names which differ only in that digit stay distinct.
         if character.is_ascii_digit() && !is_unicode {
             adjusted.push(character);
         }
@@ -155,7 +157,8 @@ fn adjusted(name: &str, mode: SchemaNameAdjustment) -> String {
     adjusted
 }
 
-/// Java pads one and two digits alike, with two zeros (`UnicodeReplacementFunction`).
+/// Escapes one code unit. Debezium prepends two zeros to both one-digit and two-digit codes
+/// (`UnicodeReplacementFunction`).
 fn unicode_replacement(unit: u16) -> String {
     let padding = if unit <= 0xFF { "00" } else { "" };
     format!("_u{padding}{unit:x}")
@@ -166,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_made_fit_for_avro_as_debezium_does() {
+    fn adjusts_names_for_avro_like_debezium() {
         let cases = [
             ("dbz.public.outbox.Value", "dbz.public.outbox.Value", "dbz.public.outbox.Value"),
             (
@@ -187,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn an_envelope_is_named_after_prefix_table_and_route() {
+    fn envelope_name_has_prefix_table_and_route() {
         let options = Options { topic_prefix: Some("dbz".to_owned()), ..Options::default() };
         let connector = Connector::new(options, "").unwrap();
         assert_eq!(connector.envelope_name("ob", "d", "Order"), "dbz.ob.d.Order.Value");
@@ -197,10 +200,10 @@ mod tests {
     }
 
     #[test]
-    fn context_headers_need_the_prefix_that_they_tell() {
+    fn context_headers_require_topic_prefix() {
         let options = Options { extended_headers_enabled: true, ..Options::default() };
-        let faults = Connector::new(options.clone(), "run").unwrap_err();
-        assert!(faults[0].to_string().contains("topic.prefix"), "{faults:?}");
+        let errors = Connector::new(options.clone(), "run").unwrap_err();
+        assert!(errors[0].to_string().contains("topic.prefix"), "{errors:?}");
         let options = Options { topic_prefix: Some("dbz".to_owned()), ..options };
         let connector = Connector::new(options, "run").unwrap();
         let headers: Vec<_> =

@@ -1,4 +1,4 @@
-//! One inserted row of an outbox table, read by role.
+//! The router's input: one row inserted into an outbox table.
 
 use bytes::Bytes;
 
@@ -6,22 +6,22 @@ use crate::position::Identity;
 use crate::protocol::pgoutput::Cell;
 use crate::time::Timestamp;
 
-/// An inserted row, with what the transaction tells about it. Borrowed from the frame that brought it.
+/// An inserted row and its transaction metadata. It borrows from the frame that carried the row.
 #[derive(Debug, Clone, Copy)]
 pub struct Event<'a> {
-    /// Which row this is.
+    /// The row's position in the stream.
     pub identity: Identity,
-    /// When its transaction committed: the record's timestamp where no column is configured for it.
+    /// The transaction's commit time. It is the record's timestamp unless a timestamp column is configured.
     pub commit_time: Timestamp,
-    /// The row: one cell a column of its relation.
+    /// The row's values, one for each column of the relation.
     pub cells: &'a [Cell<'a>],
     /// The bytes that `cells` borrow from, so that a record's parts can be slices of them.
     pub frame: &'a Bytes,
 }
 
 impl Event<'_> {
-    /// A part of the row as bytes that outlive the event: a slice of the frame if the part lies within it, as it does unless
-    /// a tuple was put together by hand, and a copy otherwise.
+    /// Returns `part` as bytes that outlive the event. This is a slice of the frame, or a copy if `part` is outside the
+    /// frame, which only happens for tuples that were not parsed from it.
     #[must_use]
     pub fn bytes_of(&self, part: &[u8]) -> Bytes {
         let start = part.as_ptr().addr().checked_sub(self.frame.as_ptr().addr());
@@ -43,7 +43,7 @@ mod tests {
     use crate::time::Timestamp;
 
     #[test]
-    fn a_part_of_the_frame_is_a_slice_and_anything_else_a_copy() {
+    fn slices_bytes_inside_frame_and_copies_others() {
         let frame = Bytes::from_static(b"0123456789");
         let elsewhere = b"0123456789".to_vec();
         let identity = Identity { timeline: Timeline(1), commit_lsn: Lsn::new(1), ordinal: 0 };

@@ -1,4 +1,4 @@
-//! The options of the router, one field each, under Debezium's names with `_` for `.`.
+//! Parses and validates the router's options.
 
 mod former;
 
@@ -13,44 +13,44 @@ use crate::util::nearest::nearest;
 use crate::util::options;
 use crate::util::options::{KnownOption, OptionError, Parsed};
 
-/// The router's options. Each field bears Debezium's name for it; [`Options::known`] documents them.
+/// The router's options. Each field has Debezium's option name with `_` for `.`; [`Options::known`] documents them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Options {
-    /// `table.op.invalid.behavior`: what an update of an outbox row leads to.
+    /// `table.op.invalid.behavior`: how to react when an outbox row is updated.
     pub table_op_invalid_behavior: InvalidOperation,
-    /// `table.field.event.id`: the column that goes into the header `id`.
+    /// `table.field.event.id`: the column for the `id` header.
     pub table_field_event_id: String,
     /// `table.field.event.key`: the column that becomes the key.
     pub table_field_event_key: String,
-    /// `table.field.event.type`: defined by Debezium, and read by nobody.
+    /// `table.field.event.type`: defined by Debezium but never read.
     pub table_field_event_type: String,
     /// `table.field.event.payload`: the column that becomes the value.
     pub table_field_event_payload: String,
-    /// `table.field.event.timestamp`: the column that becomes the timestamp; the commit time without it.
+    /// `table.field.event.timestamp`: the column that becomes the timestamp. Defaults to the commit time.
     pub table_field_event_timestamp: Option<String>,
-    /// `table.fields.additional.placement`: further columns and where they go, in order.
+    /// `table.fields.additional.placement`: additional columns and where they go, in order.
     pub table_fields_additional_placement: Vec<Placement>,
-    /// `table.field.additional.missing`: what the absence of such a column means.
+    /// `table.field.additional.missing`: what to do when an additional column does not exist.
     pub table_field_additional_missing: Missing,
-    /// `table.field.event.schema.version`: the column that versions the schema of an enveloped value.
+    /// `table.field.event.schema.version`: the column that holds the version of the envelope's schema.
     pub table_field_event_schema_version: Option<String>,
-    /// `table.expand.json.payload`: whether a JSON payload becomes a structure.
+    /// `table.expand.json.payload`: whether a JSON payload is parsed into a struct.
     pub table_expand_json_payload: bool,
-    /// `table.json.payload.null.behavior`: what becomes of nulls in an expanded payload.
+    /// `table.json.payload.null.behavior`: how to treat nulls in an expanded payload.
     pub table_json_payload_null_behavior: NullBehavior,
-    /// `table.json.payload.empty.array.behavior`: what becomes of empty arrays in an expanded payload.
+    /// `table.json.payload.empty.array.behavior`: how to treat empty arrays in an expanded payload.
     pub table_json_payload_empty_array_behavior: EmptyArrayBehavior,
     /// `field.name.adjustment.mode`: how names are adjusted in an expanded payload.
     pub field_name_adjustment_mode: FieldNameAdjustment,
-    /// `route.by.field`: the column that chooses the topic.
+    /// `route.by.field`: the column that selects the topic.
     pub route_by_field: String,
-    /// `route.topic.regex`: Java's regular expression that the value of that column has to match.
+    /// `route.topic.regex`: the Java regular expression that the route column's value must match.
     pub route_topic_regex: String,
-    /// `route.topic.replacement`: Java's replacement string that makes the topic of a match.
+    /// `route.topic.replacement`: the Java replacement string that turns a match into the topic name.
     pub route_topic_replacement: String,
     /// `route.tombstone.on.empty.payload`: whether an empty payload becomes a tombstone.
     pub route_tombstone_on_empty_payload: bool,
-    /// `tracing.span.context.field`: the column with the context of a trace.
+    /// `tracing.span.context.field`: the column that holds the trace context.
     pub tracing_span_context_field: String,
     /// `tracing.operation.name`: the name of the span.
     pub tracing_operation_name: String,
@@ -85,67 +85,67 @@ impl Default for Options {
     }
 }
 
-/// What an update of an outbox row leads to. It is never published. Deletes are always ignored.
+/// How to react when an outbox row is updated. Updates are never published, and deletes are always ignored.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum InvalidOperation {
-    /// A warning.
+    /// Log a warning.
     #[default]
     Warn,
-    /// An error in the log.
+    /// Log an error.
     Error,
-    /// The relay stops.
+    /// Stop the relay.
     Fatal,
 }
 
-/// What the absence of an additional column means.
+/// What to do when an additional column does not exist.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Missing {
-    /// The row is at fault.
+    /// Fail the row.
     #[default]
     Error,
-    /// The record goes without it.
+    /// Publish the record without the column.
     Ignore,
 }
 
 const MISSING: &str = "table.field.additional.missing";
 
 impl Options {
-    /// Every option that Debezium's router has, in the order of its documentation.
+    /// Returns every option of Debezium's router, in the order of its documentation.
     #[must_use]
     pub fn known() -> &'static [KnownOption<Self>] {
         KNOWN
     }
 
-    /// Every name that an option had in an earlier version, and that is still understood.
+    /// Returns the deprecated option names that are still accepted.
     #[must_use]
     pub fn former() -> &'static [FormerName] {
         FORMER
     }
 
-    /// Reads options as Debezium does: by name, from text. What is not given keeps its default.
+    /// Parses name-value pairs as Debezium does. Omitted options keep their defaults.
     ///
     /// # Errors
-    /// Every fault of a name or a value, all at once. Whether the options can be honoured together is for
-    /// [`Router::new`](super::Router::new) to say.
+    /// Returns all invalid names and values at once. [`Router::new`](super::Router::new) checks whether the options are
+    /// valid in combination.
     pub fn from_pairs<'a>(
         pairs: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<Parsed<Self>, Vec<OptionError>> {
-        let (options, seen, mut faults) = options::read(pairs, Self::set);
-        faults.extend(former::repeated(&seen));
-        if !faults.is_empty() {
-            return Err(faults);
+        let (options, seen, mut errors) = options::read(pairs, Self::set);
+        errors.extend(former::conflicts(&seen));
+        if !errors.is_empty() {
+            return Err(errors);
         }
-        let mut warnings = options.without_effect();
+        let mut warnings = options.no_effect_warnings();
         warnings.extend(seen.iter().filter_map(|name| former::find(name)).map(FormerName::warning));
         Ok(Parsed { options, warnings })
     }
 
-    /// Whether a value is an envelope: one column at least is placed into it.
+    /// Returns whether the value is an envelope, which is the case if any column has the `envelope` placement.
     pub(super) fn is_enveloped(&self) -> bool {
         self.table_fields_additional_placement.iter().any(Placement::is_envelope)
     }
 
-    /// How JSON payloads are expanded, if they are.
+    /// Returns the JSON expansion settings, if expansion is enabled.
     pub(super) fn expansion(&self) -> Option<expand::Settings> {
         self.table_expand_json_payload.then_some(expand::Settings {
             nulls: self.table_json_payload_null_behavior,
@@ -160,24 +160,25 @@ impl Options {
         }
         match KNOWN.iter().find(|option| option.name == name) {
             Some(option) => (option.set)(self, value),
-            None => Err(unknown(name)),
+            None => Err(unknown_option_message(name)),
         }
     }
 
-    /// A sentence for each option that was changed and changes nothing, given the others.
-    fn without_effect(&self) -> Vec<String> {
+    /// Returns a warning for each non-default option that has no effect, given the other options.
+    fn no_effect_warnings(&self) -> Vec<String> {
         let default = Self::default();
         let unexpanded = !self.table_expand_json_payload;
-        let idle = [
+        let ineffective = [
             (
                 "table.field.event.type",
                 self.table_field_event_type != default.table_field_event_type,
-                "Debezium defines it and never reads it; list the column in \"table.fields.additional.placement\" instead",
+                "Debezium defines it but never reads it; list the column in \"table.fields.additional.placement\" \
+                 instead",
             ),
             (
                 "table.field.event.schema.version",
                 self.table_field_event_schema_version.is_some() && !self.is_enveloped(),
-                "it only concerns values that are enveloped, and no column is placed into an envelope",
+                "it applies only to envelopes, and no column has the envelope placement",
             ),
             (
                 "tracing.span.context.field",
@@ -203,21 +204,22 @@ impl Options {
                 NEEDS_EXPANSION,
             ),
         ];
-        let idle = idle.iter().filter(|(_, applies, _)| *applies);
-        idle.map(|(name, _, why)| format!("{name}: it has no effect: {why}")).collect()
+        let ineffective = ineffective.iter().filter(|(_, applies, _)| *applies);
+        ineffective.map(|(name, _, why)| format!("{name} has no effect: {why}")).collect()
     }
 }
 
-/// Debezium makes spans only where somebody has put OpenTelemetry on its class path.
-const NO_TRACES: &str = "no spans are made; place the column as a header, so that consumers can go on with its trace";
+/// Debezium also creates no spans unless OpenTelemetry is on its class path.
+const NO_TRACES: &str =
+    "walpost creates no spans; place the column in a header, so that consumers can continue the trace";
 
-const NEEDS_EXPANSION: &str = "it only concerns payloads that \"table.expand.json.payload\" expands";
+const NEEDS_EXPANSION: &str = "it applies only when \"table.expand.json.payload\" is true";
 
-fn unknown(name: &str) -> String {
+fn unknown_option_message(name: &str) -> String {
     let known = KNOWN.iter().map(|option| option.name);
     let names = || known.clone().chain(FORMER.iter().map(|former| former.name));
     if let Some(known) = names().find(|known| name.strip_suffix(known).is_some_and(|prefix| prefix.ends_with('.'))) {
-        return format!("write \"{known}\", without the prefix of the connector");
+        return format!("router options take no connector prefix; write \"{known}\"");
     }
     match nearest(name, known.clone()) {
         Some(known) => format!("the outbox router has no such option; did you mean \"{known}\"?"),

@@ -1,4 +1,4 @@
-//! The names of tables, and what a configured outbox is.
+//! A configured outbox: a table and its router.
 
 use std::sync::Arc;
 
@@ -8,11 +8,11 @@ use crate::table::TableName;
 /// One configured outbox: a table and the router of its rows.
 #[derive(Debug)]
 pub struct Outbox {
-    /// The table; of a partitioned one, its root.
+    /// The table. For a partitioned table, this is the root.
     pub table: TableName,
-    /// How its rows become records.
+    /// Turns the table's rows into records.
     pub router: Router,
 }
 
-/// The configured outboxes, in the order of the configuration. They outlive every session.
+/// The configured outboxes, in configuration order. They outlive every session.
 pub type Outboxes = Arc<[Outbox]>;

@@ -1,4 +1,4 @@
-//! The grammar of `table.fields.additional.placement`: `column:header|partition|envelope[:alias]`, separated by commas.
+//! Parses `table.fields.additional.placement`, a comma-separated list of `column:header|partition|envelope[:alias]`.
 
 use std::sync::Arc;
 
@@ -14,20 +14,21 @@ pub struct Placement {
 /// The place of an additional column in the record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Target {
-    /// A header of this name.
+    /// A header with this name.
     Header(Arc<str>),
-    /// The number of the partition.
+    /// The partition number.
     Partition,
-    /// A field of this name beside the payload.
+    /// An envelope field with this name.
     Envelope(Arc<str>),
 }
 
 impl Placement {
-    /// Reads the list. Blanks around parts do not count, a comma at the end is tolerated, an empty alias is none, and the
-    /// alias of a partition is ignored: as Debezium reads it.
+    /// Parses the list as Debezium does. It ignores whitespace around each part, trailing commas, an empty alias, and
+    /// the alias of a partition.
     ///
     /// # Errors
-    /// What is wrong in which entry, in a sentence. (Debezium takes an unknown place at the start and fails at every row.)
+    /// Returns a message that names the invalid entry. (Debezium accepts an unknown placement at startup and then fails
+    /// on every row.)
     pub fn parse_list(text: &str) -> Result<Vec<Self>, String> {
         let mut entries: Vec<&str> = text.split(',').collect();
         while entries.len() > 1 && entries.last().is_some_and(|last| last.trim().is_empty()) {
@@ -41,10 +42,15 @@ impl Placement {
         let (column, place, alias) = match parts.as_slice() {
             [column, place] => (*column, *place, ""),
             [column, place, alias] => (*column, *place, *alias),
-            _ => return Err(format!("entry {number} (\"{}\") is not column:placement[:alias]", entry.trim())),
+            _ => {
+                return Err(format!(
+                    "entry {number} (\"{}\") is malformed; write column:placement[:alias]",
+                    entry.trim()
+                ));
+            }
         };
         if column.is_empty() {
-            return Err(format!("entry {number} (\"{}\") names no column", entry.trim()));
+            return Err(format!("entry {number} (\"{}\") has no column name", entry.trim()));
         }
         let name = || Arc::from(if alias.is_empty() { column } else { alias });
         let target = match place.to_ascii_lowercase().as_str() {
@@ -53,7 +59,7 @@ impl Placement {
             "envelope" => Target::Envelope(name()),
             _ => {
                 return Err(format!(
-                    "\"{place}\" in entry {number} (\"{}\") is no placement; write header, partition or envelope",
+                    "unknown placement \"{place}\" in entry {number} (\"{}\"); write header, partition or envelope",
                     entry.trim()
                 ));
             }
@@ -75,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_are_read_as_debezium_reads_them() {
+    fn parses_entries_like_debezium() {
         let partition = Placement { column: "part".to_owned(), target: Target::Partition };
         let envelope = Placement { column: "type".to_owned(), target: Target::Envelope("kind".into()) };
         let cases = [
@@ -98,19 +104,19 @@ mod tests {
     }
 
     #[test]
-    fn faults_name_the_entry_and_the_word() {
+    fn errors_name_the_invalid_entry() {
         let cases = [
             ("", "entry 1"),
             ("type", "entry 1 (\"type\")"),
             ("type:header:a:b", "entry 1 (\"type:header:a:b\")"),
-            (":header", "names no column"),
+            (":header", "has no column name"),
             ("id:header,type:foo", "\"foo\" in entry 2"),
             ("id:header,,type:header", "entry 2"),
             ("type:headr", "header, partition or envelope"),
         ];
         for (text, expected) in cases {
-            let fault = Placement::parse_list(text).unwrap_err();
-            assert!(fault.contains(expected), "{text}: {fault}");
+            let error = Placement::parse_list(text).unwrap_err();
+            assert!(error.contains(expected), "{text}: {error}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What a row holds in a column, as a role of certain types wants it.
+//! A column that the router reads, and how its cell is parsed for each role.
 
 use super::binding::Column;
 use crate::connect::postgres_text::{
@@ -9,34 +9,34 @@ use crate::diagnostics::row_error::RowError;
 use crate::protocol::pgoutput::Cell;
 use crate::router::event::Event;
 
-/// Kafka takes this timestamp for none (`RecordBatch.NO_TIMESTAMP`), and so does Connect.
+/// Kafka and Connect use this value to mean "no timestamp" (`RecordBatch.NO_TIMESTAMP`).
 const NO_TIMESTAMP: i64 = -1;
 
 impl Column {
-    /// The text that the server sent; `None` for NULL.
+    /// Returns the text that the server sent, or `None` for NULL.
     pub(super) fn text<'a>(&self, event: &Event<'a>) -> Result<Option<&'a [u8]>, RowError> {
         match event.cells.get(self.index) {
             Some(Cell::Text(text)) => Ok(Some(text)),
             Some(Cell::Null) => Ok(None),
             Some(Cell::Unchanged) => {
-                Err(self.fault("[value_missing] arrived as an unchanged TOASTed value, which no insert can have"))
+                Err(self.error("[value_missing] arrived as an unchanged TOASTed value, which an INSERT cannot contain"))
             }
-            Some(Cell::Binary(_)) => Err(self.fault("[value_missing] arrived in binary form, which was not asked for")),
-            None => Err(self.fault("[value_missing] did not arrive")),
+            Some(Cell::Binary(_)) => Err(self.error("[value_missing] arrived in binary format instead of text")),
+            None => Err(self.error("[value_missing] is missing from the row")),
         }
     }
 
-    /// The text form that chooses the topic; `None` for NULL.
+    /// Returns the text that selects the topic, or `None` for NULL.
     pub(super) fn route<'a>(&self, event: &Event<'a>) -> Result<Option<&'a [u8]>, RowError> {
-        self.read(event, |text| match self.kind {
+        self.parse(event, |text| match self.kind {
             Kind::Boolean => parse_bool(text).map(|is_true| if is_true { b"true".as_slice() } else { b"false" }),
             _ => Ok(text),
         })
     }
 
-    /// The timestamp of the record in milliseconds; `None` for NULL, and for what Kafka takes for none.
+    /// Returns the record timestamp in milliseconds, or `None` for NULL and for Kafka's "no timestamp" value.
     pub(super) fn timestamp_ms(&self, event: &Event<'_>) -> Result<Option<i64>, RowError> {
-        let point = self.read(event, |text| match self.kind {
+        let point = self.parse(event, |text| match self.kind {
             Kind::Timestamp => parse_timestamp(text).map(millis_of),
             Kind::Timestamptz => parse_timestamptz(text).map(millis_of),
             _ => parse_i64(text).map(Some),
@@ -45,54 +45,52 @@ impl Column {
             None | Some(Some(NO_TIMESTAMP)) => Ok(None),
             Some(Some(millis)) if millis >= 0 => Ok(Some(millis)),
             Some(Some(_)) => {
-                Err(self
-                    .fault("[record_timestamp_negative] holds a time before 1970, which no record's timestamp can be"))
+                Err(self.error("[record_timestamp_negative] is before 1970, so it cannot be a record timestamp"))
             }
             Some(None) => {
-                Err(self
-                    .fault("[record_timestamp_infinite] holds an infinite time, which no record's timestamp can be"))
+                Err(self.error("[record_timestamp_infinite] is infinite, so it cannot be a record timestamp"))
             }
         }
     }
 
-    /// The number of the partition; `None` for NULL.
+    /// Returns the partition number, or `None` for NULL.
     pub(super) fn partition(&self, event: &Event<'_>) -> Result<Option<i32>, RowError> {
         match self.integer(event)? {
             Some(number) if number < 0 => {
-                Err(self.fault("[record_partition_negative] holds a negative number, which no partition has"))
+                Err(self.error("[record_partition_negative] is negative, so it cannot be a partition number"))
             }
             number => Ok(number),
         }
     }
 
-    /// A number of 32 bits; `None` for NULL.
+    /// Returns a 32-bit integer, or `None` for NULL.
     pub(super) fn integer(&self, event: &Event<'_>) -> Result<Option<i32>, RowError> {
-        self.read(event, parse_i32)
+        self.parse(event, parse_i32)
     }
 
-    /// Reads the text unless it is NULL.
-    fn read<'a, T>(
+    /// Parses the cell's text unless it is NULL.
+    fn parse<'a, T>(
         &self,
         event: &Event<'a>,
-        read: impl FnOnce(&'a [u8]) -> Result<T, ValueError>,
+        parse: impl FnOnce(&'a [u8]) -> Result<T, ValueError>,
     ) -> Result<Option<T>, RowError> {
         let Some(text) = self.text(event)? else { return Ok(None) };
-        read(text).map(Some).map_err(|error| self.unreadable(&error))
+        parse(text).map(Some).map_err(|error| self.parse_error(&error))
     }
 
-    pub(super) fn unreadable(&self, error: &ValueError) -> RowError {
-        self.fault(&format!("[value_unreadable] cannot be read: {error}"))
+    pub(super) fn parse_error(&self, error: &ValueError) -> RowError {
+        self.error(&format!("[value_unreadable] cannot be parsed: {error}"))
     }
 
-    /// An error about this column. `problem` starts with its code, and continues a sentence that names the column.
-    pub(super) fn fault(&self, problem: &str) -> RowError {
+    /// Builds an error about this column. `problem` is a `[code]` followed by the text to put after the column's name.
+    pub(super) fn error(&self, problem: &str) -> RowError {
         let (code, problem) = code::split(problem);
         let code = code.unwrap_or("row_unpublishable");
         RowError::new(format!("[{code}] column \"{}\" of {} {problem}", self.name, self.table))
     }
 }
 
-/// Milliseconds since 1970-01-01 00:00 UTC, towards zero as Debezium divides; `None` for the infinities.
+/// Returns milliseconds since the Unix epoch, rounded toward zero as in Debezium, or `None` for an infinite value.
 fn millis_of(point: PointInTime) -> Option<i64> {
     match point {
         PointInTime::UnixMicros(micros) => Some(micros / 1000),

@@ -1,7 +1,7 @@
-//! What Debezium's router publishes for a row, and what becomes of the rows that it dies of.
+//! Helpers for the tests that compare the router with Debezium's, including on rows that fail Debezium's task.
 
 mod envelopes;
-mod faults;
+mod errors;
 mod records;
 mod topics;
 
@@ -41,10 +41,10 @@ const ENUM: u32 = 16_500;
 /// A column with its value in a row: name, type, text or NULL.
 type Field<'a> = (&'a str, u32, Option<&'a str>);
 
-/// Options of the router, as they are typed.
+/// Options as name-value pairs.
 type Pairs<'a> = &'a [(&'a str, &'a str)];
 
-/// The row of the documentation.
+/// The example row from the documentation.
 const ORDER: [Field<'static>; 5] = [
     ("id", UUID, Some(U)),
     ("aggregatetype", VARCHAR, Some("Order")),
@@ -53,7 +53,7 @@ const ORDER: [Field<'static>; 5] = [
     ("payload", JSONB, Some("{\"id\": 1}")),
 ];
 
-/// The row of the documentation with some columns in another state, and further ones after them.
+/// Returns the example row with the given columns replaced or appended.
 fn order_with<'a>(changes: &[Field<'a>]) -> Vec<Field<'a>> {
     let mut row: Vec<Field<'a>> = ORDER.to_vec();
     for change in changes {
@@ -75,8 +75,8 @@ fn router(options: Pairs<'_>) -> Router {
     Router::new(Options::from_pairs(options.iter().copied()).unwrap().options).unwrap()
 }
 
-/// A router in the name of a connector with these options.
-fn connected(options: Pairs<'_>, connect: Pairs<'_>) -> Router {
+/// Returns a router whose connector has the `connect` options.
+fn router_with_connector(options: Pairs<'_>, connect: Pairs<'_>) -> Router {
     let options = Options::from_pairs(options.iter().copied()).unwrap().options;
     let connect = connect::Options::from_pairs(connect.iter().copied()).unwrap().options;
     Router::of_connector(options, Connector::new(connect, "run").unwrap()).unwrap()
@@ -97,8 +97,8 @@ fn route_with(router: &Router, description: &Description, row: &[Field<'_>]) -> 
     let mut rest: &[u8] = &frame;
     let mut cell = |value: Option<&str>| match value.map(|text| rest.split_at(text.len())) {
         None => Cell::Null,
-        Some((text, behind)) => {
-            rest = behind;
+        Some((text, after)) => {
+            rest = after;
             Cell::Text(text)
         }
     };
@@ -112,7 +112,7 @@ fn published(options: Pairs<'_>, changes: &[Field<'_>]) -> Record {
     route(options, &order_with(changes)).unwrap()
 }
 
-fn fault(options: Pairs<'_>, changes: &[Field<'_>]) -> String {
+fn row_error(options: Pairs<'_>, changes: &[Field<'_>]) -> String {
     route(options, &order_with(changes)).unwrap_err().reason
 }
 

@@ -1,4 +1,4 @@
-//! From the value of the route column to the topic, and the memory of what was found.
+//! Maps the value of the route column to a topic name, and caches the results.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,18 +10,19 @@ use crate::util::options::OptionError;
 /// Debezium's default for `route.topic.regex`.
 pub(super) const DEFAULT_REGEX: &str = "(?<routedByValue>.*)";
 
-/// The longest name that Kafka gives a topic (`org.apache.kafka.common.internals.Topic`).
+/// Kafka's maximum length for a topic name (`org.apache.kafka.common.internals.Topic`).
 const MAX_TOPIC_LENGTH: usize = 249;
 
-/// How topics are made.
+/// The compiled `route.topic.regex` and `route.topic.replacement`.
 #[derive(Debug)]
 pub(super) struct Routes {
     pattern: Pattern,
-    /// Or why there is none: then a value that the pattern matches routes nowhere, and one that it does not match still does.
+    /// If the replacement is invalid, values that match the pattern fail with this message. Other values still route.
     replacement: Result<Replacement, String>,
-    /// The default pattern needs no engine: it matches what has no line terminator, and its one group is all of that.
+    /// The default pattern needs no regex engine: it matches and captures any value that has no line terminator.
     is_default: bool,
-    /// The topic of every value without a line terminator, where the default pattern meets a replacement without groups.
+    /// The topic of every value without a line terminator, if the pattern is the default and the replacement refers to
+    /// no group.
     only: Option<Arc<str>>,
 }
 
@@ -29,21 +30,21 @@ impl Routes {
     pub(super) fn new(options: &Options) -> Result<Self, OptionError> {
         let pattern = Pattern::new(&options.route_topic_regex).map_err(|refusal| OptionError {
             option: "route.topic.regex".into(),
-            reason: sentence(&options.route_topic_regex, &refusal),
+            reason: invalid_option_message(&options.route_topic_regex, &refusal),
         })?;
         let replacement = Replacement::new(&options.route_topic_replacement, &pattern)
-            .map_err(|refusal| sentence(&options.route_topic_replacement, &refusal));
+            .map_err(|refusal| invalid_option_message(&options.route_topic_replacement, &refusal));
         if let Err(reason) = &replacement
-            && matches_whatever(&pattern)
+            && matches_everything(&pattern)
         {
             return Err(OptionError::new("route.topic.replacement", reason.clone()));
         }
         let is_default = options.route_topic_regex == DEFAULT_REGEX;
         let fixed = replacement.as_ref().ok().and_then(Replacement::fixed).filter(|_| is_default);
-        let only = match fixed.map(|topic| (topic, illegality(topic))) {
+        let only = match fixed.map(|topic| (topic, broken_naming_rule(topic))) {
             Some((topic, None)) => Some(Arc::from(topic)),
             Some((topic, Some(rule))) => {
-                let reason = format!("every row would go to the topic \"{topic}\", and {rule}");
+                let reason = format!("every row would go to the invalid topic \"{topic}\": {rule}");
                 return Err(OptionError::new("route.topic.replacement", reason));
             }
             None => None,
@@ -51,28 +52,31 @@ impl Routes {
         Ok(Self { pattern, replacement, is_default, only })
     }
 
-    /// The topic of every value, where the options leave no choice.
+    /// Returns the topic if the options send every value to the same one.
     pub(super) fn only_topic(&self) -> Option<&str> {
         self.only.as_deref()
     }
 
-    /// What the operator should know although nothing is refused.
+    /// Returns a warning if the replacement is invalid, but only some values need it.
     pub(super) fn warning(&self) -> Option<String> {
         let reason = self.replacement.as_ref().err()?;
         Some(format!(
-            "route.topic.replacement: a row whose value matches route.topic.regex will route nowhere, and so stop the relay: {reason}"
+            "route.topic.replacement is invalid, so a row that matches route.topic.regex will have no topic and will \
+             stop the relay: {reason}"
         ))
     }
 
-    /// The topic of a value. The value has to match as a whole; then the *first* match anywhere in it is replaced, which need
-    /// not be the whole. A value that does not match is the topic itself (Kafka's `RegexRouter`).
+    /// Computes the topic name as Kafka's `RegexRouter` does. If the whole value matches, the *first* match in it is
+    /// replaced, and that match may be shorter than the value. A value that does not match is used unchanged.
     fn name(&self, value: &str) -> Result<String, String> {
         let unmatched =
-            |limit: StepLimit| format!("[route_regex_failed] cannot be matched by route.topic.regex: {limit}");
+            |limit: StepLimit| format!("[route_regex_failed] cannot be matched against route.topic.regex: {limit}");
         let replacement = || {
             let replacement = self.replacement.as_ref();
             replacement.map_err(|reason| {
-                format!("[route_regex_failed] matches route.topic.regex, and route.topic.replacement {reason}")
+                format!(
+                    "[route_regex_failed] matches route.topic.regex, but route.topic.replacement is invalid: {reason}"
+                )
             })
         };
         if self.is_default {
@@ -90,39 +94,39 @@ impl Routes {
         }
     }
 
-    /// The topic of a value, from memory where it was asked for before.
+    /// Returns the topic for a value, from the cache if possible.
     ///
     /// # Errors
-    /// Why the value routes nowhere, as what is said of its column.
-    pub(super) fn topic(&self, value: &[u8], memory: &mut Memory) -> Result<Arc<str>, String> {
+    /// Returns why the value has no valid topic, in the form that `Column::error` expects.
+    pub(super) fn topic(&self, value: &[u8], cache: &mut TopicCache) -> Result<Arc<str>, String> {
         if let Some(only) = &self.only
             && value.is_ascii()
             && !value.iter().any(|byte| matches!(byte, b'\n' | b'\r'))
         {
             return Ok(Arc::clone(only));
         }
-        if let Some(topic) = memory.topics.get(value) {
+        if let Some(topic) = cache.topics.get(value) {
             return Ok(Arc::clone(topic));
         }
         let text = std::str::from_utf8(value)
-            .map_err(|_| "[topic_name_invalid] holds what is not UTF-8, so the row routes to no topic")?;
+            .map_err(|_| "[topic_name_invalid] is not valid UTF-8, so the row has no topic")?;
         let topic = self.name(text)?;
-        match illegality(&topic) {
-            None => Ok(memory.learn(value, topic)),
+        match broken_naming_rule(&topic) {
+            None => Ok(cache.insert(value, topic)),
             Some(rule) => Err(format!(
-                "[topic_name_invalid] routes the row to \"{}\", which no topic can be called: {rule}",
-                shown(&topic)
+                "[topic_name_invalid] routes the row to the invalid topic \"{}\": {rule}",
+                for_display(&topic)
             )),
         }
     }
 }
 
-fn sentence(text: &str, refusal: &Refusal) -> String {
-    format!("\"{text}\" cannot be used: {refusal}")
+fn invalid_option_message(text: &str, refusal: &Refusal) -> String {
+    format!("cannot use \"{text}\": {refusal}")
 }
 
-/// Whether a pattern looks like one that every row matches, so that a replacement which cannot be used would let none pass.
-fn matches_whatever(pattern: &Pattern) -> bool {
+/// Guesses whether the pattern matches every value, in which case an invalid replacement would fail every row.
+fn matches_everything(pattern: &Pattern) -> bool {
     ["a", "Order", "order.v1-x_Y"].iter().all(|value| pattern.matches(value).unwrap_or(false))
 }
 
@@ -130,44 +134,43 @@ fn has_line_terminator(value: &str) -> bool {
     value.contains(['\n', '\r', '\u{85}', '\u{2028}', '\u{2029}'])
 }
 
-/// Why Kafka would refuse a topic of this name.
-fn illegality(topic: &str) -> Option<&'static str> {
+/// Returns the Kafka naming rule that a topic name breaks, if any.
+fn broken_naming_rule(topic: &str) -> Option<&'static str> {
     let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
     if topic.is_empty() {
         Some("the name is empty")
     } else if matches!(topic, "." | "..") {
-        Some("\".\" and \"..\" are no names")
+        Some("\".\" and \"..\" are not legal names")
     } else if !topic.bytes().all(is_legal) {
-        Some("only ASCII letters, digits, \".\", \"_\" and \"-\" are legal in it")
+        Some("the only legal characters are ASCII letters, digits, \".\", \"_\" and \"-\"")
     } else if topic.len() > MAX_TOPIC_LENGTH {
-        Some("it is longer than 249 characters")
+        Some("the name is longer than 249 characters")
     } else {
         None
     }
 }
 
-/// The name on one line and not longer than a reason may be.
-fn shown(topic: &str) -> String {
+/// Escapes and truncates a topic name for an error message.
+fn for_display(topic: &str) -> String {
     let mut characters = topic.chars();
     let start: String = characters.by_ref().take(MAX_TOPIC_LENGTH).flat_map(char::escape_debug).collect();
     if characters.next().is_some() { start + "…" } else { start }
 }
 
-/// The topics of the values seen so far.
+/// Topics by route value.
 ///
-/// It is bounded: when it is full it is forgotten, and values too long to be part of an ordinary topic are not kept at all.
-/// A tree needs no hash that the values could be chosen against, and few comparisons for the few topics that most tables
-/// have.
+/// The cache is cleared when it is full, and values far longer than a topic name are not stored. A B-tree cannot be
+/// attacked with hash collisions, and needs few comparisons for the few topics that most tables have.
 #[derive(Debug, Default)]
-pub(super) struct Memory {
+pub(super) struct TopicCache {
     topics: BTreeMap<Box<[u8]>, Arc<str>>,
 }
 
-impl Memory {
+impl TopicCache {
     const MAX_TOPICS: usize = 10_000;
     const MAX_VALUE_LENGTH: usize = 4 * MAX_TOPIC_LENGTH;
 
-    fn learn(&mut self, value: &[u8], topic: String) -> Arc<str> {
+    fn insert(&mut self, value: &[u8], topic: String) -> Arc<str> {
         let topic: Arc<str> = topic.into();
         if value.len() <= Self::MAX_VALUE_LENGTH {
             if self.topics.len() >= Self::MAX_TOPICS {
@@ -183,7 +186,7 @@ impl Memory {
 mod tests {
     use std::sync::Arc;
 
-    use super::{Memory, Routes};
+    use super::{Routes, TopicCache};
     use crate::router::Options;
 
     fn routes(regex: &str, replacement: &str) -> Routes {
@@ -196,36 +199,36 @@ mod tests {
     }
 
     #[test]
-    fn the_memory_is_bounded_and_gives_what_was_computed() {
+    fn cache_is_bounded_and_returns_computed_topics() {
         let routes = routes(super::DEFAULT_REGEX, "t.${routedByValue}");
-        let mut memory = Memory::default();
+        let mut cache = TopicCache::default();
         for round in 0..2 {
-            for number in 0..Memory::MAX_TOPICS + 100 {
+            for number in 0..TopicCache::MAX_TOPICS + 100 {
                 let value = format!("v{number}");
-                let topic = routes.topic(value.as_bytes(), &mut memory).unwrap();
+                let topic = routes.topic(value.as_bytes(), &mut cache).unwrap();
                 assert_eq!(&*topic, format!("t.v{number}"), "{round}");
-                assert!(memory.topics.len() <= Memory::MAX_TOPICS);
+                assert!(cache.topics.len() <= TopicCache::MAX_TOPICS);
             }
         }
     }
 
     #[test]
-    fn rows_of_one_route_share_one_topic() {
+    fn rows_with_same_route_share_one_topic_allocation() {
         let routes = routes(super::DEFAULT_REGEX, "t.${routedByValue}");
-        let mut memory = Memory::default();
-        let mut topic = |value: &str| routes.topic(value.as_bytes(), &mut memory).unwrap();
+        let mut cache = TopicCache::default();
+        let mut topic = |value: &str| routes.topic(value.as_bytes(), &mut cache).unwrap();
         let (first, other, again) = (topic("a"), topic("b"), topic("a"));
         assert!(Arc::ptr_eq(&first, &again));
         assert!(!Arc::ptr_eq(&first, &other));
     }
 
     #[test]
-    fn a_replacement_that_cannot_be_used_is_the_fault_of_the_rows_that_need_it() {
+    fn invalid_replacement_fails_only_matching_rows() {
         let routes = routes("Foo(.*)", "t.${routedByValue}");
-        let topic = |value: &[u8]| routes.topic(value, &mut Memory::default());
+        let topic = |value: &[u8]| routes.topic(value, &mut TopicCache::default());
         assert_eq!(topic(b"Order").as_deref(), Ok("Order"));
-        let fault = topic(b"Foobar").unwrap_err();
-        assert!(fault.contains("route.topic.replacement") && fault.contains("routedByValue"), "{fault}");
+        let error = topic(b"Foobar").unwrap_err();
+        assert!(error.contains("route.topic.replacement") && error.contains("routedByValue"), "{error}");
         assert!(routes.warning().is_some_and(|warning| warning.contains("routedByValue")));
         for regex in [super::DEFAULT_REGEX, "(.*)", "(?<name>.+)", "(?s).*"] {
             let options = Options {
@@ -233,24 +236,24 @@ mod tests {
                 route_topic_replacement: "t.${nobody}".to_owned(),
                 ..Options::default()
             };
-            assert!(Routes::new(&options).is_err(), "{regex} matches all");
+            assert!(Routes::new(&options).is_err(), "{regex} matches every value");
         }
     }
 
     #[test]
-    fn long_values_are_not_kept() {
+    fn long_values_are_not_cached() {
         let routes = routes("(?s).*", "all.events");
-        let mut memory = Memory::default();
-        let long = vec![b'x'; Memory::MAX_VALUE_LENGTH + 1];
-        assert_eq!(&*routes.topic(&long, &mut memory).unwrap(), "all.events");
-        assert!(memory.topics.is_empty());
+        let mut cache = TopicCache::default();
+        let long = vec![b'x'; TopicCache::MAX_VALUE_LENGTH + 1];
+        assert_eq!(&*routes.topic(&long, &mut cache).unwrap(), "all.events");
+        assert!(cache.topics.is_empty());
     }
 
     #[test]
-    fn a_pattern_that_does_not_come_to_an_end_is_the_rows_fault() {
+    fn exceeding_regex_step_limit_fails_the_row() {
         let routes = routes(r"(?:(a|aa)+(?!b))+\1$", "x");
         let value = "a".repeat(200);
-        let fault = routes.topic(format!("{value}c").as_bytes(), &mut Memory::default()).unwrap_err();
-        assert!(fault.contains("route.topic.regex") && fault.contains("steps"), "{fault}");
+        let error = routes.topic(format!("{value}c").as_bytes(), &mut TopicCache::default()).unwrap_err();
+        assert!(error.contains("route.topic.regex") && error.contains("steps"), "{error}");
     }
 }

@@ -1,7 +1,7 @@
-//! A column that a converter writes into a key, a header or a value.
+//! Converts a column into the bytes of a key, header or value.
 //!
-//! Text that the converter would write as it is passes as a slice of the frame, unread. So do the digits of integers. All else is
-//! read into a value of Connect's model first.
+//! If the converter would leave the text unchanged, as for strings and integers, the result is a slice of the frame and
+//! nothing is parsed. Any other column is first parsed into a Connect value.
 
 use bytes::Bytes;
 
@@ -12,77 +12,81 @@ use crate::connect::convert::{ConvertError, Converter, Prepared};
 use crate::diagnostics::row_error::RowError;
 use crate::router::event::Event;
 
-/// See the module's documentation.
+/// A column together with the converter prepared for its type.
 #[derive(Debug)]
-pub(super) struct Written {
+pub(super) struct ConvertedColumn {
     column: Column,
-    read: ColumnType,
-    write: Prepared,
-    /// Its text need not be read.
-    passes: bool,
-    /// What NULL becomes: the column's DEFAULT, or the converter's null.
+    column_type: ColumnType,
+    converter: Prepared,
+    /// Whether the converter's output equals the column's text.
+    is_passthrough: bool,
+    /// The output for NULL: the column's DEFAULT, or the converter's null.
     null: Result<Option<Bytes>, ConvertError>,
 }
 
-impl Written {
-    /// Gives the column back, and why, if the converter writes no such values.
-    pub(super) fn new(column: Column, read: ColumnType, converter: &Converter) -> Result<Self, (Column, String)> {
-        let write = match converter.prepare(Some(read.schema())) {
-            Ok(write) => write,
+impl ConvertedColumn {
+    /// Prepares the converter. Returns the column and the reason if the converter does not support its type.
+    pub(super) fn new(
+        column: Column,
+        column_type: ColumnType,
+        converter: &Converter,
+    ) -> Result<Self, (Column, String)> {
+        let converter = match converter.prepare(Some(column_type.schema())) {
+            Ok(prepared) => prepared,
             Err(reason) => return Err((column, reason)),
         };
-        let passes = write.passes(read.text_form());
-        let null = write.convert(&read.null());
-        Ok(Self { column, read, write, passes, null })
+        let is_passthrough = converter.passes(column_type.text_form());
+        let null = converter.convert(&column_type.null());
+        Ok(Self { column, column_type, converter, is_passthrough, null })
     }
 
     pub(super) fn column(&self) -> &Column {
         &self.column
     }
 
-    /// What the converter makes of the row's value.
+    /// Returns the converter's output for this row.
     pub(super) fn bytes(&self, event: &Event<'_>) -> Result<Option<Bytes>, RowError> {
         match self.column.text(event)? {
-            Some(text) if self.passes => Ok(Some(event.bytes_of(text))),
-            Some(text) => self.convert(&self.column.value(&self.read, text, event)?),
-            None => self.null.clone().map_err(|error| self.column.unwritable(&error)),
+            Some(text) if self.is_passthrough => Ok(Some(event.bytes_of(text))),
+            Some(text) => self.convert(&self.column.value(&self.column_type, text, event)?),
+            None => self.null.clone().map_err(|error| self.column.conversion_error(&error)),
         }
     }
 
-    /// Whether the text of a row is written as it is, so that nobody need look at its value.
-    pub(super) fn passes(&self) -> bool {
-        self.passes
+    /// Returns whether the column's text is published unchanged, without parsing.
+    pub(super) fn is_passthrough(&self) -> bool {
+        self.is_passthrough
     }
 
-    /// The row's value; see [`Column::value_or_default`].
+    /// Returns the row's value. See [`Column::value_or_default`].
     pub(super) fn value(&self, event: &Event<'_>) -> Result<Value, RowError> {
-        self.column.value_or_default(&self.read, event)
+        self.column.value_or_default(&self.column_type, event)
     }
 
     pub(super) fn convert(&self, value: &Value) -> Result<Option<Bytes>, RowError> {
-        self.write.convert(value).map_err(|error| self.column.unwritable(&error))
+        self.converter.convert(value).map_err(|error| self.column.conversion_error(&error))
     }
 }
 
 impl Column {
-    /// The value of a text. What the type has no value for is null, and the DEFAULT stands in for it too.
-    fn value(&self, read: &ColumnType, text: &[u8], event: &Event<'_>) -> Result<Value, RowError> {
-        match read.read(&event.bytes_of(text)) {
-            Ok(Value::Null) => Ok(read.schema().null()),
+    /// Parses `text`. A value that the Connect type cannot represent becomes null, which the DEFAULT then replaces.
+    fn value(&self, column_type: &ColumnType, text: &[u8], event: &Event<'_>) -> Result<Value, RowError> {
+        match column_type.read(&event.bytes_of(text)) {
+            Ok(Value::Null) => Ok(column_type.schema().null()),
             Ok(value) => Ok(value),
-            Err(error) => Err(self.unreadable(&error)),
+            Err(error) => Err(self.parse_error(&error)),
         }
     }
 
-    /// The row's value. With a converter, the column's DEFAULT replaces NULL, as in Connect's `Struct.get`.
-    pub(super) fn value_or_default(&self, read: &ColumnType, event: &Event<'_>) -> Result<Value, RowError> {
+    /// Returns the row's value. With a converter, the column's DEFAULT replaces NULL, as in Connect's `Struct.get`.
+    pub(super) fn value_or_default(&self, column_type: &ColumnType, event: &Event<'_>) -> Result<Value, RowError> {
         match self.text(event)? {
-            Some(text) => self.value(read, text, event),
-            None => Ok(read.null()),
+            Some(text) => self.value(column_type, text, event),
+            None => Ok(column_type.null()),
         }
     }
 
-    pub(super) fn unwritable(&self, error: &ConvertError) -> RowError {
-        self.fault(&format!("[value_unconvertible] cannot be written: {error}"))
+    pub(super) fn conversion_error(&self, error: &ConvertError) -> RowError {
+        self.error(&format!("[value_unconvertible] cannot be converted: {error}"))
     }
 }

@@ -1,19 +1,19 @@
-//! What the catalogue tells of a relation and pgoutput does not: NOT NULL, DEFAULT, and what a type is made of.
+//! Catalog metadata that pgoutput does not send: NOT NULL, DEFAULT, and the definitions of types.
 //!
-//! Why it exists: pgoutput tells of a column its name, its type's OID and its modifier. Whether it may be NULL, what stands in for
-//! a NULL, and what an OID above 16384 means, an enum of these labels or a domain over that type, only the catalogue knows. It
-//! is asked once a relation, each time that the server tells its shape.
+//! For each column, pgoutput sends only the name, type OID and type modifier. Only the catalog knows whether the column
+//! is nullable, what its default is, and whether an OID above 16384 is an enum (with which labels) or a domain (over
+//! which type). The catalog is queried once for each Relation message.
 //!
-//! What it is not: history. The shape is that of the moment in the log, the description that of the moment of the question. A
-//! column or type that is gone by then is not in it, and of a table that was dropped there is nothing at all; so every look-up
-//! may find nothing, and that is an answer.
+//! A Relation message describes the table at that point in the WAL, but a description reflects the time of the query.
+//! It omits columns and types that were dropped in between, and is empty for a dropped table. Callers must therefore
+//! expect any lookup to return nothing.
 
-/// What the catalogue tells of a relation and pgoutput does not.
+/// The catalog metadata of a relation.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Description {
-    /// Its columns in order, those that are not published too.
+    /// All columns in order, including unpublished ones.
     pub columns: Vec<ColumnDescription>,
-    /// The types of its columns, and the types that those are made of.
+    /// The types of the columns, and the types that those depend on.
     pub types: Vec<TypeDescription>,
 }
 
@@ -24,81 +24,81 @@ pub struct ColumnDescription {
     pub name: String,
     /// The OID of its type.
     pub type_id: u32,
-    /// Its `atttypmod`; -1 where there is none.
+    /// The column's `atttypmod`, or -1 if it has none.
     pub type_modifier: i32,
-    /// Whether the column itself is declared NOT NULL; its domain may be besides.
+    /// Whether the column itself is declared NOT NULL. Its domain may have a separate constraint.
     pub not_null: bool,
-    /// The expression of its DEFAULT, as `pg_get_expr` prints it while every name but those of `pg_catalog` is qualified. What a
-    /// generated column is computed from is no DEFAULT.
+    /// The DEFAULT expression as `pg_get_expr` prints it, with all names outside `pg_catalog` qualified. The expression
+    /// of a generated column does not count as a DEFAULT.
     pub default: Option<String>,
 }
 
-/// A type that a column has, or that such a type is made of; closed over base, element, range and its subtype.
+/// A column's type, or a type that it depends on as a domain base, array element, range or range subtype.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TypeDescription {
     /// Its OID.
     pub id: u32,
     /// Its schema.
     pub schema: String,
-    /// Its name: of an array that of the catalogue, such as `_text`.
+    /// Its name in the catalog, such as `_text` for an array.
     pub name: String,
-    /// What it is made of.
+    /// Its kind and definition.
     pub kind: TypeKind,
 }
 
-/// What a type is made of.
+/// The kind of a type, and its definition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TypeKind {
-    /// Nothing that the catalogue knows.
+    /// A base type, which the catalog does not describe further.
     Base,
-    /// Labels.
+    /// An enum.
     Enum {
-        /// In their order.
+        /// The labels in sort order.
         labels: Vec<String>,
     },
-    /// Another type.
+    /// A domain.
     Domain {
-        /// The OID of that type, which may be a domain too.
+        /// The OID of the base type, which may itself be a domain.
         base: u32,
-        /// The modifier for it; -1 where there is none.
+        /// The modifier of the base type, or -1 if it has none.
         type_modifier: i32,
         /// Whether the domain is declared NOT NULL.
         not_null: bool,
-        /// The expression of its DEFAULT, printed as that of a column.
+        /// The DEFAULT expression, in the same format as a column's.
         default: Option<String>,
     },
-    /// Elements, written within braces.
+    /// An array.
     Array {
-        /// The OID of their type.
+        /// The OID of the element type.
         element: u32,
     },
-    /// Columns.
+    /// A composite type.
     Composite,
-    /// Two bounds.
+    /// A range.
     Range,
-    /// Ranges.
+    /// A multirange.
     Multirange,
-    /// No type of a column.
+    /// A pseudo-type, which a column cannot have.
     Pseudo,
 }
 
 impl Description {
-    /// The column of this name.
+    /// Returns the column with this name.
     #[must_use]
     pub fn column(&self, name: &str) -> Option<&ColumnDescription> {
         self.columns.iter().find(|column| column.name == name)
     }
 
-    /// The type with this OID.
+    /// Returns the type with this OID.
     #[must_use]
     pub fn type_of(&self, id: u32) -> Option<&TypeDescription> {
         self.types.iter().find(|described| described.id == id)
     }
 
-    /// The OID of what a domain is over at last; of any other type, and of one that is not described, its own.
+    /// Follows nested domains to the OID of the underlying type. Returns `id` for any other or unknown type.
     #[must_use]
     pub fn base_of(&self, id: u32) -> u32 {
-        // No domain is over itself, but nothing here need rely on that.
+        // The fold limits the number of steps, so even a cycle of domains terminates.
         self.types.iter().fold(id, |id, _| match self.type_of(id) {
             Some(TypeDescription { kind: TypeKind::Domain { base, .. }, .. }) => *base,
             _ => id,
@@ -116,19 +116,19 @@ mod tests {
     }
 
     #[test]
-    fn the_base_of_a_domain_is_looked_for_through_other_domains() {
+    fn base_of_follows_nested_domains() {
         let text = TypeDescription { kind: TypeKind::Base, ..domain(25, 0) };
         let types = vec![domain(3, 25), domain(2, 3), text, domain(1, 2), domain(7, 8), domain(8, 7), domain(9, 99)];
         let description = Description { types, ..Description::default() };
         for (id, base) in [(1, 25), (2, 25), (3, 25), (25, 25), (9, 99), (99, 99)] {
             assert_eq!(description.base_of(id), base, "{id}");
         }
-        assert!([7, 8].contains(&description.base_of(7)), "a ring has an end");
+        assert!([7, 8].contains(&description.base_of(7)), "a cycle terminates");
         assert_eq!(Description::default().base_of(1), 1);
     }
 
     #[test]
-    fn a_column_is_found_by_its_name_and_its_case() {
+    fn column_lookup_is_case_sensitive() {
         let column = |name: &str, type_id| ColumnDescription {
             name: name.to_owned(),
             type_id,

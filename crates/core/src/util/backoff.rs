@@ -1,11 +1,11 @@
-//! How long to wait before the next try: exponential, with jitter, for ever.
+//! Exponential backoff with jitter and no retry limit.
 //!
-//! The jitter comes from a seed, so that a simulated run can be replayed. It is no source of secrets.
+//! The jitter is seeded, so that a simulated run can be replayed. It is not cryptographically secure.
 
 use std::time::Duration;
 
-/// The waits between tries. Each doubles the last up to a ceiling; the jitter takes away up to half, so that many relays
-/// that lost the same server do not come back as one.
+/// The delays between retries. Each delay doubles, up to a ceiling. Jitter subtracts up to half, so that relays which
+/// lost the same server do not all reconnect at once.
 #[derive(Debug, Clone)]
 pub struct Backoff {
     initial: Duration,
@@ -15,13 +15,13 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// Waits from `initial` to `ceiling`. A ceiling below the initial wait counts as equal to it.
+    /// Creates a backoff that grows from `initial` to `ceiling`. A ceiling below `initial` is raised to it.
     #[must_use]
     pub fn new(initial: Duration, ceiling: Duration, seed: u64) -> Self {
         Self { initial, ceiling: ceiling.max(initial), tries: 0, random: seed }
     }
 
-    /// The wait before the next try.
+    /// Returns the delay before the next attempt.
     pub fn next_wait(&mut self) -> Duration {
         let doubled = self.initial.saturating_mul(1_u32.checked_shl(self.tries).unwrap_or(u32::MAX));
         self.tries = self.tries.saturating_add(1);
@@ -29,24 +29,24 @@ impl Backoff {
         half + half.mul_f64(self.next_fraction())
     }
 
-    /// A try succeeded: the next wait is the initial one again.
+    /// Resets the delay to its initial value after a successful attempt.
     pub fn reset(&mut self) {
         self.tries = 0;
     }
 
-    /// The longest of the waits.
+    /// Returns the maximum delay.
     #[must_use]
     pub fn ceiling(&self) -> Duration {
         self.ceiling
     }
 
-    /// How many waits there have been since the last success.
+    /// Returns the number of delays since the last reset.
     #[must_use]
     pub fn tries(&self) -> u32 {
         self.tries
     }
 
-    /// `SplitMix64`, as a fraction in `0..1`.
+    /// Returns the next `SplitMix64` output as a fraction in `0..1`.
     #[allow(clippy::cast_precision_loss, reason = "53 bits fit an f64 exactly")]
     fn next_fraction(&mut self) -> f64 {
         self.random = self.random.wrapping_add(0x9E37_79B9_7F4A_7C15);
@@ -65,7 +65,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_wait_lies_between_half_and_whole_of_its_step_and_below_the_ceiling(
+        fn delay_is_between_half_and_all_of_its_capped_step(
             initial_ms in 1_u64..5_000, ceiling_ms in 1_u64..100_000, seed: u64, tries in 1_usize..200,
         ) {
             let (initial, ceiling) = (Duration::from_millis(initial_ms), Duration::from_millis(ceiling_ms.max(initial_ms)));
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn two_seeds_do_not_come_back_together() {
+    fn different_seeds_give_different_delays() {
         let wait = |seed| Backoff::new(Duration::from_secs(1), Duration::from_secs(60), seed).next_wait();
         assert_ne!(wait(1), wait(2));
     }

@@ -1,8 +1,9 @@
-//! Which known name was probably meant: one answer to a slip of the finger for every name that is typed, be it a key, an
-//! option, a property, a column or a table.
+//! "Did you mean" suggestions for mistyped keys, options, properties, columns and tables.
 
-/// The known name that is nearest to what was typed, if any is near enough to be a slip of the finger. Case and the separators
-/// `-`, `.` and `_` do not count, and a name without its unit or its end is near.
+/// Returns the known name closest to `typed`, if one is close enough to be a typo.
+///
+/// The comparison ignores case and treats `-`, `.` and `_` as equal. A name also matches if one is a prefix of the
+/// other, as when the unit is missing.
 pub fn nearest<'a>(typed: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let typed = folded(typed);
     known
@@ -18,12 +19,12 @@ fn folded(name: &str) -> String {
     name.to_lowercase().replace(['-', '.'], "_")
 }
 
-/// A third of the characters may be wrong.
+/// Returns the maximum edit distance: a third of the longer name.
 fn limit(typed: &str, known: &str) -> usize {
     typed.chars().count().max(known.chars().count()) / 3
 }
 
-/// Whether one is the other without its unit or its end, such as `interval` for `interval_ms`.
+/// Returns whether one name is a prefix of the other, such as `interval` and `interval_ms`.
 fn is_abbreviation(typed: &str, known: &str) -> bool {
     typed.len().min(known.len()) >= 3 && (known.starts_with(typed) || typed.starts_with(known))
 }
@@ -33,7 +34,7 @@ mod tests {
     use super::nearest;
 
     #[test]
-    fn a_slip_of_the_finger_finds_what_was_meant_and_nonsense_finds_nothing() {
+    fn suggests_for_typos_but_not_for_unrelated_names() {
         let known =
             ["slot", "url", "id", "publication", "connect_timeout_ms", "password_file", "route.by.field", "größe"];
         let cases = [
@@ -57,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn of_several_the_nearest_is_taken() {
+    fn picks_the_closest_candidate() {
         assert_eq!(nearest("sasl.usernam", ["sasl.user", "sasl.username"]), Some("sasl.username"));
         assert_eq!(nearest("a", []), None);
     }

@@ -1,32 +1,30 @@
-//! Options that users know from Debezium and Kafka Connect: read from text, by their own names, from one table each.
+//! Table-driven parsing of Debezium and Kafka Connect options.
 //!
-//! A table has one entry an option: its name, type and default, its manual entry, and how its text is read. The reference page is
-//! generated from it, and so is the reader, so neither can know an option that the other does not.
-//!
-//! What it refuses to do: pass over a name or a value that nobody understands.
+//! Each table entry holds an option's name, type, default, documentation and parser. The reference page and the parser
+//! use the same table, so they cannot disagree. Unknown names and invalid values are errors, never ignored.
 
 use std::borrow::Cow;
 
-/// An option of `O`.
+/// The definition of one option that is parsed into `O`.
 #[derive(Debug)]
 pub struct KnownOption<O: 'static> {
-    /// Its own name.
+    /// The option's name in Debezium or Kafka Connect.
     pub name: &'static str,
-    /// What its value is: a type, or the words to choose from.
+    /// The value's type, or the list of allowed values.
     pub kind: &'static str,
-    /// The default as text; `None` where the option is unset.
+    /// The default as text, or `None` if the option is unset by default.
     pub default: Option<&'static str>,
-    /// A paragraph for the manual.
+    /// A paragraph for the configuration reference.
     pub doc: &'static str,
-    /// Reads a value into the options; the error is the reason alone.
+    /// Parses a value and stores it. The error message does not include the option's name.
     pub(crate) set: fn(&mut O, &str) -> Result<(), String>,
 }
 
-/// A fault of an option, found before anything runs.
+/// An invalid option, detected at startup.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{option}: {reason}")]
 pub struct OptionError {
-    /// The option's name, as it was given.
+    /// The option's name, as the user wrote it.
     pub option: Cow<'static, str>,
     /// What is wrong and what to write instead.
     pub reason: String,
@@ -38,38 +36,38 @@ impl OptionError {
     }
 }
 
-/// Options that were read, and what the operator should know about them although nothing is refused.
+/// Successfully parsed options, and any warnings about them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Parsed<O> {
     /// The options.
     pub options: O,
-    /// One sentence each.
+    /// One message for each warning.
     pub warnings: Vec<String>,
 }
 
-/// Reads each pair into options that begin with their defaults. Answers the names that were given, and every fault of a name or a value.
+/// Applies each pair to the default options. Returns the options, the names that were set, and all errors.
 pub(crate) fn read<'a, O: Default>(
     pairs: impl IntoIterator<Item = (&'a str, &'a str)>,
     set: impl Fn(&mut O, &'a str, &'a str) -> Result<(), String>,
 ) -> (O, Vec<&'a str>, Vec<OptionError>) {
-    let (mut options, mut seen, mut faults) = (O::default(), Vec::new(), Vec::new());
+    let (mut options, mut seen, mut errors) = (O::default(), Vec::new(), Vec::new());
     for (name, value) in pairs {
         if seen.contains(&name) {
-            faults.push(OptionError::new(name.to_owned(), "it is given twice"));
+            errors.push(OptionError::new(name.to_owned(), "this option is set twice"));
         } else if let Err(reason) = set(&mut options, name, value) {
-            faults.push(OptionError::new(name.to_owned(), reason));
+            errors.push(OptionError::new(name.to_owned(), reason));
         }
         seen.push(name);
     }
-    (options, seen, faults)
+    (options, seen, errors)
 }
 
-/// One of several words, in any case and with blanks around it.
+/// Parses one of a fixed set of keywords, ignoring case and surrounding whitespace.
 pub(crate) fn word<T: Copy>(value: &str, words: &[(&str, T)]) -> Result<T, String> {
     let found = words.iter().find(|(word, _)| word.eq_ignore_ascii_case(value.trim()));
     found.map(|(_, meaning)| *meaning).ok_or_else(|| {
         let words: Vec<&str> = words.iter().map(|(word, _)| *word).collect();
-        format!("\"{value}\" is none of {}", words.join(", "))
+        format!("\"{value}\" is not one of {}", words.join(", "))
     })
 }
 

@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn blank_lines_after_a_value_are_not_part_of_it() {
+    fn strips_trailing_blank_lines() {
         for text in ["a b ", "a b \n", "a b \r\n", "a b \r", "a b \n\n", "a b \n  \n"] {
             assert_eq!(without_final_newline(text), "a b ", "{text:?}");
         }

@@ -1,12 +1,12 @@
-//! Frames that real servers sent, one recording for each major version of PostgreSQL.
+//! Tests the decoder against frames recorded from each major version of PostgreSQL.
 //!
-//! `record.py` made them: `<major>.frames` holds the bytes under the SQL that caused them, `<major>.expected` says what
-//! they mean in the words of a second decoder. What a synthetic test cannot know stands here: what a server really
+//! `record.py` makes the recordings. `<major>.frames` lists the bytes under the SQL that produced them, and
+//! `<major>.expected` holds the output of a second decoder. Unlike synthetic tests, these show what a server really
 //! sends, and when.
 
 #![cfg(test)]
 
-mod words;
+mod render;
 
 use std::collections::BTreeSet;
 
@@ -18,14 +18,14 @@ use walpost_core::protocol::frame::{Frame, XLogData};
 use walpost_core::protocol::pgoutput::{Cell, Insert, Kind as MessageKind, Message, OldTuple, ParseError, Relation};
 use walpost_core::time::Timestamp;
 
-/// What one server sent.
+/// All frames recorded from one server.
 struct Recording {
     major: u32,
     scenarios: Vec<Scenario>,
     expected: &'static str,
 }
 
-/// What one server sent because of some statements.
+/// The frames that one group of SQL statements produced.
 struct Scenario {
     title: &'static str,
     frames: Vec<Bytes>,
@@ -57,7 +57,7 @@ impl Scenario {
         self.frames.iter().map(xlogdata)
     }
 
-    /// The data of every frame: what `Message::parse` takes.
+    /// Returns the pgoutput data of each frame, which is the input of `Message::parse`.
     fn data(&self) -> Vec<Bytes> {
         self.xlogdata().map(|frame| frame.data).collect()
     }
@@ -84,7 +84,7 @@ fn xlogdata(frame: &Bytes) -> XLogData {
     frame
 }
 
-/// The messages of all scenarios but the one of keepalives.
+/// Returns the messages of all scenarios except "keepalives".
 fn messages(recording: &Recording) -> impl Iterator<Item = Bytes> {
     let with_data = recording.scenarios.iter().filter(|scenario| scenario.title != "keepalives");
     with_data.flat_map(|scenario| scenario.data())
@@ -97,14 +97,20 @@ fn encoded(message: &Message<'_>) -> BytesMut {
 }
 
 #[test]
-fn every_frame_means_what_another_decoder_says() {
+fn frames_match_the_second_decoder() {
     for recording in recordings() {
         let mut expected = recording.expected.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
         for scenario in &recording.scenarios {
             assert_eq!(expected.next(), Some(format!("== {}", scenario.title).as_str()));
             for frame in &scenario.frames {
-                let words = words::of_frame(frame);
-                assert_eq!(expected.next(), Some(words.as_str()), "PostgreSQL {}, {}", recording.major, scenario.title);
+                let rendered = render::of_frame(frame);
+                assert_eq!(
+                    expected.next(),
+                    Some(rendered.as_str()),
+                    "PostgreSQL {}, {}",
+                    recording.major,
+                    scenario.title
+                );
             }
         }
         assert_eq!(expected.next(), None);
@@ -112,13 +118,13 @@ fn every_frame_means_what_another_decoder_says() {
 }
 
 #[test]
-fn every_frame_is_encoded_as_the_server_encoded_it() {
+fn frames_reencode_to_the_recorded_bytes() {
     for recording in recordings() {
         for received in recording.frames() {
             let frame = Frame::parse(received.clone()).unwrap();
             let mut sent = BytesMut::new();
             frame.encode(&mut sent);
-            assert_eq!(sent, received, "PostgreSQL {}: {}", recording.major, words::of_frame(received));
+            assert_eq!(sent, received, "PostgreSQL {}: {}", recording.major, render::of_frame(received));
             if let Frame::XLogData(frame) = frame {
                 assert_eq!(encoded(&Message::parse(&frame.data).unwrap()), frame.data);
             }
@@ -127,7 +133,7 @@ fn every_frame_is_encoded_as_the_server_encoded_it() {
 }
 
 #[test]
-fn every_kind_of_message_and_of_value_was_recorded_from_every_server() {
+fn recordings_cover_every_message_and_cell_kind() {
     for recording in recordings() {
         let mut seen = BTreeSet::new();
         for data in messages(&recording) {
@@ -173,7 +179,7 @@ const fn of_old(old: &OldTuple<'_>) -> &'static str {
 }
 
 #[test]
-fn a_recorded_frame_cut_short_anywhere_is_refused() {
+fn rejects_truncated_frames() {
     for recording in recordings() {
         for whole in recording.frames() {
             for end in 0..whole.len() {
@@ -188,7 +194,7 @@ fn a_recorded_frame_cut_short_anywhere_is_refused() {
 }
 
 #[test]
-fn a_recorded_message_with_a_bit_changed_is_refused_or_kept_whole() {
+fn message_with_flipped_bit_is_rejected_or_round_trips() {
     for recording in recordings() {
         for whole in messages(&recording) {
             for place in 0..whole.len() {
@@ -207,7 +213,7 @@ fn a_recorded_message_with_a_bit_changed_is_refused_or_kept_whole() {
 }
 
 #[test]
-fn every_value_is_a_slice_of_what_was_received() {
+fn values_are_slices_of_the_received_frame() {
     for recording in recordings() {
         let frames = recording.scenario("a value that is stored out of line").data();
         let large = frames.iter().find_map(|data| match Message::parse(data) {
@@ -221,7 +227,7 @@ fn every_value_is_a_slice_of_what_was_received() {
 }
 
 #[test]
-fn a_transaction_is_told_apart_by_its_commit_and_not_by_the_positions_of_its_frames() {
+fn commit_lsn_identifies_a_transaction_and_frame_lsns_do_not() {
     for recording in recordings() {
         let mut open = None;
         for frame in recording.scenarios.iter().filter(|s| s.title != "keepalives").flat_map(Scenario::xlogdata) {
@@ -244,7 +250,7 @@ fn a_transaction_is_told_apart_by_its_commit_and_not_by_the_positions_of_its_fra
 }
 
 #[test]
-fn rows_of_one_copy_share_their_position() {
+fn rows_of_one_copy_share_an_lsn() {
     for recording in recordings() {
         let rows = recording.scenario("rows of one COPY share their LSN").xlogdata();
         let rows = rows.filter(|frame| frame.data.first() == Some(&MessageKind::Insert.tag()));
@@ -255,7 +261,7 @@ fn rows_of_one_copy_share_their_position() {
 }
 
 #[test]
-fn a_transaction_without_a_published_change_is_sent_by_postgresql_14_alone() {
+fn only_postgresql_14_sends_empty_transactions() {
     for recording in recordings() {
         let sent: Vec<u8> =
             recording.scenario("a transaction of other tables").data().iter().map(|data| data[0]).collect();
@@ -265,7 +271,7 @@ fn a_transaction_without_a_published_change_is_sent_by_postgresql_14_alone() {
 }
 
 #[test]
-fn a_domain_is_announced_with_the_name_of_its_base() {
+fn domain_is_sent_with_its_base_type_name() {
     for recording in recordings() {
         let frames = recording.scenario("an enum and a domain").data();
         let named = frames.iter().filter_map(|data| match Message::parse(data).unwrap() {
@@ -292,7 +298,7 @@ fn with_rows(scenario: &Scenario, check: impl FnOnce(&Relation<'_>, &[Insert<'_>
 }
 
 #[test]
-fn values_are_read_as_they_were_inserted() {
+fn parses_values_as_inserted() {
     for recording in recordings() {
         with_rows(recording.scenario("values of many kinds"), |relation, rows| {
             let kinds: Vec<_> = relation.columns.iter().map(|column| Kind::of(column.type_id)).collect();
@@ -314,7 +320,7 @@ fn values_are_read_as_they_were_inserted() {
 }
 
 #[test]
-fn timestamps_are_read_as_they_were_inserted() {
+fn parses_timestamps_as_inserted() {
     use PointInTime::{Infinity, NegativeInfinity, UnixMicros};
     for recording in recordings() {
         with_rows(recording.scenario("values of many kinds"), |_, rows| {
@@ -346,7 +352,7 @@ fn timestamps_are_read_as_they_were_inserted() {
 }
 
 #[test]
-fn a_timestamp_is_the_same_moment_in_text_and_in_binary_form() {
+fn text_and_binary_timestamps_agree() {
     for recording in recordings() {
         let text = timestamps(recording.scenario("values of many kinds"), |cell| parse_timestamptz(cell).unwrap());
         let binary = timestamps(recording.scenario("values in binary form"), |cell| {
@@ -369,7 +375,7 @@ fn timestamps(scenario: &Scenario, read: impl Fn(&[u8]) -> PointInTime) -> Vec<P
 }
 
 #[test]
-fn bytea_is_read_in_the_escape_form_too() {
+fn parses_bytea_escape_format() {
     for recording in recordings() {
         with_rows(recording.scenario("bytea in the escape form"), |_, rows| {
             let value = rows[0].new.cells[12].bytes().unwrap();

@@ -1,7 +1,6 @@
-//! Takes a message apart from the front, and knows where it is when that fails.
+//! Reads a message from front to back, and tracks the offset for error messages.
 //!
-//! Nothing here indexes or slices by a number that came from outside: each step takes what is there or says what is
-//! missing.
+//! No read indexes with an untrusted number. Each one either returns the bytes or reports which field is missing.
 
 use std::ffi::CStr;
 
@@ -9,7 +8,7 @@ use super::{Kind, ParseError};
 use crate::protocol::lsn::Lsn;
 use crate::time::Timestamp;
 
-/// What is left of a message.
+/// The unread part of a message.
 pub(super) struct Cursor<'a> {
     message: Kind,
     /// The length of the whole message, tag included.
@@ -18,9 +17,9 @@ pub(super) struct Cursor<'a> {
 }
 
 impl<'a> Cursor<'a> {
-    /// Begins after the tag of a message of this kind.
+    /// Starts after the tag of a message of this kind.
     #[inline]
-    pub(super) const fn behind_tag(message: Kind, rest: &'a [u8]) -> Self {
+    pub(super) const fn after_tag(message: Kind, rest: &'a [u8]) -> Self {
         Self { message, length: rest.len() + 1, rest }
     }
 
@@ -49,9 +48,9 @@ impl<'a> Cursor<'a> {
         self.array(expected).map(i64::from_be_bytes).map(Timestamp::from_postgres_micros)
     }
 
-    /// The bytes after a 32-bit length.
+    /// Reads a 32-bit length and that many bytes.
     #[inline]
-    pub(super) fn counted(&mut self, expected: &'static str) -> Result<&'a [u8], ParseError> {
+    pub(super) fn length_prefixed(&mut self, expected: &'static str) -> Result<&'a [u8], ParseError> {
         let offset = self.offset();
         let length = self.i32(expected)?;
         let length = usize::try_from(length).map_err(|_| self.negative(offset, expected, length))?;
@@ -60,22 +59,22 @@ impl<'a> Cursor<'a> {
         Ok(value)
     }
 
-    /// A 16-bit count of things that take at least `least` bytes each.
+    /// Reads a 16-bit count of items that each take at least `min_size` bytes.
     #[inline]
-    pub(super) fn count16(&mut self, expected: &'static str, least: usize) -> Result<usize, ParseError> {
+    pub(super) fn count16(&mut self, expected: &'static str, min_size: usize) -> Result<usize, ParseError> {
         let offset = self.offset();
         let count = self.array(expected).map(i16::from_be_bytes)?;
-        self.plausible(offset, expected, i32::from(count), least)
+        self.checked_count(offset, expected, i32::from(count), min_size)
     }
 
-    /// A 32-bit count of things that take at least `least` bytes each.
-    pub(super) fn count32(&mut self, expected: &'static str, least: usize) -> Result<usize, ParseError> {
+    /// Reads a 32-bit count of items that each take at least `min_size` bytes.
+    pub(super) fn count32(&mut self, expected: &'static str, min_size: usize) -> Result<usize, ParseError> {
         let offset = self.offset();
         let count = self.i32(expected)?;
-        self.plausible(offset, expected, count, least)
+        self.checked_count(offset, expected, count, min_size)
     }
 
-    /// A name with its NUL, which is not part of what is given back.
+    /// Reads a NUL-terminated name and returns it without the NUL.
     pub(super) fn name(&mut self, expected: &'static str) -> Result<&'a [u8], ParseError> {
         let offset = self.offset();
         let name = CStr::from_bytes_until_nul(self.rest).map_err(|_| ParseError::Unterminated {
@@ -87,20 +86,20 @@ impl<'a> Cursor<'a> {
         Ok(name.to_bytes())
     }
 
-    /// A [`name`](Self::name) that has to be UTF-8.
+    /// Reads a [`name`](Self::name) that must be UTF-8.
     pub(super) fn identifier(&mut self, expected: &'static str) -> Result<&'a str, ParseError> {
         let offset = self.offset();
         let name = self.name(expected)?;
         str::from_utf8(name).map_err(|_| ParseError::NotUtf8 { message: self.message, offset, expected })
     }
 
-    /// The error for a byte that was just taken and may not stand there.
+    /// Returns the error for an invalid tag in the byte just read.
     #[cold]
     pub(super) const fn unexpected(&self, found: u8, expected: &'static str) -> ParseError {
         ParseError::UnexpectedTag { message: self.message, offset: self.offset() - 1, expected, found }
     }
 
-    /// Ends the message.
+    /// Checks that the whole message has been read.
     #[inline]
     pub(super) const fn finish(self) -> Result<(), ParseError> {
         if self.rest.is_empty() {
@@ -118,16 +117,22 @@ impl<'a> Cursor<'a> {
     }
 
     #[inline]
-    fn plausible(&self, offset: usize, expected: &'static str, count: i32, least: usize) -> Result<usize, ParseError> {
+    fn checked_count(
+        &self,
+        offset: usize,
+        expected: &'static str,
+        count: i32,
+        min_size: usize,
+    ) -> Result<usize, ParseError> {
         let found = usize::try_from(count).map_err(|_| self.negative(offset, expected, count))?;
-        if found.checked_mul(least).is_some_and(|needed| needed <= self.rest.len()) {
+        if found.checked_mul(min_size).is_some_and(|needed| needed <= self.rest.len()) {
             Ok(found)
         } else {
             Err(ParseError::Excessive { message: self.message, offset, expected, found })
         }
     }
 
-    /// Where the next byte stands in the message.
+    /// Returns the offset of the next byte in the message.
     #[inline]
     const fn offset(&self) -> usize {
         self.length - self.rest.len()

@@ -1,9 +1,8 @@
-//! [`Message`] to bytes: what the server's side of the protocol does, for rows that are read from a table instead of the log, and for tests,
-//! the simulation and fuzzing.
+//! Encodes a [`Message`] as the server would. Used for rows that are read from a table instead of the WAL, and for
+//! tests, the simulation and fuzzing.
 //!
-//! The inverse of [`Message::parse`] for everything that the protocol can carry. What it cannot carry is cut to what it
-//! can, so that the bytes are always well-formed: a name ends before its first NUL, a row or a relation at its 32,767th
-//! column, a value at 2 GiB.
+//! This is the inverse of [`Message::parse`]. Data that the protocol cannot represent is truncated, so the output is
+//! always well-formed: a name ends before its first NUL, a row or relation after 32,767 columns, and a value at 2 GiB.
 
 use bytes::{BufMut, BytesMut};
 
@@ -55,13 +54,13 @@ impl Message<'_> {
                 into.put_u8(message.flags);
                 into.put_u64(message.lsn.get());
                 put_name(into, message.prefix);
-                put_counted(into, message.content);
+                put_length_prefixed(into, message.content);
             }
             Self::Unknown(_) => {}
         }
     }
 
-    /// The byte that the message begins with.
+    /// Returns the message's first byte.
     const fn tag(&self) -> u8 {
         let kind = match self {
             Self::Begin(_) => Kind::Begin,
@@ -117,24 +116,24 @@ fn put_tuple(into: &mut BytesMut, tag: u8, tuple: &Tuple<'_>) {
             Cell::Unchanged => into.put_u8(b'u'),
             Cell::Text(value) => {
                 into.put_u8(b't');
-                put_counted(into, value);
+                put_length_prefixed(into, value);
             }
             Cell::Binary(value) => {
                 into.put_u8(b'b');
-                put_counted(into, value);
+                put_length_prefixed(into, value);
             }
         }
     }
 }
 
-/// Appends how many of the items fit the count, and gives back those.
+/// Appends a 16-bit count, and returns the items that it covers.
 fn put_count16<'i, T>(into: &mut BytesMut, items: &'i [T]) -> impl Iterator<Item = &'i T> + use<'i, T> {
     let count = i16::try_from(items.len()).unwrap_or(i16::MAX);
     into.put_i16(count);
     (0..count).zip(items).map(|(_, item)| item)
 }
 
-fn put_counted(into: &mut BytesMut, value: &[u8]) {
+fn put_length_prefixed(into: &mut BytesMut, value: &[u8]) {
     let count = i32::try_from(value.len()).unwrap_or(i32::MAX);
     into.put_i32(count);
     into.put_slice(usize::try_from(count).ok().and_then(|count| value.get(..count)).unwrap_or_default());

@@ -1,9 +1,8 @@
-//! Why bytes are not a message: which message, where in it, and what should have stood there. Never the bytes
-//! themselves.
+//! Parse errors. Each names the message, the offset and the expected field, and never includes a value.
 
 use std::fmt;
 
-/// The kinds of message that protocol 1 knows, by tag.
+/// The message types of protocol 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Kind {
     /// `B`
@@ -29,7 +28,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The kind that a message with this tag is of.
+    /// Returns the kind for a tag, or `None` if protocol 1 does not define it.
     #[must_use]
     #[inline]
     pub const fn of_tag(tag: u8) -> Option<Self> {
@@ -48,7 +47,7 @@ impl Kind {
         })
     }
 
-    /// The tag that a message of this kind begins with.
+    /// Returns the tag that starts a message of this kind.
     #[must_use]
     pub const fn tag(self) -> u8 {
         match self {
@@ -67,7 +66,7 @@ impl Kind {
 }
 
 impl fmt::Display for Kind {
-    /// The name that the manual gives the message, and its tag.
+    /// Shows the message's name in the PostgreSQL manual, and its tag.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let name = match self {
             Self::Begin => "Begin",
@@ -85,90 +84,90 @@ impl fmt::Display for Kind {
     }
 }
 
-/// Bytes that are not a message of `pgoutput`, protocol version 1. Offsets count from the message's tag.
+/// An invalid `pgoutput` protocol 1 message. Offsets count from the message's tag.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ParseError {
-    /// Not a single byte.
+    /// The message is empty.
     #[error("the server sent an empty pgoutput message")]
     Empty,
-    /// The message ends before the part does.
-    #[error("the {message} message ends within the {expected} that begins at byte {offset}")]
+    /// The message ends in the middle of a field.
+    #[error("the {message} message is truncated in the {expected} that starts at byte {offset}")]
     Truncated {
-        /// Which message.
+        /// The message type.
         message: Kind,
-        /// Where the part begins.
+        /// The offset of the field.
         offset: usize,
-        /// The part.
+        /// A description of the field.
         expected: &'static str,
     },
-    /// A name that the message ends in the middle of: it has no NUL.
-    #[error("the {message} message has no NUL after the {expected} that begins at byte {offset}")]
+    /// A name has no terminating NUL.
+    #[error("the {message} message has no NUL after the {expected} that starts at byte {offset}")]
     Unterminated {
-        /// Which message.
+        /// The message type.
         message: Kind,
-        /// Where the name begins.
+        /// The offset of the name.
         offset: usize,
-        /// The name.
+        /// A description of the name.
         expected: &'static str,
     },
-    /// A name that is not UTF-8, though `client_encoding` is.
+    /// A name is not valid UTF-8, although `client_encoding` is UTF-8.
     #[error("the {expected} at byte {offset} of the {message} message is not UTF-8")]
     NotUtf8 {
-        /// Which message.
+        /// The message type.
         message: Kind,
-        /// Where the name begins.
+        /// The offset of the name.
         offset: usize,
-        /// The name.
+        /// A description of the name.
         expected: &'static str,
     },
-    /// A length or a count below zero.
-    #[error("the {expected} at byte {offset} of the {message} message is {found}, below zero")]
+    /// A length or count is negative.
+    #[error("the {expected} at byte {offset} of the {message} message is negative ({found})")]
     Negative {
-        /// Which message.
+        /// The message type.
         message: Kind,
-        /// Where the number stands.
+        /// The offset of the number.
         offset: usize,
-        /// What it counts.
+        /// A description of the field.
         expected: &'static str,
         /// The number.
         found: i32,
     },
-    /// A count of things for which the rest of the message has no room.
-    #[error("the {expected} at byte {offset} of the {message} message is {found}, more than the rest of it can hold")]
+    /// A count exceeds what the rest of the message can hold.
+    #[error("the {expected} at byte {offset} of the {message} message is {found}, more than the message can hold")]
     Excessive {
-        /// Which message.
+        /// The message type.
         message: Kind,
-        /// Where the count stands.
+        /// The offset of the count.
         offset: usize,
-        /// What it counts.
+        /// A description of the field.
         expected: &'static str,
         /// The count.
         found: usize,
     },
-    /// A byte that has to be one of a few and is not.
+    /// A tag inside the message is invalid.
     #[error(
-        "byte {offset} of the {message} message is {:?} where the {expected} is expected",
+        "byte {offset} of the {message} message is {:?}: expected the {expected}",
         char::from(*.found)
     )]
     UnexpectedTag {
-        /// Which message.
+        /// The message type.
         message: Kind,
-        /// Where the byte stands.
+        /// The offset of the tag.
         offset: usize,
-        /// What it introduces, and the bytes that may.
+        /// A description of the field and its valid tags.
         expected: &'static str,
-        /// The byte.
+        /// The tag that was found.
         found: u8,
     },
-    /// The message goes on after its end.
-    #[error("the {message} message ends at byte {offset}, yet {left} more follow")]
+    /// The message has trailing bytes.
+    #[error("the {message} message should end at byte {offset}, but has trailing bytes ({left})")]
     Trailing {
-        /// Which message.
+        /// The message type.
         message: Kind,
         /// Where the message should have ended.
         offset: usize,
-        /// How many bytes follow.
+        /// The number of trailing bytes.
         left: usize,
     },
 }

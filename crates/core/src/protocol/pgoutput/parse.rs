@@ -1,4 +1,4 @@
-//! Bytes to [`Message`].
+//! Parses bytes into a [`Message`].
 
 use smallvec::SmallVec;
 
@@ -8,29 +8,29 @@ use super::{
     Truncate, Tuple, Type, Update,
 };
 
-/// A column takes its flags, at least the NUL of its name, its type and its modifier.
-const LEAST_COLUMN: usize = 1 + 1 + 4 + 4;
+/// The minimum size of a column: flags, the NUL of an empty name, type OID and type modifier.
+const MIN_COLUMN_SIZE: usize = 1 + 1 + 4 + 4;
 /// A null cell is its tag alone.
-const LEAST_CELL: usize = 1;
+const MIN_CELL_SIZE: usize = 1;
 /// An OID.
-const LEAST_RELATION: usize = 4;
+const MIN_RELATION_SIZE: usize = 4;
 
 impl<'a> Message<'a> {
-    /// Reads one message, which is all of `data`.
+    /// Parses `data` as exactly one message.
     ///
-    /// A message is some eight hundred bytes and keeps its cells in itself. Match it by reference: moving it out of the
-    /// result costs about as much as parsing it did.
+    /// A message is about 800 bytes because it stores its cells inline. Match it by reference: moving it out of the
+    /// result costs about as much as parsing it.
     ///
     /// # Errors
-    /// [`ParseError`], when `data` is not exactly one message. A tag that protocol 1 does not know is no error:
+    /// Returns [`ParseError`] if `data` is not exactly one message. An unknown tag is not an error; it parses as
     /// [`Message::Unknown`].
     #[inline]
     pub fn parse(data: &'a [u8]) -> Result<Self, ParseError> {
         let (&tag, rest) = data.split_first().ok_or(ParseError::Empty)?;
         let Some(kind) = Kind::of_tag(tag) else { return Ok(Self::Unknown(tag)) };
-        let mut cursor = Cursor::behind_tag(kind, rest);
+        let mut cursor = Cursor::after_tag(kind, rest);
         let message = match kind {
-            // These three come all the time, and are made where they are to stay.
+            // These three are the most frequent, so they are built directly in the return value to avoid a move.
             Kind::Insert => return insert(cursor),
             Kind::Begin => return begin(&mut cursor).and_then(|begin| cursor.finish().map(|()| Self::Begin(begin))),
             Kind::Commit => return commit(&mut cursor).and_then(|end| cursor.finish().map(|()| Self::Commit(end))),
@@ -81,7 +81,7 @@ fn relation<'a>(cursor: &mut Cursor<'a>) -> Result<Relation<'a>, ParseError> {
 }
 
 fn columns<'a>(cursor: &mut Cursor<'a>) -> Result<SmallVec<[Column<'a>; 16]>, ParseError> {
-    let count = cursor.count16("number of columns", LEAST_COLUMN)?;
+    let count = cursor.count16("number of columns", MIN_COLUMN_SIZE)?;
     let mut columns = SmallVec::with_capacity(count);
     for _ in 0..count {
         columns.push(Column {
@@ -102,7 +102,7 @@ fn type_name<'a>(cursor: &mut Cursor<'a>) -> Result<Type<'a>, ParseError> {
     })
 }
 
-/// The one that is worth a way of its own, from the cells straight into the message.
+/// Parses an Insert. This is the hot path, so it builds the [`Message`] itself to avoid moving the cells.
 #[inline]
 fn insert<'a>(mut cursor: Cursor<'a>) -> Result<Message<'a>, ParseError> {
     const EXPECTED: &str = "new row ('N')";
@@ -144,10 +144,10 @@ fn delete<'a>(cursor: &mut Cursor<'a>) -> Result<Delete<'a>, ParseError> {
     Ok(Delete { relation, old })
 }
 
-/// The options stand between the count and what it counts, so the count is checked against one byte too many; the loop
-/// finds out.
+/// The options byte is between the count and the OIDs, so the count check allows one byte too many. The loop catches
+/// that case.
 fn truncate(cursor: &mut Cursor<'_>) -> Result<Truncate, ParseError> {
-    let count = cursor.count32("number of relations", LEAST_RELATION)?;
+    let count = cursor.count32("number of relations", MIN_RELATION_SIZE)?;
     let options = cursor.u8("options")?;
     let mut relations = SmallVec::with_capacity(count);
     for _ in 0..count {
@@ -161,7 +161,7 @@ fn logical<'a>(cursor: &mut Cursor<'a>) -> Result<LogicalMessage<'a>, ParseError
         flags: cursor.u8("flags")?,
         lsn: cursor.lsn("message's LSN")?,
         prefix: cursor.name("prefix")?,
-        content: cursor.counted("content")?,
+        content: cursor.length_prefixed("content")?,
     })
 }
 
@@ -172,9 +172,9 @@ fn tuple<'a>(cursor: &mut Cursor<'a>) -> Result<Tuple<'a>, ParseError> {
     Ok(tuple)
 }
 
-/// Reads a row's cells where they are to stay.
+/// Reads a row's cells into `tuple` in place.
 fn fill<'a>(tuple: &mut Tuple<'a>, cursor: &mut Cursor<'a>) -> Result<(), ParseError> {
-    let count = cursor.count16("number of columns", LEAST_CELL)?;
+    let count = cursor.count16("number of columns", MIN_CELL_SIZE)?;
     tuple.cells.reserve_exact(count);
     for _ in 0..count {
         tuple.cells.push(cell(cursor)?);
@@ -186,9 +186,9 @@ fn fill<'a>(tuple: &mut Tuple<'a>, cursor: &mut Cursor<'a>) -> Result<(), ParseE
 fn cell<'a>(cursor: &mut Cursor<'a>) -> Result<Cell<'a>, ParseError> {
     const EXPECTED: &str = "kind of a value ('n', 'u', 't' or 'b')";
     match cursor.u8(EXPECTED)? {
-        b't' => Ok(Cell::Text(cursor.counted("value in text form")?)),
+        b't' => Ok(Cell::Text(cursor.length_prefixed("value in text form")?)),
         b'n' => Ok(Cell::Null),
-        b'b' => Ok(Cell::Binary(cursor.counted("value in binary form")?)),
+        b'b' => Ok(Cell::Binary(cursor.length_prefixed("value in binary form")?)),
         b'u' => Ok(Cell::Unchanged),
         other => Err(cursor.unexpected(other, EXPECTED)),
     }

@@ -5,7 +5,7 @@ use smallvec::SmallVec;
 
 use super::*;
 
-/// Values are slices of it, so that messages can be made up without owning anything.
+/// Generated values are slices of this array, so generated messages need not own any data.
 static BYTES: [u8; 512] = {
     let mut bytes = [0; 512];
     let mut i = 0;
@@ -94,13 +94,13 @@ fn encoded(message: &Message<'_>) -> Vec<u8> {
     bytes.to_vec()
 }
 
-/// What parses from what was encoded, given the lifetime of the original, with which it is to be compared.
+/// Encodes and parses a message. Leaks the bytes so that the result has the same lifetime as the original.
 fn reparsed(message: &Message<'static>) -> Result<Message<'static>, ParseError> {
     Message::parse(encoded(message).leak())
 }
 
-/// Whatever is accepted has to be all of what was there, in the only way to write it.
-fn parses_to_itself_or_not_at_all(bytes: &[u8]) -> Result<(), TestCaseError> {
+/// Checks that `bytes` are either rejected or encode back to exactly the same bytes.
+fn rejected_or_round_trips(bytes: &[u8]) -> Result<(), TestCaseError> {
     match Message::parse(bytes) {
         Ok(Message::Unknown(tag)) => prop_assert!(!TAGS.contains(&tag)),
         Ok(message) => prop_assert_eq!(encoded(&message), bytes),
@@ -111,25 +111,25 @@ fn parses_to_itself_or_not_at_all(bytes: &[u8]) -> Result<(), TestCaseError> {
 
 proptest! {
     #[test]
-    fn a_message_survives_encoding_and_parsing(message in messages()) {
+    fn message_round_trips(message in messages()) {
         prop_assert_eq!(reparsed(&message), Ok(message));
     }
 
     #[test]
-    fn arbitrary_bytes_are_refused_or_kept_whole(bytes in vec(any::<u8>(), 0..200)) {
-        parses_to_itself_or_not_at_all(&bytes)?;
+    fn arbitrary_bytes_are_rejected_or_round_trip(bytes in vec(any::<u8>(), 0..200)) {
+        rejected_or_round_trips(&bytes)?;
     }
 
     #[test]
-    fn arbitrary_bytes_after_a_known_tag_are_refused_or_kept_whole(
+    fn arbitrary_bytes_after_known_tag_are_rejected_or_round_trip(
         tag in prop::sample::select(TAGS.to_vec()),
         rest in vec(prop_oneof![0..4_u8, prop::sample::select(b"NKOtnub".to_vec()), any::<u8>()], 0..60),
     ) {
-        parses_to_itself_or_not_at_all(&[&[tag], rest.as_slice()].concat())?;
+        rejected_or_round_trips(&[&[tag], rest.as_slice()].concat())?;
     }
 
     #[test]
-    fn a_message_with_bytes_changed_is_refused_or_kept_whole(
+    fn corrupted_message_is_rejected_or_round_trips(
         message in messages(),
         changes in vec((any::<prop::sample::Index>(), any::<u8>()), 1..4),
     ) {
@@ -138,11 +138,11 @@ proptest! {
             let place = place.index(bytes.len());
             bytes[place] = byte;
         }
-        parses_to_itself_or_not_at_all(&bytes)?;
+        rejected_or_round_trips(&bytes)?;
     }
 
     #[test]
-    fn a_message_cut_short_anywhere_is_refused(message in messages()) {
+    fn rejects_truncated_message(message in messages()) {
         let bytes = encoded(&message);
         for end in 0..bytes.len() {
             prop_assert!(Message::parse(&bytes[..end]).is_err(), "{} of {} bytes", end, bytes.len());
@@ -150,24 +150,24 @@ proptest! {
     }
 
     #[test]
-    fn a_message_with_something_after_it_is_refused(message in messages(), behind in vec(any::<u8>(), 1..5)) {
+    fn rejects_trailing_bytes(message in messages(), trailing in vec(any::<u8>(), 1..5)) {
         let whole = encoded(&message);
-        let parsed = Message::parse(&[whole.as_slice(), behind.as_slice()].concat()).map(|_| ());
+        let parsed = Message::parse(&[whole.as_slice(), trailing.as_slice()].concat()).map(|_| ());
         let Err(ParseError::Trailing { offset, left, .. }) = parsed else {
             return Err(TestCaseError::fail(format!("{parsed:?}")));
         };
-        prop_assert_eq!((offset, left), (whole.len(), behind.len()));
+        prop_assert_eq!((offset, left), (whole.len(), trailing.len()));
     }
 
     #[test]
-    fn a_cell_is_a_slice_of_its_frame_and_a_copy_of_another(message in messages()) {
+    fn cell_slices_its_own_frame_and_copies_from_another(message in messages()) {
         let frame = Bytes::from(encoded(&message));
-        let stranger = Bytes::from_static(b"another frame");
+        let other_frame = Bytes::from_static(b"another frame");
         let Ok(Message::Insert(insert)) = Message::parse(&frame) else { return Ok(()) };
         for cell in &insert.new.cells {
             let slice = cell.slice_of(&frame);
             prop_assert_eq!(slice.as_deref(), cell.bytes());
-            let copy = cell.slice_of(&stranger);
+            let copy = cell.slice_of(&other_frame);
             prop_assert_eq!(copy.as_deref(), cell.bytes());
             if let (Some(slice), Some(value)) = (slice, cell.bytes().filter(|value| !value.is_empty())) {
                 prop_assert_eq!(slice.as_ptr(), value.as_ptr());
@@ -177,7 +177,7 @@ proptest! {
 }
 
 #[test]
-fn a_tag_that_protocol_1_does_not_know_is_told_apart_from_an_error() {
+fn unknown_tag_is_not_an_error() {
     for tag in (0..=u8::MAX).filter(|tag| !TAGS.contains(tag)) {
         assert_eq!(Message::parse(&[tag, 1, 2, 3]), Ok(Message::Unknown(tag)));
         assert_eq!(Message::parse(&encoded(&Message::Unknown(tag))), Ok(Message::Unknown(tag)));
@@ -189,7 +189,7 @@ fn a_tag_that_protocol_1_does_not_know_is_told_apart_from_an_error() {
 }
 
 #[test]
-fn what_is_not_a_message_is_refused_with_its_place() {
+fn errors_report_message_offset_and_field() {
     use ParseError::{Empty, Excessive, Negative, NotUtf8, Trailing, Truncated, UnexpectedTag, Unterminated};
     let insert = Kind::Insert;
     let cases: [(&[u8], ParseError); 19] = [
@@ -242,8 +242,8 @@ fn what_is_not_a_message_is_refused_with_its_place() {
 }
 
 #[test]
-fn a_row_where_none_may_stand_is_refused() {
-    let refused: [&[u8]; 6] = [
+fn rejects_misplaced_tuples() {
+    let invalid: [&[u8]; 6] = [
         b"D\0\0\0\x01N\0\0",
         b"D\0\0\0\x01K\0\0K\0\0",
         b"U\0\0\0\x01X\0\0",
@@ -251,30 +251,30 @@ fn a_row_where_none_may_stand_is_refused() {
         b"U\0\0\0\x01K\0\0O\0\0N\0\0",
         b"U\0\0\0\x01N\0\0N\0\0",
     ];
-    for bytes in refused {
+    for bytes in invalid {
         assert!(Message::parse(bytes).is_err(), "{}", bytes.escape_ascii());
     }
 }
 
 #[test]
-fn a_refusal_is_a_sentence() {
+fn formats_error_messages() {
     let cases: [(&[u8], &str); 5] = [
-        (b"B12345678", "the Begin ('B') message ends within the commit time that begins at byte 9"),
+        (b"B12345678", "the Begin ('B') message is truncated in the commit time that starts at byte 9"),
         (
             b"I\0\0\0\x01N\0\x03nn",
-            "the number of columns at byte 6 of the Insert ('I') message is 3, more than the rest of it can hold",
+            "the number of columns at byte 6 of the Insert ('I') message is 3, more than the message can hold",
         ),
-        (b"I\0\0\0\x01K", "byte 5 of the Insert ('I') message is 'K' where the new row ('N') is expected"),
-        (b"I\0\0\0\x01\0", "byte 5 of the Insert ('I') message is '\\0' where the new row ('N') is expected"),
-        (b"B1234567812345678xids!", "the Begin ('B') message ends at byte 21, yet 1 more follow"),
+        (b"I\0\0\0\x01K", "byte 5 of the Insert ('I') message is 'K': expected the new row ('N')"),
+        (b"I\0\0\0\x01\0", "byte 5 of the Insert ('I') message is '\\0': expected the new row ('N')"),
+        (b"B1234567812345678xids!", "the Begin ('B') message should end at byte 21, but has trailing bytes (1)"),
     ];
-    for (bytes, sentence) in cases {
-        assert_eq!(Message::parse(bytes).unwrap_err().to_string(), sentence);
+    for (bytes, expected) in cases {
+        assert_eq!(Message::parse(bytes).unwrap_err().to_string(), expected);
     }
 }
 
 #[test]
-fn a_row_of_sixteen_columns_needs_no_allocation() {
+fn row_of_sixteen_columns_needs_no_allocation() {
     for (columns, allocates) in [(16, false), (17, true)] {
         let cells = SmallVec::from_elem(Cell::Null, columns);
         let bytes = encoded(&Message::Insert(Insert { relation: 1, new: Tuple { cells } }));
@@ -284,7 +284,7 @@ fn a_row_of_sixteen_columns_needs_no_allocation() {
 }
 
 #[test]
-fn what_the_protocol_cannot_carry_is_cut_to_what_it_can() {
+fn encoding_truncates_data_beyond_protocol_limits() {
     let named = Message::Type(Type { id: 1, namespace: "pub\0lic", name: "mood" });
     let cut = Message::Type(Type { id: 1, namespace: "pub", name: "mood" });
     assert_eq!(reparsed(&named), Ok(cut));
@@ -296,7 +296,7 @@ fn what_the_protocol_cannot_carry_is_cut_to_what_it_can() {
 }
 
 #[test]
-fn a_message_is_described_without_its_values() {
+fn debug_output_omits_values() {
     let cells = [Cell::Text(b"secret"), Cell::Binary(b"secret"), Cell::Null, Cell::Unchanged];
     let insert = Message::Insert(Insert { relation: 1, new: Tuple { cells: cells.as_slice().into() } });
     let logical = Message::Logical(LogicalMessage { flags: 1, lsn: Lsn::new(7), prefix: b"p", content: b"secret" });
@@ -308,7 +308,7 @@ fn a_message_is_described_without_its_values() {
 }
 
 #[test]
-fn a_value_has_bytes_only_where_there_are_some() {
+fn only_text_and_binary_cells_have_bytes() {
     let frame = Bytes::from_static(b"frame");
     for cell in [Cell::Null, Cell::Unchanged] {
         assert_eq!((cell.bytes(), cell.slice_of(&frame)), (None, None));

@@ -1,43 +1,44 @@
-//! Names that options had in earlier versions of Debezium.
+//! Option names from earlier versions of Debezium.
 //!
-//! Debezium drops a name with the version that renames it and then ignores it without a word, so that a configuration which has
-//! grown old does something else than it says. Here every name that an option ever had still works, with a warning.
+//! When Debezium renames an option, it silently ignores the old name from that version on, so an old configuration
+//! changes behavior. walpost accepts every old name and logs a warning.
 
 use super::{MISSING, OptionError};
 use crate::util::options::boolean;
 
-/// A name that an option had.
+/// A deprecated option name.
 #[derive(Debug)]
 pub struct FormerName {
-    /// The name.
+    /// The old name.
     pub name: &'static str,
-    /// What the option is called now.
+    /// The current name.
     pub now: &'static str,
-    /// The version of Debezium, as `major.minor`, that ignores the name.
+    /// The first Debezium version, as `major.minor`, that ignores the old name.
     pub gone: &'static str,
     translate: fn(&str) -> Result<String, String>,
 }
 
 impl FormerName {
-    /// What a value of the former option is for the one of today.
+    /// Translates a value of the old option into a value of the current one.
     ///
     /// # Errors
-    /// Why it is no value of it.
+    /// The value is invalid for the old option.
     pub fn value(&self, value: &str) -> Result<String, String> {
         (self.translate)(value)
     }
 
-    /// A sentence for whoever still uses it.
+    /// Returns the warning for a configuration that uses the old name.
     pub(super) fn warning(&self) -> String {
         let Self { name, now, gone, .. } = self;
         let values = if *now == MISSING { " (\"error\" for true, \"ignore\" for false)" } else { "" };
         format!(
-            "{name}: Debezium calls it \"{now}\"{values} and ignores the former name since {gone}; it is honoured here"
+            "{name} is deprecated: walpost accepts this name, but Debezium has ignored it since {gone}; \
+             rename it to \"{now}\"{values}"
         )
     }
 }
 
-/// All of them, the youngest first.
+/// All deprecated names, most recent first.
 pub(super) static FORMER: &[FormerName] = &[
     FormerName {
         name: "table.fields.additional.error.on.missing",
@@ -46,7 +47,7 @@ pub(super) static FORMER: &[FormerName] = &[
         translate: |value| boolean(value).map(|is_error| if is_error { "error" } else { "ignore" }.to_owned()),
     },
     former("debezium.op.invalid.behavior", "table.op.invalid.behavior", "2.0"),
-    // It named the column that was the key where no other was chosen.
+    // This option named the column that served as the key when no other was configured.
     former("table.field.event.payload.id", "table.field.event.key", "2.0"),
     former("table.field.payload", "table.field.event.payload", "1.0"),
     former("table.field.payload.id", "table.field.event.key", "1.0"),
@@ -57,21 +58,21 @@ const fn former(name: &'static str, now: &'static str, gone: &'static str) -> Fo
     FormerName { name, now, gone, translate: |value| Ok(value.to_owned()) }
 }
 
-/// The entry of this name.
+/// Looks up a deprecated name.
 pub(super) fn find(name: &str) -> Option<&'static FormerName> {
     FORMER.iter().find(|former| former.name == name)
 }
 
-/// A fault for each former name that stands beside another name of the same option.
-pub(super) fn repeated(seen: &[&str]) -> Vec<OptionError> {
-    let mut faults = Vec::new();
+/// Returns an error for each deprecated name that is set together with another name of the same option.
+pub(super) fn conflicts(seen: &[&str]) -> Vec<OptionError> {
+    let mut errors = Vec::new();
     let mut taken: Vec<&str> = seen.to_vec();
     for former in FORMER.iter().filter(|former| seen.contains(&former.name)) {
         if taken.contains(&former.now) {
-            let reason = format!("it is a former name of \"{}\", which is given too; remove this one", former.now);
-            faults.push(OptionError::new(former.name, reason));
+            let reason = format!("this is a deprecated name of \"{}\", which is also set; remove this one", former.now);
+            errors.push(OptionError::new(former.name, reason));
         }
         taken.push(former.now);
     }
-    faults
+    errors
 }

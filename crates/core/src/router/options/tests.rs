@@ -5,12 +5,12 @@ fn parsed(pairs: &[(&str, &str)]) -> Parsed<Options> {
     Options::from_pairs(pairs.iter().copied()).unwrap()
 }
 
-fn faults(pairs: &[(&str, &str)]) -> Vec<String> {
+fn errors(pairs: &[(&str, &str)]) -> Vec<String> {
     Options::from_pairs(pairs.iter().copied()).unwrap_err().iter().map(ToString::to_string).collect()
 }
 
 #[test]
-fn without_options_everything_has_debeziums_default() {
+fn defaults_match_debezium() {
     assert_eq!(parsed(&[]), Parsed { options: Options::default(), warnings: vec![] });
 }
 
@@ -71,7 +71,7 @@ fn every_option_sets_its_own_field() {
 }
 
 #[test]
-fn the_documented_default_is_the_default() {
+fn documented_defaults_match_actual_defaults() {
     for option in Options::known() {
         if let Some(default) = option.default {
             assert_eq!(parsed(&[(option.name, default)]).options, Options::default(), "{}", option.name);
@@ -81,8 +81,8 @@ fn the_documented_default_is_the_default() {
 }
 
 #[test]
-fn every_fault_is_told_at_once_with_its_option() {
-    let faults = faults(&[
+fn reports_all_errors_with_option_names() {
+    let errors = errors(&[
         ("route.by.feild", "x"),
         ("table.op.invalid.behavior", "explode"),
         ("table.expand.json.payload", "1"),
@@ -92,49 +92,49 @@ fn every_fault_is_told_at_once_with_its_option() {
     ]);
     let expected = [
         ["route.by.feild: ", "did you mean \"route.by.field\""],
-        ["table.op.invalid.behavior: ", "\"explode\" is none of warn, error, fatal"],
-        ["table.expand.json.payload: ", "\"1\" is none of true, false"],
+        ["table.op.invalid.behavior: ", "\"explode\" is not one of warn, error, fatal"],
+        ["table.expand.json.payload: ", "\"1\" is not one of true, false"],
         ["table.fields.additional.placement: ", "\"foo\" in entry 1"],
-        ["table.field.event.key: ", "names no column"],
+        ["table.field.event.key: ", "column name is empty"],
         ["route.topic.regex: ", "empty pattern"],
     ];
-    assert_eq!(faults.len(), expected.len());
-    for (fault, parts) in faults.iter().zip(expected) {
-        assert!(fault.starts_with(parts[0]) && fault.contains(parts[1]), "{fault}");
+    assert_eq!(errors.len(), expected.len());
+    for (error, parts) in errors.iter().zip(expected) {
+        assert!(error.starts_with(parts[0]) && error.contains(parts[1]), "{error}");
     }
 }
 
 #[test]
-fn a_name_with_the_connectors_prefix_is_refused_with_the_name_to_write() {
-    let faults = faults(&[("transforms.outbox.route.by.field", "x")]);
-    assert!(faults[0].contains("write \"route.by.field\""), "{faults:?}");
+fn rejects_connector_prefix_and_suggests_plain_name() {
+    let errors = errors(&[("transforms.outbox.route.by.field", "x")]);
+    assert!(errors[0].contains("write \"route.by.field\""), "{errors:?}");
 }
 
 #[test]
-fn a_name_that_resembles_nothing_is_refused_without_a_guess() {
-    let faults = faults(&[("bootstrap.servers", "x")]);
-    assert!(faults[0].contains("no such option") && !faults[0].contains("mean"), "{faults:?}");
+fn rejects_unknown_name_without_suggestion() {
+    let errors = errors(&[("bootstrap.servers", "x")]);
+    assert!(errors[0].contains("no such option") && !errors[0].contains("mean"), "{errors:?}");
 }
 
 #[test]
-fn an_option_cannot_be_given_twice() {
-    assert!(faults(&[("route.by.field", "x"), ("route.by.field", "x")])[0].contains("twice"));
+fn rejects_duplicate_option() {
+    assert!(errors(&[("route.by.field", "x"), ("route.by.field", "x")])[0].contains("twice"));
 }
 
 #[test]
-fn the_former_name_of_the_missing_option_is_understood_with_a_warning() {
+fn accepts_deprecated_error_on_missing_with_warning() {
     let former = "table.fields.additional.error.on.missing";
     for (value, expected) in [("true", Missing::Error), ("FALSE", Missing::Ignore)] {
         let Parsed { options, warnings } = parsed(&[(former, value)]);
         assert_eq!(options.table_field_additional_missing, expected);
         assert!(warnings[0].contains(former) && warnings[0].contains("table.field.additional.missing"));
     }
-    assert!(faults(&[(former, "no")])[0].contains("\"no\" is none of true, false"));
-    assert!(faults(&[(former, "true"), ("table.field.additional.missing", "error")])[0].contains("former name"));
+    assert!(errors(&[(former, "no")])[0].contains("\"no\" is not one of true, false"));
+    assert!(errors(&[(former, "true"), ("table.field.additional.missing", "error")])[0].contains("deprecated name"));
 }
 
 #[test]
-fn every_former_name_is_understood_with_a_warning_that_names_the_new_one() {
+fn accepts_deprecated_names_and_warns_with_new_name() {
     for former in Options::former() {
         assert!(Options::known().iter().any(|option| option.name == former.now), "{}", former.now);
         let value = match former.name {
@@ -147,33 +147,33 @@ fn every_former_name_is_understood_with_a_warning_that_names_the_new_one() {
         assert_eq!(options, now.options, "{}", former.name);
         assert_ne!(options, Options::default(), "{}", former.name);
         assert!(warnings.iter().any(|warning| warning.contains(former.name) && warning.contains(former.now)));
-        let both = faults(&[(former.name, value), (former.now, &former.value(value).unwrap())]);
+        let both = errors(&[(former.name, value), (former.now, &former.value(value).unwrap())]);
         assert!(both.len() == 1 && both[0].starts_with(former.name) && both[0].contains("remove"), "{both:?}");
     }
 }
 
 #[test]
-fn two_former_names_of_one_option_are_refused() {
-    let faults = faults(&[("table.field.payload.id", "a"), ("table.field.event.payload.id", "b")]);
-    assert!(faults.len() == 1 && faults[0].contains("given too"), "{faults:?}");
+fn rejects_two_deprecated_names_of_one_option() {
+    let errors = errors(&[("table.field.payload.id", "a"), ("table.field.event.payload.id", "b")]);
+    assert!(errors.len() == 1 && errors[0].contains("also set"), "{errors:?}");
 }
 
 #[test]
-fn a_former_name_with_the_connectors_prefix_is_refused_with_the_name_to_write() {
-    let faults = faults(&[("transforms.outbox.debezium.op.invalid.behavior", "warn")]);
-    assert!(faults[0].contains("write \"debezium.op.invalid.behavior\""), "{faults:?}");
+fn rejects_connector_prefix_on_deprecated_name() {
+    let errors = errors(&[("transforms.outbox.debezium.op.invalid.behavior", "warn")]);
+    assert!(errors[0].contains("write \"debezium.op.invalid.behavior\""), "{errors:?}");
 }
 
 #[test]
-fn an_option_without_effect_is_accepted_with_a_warning() {
-    let idle = [
+fn warns_about_options_without_effect() {
+    let ineffective = [
         ("table.field.event.type", "kind"),
         ("table.field.event.schema.version", "version"),
         ("table.json.payload.null.behavior", "optional_bytes"),
         ("table.json.payload.empty.array.behavior", "optional_string"),
         ("field.name.adjustment.mode", "avro"),
     ];
-    for pair in idle {
+    for pair in ineffective {
         let Parsed { options, warnings } = parsed(&[pair]);
         assert_eq!(warnings.len(), 1);
         assert!(warnings[0].starts_with(pair.0) && warnings[0].contains("no effect"), "{warnings:?}");
@@ -182,34 +182,40 @@ fn an_option_without_effect_is_accepted_with_a_warning() {
 }
 
 #[test]
-fn what_cannot_be_honoured_together_is_refused_all_at_once() {
+fn reports_all_conflicting_options_at_once() {
     let pairs = [
         ("table.fields.additional.placement", "type:envelope:payload,id:envelope:e,version:envelope:e,id:header:e"),
         ("route.topic.regex", "("),
     ];
-    let faults = Router::new(parsed(&pairs).options).unwrap_err();
-    let said: Vec<String> = faults.iter().map(ToString::to_string).collect();
-    assert_eq!(said.len(), 3, "{said:?}");
-    assert!(said[0].contains("two fields \"payload\"") && said[0].contains("type:envelope:alias"), "{said:?}");
-    assert!(said[1].contains("two fields \"e\"") && said[1].contains("version:envelope:alias"), "{said:?}");
-    assert!(said[2].starts_with("route.topic.regex"), "{said:?}");
+    let errors = Router::new(parsed(&pairs).options).unwrap_err();
+    let messages: Vec<String> = errors.iter().map(ToString::to_string).collect();
+    assert_eq!(messages.len(), 3, "{messages:?}");
+    assert!(
+        messages[0].contains("two fields named \"payload\"") && messages[0].contains("type:envelope:alias"),
+        "{messages:?}"
+    );
+    assert!(
+        messages[1].contains("two fields named \"e\"") && messages[1].contains("version:envelope:alias"),
+        "{messages:?}"
+    );
+    assert!(messages[2].starts_with("route.topic.regex"), "{messages:?}");
 }
 
 #[test]
-fn options_that_name_no_column_are_refused_however_they_were_made() {
+fn router_rejects_empty_column_names() {
     let options = Options {
         table_field_event_id: String::new(),
         table_field_event_timestamp: Some(String::new()),
         route_by_field: String::new(),
         ..Options::default()
     };
-    let faults = Router::new(options).unwrap_err();
-    let names: Vec<&str> = faults.iter().map(|fault| fault.option.as_ref()).collect();
+    let errors = Router::new(options).unwrap_err();
+    let names: Vec<&str> = errors.iter().map(|error| error.option.as_ref()).collect();
     assert_eq!(names, ["table.field.event.id", "table.field.event.timestamp", "route.by.field"]);
 }
 
 #[test]
-fn a_replacement_that_java_would_refuse_at_every_row_is_refused_at_the_start() {
+fn rejects_invalid_replacement_at_startup() {
     let cases = [
         ("x.${nope}", "\"nope\""),
         ("x.$4", "character 3"),
@@ -220,8 +226,8 @@ fn a_replacement_that_java_would_refuse_at_every_row_is_refused_at_the_start() {
     ];
     for (replacement, part) in cases {
         let options = parsed(&[("route.topic.replacement", replacement)]).options;
-        let faults = Router::new(options).unwrap_err();
-        assert_eq!(faults[0].option, "route.topic.replacement");
-        assert!(faults[0].reason.contains(part), "{}", faults[0].reason);
+        let errors = Router::new(options).unwrap_err();
+        assert_eq!(errors[0].option, "route.topic.replacement");
+        assert!(errors[0].reason.contains(part), "{}", errors[0].reason);
     }
 }

@@ -1,4 +1,4 @@
-//! Values that are more than a payload, and what takes the place of NULL.
+//! Envelopes, JSON expansion, and column defaults that replace NULL.
 
 use super::*;
 use crate::table::description::{ColumnDescription, TypeDescription, TypeKind};
@@ -8,12 +8,12 @@ const JSON_OFF: Pairs<'static> = &[("value.converter", "JsonConverter"), ("value
 const JSON_ON: Pairs<'static> = &[("value.converter", "JsonConverter"), ("topic.prefix", "dbz")];
 
 fn value_of(options: Pairs<'_>, connect: Pairs<'_>, changes: &[Field<'_>]) -> Option<String> {
-    let router = connected(options, connect);
+    let router = router_with_connector(options, connect);
     let record = route_with(&router, &Description::default(), &order_with(changes)).unwrap();
     record.value.map(|value| String::from_utf8(value.to_vec()).unwrap())
 }
 
-/// The columns of the row, some of them with a DEFAULT.
+/// Returns a table description in which the given columns have a DEFAULT.
 fn described(defaults: &[(&str, u32, &str)]) -> Description {
     let columns = defaults.iter().map(|(name, type_id, default)| ColumnDescription {
         name: (*name).to_owned(),
@@ -26,7 +26,7 @@ fn described(defaults: &[(&str, u32, &str)]) -> Description {
 }
 
 #[test]
-fn an_envelope_holds_the_payload_and_the_columns_in_configured_order() {
+fn envelope_holds_payload_then_columns_in_order() {
     let placed = [(PLACEMENT, "type:envelope:eventType,aggregateid:envelope,n:envelope:ver,type:header")];
     let row = [("n", INT4, Some("1"))];
     let expected = r#"{"payload":"{\"id\": 1}","eventType":"OrderCreated","aggregateid":"1","ver":1}"#;
@@ -39,13 +39,13 @@ fn an_envelope_holds_the_payload_and_the_columns_in_configured_order() {
 }
 
 #[test]
-fn a_column_that_may_be_missing_leaves_an_envelope_of_the_rest() {
+fn envelope_omits_ignored_missing_column() {
     let options = [(PLACEMENT, "zz:envelope"), ("table.field.additional.missing", "ignore")];
     assert_eq!(value_of(&options, JSON_OFF, &[]).as_deref(), Some(r#"{"payload":"{\"id\": 1}"}"#));
 }
 
 #[test]
-fn an_empty_payload_is_a_tombstone_of_an_envelope_too() {
+fn empty_payload_turns_envelope_into_tombstone() {
     let options = [(PLACEMENT, "type:envelope"), ("route.tombstone.on.empty.payload", "true")];
     for payload in [None, Some(""), Some(" \n\t ")] {
         assert_eq!(value_of(&options, JSON_OFF, &[("payload", TEXT, payload)]), None, "{payload:?}");
@@ -54,9 +54,9 @@ fn an_empty_payload_is_a_tombstone_of_an_envelope_too() {
 }
 
 #[test]
-fn each_route_and_each_version_has_a_schema_of_its_own() {
+fn each_route_and_version_has_its_own_schema() {
     let options = [(PLACEMENT, "type:envelope"), ("table.field.event.schema.version", "v")];
-    let router = connected(&options, JSON_ON);
+    let router = router_with_connector(&options, JSON_ON);
     let row = order_with(&[("v", INT4, Some("1"))]);
     let mut binding = router.bind(&relation(&row), &Description::default());
     let mut schema_of = |route: &str, version: Option<&str>| {
@@ -78,17 +78,20 @@ fn each_route_and_each_version_has_a_schema_of_its_own() {
 }
 
 #[test]
-fn schemas_of_envelopes_need_the_prefix_that_their_names_begin_with() {
+fn envelope_schemas_require_topic_prefix() {
     let options = || Options::from_pairs([(PLACEMENT, "type:envelope")]).unwrap().options;
     let connect = connect::Options::from_pairs([("value.converter", "JsonConverter")]).unwrap().options;
     let connector = Connector::new(connect, "run").unwrap();
-    let faults = Router::of_connector(options(), connector.clone()).unwrap_err();
-    assert!(faults[0].to_string().contains("topic.prefix"), "{faults:?}");
-    assert!(Router::of_connector(Options::default(), connector).is_ok(), "a payload alone has no name");
+    let errors = Router::of_connector(options(), connector.clone()).unwrap_err();
+    assert!(errors[0].to_string().contains("topic.prefix"), "{errors:?}");
+    assert!(
+        Router::of_connector(Options::default(), connector).is_ok(),
+        "a payload without an envelope has no schema name"
+    );
 }
 
 #[test]
-fn json_is_expanded_alone_and_within_an_envelope() {
+fn expands_json_with_and_without_envelope() {
     let expand = ("table.expand.json.payload", "true");
     let json = [("payload", JSONB, Some(r#"{"a": [1, null], "b": {"c": "x"}, "n": null}"#))];
     let expected = r#"{"a":[1,null],"b":{"c":"x"}}"#;
@@ -100,7 +103,7 @@ fn json_is_expanded_alone_and_within_an_envelope() {
 }
 
 #[test]
-fn a_document_that_ends_debeziums_task_is_published_whole() {
+fn publishes_json_that_fails_debezium_whole() {
     let expand = ("table.expand.json.payload", "true");
     let array = [("payload", JSON, Some(r#"[{"a": 12345678901234567890}]"#))];
     assert_eq!(value_of(&[expand], JSON_OFF, &array).as_deref(), Some(r#"[{"a":12345678901234567890}]"#));
@@ -111,7 +114,7 @@ fn a_document_that_ends_debeziums_task_is_published_whole() {
 }
 
 #[test]
-fn a_default_takes_the_place_of_null_where_debezium_reads_it_so() {
+fn column_default_replaces_null_like_debezium() {
     let options = [(PLACEMENT, "h:header,b:header,part:partition"), ("table.field.event.timestamp", "at")];
     let description = described(&[
         ("aggregateid", TEXT, "'DefKey'::text"),
@@ -132,18 +135,23 @@ fn a_default_takes_the_place_of_null_where_debezium_reads_it_so() {
     let plain = route_with(&router(&options), &description, &order_with(&nulls)).unwrap();
     assert_eq!((plain.key.clone(), plain.value.clone()), (None, None), "without a converter NULL stays NULL");
     assert_eq!(headers(&plain), [("id", Some(U)), ("h", None), ("b", None)]);
-    let converting = connected(&options, &[("key.converter", "org.apache.kafka.connect.storage.StringConverter")]);
+    let converting =
+        router_with_connector(&options, &[("key.converter", "org.apache.kafka.connect.storage.StringConverter")]);
     let record = route_with(&converting, &description, &order_with(&nulls)).unwrap();
     assert_eq!((record.key.clone(), record.value.clone()), (bytes("DefKey"), bytes("{\"d\": 1}")));
     assert_eq!(headers(&record), [("id", Some(U)), ("h", Some("DefH")), ("b", Some("false"))]);
-    assert_eq!((record.partition, record.timestamp_ms), (None, COMMIT_MS), "these are read without it");
+    assert_eq!(
+        (record.partition, record.timestamp_ms),
+        (None, COMMIT_MS),
+        "partition and timestamp ignore the DEFAULT"
+    );
     let route = described(&[("aggregatetype", TEXT, "'Order'::text")]);
-    let fault = route_with(&router(&[]), &route, &order_with(&[("aggregatetype", TEXT, None)])).unwrap_err();
-    assert!(fault.reason.contains("NULL"), "{fault}");
+    let error = route_with(&router(&[]), &route, &order_with(&[("aggregatetype", TEXT, None)])).unwrap_err();
+    assert!(error.reason.contains("NULL"), "{error}");
 }
 
 #[test]
-fn a_column_of_a_domain_plays_the_roles_of_its_base() {
+fn domain_column_behaves_like_its_base_type() {
     let domain = |id, base| {
         let kind = TypeKind::Domain { base, type_modifier: -1, not_null: false, default: None };
         TypeDescription { id, schema: "public".to_owned(), name: format!("d{id}"), kind }
@@ -159,14 +167,14 @@ fn a_column_of_a_domain_plays_the_roles_of_its_base() {
 }
 
 #[test]
-fn context_headers_come_first_in_the_form_of_the_header_converter() {
+fn context_headers_come_first_and_use_header_converter() {
     let connect = [
         ("extended.headers.enabled", "true"),
         ("topic.prefix", "dbz"),
         ("header.converter", "JsonConverter"),
         ("header.converter.schemas.enable", "false"),
     ];
-    let record = route_with(&connected(&[], &connect), &Description::default(), &order_with(&[])).unwrap();
+    let record = route_with(&router_with_connector(&[], &connect), &Description::default(), &order_with(&[])).unwrap();
     let quoted_id = format!("\"{U}\"");
     let expected = [
         ("__debezium.context.connectorLogicalName", Some("\"dbz\"")),

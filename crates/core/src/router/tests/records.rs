@@ -1,4 +1,4 @@
-//! Rows that are published, and what they become.
+//! The key, value, headers, timestamp and partition of published records.
 
 use bytes::Bytes;
 
@@ -6,7 +6,7 @@ use super::*;
 use crate::router::InvalidOperation;
 
 #[test]
-fn a_plain_row_becomes_a_record() {
+fn plain_row_becomes_record() {
     let record = published(&[], &[]);
     assert_eq!(&*record.topic, "outbox.event.Order");
     assert_eq!(record.key, bytes("1"));
@@ -18,7 +18,7 @@ fn a_plain_row_becomes_a_record() {
 }
 
 #[test]
-fn the_payload_passes_byte_for_byte() {
+fn payload_passes_byte_for_byte() {
     let cases = [
         (JSONB, "{\"a\": \"x\", \"b\": 2.50, \"id\": 1}"),
         (JSONB, "\"just a string\""),
@@ -38,26 +38,30 @@ fn the_payload_passes_byte_for_byte() {
 }
 
 #[test]
-fn a_bytea_payload_is_decoded() {
+fn decodes_bytea_payload() {
     let value = |text| published(&[], &[("payload", BYTEA, Some(text))]).value;
     assert_eq!(value("\\x00ff10"), Some(Bytes::from_static(&[0x00, 0xFF, 0x10])));
     assert_eq!(value("\\x7b7d"), bytes("{}"));
     assert_eq!(value("\\x"), Some(Bytes::new()));
-    assert_eq!(value("abc\\000"), bytes("abc\0"), "the escape form of a server that does not follow the session");
-    assert!(fault(&[], &[("payload", BYTEA, Some("\\x0g"))]).contains("\"payload\""));
+    assert_eq!(
+        value("abc\\000"),
+        bytes("abc\0"),
+        "escape format, from a server that ignores the session's bytea_output"
+    );
+    assert!(row_error(&[], &[("payload", BYTEA, Some("\\x0g"))]).contains("\"payload\""));
 }
 
 #[test]
-fn a_boolean_is_written_out() {
+fn booleans_become_true_or_false() {
     let options = [("table.fields.additional.placement", "flag:header")];
     let record = published(&options, &[("payload", BOOL, Some("t")), ("flag", BOOL, Some("f"))]);
     assert_eq!(record.value, bytes("true"));
     assert_eq!(headers(&record), [("id", Some(U)), ("flag", Some("false"))]);
-    assert!(fault(&[], &[("payload", BOOL, Some("yes"))]).contains("\"payload\""));
+    assert!(row_error(&[], &[("payload", BOOL, Some("yes"))]).contains("\"payload\""));
 }
 
 #[test]
-fn the_key_is_the_key_column_in_its_text_form() {
+fn key_is_text_of_key_column() {
     let cases = [
         (INT4, Some("1232"), bytes("1232")),
         (INT8, Some("9007199254740993"), bytes("9007199254740993")),
@@ -78,7 +82,7 @@ fn the_key_is_the_key_column_in_its_text_form() {
 }
 
 #[test]
-fn an_absent_or_empty_payload_is_a_tombstone_where_debezium_makes_one() {
+fn null_or_empty_payload_becomes_tombstone_like_debezium() {
     let cases = [
         (TEXT, None, false, None),
         (TEXT, None, true, None),
@@ -95,17 +99,17 @@ fn an_absent_or_empty_payload_is_a_tombstone_where_debezium_makes_one() {
         (BYTEA, Some("\\x"), true, Some("")),
         (BYTEA, Some("\\x20"), true, Some(" ")),
     ];
-    for (type_id, text, vanishes, expected) in cases {
-        let option = ("route.tombstone.on.empty.payload", if vanishes { "true" } else { "false" });
+    for (type_id, text, tombstone_on_empty, expected) in cases {
+        let option = ("route.tombstone.on.empty.payload", if tombstone_on_empty { "true" } else { "false" });
         let record = published(&[option], &[("payload", type_id, text)]);
-        assert_eq!(record.value, expected.and_then(bytes), "{type_id} {text:?} {vanishes}");
+        assert_eq!(record.value, expected.and_then(bytes), "{type_id} {text:?} {tombstone_on_empty}");
         assert_eq!(record.key, bytes("1"));
         assert_eq!(headers(&record), [("id", Some(U))]);
     }
 }
 
 #[test]
-fn additional_headers_come_after_the_id_in_configured_order_and_twice_if_so_configured() {
+fn additional_headers_follow_id_in_order_with_duplicates() {
     let placement =
         "type:header:eventType, aggregatetype:header , id:header, version:header:ver,part8:header,type:header";
     let options = [("table.fields.additional.placement", placement)];
@@ -124,7 +128,7 @@ fn additional_headers_come_after_the_id_in_configured_order_and_twice_if_so_conf
 }
 
 #[test]
-fn a_header_has_the_text_that_the_simple_header_converter_writes() {
+fn headers_match_simple_header_converter() {
     let cases = [
         (TEXT, None, None),
         (TEXT, Some(""), Some("")),
@@ -145,7 +149,7 @@ fn a_header_has_the_text_that_the_simple_header_converter_writes() {
 }
 
 #[test]
-fn the_id_can_be_of_any_publishable_type_and_null() {
+fn id_accepts_any_publishable_type_and_null() {
     let cases = [(INT8, Some("77"), Some("77")), (BYTEA, Some("\\x0102"), Some("AQI=")), (UUID, None, None)];
     for (type_id, text, expected) in cases {
         let record = published(&[], &[("id", type_id, text)]);
@@ -154,7 +158,7 @@ fn the_id_can_be_of_any_publishable_type_and_null() {
 }
 
 #[test]
-fn a_missing_additional_column_is_left_out_where_that_is_configured_under_either_name() {
+fn missing_additional_column_can_be_ignored_under_either_option_name() {
     for option in [("table.field.additional.missing", "ignore"), ("table.fields.additional.error.on.missing", "false")]
     {
         let placement = ("table.fields.additional.placement", "nope:header,type:header,nope:partition");
@@ -162,13 +166,13 @@ fn a_missing_additional_column_is_left_out_where_that_is_configured_under_either
         assert_eq!(headers(&record), [("id", Some(U)), ("type", Some("OrderCreated"))]);
         assert_eq!(record.partition, None);
     }
-    // The option concerns additional columns alone.
-    let reason = fault(&[("table.field.additional.missing", "ignore"), ("table.field.event.key", "zz")], &[]);
+    // The option applies only to additional columns.
+    let reason = row_error(&[("table.field.additional.missing", "ignore"), ("table.field.event.key", "zz")], &[]);
     assert!(reason.contains("table.field.event.key"));
 }
 
 #[test]
-fn the_timestamp_is_that_of_the_column_or_of_the_commit() {
+fn timestamp_comes_from_column_or_commit() {
     let cases = [
         (TIMESTAMP, Some("2019-03-24 20:52:59.123456"), 1_553_460_779_123),
         (TIMESTAMP, Some("2019-03-24 20:52:59.123"), 1_553_460_779_123),
@@ -192,7 +196,7 @@ fn the_timestamp_is_that_of_the_column_or_of_the_commit() {
 }
 
 #[test]
-fn the_last_partition_entry_chooses_and_null_leaves_the_choice() {
+fn last_partition_entry_wins_and_null_leaves_it_unset() {
     let fields = [("p", INT4, Some("5")), ("q", INT4, None), ("r", INT4, Some("0"))];
     let cases = [
         ("p:partition", Some(5)),
@@ -206,12 +210,12 @@ fn the_last_partition_entry_chooses_and_null_leaves_the_choice() {
         assert_eq!(record.partition, expected, "{placement}");
         assert_eq!(headers(&record), [("id", Some(U))]);
     }
-    let negative = fault(&[("table.fields.additional.placement", "p:partition")], &[("p", INT4, Some("-1"))]);
+    let negative = row_error(&[("table.fields.additional.placement", "p:partition")], &[("p", INT4, Some("-1"))]);
     assert!(negative.contains("negative"));
 }
 
 #[test]
-fn what_updates_lead_to_is_for_the_session_to_read() {
+fn exposes_configured_update_behavior() {
     assert_eq!(router(&[]).on_update(), InvalidOperation::Warn);
     assert_eq!(router(&[("table.op.invalid.behavior", "fatal")]).on_update(), InvalidOperation::Fatal);
 }

@@ -1,9 +1,9 @@
-//! Where rows go.
+//! Topic selection.
 
 use super::*;
 
 #[test]
-fn the_topic_is_made_as_java_makes_it() {
+fn topic_matches_java_regex_router() {
     let regex = "route.topic.regex";
     let replacement = "route.topic.replacement";
     let cases: &[(Pairs<'_>, &str, &str)] = &[
@@ -27,7 +27,7 @@ fn the_topic_is_made_as_java_makes_it() {
 }
 
 #[test]
-fn the_route_can_be_a_uuid_and_whatever_else_has_a_text_form_without_a_guess() {
+fn route_accepts_uuid_integer_boolean_and_enum() {
     let by_id = published(&[("route.by.field", "id")], &[]);
     assert_eq!(*by_id.topic, format!("outbox.event.{U}"));
     let cases =
@@ -38,7 +38,7 @@ fn the_route_can_be_a_uuid_and_whatever_else_has_a_text_form_without_a_guess() {
 }
 
 #[test]
-fn a_row_that_routes_nowhere_is_at_fault_and_says_why() {
+fn invalid_route_fails_the_row_with_a_reason() {
     let replacement = "route.topic.replacement";
     let cases: &[(Pairs<'_>, Field<'_>, &[&str])] = &[
         (&[], ("aggregatetype", TEXT, None), &["\"aggregatetype\"", "NULL"]),
@@ -53,12 +53,12 @@ fn a_row_that_routes_nowhere_is_at_fault_and_says_why() {
         (&[], ("aggregatetype", NUMERIC, Some("1")), &["\"aggregatetype\"", "route.by.field"]),
     ];
     for (options, field, parts) in cases {
-        let reason = fault(options, &[*field]);
+        let reason = row_error(options, &[*field]);
         for part in *parts {
             assert!(reason.contains(part), "{part}: {reason}");
         }
     }
     let long = "x".repeat(237);
-    assert!(fault(&[], &[("aggregatetype", TEXT, Some(&long))]).contains("249"));
+    assert!(row_error(&[], &[("aggregatetype", TEXT, Some(&long))]).contains("249"));
     assert_eq!(published(&[], &[("aggregatetype", TEXT, Some(&long[..236]))]).topic.len(), 249);
 }

@@ -1,4 +1,4 @@
-//! Rows that cannot be published, and what is said of them.
+//! Rows that cannot be published, and their error messages.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use super::*;
 
 #[test]
-fn a_missing_column_is_named_with_the_option_and_the_columns_that_exist() {
+fn missing_column_error_names_option_and_existing_columns() {
     let cases = [
         ("table.field.event.id", "zz", "zz"),
         ("table.field.event.key", "zz", "zz"),
@@ -17,19 +17,19 @@ fn a_missing_column_is_named_with_the_option_and_the_columns_that_exist() {
         ("table.fields.additional.placement", "zz:partition", "zz"),
     ];
     for (option, value, column) in cases {
-        let reason = fault(&[(option, value)], &[]);
+        let reason = row_error(&[(option, value)], &[]);
         for part in [option, &format!("\"{column}\""), "shop.\"Outbox\"", "\"aggregateid\", \"type\""] {
             assert!(reason.contains(part), "{part}: {reason}");
         }
         let row = order_with(&[]);
         let binding = router(&[(option, value)]).bind(&relation(&row), &Description::default());
-        let faults: Vec<&str> = binding.errors().map(|fault| fault.reason.as_str()).collect();
-        assert_eq!(faults, [reason]);
+        let errors: Vec<&str> = binding.errors().map(|error| error.reason.as_str()).collect();
+        assert_eq!(errors, [reason]);
     }
 }
 
 #[test]
-fn a_type_that_cannot_play_a_role_is_named() {
+fn unusable_type_error_names_option_and_column() {
     let placement = "table.fields.additional.placement";
     let (timestamp, route) = ("table.field.event.timestamp", "route.by.field");
     let cases: &[(Pairs<'_>, Field<'_>, &str)] = &[
@@ -40,7 +40,7 @@ fn a_type_that_cannot_play_a_role_is_named() {
         (&[], ("aggregatetype", NUMERIC, Some("1")), route),
     ];
     for (options, field, option) in cases {
-        let reason = fault(options, &[*field]);
+        let reason = row_error(options, &[*field]);
         for part in [*option, &format!("\"{}\"", field.0), "[column_type_unusable]"] {
             assert!(reason.contains(part), "{part}: {reason}");
         }
@@ -48,23 +48,23 @@ fn a_type_that_cannot_play_a_role_is_named() {
 }
 
 #[test]
-fn a_column_that_its_converter_does_not_take_is_named_with_what_to_do() {
+fn converter_mismatch_error_suggests_a_fix() {
     let row = order_with(&[]);
     for (converter, option) in
         [("key.converter", "table.field.event.key"), ("value.converter", "table.field.event.payload")]
     {
-        let router = connected(&[], &[(converter, "ByteArrayConverter")]);
+        let router = router_with_connector(&[], &[(converter, "ByteArrayConverter")]);
         let binding = router.bind(&relation(&row), &Description::default());
-        let faults: Vec<&str> = binding.errors().map(|fault| fault.reason.as_str()).collect();
-        assert_eq!(faults.len(), 1, "{faults:?}");
+        let errors: Vec<&str> = binding.errors().map(|error| error.reason.as_str()).collect();
+        assert_eq!(errors.len(), 1, "{errors:?}");
         for part in [option, "ByteArrayConverter takes bytes alone", "choose StringConverter"] {
-            assert!(faults[0].contains(part), "{part}: {faults:?}");
+            assert!(errors[0].contains(part), "{part}: {errors:?}");
         }
     }
 }
 
 #[test]
-fn a_time_that_no_record_can_carry_is_the_rows_fault() {
+fn invalid_timestamp_fails_the_row() {
     let cases = [
         (TIMESTAMP, "1969-12-31 23:59:59.5", "1970"),
         (INT8, "-500", "1970"),
@@ -74,13 +74,13 @@ fn a_time_that_no_record_can_carry_is_the_rows_fault() {
         (INT8, "1.5", "bigint"),
     ];
     for (type_id, text, part) in cases {
-        let reason = fault(&[("table.field.event.timestamp", "at")], &[("at", type_id, Some(text))]);
+        let reason = row_error(&[("table.field.event.timestamp", "at")], &[("at", type_id, Some(text))]);
         assert!(reason.contains("\"at\"") && reason.contains(part), "{reason}");
     }
 }
 
 #[test]
-fn of_several_faults_the_first_in_debeziums_order_is_told() {
+fn reports_first_error_in_debezium_order() {
     let order = ["payload", "at", "id", "aggregateid", "aggregatetype"];
     for missing in 0..order.len() {
         let mut row = order_with(&[("at", INT8, None)]);
@@ -91,7 +91,7 @@ fn of_several_faults_the_first_in_debeziums_order_is_told() {
 }
 
 #[test]
-fn cells_that_no_insert_has_are_faults_that_name_their_column() {
+fn unchanged_or_binary_cell_error_names_the_column() {
     let row = order_with(&[]);
     let router = router(&[]);
     let frame = Bytes::from_static(b"1");
@@ -103,7 +103,7 @@ fn cells_that_no_insert_has_are_faults_that_name_their_column() {
             let result =
                 router.route(&mut router.bind(&relation(&row), &Description::default()), &event(&cells, &frame));
             match (*name, result) {
-                ("type", result) => assert!(result.is_ok(), "a column without a role does not matter"),
+                ("type", result) => assert!(result.is_ok(), "unused columns are not checked"),
                 (name, result) => assert!(result.unwrap_err().reason.contains(&format!("\"{name}\""))),
             }
         }
@@ -111,7 +111,7 @@ fn cells_that_no_insert_has_are_faults_that_name_their_column() {
 }
 
 #[test]
-fn a_row_of_another_width_than_its_table_is_at_fault() {
+fn wrong_column_count_fails_the_row() {
     let row = order_with(&[]);
     let router = router(&[]);
     let frame = Bytes::from_static(b"1");
@@ -124,7 +124,7 @@ fn a_row_of_another_width_than_its_table_is_at_fault() {
 }
 
 #[test]
-fn text_that_is_not_utf_8_passes_except_as_a_route() {
+fn invalid_utf8_is_accepted_except_as_route() {
     let row = order_with(&[]);
     let router = router(&[]);
     let frame = Bytes::from_static(&[b'1', 0xFF]);
@@ -138,15 +138,15 @@ fn text_that_is_not_utf_8_passes_except_as_a_route() {
 }
 
 #[test]
-fn the_table_of_the_catalogue_schema_is_named_although_the_server_leaves_the_schema_out() {
+fn empty_namespace_is_reported_as_pg_catalog() {
     let row = [("x", TEXT, None)];
     let unnamed = Relation { namespace: "", ..relation(&row) };
     let binding = router(&[]).bind(&unnamed, &Description::default());
-    assert!(binding.errors().all(|fault| fault.reason.contains("pg_catalog.\"Outbox\"")));
+    assert!(binding.errors().all(|error| error.reason.contains("pg_catalog.\"Outbox\"")));
     assert_eq!(binding.errors().count(), 4);
 }
 
-/// Any value that a column of this type could bring, and some that none could.
+/// Generates valid and invalid values for the supported column types.
 fn any_cell() -> impl Strategy<Value = Option<Vec<u8>>> {
     prop_oneof![
         Just(None),
@@ -185,7 +185,7 @@ fn any_type() -> impl Strategy<Value = u32> {
 
 proptest! {
     #[test]
-    fn no_row_panics_and_what_is_text_is_passed_as_a_slice_of_the_frame(
+    fn routing_never_panics_and_passes_text_as_frame_slices(
         cells in proptest::collection::vec((any_type(), any_cell()), 6),
     ) {
         let names = ["id", "aggregatetype", "aggregateid", "payload", "at", "part"];

@@ -1,4 +1,4 @@
-//! A frame in words: the same words as the decoder of `record.py` chooses, so that the two can be compared.
+//! Renders a frame in the same text format as the decoder in `record.py`, so that the two can be compared.
 
 use std::fmt::Write;
 
@@ -6,7 +6,7 @@ use bytes::Bytes;
 use walpost_core::protocol::frame::Frame;
 use walpost_core::protocol::pgoutput::{Cell, Column, Message, OldTuple, Relation, Truncate, Tuple};
 
-/// Panics on what does not parse.
+/// Renders a frame. Panics if it cannot be parsed.
 pub(crate) fn of_frame(bytes: &Bytes) -> String {
     match Frame::parse(bytes.clone()).unwrap() {
         Frame::Keepalive(frame) => format!(
@@ -102,15 +102,15 @@ fn listed(items: impl Iterator<Item = String>) -> String {
     items.collect::<Vec<_>>().join(", ")
 }
 
-/// Printable ASCII as it is, the rest escaped; of what is long, the beginning, the end and the length.
+/// Quotes a value and escapes all but printable ASCII. A long value is shortened to its start, end and length.
 fn quoted(value: &[u8]) -> String {
-    let mut words = String::new();
+    let mut text = String::new();
     let written = match (value.first_chunk::<16>(), value.last_chunk::<16>()) {
         (Some(first), Some(last)) if value.len() > 64 => {
-            write!(words, "\"{}\"..\"{}\" of {} bytes", first.escape_ascii(), last.escape_ascii(), value.len())
+            write!(text, "\"{}\"..\"{}\" of {} bytes", first.escape_ascii(), last.escape_ascii(), value.len())
         }
-        _ => write!(words, "\"{}\"", value.escape_ascii()),
+        _ => write!(text, "\"{}\"", value.escape_ascii()),
     };
     written.unwrap();
-    words
+    text
 }
