@@ -15,23 +15,23 @@
 mod binding;
 mod body;
 mod checks;
+mod column;
 mod connector;
+mod converted;
 pub mod event;
-mod known;
 mod options;
 pub mod outbox;
 mod placement;
-mod read;
 mod topic;
-mod written;
 
 use std::sync::Arc;
 
 use bytes::BytesMut;
 
 pub use self::binding::Binding;
-use self::binding::{Column, Placed, Slot};
+use self::binding::{Placed, Slot};
 use self::body::EnvelopeParts;
+use self::column::Column;
 pub use self::connector::Connector;
 pub use self::options::{
     EmptyArrayBehavior, FieldNameAdjustment, FormerName, InvalidOperation, Missing, NullBehavior, Options,

@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use super::body::{Body, EnvelopeField};
 use super::checks::ValueChecks;
+use super::column::Column;
 use super::connector::Connector;
+use super::converted::ConvertedColumn;
 use super::options::{Missing, Options};
 use super::placement::Target;
 use super::topic::TopicCache;
-use super::written::ConvertedColumn;
 use crate::connect::column::{ColumnType, TextForm};
 use crate::connect::convert::Converter;
 use crate::connect::postgres_text::Kind;
@@ -44,17 +45,6 @@ pub struct Binding {
 
 /// A resolved role, or the error that every row will get.
 pub(super) type Slot<T> = Result<T, RowError>;
-
-/// A column of a relation that the router reads.
-#[derive(Debug, Clone)]
-pub(super) struct Column {
-    pub(super) index: usize,
-    pub(super) name: Arc<str>,
-    /// The qualified table name, quoted as in SQL.
-    pub(super) table: Arc<str>,
-    /// The column's type. For a domain, this is the base type.
-    pub(super) kind: Kind,
-}
 
 /// A column that becomes a header, the partition or an envelope field.
 #[derive(Debug)]

@@ -14,10 +14,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::binding::Column;
+use super::column::Column;
 use super::connector::Connector;
+use super::converted::ConvertedColumn;
 use super::options::Options;
-use super::written::ConvertedColumn;
 use crate::connect::column::ColumnType;
 use crate::connect::convert::{ConvertError, Converter, Prepared};
 use crate::connect::expand::Expanded;

@@ -3,12 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::options::Options;
+use super::options::{DEFAULT_REGEX, Options};
 use crate::connect::java_regex::{Pattern, Refusal, Replacement, StepLimit};
 use crate::util::options::OptionError;
-
-/// Debezium's default for `route.topic.regex`.
-pub(super) const DEFAULT_REGEX: &str = "(?<routedByValue>.*)";
 
 /// Kafka's maximum length for a topic name (`org.apache.kafka.common.internals.Topic`).
 const MAX_TOPIC_LENGTH: usize = 249;

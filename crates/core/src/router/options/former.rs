@@ -3,8 +3,9 @@
 //! When Debezium renames an option, it silently ignores the old name from that version on, so an old configuration
 //! changes behavior. walpost accepts every old name and logs a warning.
 
-use super::{MISSING, OptionError};
-use crate::util::options::boolean;
+use crate::util::options::{OptionError, boolean};
+
+const MISSING: &str = "table.field.additional.missing";
 
 /// A deprecated option name.
 #[derive(Debug)]

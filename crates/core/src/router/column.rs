@@ -1,6 +1,10 @@
 //! A column that the router reads, and how its cell is parsed for each role.
 
-use super::binding::Column;
+use std::sync::Arc;
+
+use crate::connect::Value;
+use crate::connect::column::ColumnType;
+use crate::connect::convert::ConvertError;
 use crate::connect::postgres_text::{
     Kind, PointInTime, ValueError, parse_bool, parse_i32, parse_i64, parse_timestamp, parse_timestamptz,
 };
@@ -11,6 +15,17 @@ use crate::router::event::Event;
 
 /// Kafka and Connect use this value to mean "no timestamp" (`RecordBatch.NO_TIMESTAMP`).
 const NO_TIMESTAMP: i64 = -1;
+
+/// A column of a relation that the router reads.
+#[derive(Debug, Clone)]
+pub(super) struct Column {
+    pub(super) index: usize,
+    pub(super) name: Arc<str>,
+    /// The qualified table name, quoted as in SQL.
+    pub(super) table: Arc<str>,
+    /// The column's type. For a domain, this is the base type.
+    pub(super) kind: Kind,
+}
 
 impl Column {
     /// Returns the text that the server sent, or `None` for NULL.
@@ -78,7 +93,28 @@ impl Column {
         parse(text).map(Some).map_err(|error| self.parse_error(&error))
     }
 
-    pub(super) fn parse_error(&self, error: &ValueError) -> RowError {
+    /// Parses `text`. A value that the Connect type cannot represent becomes null, which the DEFAULT then replaces.
+    pub(super) fn value(&self, column_type: &ColumnType, text: &[u8], event: &Event<'_>) -> Result<Value, RowError> {
+        match column_type.read(&event.bytes_of(text)) {
+            Ok(Value::Null) => Ok(column_type.schema().null()),
+            Ok(value) => Ok(value),
+            Err(error) => Err(self.parse_error(&error)),
+        }
+    }
+
+    /// Returns the row's value. With a converter, the column's DEFAULT replaces NULL, as in Connect's `Struct.get`.
+    pub(super) fn value_or_default(&self, column_type: &ColumnType, event: &Event<'_>) -> Result<Value, RowError> {
+        match self.text(event)? {
+            Some(text) => self.value(column_type, text, event),
+            None => Ok(column_type.null()),
+        }
+    }
+
+    pub(super) fn conversion_error(&self, error: &ConvertError) -> RowError {
+        self.error(&format!("[value_unconvertible] cannot be converted: {error}"))
+    }
+
+    fn parse_error(&self, error: &ValueError) -> RowError {
         self.error(&format!("[value_unreadable] cannot be parsed: {error}"))
     }
 

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-use super::binding::Column;
+use super::column::Column;
 use crate::connect::Value;
 use crate::connect::column::ColumnType;
 use crate::connect::convert::{ConvertError, Converter, Prepared};
@@ -65,28 +65,5 @@ impl ConvertedColumn {
 
     pub(super) fn convert(&self, value: &Value) -> Result<Option<Bytes>, RowError> {
         self.converter.convert(value).map_err(|error| self.column.conversion_error(&error))
-    }
-}
-
-impl Column {
-    /// Parses `text`. A value that the Connect type cannot represent becomes null, which the DEFAULT then replaces.
-    fn value(&self, column_type: &ColumnType, text: &[u8], event: &Event<'_>) -> Result<Value, RowError> {
-        match column_type.read(&event.bytes_of(text)) {
-            Ok(Value::Null) => Ok(column_type.schema().null()),
-            Ok(value) => Ok(value),
-            Err(error) => Err(self.parse_error(&error)),
-        }
-    }
-
-    /// Returns the row's value. With a converter, the column's DEFAULT replaces NULL, as in Connect's `Struct.get`.
-    pub(super) fn value_or_default(&self, column_type: &ColumnType, event: &Event<'_>) -> Result<Value, RowError> {
-        match self.text(event)? {
-            Some(text) => self.value(column_type, text, event),
-            None => Ok(column_type.null()),
-        }
-    }
-
-    pub(super) fn conversion_error(&self, error: &ConvertError) -> RowError {
-        self.error(&format!("[value_unconvertible] cannot be converted: {error}"))
     }
 }

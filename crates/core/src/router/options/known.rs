@@ -1,7 +1,8 @@
 //! The name, default, documentation and parser of each router option.
 
-use super::options::{EmptyArrayBehavior, FieldNameAdjustment, InvalidOperation, Missing, NullBehavior, Options};
-use super::placement::Placement;
+use super::types::{DEFAULT_REGEX, InvalidOperation, Missing, Options};
+use crate::connect::expand::{EmptyArrayBehavior, FieldNameAdjustment, NullBehavior};
+use crate::router::placement::Placement;
 use crate::util::options::{KnownOption, boolean, word};
 
 /// Every option, in the order of Debezium's documentation.
@@ -121,7 +122,7 @@ pub(super) static KNOWN: &[KnownOption<Options>] = &[
     KnownOption {
         name: "route.topic.regex",
         kind: "Java regular expression",
-        default: Some(super::topic::DEFAULT_REGEX),
+        default: Some(DEFAULT_REGEX),
         doc: "The pattern that the whole value of `route.by.field` must match. A value that does not match is used as \
               the topic name unchanged.",
         set: |options, value| trimmed(value, "pattern").map(|to| options.route_topic_regex = to),
@@ -165,8 +166,8 @@ pub(super) static KNOWN: &[KnownOption<Options>] = &[
         name: "tracing.with.context.field.only",
         kind: "boolean",
         default: Some("true"),
-        doc: "Whether to trace only rows that have a trace context. It has no effect, because walpost creates no spans. \
-              (Debezium documents `false` as the default but uses `true`.)",
+        doc: "Whether to trace only rows that have a trace context. It has no effect, because walpost creates no \
+              spans. (Debezium documents `false` as the default but uses `true`.)",
         set: |options, value| boolean(value).map(|to| options.tracing_with_context_field_only = to),
     },
 ];
