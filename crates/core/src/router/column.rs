@@ -1,0 +1,135 @@
+//! A column that the router reads, and how its cell is parsed for each role.
+
+use std::sync::Arc;
+
+use crate::connect::Value;
+use crate::connect::column::ColumnType;
+use crate::connect::convert::ConvertError;
+use crate::connect::postgres_text::{
+    Kind, PointInTime, ValueError, parse_bool, parse_i32, parse_i64, parse_timestamp, parse_timestamptz,
+};
+use crate::diagnostics::code;
+use crate::diagnostics::row_error::RowError;
+use crate::protocol::pgoutput::Cell;
+use crate::router::event::Event;
+
+/// Kafka and Connect use this value to mean "no timestamp" (`RecordBatch.NO_TIMESTAMP`).
+const NO_TIMESTAMP: i64 = -1;
+
+/// A column of a relation that the router reads.
+#[derive(Debug, Clone)]
+pub(super) struct Column {
+    pub(super) index: usize,
+    pub(super) name: Arc<str>,
+    /// The qualified table name, quoted as in SQL.
+    pub(super) table: Arc<str>,
+    /// The column's type. For a domain, this is the base type.
+    pub(super) kind: Kind,
+}
+
+impl Column {
+    /// Returns the text that the server sent, or `None` for NULL.
+    pub(super) fn text<'a>(&self, event: &Event<'a>) -> Result<Option<&'a [u8]>, RowError> {
+        match event.cells.get(self.index) {
+            Some(Cell::Text(text)) => Ok(Some(text)),
+            Some(Cell::Null) => Ok(None),
+            Some(Cell::Unchanged) => {
+                Err(self.error("[value_missing] arrived as an unchanged TOASTed value, which an INSERT cannot contain"))
+            }
+            Some(Cell::Binary(_)) => Err(self.error("[value_missing] arrived in binary format instead of text")),
+            None => Err(self.error("[value_missing] is missing from the row")),
+        }
+    }
+
+    /// Returns the text that selects the topic, or `None` for NULL.
+    pub(super) fn route<'a>(&self, event: &Event<'a>) -> Result<Option<&'a [u8]>, RowError> {
+        self.parse(event, |text| match self.kind {
+            Kind::Boolean => parse_bool(text).map(|is_true| if is_true { b"true".as_slice() } else { b"false" }),
+            _ => Ok(text),
+        })
+    }
+
+    /// Returns the record timestamp in milliseconds, or `None` for NULL and for Kafka's "no timestamp" value.
+    pub(super) fn timestamp_ms(&self, event: &Event<'_>) -> Result<Option<i64>, RowError> {
+        let point = self.parse(event, |text| match self.kind {
+            Kind::Timestamp => parse_timestamp(text).map(millis_of),
+            Kind::Timestamptz => parse_timestamptz(text).map(millis_of),
+            _ => parse_i64(text).map(Some),
+        })?;
+        match point {
+            None | Some(Some(NO_TIMESTAMP)) => Ok(None),
+            Some(Some(millis)) if millis >= 0 => Ok(Some(millis)),
+            Some(Some(_)) => {
+                Err(self.error("[record_timestamp_negative] is before 1970, so it cannot be a record timestamp"))
+            }
+            Some(None) => {
+                Err(self.error("[record_timestamp_infinite] is infinite, so it cannot be a record timestamp"))
+            }
+        }
+    }
+
+    /// Returns the partition number, or `None` for NULL.
+    pub(super) fn partition(&self, event: &Event<'_>) -> Result<Option<i32>, RowError> {
+        match self.integer(event)? {
+            Some(number) if number < 0 => {
+                Err(self.error("[record_partition_negative] is negative, so it cannot be a partition number"))
+            }
+            number => Ok(number),
+        }
+    }
+
+    /// Returns a 32-bit integer, or `None` for NULL.
+    pub(super) fn integer(&self, event: &Event<'_>) -> Result<Option<i32>, RowError> {
+        self.parse(event, parse_i32)
+    }
+
+    /// Parses the cell's text unless it is NULL.
+    fn parse<'a, T>(
+        &self,
+        event: &Event<'a>,
+        parse: impl FnOnce(&'a [u8]) -> Result<T, ValueError>,
+    ) -> Result<Option<T>, RowError> {
+        let Some(text) = self.text(event)? else { return Ok(None) };
+        parse(text).map(Some).map_err(|error| self.parse_error(&error))
+    }
+
+    /// Parses `text`. A value that the Connect type cannot represent becomes null, which the DEFAULT then replaces.
+    pub(super) fn value(&self, column_type: &ColumnType, text: &[u8], event: &Event<'_>) -> Result<Value, RowError> {
+        match column_type.read(&event.bytes_of(text)) {
+            Ok(Value::Null) => Ok(column_type.schema().null()),
+            Ok(value) => Ok(value),
+            Err(error) => Err(self.parse_error(&error)),
+        }
+    }
+
+    /// Returns the row's value. With a converter, the column's DEFAULT replaces NULL, as in Connect's `Struct.get`.
+    pub(super) fn value_or_default(&self, column_type: &ColumnType, event: &Event<'_>) -> Result<Value, RowError> {
+        match self.text(event)? {
+            Some(text) => self.value(column_type, text, event),
+            None => Ok(column_type.null()),
+        }
+    }
+
+    pub(super) fn conversion_error(&self, error: &ConvertError) -> RowError {
+        self.error(&format!("[value_unconvertible] cannot be converted: {error}"))
+    }
+
+    fn parse_error(&self, error: &ValueError) -> RowError {
+        self.error(&format!("[value_unreadable] cannot be parsed: {error}"))
+    }
+
+    /// Builds an error about this column. `problem` is a `[code]` followed by the text to put after the column's name.
+    pub(super) fn error(&self, problem: &str) -> RowError {
+        let (code, problem) = code::split(problem);
+        let code = code.unwrap_or("row_unpublishable");
+        RowError::new(format!("[{code}] column \"{}\" of {} {problem}", self.name, self.table))
+    }
+}
+
+/// Returns milliseconds since the Unix epoch, rounded toward zero as in Debezium, or `None` for an infinite value.
+fn millis_of(point: PointInTime) -> Option<i64> {
+    match point {
+        PointInTime::UnixMicros(micros) => Some(micros / 1000),
+        PointInTime::NegativeInfinity | PointInTime::Infinity => None,
+    }
+}
