@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use walpost_testkit::checker::Repeats;
 
-use crate::observe::wait_until_ready;
+use crate::telemetry::wait_until_ready;
 use crate::rig::{LIMIT, Rig, eventually};
 
 /// The code of a checkpoint store that refuses, or that holds what cannot be used.

@@ -12,7 +12,7 @@ mod returned;
 use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::{Ended, Relay, Says};
 
-use crate::observe::{value, wait_for_value, wait_until_ready};
+use crate::telemetry::{value, wait_for_value, wait_until_ready};
 use crate::rig::{LIMIT, Rig, eventually};
 use crate::wording;
 

@@ -6,7 +6,7 @@ use walpost_testkit::checker::{Repeats, Truth};
 use walpost_testkit::relay::Relay;
 use walpost_testkit::servers::{Postgres, Stop, shared_kafka};
 
-use crate::observe::wait_until_ready;
+use crate::telemetry::wait_until_ready;
 use crate::rig::{LIMIT, Rig, eventually};
 use crate::wording;
 

@@ -12,7 +12,7 @@ use walpost_testkit::relay::{Relay, Says, toml_string};
 use walpost_testkit::servers::{shared_kafka, shared_postgres};
 
 use crate::exactly_once;
-use crate::observe::{value, wait_for_value, wait_until_ready, wait_until_unready};
+use crate::telemetry::{value, wait_for_value, wait_until_ready, wait_until_unready};
 use crate::rig::{LIMIT, Rig, breakable_kafka, eventually};
 
 /// What is promised, on a machine that is in order.

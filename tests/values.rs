@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::observe::wait_for_value;
+use crate::telemetry::wait_for_value;
 use crate::rig::{LIMIT, Rig};
 
 #[test]

@@ -8,7 +8,7 @@ use serde_json::Value;
 use walpost::exit::Exit;
 
 use super::{releases, save};
-use crate::observe::{wait_for_status, wait_for_value, wait_until_ready};
+use crate::telemetry::{wait_for_status, wait_for_value, wait_until_ready};
 use crate::rig::{LIMIT, Rig, WALPOST};
 
 /// One line for each name, such as `flag dlq list --json`.

@@ -12,7 +12,7 @@ use walpost_testkit::relay::toml_string;
 use walpost_testkit::servers::shared_kafka;
 
 use super::{releases, save};
-use crate::observe::wait_for_value;
+use crate::telemetry::wait_for_value;
 use crate::rig::{LIMIT, Rig};
 
 /// A combination of stores. Together they cover every stored format.

@@ -7,7 +7,7 @@ use walpost_testkit::relay::Says;
 use walpost_testkit::servers::shared_kafka;
 
 use super::topic::{insert_large, narrow, open, stop, wait_for_open};
-use crate::observe::wait_until_ready;
+use crate::telemetry::wait_until_ready;
 use crate::rig::{LIMIT, Rig, eventually};
 use crate::wording;
 

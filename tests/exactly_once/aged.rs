@@ -5,7 +5,7 @@ use walpost_testkit::proxy::Direction;
 
 use super::*;
 use crate::dead_letters::{insert_large, stop, wait_for_open};
-use crate::observe::wait_for_value;
+use crate::telemetry::wait_for_value;
 use crate::wording;
 
 /// Bytes of each record that others leave in a topic.
@@ -111,7 +111,7 @@ fn checkpoint_letters_and_their_order_outlast_the_brokers_cleaner_and_a_kill() {
     wait_for_open(&rig, 5);
     eventually("both to come back twice", || {
         rig.call(&["dlq", "replay", "--cause", "row", "--yes"]).assert_success();
-        crate::observe::value(&relay, "walpost_dead_letters_ended_total", &[("outcome", "returned")]) >= 4.0
+        crate::telemetry::value(&relay, "walpost_dead_letters_ended_total", &[("outcome", "returned")]) >= 4.0
     });
     let given_up = ["dlq", "drop", "--key", "dropped", "--cause", "row", "--state", "waiting,replay", "--yes"];
     rig.call(&given_up).assert_success();

@@ -9,7 +9,7 @@ use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::{Relay, Says, toml_string};
 
 use super::{Sign, assert_over, assert_seen, start_ready};
-use crate::observe::value;
+use crate::telemetry::value;
 use crate::rig::{LIMIT, Rig, WALPOST, eventually};
 
 /// What is seen of a store that takes nothing.

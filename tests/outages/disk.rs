@@ -5,7 +5,7 @@ use walpost_testkit::servers::{Kafka, SmallDisk, shared_postgres};
 
 use super::broker::UNACKNOWLEDGED;
 use super::{assert_over, assert_seen, start_ready};
-use crate::observe::value;
+use crate::telemetry::value;
 use crate::rig::{LIMIT, Rig, eventually};
 
 /// Enough for a broker with a few topics.

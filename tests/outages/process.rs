@@ -6,7 +6,7 @@ use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::Says;
 
 use super::{assert_over, start_ready};
-use crate::observe::{status, value};
+use crate::telemetry::{status, value};
 use crate::rig::{LIMIT, Rig, eventually, let_pass};
 
 /// Writers that leave some air.

@@ -7,7 +7,7 @@ use walpost_testkit::relay::toml_string;
 use walpost_testkit::servers::{shared_kafka, shared_postgres};
 
 use super::{LARGE, SMALL, insert_large, narrow, stop};
-use crate::observe::value;
+use crate::telemetry::value;
 use crate::rig::{Rig, eventually, processors};
 use crate::wording;
 

@@ -3,7 +3,7 @@
 use walpost_testkit::servers::shared_kafka;
 
 use super::{SMALL, count, stop};
-use crate::observe::value;
+use crate::telemetry::value;
 use crate::rig::{LIMIT, Rig, eventually};
 
 const TOPICS: usize = 10;

@@ -6,7 +6,7 @@ use super::{
     LARGE, count, delivered, insert_large, narrow, status_of, stop, wait_for_delivered, wait_for_open,
     wait_until_all_are_sent,
 };
-use crate::observe::{value, wait_until_ready, wait_until_unready};
+use crate::telemetry::{value, wait_until_ready, wait_until_unready};
 use crate::rig::{LIMIT, eventually};
 
 #[test]

@@ -4,7 +4,7 @@ use walpost_testkit::relay::Says;
 use walpost_testkit::servers::shared_kafka;
 
 use super::{stop, wait_for_open};
-use crate::observe::{value, wait_for_value, wait_until_ready, wait_until_unready};
+use crate::telemetry::{value, wait_for_value, wait_until_ready, wait_until_unready};
 use crate::rig::{LIMIT, Rig, eventually};
 use crate::wording;
 

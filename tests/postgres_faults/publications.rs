@@ -6,7 +6,7 @@ use walpost_testkit::relay::Says;
 
 use super::slots::{behind_its_back, dated, fill_and_go_on};
 use super::watched::{Watched, findings};
-use crate::observe::{value, wait_for_value, wait_until_ready};
+use crate::telemetry::{value, wait_for_value, wait_until_ready};
 use crate::rig::{LIMIT, Rig, eventually};
 use crate::wording;
 

@@ -8,7 +8,7 @@ use walpost_testkit::relay::{Says, toml_string};
 use walpost_testkit::servers::{PostgresEndpoint, shared_kafka, shared_postgres};
 
 use super::watched::{Watched, findings};
-use crate::observe::wait_until_ready;
+use crate::telemetry::wait_until_ready;
 use crate::rig::{LIMIT, Rig, eventually};
 use crate::security::{PASSWORD, guarded, guarded_postgres, reach};
 

@@ -9,7 +9,7 @@ use walpost_testkit::relay::{Ended, Relay, Says};
 use walpost_testkit::servers::{Postgres, Stop, shared_kafka, shared_postgres};
 
 use super::watched::{Sight, Watched, findings};
-use crate::observe::{value, wait_until_ready, wait_until_unready};
+use crate::telemetry::{value, wait_until_ready, wait_until_unready};
 use crate::rig::{LIMIT, Rig, eventually};
 use crate::wording;
 

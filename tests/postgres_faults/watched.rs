@@ -3,7 +3,7 @@
 use serde_json::Value;
 use walpost_testkit::relay::{Relay, Says};
 
-use crate::observe::{metrics, wait_for_value, wait_until_ready, wait_until_unready};
+use crate::telemetry::{metrics, wait_for_value, wait_until_ready, wait_until_unready};
 use crate::rig::{LIMIT, Rig, eventually};
 
 /// What is seen of a fault while it lasts.

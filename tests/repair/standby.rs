@@ -5,7 +5,7 @@ use walpost_testkit::relay::Relay;
 use walpost_testkit::servers::{Postgres, Stop, postgres_of, shared_kafka};
 
 use super::{publish_and_stop, tracking};
-use crate::observe::{assert_told, value, wait_until_ready};
+use crate::telemetry::{assert_told, value, wait_until_ready};
 use crate::rig::{LIMIT, Rig, eventually};
 use crate::wording;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use walpost_testkit::checker::Repeats;
 use walpost_testkit::servers::{Postgres, shared_kafka};
 
-use crate::observe::metrics;
+use crate::telemetry::metrics;
 use crate::rig::{LIMIT, Rig, eventually, let_pass, while_locked};
 
 #[test]

@@ -5,7 +5,7 @@ use walpost_testkit::relay::{Relay, toml_string};
 use walpost_testkit::servers::{Postgres, Stop, shared_kafka};
 
 use super::use_plain_role;
-use crate::observe::{readiness, value, wait_until_ready, wait_until_unready};
+use crate::telemetry::{readiness, value, wait_until_ready, wait_until_unready};
 use crate::rig::{LIMIT, Rig, eventually, let_pass};
 
 fn set_standby_names(rig: &Rig, names: &str) {

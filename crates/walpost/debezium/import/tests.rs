@@ -270,7 +270,7 @@ fn unsupported_option_that_changes_records_blocks_the_file() {
             "value.converter",
             "needs a schema registry",
         ),
-        (r#""key.converter":"com.acme.Mine""#, "key.converter", "no converter that is known here"),
+        (r#""key.converter":"com.acme.Mine""#, "key.converter", "unknown converter"),
         (
             r#""value.converter":"JsonConverter","value.converter.decimal.format":"ROMAN""#,
             "value.converter.decimal.format",

@@ -404,9 +404,9 @@ fn accepts_only_known_classes_with_or_without_package() {
 fn rejects_invalid_options_and_warns_about_unrelated_ones() {
     let cases = [
         ("JsonConverter", "schema.enable", "true", "did you mean \"schemas.enable\"?"),
-        ("JsonConverter", "schemas.enable", "yes", "\"yes\" is none of true, false"),
+        ("JsonConverter", "schemas.enable", "yes", "\"yes\" is not one of true, false"),
         ("JsonConverter", "schemas.cache.size", "many", "\"many\" is not an integer"),
-        ("JsonConverter", "decimal.format", "text", "\"text\" is none of BASE64, NUMERIC"),
+        ("JsonConverter", "decimal.format", "text", "\"text\" is not one of BASE64, NUMERIC"),
         ("StringConverter", "converter.encoding", "ISO-8859-1", "text is always published as UTF-8"),
     ];
     for (class, name, value, expected) in cases {

@@ -144,7 +144,7 @@ pub(super) const CASES: &[Case] = &[
             "table = 'public.\"OutboxEvents\"'",
             "sslmode = \"prefer\"",
             "\"table.fields.additional.placement\" = \"type:envelope:eventType, part:partition, traceId:header\"",
-            "DECIDE transforms.outbox.table.op.invalid.behavior = explode: \"explode\" is none of",
+            "DECIDE transforms.outbox.table.op.invalid.behavior = explode: \"explode\" is not one of",
         ],
         &["password_file"],
     ),
