@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use walpost_testkit::checker::Repeats;
 
-use crate::telemetry::wait_until_ready;
 use crate::rig::{LIMIT, Rig, eventually};
+use crate::telemetry::wait_until_ready;
 
 /// The code of a checkpoint store that refuses, or that holds what cannot be used.
 const REFUSED: i32 = 11;

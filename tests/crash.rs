@@ -8,9 +8,9 @@ use walpost_testkit::consumer::{Consumer, Received};
 use walpost_testkit::relay::Relay;
 use walpost_testkit::servers::shared_postgres;
 
-use crate::telemetry::wait_until_unready;
 use crate::rig::{LIMIT, Rig, breakable_kafka};
 use crate::security::{guarded_kafka, log_in};
+use crate::telemetry::wait_until_unready;
 
 /// Kills that have to count.
 const KILLS: usize = 20;

@@ -20,8 +20,8 @@ use walpost_testkit::consumer::{Consumer, Received};
 use walpost_testkit::relay::{Relay, Says};
 use walpost_testkit::servers::{KafkaEndpoint, kafka_tool, shared_kafka, shared_postgres};
 
-use crate::telemetry::{assert_told, value, wait_until_ready, wait_until_unready};
 use crate::rig::{LIMIT, PARTITIONS, Rig, breakable_kafka, eventually};
+use crate::telemetry::{assert_told, value, wait_until_ready, wait_until_unready};
 use crate::wording;
 
 /// Names of one test.

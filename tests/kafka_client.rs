@@ -7,9 +7,9 @@ use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::toml_string;
 use walpost_testkit::servers::{Certificates, Kafka, Scratch, shared_postgres};
 
-use crate::telemetry::{assert_told, value, wait_until_ready, wait_until_unready};
 use crate::rig::{LIMIT, Rig, breakable_kafka, eventually, let_pass};
 use crate::security::{guarded_kafka, log_in};
+use crate::telemetry::{assert_told, value, wait_until_ready, wait_until_unready};
 
 #[test]
 #[ignore = "slow: starts a broker that creates topics automatically"]

@@ -14,8 +14,8 @@ mod routes;
 
 use walpost_testkit::relay::Relay;
 
-use crate::telemetry::{assert_told, value, wait_for_status, wait_until_ready, wait_until_unready};
 use crate::rig::{Rig, eventually};
+use crate::telemetry::{assert_told, value, wait_for_status, wait_until_ready, wait_until_unready};
 
 /// Standing still so long with something owed, or with a sink that is away, is told. In milliseconds.
 const STALLED_AFTER: &str = "1000";

@@ -12,8 +12,8 @@ mod returned;
 use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::{Ended, Relay, Says};
 
-use crate::telemetry::{value, wait_for_value, wait_until_ready};
 use crate::rig::{LIMIT, Rig, eventually};
+use crate::telemetry::{value, wait_for_value, wait_until_ready};
 use crate::wording;
 
 /// What the topics of most tests take at first, and what they take once they are mended.

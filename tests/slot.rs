@@ -6,8 +6,8 @@ use walpost_testkit::checker::{Repeats, Truth};
 use walpost_testkit::relay::Relay;
 use walpost_testkit::servers::{Postgres, Stop, shared_kafka};
 
-use crate::telemetry::wait_until_ready;
 use crate::rig::{LIMIT, Rig, eventually};
+use crate::telemetry::wait_until_ready;
 use crate::wording;
 
 #[test]

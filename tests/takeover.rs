@@ -12,8 +12,8 @@ use walpost_testkit::relay::{Relay, Says, toml_string};
 use walpost_testkit::servers::{shared_kafka, shared_postgres};
 
 use crate::exactly_once;
-use crate::telemetry::{value, wait_for_value, wait_until_ready, wait_until_unready};
 use crate::rig::{LIMIT, Rig, breakable_kafka, eventually};
+use crate::telemetry::{value, wait_for_value, wait_until_ready, wait_until_unready};
 
 /// What is promised, on a machine that is in order.
 const PROMISE: Duration = Duration::from_secs(5);

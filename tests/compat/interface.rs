@@ -8,8 +8,8 @@ use serde_json::Value;
 use walpost::exit::Exit;
 
 use super::{releases, save};
-use crate::telemetry::{wait_for_status, wait_for_value, wait_until_ready};
 use crate::rig::{LIMIT, Rig, WALPOST};
+use crate::telemetry::{wait_for_status, wait_for_value, wait_until_ready};
 
 /// One line for each name, such as `flag dlq list --json`.
 type Names = BTreeSet<String>;

@@ -12,8 +12,8 @@ use walpost_testkit::relay::toml_string;
 use walpost_testkit::servers::shared_kafka;
 
 use super::{releases, save};
-use crate::telemetry::wait_for_value;
 use crate::rig::{LIMIT, Rig};
+use crate::telemetry::wait_for_value;
 
 /// A combination of stores. Together they cover every stored format.
 struct Stores {

@@ -7,8 +7,8 @@ use walpost_testkit::relay::Says;
 use walpost_testkit::servers::shared_kafka;
 
 use super::topic::{insert_large, narrow, open, stop, wait_for_open};
-use crate::telemetry::wait_until_ready;
 use crate::rig::{LIMIT, Rig, eventually};
+use crate::telemetry::wait_until_ready;
 use crate::wording;
 
 /// What makes the payloads large.

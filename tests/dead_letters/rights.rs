@@ -6,9 +6,9 @@ use walpost_testkit::relay::{Relay, Says, toml_string};
 use walpost_testkit::servers::{KafkaUser, Operation, Resource};
 
 use super::topic::{insert_large, narrow, open, stop, wait_for_open};
-use crate::telemetry::{assert_told, readiness, value, wait_until_ready, wait_until_unready};
 use crate::rig::{LIMIT, Rig, eventually};
 use crate::security::{guarded_kafka, log_in};
+use crate::telemetry::{assert_told, readiness, value, wait_until_ready, wait_until_unready};
 
 const PASSWORD: &str = "letter-pearl";
 

@@ -13,8 +13,8 @@ use walpost_testkit::relay::{Relay, Says, toml_string};
 use walpost_testkit::servers::{KafkaEndpoint, shared_kafka};
 
 use super::*;
-use crate::telemetry::{value, wait_for_value, wait_until_ready, wait_until_unready};
 use crate::rig::{LIMIT, Rig, breakable_kafka, eventually, let_pass};
+use crate::telemetry::{value, wait_for_value, wait_until_ready, wait_until_unready};
 use crate::wording;
 
 fn settings(kafka: &KafkaEndpoint) -> Settings {

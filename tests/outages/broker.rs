@@ -5,8 +5,8 @@ use walpost_testkit::relay::Says;
 use walpost_testkit::servers::{shared_kafka, shared_postgres};
 
 use super::{Sign, assert_over, assert_seen, start_ready};
-use crate::telemetry::{readiness, value, wait_for_value};
 use crate::rig::{LIMIT, Rig, breakable_kafka, eventually};
+use crate::telemetry::{readiness, value, wait_for_value};
 
 /// What is seen of a broker that is away while nothing is on its way to it.
 const AWAY: Sign<'_> = Sign {

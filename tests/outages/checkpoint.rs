@@ -9,8 +9,8 @@ use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::{Relay, Says, toml_string};
 
 use super::{Sign, assert_over, assert_seen, start_ready};
-use crate::telemetry::value;
 use crate::rig::{LIMIT, Rig, WALPOST, eventually};
+use crate::telemetry::value;
 
 /// What is seen of a store that takes nothing.
 const UNSAVED: Sign<'_> = Sign {

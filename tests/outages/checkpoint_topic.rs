@@ -7,9 +7,9 @@ use walpost_testkit::servers::{KafkaEndpoint, KafkaUser, Operation, Resource, sh
 
 use super::{Figure, Sign, assert_over, assert_seen, start_ready};
 use crate::exactly_once::{self, assert_exactly_once};
-use crate::telemetry::wait_until_unready;
 use crate::rig::{LIMIT, Rig, eventually};
 use crate::security::{guarded_kafka, log_in};
+use crate::telemetry::wait_until_unready;
 use crate::wording;
 
 const PASSWORD: &str = "checkpoint-pearl";

@@ -8,8 +8,8 @@ use walpost_testkit::servers::shared_postgres;
 
 use super::{Sign, assert_over, assert_seen, start_ready, start_ready_with};
 use crate::exactly_once;
-use crate::telemetry::{readiness, value};
 use crate::rig::{BreakableKafka, LIMIT, Rig, breakable_kafka, eventually};
+use crate::telemetry::{readiness, value};
 
 /// What is seen when records are on their way and nothing comes back.
 const UNACKNOWLEDGED: Sign<'_> = Sign {

@@ -6,8 +6,8 @@ use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::Says;
 
 use super::{assert_over, start_ready};
-use crate::telemetry::{status, value};
 use crate::rig::{LIMIT, Rig, eventually, let_pass};
+use crate::telemetry::{status, value};
 
 /// Writers that leave some air.
 const PAUSE: Duration = Duration::from_millis(5);

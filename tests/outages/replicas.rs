@@ -6,8 +6,8 @@ use walpost_testkit::servers::{Kafka, shared_postgres};
 
 use super::broker::UNACKNOWLEDGED;
 use super::{assert_over, assert_seen, start_ready};
-use crate::telemetry::{value, wait_for_value};
 use crate::rig::{LIMIT, PARTITIONS, Rig, breakable_kafka};
+use crate::telemetry::{value, wait_for_value};
 
 #[test]
 #[ignore = "slow: starts its own broker"]

@@ -5,9 +5,9 @@ use walpost_testkit::relay::Relay;
 use walpost_testkit::servers::{KafkaUser, Operation, Resource, Right, shared_kafka, shared_postgres};
 
 use super::{Figure, STALLED_AFTER, Sign, assert_over, assert_seen, start_ready};
-use crate::telemetry::{status, value, wait_until_unready};
 use crate::rig::{LIMIT, PARTITIONS, Rig, eventually};
 use crate::security::{guarded_kafka, log_in};
+use crate::telemetry::{status, value, wait_until_unready};
 use crate::{exactly_once, wording};
 
 const PASSWORD: &str = "first-pearl";

@@ -7,8 +7,8 @@ use walpost_testkit::relay::toml_string;
 use walpost_testkit::servers::{shared_kafka, shared_postgres};
 
 use super::{LARGE, SMALL, insert_large, narrow, stop};
-use crate::telemetry::value;
 use crate::rig::{Rig, eventually, processors};
+use crate::telemetry::value;
 use crate::wording;
 
 /// Rows of one key, a transaction each, until somebody lays the pen down. Between two is less time than it takes to store a letter, find it and

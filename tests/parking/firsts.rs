@@ -3,8 +3,8 @@
 use walpost_testkit::servers::shared_kafka;
 
 use super::{SMALL, count, stop};
-use crate::telemetry::value;
 use crate::rig::{LIMIT, Rig, eventually};
+use crate::telemetry::value;
 
 const TOPICS: usize = 10;
 const ROWS: usize = 6;

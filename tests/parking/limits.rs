@@ -6,8 +6,8 @@ use super::{
     LARGE, count, delivered, insert_large, narrow, status_of, stop, wait_for_delivered, wait_for_open,
     wait_until_all_are_sent,
 };
-use crate::telemetry::{value, wait_until_ready, wait_until_unready};
 use crate::rig::{LIMIT, eventually};
+use crate::telemetry::{value, wait_until_ready, wait_until_unready};
 
 #[test]
 fn beyond_the_flood_limit_the_relay_holds_and_says_so_until_a_letter_is_dropped() {

@@ -4,8 +4,8 @@ use walpost_testkit::relay::Says;
 use walpost_testkit::servers::shared_kafka;
 
 use super::{stop, wait_for_open};
-use crate::telemetry::{value, wait_for_value, wait_until_ready, wait_until_unready};
 use crate::rig::{LIMIT, Rig, eventually};
+use crate::telemetry::{value, wait_for_value, wait_until_ready, wait_until_unready};
 use crate::wording;
 
 /// Four outboxes of one relay: no topic, no text for the key, no such partition, and one without a fault.

@@ -6,8 +6,8 @@ use std::time::Duration;
 use walpost_testkit::checker::Repeats;
 
 use super::{LARGE, SMALL, count, delivered, insert_large, narrow, stop, wait_for_delivered, wait_for_open};
-use crate::telemetry::{assert_told, value, wait_until_ready, wait_until_unready};
 use crate::rig::{LIMIT, Rig, eventually, let_pass, while_locked};
+use crate::telemetry::{assert_told, value, wait_until_ready, wait_until_unready};
 use crate::wording;
 
 /// How often the relay is killed in each part.

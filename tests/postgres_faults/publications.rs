@@ -6,8 +6,8 @@ use walpost_testkit::relay::Says;
 
 use super::slots::{behind_its_back, dated, fill_and_go_on};
 use super::watched::{Watched, findings};
-use crate::telemetry::{value, wait_for_value, wait_until_ready};
 use crate::rig::{LIMIT, Rig, eventually};
+use crate::telemetry::{value, wait_for_value, wait_until_ready};
 use crate::wording;
 
 /// Whether the server ends the stream at a publication that was not there when a row was committed. 18 passes over the row.

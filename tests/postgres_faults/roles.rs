@@ -8,9 +8,9 @@ use walpost_testkit::relay::{Says, toml_string};
 use walpost_testkit::servers::{PostgresEndpoint, shared_kafka, shared_postgres};
 
 use super::watched::{Watched, findings};
-use crate::telemetry::wait_until_ready;
 use crate::rig::{LIMIT, Rig, eventually};
 use crate::security::{PASSWORD, guarded, guarded_postgres, reach};
+use crate::telemetry::wait_until_ready;
 
 /// Has the relay come as a role with no more than it needs.
 pub(super) fn act_as(rig: &mut Rig, role: &str, password: Option<&str>) {

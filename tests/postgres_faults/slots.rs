@@ -9,8 +9,8 @@ use walpost_testkit::relay::{Ended, Relay, Says};
 use walpost_testkit::servers::{Postgres, Stop, shared_kafka, shared_postgres};
 
 use super::watched::{Sight, Watched, findings};
-use crate::telemetry::{value, wait_until_ready, wait_until_unready};
 use crate::rig::{LIMIT, Rig, eventually};
+use crate::telemetry::{value, wait_until_ready, wait_until_unready};
 use crate::wording;
 
 /// A relay on an outbox that tells when its rows were made.

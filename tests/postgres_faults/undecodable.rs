@@ -7,8 +7,8 @@ use walpost_testkit::servers::{shared_kafka, shared_postgres};
 
 use super::publications::has_filters_and_schemas;
 use super::slots::{fill, fill_and_go_on};
-use crate::telemetry::wait_until_ready;
 use crate::rig::{LIMIT, Rig};
+use crate::telemetry::wait_until_ready;
 use crate::wording;
 
 /// A relay on an outbox in a database of this encoding.

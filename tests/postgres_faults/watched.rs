@@ -3,8 +3,8 @@
 use serde_json::Value;
 use walpost_testkit::relay::{Relay, Says};
 
-use crate::telemetry::{metrics, wait_for_value, wait_until_ready, wait_until_unready};
 use crate::rig::{LIMIT, Rig, eventually};
+use crate::telemetry::{metrics, wait_for_value, wait_until_ready, wait_until_unready};
 
 /// What is seen of a fault while it lasts.
 pub(super) struct Sight {

@@ -5,8 +5,8 @@ use walpost_testkit::relay::Relay;
 use walpost_testkit::servers::{Postgres, Stop, postgres_of, shared_kafka};
 
 use super::{publish_and_stop, tracking};
-use crate::telemetry::{assert_told, value, wait_until_ready};
 use crate::rig::{LIMIT, Rig, eventually};
+use crate::telemetry::{assert_told, value, wait_until_ready};
 use crate::wording;
 
 /// Rows that are committed and not published, and then the primary is gone for good. The relay waits for a primary, or is killed.

@@ -5,8 +5,8 @@ use std::time::Duration;
 use walpost_testkit::checker::Repeats;
 use walpost_testkit::servers::{Postgres, shared_kafka};
 
-use crate::telemetry::metrics;
 use crate::rig::{LIMIT, Rig, eventually, let_pass, while_locked};
+use crate::telemetry::metrics;
 
 #[test]
 fn relay_keeps_a_silent_walsender_that_waits_for_a_lock() {

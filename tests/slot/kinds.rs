@@ -4,8 +4,8 @@ use walpost_testkit::checker::Repeats;
 use walpost_testkit::servers::{Postgres, shared_kafka};
 
 use super::assert_refused;
-use crate::telemetry::{wait_until_ready, wait_until_unready};
 use crate::rig::{LIMIT, Rig, eventually, while_locked};
+use crate::telemetry::{wait_until_ready, wait_until_unready};
 
 /// What ends a start with this code has to be said by `walpost status` too.
 #[track_caller]

@@ -17,7 +17,7 @@ pub use offsets::Offsets;
 use super::Outcome;
 use crate::config::{self, Process, Settings};
 use crate::debezium::import::connector::Imported;
-use crate::debezium::import::given::Everything;
+use crate::debezium::import::given::InputFiles;
 pub use crate::debezium::import::version::Version;
 use crate::debezium::import::{connector, given};
 use crate::exit::{CommandError, Exit};
@@ -128,8 +128,8 @@ fn generated_settings(imported: &Imported) -> Result<Settings, CommandError> {
     Ok(loaded.settings)
 }
 
-fn read(files: &[PathBuf]) -> Result<Everything, CommandError> {
-    let mut everything = Everything::default();
+fn read(files: &[PathBuf]) -> Result<InputFiles, CommandError> {
+    let mut everything = InputFiles::default();
     for path in files {
         let name = input::shown(path);
         let refused = |reason: String| {

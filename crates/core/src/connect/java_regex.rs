@@ -30,7 +30,7 @@ pub(crate) use replacement::Replacement;
 
 /// Why a pattern or replacement string is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Refusal {
+pub(crate) enum RegexError {
     /// An error at one position.
     #[error("at character {position}, {message}")]
     At {
@@ -44,7 +44,7 @@ pub(crate) enum Refusal {
     Compile(String),
 }
 
-impl Refusal {
+impl RegexError {
     fn at(position: usize, message: impl Into<String>) -> Self {
         Self::At { position, message: message.into() }
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::options::{DEFAULT_REGEX, Options};
-use crate::connect::java_regex::{Pattern, Refusal, Replacement, StepLimit};
+use crate::connect::java_regex::{Pattern, RegexError, Replacement, StepLimit};
 use crate::util::options::OptionError;
 
 /// Kafka's maximum length for a topic name (`org.apache.kafka.common.internals.Topic`).
@@ -118,7 +118,7 @@ impl Routes {
     }
 }
 
-fn invalid_option_message(text: &str, refusal: &Refusal) -> String {
+fn invalid_option_message(text: &str, refusal: &RegexError) -> String {
     format!("cannot use \"{text}\": {refusal}")
 }
 

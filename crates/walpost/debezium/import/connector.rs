@@ -2,7 +2,7 @@
 
 use super::converters::{self, Worker};
 use super::draft::{Draft, Heading};
-use super::given::{Connector, Everything, Runtime};
+use super::given::{Connector, InputFiles, Runtime};
 use super::manifest::STRIMZI_SECURITY;
 use super::option_map::OptionMap;
 use super::outboxes::Plan;
@@ -51,7 +51,7 @@ impl Imported {
 /// The connector is not a PostgreSQL connector, or has no outbox event router.
 pub(crate) fn import(
     connector: &Connector,
-    everything: &Everything,
+    everything: &InputFiles,
     version: Option<Version>,
 ) -> Result<Imported, String> {
     let mut options = connector.options.clone();
@@ -105,7 +105,7 @@ fn detect_version(options: &OptionMap, requested: Option<Version>) -> (Version, 
 }
 
 /// Returns the comments at the top of the file.
-fn header(connector: &Connector, everything: &Everything, version: Version, version_reason: &str) -> Vec<String> {
+fn header(connector: &Connector, everything: &InputFiles, version: Version, version_reason: &str) -> Vec<String> {
     let source = match connector.runtime {
         Runtime::Connect => format!("connector {:?} in {}", connector.name, connector.file),
         Runtime::Server => format!("Debezium Server's {}", connector.file),

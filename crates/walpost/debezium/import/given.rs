@@ -53,7 +53,7 @@ pub(crate) fn decoded(bytes: Vec<u8>) -> Result<String, String> {
 
 /// The connectors and workers from all input files.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Everything {
+pub(crate) struct InputFiles {
     pub(crate) connectors: Vec<Connector>,
     /// The merged options of all worker files.
     pub(super) worker: OptionMap,
@@ -61,7 +61,7 @@ pub(crate) struct Everything {
     pub(super) worker_files: Vec<String>,
 }
 
-impl Everything {
+impl InputFiles {
     /// Adds the connectors and workers in a file.
     ///
     /// # Errors
@@ -266,8 +266,8 @@ fn converter_of(format: &str) -> Option<&'static str> {
 mod tests {
     use super::*;
 
-    fn read(text: &str) -> Result<Everything, String> {
-        let mut everything = Everything::default();
+    fn read(text: &str) -> Result<InputFiles, String> {
+        let mut everything = InputFiles::default();
         everything.read("f", text).map(|()| everything)
     }
 

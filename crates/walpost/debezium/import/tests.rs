@@ -6,7 +6,7 @@ mod formats;
 use cases::CASES;
 
 use super::connector::{self, Imported};
-use super::given::Everything;
+use super::given::InputFiles;
 use super::version::Version;
 use crate::config::fake::Fake;
 use crate::config::{self, Finding};
@@ -31,8 +31,8 @@ const SAMPLES: &[(&str, &str)] = samples![
     "worker.properties",
 ];
 
-fn read(files: &[&str]) -> Everything {
-    let mut everything = Everything::default();
+fn read(files: &[&str]) -> InputFiles {
+    let mut everything = InputFiles::default();
     for file in files {
         let (_, text) = SAMPLES.iter().find(|(name, _)| name == file).unwrap();
         everything.read(file, text).unwrap();
@@ -82,7 +82,7 @@ fn assert_valid(imported: &Imported) {
 }
 
 fn import_json(options: &str) -> Imported {
-    let mut everything = Everything::default();
+    let mut everything = InputFiles::default();
     let text = format!(
         r#"{{"connector.class":"PostgresConnector","database.hostname":"db","database.user":"u","database.dbname":"app","plugin.name":"pgoutput",
              "table.include.list":"public.outbox","transforms":"outbox","producer.override.bootstrap.servers":"k:9092",
@@ -188,7 +188,7 @@ fn rejects_non_outbox_connectors() {
     let refused =
         everything.connectors.iter().find_map(|connector| connector::import(connector, &everything, None).err());
     assert!(refused.unwrap().contains("MySqlConnector"));
-    let mut everything = Everything::default();
+    let mut everything = InputFiles::default();
     everything.read("f", r#"{"connector.class":"PostgresConnector","transforms":"x"}"#).unwrap();
     let refused = connector::import(&everything.connectors[0], &everything, None).unwrap_err();
     assert!(refused.contains("EventRouter"), "{refused}");
@@ -250,7 +250,7 @@ fn unsupported_transformation_is_listed_with_its_note() {
                  "table.include.list":"public.outbox","database.hostname":"db","database.user":"u","database.dbname":"app",
                  "transforms.o.type":"io.debezium.transforms.outbox.EventRouter"}}"#
         );
-        let mut everything = Everything::default();
+        let mut everything = InputFiles::default();
         everything.read("f", &text).unwrap();
         let imported = connector::import(&everything.connectors[0], &everything, None).unwrap();
         let unwrapped = imported.toml.replace("\n#   ", " ").replace("\n# ", " ");

@@ -3,14 +3,14 @@
 //! The grammar follows Java's parser, including its quirks: a leading `]` is a literal, a class is the union of its
 //! members, and everything from `&&` to the next bracket is one operand, including any further `&&`.
 
-use super::Refusal;
+use super::RegexError;
 use super::escape::Escape;
 use super::pattern::{Translator, is_whitespace};
 use super::set::Set;
 
 impl Translator {
     /// Parses a class from `[` through the matching `]`.
-    pub(super) fn bracket(&mut self) -> Result<Set, Refusal> {
+    pub(super) fn bracket(&mut self) -> Result<Set, RegexError> {
         let start = self.cursor.position();
         self.cursor.skip(1);
         let negated = self.cursor.take("^");
@@ -20,7 +20,7 @@ impl Translator {
     }
 
     /// Parses members up to the closing `]`, without consuming it.
-    fn members(&mut self, start: usize) -> Result<Set, Refusal> {
+    fn members(&mut self, start: usize) -> Result<Set, RegexError> {
         let mut all: Option<Set> = None;
         loop {
             let member = match self.cursor.special(0) {
@@ -35,7 +35,7 @@ impl Translator {
                     continue;
                 }
                 _ if self.cursor.token(0).is_none() => {
-                    return Err(Refusal::at(start, "the character class is not closed"));
+                    return Err(RegexError::at(start, "the character class is not closed"));
                 }
                 _ => self.range()?,
             };
@@ -44,7 +44,7 @@ impl Translator {
     }
 
     /// Parses the right operand of `&&`. Only `]` or another `&&` may follow it.
-    fn right_operand(&mut self, start: usize) -> Result<Set, Refusal> {
+    fn right_operand(&mut self, start: usize) -> Result<Set, RegexError> {
         let position = self.cursor.position();
         self.cursor.skip(2);
         let mut all: Option<Set> = None;
@@ -56,13 +56,13 @@ impl Translator {
             all = Some(all.map_or(member.clone(), |set| set.union(&member)));
         }
         if self.cursor.starts_with("]") || self.cursor.starts_with("&&") {
-            return all.ok_or_else(|| Refusal::at(position, "\"&&\" has no right operand"));
+            return all.ok_or_else(|| RegexError::at(position, "\"&&\" has no right operand"));
         }
         Err(self.cursor.error("a single \"&\" cannot follow \"&&\"; escape it as \\&"))
     }
 
     /// Parses a character, a range, or an escape for a set of characters.
-    fn range(&mut self) -> Result<Set, Refusal> {
+    fn range(&mut self) -> Result<Set, RegexError> {
         let position = self.cursor.position();
         let from = match self.class_character()? {
             Escape::Char(ch) => ch,
@@ -77,12 +77,12 @@ impl Translator {
         self.cursor.skip(1);
         match self.class_character()? {
             Escape::Char(to) if from <= to => self.set_of(from, to, position),
-            Escape::Char(_) => Err(Refusal::at(position, "the range ends before it begins")),
-            Escape::Set(_) => Err(Refusal::at(position, "the end of the range is not a single character")),
+            Escape::Char(_) => Err(RegexError::at(position, "the range ends before it begins")),
+            Escape::Set(_) => Err(RegexError::at(position, "the end of the range is not a single character")),
         }
     }
 
-    fn class_character(&mut self) -> Result<Escape, Refusal> {
+    fn class_character(&mut self) -> Result<Escape, RegexError> {
         match self.cursor.special(0) {
             // At the start of a range, Java still reads `\v` as a vertical tab, its meaning before it became a class.
             Some('\\') if self.cursor.special(1) == Some('v') && self.cursor.special(2) == Some('-') => {

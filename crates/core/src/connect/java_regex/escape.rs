@@ -1,6 +1,6 @@
 //! Backslash escapes: characters, predefined classes, boundaries and backreferences.
 
-use super::Refusal;
+use super::RegexError;
 use super::pattern::{Atom, Kind, Part, Translator, text_end};
 use super::set::{DIGITS, HORIZONTAL, SPACE, Set, VERTICAL, WORD};
 
@@ -19,7 +19,7 @@ pub(super) enum Escape {
 
 impl Translator {
     /// Parses an escape outside a character class.
-    pub(super) fn escaped_atom(&mut self) -> Result<Atom, Refusal> {
+    pub(super) fn escaped_atom(&mut self) -> Result<Atom, RegexError> {
         let position = self.cursor.position();
         let atom = match self.cursor.special(1) {
             Some('1'..='9') => return self.back_reference(),
@@ -56,7 +56,7 @@ impl Translator {
 
     /// Parses a backreference such as `\1`. Java consumes another digit only if a group with the resulting number has
     /// been opened.
-    fn back_reference(&mut self) -> Result<Atom, Refusal> {
+    fn back_reference(&mut self) -> Result<Atom, RegexError> {
         let position = self.cursor.position();
         self.cursor.skip(1);
         let mut number = 0;
@@ -71,31 +71,31 @@ impl Translator {
         self.reference_to(number, position)
     }
 
-    fn named_back_reference(&mut self) -> Result<Atom, Refusal> {
+    fn named_back_reference(&mut self) -> Result<Atom, RegexError> {
         let position = self.cursor.position();
         self.cursor.skip(2);
         if !self.cursor.take("<") {
-            return Err(Refusal::at(position, r"\k is not followed by <name>"));
+            return Err(RegexError::at(position, r"\k is not followed by <name>"));
         }
         let name = self.group_name()?;
         match self.groups.named.get(&name).copied() {
             Some(number) => self.reference_to(number, position),
-            None => Err(Refusal::at(position, format!("no earlier group is named \"{name}\""))),
+            None => Err(RegexError::at(position, format!("no earlier group is named \"{name}\""))),
         }
     }
 
-    fn reference_to(&self, number: usize, position: usize) -> Result<Atom, Refusal> {
+    fn reference_to(&self, number: usize, position: usize) -> Result<Atom, RegexError> {
         if self.flags.case_insensitive {
-            return Err(Refusal::at(position, "a backreference under (?i) cannot be translated"));
+            return Err(RegexError::at(position, "a backreference under (?i) cannot be translated"));
         }
         if self.lookbehind_depth > 0 {
-            return Err(Refusal::at(
+            return Err(RegexError::at(
                 position,
                 "a lookbehind cannot contain a backreference, because its length is unbounded",
             ));
         }
         if !self.groups.closed.contains(&number) {
-            return Err(Refusal::at(
+            return Err(RegexError::at(
                 position,
                 format!("the backreference to group {number} comes before the end of that group"),
             ));
@@ -104,11 +104,11 @@ impl Translator {
     }
 
     /// Parses an escape for a character or a set of characters.
-    pub(super) fn escape(&mut self) -> Result<Escape, Refusal> {
+    pub(super) fn escape(&mut self) -> Result<Escape, RegexError> {
         let position = self.cursor.position();
         self.cursor.skip(1);
         let Some(token) = self.cursor.advance() else {
-            return Err(Refusal::at(position, "the trailing backslash escapes nothing"));
+            return Err(RegexError::at(position, "the trailing backslash escapes nothing"));
         };
         Ok(match token.ch {
             'd' | 'D' | 'h' | 'H' | 's' | 'S' | 'v' | 'V' | 'w' | 'W' => Escape::Set(self.predefined(token.ch)),
@@ -124,10 +124,10 @@ impl Translator {
             'x' => Escape::Char(self.hexadecimal(position)?),
             'u' => Escape::Char(self.utf16(position)?),
             'X' | 'N' => {
-                return Err(Refusal::at(position, format!("\\{} cannot be translated", token.ch)));
+                return Err(RegexError::at(position, format!("\\{} cannot be translated", token.ch)));
             }
             ch if ch.is_ascii_alphanumeric() => {
-                return Err(Refusal::at(position, format!("\\{ch} is not a valid Java escape in this position")));
+                return Err(RegexError::at(position, format!("\\{ch} is not a valid Java escape in this position")));
             }
             ch => Escape::Char(ch),
         })
@@ -148,24 +148,24 @@ impl Translator {
     }
 
     /// Parses `\cX`, which is any ASCII character `X` with bit 6 flipped.
-    fn control(&mut self) -> Result<char, Refusal> {
+    fn control(&mut self) -> Result<char, RegexError> {
         let error = self.cursor.error(r"\c is not followed by an ASCII character");
         let token = self.cursor.advance().filter(|token| token.ch.is_ascii());
         token.and_then(|token| char::from_u32(u32::from(token.ch) ^ 64)).ok_or(error)
     }
 
     /// Parses `\0n`, `\0nn` or `\0mnn`, where `m` is at most 3.
-    fn octal(&mut self, position: usize) -> Result<char, Refusal> {
+    fn octal(&mut self, position: usize) -> Result<char, RegexError> {
         let longest = if matches!(self.cursor.special(0), Some('0'..='3')) { 3 } else { 2 };
         let digits: String =
             (0..longest).map_while(|ahead| self.cursor.special(ahead).filter(|ch| ch.is_digit(8))).collect();
         self.cursor.skip(digits.len());
         let value = u32::from_str_radix(&digits, 8).ok();
-        value.and_then(char::from_u32).ok_or_else(|| Refusal::at(position, r"\0 is not followed by an octal number"))
+        value.and_then(char::from_u32).ok_or_else(|| RegexError::at(position, r"\0 is not followed by an octal number"))
     }
 
     /// Parses `\xhh` or `\x{h…}`.
-    fn hexadecimal(&mut self, position: usize) -> Result<char, Refusal> {
+    fn hexadecimal(&mut self, position: usize) -> Result<char, RegexError> {
         let is_hex = |ch: char| ch.is_ascii_hexdigit();
         let digits = if self.cursor.take("{") {
             let digits = self.cursor.take_while(is_hex);
@@ -175,14 +175,14 @@ impl Translator {
         };
         let value = u32::from_str_radix(&digits, 16).ok();
         value.and_then(char::from_u32).ok_or_else(|| {
-            Refusal::at(position, r"\x is not followed by two hexadecimal digits or by a valid code point in {h…h}")
+            RegexError::at(position, r"\x is not followed by two hexadecimal digits or by a valid code point in {h…h}")
         })
     }
 
     /// Parses `\uhhhh`, or two such escapes that form a surrogate pair.
-    fn utf16(&mut self, position: usize) -> Result<char, Refusal> {
+    fn utf16(&mut self, position: usize) -> Result<char, RegexError> {
         let first = u16::from_str_radix(&self.hex_digits(4), 16).ok();
-        let first = first.ok_or_else(|| Refusal::at(position, r"\u is not followed by four hexadecimal digits"))?;
+        let first = first.ok_or_else(|| RegexError::at(position, r"\u is not followed by four hexadecimal digits"))?;
         let mut units = vec![first];
         if (0xD800..0xDC00).contains(&first) && self.cursor.take("\\u") {
             units.extend(u16::from_str_radix(&self.hex_digits(4), 16).ok());
@@ -190,7 +190,7 @@ impl Translator {
         let decoded: Result<Vec<char>, _> = char::decode_utf16(units).collect();
         match decoded.as_deref() {
             Ok([ch]) => Ok(*ch),
-            _ => Err(Refusal::at(position, "the escape is an unpaired surrogate, which UTF-8 text cannot contain")),
+            _ => Err(RegexError::at(position, "the escape is an unpaired surrogate, which UTF-8 text cannot contain")),
         }
     }
 

@@ -1,13 +1,13 @@
 //! Groups: capturing, named, atomic, lookaround, and inline flags (`(?idmsuxU-idmsuxU)`).
 
-use super::Refusal;
+use super::RegexError;
 use super::flags::Flags;
 use super::pattern::{Atom, Kind, Part, Translator};
 
 impl Translator {
     /// Parses a group from `(` through the matching `)`. Returns `None` for a group that only sets flags, which then
     /// apply until the enclosing group ends.
-    pub(super) fn group(&mut self) -> Result<Option<Atom>, Refusal> {
+    pub(super) fn group(&mut self) -> Result<Option<Atom>, RegexError> {
         let start = self.cursor.position();
         let outer = self.flags;
         self.cursor.skip(1);
@@ -38,7 +38,7 @@ impl Translator {
         let inner = self.nested(Self::alternatives)?;
         self.lookbehind_depth -= lookbehind;
         if !self.cursor.take(")") {
-            return Err(Refusal::at(start, "the group is not closed"));
+            return Err(RegexError::at(start, "the group is not closed"));
         }
         if open == "(" {
             self.groups.closed.push(number);
@@ -59,28 +59,28 @@ impl Translator {
         "("
     }
 
-    fn open_named(&mut self) -> Result<&'static str, Refusal> {
+    fn open_named(&mut self) -> Result<&'static str, RegexError> {
         let position = self.cursor.position();
         let name = self.group_name()?;
         let open = self.open_capture();
         match self.groups.named.insert(name.clone(), self.groups.opened) {
             None => Ok(open),
-            Some(_) => Err(Refusal::at(position, format!("the group name \"{name}\" is already in use"))),
+            Some(_) => Err(RegexError::at(position, format!("the group name \"{name}\" is already in use"))),
         }
     }
 
     /// Parses a group name and the closing `>`.
-    pub(super) fn group_name(&mut self) -> Result<String, Refusal> {
+    pub(super) fn group_name(&mut self) -> Result<String, RegexError> {
         let position = self.cursor.position();
         let name = self.cursor.take_while(|ch| ch.is_ascii_alphanumeric());
         if !name.starts_with(|first: char| first.is_ascii_alphabetic()) || !self.cursor.take(">") {
             let message = "a group name must match [a-zA-Z][a-zA-Z0-9]* and end with \">\"";
-            return Err(Refusal::at(position, message));
+            return Err(RegexError::at(position, message));
         }
         Ok(name)
     }
 
-    fn inline_flags(&mut self) -> Result<(), Refusal> {
+    fn inline_flags(&mut self) -> Result<(), RegexError> {
         let mut on = true;
         while let Some(flag) = self.cursor.special(0) {
             let Flags { case_insensitive, multiline, dot_all, unix_lines, .. } = &mut self.flags;

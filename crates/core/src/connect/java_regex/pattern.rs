@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use fancy_regex::{Captures, Regex, RegexBuilder};
 
-use super::Refusal;
+use super::RegexError;
 use super::flags::Flags;
 use super::set::{LINE_TERMINATORS, Set};
 use super::source::Cursor;
@@ -34,7 +34,7 @@ impl Pattern {
     ///
     /// # Errors
     /// Fails if Java would reject the pattern or it cannot be translated exactly.
-    pub(crate) fn new(pattern: &str) -> Result<Self, Refusal> {
+    pub(crate) fn new(pattern: &str) -> Result<Self, RegexError> {
         let (translation, groups) = translate(pattern)?;
         let anchored = compile(&format!("\\A(?:{translation})\\z"))?;
         Ok(Self { anchored, unanchored: compile(&translation)?, groups })
@@ -64,9 +64,9 @@ impl Pattern {
 /// Compiles a translated pattern. The engine's error messages are replaced, because they refer to the translation. Its
 /// optimizer is disabled, because as of 0.20.2 it merges nested repetitions that differ, so that `(\S+?)*` matches only
 /// one character.
-fn compile(translation: &str) -> Result<Regex, Refusal> {
+fn compile(translation: &str) -> Result<Regex, RegexError> {
     RegexBuilder::new(translation).optimize(false).backtrack_limit(STEP_LIMIT).build().map_err(|error| {
-        Refusal::Compile(match error {
+        RegexError::Compile(match error {
             fancy_regex::Error::CompileError(error) => match *error {
                 fancy_regex::CompileError::InnerError(_) | fancy_regex::CompileError::PatternTooComplex => {
                     "the pattern is too large once its repetitions are expanded".to_owned()
@@ -144,7 +144,7 @@ pub(super) struct Translator {
 }
 
 /// Returns the pattern in the engine's syntax, and its groups.
-fn translate(pattern: &str) -> Result<(String, Groups), Refusal> {
+fn translate(pattern: &str) -> Result<(String, Groups), RegexError> {
     let mut translator = Translator {
         cursor: Cursor::new(pattern),
         flags: Flags::default(),
@@ -161,7 +161,7 @@ fn translate(pattern: &str) -> Result<(String, Groups), Refusal> {
 
 impl Translator {
     /// Parses alternatives up to the end of the current group.
-    pub(super) fn alternatives(&mut self) -> Result<Part, Refusal> {
+    pub(super) fn alternatives(&mut self) -> Result<Part, RegexError> {
         let mut all = self.sequence()?;
         while self.cursor.take("|") {
             let next = self.sequence()?;
@@ -172,7 +172,7 @@ impl Translator {
         Ok(all)
     }
 
-    fn sequence(&mut self) -> Result<Part, Refusal> {
+    fn sequence(&mut self) -> Result<Part, RegexError> {
         let mut all = Part { text: String::new(), can_be_empty: true };
         loop {
             self.skip_comments();
@@ -189,7 +189,7 @@ impl Translator {
     }
 
     /// Parses an atom. Returns `None` for a group that only sets flags.
-    fn atom(&mut self) -> Result<Option<Atom>, Refusal> {
+    fn atom(&mut self) -> Result<Option<Atom>, RegexError> {
         let position = self.cursor.position();
         Ok(Some(match self.cursor.special(0) {
             Some('(') => return self.group(),
@@ -224,9 +224,9 @@ impl Translator {
     }
 
     /// Returns the set for a character range under the current flags.
-    pub(super) fn set_of(&self, from: char, to: char, position: usize) -> Result<Set, Refusal> {
+    pub(super) fn set_of(&self, from: char, to: char, position: usize) -> Result<Set, RegexError> {
         Set::of_range(from, to, self.flags).ok_or_else(|| {
-            Refusal::at(position, "case folding of non-ASCII characters under (?iu) cannot be translated")
+            RegexError::at(position, "case folding of non-ASCII characters under (?iu) cannot be translated")
         })
     }
 
@@ -236,22 +236,22 @@ impl Translator {
     /// Java does not backtrack into a completed iteration of a possessive quantifier, even to reach the minimum count.
     /// The same is true of a repeated `\R`. What Java captures in an empty iteration is unspecified, so such patterns
     /// are rejected.
-    fn quantified(&mut self, atom: Atom, groups_before: usize) -> Result<Part, Refusal> {
+    fn quantified(&mut self, atom: Atom, groups_before: usize) -> Result<Part, RegexError> {
         self.skip_comments();
         let position = self.cursor.position();
         let Some((at_least, at_most)) = self.quantifier()? else { return Ok(atom.part) };
         if atom.kind == Kind::ZeroWidth {
-            return Err(Refusal::at(position, "a quantifier on a zero-width assertion cannot be translated"));
+            return Err(RegexError::at(position, "a quantifier on a zero-width assertion cannot be translated"));
         }
         if self.lookbehind_depth > 0 && at_most.is_none() {
-            return Err(Refusal::at(
+            return Err(RegexError::at(
                 position,
                 "a lookbehind cannot contain an unbounded repetition; give it an upper bound",
             ));
         }
         let captures = self.groups.opened > groups_before;
         if captures && atom.part.can_be_empty && at_most != Some(1) {
-            return Err(Refusal::at(position, "a repeated capturing group that can be empty cannot be translated"));
+            return Err(RegexError::at(position, "a repeated capturing group that can be empty cannot be translated"));
         }
         self.skip_comments();
         let mode = self.cursor.take_if(|ch| matches!(ch, '?' | '+'));
@@ -270,7 +270,7 @@ impl Translator {
     }
 
     /// Parses a quantifier and returns its minimum count and, if it is bounded, its maximum count.
-    fn quantifier(&mut self) -> Result<Option<(u32, Option<u32>)>, Refusal> {
+    fn quantifier(&mut self) -> Result<Option<(u32, Option<u32>)>, RegexError> {
         let start = self.cursor.position();
         match self.cursor.take_if(|ch| matches!(ch, '*' | '+' | '?' | '{')) {
             None => return Ok(None),
@@ -283,18 +283,19 @@ impl Translator {
         let at_least = self.cursor.take_while(is_digit);
         let at_most = if self.cursor.take(",") { self.cursor.take_while(is_digit) } else { at_least.clone() };
         if at_least.is_empty() || !self.cursor.take("}") {
-            return Err(Refusal::at(
+            return Err(RegexError::at(
                 start,
                 "\"{\" does not start a valid quantifier; write {n}, {n,} or {n,m}, or \\{ for a literal brace",
             ));
         }
-        let number =
-            |digits: &str| digits.parse::<u32>().map_err(|_| Refusal::at(start, "the repetition count is too large"));
+        let number = |digits: &str| {
+            digits.parse::<u32>().map_err(|_| RegexError::at(start, "the repetition count is too large"))
+        };
         let at_least = number(&at_least)?;
         let at_most = if at_most.is_empty() { None } else { Some(number(&at_most)?) };
         match at_most {
             Some(bound) if bound < at_least => {
-                Err(Refusal::at(start, "the quantifier's upper bound is below its lower bound"))
+                Err(RegexError::at(start, "the quantifier's upper bound is below its lower bound"))
             }
             _ => Ok(Some((at_least, at_most))),
         }
@@ -316,7 +317,10 @@ impl Translator {
     }
 
     /// Runs `inner` one nesting level deeper. Fails beyond [`MAX_DEPTH`].
-    pub(super) fn nested<T>(&mut self, inner: impl FnOnce(&mut Self) -> Result<T, Refusal>) -> Result<T, Refusal> {
+    pub(super) fn nested<T>(
+        &mut self,
+        inner: impl FnOnce(&mut Self) -> Result<T, RegexError>,
+    ) -> Result<T, RegexError> {
         if self.depth >= MAX_DEPTH {
             return Err(self.cursor.error(format!("groups or classes are nested more than {MAX_DEPTH} deep")));
         }

@@ -4,7 +4,7 @@
 
 use regex_syntax::hir::{Class, HirKind};
 
-use super::Refusal;
+use super::RegexError;
 use super::pattern::Translator;
 use super::set::Set;
 
@@ -16,12 +16,12 @@ const CATEGORIES: &[&str] = &[
 
 impl Translator {
     /// Parses the property name after `\p` or `\P`.
-    pub(super) fn property(&mut self) -> Result<Set, Refusal> {
+    pub(super) fn property(&mut self) -> Result<Set, RegexError> {
         let position = self.cursor.position();
         let name = if self.cursor.take("{") {
             let name = self.cursor.take_while(|ch| ch != '}');
             if !self.cursor.take("}") {
-                return Err(Refusal::at(position, "the property name is not closed with \"}\""));
+                return Err(RegexError::at(position, "the property name is not closed with \"}\""));
             }
             name
         } else {
@@ -31,7 +31,7 @@ impl Translator {
             let message = format!(
                 "the property \"{name}\" cannot be translated; list its characters in a character class instead"
             );
-            Refusal::at(position, message)
+            RegexError::at(position, message)
         })
     }
 

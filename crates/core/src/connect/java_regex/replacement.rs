@@ -2,7 +2,7 @@
 
 use fancy_regex::Captures;
 
-use super::Refusal;
+use super::RegexError;
 use super::pattern::{Groups, Pattern};
 
 /// A replacement string, parsed for one pattern.
@@ -24,7 +24,7 @@ impl Replacement {
     ///
     /// # Errors
     /// Fails if a group reference or escape is incomplete, or if a referenced group does not exist.
-    pub(crate) fn new(text: &str, pattern: &Pattern) -> Result<Self, Refusal> {
+    pub(crate) fn new(text: &str, pattern: &Pattern) -> Result<Self, RegexError> {
         let characters: Vec<char> = text.chars().collect();
         Parser { characters: &characters, next: 0, groups: pattern.groups(), parts: Vec::new() }.parse()
     }
@@ -65,7 +65,7 @@ struct Parser<'r> {
 }
 
 impl Parser<'_> {
-    fn parse(mut self) -> Result<Replacement, Refusal> {
+    fn parse(mut self) -> Result<Replacement, RegexError> {
         while let Some(ch) = self.advance() {
             match ch {
                 '\\' => match self.advance() {
@@ -82,7 +82,7 @@ impl Parser<'_> {
         Ok(Replacement { parts: self.parts })
     }
 
-    fn group(&mut self) -> Result<usize, Refusal> {
+    fn group(&mut self) -> Result<usize, RegexError> {
         match self.peek() {
             Some('{') => self.named(),
             Some('0'..='9') => self.numbered(),
@@ -90,7 +90,7 @@ impl Parser<'_> {
         }
     }
 
-    fn named(&mut self) -> Result<usize, Refusal> {
+    fn named(&mut self) -> Result<usize, RegexError> {
         let dollar = self.next;
         self.next += 1;
         let mut name = String::new();
@@ -99,15 +99,15 @@ impl Parser<'_> {
             self.next += 1;
         }
         if self.advance() != Some('}') {
-            return Err(Refusal::at(dollar, "the group name is not closed with \"}\""));
+            return Err(RegexError::at(dollar, "the group name is not closed with \"}\""));
         }
         let number = self.groups.named.get(&name).copied();
-        number.ok_or_else(|| Refusal::at(dollar, format!("the pattern has no group named \"{name}\"")))
+        number.ok_or_else(|| RegexError::at(dollar, format!("the pattern has no group named \"{name}\"")))
     }
 
     /// Parses a group number. The first digit is always consumed, and each further digit only if a group with the
     /// resulting number exists.
-    fn numbered(&mut self) -> Result<usize, Refusal> {
+    fn numbered(&mut self) -> Result<usize, RegexError> {
         let dollar = self.next;
         let mut number = None;
         while let Some(digit) = self.peek().and_then(|ch| ch.to_digit(10)).and_then(|digit| usize::try_from(digit).ok())
@@ -121,7 +121,10 @@ impl Parser<'_> {
         }
         let number = number.filter(|number| *number <= self.groups.opened);
         number.ok_or_else(|| {
-            Refusal::at(dollar, format!("the group number exceeds the pattern's group count of {}", self.groups.opened))
+            RegexError::at(
+                dollar,
+                format!("the group number exceeds the pattern's group count of {}", self.groups.opened),
+            )
         })
     }
 
@@ -142,7 +145,7 @@ impl Parser<'_> {
         Some(ch)
     }
 
-    fn error(&self, message: &str) -> Refusal {
-        Refusal::at(self.next, message)
+    fn error(&self, message: &str) -> RegexError {
+        RegexError::at(self.next, message)
     }
 }

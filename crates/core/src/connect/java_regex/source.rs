@@ -1,6 +1,6 @@
 //! Splits a pattern into characters with positions, and resolves `\Q…\E` quoting.
 
-use super::Refusal;
+use super::RegexError;
 
 /// One character of a pattern.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -104,8 +104,8 @@ impl Cursor {
     }
 
     /// Creates an error at the current position.
-    pub(super) fn error(&self, message: impl Into<String>) -> Refusal {
-        Refusal::at(self.position(), message)
+    pub(super) fn error(&self, message: impl Into<String>) -> RegexError {
+        RegexError::at(self.position(), message)
     }
 }
 

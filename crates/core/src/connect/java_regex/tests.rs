@@ -1,6 +1,6 @@
 //! Checks patterns and replacements against the results of JDK 17.
 
-use super::{Pattern, Refusal, Replacement};
+use super::{Pattern, RegexError, Replacement};
 
 /// The pattern, the input, whether the whole input matches, the replacement, and the input with its first match
 /// replaced.
@@ -19,7 +19,7 @@ fn assert_cases(cases: &[Case<'_>]) {
     }
 }
 
-fn pattern_error(pattern: &str) -> Refusal {
+fn pattern_error(pattern: &str) -> RegexError {
     match Pattern::new(pattern) {
         Err(error) => error,
         Ok(_) => panic!("{pattern} should be rejected"),
@@ -265,18 +265,20 @@ fn rejects_invalid_and_untranslatable_patterns_with_position() {
     ];
     for (pattern, position, part) in cases {
         match pattern_error(pattern) {
-            Refusal::At { position: found, message } => {
+            RegexError::At { position: found, message } => {
                 assert!(message.contains(part), "{pattern}: {message}");
                 assert_eq!(found, position, "{pattern}: {message}");
             }
-            Refusal::Compile(message) => panic!("{pattern}: {message}"),
+            RegexError::Compile(message) => panic!("{pattern}: {message}"),
         }
     }
 }
 
 #[test]
 fn rejects_oversized_and_deeply_nested_patterns() {
-    assert!(matches!(pattern_error("(?:\\w{1000}){1000}"), Refusal::Compile(message) if message.contains("too large")));
+    assert!(
+        matches!(pattern_error("(?:\\w{1000}){1000}"), RegexError::Compile(message) if message.contains("too large"))
+    );
     let deep = format!("{}a{}", "(".repeat(100), ")".repeat(100));
     assert!(pattern_error(&deep).to_string().contains("nested more than"));
     let deep = format!("{}a{}", "[".repeat(10_000), "]".repeat(10_000));
@@ -299,7 +301,7 @@ fn rejects_invalid_replacements_with_position() {
     let pattern = Pattern::new("(?<x>a)").unwrap();
     for (text, position, part) in cases {
         match Replacement::new(text, &pattern) {
-            Err(Refusal::At { position: found, message }) => {
+            Err(RegexError::At { position: found, message }) => {
                 assert!(message.contains(part), "{text}: {message}");
                 assert_eq!(found, position, "{text}: {message}");
             }

@@ -57,7 +57,7 @@ fn converter_mismatch_error_suggests_a_fix() {
         let binding = router.bind(&relation(&row), &Description::default());
         let errors: Vec<&str> = binding.errors().map(|error| error.reason.as_str()).collect();
         assert_eq!(errors.len(), 1, "{errors:?}");
-        for part in [option, "ByteArrayConverter takes bytes alone", "choose StringConverter"] {
+        for part in [option, "ByteArrayConverter only accepts bytes", "choose StringConverter"] {
             assert!(errors[0].contains(part), "{part}: {errors:?}");
         }
     }

@@ -39,7 +39,7 @@ fn server() -> String {
 }
 
 fn import(text: &str) -> Imported {
-    let mut everything = Everything::default();
+    let mut everything = InputFiles::default();
     everything.read("f", text).unwrap_or_else(|error| panic!("{error}\n{text}"));
     assert_eq!(everything.connectors.len(), 1, "{text}");
     connector::import(&everything.connectors[0], &everything, None).unwrap()
@@ -178,7 +178,7 @@ fn config_check_rejects_import_that_cannot_replace_connector() {
 fn rejects_unbounded_yaml_expansion() {
     let aliases: String = (1..40).map(|n| format!("a{n}: &a{n} [*a{0}, *a{0}]\n", n - 1)).collect();
     for text in [format!("a0: &a0 x\n{aliases}"), format!("a:\n{}x", "- ".repeat(1000)), "a: &a [*a]".to_owned()] {
-        let error = Everything::default().read("f", &format!("kind: List\n{text}")).unwrap_err();
+        let error = InputFiles::default().read("f", &format!("kind: List\n{text}")).unwrap_err();
         assert!(error.contains("YAML at line"), "{error}");
     }
 }
@@ -192,7 +192,7 @@ fn blocks_connector_that_omits_data() {
         ("column.exclude.list=public.outbox.payload", true),
         ("column.exclude.list=public.outbox.note", false),
     ] {
-        let mut everything = Everything::default();
+        let mut everything = InputFiles::default();
         everything.read("connector.properties", &(properties() + option)).unwrap();
         let imported = connector::import(&everything.connectors[0], &everything, None).unwrap();
         assert_eq!(!errors(&imported.toml).is_empty(), is_blocked, "{}", imported.toml);
@@ -203,7 +203,7 @@ fn blocks_connector_that_omits_data() {
 fn hides_password_in_converter_url() {
     let converter = "value.converter=org.apache.kafka.connect.json.JsonConverter
                      value.converter.schema.registry.url=https://user:opal@registry.example";
-    let mut everything = Everything::default();
+    let mut everything = InputFiles::default();
     everything.read("connector.properties", &(properties() + converter)).unwrap();
     let toml = connector::import(&everything.connectors[0], &everything, None).unwrap().toml;
     assert!(toml.contains("schema.registry.url") && !toml.contains("opal"), "{toml}");
