@@ -1,7 +1,7 @@
-//! What arrived: the records of Kafka's topics, or of the relay's standard output, in one form.
+//! Reads delivered records, from Kafka topics or from the relay's stdout, into one common type.
 //!
-//! Reading changes nothing: no consumer group, no committed offsets, always from the beginning, so that a record that came
-//! twice is read twice.
+//! Reading has no side effects: it joins no consumer group and commits no offsets. It always starts at the beginning,
+//! so every duplicate is seen.
 
 mod client;
 mod kafka;
@@ -15,61 +15,61 @@ pub use kafka::Consumer;
 pub(crate) use kafka::Peek;
 pub use line::parse_line;
 
-/// A header: its name, and its value, which may be null.
+/// A header's name and its nullable value.
 pub type Header = (String, Option<Vec<u8>>);
 
-/// A record that arrived.
+/// A delivered record.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Received {
-    /// Its topic.
+    /// The topic.
     pub topic: String,
-    /// Its partition; -1 where there is none.
+    /// The partition, or -1 if there is none.
     pub partition: i32,
-    /// Its offset, or the number of its line, from 0.
+    /// The offset, or the zero-based line number for stdout records.
     pub offset: i64,
-    /// Its key; `None` is null.
+    /// The key. `None` is a null key.
     pub key: Option<Vec<u8>>,
-    /// Its value; `None` is a tombstone.
+    /// The value. `None` is a tombstone.
     pub value: Option<Vec<u8>>,
-    /// Its headers in their order.
+    /// The headers, in order.
     pub headers: Vec<Header>,
-    /// Its time in milliseconds since 1970.
+    /// The timestamp in Unix milliseconds.
     pub timestamp_ms: Option<i64>,
 }
 
 impl Received {
-    /// The value of the first header of this name, if it is text.
+    /// Returns the value of the first header called `name`, if it is valid UTF-8.
     #[must_use]
     pub fn header(&self, name: &str) -> Option<&str> {
         let (_, value) = self.headers.iter().find(|(found, _)| found == name)?;
         std::str::from_utf8(value.as_deref()?).ok()
     }
 
-    /// The id of its row.
+    /// Returns the outbox row's id from the `id` header.
     #[must_use]
     pub fn id(&self) -> Option<&str> {
         self.header("id")
     }
 
-    /// Its key as text; null, and what is no text, in words.
+    /// Returns the key as lossy UTF-8, or `null`.
     #[must_use]
     pub fn key_text(&self) -> String {
         text(self.key.as_deref())
     }
 
-    /// Its value as text; null, and what is no text, in words.
+    /// Returns the value as lossy UTF-8, or `null`.
     #[must_use]
     pub fn value_text(&self) -> String {
         text(self.value.as_deref())
     }
 }
 
-/// Bytes for a message.
+/// Formats bytes for a message, as lossy UTF-8 or `null`.
 pub(crate) fn text(bytes: Option<&[u8]>) -> String {
     bytes.map_or_else(|| "null".to_owned(), |bytes| String::from_utf8_lossy(bytes).into_owned())
 }
 
-/// Where it stands and who it is; of its value only the beginning.
+/// Shows the record's position, id and key, and the start of its value.
 impl fmt::Display for Received {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { topic, partition, offset, .. } = self;
@@ -89,43 +89,44 @@ impl fmt::Debug for Received {
 #[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The client refused.
+    /// A Kafka client call failed.
     #[error("cannot {doing}: {source}")]
     Kafka {
-        /// What was being done.
+        /// The failed operation.
         doing: String,
-        /// The refusal.
+        /// The underlying error.
         source: rdkafka::error::KafkaError,
     },
-    /// A condition did not come true in time.
+    /// A condition did not become true in time.
     #[error(
-        "waited {limit:?} in vain for {waiting_for}; {count} records were read, the last of them {last}; the client said: {trouble}"
+        "timed out after {limit:?} waiting for {waiting_for} (records read: {count}, last record: {last}, \
+         last client error: {trouble})"
     )]
     TimedOut {
         /// The condition.
         waiting_for: String,
-        /// How long it was waited for.
+        /// The timeout.
         limit: Duration,
         /// How many records were read.
         count: usize,
-        /// The last of them.
+        /// The last record that was read.
         last: String,
-        /// The last error of the client.
+        /// The client's last error.
         trouble: String,
     },
-    /// A line of output is no record.
-    #[error("line {number} is not a record, for {reason}: {line}")]
+    /// An output line is not a valid record.
+    #[error("line {number} is not a record ({reason}): {line}")]
     Line {
-        /// Its number, from 0.
+        /// The zero-based line number.
         number: i64,
-        /// What is wrong.
+        /// Why the line is invalid.
         reason: String,
         /// The line.
         line: String,
     },
 }
 
-/// As it reads: it ends in the message of a failed test.
+/// Same as `Display`, because the text appears in test failures.
 impl fmt::Debug for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)

@@ -1,162 +1,165 @@
-//! Reads Prometheus' text format 0.0.4, as strictly as `promtool check metrics` would.
+//! Parses the Prometheus text format 0.0.4 as strictly as `promtool check metrics`.
 //!
-//! A collector is lenient and a figure that it drops is missed by nobody until it is needed, so here every line has to be one that
-//! <https://prometheus.io/docs/instrumenting/exposition_formats/> allows, each family has HELP, TYPE and its samples together and in this order, and no
-//! series comes twice.
+//! Scrapers are lenient, and a dropped metric goes unnoticed until it is needed. This parser therefore requires that:
+//!
+//! - every line is valid according to <https://prometheus.io/docs/instrumenting/exposition_formats/>,
+//! - each metric family has its HELP, TYPE and samples together and in that order, and
+//! - no series appears twice.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// One value of a figure.
+/// One sample of a metric.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Sample {
-    /// The figure.
+    /// The metric name.
     pub name: String,
-    /// Its labels.
+    /// The labels, by name.
     pub labels: BTreeMap<String, String>,
     /// The value.
     pub value: f64,
 }
 
-/// Everything that a page of figures says.
+/// A parsed metrics page.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Page {
-    /// The kind of each figure.
+    /// The type of each metric, by name.
     pub kinds: BTreeMap<String, String>,
-    /// All values, in order.
+    /// All samples, in page order.
     pub samples: Vec<Sample>,
 }
 
 impl Page {
-    /// Reads a page.
+    /// Parses a metrics page.
     ///
     /// # Errors
     ///
-    /// The line that is not allowed, and why.
+    /// Returns the reason and the first invalid line.
     pub fn parse(text: &str) -> Result<Self, String> {
         if !text.is_empty() && !text.ends_with('\n') {
-            return Err("the last line has no end".to_owned());
+            return Err("the last line does not end with a newline".to_owned());
         }
-        let mut reader = Reader::default();
+        let mut parser = PageParser::default();
         for line in text.lines() {
-            reader.take(line).map_err(|reason| format!("{reason}: {line}"))?;
+            parser.parse_line(line).map_err(|reason| format!("{reason}: {line}"))?;
         }
-        Ok(reader.page)
+        Ok(parser.page)
     }
 
-    /// The value of a figure with these labels among its own, if there is one.
+    /// Returns the value of the first sample of `name` that has all of `labels`. The sample may have other labels too.
     #[must_use]
     pub fn value(&self, name: &str, labels: &[(&str, &str)]) -> Option<f64> {
-        let has = |sample: &&Sample| {
-            let is_so = |(label, value): &(&str, &str)| sample.labels.get(*label).is_some_and(|found| found == value);
-            sample.name == name && labels.iter().all(is_so)
+        let is_match = |sample: &&Sample| {
+            let has_label =
+                |(label, value): &(&str, &str)| sample.labels.get(*label).is_some_and(|found| found == value);
+            sample.name == name && labels.iter().all(has_label)
         };
-        self.samples.iter().find(has).map(|sample| sample.value)
+        self.samples.iter().find(is_match).map(|sample| sample.value)
     }
 }
 
 #[derive(Default)]
-struct Reader {
+struct PageParser {
     page: Page,
-    helped: BTreeSet<String>,
+    names_with_help: BTreeSet<String>,
     current: String,
     series: BTreeSet<String>,
 }
 
-impl Reader {
-    fn take(&mut self, line: &str) -> Result<(), String> {
+impl PageParser {
+    fn parse_line(&mut self, line: &str) -> Result<(), String> {
         if let Some(rest) = line.strip_prefix("# HELP ") {
-            let (name, help) = rest.split_once(' ').ok_or("a HELP without words")?;
-            if !is_name(name, true) || help.is_empty() || !self.helped.insert(name.to_owned()) {
-                return Err("a HELP of no figure, of nothing, or for the second time".into());
+            let (name, help) = rest.split_once(' ').ok_or("HELP has no text")?;
+            if !is_name(name, true) || help.is_empty() || !self.names_with_help.insert(name.to_owned()) {
+                return Err("HELP has an invalid metric name, has no text, or is a duplicate".into());
             }
             self.current = name.to_owned();
             return Ok(());
         }
         if let Some(rest) = line.strip_prefix("# TYPE ") {
-            let (name, kind) = rest.split_once(' ').ok_or("a TYPE without a kind")?;
+            let (name, kind) = rest.split_once(' ').ok_or("TYPE has no metric type")?;
             let is_known = ["counter", "gauge", "histogram", "summary", "untyped"].contains(&kind);
             if !is_known || name != self.current || self.page.kinds.insert(name.to_owned(), kind.to_owned()).is_some() {
-                return Err("a TYPE of no kind, apart from its HELP, or for the second time".into());
+                return Err("TYPE is unknown, does not follow its HELP, or is a duplicate".into());
             }
             if (kind == "counter") != name.ends_with("_total") {
-                return Err("counters end in _total, and nothing else does".into());
+                return Err("a metric name must end in _total if and only if it is a counter".into());
             }
             return Ok(());
         }
         if line.is_empty() || line.starts_with('#') {
-            return Err("a line that says nothing".into());
+            return Err("unexpected blank line or comment".into());
         }
-        self.take_sample(line)
+        self.parse_sample(line)
     }
 
-    fn take_sample(&mut self, line: &str) -> Result<(), String> {
-        let (series, value) = line.rsplit_once(' ').ok_or("a sample without a value")?;
+    fn parse_sample(&mut self, line: &str) -> Result<(), String> {
+        let (series, value) = line.rsplit_once(' ').ok_or("sample has no value")?;
         let value = match value {
             "+Inf" => f64::INFINITY,
             "-Inf" => f64::NEG_INFINITY,
             "NaN" => f64::NAN,
             number if number.starts_with(|c: char| c.is_ascii_digit() || c == '-') => {
-                number.parse().map_err(|_| "a value that is no number")?
+                number.parse().map_err(|_| "value is not a number")?
             }
-            _ => return Err("a value that is no number".into()),
+            _ => return Err("value is not a number".into()),
         };
         let (name, labels) = match series.split_once('{') {
             None => (series, BTreeMap::new()),
             Some((name, rest)) => (name, labels(rest)?),
         };
         if !is_name(name, true) || name != self.current || !self.page.kinds.contains_key(name) {
-            return Err("a sample apart from its TYPE".into());
+            return Err("sample does not follow its TYPE".into());
         }
         if self.page.kinds[name] == "counter" && value < 0.0 {
-            return Err("a counter below 0".into());
+            return Err("counter is negative".into());
         }
         if !self.series.insert(format!("{name}{labels:?}")) {
-            return Err("a series for the second time".into());
+            return Err("duplicate series".into());
         }
         self.page.samples.push(Sample { name: name.to_owned(), labels, value });
         Ok(())
     }
 }
 
-/// The labels behind the opening brace.
+/// Parses the labels that follow the opening brace.
 fn labels(mut rest: &str) -> Result<BTreeMap<String, String>, String> {
     let mut labels = BTreeMap::new();
     while rest != "}" {
-        let (name, behind) = rest.split_once("=\"").ok_or("a label without a value")?;
-        let (value, behind) = quoted(behind)?;
+        let (name, after) = rest.split_once("=\"").ok_or("label has no value")?;
+        let (value, after) = quoted(after)?;
         if !is_name(name, false) || labels.insert(name.to_owned(), value).is_some() {
-            return Err("a label that is no name, or for the second time".into());
+            return Err("invalid or duplicate label name".into());
         }
-        rest = match behind.strip_prefix(',') {
+        rest = match after.strip_prefix(',') {
             Some(more) if more != "}" => more,
-            Some(_) => return Err("a comma behind the last label".into()),
-            None => behind,
+            Some(_) => return Err("trailing comma after the last label".into()),
+            None => after,
         };
     }
     Ok(labels)
 }
 
-/// The text up to the closing quote, and what is behind it.
+/// Returns the unescaped text up to the closing quote, and the remainder after it.
 fn quoted(text: &str) -> Result<(String, &str), String> {
     let mut value = String::new();
     let mut characters = text.char_indices();
-    while let Some((place, character)) = characters.next() {
+    while let Some((index, character)) = characters.next() {
         match character {
-            '"' => return Ok((value, &text[place + 1..])),
+            '"' => return Ok((value, &text[index + 1..])),
             '\\' => match characters.next() {
                 Some((_, escaped @ ('"' | '\\'))) => value.push(escaped),
                 Some((_, 'n')) => value.push('\n'),
-                _ => return Err("an escape that there is none of".into()),
+                _ => return Err("invalid escape sequence".into()),
             },
             other => value.push(other),
         }
     }
-    Err("a label's value without an end".into())
+    Err("unterminated label value".into())
 }
 
 fn is_name(text: &str, may_have_colons: bool) -> bool {
-    let is_letter = |c: char| c.is_ascii_alphabetic() || c == '_' || (c == ':' && may_have_colons);
-    text.starts_with(is_letter) && text.chars().all(|c| is_letter(c) || c.is_ascii_digit())
+    let is_name_start = |c: char| c.is_ascii_alphabetic() || c == '_' || (c == ':' && may_have_colons);
+    text.starts_with(is_name_start) && text.chars().all(|c| is_name_start(c) || c.is_ascii_digit())
 }
 
 #[cfg(test)]
@@ -164,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_page_is_read_with_its_escapes() {
+    fn parses_page_with_escapes() {
         let page = Page::parse(
             "# HELP a_total Words.\n# TYPE a_total counter\na_total{x=\"q\\\"\\\\\\n\",y=\"\"} 3\n# HELP b It.\n# TYPE b gauge\nb -1.5e3\n",
         )
@@ -175,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn what_promtool_would_refuse_is_refused() {
+    fn rejects_what_promtool_rejects() {
         let bad = [
             "a 1\n",
             "# HELP a It.\n# TYPE a gauge\na 1",

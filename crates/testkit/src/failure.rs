@@ -1,4 +1,4 @@
-//! Why what was to be played or measured could not be: the stage failed, or one of those on it. What a play showed is no failure.
+//! Errors that prevent a scenario or benchmark from running. The findings of a completed run are not errors.
 
 use std::process::ExitStatus;
 use std::{fmt, io};
@@ -6,75 +6,75 @@ use std::{fmt, io};
 use crate::relay::Walpost;
 use crate::{checker, consumer, relay, servers, workload};
 
-/// See the module's documentation.
+/// A failure of the test environment or of one of its components.
 #[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// A server could not be had or handled.
+    /// A server could not be started or controlled.
     #[error(transparent)]
     Server(#[from] servers::Error),
-    /// The relay could not be handled.
+    /// The relay could not be started or controlled.
     #[error(transparent)]
     Relay(#[from] relay::Error),
-    /// The topics could not be read, or a producer not be had.
+    /// The topics could not be read, or a producer could not be created.
     #[error(transparent)]
     Consumer(#[from] consumer::Error),
-    /// The writers could not write.
+    /// The workload failed.
     #[error(transparent)]
     Workload(#[from] workload::Error),
     /// The committed rows could not be read.
     #[error("{0}: {source}", source = std::error::Error::source(.0).map_or_else(String::new, ToString::to_string))]
     Truth(#[from] checker::ReadError),
-    /// A file could not be written, or a program not started.
+    /// A file could not be written, or a program could not be started.
     #[error("cannot {doing}: {source}")]
     Io {
-        /// What was being done.
+        /// The failed operation.
         doing: String,
-        /// The refusal.
+        /// The underlying error.
         source: io::Error,
     },
-    /// The relay refused what it must not.
-    #[error("`walpost {command}` ended with {status}; its log:\n{log}")]
+    /// A `walpost` command that must succeed failed.
+    #[error("`walpost {command}` failed ({status}); its log:\n{log}")]
     Refused {
         /// The command.
         command: &'static str,
-        /// How it ended.
+        /// The exit status.
         status: ExitStatus,
-        /// What it said.
+        /// The command's log.
         log: String,
     },
-    /// Somebody did not do their part; who, and what is known of it.
+    /// A component did not complete its step. The message names the component and gives the details.
     #[error("{0}")]
     Undone(String),
-    /// The play is to be as nobody can have it.
+    /// The run's options are invalid.
     #[error("{0}")]
     Options(String),
 }
 
 impl Error {
-    /// For `map_err`: an [`Error::Io`] that says what was being done.
+    /// Returns a `map_err` adapter that wraps an I/O error in an [`Error::Io`] naming the operation.
     pub fn io(doing: impl fmt::Display) -> impl FnOnce(io::Error) -> Self {
         move |source| Self::Io { doing: doing.to_string(), source }
     }
 }
 
-/// As it reads: it ends in the message of a failed test, or on somebody's terminal.
+/// Same as `Display`, because the text appears in test failures and on the terminal.
 impl fmt::Debug for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }
 }
 
-/// Runs a command of walpost, its words parted by blanks, that no play goes on without.
+/// Runs a `walpost` command that must succeed. `command` is split at spaces.
 ///
 /// # Errors
 ///
-/// [`Error::Refused`] when it does not end well.
+/// [`Error::Refused`] if it does not exit with code 0.
 pub fn succeed(walpost: &Walpost, command: &'static str) -> Result<(), Error> {
     let arguments: Vec<&str> = command.split(' ').collect();
-    let ended = walpost.call(&arguments)?;
-    match ended.code() {
+    let output = walpost.call(&arguments)?;
+    match output.code() {
         Some(0) => Ok(()),
-        _ => Err(Error::Refused { command, status: ended.status, log: ended.log }),
+        _ => Err(Error::Refused { command, status: output.status, log: output.log }),
     }
 }

@@ -1,7 +1,7 @@
-//! Real servers, fault scripts, sinks and the checker for walpost's tests.
+//! Real servers, fault injection, consumers and the delivery checker for walpost's tests.
 //!
-//! Without features only [`servers`] is built, from the standard library alone, so that `cargo xtask` compiles in
-//! seconds on a bare machine. The feature `clients` adds what speaks to the servers.
+//! By default only [`servers`] is built. It needs only the standard library, so `cargo xtask` compiles in seconds on a
+//! fresh machine. The `clients` feature adds the modules that connect to the servers.
 
 #[cfg(feature = "clients")]
 pub mod chaos;

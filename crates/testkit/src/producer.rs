@@ -15,7 +15,7 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(60);
 ///
 /// # Errors
 ///
-/// When the client refuses a record, or the broker does not answer within a minute.
+/// If the client rejects a record, or the broker does not respond within a minute.
 pub fn produce(bootstrap: &str, records: &[Received]) -> KafkaResult<()> {
     let producer: BaseProducer =
         ClientConfig::new().set("bootstrap.servers", bootstrap).set("enable.idempotence", "true").create()?;

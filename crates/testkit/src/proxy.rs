@@ -1,8 +1,8 @@
-//! A network that fails on command: a TCP proxy on the loopback address, between the relay and a server.
+//! A TCP proxy on loopback that injects network faults between the relay and a server.
 //!
-//! It works below every protocol: it passes bytes on, or does not. What it does is set for all its connections at once, those
-//! that are open and those that come. It knows nothing of Kafka, whose clients go to the address that the broker gives them:
-//! that has to be the proxy's. Only who is told to listens to what is said there ([`Proxy::listen_to_kafka`]).
+//! The proxy forwards or withholds raw bytes, so it works with any protocol. A fault applies to all of its connections,
+//! both current and future. Kafka clients connect to the address that the broker advertises, so the broker must
+//! advertise the proxy's. The proxy parses Kafka traffic only after [`Proxy::listen_to_kafka`].
 
 mod connection;
 mod kafka;
@@ -22,7 +22,7 @@ use tokio::task::JoinSet;
 
 use crate::workload::connection::block_on;
 
-/// Which way bytes go.
+/// The direction of traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
     /// From the client to the server.
@@ -31,16 +31,16 @@ pub enum Direction {
     ToClient,
 }
 
-/// How a connection is ended.
+/// How a connection is terminated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cut {
-    /// By a reset, as by a host that lost its memory of the connection.
+    /// With a TCP reset, like a host that has lost the connection's state.
     Reset,
-    /// By an orderly close, as by a process that died.
+    /// With an orderly close, like a process that has exited.
     Close,
 }
 
-/// What is done with connections.
+/// How the proxy treats connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Behaviour {
     Pass,
@@ -51,35 +51,35 @@ enum Behaviour {
     HalfOpen,
 }
 
-/// What the connections go by.
+/// The settings that every connection watches.
 #[derive(Clone, Copy, Debug)]
 struct Rules {
     behaviour: Behaviour,
     upstream: SocketAddr,
-    /// How many times everything was cut, and how the last time.
+    /// The number of calls to [`Proxy::cut`]. `cut` holds the mode of the latest one.
     cuts: u64,
     cut: Cut,
 }
 
-/// A cut that waits for its byte.
+/// A cut that triggers after a number of bytes.
 #[derive(Clone, Copy, Debug)]
-struct Trap {
+struct PendingCut {
     direction: Direction,
     bytes_left: u64,
     cut: Cut,
 }
 
-/// What the connections share with their proxy.
+/// State shared between the proxy and its connections.
 #[derive(Debug, Default)]
 struct Shared {
-    trap: Mutex<Option<Trap>>,
+    pending_cut: Mutex<Option<PendingCut>>,
     open: AtomicUsize,
     accepted: AtomicUsize,
     to_server: AtomicU64,
     to_client: AtomicU64,
-    listens: AtomicBool,
-    asked: Mutex<Exchanges>,
-    kept_back: Mutex<Exchanges>,
+    tracks_kafka: AtomicBool,
+    requests: Mutex<Exchanges>,
+    withheld: Mutex<Exchanges>,
     producers: Mutex<produce::Producers>,
 }
 
@@ -88,8 +88,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Shared {
-    fn trap(&self) -> MutexGuard<'_, Option<Trap>> {
-        lock(&self.trap)
+    fn pending_cut(&self) -> MutexGuard<'_, Option<PendingCut>> {
+        lock(&self.pending_cut)
     }
 
     fn bytes(&self, direction: Direction) -> &AtomicU64 {
@@ -100,116 +100,116 @@ impl Shared {
     }
 }
 
-/// A proxy in front of one server. Dropped, it ends with all its connections.
+/// A proxy for one server. Dropping it closes all of its connections.
 #[derive(Debug)]
 pub struct Proxy {
     address: SocketAddr,
     rules: watch::Sender<Rules>,
     shared: Arc<Shared>,
-    end: Option<oneshot::Sender<()>>,
+    shutdown: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Proxy {
-    /// A proxy that passes everything on to `upstream`.
+    /// Starts a proxy that forwards all traffic to `upstream`.
     ///
     /// # Errors
     ///
-    /// When no port can be listened on.
+    /// If the proxy cannot listen on a port.
     pub fn start(upstream: SocketAddr) -> io::Result<Self> {
         let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         listener.set_nonblocking(true)?;
         let address = listener.local_addr()?;
         let (rules, watched) = watch::channel(Rules { behaviour: Behaviour::Pass, upstream, cuts: 0, cut: Cut::Reset });
         let shared = Arc::new(Shared::default());
-        let (end, ended) = oneshot::channel();
-        let theirs = Arc::clone(&shared);
-        let thread = thread::spawn(move || block_on(serve(listener, watched, theirs, ended)));
-        Ok(Self { address, rules, shared, end: Some(end), thread: Some(thread) })
+        let (shutdown, shutdown_requested) = oneshot::channel();
+        let thread_shared = Arc::clone(&shared);
+        let thread = thread::spawn(move || block_on(serve(listener, watched, thread_shared, shutdown_requested)));
+        Ok(Self { address, rules, shared, shutdown: Some(shutdown), thread: Some(thread) })
     }
 
-    /// A proxy in front of a server on this machine's loopback address.
+    /// Starts a proxy for a server on the loopback address.
     ///
     /// # Errors
     ///
-    /// As [`Proxy::start`].
+    /// Same as [`Proxy::start`].
     pub fn to_port(port: u16) -> io::Result<Self> {
         Self::start((Ipv4Addr::LOCALHOST, port).into())
     }
 
-    /// Where it listens.
+    /// Returns the listen address.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// The port that it listens on.
+    /// Returns the listen port.
     #[must_use]
     pub fn port(&self) -> u16 {
         self.address.port()
     }
 
-    /// From now on tells apart what clients ask of a Kafka, on connections that come.
+    /// Starts tracking Kafka requests on new connections.
     pub fn listen_to_kafka(&self) {
-        self.shared.listens.store(true, Ordering::Relaxed);
+        self.shared.tracks_kafka.store(true, Ordering::Relaxed);
     }
 
-    /// The requests to publish that were passed on so far.
+    /// Returns the counts of produce and transaction requests forwarded so far.
     #[must_use]
     pub fn asked(&self) -> Exchanges {
-        lock(&self.shared.asked).clone()
+        lock(&self.shared.requests).clone()
     }
 
-    /// The answers to such requests that a [`Proxy::mute`] kept back so far.
+    /// Returns the counts of responses to those requests that [`Proxy::mute`] has withheld so far.
     #[must_use]
     pub fn kept_back(&self) -> Exchanges {
-        lock(&self.shared.kept_back).clone()
+        lock(&self.shared.withheld).clone()
     }
 
-    /// The producers that ended with a refused batch while other batches were unacknowledged.
+    /// Returns the producers that ended with a rejected batch while other batches were unacknowledged.
     #[must_use]
     pub fn abandoned(&self) -> Vec<Abandoned> {
         lock(&self.shared.producers).abandoned()
     }
 
-    /// Leads connections that come from now on to another server.
+    /// Forwards new connections to another server.
     pub fn set_upstream(&self, upstream: SocketAddr) {
         self.rules.send_modify(|rules| rules.upstream = upstream);
     }
 
-    /// Passes everything on, also what was held back by a stall.
+    /// Resumes normal forwarding, including any data that was held back.
     pub fn pass(&self) {
-        self.behave(Behaviour::Pass);
+        self.set_behaviour(Behaviour::Pass);
     }
 
-    /// Keeps connections open and takes nothing from either side.
+    /// Keeps connections open, but reads from neither side.
     pub fn stall(&self) {
-        self.behave(Behaviour::Stall);
+        self.set_behaviour(Behaviour::Stall);
     }
 
-    /// Passes on what clients say, and nothing of what servers answer; those answers get lost for good by a [`Proxy::cut`] before
-    /// anything else is ordered.
+    /// Forwards client traffic but withholds server traffic. To lose the withheld responses permanently, call
+    /// [`Proxy::cut`] before changing the mode again.
     pub fn mute(&self) {
-        self.behave(Behaviour::Mute);
+        self.set_behaviour(Behaviour::Mute);
     }
 
-    /// Passes on so many bytes a second, in each direction of each connection.
+    /// Limits the throughput in each direction of each connection.
     pub fn slow(&self, bytes_per_second: u32) {
-        self.behave(Behaviour::Slow { bytes_per_second });
+        self.set_behaviour(Behaviour::Slow { bytes_per_second });
     }
 
-    /// Resets every new connection, and leaves those that are open.
+    /// Resets every new connection. Open connections are unaffected.
     pub fn refuse(&self) {
-        self.behave(Behaviour::Refuse);
+        self.set_behaviour(Behaviour::Refuse);
     }
 
-    /// Lets the server's side go, as if the client had vanished, while the client's stays open: what the client sends gets lost, and it hears
-    /// nothing. A connection that this happened to stays so whatever is set afterwards.
+    /// Drops the server side, as if the client had vanished, and keeps the client side open. The client's data is
+    /// discarded, and it receives nothing. An affected connection stays half-open after later mode changes.
     pub fn half_open(&self) {
-        self.behave(Behaviour::HalfOpen);
+        self.set_behaviour(Behaviour::HalfOpen);
     }
 
-    /// Ends all connections that are open. Those that come are treated as before.
+    /// Terminates all open connections. New connections are unaffected.
     pub fn cut(&self, cut: Cut) {
         self.rules.send_modify(|rules| {
             rules.cuts += 1;
@@ -217,45 +217,46 @@ impl Proxy {
         });
     }
 
-    /// Ends the connection that carries the `bytes`th byte from now on in this direction, right behind that byte. Once.
+    /// Schedules a single cut after `bytes` more bytes in `direction`. It terminates the connection that carries the
+    /// last of those bytes.
     pub fn cut_after(&self, direction: Direction, bytes: u64, cut: Cut) {
-        *self.shared.trap() = Some(Trap { direction, bytes_left: bytes.max(1), cut });
+        *self.shared.pending_cut() = Some(PendingCut { direction, bytes_left: bytes.max(1), cut });
     }
 
-    /// Whether the cut that [`Proxy::cut_after`] ordered is still to come.
+    /// Returns whether the cut scheduled by [`Proxy::cut_after`] is still pending.
     #[must_use]
     pub fn is_cut_pending(&self) -> bool {
-        self.shared.trap().is_some()
+        self.shared.pending_cut().is_some()
     }
 
-    /// How many connections are open.
+    /// Returns the number of open connections.
     #[must_use]
     pub fn open(&self) -> usize {
         self.shared.open.load(Ordering::Relaxed)
     }
 
-    /// How many connections have come so far.
+    /// Returns the number of connections accepted so far.
     #[must_use]
     pub fn accepted(&self) -> usize {
         self.shared.accepted.load(Ordering::Relaxed)
     }
 
-    /// How many bytes were passed on so far.
+    /// Returns the number of bytes forwarded so far.
     #[must_use]
     pub fn bytes(&self, direction: Direction) -> u64 {
         self.shared.bytes(direction).load(Ordering::Relaxed)
     }
 
-    fn behave(&self, behaviour: Behaviour) {
+    fn set_behaviour(&self, behaviour: Behaviour) {
         self.rules.send_modify(|rules| rules.behaviour = behaviour);
     }
 }
 
 impl Drop for Proxy {
     fn drop(&mut self) {
-        drop(self.end.take());
+        drop(self.shutdown.take());
         if let Some(thread) = self.thread.take() {
-            // One that panicked is reported by its own message.
+            // If the thread panicked, it has already printed its message.
             let _ = thread.join();
         }
     }
@@ -265,7 +266,7 @@ async fn serve(
     listener: std::net::TcpListener,
     rules: watch::Receiver<Rules>,
     shared: Arc<Shared>,
-    mut ended: oneshot::Receiver<()>,
+    mut shutdown_requested: oneshot::Receiver<()>,
 ) {
     let Ok(listener) = TcpListener::from_std(listener) else { return };
     let mut connections = JoinSet::new();
@@ -277,7 +278,7 @@ async fn serve(
                 connections.spawn(connection::run(client, rules.clone(), Arc::clone(&shared)));
             }
             Some(_) = connections.join_next() => {}
-            _ = &mut ended => return,
+            _ = &mut shutdown_requested => return,
         }
     }
 }

@@ -1,16 +1,16 @@
-//! Real servers without a container engine: PostgreSQL from the system's packages, Kafka and Debezium from their jars.
+//! Runs real servers without containers: PostgreSQL from system packages, Kafka and Debezium from their jars.
 //!
-//! The tests are about what happens when these servers stop, stall and die, so they are the real programs, each with
-//! its own data, ports and log, and each can be signalled. Three rules keep a machine clean:
+//! The tests check what happens when a server stops, stalls or crashes. Each server is therefore a real process that
+//! accepts signals and has its own data, ports and log. Three rules keep the machine clean:
 //!
-//! 1. A server dies with the process that started it, however that ends: the kernel kills it (`PR_SET_PDEATHSIG`).
-//! 2. Its data lives below one temporary folder of that process, which a janitor removes when the process is gone.
-//! 3. Only what was started to stay (`kept`) outlives its starter, and [`Identity`] finds it again.
+//! 1. The kernel kills a server when the process that started it exits for any reason (`PR_SET_PDEATHSIG`).
+//! 2. Server data lives under one temporary directory per process. A cleanup shell removes it after the process exits.
+//! 3. Only a server built with `kept` outlives its parent. Its [`Identity`] lets another process find it later.
 //!
-//! Nothing here waits for a fixed time: every wait has a condition and a limit, and a limit that is passed comes back
-//! as an [`Error`] with the end of the server's log.
+//! There are no fixed sleeps. Every wait has a condition and a timeout, and a timeout returns an [`Error`] with the
+//! tail of the server's log.
 //!
-//! It is no supervisor: what has died stays dead until the test says otherwise.
+//! Nothing is supervised: a server that has exited stays down until the test restarts it.
 
 mod account;
 mod certificates;
@@ -49,5 +49,5 @@ pub use shared::{KAFKA_VARIABLE, POSTGRES_VARIABLE, shared_kafka, shared_postgre
 pub use versions::{postgres_of, postgres_versions};
 pub use wait::{Patience, wait_until};
 
-/// What every call here that can fail returns.
+/// The result of a server operation.
 pub type Result<T, E = Error> = std::result::Result<T, E>;

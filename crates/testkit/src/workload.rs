@@ -1,12 +1,13 @@
-//! Writers of outbox rows as real applications are: several at once, some of them rolling back.
+//! Writes outbox rows like a real application: concurrently, and with some rollbacks.
 //!
-//! Each writer has a connection of its own and commits single rows, rows of several keys and tables, rows behind a savepoint
-//! that was rolled back, rows of tables that are nobody's business, or nothing at all. Every row of a key takes the key's next
-//! number under a row lock that is held to the commit, so the numbers are in the order of the commits; the checker rests on
-//! that. Keys are locked in ascending order, so no two writers ever wait for each other.
+//! Each writer has its own connection. A transaction may write one row, write rows for several keys and tables, roll
+//! back to a savepoint, write to an unpublished table, or roll back completely. Each row takes its key's next sequence
+//! number under a row lock that is held until commit. Sequence numbers therefore follow commit order, which the checker
+//! relies on. Writers lock keys in ascending order, so they never deadlock.
 //!
-//! Writers survive a server that goes away: they connect again until it is back. Whether the transaction that was being
-//! committed happened is then in doubt; the writer looks for one of its rows and counts all of them if it is there. The truth for whoever judges is what the tables hold afterwards.
+//! Writers reconnect until an unreachable server is back. A commit that got no response is in doubt, so the writer
+//! looks up one of its rows and counts them all if that row exists. The checker treats the final table contents as the
+//! truth.
 
 pub mod connection;
 mod misfit;
@@ -28,10 +29,10 @@ use tokio::task::JoinSet;
 
 use crate::servers;
 
-/// How long the writers may take to come to the end of their transactions once they are told to stop.
+/// How long the writers get to finish their transactions after a stop request.
 const STOP_LIMIT: Duration = Duration::from_secs(10);
 
-/// What is to be written, and by how many.
+/// The configuration of a workload.
 #[derive(Clone, Debug)]
 pub struct Workload {
     url: String,
@@ -42,15 +43,15 @@ pub struct Workload {
     payload_bytes: u32,
     largest_payload: u32,
     large_rows: u32,
-    misfits: u32,
+    misfit_one_in: u32,
     pause: Duration,
     transactions: Option<u64>,
     seed: u64,
 }
 
 impl Workload {
-    /// Four writers on three hot and two hundred cold keys, payloads of up to 400 bytes, as fast as it goes, until told to
-    /// stop.
+    /// Creates a workload with four writers, three hot keys, 200 cold keys and up to 400 bytes of payload padding. It
+    /// runs at full speed until it is stopped.
     #[must_use]
     pub fn new(url: &str, outboxes: &[Outbox]) -> Self {
         Self {
@@ -62,87 +63,87 @@ impl Workload {
             payload_bytes: 400,
             largest_payload: 0,
             large_rows: 0,
-            misfits: 0,
+            misfit_one_in: 0,
             pause: Duration::ZERO,
             transactions: None,
             seed: 1,
         }
     }
 
-    /// How many connections write at once.
+    /// Sets the number of concurrent connections.
     #[must_use]
     pub fn writers(mut self, count: u32) -> Self {
         self.writers = count;
         self
     }
 
-    /// How many keys take half of the rows, and how many share the other half.
+    /// Sets the number of hot and cold keys. Each set receives half of the rows.
     #[must_use]
     pub fn keys(mut self, hot: u32, cold: u32) -> Self {
         (self.hot_keys, self.cold_keys) = (hot, cold);
         self
     }
 
-    /// The largest filling of a payload, in bytes.
+    /// Sets the maximum padding of a payload, in bytes.
     #[must_use]
     pub fn payload_bytes(mut self, largest: u32) -> Self {
         self.payload_bytes = largest;
         self
     }
 
-    /// Fills one row in two hundred with up to so many bytes.
+    /// Pads one row in 200 with up to `largest` bytes.
     #[must_use]
     pub fn largest_payload(mut self, largest: u32) -> Self {
         self.largest_payload = largest;
         self
     }
 
-    /// Makes one transaction in two hundred a large one, of up to so many rows; some of them are rolled back.
+    /// Makes one transaction in 200 a large one, with up to `largest` rows. Some of these are rolled back.
     #[must_use]
     pub fn large_rows(mut self, largest: u32) -> Self {
         self.large_rows = largest;
         self
     }
 
-    /// Makes one row in so many a [`Misfit`]; of a hot key, one in eight times as many. One of each kind comes first. Other keys become
-    /// hot after a while, then.
-    /// All tables have to be [`with_misfits`](Outbox::with_misfits).
+    /// Makes one row in `one_in` undeliverable (a [`Misfit`]), or one in `8 * one_in` for hot keys. The workload first
+    /// writes one row of each kind, and rotates the hot keys as it runs. Every table must use
+    /// [`with_misfits`](Outbox::with_misfits).
     #[must_use]
     pub fn misfits(mut self, one_in: u32) -> Self {
-        self.misfits = one_in;
+        self.misfit_one_in = one_in;
         self
     }
 
-    /// How long each writer rests between two transactions.
+    /// Sets how long each writer pauses between transactions.
     #[must_use]
     pub fn pause(mut self, pause: Duration) -> Self {
         self.pause = pause;
         self
     }
 
-    /// Ends by itself after so many transactions, of all writers together.
+    /// Stops the workload after `count` transactions across all writers.
     #[must_use]
     pub fn transactions(mut self, count: u64) -> Self {
         self.transactions = Some(count);
         self
     }
 
-    /// Other keys and other orders of things; the same seed asks the same of a writer.
+    /// Sets the random seed. With the same seed, each writer makes the same random choices.
     #[must_use]
     pub fn seed(mut self, seed: u64) -> Self {
         self.seed = seed;
         self
     }
 
-    /// Creates the tables that are not there yet.
+    /// Creates any missing tables.
     ///
     /// # Errors
     ///
-    /// [`Error::Postgres`] when the server cannot be reached or refuses.
+    /// [`Error::Postgres`] if the server is unreachable or a statement fails.
     pub fn create(&self) -> Result<(), Error> {
         let script = tables::script(&self.outboxes, self.hot_keys + self.cold_keys);
         block_on(async { connect(&self.url).await?.batch_execute(&script).await })
-            .map_err(|source| Error::Postgres { doing: "create the tables of the workload", source })
+            .map_err(|source| Error::Postgres { doing: "create the workload's tables", source })
     }
 
     /// Starts the writers.
@@ -154,67 +155,67 @@ impl Workload {
         Running { state, thread: Some(thread) }
     }
 
-    /// Runs it to its own end.
+    /// Runs the workload to completion.
     ///
     /// # Errors
     ///
-    /// As [`Running::finish`].
+    /// Same as [`Running::finish`].
     pub fn run(&self, limit: Duration) -> Result<Report, Error> {
         self.start().finish(limit)
     }
 }
 
-/// What was done. The database knows better: a commit that is in doubt may have happened.
+/// The workload's counters. The database is authoritative, because an in-doubt commit may have succeeded.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Report {
-    /// Outbox rows whose commit was answered, or was found to have happened.
+    /// Outbox rows whose commit was acknowledged, or was later found to have succeeded.
     pub committed_rows: u64,
     /// Outbox rows that were written and rolled back.
     pub rolled_back_rows: u64,
-    /// Transactions that came to an end, of whatever kind.
+    /// Completed transactions of any kind.
     pub transactions: u64,
-    /// Transactions whose commit was asked for and not answered.
+    /// Transactions whose `COMMIT` got no response.
     pub in_doubt: u64,
-    /// Transactions that failed before.
+    /// Transactions that failed before `COMMIT`.
     pub failed: u64,
-    /// Transactions that are under way.
+    /// Transactions in progress.
     pub open: u64,
 }
 
-/// Why a workload could not do its work.
+/// A workload failure.
 #[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// PostgreSQL refused.
+    /// A PostgreSQL call failed.
     #[error("cannot {doing}: {source}")]
     Postgres {
-        /// What was being done.
+        /// The failed operation.
         doing: &'static str,
-        /// The refusal.
+        /// The underlying error.
         source: tokio_postgres::Error,
     },
-    /// It did not get there in time.
-    #[error("waited {limit:?} in vain for {waiting_for}; the writers' last trouble: {trouble}; they report {report:?}")]
+    /// A condition did not become true in time.
+    #[error("timed out after {limit:?} waiting for {waiting_for} (last writer error: {trouble}, {report:?})")]
     TimedOut {
-        /// What was waited for.
+        /// The condition.
         waiting_for: String,
-        /// How long.
+        /// The timeout.
         limit: Duration,
-        /// The last error that a writer met.
+        /// The last error that any writer got.
         trouble: String,
-        /// What was done until then.
+        /// The counters at the time of the timeout.
         report: Report,
     },
 }
 
-/// As it reads: it ends in the message of a failed test.
+/// Same as `Display`, because the text appears in test failures.
 impl fmt::Debug for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }
 }
 
-/// Writers at work. Dropped, they stop.
+/// A running workload. Dropping it stops the writers.
 #[derive(Debug)]
 pub struct Running {
     state: Arc<State>,
@@ -222,77 +223,76 @@ pub struct Running {
 }
 
 impl Running {
-    /// What was done so far.
+    /// Returns the current counters.
     #[must_use]
     pub fn report(&self) -> Report {
         self.state.report()
     }
 
-    /// Waits until so many outbox rows are committed.
+    /// Waits until `count` outbox rows are committed.
     ///
     /// # Errors
     ///
-    /// [`Error::TimedOut`] when they are not after `limit`.
+    /// [`Error::TimedOut`] if that does not happen within `limit`.
     pub fn wait_for_rows(&self, count: u64, limit: Duration) -> Result<(), Error> {
         self.wait(&format!("{count} committed rows"), limit, || self.report().committed_rows >= count)
     }
 
-    /// Waits until so many more outbox rows are committed than now.
+    /// Waits until `count` more outbox rows are committed.
     ///
     /// # Errors
     ///
-    /// As [`Running::wait_for_rows`].
+    /// Same as [`Running::wait_for_rows`].
     pub fn wait_for_more_rows(&self, count: u64, limit: Duration) -> Result<(), Error> {
         self.wait_for_rows(self.report().committed_rows + count, limit)
     }
 
-    /// Lets the writers end the transactions that they are in, and no longer than a few seconds wait for a server that does
-    /// not answer.
+    /// Stops the writers after their current transactions. Waits at most ten seconds for an unresponsive server.
     #[must_use]
     pub fn stop(mut self) -> Report {
-        self.end();
+        self.shut_down();
         self.report()
     }
 
-    /// Waits until all the transactions that were ordered are done.
+    /// Waits until the configured number of transactions has run.
     ///
     /// # Errors
     ///
-    /// [`Error::TimedOut`] when they are not after `limit`.
+    /// [`Error::TimedOut`] if that does not happen within `limit`.
     pub fn finish(self, limit: Duration) -> Result<Report, Error> {
         let is_done = || self.thread.as_ref().is_none_or(JoinHandle::is_finished);
-        self.wait("the end of the workload", limit, is_done)?;
+        self.wait("the workload to finish", limit, is_done)?;
         Ok(self.stop())
     }
 
-    fn wait(&self, what: &str, limit: Duration, is_so: impl FnMut() -> bool) -> Result<(), Error> {
-        servers::wait_until(what, limit, is_so).map(drop).map_err(|_| Error::TimedOut {
+    fn wait(&self, what: &str, limit: Duration, condition: impl FnMut() -> bool) -> Result<(), Error> {
+        servers::wait_until(what, limit, condition).map(drop).map_err(|_| Error::TimedOut {
             waiting_for: what.to_owned(),
             limit,
-            trouble: self.state.trouble(),
+            trouble: self.state.last_error(),
             report: self.report(),
         })
     }
 
-    fn end(&mut self) {
+    fn shut_down(&mut self) {
         let Some(thread) = self.thread.take() else { return };
         self.state.is_stopping.store(true, Ordering::Relaxed);
-        let ended = servers::wait_until("the writers' end", STOP_LIMIT, || thread.is_finished());
+        let ended = servers::wait_until("the writers to stop", STOP_LIMIT, || thread.is_finished());
         if ended.is_err() {
             self.state.abandon.notify_one();
         }
-        // A writer that panicked is reported by its own message.
+        // If a writer panicked, it has already printed its message.
         let _ = thread.join();
     }
 }
 
 impl Drop for Running {
     fn drop(&mut self) {
-        self.end();
+        self.shut_down();
     }
 }
 
-/// What the writers share.
+/// State shared by the writers.
 #[derive(Debug)]
 struct State {
     workload: Workload,
@@ -305,7 +305,7 @@ struct State {
     in_doubt: AtomicU64,
     failed: AtomicU64,
     open: AtomicU64,
-    trouble: std::sync::Mutex<Option<String>>,
+    last_error: std::sync::Mutex<Option<String>>,
 }
 
 impl State {
@@ -321,11 +321,11 @@ impl State {
             in_doubt: AtomicU64::new(0),
             failed: AtomicU64::new(0),
             open: AtomicU64::new(0),
-            trouble: std::sync::Mutex::new(None),
+            last_error: std::sync::Mutex::new(None),
         }
     }
 
-    /// The number of the next transaction, if there is to be one.
+    /// Returns the number of the next transaction, or `None` if the workload is finished.
     fn next_transaction(&self) -> Option<u64> {
         if self.is_stopping.load(Ordering::Relaxed) {
             return None;
@@ -334,9 +334,9 @@ impl State {
         self.workload.transactions.is_none_or(|count| number < count).then_some(number)
     }
 
-    fn trouble(&self) -> String {
-        let trouble = self.trouble.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        trouble.clone().unwrap_or_else(|| "none".to_owned())
+    fn last_error(&self) -> String {
+        let last_error = self.last_error.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        last_error.clone().unwrap_or_else(|| "none".to_owned())
     }
 
     fn report(&self) -> Report {
@@ -353,8 +353,8 @@ impl State {
 }
 
 async fn write_all(state: &Arc<State>) {
-    if state.workload.misfits > 0 {
-        writer::plant(state).await;
+    if state.workload.misfit_one_in > 0 {
+        writer::write_initial_misfits(state).await;
     }
     let mut writers = JoinSet::new();
     for writer in 0..state.workload.writers {

@@ -1,7 +1,7 @@
-//! A client that outlasts whatever is done to its broker.
+//! A Kafka consumer that survives broker faults.
 //!
-//! librdkafka may forget all brokers for good when one that is fenced names none, as a broker does that wakes up or goes down. So whenever something
-//! fails, it is told of its bootstrap again.
+//! A fenced broker, such as one that is resuming or shutting down, returns metadata that lists no brokers. librdkafka
+//! may then forget all brokers permanently, so this client adds the bootstrap servers again after a failure.
 
 use std::ffi::CString;
 use std::ops::Deref;
@@ -15,58 +15,59 @@ use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::message::BorrowedMessage;
 use rdkafka::metadata::Metadata;
 
-/// How long one question to the broker may take.
-pub(super) const QUESTION_LIMIT: Duration = Duration::from_secs(5);
+/// The timeout for one request to the broker.
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a reader is left to find back by itself.
-const LOST: Duration = Duration::from_secs(2);
+/// How long librdkafka gets to reconnect by itself before the bootstrap servers are added again.
+const RECONNECT_GRACE: Duration = Duration::from_secs(2);
 
-/// See the module's documentation.
+/// A `BaseConsumer` that adds its bootstrap servers again when it loses all brokers.
 pub(crate) struct Client {
     consumer: BaseConsumer,
     bootstrap: CString,
-    /// Since when all brokers are down, unless it was told of its bootstrap since.
-    lost_since: Mutex<Option<Instant>>,
+    /// When all brokers were reported down. Adding the bootstrap servers in `poll` resets it.
+    down_since: Mutex<Option<Instant>>,
 }
 
 impl Client {
     pub(crate) fn new(config: &ClientConfig) -> KafkaResult<Self> {
         let bootstrap = CString::new(config.get("bootstrap.servers").unwrap_or_default())?;
-        Ok(Self { consumer: config.create()?, bootstrap, lost_since: Mutex::default() })
+        Ok(Self { consumer: config.create()?, bootstrap, down_since: Mutex::default() })
     }
 
     pub(crate) fn poll(&self, wait: Duration) -> Option<KafkaResult<BorrowedMessage<'_>>> {
         let polled = self.consumer.poll(wait);
-        let mut lost_since = self.lost_since.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut down_since = self.down_since.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(Err(KafkaError::MessageConsumption(RDKafkaErrorCode::AllBrokersDown))) = polled {
-            lost_since.get_or_insert_with(Instant::now);
+            down_since.get_or_insert_with(Instant::now);
         }
-        if lost_since.take_if(|since| since.elapsed() >= LOST).is_some() {
-            self.bootstrap();
+        if down_since.take_if(|since| since.elapsed() >= RECONNECT_GRACE).is_some() {
+            self.add_bootstrap_servers();
         }
         polled
     }
 
-    /// All topics.
+    /// Fetches the metadata of all topics.
     pub(crate) fn metadata(&self) -> KafkaResult<Metadata> {
-        self.ask(|| self.consumer.fetch_metadata(None, QUESTION_LIMIT))
+        self.with_retry(|| self.consumer.fetch_metadata(None, REQUEST_TIMEOUT))
     }
 
-    /// The offset behind the last record of a partition.
+    /// Returns the offset after the last record of a partition.
     pub(crate) fn end_of(&self, topic: &str, partition: i32) -> KafkaResult<i64> {
-        self.ask(|| self.consumer.fetch_watermarks(topic, partition, QUESTION_LIMIT)).map(|(_, end)| end)
+        self.with_retry(|| self.consumer.fetch_watermarks(topic, partition, REQUEST_TIMEOUT)).map(|(_, end)| end)
     }
 
-    fn ask<T>(&self, question: impl Fn() -> KafkaResult<T>) -> KafkaResult<T> {
-        question().or_else(|_| {
-            self.bootstrap();
-            question()
+    fn with_retry<T>(&self, request: impl Fn() -> KafkaResult<T>) -> KafkaResult<T> {
+        request().or_else(|_| {
+            self.add_bootstrap_servers();
+            request()
         })
     }
 
-    #[allow(unsafe_code, reason = "rdkafka has no safe form of this call")]
-    fn bootstrap(&self) {
-        // SAFETY: the handle lives as long as the consumer; the function takes the handle's lock, and copies the text, which ends with a NUL.
+    #[allow(unsafe_code, reason = "rdkafka has no safe wrapper for this call")]
+    fn add_bootstrap_servers(&self) {
+        // SAFETY: the handle lives as long as the consumer. The function takes the handle's lock and copies the
+        // NUL-terminated string.
         unsafe { rd_kafka_brokers_add(self.consumer.client().native_ptr(), self.bootstrap.as_ptr()) };
     }
 }

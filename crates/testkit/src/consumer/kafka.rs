@@ -1,4 +1,4 @@
-//! Reads topics by assignment, through outages of the broker.
+//! Reads topics with manual partition assignment, and tolerates broker outages.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -8,27 +8,27 @@ use rdkafka::error::{KafkaError, KafkaResult};
 use rdkafka::message::{BorrowedMessage, Headers as _};
 use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
 
-use super::client::{Client, QUESTION_LIMIT};
+use super::client::{Client, REQUEST_TIMEOUT};
 use super::{Error, Received};
 use crate::servers::wait_until;
 
-/// Between two looks at the deadline, and at topics that may be new.
+/// The interval between checks of the deadline and for new topics.
 const POLL: Duration = Duration::from_millis(100);
 
-/// Reads all partitions of some topics from their beginning.
+/// Reads all partitions of a set of topics from the beginning.
 pub struct Consumer {
     bootstrap: String,
     client: Client,
-    /// Asks and never reads: on the reader's connection a question would wait for the fetch in front of it.
-    questions: Client,
+    /// A second client for metadata and offset requests, which would otherwise queue behind a fetch.
+    metadata_client: Client,
     topics: Topics,
     assigned: BTreeSet<(String, i32)>,
     records: Vec<Received>,
-    trouble: Option<KafkaError>,
-    looked_at: Option<Instant>,
+    last_error: Option<KafkaError>,
+    refreshed_at: Option<Instant>,
 }
 
-/// Which topics: these, and those whose names begin so.
+/// The topics to read: those listed by name, plus any that match the prefix.
 #[derive(Default)]
 struct Topics {
     named: Vec<String>,
@@ -36,25 +36,25 @@ struct Topics {
 }
 
 impl Consumer {
-    /// A reader of these topics. One that does not exist yet is read once it does.
+    /// Creates a consumer of `topics`. A topic that does not exist yet is read once it is created.
     ///
     /// # Errors
     ///
-    /// [`Error::Kafka`] when the client cannot be made.
+    /// [`Error::Kafka`] if the client cannot be created.
     pub fn of_topics(bootstrap: &str, topics: &[&str]) -> Result<Self, Error> {
         Ok(Self::new(bootstrap, Topics::default())?.and_topics(topics))
     }
 
-    /// A reader of all topics whose names begin so, also of those that come later.
+    /// Creates a consumer of all current and future topics whose names start with `prefix`.
     ///
     /// # Errors
     ///
-    /// [`Error::Kafka`] when the client cannot be made.
+    /// [`Error::Kafka`] if the client cannot be created.
     pub fn of_prefix(bootstrap: &str, prefix: &str) -> Result<Self, Error> {
         Self::new(bootstrap, Topics { prefix: Some(prefix.to_owned()), ..Topics::default() })
     }
 
-    /// Reads these topics too.
+    /// Adds more topics to read.
     #[must_use]
     pub fn and_topics(mut self, topics: &[&str]) -> Self {
         self.topics.named.extend(topics.iter().map(|&topic| topic.to_owned()));
@@ -65,7 +65,7 @@ impl Consumer {
         let mut config = ClientConfig::new();
         config
             .set("bootstrap.servers", bootstrap)
-            // Demanded by the client, and used for nothing: partitions are assigned by hand and nothing is committed.
+            // The client requires a group id but never uses it: partitions are assigned manually, without commits.
             .set("group.id", "walpost-testkit")
             .set("enable.auto.commit", "false")
             .set("enable.partition.eof", "false")
@@ -73,27 +73,27 @@ impl Consumer {
             .set("isolation.level", "read_committed")
             .set("allow.auto.create.topics", "false")
             .set("reconnect.backoff.max.ms", "500")
-            // More than the largest batch that a topic of any test takes.
+            // Larger than the largest batch that any test topic accepts.
             .set("fetch.message.max.bytes", "4000000")
             .set("fetch.wait.max.ms", "50");
-        let client = Client::new(&config).map_err(error("make a consumer"))?;
-        let questions = Client::new(&config).map_err(error("make a consumer"))?;
+        let client = Client::new(&config).map_err(error("create a consumer"))?;
+        let metadata_client = Client::new(&config).map_err(error("create a consumer"))?;
         let (assigned, records) = (BTreeSet::new(), Vec::new());
         let bootstrap = bootstrap.to_owned();
-        Ok(Self { bootstrap, client, questions, topics, assigned, records, trouble: None, looked_at: None })
+        Ok(Self { bootstrap, client, metadata_client, topics, assigned, records, last_error: None, refreshed_at: None })
     }
 
-    /// What was read so far; each partition in its order.
+    /// Returns the records read so far, in offset order within each partition.
     #[must_use]
     pub fn records(&self) -> &[Received] {
         &self.records
     }
 
-    /// Reads what comes within a moment, and hands it over with all that was read before; for readers that cannot hold everything.
+    /// Polls briefly, then removes and returns all buffered records. Use it when the topics do not fit in memory.
     pub fn take(&mut self) -> Vec<Received> {
-        const MOST: usize = 1_000;
+        const MAX_RECORDS: usize = 1_000;
         self.step();
-        while self.records.len() < MOST
+        while self.records.len() < MAX_RECORDS
             && let Some(Ok(message)) = self.client.poll(Duration::ZERO)
         {
             self.records.push(received(&message));
@@ -101,21 +101,21 @@ impl Consumer {
         std::mem::take(&mut self.records)
     }
 
-    /// Reads on from this offset. A client that does not go on where there is something to read is made to ask anew.
+    /// Seeks to `offset`. This also makes a stuck client fetch again.
     ///
     /// # Errors
     ///
-    /// [`Error::Kafka`] when the client refuses, as it does for a partition that it does not read yet.
+    /// [`Error::Kafka`] if the seek fails, for example because the partition is not assigned yet.
     pub fn read_on_from(&self, topic: &str, partition: i32, offset: i64) -> Result<(), Error> {
-        let doing = format!("read {topic}/{partition} from {offset} on");
-        self.client.seek(topic, partition, Offset::Offset(offset), QUESTION_LIMIT).map_err(error(&doing))
+        let doing = format!("seek to offset {offset} of {topic}/{partition}");
+        self.client.seek(topic, partition, Offset::Offset(offset), REQUEST_TIMEOUT).map_err(error(&doing))
     }
 
-    /// Reads until the condition holds for all that was read so far.
+    /// Reads until `holds` returns true for the records read so far.
     ///
     /// # Errors
     ///
-    /// [`Error::TimedOut`], naming `waiting_for`, when it does not after `limit`.
+    /// [`Error::TimedOut`], naming `waiting_for`, if that does not happen within `limit`.
     pub fn read_until(
         &mut self,
         waiting_for: &str,
@@ -132,20 +132,20 @@ impl Consumer {
         Ok(&self.records)
     }
 
-    /// Reads until there are so many records.
+    /// Reads until there are at least `count` records.
     ///
     /// # Errors
     ///
-    /// As [`Consumer::read_until`].
+    /// Same as [`Consumer::read_until`].
     pub fn read_count(&mut self, count: usize, limit: Duration) -> Result<&[Received], Error> {
         self.read_until(&format!("{count} records"), limit, |records| records.len() >= count)
     }
 
-    /// Reads until every row of these ids has arrived.
+    /// Reads until a record has arrived for every row id in `ids`.
     ///
     /// # Errors
     ///
-    /// As [`Consumer::read_until`].
+    /// Same as [`Consumer::read_until`].
     pub fn read_ids(&mut self, ids: &BTreeSet<String>, limit: Duration) -> Result<&[Received], Error> {
         let mut missing: BTreeSet<&str> = ids.iter().map(String::as_str).collect();
         let mut seen = 0;
@@ -159,17 +159,19 @@ impl Consumer {
         })
     }
 
-    /// Reads all that is in the topics now.
+    /// Reads up to the current end of every partition.
     ///
     /// # Errors
     ///
-    /// [`Error::Kafka`] when the broker does not say how much that is, [`Error::TimedOut`] when it cannot be read within `limit`.
+    /// [`Error::Kafka`] if the end offsets cannot be fetched, or [`Error::TimedOut`] if reading takes longer than
+    /// `limit`.
     pub fn read_to_end(&mut self, limit: Duration) -> Result<&[Received], Error> {
         let since = Instant::now();
         let mut peek = None;
         self.assign_new().map_err(error("list the topics"))?;
         for (topic, partition) in self.assigned.clone() {
-            let end = self.questions.end_of(&topic, partition).map_err(error("ask for the end of a partition"))?;
+            let end =
+                self.metadata_client.end_of(&topic, partition).map_err(error("fetch the end offset of a partition"))?;
             while self.position(&topic, partition) < end {
                 if since.elapsed() >= limit {
                     return Err(self.timed_out(&format!("offset {end} of {topic}/{partition}"), limit));
@@ -191,15 +193,15 @@ impl Consumer {
         Ok(&self.records)
     }
 
-    /// Waits until these topics are there to be read. A broker knows of a new one a moment after it was made.
+    /// Waits until `topics` are assigned. A broker learns of a new topic shortly after its creation.
     ///
     /// # Errors
     ///
-    /// [`Error::TimedOut`] when one is not after `limit`.
+    /// [`Error::TimedOut`] if a topic is still missing after `limit`.
     pub fn wait_for(&mut self, topics: &[&str], limit: Duration) -> Result<(), Error> {
         let mut missing: BTreeSet<&str> = topics.iter().copied().collect();
         let _ = wait_until("topics", limit, || {
-            self.trouble = self.assign_new().err().or(self.trouble.take());
+            self.last_error = self.assign_new().err().or(self.last_error.take());
             missing.retain(|topic| !self.assigned.iter().any(|(assigned, _)| assigned == topic));
             missing.is_empty()
         });
@@ -207,43 +209,43 @@ impl Consumer {
         first.map_or(Ok(()), Err)
     }
 
-    /// The offset behind the last record that was read of a partition.
+    /// Returns the offset after the last record read from a partition.
     fn position(&self, topic: &str, partition: i32) -> i64 {
         let positions = self.client.position().unwrap_or_default();
         let position = positions.find_partition(topic, partition).map(|found| found.offset());
         if let Some(Offset::Offset(offset)) = position { offset } else { 0 }
     }
 
-    /// Takes one record, if there is one soon. Trouble with the broker is remembered, for it may pass.
+    /// Polls briefly for one record. Broker errors may be transient, so they are only stored.
     fn step(&mut self) {
-        if self.looked_at.is_none_or(|looked_at| looked_at.elapsed() >= POLL) && self.may_find_topics() {
-            self.trouble = self.assign_new().err().or(self.trouble.take());
-            self.looked_at = Some(Instant::now());
+        if self.refreshed_at.is_none_or(|refreshed_at| refreshed_at.elapsed() >= POLL) && self.needs_refresh() {
+            self.last_error = self.assign_new().err().or(self.last_error.take());
+            self.refreshed_at = Some(Instant::now());
         }
         match self.client.poll(POLL) {
             Some(Ok(message)) => self.records.push(received(&message)),
-            Some(Err(trouble)) => self.trouble = Some(trouble),
+            Some(Err(error)) => self.last_error = Some(error),
             None => {}
         }
     }
 
-    fn may_find_topics(&self) -> bool {
+    fn needs_refresh(&self) -> bool {
         let Topics { named, prefix } = &self.topics;
         let is_known = |name: &String| self.assigned.iter().any(|(topic, _)| topic == name);
-        // Seldom, once some are known: the answer lists all topics of the broker.
-        let is_due = || self.looked_at.is_none_or(|looked_at| looked_at.elapsed() >= Duration::from_secs(1));
+        // Check less often once some topics are assigned, because the response lists every topic on the broker.
+        let is_due = || self.refreshed_at.is_none_or(|refreshed_at| refreshed_at.elapsed() >= Duration::from_secs(1));
         !named.iter().all(is_known) || (prefix.is_some() && (self.assigned.is_empty() || is_due()))
     }
 
-    /// Assigns the partitions that are there and not assigned yet.
+    /// Assigns any matching partitions that are not assigned yet.
     fn assign_new(&mut self) -> KafkaResult<()> {
-        let metadata = self.questions.metadata()?;
+        let metadata = self.metadata_client.metadata()?;
         let mut list = TopicPartitionList::new();
         for topic in metadata.topics().iter().filter(|topic| topic.error().is_none()) {
             let Topics { named, prefix } = &self.topics;
-            let is_wanted = named.iter().any(|name| name == topic.name())
+            let is_selected = named.iter().any(|name| name == topic.name())
                 || prefix.as_ref().is_some_and(|prefix| topic.name().starts_with(prefix.as_str()));
-            for partition in topic.partitions().iter().filter(|_| is_wanted) {
+            for partition in topic.partitions().iter().filter(|_| is_selected) {
                 if self.assigned.insert((topic.name().to_owned(), partition.id())) {
                     list.add_partition_offset(topic.name(), partition.id(), Offset::Beginning)?;
                 }
@@ -258,13 +260,13 @@ impl Consumer {
             limit,
             count: self.records.len(),
             last: self.records.last().map_or("none".to_owned(), ToString::to_string),
-            trouble: self.trouble.as_ref().map_or("nothing".to_owned(), ToString::to_string),
+            trouble: self.last_error.as_ref().map_or("none".to_owned(), ToString::to_string),
         }
     }
 }
 
-/// Tells whether there is a record from an offset on. The end of a partition does not: what stands before it may be the marker of a transaction, or
-/// events of one that was aborted, and no reader of committed records ever gets these.
+/// Checks whether a committed record exists at or after an offset. The end offset cannot show this, because the
+/// remaining offsets may hold transaction markers or aborted records, which a `read_committed` consumer never receives.
 pub(crate) struct Peek {
     client: Client,
 }
@@ -280,10 +282,10 @@ impl Peek {
             .set("auto.offset.reset", "earliest")
             .set("isolation.level", "read_committed")
             .set("fetch.wait.max.ms", "50");
-        Ok(Self { client: Client::new(&config).map_err(error("make a consumer"))? })
+        Ok(Self { client: Client::new(&config).map_err(error("create a consumer"))? })
     }
 
-    /// Whether one is there, or nobody can tell.
+    /// Returns true if such a record exists, or if the check is inconclusive.
     pub(crate) fn has_record_from(&self, topic: &str, partition: i32, offset: i64) -> bool {
         let mut list = TopicPartitionList::new();
         if list.add_partition_offset(topic, partition, Offset::Offset(offset)).is_err()
@@ -292,7 +294,7 @@ impl Peek {
             return true;
         }
         let since = Instant::now();
-        while since.elapsed() < QUESTION_LIMIT {
+        while since.elapsed() < REQUEST_TIMEOUT {
             match self.client.poll(POLL) {
                 Some(Ok(_)) => return true,
                 Some(Err(KafkaError::PartitionEOF(_))) => return false,
@@ -340,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_is_read_as_it_was_written() {
+    fn reads_record_as_written() {
         let topic = name("read-back");
         shared_kafka().create_topic(&topic, 2).unwrap();
         let producer = producer();
@@ -370,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_that_comes_later_is_read_too() {
+    fn reads_topic_created_later() {
         let prefix = name("later");
         let topic = format!("{prefix}.a");
         let bootstrap = shared_kafka().bootstrap();
@@ -391,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_awaited_in_vain_is_named() {
+    fn timeout_names_the_condition() {
         let topic = name("silent");
         shared_kafka().create_topic(&topic, 1).unwrap();
         let mut consumer = Consumer::of_topics(shared_kafka().bootstrap(), &[&topic]).unwrap();

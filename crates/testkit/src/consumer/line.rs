@@ -1,31 +1,32 @@
-//! The relay's standard output: one JSON object a line.
+//! Parses the relay's stdout, which has one JSON object per line.
 
 use serde_json::Value;
 
 use super::{Error, Header, Received};
 
-/// Reads a line of the relay's `stdout` sink. Members that say nothing of the record, such as its position, are left alone.
+/// Parses a line from the relay's `stdout` sink. Fields that are not part of the record, such as `position`, are
+/// ignored.
 ///
 /// # Errors
 ///
-/// [`Error::Line`] when it is no record.
+/// [`Error::Line`] if the line is not a valid record.
 pub fn parse_line(number: i64, line: &str) -> Result<Received, Error> {
     parse(number, line).map_err(|reason| Error::Line { number, reason, line: line.to_owned() })
 }
 
 fn parse(number: i64, line: &str) -> Result<Received, String> {
     let record: Value = serde_json::from_str(line).map_err(|error| error.to_string())?;
-    let member = |name: &str| record.get(name).ok_or_else(|| format!("it has no {name}"));
+    let member = |name: &str| record.get(name).ok_or_else(|| format!("field {name} is missing"));
     let partition = record.get("partition").and_then(Value::as_i64);
     Ok(Received {
-        topic: member("topic")?.as_str().ok_or("its topic is no text")?.to_owned(),
+        topic: member("topic")?.as_str().ok_or("topic is not a string")?.to_owned(),
         partition: partition.map_or(Ok(-1), i32::try_from).map_err(|error| error.to_string())?,
         offset: number,
         key: bytes(member("key")?)?,
         value: bytes(member("value")?)?,
         headers: member("headers")?
             .as_array()
-            .ok_or("its headers are no list")?
+            .ok_or("headers is not an array")?
             .iter()
             .map(header)
             .collect::<Result<_, _>>()?,
@@ -36,23 +37,23 @@ fn parse(number: i64, line: &str) -> Result<Received, String> {
 fn header(pair: &Value) -> Result<Header, String> {
     match pair.as_array().map(Vec::as_slice) {
         Some([Value::String(name), value]) => Ok((name.clone(), bytes(value)?)),
-        _ => Err("a header is no pair".to_owned()),
+        _ => Err("a header is not a name-value pair".to_owned()),
     }
 }
 
-/// Text, `{"base64": …}` where it is not UTF-8, or null.
+/// Decodes a string, `{"base64": …}` for data that is not UTF-8, or null.
 fn bytes(value: &Value) -> Result<Option<Vec<u8>>, String> {
     match value {
         Value::Null => Ok(None),
         Value::String(text) => Ok(Some(text.clone().into_bytes())),
         other => {
-            let encoded = other.get("base64").and_then(Value::as_str).ok_or("bytes are neither text nor base64")?;
-            decode_base64(encoded).map(Some).ok_or_else(|| "its base64 is none".to_owned())
+            let encoded = other.get("base64").and_then(Value::as_str).ok_or("expected a string or a base64 object")?;
+            decode_base64(encoded).map(Some).ok_or_else(|| "invalid base64".to_owned())
         }
     }
 }
 
-/// Base64 with padding, as RFC 4648 has it.
+/// Decodes padded base64 (RFC 4648).
 fn decode_base64(text: &str) -> Option<Vec<u8>> {
     let (groups, []) = text.as_bytes().as_chunks::<4>() else { return None };
     let mut bytes = Vec::with_capacity(groups.len() * 3);
@@ -86,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_is_the_record_that_it_describes() {
+    fn parses_complete_record() {
         let line = r#"{"topic":"t","partition":2,"key":"k","value":{"base64":"3q2+7w=="},
             "headers":[["id","7"],["none",null]],"timestamp_ms":12,"position":"0/1"}"#;
         let expected = Received {
@@ -102,13 +103,13 @@ mod tests {
     }
 
     #[test]
-    fn what_may_be_missing_may_be_missing() {
+    fn accepts_missing_optional_fields() {
         let record = parse_line(0, r#"{"topic":"t","key":null,"value":null,"headers":[]}"#).unwrap();
         assert_eq!((record.partition, record.key, record.value, record.timestamp_ms), (-1, None, None, None));
     }
 
     #[test]
-    fn what_is_no_record_is_refused() {
+    fn rejects_invalid_records() {
         let lines = [
             "",
             "[]",
@@ -125,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn base64_is_read_with_its_padding_and_refused_without() {
+    fn base64_requires_correct_padding() {
         let cases: [(&str, Option<&[u8]>); 9] = [
             ("", Some(b"")),
             ("Zg==", Some(b"f")),

@@ -1,4 +1,4 @@
-//! One connection through the proxy.
+//! Forwards one connection through the proxy.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
@@ -9,102 +9,102 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 
 use super::kafka::Conversation;
-use super::{Behaviour, Cut, Direction, Rules, Shared, Trap, lock};
+use super::{Behaviour, Cut, Direction, PendingCut, Rules, Shared, lock};
 use crate::clock::now_ms;
 
 const BUFFER: usize = 16 * 1024;
-/// What a muted server may say before nobody listens any more.
-const MOST_KEPT_BACK: usize = 1 << 20;
-/// A slow connection passes on its share so many times a second.
-const SHARES: u32 = 20;
+/// The most bytes that a muted connection buffers before it stops reading from the server.
+const MAX_WITHHELD_BYTES: usize = 1 << 20;
+/// A throttled connection forwards this many chunks per second.
+const CHUNKS_PER_SECOND: u32 = 20;
 
-/// Why a connection is over, or one of its directions.
-enum Over {
-    /// Both sides have said all, or are to be closed in order.
+/// Why a connection, or one direction of it, ended.
+enum Outcome {
+    /// Both sides have finished, or the proxy is shutting down.
     Closed,
-    /// It is cut off.
+    /// The connection was cut.
     Cut(Cut),
-    /// The server's side is to go alone.
+    /// Only the server side must be dropped.
     HalfOpen,
 }
 
-/// Carries one connection to its end.
+/// Handles one connection until it ends.
 pub(super) async fn run(client: TcpStream, mut rules: watch::Receiver<Rules>, shared: Arc<Shared>) {
     shared.open.fetch_add(1, Ordering::Relaxed);
     let first = *rules.borrow_and_update();
     match first.behaviour {
         Behaviour::Refuse => reset(&client),
-        Behaviour::HalfOpen => swallow(client, rules, first.cuts).await,
+        Behaviour::HalfOpen => discard(client, rules, first.cuts).await,
         Behaviour::Pass | Behaviour::Stall | Behaviour::Mute | Behaviour::Slow { .. } => {
-            carry(client, rules, first, &shared).await;
+            forward(client, rules, first, &shared).await;
         }
     }
     shared.open.fetch_sub(1, Ordering::Relaxed);
 }
 
-async fn carry(mut client: TcpStream, rules: watch::Receiver<Rules>, first: Rules, shared: &Shared) {
+async fn forward(mut client: TcpStream, rules: watch::Receiver<Rules>, first: Rules, shared: &Shared) {
     let Ok(mut server) = TcpStream::connect(first.upstream).await else { return reset(&client) };
-    // A test wants its bytes at once. Without this it only gets them later.
+    // Disable Nagle's algorithm. A failure here only adds latency.
     let _ = client.set_nodelay(true);
     let _ = server.set_nodelay(true);
-    let over = {
+    let outcome = {
         let (mut from_client, mut to_client) = client.split();
         let (mut from_server, mut to_server) = server.split();
-        let listener = Listener::of(shared);
-        let out = pump(&mut from_client, &mut to_server, Direction::ToServer, rules.clone(), &listener);
-        let back = pump(&mut from_server, &mut to_client, Direction::ToClient, rules.clone(), &listener);
+        let observer = Observer::new(shared);
+        let out = pump(&mut from_client, &mut to_server, Direction::ToServer, rules.clone(), &observer);
+        let back = pump(&mut from_server, &mut to_client, Direction::ToClient, rules.clone(), &observer);
         tokio::select! {
-            // What was held back is not to slip through when a cut and its end are ordered in one breath.
+            // Check for a cut first, so that withheld bytes cannot slip through when `pass` directly follows `cut`.
             biased;
-            over = ordered(rules.clone(), first.cuts) => over,
-            over = both(out, back) => over,
+            outcome = wait_for_fault(rules.clone(), first.cuts) => outcome,
+            outcome = both(out, back) => outcome,
         }
     };
-    match over {
-        Over::Closed | Over::Cut(Cut::Close) => {}
-        Over::Cut(Cut::Reset) => {
+    match outcome {
+        Outcome::Closed | Outcome::Cut(Cut::Close) => {}
+        Outcome::Cut(Cut::Reset) => {
             reset(&client);
             reset(&server);
         }
-        Over::HalfOpen => {
+        Outcome::HalfOpen => {
             reset(&server);
             drop(server);
-            swallow(client, rules, first.cuts).await;
+            discard(client, rules, first.cuts).await;
         }
     }
 }
 
-/// The end of both directions, or the first that is not orderly.
-async fn both(out: impl Future<Output = Over>, back: impl Future<Output = Over>) -> Over {
+/// Waits until both directions close, or until either ends abnormally.
+async fn both(out: impl Future<Output = Outcome>, back: impl Future<Output = Outcome>) -> Outcome {
     let (mut out, mut back) = (std::pin::pin!(out), std::pin::pin!(back));
     tokio::select! {
-        over = &mut out => match over {
-            Over::Closed => back.await,
+        outcome = &mut out => match outcome {
+            Outcome::Closed => back.await,
             other => other,
         },
-        over = &mut back => match over {
-            Over::Closed => out.await,
+        outcome = &mut back => match outcome {
+            Outcome::Closed => out.await,
             other => other,
         },
     }
 }
 
-/// The end that somebody orders for the whole connection.
-async fn ordered(mut rules: watch::Receiver<Rules>, cuts: u64) -> Over {
-    let ordered = rules.wait_for(|rules| rules.cuts > cuts || rules.behaviour == Behaviour::HalfOpen).await;
-    match ordered {
-        Ok(rules) if rules.cuts > cuts => Over::Cut(rules.cut),
-        Ok(_) => Over::HalfOpen,
+/// Waits until the test cuts the connection or makes it half-open.
+async fn wait_for_fault(mut rules: watch::Receiver<Rules>, cuts: u64) -> Outcome {
+    let requested = rules.wait_for(|rules| rules.cuts > cuts || rules.behaviour == Behaviour::HalfOpen).await;
+    match requested {
+        Ok(rules) if rules.cuts > cuts => Outcome::Cut(rules.cut),
+        Ok(_) => Outcome::HalfOpen,
         // The proxy is being dropped.
-        Err(_) => Over::Closed,
+        Err(_) => Outcome::Closed,
     }
 }
 
-/// Loses what the client says until it has nothing more to say, or is cut.
-async fn swallow(mut client: TcpStream, mut rules: watch::Receiver<Rules>, cuts: u64) {
+/// Discards the client's data until it disconnects or the connection is cut.
+async fn discard(mut client: TcpStream, mut rules: watch::Receiver<Rules>, cuts: u64) {
     let mut sink = tokio::io::sink();
     let cut = tokio::select! {
-        // However it ends, it has ended.
+        // EOF and a read error both end the connection.
         _ = tokio::io::copy(&mut client, &mut sink) => None,
         cut = rules.wait_for(|rules| rules.cuts > cuts) => cut.ok().map(|rules| rules.cut),
     };
@@ -113,25 +113,25 @@ async fn swallow(mut client: TcpStream, mut rules: watch::Receiver<Rules>, cuts:
     }
 }
 
-/// What is heard of a connection.
-struct Listener<'a> {
+/// Tracks the Kafka traffic of one connection, if tracking is enabled.
+struct Observer<'a> {
     shared: &'a Shared,
     conversation: Option<Mutex<Conversation>>,
 }
 
-impl<'a> Listener<'a> {
-    fn of(shared: &'a Shared) -> Self {
-        let listens = shared.listens.load(Ordering::Relaxed);
-        Self { shared, conversation: listens.then(Mutex::default) }
+impl<'a> Observer<'a> {
+    fn new(shared: &'a Shared) -> Self {
+        let tracks_kafka = shared.tracks_kafka.load(Ordering::Relaxed);
+        Self { shared, conversation: tracks_kafka.then(Mutex::default) }
     }
 
-    /// Observes bytes that are passed on, or that a muted proxy keeps back.
-    fn hear(&self, bytes: &[u8], direction: Direction, is_kept_back: bool) {
+    /// Observes bytes that are forwarded, or that a muted proxy withholds.
+    fn observe(&self, bytes: &[u8], direction: Direction, is_withheld: bool) {
         let Some(conversation) = &self.conversation else { return };
         let (mut conversation, shared) = (lock(conversation), self.shared);
         if direction == Direction::ToServer {
             for request in conversation.requests(bytes) {
-                lock(&shared.asked).add(request.name);
+                lock(&shared.requests).add(request.name);
                 if let Some(batch) = request.batch {
                     lock(&shared.producers).sent(batch, now_ms());
                 }
@@ -139,8 +139,8 @@ impl<'a> Listener<'a> {
             return;
         }
         for (request, error) in conversation.responses(bytes) {
-            if is_kept_back {
-                lock(&shared.kept_back).add(request.name);
+            if is_withheld {
+                lock(&shared.withheld).add(request.name);
             } else if let Some((batch, error)) = request.batch.zip(error) {
                 lock(&shared.producers).answered(&batch, error, now_ms());
             }
@@ -148,114 +148,117 @@ impl<'a> Listener<'a> {
     }
 }
 
-/// Passes one direction on until it ends.
+/// Forwards one direction until it ends.
 async fn pump(
     from: &mut (impl AsyncRead + Unpin),
     to: &mut (impl AsyncWrite + Unpin),
     direction: Direction,
     mut rules: watch::Receiver<Rules>,
-    listener: &Listener<'_>,
-) -> Over {
-    let shared = listener.shared;
+    observer: &Observer<'_>,
+) -> Outcome {
+    let shared = observer.shared;
     let mut buffer = vec![0; BUFFER];
-    let mut kept_back = Vec::new();
+    let mut withheld = Vec::new();
     loop {
         let behaviour = rules.borrow_and_update().behaviour;
         let is_muted = behaviour == Behaviour::Mute && direction == Direction::ToClient;
-        let is_held = behaviour == Behaviour::Stall || (is_muted && kept_back.len() >= MOST_KEPT_BACK);
+        let is_held = behaviour == Behaviour::Stall || (is_muted && withheld.len() >= MAX_WITHHELD_BYTES);
         if is_held {
             match rules.changed().await {
                 Ok(()) => continue,
-                Err(_) => return Over::Closed,
+                Err(_) => return Outcome::Closed,
             }
         }
-        if !is_muted && !kept_back.is_empty() {
-            let bytes = std::mem::take(&mut kept_back);
-            if let Some(over) = pass(spring(&bytes, direction, shared), to, direction, shared).await {
-                return over;
+        if !is_muted && !withheld.is_empty() {
+            let bytes = std::mem::take(&mut withheld);
+            if let Some(outcome) = pass(apply_pending_cut(&bytes, direction, shared), to, direction, shared).await {
+                return outcome;
             }
         }
         let read = tokio::select! {
-            // What was ordered goes before what has come.
+            // Apply rule changes before reading more data.
             biased;
             changed = rules.changed() => match changed {
                 Ok(()) => continue,
-                Err(_) => return Over::Closed,
+                Err(_) => return Outcome::Closed,
             },
-            read = from.read(buffer.get_mut(..share(behaviour)).unwrap_or_default()) => read,
+            read = from.read(buffer.get_mut(..chunk_size(behaviour)).unwrap_or_default()) => read,
         };
         let bytes = match read {
             Ok(0) => return close(to).await,
             Ok(count) => buffer.get(..count).unwrap_or_default(),
-            Err(_) => return Over::Cut(Cut::Reset),
+            Err(_) => return Outcome::Cut(Cut::Reset),
         };
         if is_muted {
-            listener.hear(bytes, direction, true);
-            kept_back.extend_from_slice(bytes);
+            observer.observe(bytes, direction, true);
+            withheld.extend_from_slice(bytes);
             continue;
         }
-        let (passed, cut) = spring(bytes, direction, shared);
-        listener.hear(passed, direction, false);
-        if let Some(over) = pass((passed, cut), to, direction, shared).await {
-            return over;
+        let (passed, cut) = apply_pending_cut(bytes, direction, shared);
+        observer.observe(passed, direction, false);
+        if let Some(outcome) = pass((passed, cut), to, direction, shared).await {
+            return outcome;
         }
         if let Behaviour::Slow { .. } = behaviour {
-            // Time is what a slow network is made of.
-            tokio::time::sleep(Duration::from_secs(1) / SHARES).await;
+            // This sleep is the throttle.
+            tokio::time::sleep(Duration::from_secs(1) / CHUNKS_PER_SECOND).await;
         }
     }
 }
 
-/// How much is read at a time.
-fn share(behaviour: Behaviour) -> usize {
+/// Returns how many bytes to read at a time.
+fn chunk_size(behaviour: Behaviour) -> usize {
     match behaviour {
-        Behaviour::Slow { bytes_per_second } => ((bytes_per_second / SHARES).max(1) as usize).min(BUFFER),
+        Behaviour::Slow { bytes_per_second } => ((bytes_per_second / CHUNKS_PER_SECOND).max(1) as usize).min(BUFFER),
         _ => BUFFER,
     }
 }
 
-/// Writes the bytes that [`spring`] lets through. Returns the end of the connection if a cut follows them.
+/// Writes the bytes that [`apply_pending_cut`] lets through. Returns the outcome if the write fails or a cut follows.
 async fn pass(
     (passed, cut): (&[u8], Option<Cut>),
     to: &mut (impl AsyncWrite + Unpin),
     direction: Direction,
     shared: &Shared,
-) -> Option<Over> {
+) -> Option<Outcome> {
     let count = u64::try_from(passed.len()).unwrap_or(u64::MAX);
-    // First, so that whoever has read a byte finds it counted.
+    // Count before writing, so that a test that has read a byte always finds it counted.
     shared.bytes(direction).fetch_add(count, Ordering::Relaxed);
     let is_lost = to.write_all(passed).await.is_err();
-    if is_lost { Some(Over::Cut(Cut::Reset)) } else { cut.map(Over::Cut) }
+    if is_lost { Some(Outcome::Cut(Cut::Reset)) } else { cut.map(Outcome::Cut) }
 }
 
-/// What may pass, and the cut behind it if there is one.
-fn spring<'a>(bytes: &'a [u8], direction: Direction, shared: &Shared) -> (&'a [u8], Option<Cut>) {
-    let mut trap = shared.trap();
-    let Some(set) = trap.as_mut().filter(|trap: &&mut Trap| trap.direction == direction) else { return (bytes, None) };
-    let left = usize::try_from(set.bytes_left).unwrap_or(usize::MAX);
+/// Applies the pending cut. Returns the bytes to forward, and the cut if it triggers after them.
+fn apply_pending_cut<'a>(bytes: &'a [u8], direction: Direction, shared: &Shared) -> (&'a [u8], Option<Cut>) {
+    let mut pending_cut = shared.pending_cut();
+    let Some(pending) = pending_cut.as_mut().filter(|pending_cut: &&mut PendingCut| pending_cut.direction == direction)
+    else {
+        return (bytes, None);
+    };
+    let left = usize::try_from(pending.bytes_left).unwrap_or(usize::MAX);
     match bytes.get(..left) {
         Some(passed) => {
-            let cut = set.cut;
-            *trap = None;
+            let cut = pending.cut;
+            *pending_cut = None;
             (passed, Some(cut))
         }
         None => {
-            set.bytes_left -= u64::try_from(bytes.len()).unwrap_or(set.bytes_left);
+            pending.bytes_left -= u64::try_from(bytes.len()).unwrap_or(pending.bytes_left);
             (bytes, None)
         }
     }
 }
 
-/// Says that nothing more comes; the other direction may go on.
-async fn close(to: &mut (impl AsyncWrite + Unpin)) -> Over {
+/// Shuts down the write side. The other direction can continue.
+async fn close(to: &mut (impl AsyncWrite + Unpin)) -> Outcome {
     match to.shutdown().await {
-        Ok(()) => Over::Closed,
-        Err(_) => Over::Cut(Cut::Reset),
+        Ok(()) => Outcome::Closed,
+        Err(_) => Outcome::Cut(Cut::Reset),
     }
 }
 
-/// Makes the stream end by a reset when it is dropped.
+/// Makes the stream send a TCP reset when it is dropped.
 fn reset(stream: &TcpStream) {
-    // It may be broken already.
+    // The connection may already be broken.
     let _ = stream.set_zero_linger();
 }

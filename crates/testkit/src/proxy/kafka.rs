@@ -1,25 +1,25 @@
-//! Which requests to publish go through a connection to Kafka, and which answers to them are kept back.
+//! Tracks the produce and transaction requests on a Kafka connection, and matches responses to them.
 //!
-//! Only frames are told apart, by the first bytes of each: a request says what it is and bears a number, its answer bears that number. So
-//! whoever loses answers can say that they were answers that somebody needed.
+//! Only the start of each frame is parsed: a request has an API key and a correlation id, and its response repeats the
+//! id. A test that drops responses can therefore prove that a producer was waiting for them.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 
 use super::produce::{Batch, error_code};
 
-/// How many requests to publish of each kind, or answers to such.
+/// Counts of produce and transaction requests, or of their responses, by API name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Exchanges(BTreeMap<&'static str, u64>);
 
 impl Exchanges {
-    /// How many of all kinds.
+    /// Returns the total over all APIs.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.0.values().sum()
     }
 
-    /// Those that came since.
+    /// Returns the increase since the snapshot `before`.
     #[must_use]
     pub fn since(&self, before: &Self) -> Self {
         let more = |(name, count): (&&'static str, &u64)| {
@@ -44,7 +44,7 @@ impl fmt::Display for Exchanges {
     }
 }
 
-/// The requests that publish, by their `ApiKeys`.
+/// Returns the name of a produce or transaction API key, or `None` for any other key.
 fn name_of(api: i16) -> Option<&'static str> {
     Some(match api {
         0 => "Produce",
@@ -57,7 +57,7 @@ fn name_of(api: i16) -> Option<&'static str> {
     })
 }
 
-/// A request that publishes.
+/// A produce or transaction request.
 #[derive(Clone, Debug)]
 pub(super) struct Request {
     pub(super) name: &'static str,
@@ -138,35 +138,35 @@ impl Frames {
 mod tests {
     use super::*;
 
-    fn request(api: i16, number: i32, body: usize) -> Vec<u8> {
+    fn request(api: i16, correlation_id: i32, body: usize) -> Vec<u8> {
         let length = u32::try_from(8 + body).unwrap();
-        [&length.to_be_bytes()[..], &api.to_be_bytes(), &[0, 9], &number.to_be_bytes(), &vec![0; body]].concat()
+        [&length.to_be_bytes()[..], &api.to_be_bytes(), &[0, 9], &correlation_id.to_be_bytes(), &vec![0; body]].concat()
     }
 
-    fn answer(number: i32, body: usize) -> Vec<u8> {
+    fn response(correlation_id: i32, body: usize) -> Vec<u8> {
         let length = u32::try_from(4 + body).unwrap();
-        [&length.to_be_bytes()[..], &number.to_be_bytes(), &vec![0; body]].concat()
+        [&length.to_be_bytes()[..], &correlation_id.to_be_bytes(), &vec![0; body]].concat()
     }
 
     #[test]
-    fn requests_to_publish_and_their_answers_are_named_however_they_are_cut() {
-        let asked = [request(0, 1, 900), request(3, 2, 10), request(26, 3, 0)].concat();
-        let answered = [answer(3, 6), answer(2, 70), answer(1, 0)].concat();
-        for piece in [1, 3, 7, 5_000] {
+    fn matches_requests_and_responses_at_any_chunk_size() {
+        let sent = [request(0, 1, 900), request(3, 2, 10), request(26, 3, 0)].concat();
+        let answered = [response(3, 6), response(2, 70), response(1, 0)].concat();
+        for chunk_size in [1, 3, 7, 5_000] {
             let mut conversation = Conversation::default();
-            let requests = asked.chunks(piece).flat_map(|bytes| conversation.requests(bytes));
-            assert_eq!(requests.map(|request| request.name).collect::<Vec<_>>(), ["Produce", "EndTxn"], "{piece}");
+            let requests = sent.chunks(chunk_size).flat_map(|bytes| conversation.requests(bytes));
+            assert_eq!(requests.map(|request| request.name).collect::<Vec<_>>(), ["Produce", "EndTxn"], "{chunk_size}");
             let mut responses = || -> Vec<&'static str> {
-                let responses = answered.chunks(piece).flat_map(|bytes| conversation.responses(bytes));
+                let responses = answered.chunks(chunk_size).flat_map(|bytes| conversation.responses(bytes));
                 responses.map(|(request, _)| request.name).collect()
             };
-            assert_eq!(responses(), ["EndTxn", "Produce"], "{piece}");
-            assert!(responses().is_empty(), "{piece}");
+            assert_eq!(responses(), ["EndTxn", "Produce"], "{chunk_size}");
+            assert!(responses().is_empty(), "{chunk_size}");
         }
     }
 
     #[test]
-    fn what_came_since_is_told_by_kind() {
+    fn since_counts_increase_by_api() {
         let mut before = Exchanges::default();
         before.add("Produce");
         let mut after = before.clone();

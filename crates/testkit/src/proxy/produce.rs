@@ -9,7 +9,7 @@ use std::ops::RangeInclusive;
 /// The flexible versions that identify a topic by its name.
 const VERSIONS: RangeInclusive<i16> = 9..=12;
 
-/// After a refusal, a producer is expected to wait at least this long for the responses that are still outstanding.
+/// After a batch is refused, a producer is expected to wait at least this long for its outstanding responses.
 const GRACE_MS: i64 = 1_000;
 
 /// `NONE` and `DUPLICATE_SEQUENCE_NUMBER`.
@@ -115,7 +115,7 @@ impl Producers {
         }
     }
 
-    /// The producers that had a batch refused and left others unacknowledged, oldest first.
+    /// Returns the producers that had a batch refused and left others unacknowledged, oldest first.
     pub(super) fn abandoned(&self) -> Vec<Abandoned> {
         let of = |producer: &Producer| {
             let at_ms = producer.refused_ms?.max(producer.last_sent_ms);
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn records_are_in_doubt_only_if_a_refusal_ends_their_producer_before_it_learns_their_outcome() {
+    fn records_are_in_doubt_only_if_unacknowledged_at_refusal() {
         let (ok, too_large, out_of_order, timed_out) = (Some(0), Some(10), Some(45), Some(7));
         for (name, events, expected) in [
             ("a lost response without a refusal", &[(5, None)][..], 0),

@@ -6,10 +6,10 @@ use super::*;
 use crate::servers::wait_until;
 
 const LIMIT: Duration = Duration::from_secs(10);
-/// Long enough for a byte on the loopback address, many times over.
+/// How long to wait before concluding that nothing arrives. It is many times the loopback latency.
 const SILENCE: Duration = Duration::from_millis(150);
 
-/// A client and a server with a proxy between them.
+/// Returns a proxy, and a client and server connected through it.
 fn connected() -> (Proxy, TcpStream, TcpStream) {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let proxy = Proxy::start(listener.local_addr().unwrap()).unwrap();
@@ -48,7 +48,7 @@ fn is_closed(mut stream: &TcpStream) -> bool {
 }
 
 #[test]
-fn bytes_pass_both_ways_and_an_end_is_passed_on() {
+fn forwards_bytes_and_eof_in_both_directions() {
     let (proxy, mut client, mut server) = connected();
     client.write_all(b"question").unwrap();
     assert_eq!(read(&server, 8), b"question");
@@ -59,11 +59,11 @@ fn bytes_pass_both_ways_and_an_end_is_passed_on() {
     assert_eq!((proxy.bytes(Direction::ToServer), proxy.bytes(Direction::ToClient)), (8, 6));
     drop(server);
     assert!(is_closed(&client));
-    wait_until("the end of the connection", LIMIT, || proxy.open() == 0).unwrap();
+    wait_until("the connection to close", LIMIT, || proxy.open() == 0).unwrap();
 }
 
 #[test]
-fn a_stalled_connection_stays_open_and_goes_on_where_it_was() {
+fn stalled_connection_stays_open_and_resumes() {
     let (proxy, mut client, mut server) = connected();
     proxy.stall();
     client.write_all(b"a").unwrap();
@@ -75,7 +75,7 @@ fn a_stalled_connection_stays_open_and_goes_on_where_it_was() {
 }
 
 #[test]
-fn what_a_muted_server_says_is_lost_with_the_connection() {
+fn cut_loses_muted_responses() {
     let (proxy, mut client, mut server) = connected();
     proxy.mute();
     client.write_all(b"a").unwrap();
@@ -89,16 +89,16 @@ fn what_a_muted_server_says_is_lost_with_the_connection() {
 }
 
 #[test]
-fn a_cut_connection_is_over_for_both_and_the_next_one_passes() {
-    type Sees = fn(&TcpStream) -> bool;
-    for (cut, sees) in [(Cut::Reset, is_reset as Sees), (Cut::Close, is_closed)] {
+fn cut_ends_both_sides_and_spares_new_connections() {
+    type Check = fn(&TcpStream) -> bool;
+    for (cut, is_cut) in [(Cut::Reset, is_reset as Check), (Cut::Close, is_closed)] {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let proxy = Proxy::start(listener.local_addr().unwrap()).unwrap();
         let (mut client, server) = connect(&proxy, &listener);
         client.write_all(b"a").unwrap();
         read(&server, 1);
         proxy.cut(cut);
-        assert!(sees(&client) && sees(&server), "{cut:?}");
+        assert!(is_cut(&client) && is_cut(&server), "{cut:?}");
         let (mut client, server) = connect(&proxy, &listener);
         client.write_all(b"b").unwrap();
         assert_eq!(read(&server, 1), b"b");
@@ -107,7 +107,7 @@ fn a_cut_connection_is_over_for_both_and_the_next_one_passes() {
 }
 
 #[test]
-fn a_connection_is_cut_right_behind_the_byte_that_was_named() {
+fn cut_after_triggers_at_the_exact_byte() {
     let (proxy, mut client, mut server) = connected();
     proxy.cut_after(Direction::ToClient, 5, Cut::Close);
     client.write_all(b"not this way").unwrap();
@@ -123,7 +123,7 @@ fn a_connection_is_cut_right_behind_the_byte_that_was_named() {
 }
 
 #[test]
-fn a_slow_connection_takes_its_time_and_loses_nothing() {
+fn slow_connection_is_throttled_without_loss() {
     let (proxy, mut client, server) = connected();
     proxy.slow(20_000);
     let bytes: Vec<u8> = (0..10_000_u32).map(|number| number.to_le_bytes()[0]).collect();
@@ -134,7 +134,7 @@ fn a_slow_connection_takes_its_time_and_loses_nothing() {
 }
 
 #[test]
-fn a_refused_connection_is_reset_and_an_open_one_goes_on() {
+fn refuse_resets_only_new_connections() {
     let (proxy, mut client, server) = connected();
     client.write_all(b"a").unwrap();
     read(&server, 1);
@@ -147,7 +147,7 @@ fn a_refused_connection_is_reset_and_an_open_one_goes_on() {
 }
 
 #[test]
-fn a_half_open_connection_is_gone_for_the_server_and_silent_for_the_client() {
+fn half_open_resets_server_and_leaves_client_silent() {
     let (proxy, mut client, server) = connected();
     client.write_all(b"a").unwrap();
     read(&server, 1);
@@ -163,7 +163,7 @@ fn a_half_open_connection_is_gone_for_the_server_and_silent_for_the_client() {
 }
 
 #[test]
-fn a_server_that_is_not_there_shows_as_a_reset() {
+fn unreachable_upstream_resets_client() {
     let port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap().local_addr().unwrap().port();
     let proxy = Proxy::to_port(port).unwrap();
     let client = TcpStream::connect(proxy.address()).unwrap();
@@ -172,7 +172,7 @@ fn a_server_that_is_not_there_shows_as_a_reset() {
 }
 
 #[test]
-fn another_server_gets_the_connections_that_come_later() {
+fn set_upstream_applies_to_new_connections() {
     let (proxy, _client, _server) = connected();
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     proxy.set_upstream(listener.local_addr().unwrap());
@@ -182,7 +182,7 @@ fn another_server_gets_the_connections_that_come_later() {
 }
 
 #[test]
-fn a_dropped_proxy_ends_its_connections() {
+fn drop_closes_connections() {
     let (proxy, client, server) = connected();
     drop(proxy);
     let is_over = |stream| is_closed(stream);

@@ -1,4 +1,4 @@
-//! Who we are, and as whom PostgreSQL may run: it refuses to run as root.
+//! Chooses the OS account that runs PostgreSQL, which refuses to run as root.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use super::{Error, Result};
 
-/// An account of this machine that a server runs as.
+/// A local OS account that a server runs as.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Account {
     user: u32,
@@ -14,8 +14,8 @@ pub(super) struct Account {
 }
 
 impl Account {
-    /// The account for a server that refuses root: none when we are not root ourselves, else Debian's `postgres`,
-    /// else `nobody`.
+    /// Returns the account for a server that refuses to run as root: Debian's `postgres`, or else `nobody`. Returns
+    /// `None` if this process is not root.
     pub(super) fn for_server() -> Result<Option<Self>> {
         if !is_root()? {
             return Ok(None);
@@ -24,7 +24,7 @@ impl Account {
         let found = ["postgres", "nobody"].iter().find_map(|name| Self::parse(&accounts, name));
         found
             .map(Some)
-            .ok_or(Error::Malformed { what: "/etc/passwd has neither postgres nor nobody; it", text: accounts })
+            .ok_or(Error::Malformed { what: "/etc/passwd, which lists neither postgres nor nobody", text: accounts })
     }
 
     fn parse(accounts: &str, name: &str) -> Option<Self> {
@@ -32,28 +32,28 @@ impl Account {
         Some(Self { user: fields.nth(2)?.parse().ok()?, group: fields.next()?.parse().ok()? })
     }
 
-    /// The arguments that make `setpriv` become this account.
+    /// Returns the `setpriv` arguments that switch to this account.
     pub(super) fn setpriv_arguments(&self) -> [String; 3] {
         [format!("--reuid={}", self.user), format!("--regid={}", self.group), "--clear-groups".to_owned()]
     }
 
-    /// Gives a file or a folder to this account.
-    pub(super) fn give(&self, path: &Path) -> Result<()> {
+    /// Makes this account the owner of a file or directory.
+    pub(super) fn make_owner_of(&self, path: &Path) -> Result<()> {
         chown(path, Some(self.user), Some(self.group))
             .map_err(Error::io(format_args!("change the owner of {}", path.display())))
     }
 }
 
-/// Whether we run as root, by the owner of our own entry in `/proc`.
+/// Returns whether this process runs as root, based on the owner of `/proc/self`.
 pub(super) fn is_root() -> Result<bool> {
-    Ok(fs::metadata("/proc/self").map_err(Error::io("look at /proc/self"))?.uid() == 0)
+    Ok(fs::metadata("/proc/self").map_err(Error::io("stat /proc/self"))?.uid() == 0)
 }
 
-/// The temporary folder, or `/tmp` when another account, such as a server's, could not enter the configured one.
+/// Returns the temporary directory, or `/tmp` if other accounts, such as a server's, cannot enter the configured one.
 #[must_use]
 pub fn temporary_folder() -> PathBuf {
     let configured = std::env::temp_dir();
-    let open_to_all = |folder: &Path| fs::metadata(folder).is_ok_and(|found| found.permissions().mode() & 0o001 != 0);
+    let open_to_all = |dir: &Path| fs::metadata(dir).is_ok_and(|found| found.permissions().mode() & 0o001 != 0);
     if configured.ancestors().all(open_to_all) { configured } else { PathBuf::from("/tmp") }
 }
 
@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_account_is_found_by_its_whole_name_only() {
+    fn matches_only_the_full_account_name() {
         let accounts =
             "postgresql:x:1:2::/:/bin/sh\npostgres:x:101:104::/var/lib/postgresql:/bin/bash\nbad:x:no:1::/:/bin/sh\n";
         assert_eq!(Account::parse(accounts, "postgres"), Some(Account { user: 101, group: 104 }));

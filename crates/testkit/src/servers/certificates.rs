@@ -1,4 +1,4 @@
-//! A certificate authority of our own, and a certificate for a server on this machine, made by the `openssl` program.
+//! Generates a test certificate authority (CA) and certificates for local servers and clients with `openssl`.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -9,63 +9,60 @@ use super::process::run;
 use super::scratch::write_file;
 use super::{Error, Result};
 
-/// A certificate by which a client proves who it is, and its private key, both in PEM.
+/// The paths of a client certificate and its private key, both in PEM format.
 #[derive(Clone, Debug)]
 pub struct ClientCertificate {
     /// The certificate.
     pub certificate: PathBuf,
-    /// Its private key, in PKCS #8.
+    /// The private key, in PKCS #8 format.
     pub key: PathBuf,
 }
 
-/// Where the files of an authority and of the server that it vouches for lie, all in PEM.
+/// The paths of a CA certificate and of a server certificate and key that it issued, all in PEM format.
 #[derive(Clone, Debug)]
 pub struct Certificates {
-    /// The authority's certificate: what a client must trust.
+    /// The CA certificate, which clients must trust.
     pub authority: PathBuf,
     /// The server's certificate, for `localhost` and `127.0.0.1`.
     pub certificate: PathBuf,
-    /// The server's private key, in PKCS #8.
+    /// The server's private key, in PKCS #8 format.
     pub key: PathBuf,
 }
 
 impl Certificates {
-    /// Makes new ones in a folder, good for a day.
+    /// Generates a CA and a server certificate in `dir`, both valid for one day.
     ///
     /// # Errors
     ///
-    /// [`Error::Io`] without the `openssl` program, [`Error::Command`] when it refuses.
-    pub fn make(folder: &Path) -> Result<Self> {
-        let made = Self {
-            authority: folder.join("ca.crt"),
-            certificate: folder.join("server.crt"),
-            key: folder.join("server.key"),
-        };
+    /// [`Error::Io`] if `openssl` is missing, or [`Error::Command`] if it fails.
+    pub fn make(dir: &Path) -> Result<Self> {
+        let paths =
+            Self { authority: dir.join("ca.crt"), certificate: dir.join("server.crt"), key: dir.join("server.key") };
         openssl(|command| {
             command.args(["req", "-x509", "-subj", "/CN=walpost test authority", "-days", "1"]);
-            new_key(command, &made.authority_key()).arg("-out").arg(&made.authority);
+            new_key(command, &paths.authority_key()).arg("-out").arg(&paths.authority);
         })?;
-        made.issue("localhost", "subjectAltName=DNS:localhost,IP:127.0.0.1", &made.key, &made.certificate)?;
-        Ok(made)
+        paths.issue("localhost", "subjectAltName=DNS:localhost,IP:127.0.0.1", &paths.key, &paths.certificate)?;
+        Ok(paths)
     }
 
-    /// Makes a certificate of the same authority for a client of this name, in the same folder.
+    /// Issues a client certificate for `name` from the same CA, in the same directory.
     ///
     /// # Errors
     ///
-    /// As [`Certificates::make`].
+    /// Same as [`Certificates::make`].
     pub fn client(&self, name: &str) -> Result<ClientCertificate> {
-        let file = |ending| self.authority.with_file_name(format!("client-{name}.{ending}"));
-        let made = ClientCertificate { certificate: file("crt"), key: file("key") };
-        self.issue(name, "extendedKeyUsage=clientAuth", &made.key, &made.certificate)?;
-        Ok(made)
+        let file = |suffix| self.authority.with_file_name(format!("client-{name}.{suffix}"));
+        let paths = ClientCertificate { certificate: file("crt"), key: file("key") };
+        self.issue(name, "extendedKeyUsage=clientAuth", &paths.key, &paths.certificate)?;
+        Ok(paths)
     }
 
     fn authority_key(&self) -> PathBuf {
         self.authority.with_extension("key")
     }
 
-    /// Makes a key and has the authority vouch for it.
+    /// Generates a key and a certificate for it, signed by the CA.
     fn issue(&self, name: &str, extension: &str, key: &Path, certificate: &Path) -> Result<()> {
         let (request, extensions) = (certificate.with_extension("csr"), certificate.with_extension("extensions"));
         write_file(&extensions, &format!("[leaf]\n{extension}\nbasicConstraints=CA:FALSE\n"))?;
@@ -80,7 +77,7 @@ impl Certificates {
             command.arg("-out").arg(certificate);
         })?;
         fs::set_permissions(key, fs::Permissions::from_mode(0o600))
-            .map_err(Error::io(format_args!("close {} to others", key.display())))
+            .map_err(Error::io(format_args!("restrict the permissions of {}", key.display())))
     }
 }
 

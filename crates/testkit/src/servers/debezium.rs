@@ -1,8 +1,8 @@
-//! Debezium itself: its PostgreSQL connector in a standalone Kafka Connect, that tests may stop and kill.
+//! Runs Debezium's PostgreSQL connector in a standalone Kafka Connect worker that tests can stop and kill.
 //!
-//! It is the oracle of conformance and the predecessor in a handover. One process runs any number of connectors, which
-//! are put and removed by its REST interface; a connector's configuration is what the caller says and nothing else. What it
-//! published and how far it confirmed are seen on the broker, on the slot and in its file of offsets.
+//! Debezium is the reference in conformance tests and the predecessor in handover tests. One worker runs any number of
+//! connectors, which are created and deleted through its REST API. A connector gets exactly the configuration that the
+//! caller passes. Tests observe its output and progress through the broker, the slot and the offsets file.
 
 mod builder;
 #[cfg(feature = "clients")]
@@ -18,10 +18,11 @@ pub use connectors::{Connectors, Task};
 use super::daemon::Daemon;
 use super::jars::Jars;
 use super::process::{Identity, Lifetime, Process, Signal, command};
-use super::scratch::Place;
+use super::scratch::ServerDir;
 use super::{Result, daemon};
 
-/// Connect and the connector. The client's own choice of slf4j would log nothing, so it is named.
+/// Kafka Connect and the connector. slf4j is pinned because the version that the Kafka client selects would log
+/// nothing.
 pub(super) const DEBEZIUM: Jars = Jars {
     name: "debezium",
     version: "3.6.1.Final",
@@ -41,44 +42,44 @@ pub(super) const DEBEZIUM: Jars = Jars {
 const SERVER: &str = "Kafka Connect";
 const START_LIMIT: Duration = Duration::from_secs(120);
 
-/// What Connect logs when its REST interface answers.
+/// Kafka Connect logs this once its REST API is available.
 const READY: &str = "Kafka Connect started";
 
-/// A Connect with its own folder, port and log. Dropped, it is gone with its data.
+/// A Kafka Connect worker with its own directory, port and log. Dropping it kills the worker and deletes its data.
 #[derive(Debug)]
 pub struct Debezium {
-    #[cfg_attr(not(feature = "clients"), allow(dead_code, reason = "only its REST client asks for it"))]
+    #[cfg_attr(not(feature = "clients"), allow(dead_code, reason = "only the REST client reads it"))]
     port: u16,
     layout: Layout,
     daemon: Daemon,
-    // Last: removed only when the process is gone.
-    place: Place,
+    // Declared last, so that the directory is removed after the process has exited.
+    dir: ServerDir,
 }
 
-/// Where the parts of a Connect lie.
+/// A worker's file paths and JVM options.
 #[derive(Clone, Debug)]
 struct Layout {
     properties: PathBuf,
     logging: PathBuf,
     log: PathBuf,
     offsets: PathBuf,
-    /// Empty: everything is on the class path.
+    /// An empty directory, because everything is on the class path.
     plugins: PathBuf,
-    /// There only where a connector begins with it.
+    /// Exists only if a connector starts together with the worker.
     connector: PathBuf,
-    /// Heap, collector and compilers.
+    /// Heap, garbage collector and JIT options.
     jvm: &'static [&'static str],
 }
 
 impl Layout {
-    fn below(folder: &Path) -> Self {
+    fn in_dir(dir: &Path) -> Self {
         Self {
-            properties: folder.join("worker.properties"),
-            logging: folder.join("log4j2.properties"),
-            log: folder.join("log"),
-            offsets: folder.join("offsets"),
-            plugins: folder.join("plugins"),
-            connector: folder.join("connector.properties"),
+            properties: dir.join("worker.properties"),
+            logging: dir.join("log4j2.properties"),
+            log: dir.join("log"),
+            offsets: dir.join("offsets"),
+            plugins: dir.join("plugins"),
+            connector: dir.join("connector.properties"),
             jvm: &["-Xms128m", "-Xmx1g", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"],
         }
     }
@@ -89,65 +90,64 @@ impl Layout {
 }
 
 impl Debezium {
-    /// A Connect to be described, that writes to the broker at `bootstrap`.
+    /// Returns a builder for a worker that writes to the broker at `bootstrap`.
     #[must_use]
     pub fn builder(bootstrap: &str) -> DebeziumBuilder {
         DebeziumBuilder::new(bootstrap)
     }
 
-    /// The worker's configuration.
+    /// Returns the path of the worker's configuration file.
     #[must_use]
     pub fn properties(&self) -> &Path {
         &self.layout.properties
     }
 
-    /// The file of the offsets, in Connect's own form: there once something was flushed.
+    /// Returns the path of the offsets file, which uses Connect's own format and exists after the first flush.
     #[must_use]
     pub fn offsets(&self) -> &Path {
         &self.layout.offsets
     }
 
-    /// The process while it runs.
+    /// Returns the identity of the process while the worker runs.
     #[must_use]
     pub fn identity(&self) -> Option<Identity> {
         self.daemon.identity()
     }
 
-    /// All that it has logged.
+    /// Returns the worker's entire log.
     #[must_use]
     pub fn log(&self) -> String {
         self.layout.log_text()
     }
 
-    /// Asks it to stop, as an operator would, and waits until it has flushed its offsets and ended; returns how long
-    /// that took.
+    /// Sends SIGTERM, waits for the worker to flush its offsets and exit, and returns the elapsed time.
     ///
     /// # Errors
     ///
-    /// [`Error::TimedOut`](super::Error::TimedOut) when it still runs after `limit`.
+    /// [`Error::TimedOut`](super::Error::TimedOut) if it is still running after `limit`.
     pub fn stop(&mut self, limit: Duration) -> Result<Duration> {
         self.daemon.stop(Signal::Terminate, limit)
     }
 
-    /// Starts it again with the same offsets, after it was stopped or killed; waits until it answers.
+    /// Starts a stopped or killed worker with the same offsets, and waits until it is ready.
     ///
     /// # Errors
     ///
-    /// [`Error::Ended`](super::Error::Ended) or [`Error::TimedOut`](super::Error::TimedOut) when it does not come up.
+    /// [`Error::Ended`](super::Error::Ended) or [`Error::TimedOut`](super::Error::TimedOut) if it fails to start.
     pub fn start_again(&mut self) -> Result<()> {
         if self.daemon.is_running() {
             return Ok(());
         }
         let logged = self.log().len();
-        let process = self.daemon.begin(spawn(&self.layout, self.place.lifetime())?);
+        let process = self.daemon.set_process(spawn(&self.layout, self.dir.lifetime())?);
         wait_until_ready(&self.layout, logged, process)
     }
 
-    /// Kills it, as a loss of power would, and waits until it is gone.
+    /// Kills the worker, like a power failure, and waits for it to exit.
     ///
     /// # Errors
     ///
-    /// [`Error::TimedOut`](super::Error::TimedOut) when the kernel does not let go of it.
+    /// [`Error::TimedOut`](super::Error::TimedOut) if the process does not exit.
     pub fn kill9(&mut self) -> Result<()> {
         self.daemon.kill9()
     }
@@ -155,7 +155,7 @@ impl Debezium {
 
 impl Drop for Debezium {
     fn drop(&mut self) {
-        // Its data goes too: nothing is lost by a kill. Whatever is left dies with us.
+        // A kill is safe because the data is deleted anyway. If it fails, the worker dies with this process.
         let _ = self.kill9();
     }
 }
@@ -164,7 +164,7 @@ fn spawn(layout: &Layout, lifetime: Lifetime) -> Result<Process> {
     let mut command = command("java", lifetime, None);
     command.args(layout.jvm);
     command.arg(format!("-Dlog4j2.configurationFile={}", layout.logging.display()));
-    // Dates in texts are those of the machine otherwise.
+    // Without this, formatted dates would use the machine's time zone.
     command.args(["-Duser.timezone=UTC", "-Dfile.encoding=UTF-8", "-cp"]).arg(DEBEZIUM.class_path()?);
     command.arg("org.apache.kafka.connect.cli.ConnectStandalone").arg(&layout.properties);
     command.args(layout.connector.is_file().then_some(&layout.connector));

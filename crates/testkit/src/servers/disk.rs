@@ -1,6 +1,7 @@
-//! A small disk for the data of one server, which can be filled: a file system in memory, in a mount namespace that only the server is in.
+//! A small disk that tests can fill: a tmpfs in a private mount namespace, which holds one server's data.
 //!
-//! Only a superuser can mount one. It stays while the server is dead, and goes with us: a process that does nothing else holds the namespace.
+//! Mounting requires root. An idle process keeps the namespace alive, so the disk survives server restarts and
+//! disappears when the test process exits.
 
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;
@@ -9,69 +10,69 @@ use std::process::{Child, Command, Stdio};
 use super::process::{Lifetime, command, run};
 use super::{Error, Result, Scratch, spawn_dependent};
 
-/// Mounts a file system of `$1` over the folder `$0`, says so, and holds it.
-const HOLD: &str = r#"mount -t tmpfs -o "size=$1" walpost-test "$0" && echo mounted && exec sleep infinity"#;
+/// Mounts a tmpfs of size `$1` on the directory `$0`, prints `mounted`, and sleeps to keep the namespace alive.
+const MOUNT_SCRIPT: &str = r#"mount -t tmpfs -o "size=$1" walpost-test "$0" && echo mounted && exec sleep infinity"#;
 
-/// See the module's documentation.
+/// A size-limited tmpfs for one server's data, used to test a full disk.
 #[derive(Debug)]
 pub struct SmallDisk {
     holder: Child,
-    // Last: the folder that it is mounted over.
-    folder: Scratch,
+    // Declared last, so that the mount point is removed after the holder has exited.
+    mount_point: Scratch,
 }
 
 impl SmallDisk {
-    /// A disk with room for so many megabytes, or none where only a superuser may mount one.
+    /// Mounts a disk of the given size. Returns `None` if this process is not allowed to mount.
     ///
     /// # Errors
     ///
-    /// [`Error::Io`] when a folder cannot be made or a program not be started.
+    /// [`Error::Io`] if the directory cannot be created or a program cannot be started.
     pub fn mount(megabytes: u32) -> Result<Option<Self>> {
-        let folder = Scratch::new("disk")?;
-        let mut hold = command("unshare", Lifetime::WithUs, None);
-        hold.args(["--mount", "sh", "-c", HOLD]).arg(folder.path()).arg(format!("{megabytes}m"));
+        let mount_point = Scratch::new("disk")?;
+        let mut hold = command("unshare", Lifetime::Dependent, None);
+        hold.args(["--mount", "sh", "-c", MOUNT_SCRIPT]).arg(mount_point.path()).arg(format!("{megabytes}m"));
         hold.stdout(Stdio::piped()).stderr(Stdio::null());
-        let mut disk = Self { holder: spawn_dependent(hold)?, folder };
-        let mut said = String::new();
+        let mut disk = Self { holder: spawn_dependent(hold)?, mount_point };
+        let mut line = String::new();
         if let Some(output) = disk.holder.stdout.take() {
-            BufReader::new(output).read_line(&mut said).map_err(Error::io("hear whether a disk was mounted"))?;
+            BufReader::new(output).read_line(&mut line).map_err(Error::io("read the result of mounting the disk"))?;
         }
-        Ok((said == "mounted\n").then_some(disk))
+        Ok((line == "mounted\n").then_some(disk))
     }
 
-    /// Fills it to the last page.
+    /// Fills the disk completely.
     ///
     /// # Errors
     ///
-    /// [`Error::Command`] when it cannot be reached.
+    /// [`Error::Command`] if the disk's namespace cannot be entered.
     pub fn fill(&self) -> Result<()> {
-        // It ends with the refusal that is wanted.
+        // `cat` is expected to fail with ENOSPC.
         self.shell("cat /dev/zero >\"$0\" 2>/dev/null || true")
     }
 
-    /// Makes room again.
+    /// Frees the space that [`SmallDisk::fill`] used.
     ///
     /// # Errors
     ///
-    /// As [`SmallDisk::fill`].
+    /// Same as [`SmallDisk::fill`].
     pub fn empty(&self) -> Result<()> {
         self.shell("rm \"$0\"")
     }
 
     fn shell(&self, script: &str) -> Result<()> {
-        let [program, words @ ..] = self.entry();
+        let [program, arguments @ ..] = self.nsenter_prefix();
         let mut shell = Command::new(program);
-        shell.args(words).args(["sh", "-c", script]).arg(self.path().join("filling"));
-        run(shell, "a shell that sees the small disk").map(drop)
+        shell.args(arguments).args(["sh", "-c", script]).arg(self.path().join("filling"));
+        run(shell, "sh in the small disk's namespace").map(drop)
     }
 
-    /// Where it is for those who are in its namespace.
+    /// Returns the mount point, which shows the disk only inside the namespace.
     pub(super) fn path(&self) -> &Path {
-        self.folder.path()
+        self.mount_point.path()
     }
 
-    /// What stands in front of a program that is to be in its namespace.
-    pub(super) fn entry(&self) -> [String; 3] {
+    /// Returns the command prefix that runs a program inside the namespace.
+    pub(super) fn nsenter_prefix(&self) -> [String; 3] {
         ["nsenter".to_owned(), format!("--mount=/proc/{}/ns/mnt", self.holder.id()), "--".to_owned()]
     }
 }

@@ -1,80 +1,80 @@
-//! Why a server could not be had: always a sentence, with the end of the log that explains it.
+//! Errors from test servers. Each includes the tail of the relevant log or output where there is one.
 
 use std::process::ExitStatus;
 use std::time::Duration;
 use std::{fmt, io};
 
-/// A failure to install, start, signal or ask a server.
+/// A failure to install, start, signal or query a server.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Error {
-    /// The operating system refused something.
+    /// An operating system call failed.
     Io {
-        /// What was being done, as "cannot …".
+        /// The failed operation, phrased as "cannot …".
         doing: String,
-        /// The refusal.
+        /// The underlying error.
         source: io::Error,
     },
-    /// A program that was called ended with a failure.
+    /// An external program exited with an error.
     Command {
-        /// The program and what it was to do.
+        /// A description of the command.
         command: String,
-        /// How it ended.
+        /// The exit status.
         status: ExitStatus,
-        /// The end of what it wrote.
+        /// The tail of its output.
         output: String,
     },
-    /// Packages are missing and cannot be installed from here.
+    /// Required packages are missing and cannot be installed automatically.
     Missing {
-        /// Their names in Debian.
+        /// The Debian package names.
         packages: Vec<&'static str>,
         /// Why they could not be installed.
         reason: String,
     },
-    /// A server ended although nobody stopped it.
+    /// A server exited unexpectedly.
     Ended {
-        /// Which one.
+        /// The server's name.
         server: &'static str,
-        /// How it ended.
+        /// The exit status.
         status: ExitStatus,
-        /// The end of its log.
+        /// The tail of its log.
         log: String,
     },
-    /// A condition did not come true in time.
+    /// A condition did not become true in time.
     TimedOut {
         /// The condition.
         waiting_for: String,
-        /// How long it was waited for.
+        /// The timeout.
         limit: Duration,
-        /// What the server logged meanwhile.
+        /// The tail of the server's log, or empty.
         log: String,
     },
-    /// Something that was read is not what it must be.
+    /// An input is malformed or unusable.
     Malformed {
-        /// What was read.
+        /// A description of the input.
         what: &'static str,
-        /// Its text.
+        /// The input's text.
         text: String,
     },
-    /// A server understood, and would not.
+    /// A server rejected a request.
     Refused {
-        /// What was asked for, as "cannot …".
+        /// The failed operation, phrased as "cannot …".
         doing: String,
-        /// Its answer.
+        /// The server's error message.
         answer: String,
     },
-    /// A Kafka client's refusal.
+    /// A Kafka client call failed.
     #[cfg(feature = "clients")]
     Kafka {
-        /// What was being done, as "cannot …".
+        /// The failed operation, phrased as "cannot …".
         doing: String,
-        /// The refusal.
+        /// The underlying error.
         source: rdkafka::error::KafkaError,
     },
 }
 
 impl Error {
-    /// For `map_err`: an [`Error::Io`] that says what was being done.
+    /// Returns a `map_err` adapter that wraps an I/O error in an [`Error::Io`] naming the operation.
     pub(super) fn io(doing: impl fmt::Display) -> impl FnOnce(io::Error) -> Self {
         move |source| Self::Io { doing: format!("cannot {doing}"), source }
     }
@@ -87,17 +87,19 @@ impl fmt::Display for Error {
             Self::Command { command, status, output } => write!(f, "{command} failed ({status}):\n{output}"),
             Self::Missing { packages, reason } => write!(
                 f,
-                "the tests need programs of these Debian packages, and {reason}: install them with \
+                "the tests need Debian packages that are missing: {reason}; install them with \
                  `apt-get install {}`, then try again",
                 packages.join(" ")
             ),
-            Self::Ended { server, status, log } => write!(f, "{server} ended by itself ({status}); its log:\n{log}"),
+            Self::Ended { server, status, log } => {
+                write!(f, "{server} exited unexpectedly ({status}); its log:\n{log}")
+            }
             Self::TimedOut { waiting_for, limit, log } => {
-                write!(f, "waited {limit:?} in vain for {waiting_for}")?;
-                if log.is_empty() { Ok(()) } else { write!(f, "; the log:\n{log}") }
+                write!(f, "timed out after {limit:?} waiting for {waiting_for}")?;
+                if log.is_empty() { Ok(()) } else { write!(f, "; server log:\n{log}") }
             }
             Self::Refused { doing, answer } => write!(f, "{doing}: {answer}"),
-            Self::Malformed { what, text } => write!(f, "{what} cannot be understood: {text:?}"),
+            Self::Malformed { what, text } => write!(f, "cannot use {what}: {text:?}"),
             #[cfg(feature = "clients")]
             Self::Kafka { doing, .. } => f.write_str(doing),
         }

@@ -1,7 +1,7 @@
-//! Brings in what a bare Debian lacks, once, and keeps it.
+//! Installs the Debian packages and jars that the tests need, unless they are already present.
 //!
-//! What is there already is found by looking for the programs themselves, so that another distribution, or a server
-//! built by hand, does as well as Debian's package. Jars come by Maven into a folder that git ignores.
+//! The checks look for programs instead of packages, so other distributions and source builds work too. Maven downloads
+//! the jars into a directory that git ignores.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -11,34 +11,34 @@ use super::account::is_root;
 use super::debezium::DEBEZIUM;
 use super::kafka::{KAFKA, archive};
 use super::process::check;
-use super::scratch::make_folder;
+use super::scratch::create_dir;
 use super::{Error, Result};
 
-/// What something is to be done with.
+/// A set of dependencies that [`install`] can provide.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Need {
     /// Compiling walpost with its Kafka sink: a C and C++ compiler, make, and OpenSSL's headers.
     Build,
-    /// Compiling OpenSSL from its source: its configuration is a Perl program.
+    /// Compiling OpenSSL from source, whose configure script needs Perl.
     Vendored,
     /// A PostgreSQL server and its client.
     Postgres,
-    /// PostgreSQL in other versions than the system's; see [`postgres_of`](super::postgres_of).
+    /// PostgreSQL versions other than the system's. See [`postgres_of`](super::postgres_of).
     PostgresVersions,
     /// A Kafka broker.
     Kafka,
     /// Debezium's PostgreSQL connector in Kafka Connect.
     Debezium,
-    /// Counting the instructions of a program.
+    /// Valgrind, for instruction counts.
     Valgrind,
 }
 
-/// Brings in whatever of this is not there yet, saying on the standard error what it fetches.
+/// Installs any missing dependencies, and reports downloads on stderr.
 ///
 /// # Errors
 ///
-/// [`Error::Missing`], with the packages' names, when they cannot be installed from here; [`Error::Command`] when
-/// Maven could not fetch the jars.
+/// [`Error::Missing`] with the package names if they cannot be installed, or [`Error::Command`] if Maven cannot
+/// download the jars.
 pub fn install(needs: &[Need]) -> Result<()> {
     let lock = lock()?;
     let packages = missing_packages(needs);
@@ -46,78 +46,77 @@ pub fn install(needs: &[Need]) -> Result<()> {
         install_packages(&packages, needs)?;
     }
     for (need, jars) in [(Need::Kafka, &KAFKA), (Need::Debezium, &DEBEZIUM)] {
-        if needs.contains(&need) && !jars.are_there() {
+        if needs.contains(&need) && !jars.are_downloaded() {
             jars.fetch()?;
         }
     }
     if needs.contains(&Need::Kafka) && !kafka_archive().is_file() {
-        eprintln!("starting Kafka once, to make an archive of its classes");
+        eprintln!("starting Kafka once to create its class data sharing archive");
         archive::make(&kafka_archive())?;
     }
     drop(lock);
     Ok(())
 }
 
-/// The folder for what was fetched and for what runs: `.services` in the workspace, or the one that the environment
-/// variable `WALPOST_SERVICES` names.
+/// Returns the directory for downloads and running services: `$WALPOST_SERVICES`, or else `.services` in the workspace.
 #[must_use]
 pub fn services_folder() -> PathBuf {
-    let ours = || Path::new(env!("CARGO_MANIFEST_DIR")).join("../../.services");
-    let folder = std::env::var_os("WALPOST_SERVICES").map_or_else(ours, PathBuf::from);
-    // Without the two steps up, for whoever reads it in a message; the folder may not be there yet.
-    folder.canonicalize().unwrap_or(folder)
+    let default = || Path::new(env!("CARGO_MANIFEST_DIR")).join("../../.services");
+    let dir = std::env::var_os("WALPOST_SERVICES").map_or_else(default, PathBuf::from);
+    // Resolve `../..` to keep messages readable. This fails if the directory does not exist yet.
+    dir.canonicalize().unwrap_or(dir)
 }
 
-/// A command that runs one of Kafka's programs, named by its main class, in a small and quick virtual machine.
+/// Returns a command that runs the Kafka tool with the given main class in a small, fast-starting JVM.
 ///
 /// # Errors
 ///
-/// [`Error::Io`] when the jars have not been fetched: see [`install`].
+/// [`Error::Io`] if the jars have not been downloaded. See [`install`].
 pub fn kafka_tool(class: &str) -> Result<Command> {
     let mut command = Command::new("java");
     command.args(java_arguments(SMALL_JVM, class)?);
     Ok(command)
 }
 
-/// A Java machine that starts soon and takes little, and never gets as fast as it could.
+/// JVM options that trade peak performance for fast startup and low memory use.
 pub(super) const SMALL_JVM: &[&str] =
     &["-Xms64m", "-Xmx768m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto"];
 
-/// What `java` needs to run a class of Kafka in such a machine, without the class's own arguments.
+/// Returns the `java` arguments that run a Kafka class with the `jvm` options. The caller appends the class's
+/// arguments.
 pub(super) fn java_arguments(jvm: &[&str], class: &str) -> Result<Vec<String>> {
     let archive = kafka_archive();
     let mut arguments: Vec<String> = jvm.iter().map(|&option| option.to_owned()).collect();
     if archive.is_file() {
-        // One of another Java is left aside without a word.
+        // The JVM silently ignores an archive from another Java version.
         arguments.extend([format!("-XX:SharedArchiveFile={}", archive.display()), "-Xlog:disable".to_owned()]);
     }
     arguments.extend(["-cp".to_owned(), KAFKA.class_path()?, class.to_owned()]);
     Ok(arguments)
 }
 
-/// The variable that names the folder of PostgreSQL's programs.
+/// The environment variable that overrides the directory of PostgreSQL's binaries.
 pub const PROGRAMS_VARIABLE: &str = "WALPOST_POSTGRES_BIN";
 
-/// The folder of PostgreSQL's programs: what [`PROGRAMS_VARIABLE`] names, else the newest of Debian's, else where
-/// `pg_config` says.
+/// Returns the directory of PostgreSQL's binaries: [`PROGRAMS_VARIABLE`] if set, else Debian's newest version, else the
+/// directory that `pg_config` reports.
 pub(super) fn postgres_programs() -> Option<PathBuf> {
     std::env::var_os(PROGRAMS_VARIABLE).map(PathBuf::from).or_else(installed_programs)
 }
 
-/// PostgreSQL's client itself. What Debian has on the path is a Perl script in front of it, which takes three times as long as a query does.
+/// Returns the real `psql` binary. The `psql` on Debian's `PATH` is a Perl wrapper that takes three times as long as a
+/// query.
 pub(super) fn psql_program() -> PathBuf {
-    let installed = installed_programs().map(|folder| folder.join("psql"));
+    let installed = installed_programs().map(|dir| dir.join("psql"));
     installed.filter(|program| program.is_file()).unwrap_or_else(|| "psql".into())
 }
 
 fn installed_programs() -> Option<PathBuf> {
-    let has_server = |folder: &PathBuf| folder.join("postgres").is_file() && folder.join("initdb").is_file();
-    let version = |folder: &Path| folder.file_name()?.to_str()?.parse::<u32>().ok();
+    let has_server = |dir: &PathBuf| dir.join("postgres").is_file() && dir.join("initdb").is_file();
+    let version = |dir: &Path| dir.file_name()?.to_str()?.parse::<u32>().ok();
     let entries = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten().map(|entry| entry.path());
-    let mut installed: Vec<(u32, PathBuf)> = entries
-        .filter_map(|folder| Some((version(&folder)?, folder.join("bin"))))
-        .filter(|(_, bin)| has_server(bin))
-        .collect();
+    let mut installed: Vec<(u32, PathBuf)> =
+        entries.filter_map(|dir| Some((version(&dir)?, dir.join("bin")))).filter(|(_, bin)| has_server(bin)).collect();
     installed.sort();
     let newest = installed.pop().map(|(_, bin)| bin);
     newest.or_else(|| {
@@ -126,60 +125,60 @@ fn installed_programs() -> Option<PathBuf> {
     })
 }
 
-/// The classes that a broker loads, in the form that the machine keeps them: with it a broker starts in half the time.
+/// Returns the path of the broker's class data sharing archive, which halves its startup time.
 fn kafka_archive() -> PathBuf {
-    KAFKA.folder().join("classes.jsa")
+    KAFKA.dir().join("classes.jsa")
 }
 
-/// Keeps two processes from fetching the same at once. The lock goes with the file.
+/// Takes the lock that stops two processes from installing at once. Closing the file releases it.
 pub(super) fn lock() -> Result<File> {
-    let folder = services_folder();
-    make_folder(&folder)?;
-    let path = folder.join("lock");
+    let dir = services_folder();
+    create_dir(&dir)?;
+    let path = dir.join("lock");
     let file = File::create(&path).map_err(Error::io(format_args!("write {}", path.display())))?;
     file.lock().map_err(Error::io(format_args!("lock {}", path.display())))?;
     Ok(file)
 }
 
-/// Debian's packages of which the programs are not there.
+/// Returns the Debian packages whose programs are missing.
 fn missing_packages(needs: &[Need]) -> Vec<&'static str> {
     let mut missing = Vec::new();
-    let mut want = |is_there: bool, package| {
-        if !is_there && !missing.contains(&package) {
+    let mut require = |is_installed: bool, package| {
+        if !is_installed && !missing.contains(&package) {
             missing.push(package);
         }
     };
     for need in needs {
         match need {
             Need::Build => {
-                want(["cc", "c++", "make"].into_iter().all(is_program), "build-essential");
-                want(is_program("pkg-config"), "pkg-config");
-                want(Path::new("/usr/include/openssl/ssl.h").is_file() || has_openssl_by_pkg_config(), "libssl-dev");
+                require(["cc", "c++", "make"].into_iter().all(is_program), "build-essential");
+                require(is_program("pkg-config"), "pkg-config");
+                require(Path::new("/usr/include/openssl/ssl.h").is_file() || has_openssl_by_pkg_config(), "libssl-dev");
             }
-            Need::Vendored => want(has_perl_modules(), "perl"),
+            Need::Vendored => require(has_perl_modules(), "perl"),
             Need::Postgres => {
-                want(postgres_programs().is_some(), "postgresql");
-                want(is_program("psql"), "postgresql-client");
-                want(is_program("openssl"), "openssl");
-                want(is_program("setpriv"), "util-linux");
+                require(postgres_programs().is_some(), "postgresql");
+                require(is_program("psql"), "postgresql-client");
+                require(is_program("openssl"), "openssl");
+                require(is_program("setpriv"), "util-linux");
             }
             Need::PostgresVersions => {
-                want(is_program("java"), "openjdk-17-jre-headless");
-                want(is_program("mvn"), "maven");
-                want(is_program("unzip"), "unzip");
-                want(is_program("xz"), "xz-utils");
+                require(is_program("java"), "openjdk-17-jre-headless");
+                require(is_program("mvn"), "maven");
+                require(is_program("unzip"), "unzip");
+                require(is_program("xz"), "xz-utils");
             }
             Need::Kafka => {
-                want(is_program("java"), "openjdk-17-jre-headless");
-                want(KAFKA.are_there() || is_program("mvn"), "maven");
-                want(is_program("openssl"), "openssl");
-                want(is_program("setpriv"), "util-linux");
+                require(is_program("java"), "openjdk-17-jre-headless");
+                require(KAFKA.are_downloaded() || is_program("mvn"), "maven");
+                require(is_program("openssl"), "openssl");
+                require(is_program("setpriv"), "util-linux");
             }
-            Need::Valgrind => want(is_program("valgrind"), "valgrind"),
+            Need::Valgrind => require(is_program("valgrind"), "valgrind"),
             Need::Debezium => {
-                want(is_program("java"), "openjdk-17-jre-headless");
-                want(DEBEZIUM.are_there() || is_program("mvn"), "maven");
-                want(is_program("setpriv"), "util-linux");
+                require(is_program("java"), "openjdk-17-jre-headless");
+                require(DEBEZIUM.are_downloaded() || is_program("mvn"), "maven");
+                require(is_program("setpriv"), "util-linux");
             }
         }
     }
@@ -187,10 +186,10 @@ fn missing_packages(needs: &[Need]) -> Vec<&'static str> {
 }
 
 fn is_program(name: &str) -> bool {
-    std::env::var_os("PATH").is_some_and(|path| std::env::split_paths(&path).any(|folder| folder.join(name).is_file()))
+    std::env::var_os("PATH").is_some_and(|path| std::env::split_paths(&path).any(|dir| dir.join(name).is_file()))
 }
 
-/// Debian's smallest Perl lacks modules that OpenSSL's configuration loads.
+/// Checks for modules that OpenSSL's configure script loads and Debian's minimal Perl lacks.
 fn has_perl_modules() -> bool {
     let modules = ["-MIPC::Cmd", "-MFindBin", "-MFile::Compare", "-e1"];
     Command::new("perl").args(modules).stderr(Stdio::null()).status().is_ok_and(|status| status.success())
@@ -201,37 +200,39 @@ fn has_openssl_by_pkg_config() -> bool {
 }
 
 fn install_packages(packages: &[&'static str], needs: &[Need]) -> Result<()> {
-    let refuse = |reason: &str| Err(Error::Missing { packages: packages.to_vec(), reason: reason.to_owned() });
+    let fail = |reason: &str| Err(Error::Missing { packages: packages.to_vec(), reason: reason.to_owned() });
     if !is_program("apt-get") {
-        return refuse("this machine has no apt-get");
+        return fail("apt-get is not available");
     }
-    let by_sudo = !is_root()?;
-    if by_sudo && !may_sudo() {
-        return refuse("neither root's rights nor sudo without a password are at hand");
+    let use_sudo = !is_root()?;
+    if use_sudo && !can_sudo() {
+        return fail("installing them requires root or passwordless sudo");
     }
-    eprintln!("installing Debian's packages: {}", packages.join(" "));
-    let update = apt_get(by_sudo, &["update"]);
+    eprintln!("installing Debian packages: {}", packages.join(" "));
+    let update = apt_get(use_sudo, &["update"]);
     let installed = update.and_then(|()| {
         let install = ["install", "--yes", "--no-install-recommends"];
-        apt_get(by_sudo, &[&install[..], packages].concat())
+        apt_get(use_sudo, &[&install[..], packages].concat())
     });
     if let Err(error) = installed {
-        return refuse(&format!("apt-get could not install them ({error})"));
+        return fail(&format!("apt-get cannot install them ({error})"));
     }
     match missing_packages(needs) {
         none if none.is_empty() => Ok(()),
-        packages => Err(Error::Missing { packages, reason: "they are still missing after apt-get".to_owned() }),
+        packages => {
+            Err(Error::Missing { packages, reason: "their programs were not found after apt-get ran".to_owned() })
+        }
     }
 }
 
-fn may_sudo() -> bool {
-    let tried = Command::new("sudo").args(["-n", "true"]).stdin(Stdio::null()).stderr(Stdio::null()).status();
-    tried.is_ok_and(|status| status.success())
+fn can_sudo() -> bool {
+    let status = Command::new("sudo").args(["-n", "true"]).stdin(Stdio::null()).stderr(Stdio::null()).status();
+    status.is_ok_and(|status| status.success())
 }
 
-fn apt_get(by_sudo: bool, arguments: &[&str]) -> Result<()> {
-    let mut command = Command::new(if by_sudo { "sudo" } else { "env" });
-    if by_sudo {
+fn apt_get(use_sudo: bool, arguments: &[&str]) -> Result<()> {
+    let mut command = Command::new(if use_sudo { "sudo" } else { "env" });
+    if use_sudo {
         command.args(["-n", "env"]);
     }
     command
@@ -248,13 +249,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_program_is_found_on_the_path_or_not_at_all() {
+    fn finds_only_programs_on_the_path() {
         assert!(is_program("sh"));
         assert!(!is_program("no-such-program-anywhere"));
     }
 
     #[test]
-    fn nothing_needed_is_nothing_missing() {
+    fn no_needs_require_no_packages() {
         assert!(missing_packages(&[]).is_empty());
     }
 }

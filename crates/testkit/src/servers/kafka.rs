@@ -1,4 +1,4 @@
-//! One Kafka broker that is its own controller, that tests may stop, stall and kill.
+//! Runs a Kafka broker that acts as its own controller and that tests can stop, suspend and kill.
 
 #[cfg(feature = "clients")]
 mod acls;
@@ -24,10 +24,10 @@ use super::daemon::Daemon;
 use super::install::{SMALL_JVM, java_arguments};
 use super::jars::Jars;
 use super::process::{Identity, Lifetime, Process, Signal, command};
-use super::scratch::Place;
+use super::scratch::ServerDir;
 use super::{Certificates, Result, SmallDisk, daemon};
 
-/// Kafka and what its programs log through; the versions go together.
+/// Kafka and its logging backend. Update these versions together.
 pub(super) const KAFKA: Jars = Jars {
     name: "kafka",
     version: "4.4.0",
@@ -43,30 +43,31 @@ pub(super) const KAFKA: Jars = Jars {
 const SERVER: &str = "Kafka";
 const START_LIMIT: Duration = Duration::from_secs(120);
 
-/// What the broker logs as its last step, after it has registered with the controller and may serve.
+/// The broker logs this last, after it has registered with the controller and can serve requests.
 const READY: &str = "Kafka Server started";
 
-/// How a broker is reached.
+/// A broker's address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KafkaEndpoint {
     bootstrap: String,
 }
 
 impl KafkaEndpoint {
-    /// The broker at `host:port`.
+    /// Creates an endpoint for the broker at `host:port`.
     #[must_use]
     pub fn at(bootstrap: &str) -> Self {
         Self { bootstrap: bootstrap.to_owned() }
     }
 
-    /// Its `bootstrap.servers`.
+    /// Returns the value for `bootstrap.servers`.
     #[must_use]
     pub fn bootstrap(&self) -> &str {
         &self.bootstrap
     }
 }
 
-/// A broker with its own data, ports and log. Dropped, it is gone with its data, unless it was started to be kept.
+/// A broker with its own data, ports and log. Dropping it kills the broker and deletes its data, unless it was built
+/// with [`KafkaBuilder::kept`].
 #[derive(Debug)]
 pub struct Kafka {
     endpoint: KafkaEndpoint,
@@ -76,39 +77,39 @@ pub struct Kafka {
     certificates: Option<Certificates>,
     layout: Layout,
     daemon: Daemon,
-    // Last: removed only when the process is gone.
-    place: Place,
+    // Declared last, so that the directory is removed after the process has exited.
+    dir: ServerDir,
 }
 
-/// Where the parts of a broker lie.
+/// A broker's file paths and JVM options.
 #[derive(Clone, Debug)]
 struct Layout {
     properties: PathBuf,
     logging: PathBuf,
     log: PathBuf,
     data: PathBuf,
-    /// What `java` is started with, and its own name.
+    /// The `java` command, preceded by any wrapper such as `nsenter`.
     java: Vec<String>,
-    /// Heap, collector and compilers.
+    /// Heap, garbage collector and JIT options.
     jvm: &'static [&'static str],
 }
 
 impl Layout {
-    fn below(folder: &Path) -> Self {
+    fn in_dir(dir: &Path) -> Self {
         Self {
-            properties: folder.join("server.properties"),
-            logging: folder.join("log4j2.properties"),
-            log: folder.join("log"),
-            data: folder.join("data"),
+            properties: dir.join("server.properties"),
+            logging: dir.join("log4j2.properties"),
+            log: dir.join("log"),
+            data: dir.join("data"),
             java: vec!["java".to_owned()],
             jvm: SMALL_JVM,
         }
     }
 
-    /// As that, but with the data on a disk of its own.
+    /// Moves the data directory to `disk`.
     fn with_data_on(mut self, disk: &SmallDisk) -> Self {
         self.data = disk.path().join("data");
-        self.java = disk.entry().into_iter().chain(self.java).collect();
+        self.java = disk.nsenter_prefix().into_iter().chain(self.java).collect();
         self
     }
 
@@ -118,119 +119,119 @@ impl Layout {
 }
 
 impl Kafka {
-    /// A broker with the defaults of [`Kafka::builder`].
+    /// Starts a broker with the defaults of [`Kafka::builder`].
     ///
     /// # Errors
     ///
-    /// As [`KafkaBuilder::start`].
+    /// Same as [`KafkaBuilder::start`].
     pub fn start() -> Result<Self> {
         Self::builder().start()
     }
 
-    /// A broker to be described: by default plain text without authentication, and topics are made by hand only.
+    /// Returns a builder. The defaults are plaintext, no authentication and no automatic topic creation.
     #[must_use]
     pub fn builder() -> KafkaBuilder {
         KafkaBuilder::default()
     }
 
-    /// How it is reached, in plain text.
+    /// Returns the plaintext endpoint.
     #[must_use]
     pub fn endpoint(&self) -> &KafkaEndpoint {
         &self.endpoint
     }
 
-    /// Its `bootstrap.servers`, in plain text.
+    /// Returns `bootstrap.servers` for the plaintext listener.
     #[must_use]
     pub fn bootstrap(&self) -> &str {
         self.endpoint.bootstrap()
     }
 
-    /// Its `bootstrap.servers` for SASL over TLS, if it was built with that.
+    /// Returns `bootstrap.servers` for the `SASL_SSL` listener, if there is one.
     #[must_use]
     pub fn sasl_bootstrap(&self) -> Option<&str> {
         self.sasl_bootstrap.as_deref()
     }
 
-    /// Where a proxy finds it, if it was built to be reached by one.
+    /// Returns the port that a proxy should forward to, if the broker was built with [`KafkaBuilder::proxied_by`].
     #[must_use]
     pub fn proxied_port(&self) -> Option<u16> {
         self.proxied_port
     }
 
-    /// The certificates, if it was built with SASL over TLS.
+    /// Returns the certificates, if the broker has a `SASL_SSL` listener.
     #[must_use]
     pub fn certificates(&self) -> Option<&Certificates> {
         self.certificates.as_ref()
     }
 
-    /// The process while it runs.
+    /// Returns the identity of the process while the broker runs.
     #[must_use]
     pub fn identity(&self) -> Option<Identity> {
         self.daemon.identity()
     }
 
-    /// All that it has logged.
+    /// Returns the broker's entire process log.
     #[must_use]
     pub fn log(&self) -> String {
         self.layout.log_text()
     }
 
-    /// Asks it to stop, as an operator would, and waits until it has; returns how long that took.
+    /// Sends SIGTERM, waits for the broker to exit, and returns the elapsed time.
     ///
     /// # Errors
     ///
-    /// [`Error::TimedOut`](super::Error::TimedOut) when it still runs after `limit`.
+    /// [`Error::TimedOut`](super::Error::TimedOut) if it is still running after `limit`.
     pub fn stop(&mut self, limit: Duration) -> Result<Duration> {
         self.daemon.stop(Signal::Terminate, limit)
     }
 
-    /// Starts it again on the same data and ports, after it was stopped, killed or has died; waits until it is ready.
+    /// Starts a broker that has exited, with the same data and ports, and waits until it is ready.
     ///
     /// # Errors
     ///
-    /// [`Error::Ended`](super::Error::Ended) or [`Error::TimedOut`](super::Error::TimedOut) when it does not come up.
+    /// [`Error::Ended`](super::Error::Ended) or [`Error::TimedOut`](super::Error::TimedOut) if it fails to start.
     pub fn start_again(&mut self) -> Result<()> {
         if self.daemon.is_running() {
             return Ok(());
         }
         let logged = self.log().len();
-        let process = self.daemon.begin(spawn(&self.layout, self.place.lifetime(), &[])?);
+        let process = self.daemon.set_process(spawn(&self.layout, self.dir.lifetime(), &[])?);
         wait_until_ready(&self.layout, logged, process)
     }
 
-    /// Stops it and starts it again.
+    /// Stops the broker and starts it again.
     ///
     /// # Errors
     ///
-    /// As [`Kafka::stop`] and [`Kafka::start_again`].
+    /// Same as [`Kafka::stop`] and [`Kafka::start_again`].
     pub fn restart(&mut self) -> Result<()> {
         self.stop(START_LIMIT)?;
         self.start_again()
     }
 
-    /// Kills it, as a loss of power would, and waits until it is gone.
+    /// Kills the broker, like a power failure, and waits for it to exit.
     ///
     /// # Errors
     ///
-    /// [`Error::TimedOut`](super::Error::TimedOut) when the kernel does not let go of it.
+    /// [`Error::TimedOut`](super::Error::TimedOut) if the process does not exit.
     pub fn kill9(&mut self) -> Result<()> {
         self.daemon.kill9()
     }
 
-    /// Freezes it: connections stay open, and nothing answers.
+    /// Suspends the broker. Connections stay open but get no responses.
     ///
     /// # Errors
     ///
-    /// [`Error::Command`](super::Error::Command) when the signal is refused.
+    /// [`Error::Command`](super::Error::Command) if the signal cannot be sent.
     pub fn sigstop(&self) -> Result<()> {
         self.daemon.signal(Signal::Stop)
     }
 
-    /// Lets a frozen broker go on.
+    /// Resumes a suspended broker.
     ///
     /// # Errors
     ///
-    /// [`Error::Command`](super::Error::Command) when the signal is refused.
+    /// [`Error::Command`](super::Error::Command) if the signal cannot be sent.
     pub fn sigcont(&self) -> Result<()> {
         self.daemon.signal(Signal::Continue)
     }
@@ -238,18 +239,18 @@ impl Kafka {
 
 impl Drop for Kafka {
     fn drop(&mut self) {
-        if self.place.lifetime() == Lifetime::WithUs {
-            // Its data goes too: nothing is lost by a kill. Whatever is left dies with us.
+        if self.dir.lifetime() == Lifetime::Dependent {
+            // A kill is safe because the data is deleted anyway. If it fails, the broker dies with this process.
             let _ = self.kill9();
         }
     }
 }
 
-/// With `options` for the Java machine besides the usual ones.
+/// Spawns the broker, adding `options` to the usual JVM options.
 fn spawn(layout: &Layout, lifetime: Lifetime, options: &[String]) -> Result<Process> {
     let mut command = command("env", lifetime, None);
     command.args(&layout.java).arg(format!("-Dlog4j2.configurationFile={}", layout.logging.display()));
-    // Native libraries are unpacked there, and go with the rest.
+    // The JVM unpacks native libraries here, so they are deleted with the broker's directory.
     command.arg(format!("-Djava.io.tmpdir={}", layout.log.parent().unwrap_or(&layout.log).display()));
     command.args(options).args(java_arguments(layout.jvm, "kafka.Kafka")?).arg(&layout.properties);
     daemon::log_into(&mut command, &layout.log, SERVER)?;

@@ -1,4 +1,4 @@
-//! One PostgreSQL server, that tests may stop, stall and kill.
+//! Runs a PostgreSQL server that tests can stop, suspend and kill.
 
 mod builder;
 mod endpoint;
@@ -14,24 +14,25 @@ pub use endpoint::{Database, PostgresEndpoint, Row};
 use super::account::Account;
 use super::daemon::Daemon;
 use super::process::{Identity, Lifetime, Process, Signal, command};
-use super::scratch::Place;
+use super::scratch::ServerDir;
 use super::{Certificates, Result, daemon};
 
 const SERVER: &str = "PostgreSQL";
 const START_LIMIT: Duration = Duration::from_secs(60);
 
-/// How PostgreSQL is asked to stop; the names are those of `pg_ctl stop -m`.
+/// A shutdown mode, named as in `pg_ctl stop -m`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stop {
-    /// Waits for all clients to leave.
+    /// Waits for all clients to disconnect.
     Smart,
-    /// Ends its clients, waits until the walsenders have sent everything, and writes a checkpoint.
+    /// Disconnects clients, waits until the walsenders have sent all WAL, and writes a checkpoint.
     Fast,
-    /// Ends at once; the next start recovers.
+    /// Exits immediately. The next start runs crash recovery.
     Immediate,
 }
 
-/// A server with its own data, port and log. Dropped, it is gone with its data, unless it was started to be kept.
+/// A server with its own data, port and log. Dropping it stops the server and deletes its data, unless it was built
+/// with [`PostgresBuilder::kept`].
 #[derive(Debug)]
 pub struct Postgres {
     endpoint: PostgresEndpoint,
@@ -39,11 +40,11 @@ pub struct Postgres {
     layout: Layout,
     account: Option<Account>,
     daemon: Daemon,
-    // Last: removed only when the process is gone.
-    place: Place,
+    // Declared last, so that the directory is removed after the process has exited.
+    dir: ServerDir,
 }
 
-/// Where the parts of a server lie.
+/// A server's file paths.
 #[derive(Clone, Debug)]
 struct Layout {
     programs: PathBuf,
@@ -52,87 +53,87 @@ struct Layout {
 }
 
 impl Postgres {
-    /// A server with the defaults of [`Postgres::builder`].
+    /// Starts a server with the defaults of [`Postgres::builder`].
     ///
     /// # Errors
     ///
-    /// As [`PostgresBuilder::start`].
+    /// Same as [`PostgresBuilder::start`].
     pub fn start() -> Result<Self> {
         Self::builder().start()
     }
 
-    /// A server to be described: by default the newest one installed, `wal_level = logical`, slots and connections to
-    /// spare, no fsync, `trust` for everybody, no TLS.
+    /// Returns a builder. The defaults are the newest installed version, `wal_level = logical`, generous slot and
+    /// connection limits, no fsync, `trust` authentication and no TLS.
     #[must_use]
     pub fn builder() -> PostgresBuilder {
         PostgresBuilder::default()
     }
 
-    /// How it is reached.
+    /// Returns the server's endpoint.
     #[must_use]
     pub fn endpoint(&self) -> &PostgresEndpoint {
         &self.endpoint
     }
 
-    /// The URL of one of its databases, for its superuser.
+    /// Returns the superuser's URL for `database`.
     #[must_use]
     pub fn url(&self, database: &str) -> String {
         self.endpoint.url(database)
     }
 
-    /// As [`PostgresEndpoint::psql`].
+    /// Runs a script with [`PostgresEndpoint::psql`].
     ///
     /// # Errors
     ///
-    /// As there.
+    /// Same as [`PostgresEndpoint::psql`].
     pub fn psql(&self, database: &str, sql: &str) -> Result<Vec<Row>> {
         self.endpoint.psql(database, sql)
     }
 
-    /// The certificates, if it was built with TLS.
+    /// Returns the certificates, if the server was built with TLS.
     #[must_use]
     pub fn certificates(&self) -> Option<&Certificates> {
         self.certificates.as_ref()
     }
 
-    /// The process while it runs.
+    /// Returns the identity of the postmaster while the server runs.
     #[must_use]
     pub fn identity(&self) -> Option<Identity> {
         self.daemon.identity()
     }
 
-    /// The folder of its programs, and of those that came with them.
+    /// Returns the directory that holds the server binary and its companion tools.
     #[must_use]
     pub fn programs(&self) -> &Path {
         &self.layout.programs
     }
 
-    /// Its data folder.
+    /// Returns the data directory.
     #[must_use]
     pub fn data(&self) -> &Path {
         &self.layout.data
     }
 
-    /// All that it has logged.
+    /// Returns the entire server log.
     #[must_use]
     pub fn log(&self) -> String {
         daemon::log_text(&self.layout.log)
     }
 
-    /// Asks it to stop and waits until it has; returns how long that took. If it has not after `limit`, it runs on.
+    /// Shuts the server down, waits for it to exit, and returns the elapsed time. On timeout, the server keeps running.
     ///
     /// # Errors
     ///
-    /// [`Error::TimedOut`](super::Error::TimedOut) when it still runs after `limit`.
+    /// [`Error::TimedOut`](super::Error::TimedOut) if it is still running after `limit`.
     pub fn stop(&mut self, mode: Stop, limit: Duration) -> Result<Duration> {
         self.daemon.stop(mode.signal(), limit)
     }
 
-    /// Starts it again on the same data and port, after it was stopped, killed or has died; waits until it is ready.
+    /// Starts a server that has exited, with the same data and port, and waits until it is ready.
     ///
     /// # Errors
     ///
-    /// [`Error::Ended`](super::Error::Ended) or [`Error::TimedOut`](super::Error::TimedOut) when it does not come up.
+    /// [`Error::Ended`](super::Error::Ended) or [`Error::TimedOut`](super::Error::TimedOut) if it fails to start.
     pub fn start_again(&mut self) -> Result<()> {
         if self.daemon.is_running() {
             return Ok(());
@@ -141,72 +142,73 @@ impl Postgres {
         self.wait_until_ready()
     }
 
-    /// As [`Postgres::start_again`], for one that runs no more, and without a wait: something may be in its way.
+    /// Like [`Postgres::start_again`], but does not wait, for tests that block startup. The server must not be running.
     ///
     /// # Errors
     ///
-    /// [`Error::Io`](super::Error::Io) when its program cannot be started.
+    /// [`Error::Io`](super::Error::Io) if the process cannot be spawned.
     pub fn begin_to_start(&mut self) -> Result<()> {
-        self.daemon.begin(spawn(&self.layout, self.account.as_ref(), self.place.lifetime())?);
+        self.daemon.set_process(spawn(&self.layout, self.account.as_ref(), self.dir.lifetime())?);
         Ok(())
     }
 
-    /// Waits until it lets clients in.
+    /// Waits until the server accepts connections.
     ///
     /// # Errors
     ///
-    /// [`Error::Ended`](super::Error::Ended) or [`Error::TimedOut`](super::Error::TimedOut) when it does not come to that.
+    /// [`Error::Ended`](super::Error::Ended) or [`Error::TimedOut`](super::Error::TimedOut) if it fails to start.
     pub fn wait_until_ready(&mut self) -> Result<()> {
         self.daemon.process().map_or(Ok(()), |process| wait_until_ready(&self.layout, process))
     }
 
-    /// Stops it and starts it again.
+    /// Stops the server and starts it again.
     ///
     /// # Errors
     ///
-    /// As [`Postgres::stop`] and [`Postgres::start_again`].
+    /// Same as [`Postgres::stop`] and [`Postgres::start_again`].
     pub fn restart(&mut self, mode: Stop) -> Result<()> {
         self.stop(mode, START_LIMIT)?;
         self.start_again()
     }
 
-    /// Kills all of its processes, as a loss of power would, and waits until they are gone.
+    /// Kills all server processes, like a power failure, and waits for them to exit.
     ///
     /// # Errors
     ///
-    /// [`Error::TimedOut`](super::Error::TimedOut) when the kernel does not let go of them.
+    /// [`Error::TimedOut`](super::Error::TimedOut) if they do not exit.
     pub fn kill9(&mut self) -> Result<()> {
         self.daemon.kill9()
     }
 
-    /// Kills its main process alone, and waits until the others have noticed and are gone, without which it could not start again.
+    /// Kills only the postmaster, then waits for its children to notice and exit. The server cannot restart until they
+    /// have.
     ///
     /// # Errors
     ///
-    /// [`Error::TimedOut`](super::Error::TimedOut) when one of them stays.
+    /// [`Error::TimedOut`](super::Error::TimedOut) if a process does not exit.
     pub fn kill9_postmaster(&mut self) -> Result<()> {
         let Some(mut process) = self.daemon.take() else { return Ok(()) };
-        let family = process.identity().children();
+        let children = process.identity().children();
         process.identity().signal(Signal::Kill)?;
         process.wait(SERVER, START_LIMIT)?;
-        let are_gone = || family.iter().all(|child| !child.is_alive());
-        super::wait_until("the end of the postmaster's orphans", START_LIMIT, are_gone).map(drop)
+        let have_exited = || children.iter().all(|child| !child.is_alive());
+        super::wait_until("the postmaster's children to exit", START_LIMIT, have_exited).map(drop)
     }
 
-    /// Freezes all of its processes: connections stay open, and nothing answers.
+    /// Suspends all server processes. Connections stay open but get no responses.
     ///
     /// # Errors
     ///
-    /// [`Error::Command`](super::Error::Command) when the signal is refused.
+    /// [`Error::Command`](super::Error::Command) if the signal cannot be sent.
     pub fn sigstop(&self) -> Result<()> {
         self.daemon.signal(Signal::Stop)
     }
 
-    /// Lets a frozen server go on.
+    /// Resumes a suspended server.
     ///
     /// # Errors
     ///
-    /// [`Error::Command`](super::Error::Command) when the signal is refused.
+    /// [`Error::Command`](super::Error::Command) if the signal cannot be sent.
     pub fn sigcont(&self) -> Result<()> {
         self.daemon.signal(Signal::Continue)
     }
@@ -214,39 +216,39 @@ impl Postgres {
 
 impl Drop for Postgres {
     fn drop(&mut self) {
-        if self.place.lifetime() == Lifetime::OnItsOwn {
+        if self.dir.lifetime() == Lifetime::Detached {
             return;
         }
         if let Some(process) = self.daemon.process() {
-            end(process);
+            shut_down(process);
         }
-        forget_shared_memory(&self.layout.data);
+        remove_shared_memory(&self.layout.data);
     }
 }
 
-/// Ends a server whose data goes too.
-fn end(process: &mut Process) {
-    // An immediate stop also ends the server's own children; frozen, it could not hear it.
+/// Shuts down a server whose data is about to be deleted.
+fn shut_down(process: &mut Process) {
+    // An immediate shutdown also stops the children. Resume the server first, so that it can handle the signal.
     let stopped = process
-        .signal_family(Signal::Continue)
+        .signal_with_children(Signal::Continue)
         .and_then(|()| process.identity().signal(Stop::Immediate.signal()))
         .and_then(|()| process.wait(SERVER, Duration::from_secs(6)));
     if stopped.is_err() {
-        // Whatever is left dies with us.
+        // If the kill fails too, the server dies with this process.
         let _ = process.kill(SERVER);
     }
 }
 
-/// Lets go of what a killed server left: its `postmaster.pid` names the segment in the seventh line, after its key.
-fn forget_shared_memory(data: &Path) {
+/// Removes the shared memory segment of a killed server. Line 7 of `postmaster.pid` holds the segment's key and id.
+fn remove_shared_memory(data: &Path) {
     let file = fs::read_to_string(data.join("postmaster.pid")).unwrap_or_default();
     let Some(segment) = file.lines().nth(6).and_then(|line| line.split_whitespace().nth(1)) else { return };
-    // Gone already is as good.
+    // The segment may already be gone.
     let _ = Command::new("ipcrm").args(["--shmem-id", segment]).stderr(Stdio::null()).status();
 }
 
 impl Stop {
-    /// The signal that stands for it: "Shutting Down the Server" in PostgreSQL's manual.
+    /// Returns the mode's signal. See "Shutting Down the Server" in the PostgreSQL manual.
     fn signal(self) -> Signal {
         match self {
             Self::Smart => Signal::Terminate,
@@ -263,7 +265,7 @@ fn spawn(layout: &Layout, account: Option<&Account>, lifetime: Lifetime) -> Resu
     Process::spawn(command, SERVER)
 }
 
-/// By the status line of `postmaster.pid`, as `pg_ctl start` does.
+/// Polls the status line of `postmaster.pid`, as `pg_ctl start` does.
 fn wait_until_ready(layout: &Layout, process: &mut Process) -> Result<()> {
     let pid = process.identity().pid().to_string();
     let file = || fs::read_to_string(layout.data.join("postmaster.pid")).unwrap_or_default();
@@ -271,7 +273,7 @@ fn wait_until_ready(layout: &Layout, process: &mut Process) -> Result<()> {
     daemon::wait_until_ready(SERVER, process, START_LIMIT, || is_ready(&file(), &pid), log)
 }
 
-/// The first line of `postmaster.pid` is the process, the eighth its status.
+/// Checks `postmaster.pid`, which has the PID on line 1 and the status on line 8.
 fn is_ready(file: &str, pid: &str) -> bool {
     let mut lines = file.lines().map(str::trim);
     lines.next() == Some(pid) && matches!(lines.nth(6), Some("ready" | "standby"))
@@ -282,7 +284,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_status_of_this_very_process_counts() {
+    fn ready_requires_matching_pid_and_status() {
         let file = "12\n/data\n1700000000\n15000\n/sockets\n127.0.0.1\n  1 2\nready   \n";
         assert!(is_ready(file, "12"));
         assert!(!is_ready(file, "13"));
@@ -292,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_keeps_what_was_committed_through_every_kind_of_end() {
+    fn committed_data_survives_restart_and_kill() {
         let mut postgres = Postgres::builder().fsync(true).start().unwrap();
         postgres.psql("postgres", "CREATE TABLE kept (id int)").unwrap();
         let mut count = 0;
@@ -314,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dropped_server_is_gone_with_its_data() {
+    fn drop_stops_server_and_deletes_data() {
         let postgres = Postgres::start().unwrap();
         let (identity, data) = (postgres.identity().unwrap(), postgres.data().to_owned());
         assert!(identity.is_alive() && data.is_dir());
@@ -324,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frozen_server_can_still_be_dropped() {
+    fn drop_stops_suspended_server() {
         let postgres = Postgres::start().unwrap();
         let identity = postgres.identity().unwrap();
         postgres.sigstop().unwrap();
@@ -333,27 +335,27 @@ mod tests {
     }
 
     #[test]
-    fn a_setting_that_the_server_refuses_is_named() {
-        let refused = Postgres::builder().setting("no_such_setting", "1").start().unwrap_err();
-        assert!(refused.to_string().contains("no_such_setting"), "{refused}");
+    fn error_names_rejected_setting() {
+        let error = Postgres::builder().setting("no_such_setting", "1").start().unwrap_err();
+        assert!(error.to_string().contains("no_such_setting"), "{error}");
     }
 
     #[test]
-    fn with_scram_and_tls_only_the_right_password_over_tls_comes_in() {
-        let built = Postgres::builder().authentication(Authentication::Scram { password: "p w'd".to_owned() }).tls();
-        let postgres = built.hba("hostnossl all all all reject").start().unwrap();
+    fn scram_with_tls_rejects_wrong_password_and_plaintext() {
+        let builder = Postgres::builder().authentication(Authentication::Scram { password: "p w'd".to_owned() }).tls();
+        let postgres = builder.hba("hostnossl all all all reject").start().unwrap();
         let authority = postgres.certificates().unwrap().authority.display().to_string();
         let url = format!("{}?sslmode=verify-full&sslrootcert={authority}", postgres.url("postgres"));
         let used = "SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()";
         assert_eq!(PostgresEndpoint::at(&url).unwrap().psql("postgres", used).unwrap(), [["t"]]);
         for (change, into) in [("p%20w%27d", "wrong"), ("sslmode=verify-full", "sslmode=disable")] {
-            let refused = PostgresEndpoint::at(&url.replace(change, into)).unwrap().psql("postgres", used);
-            assert!(refused.is_err(), "{into}");
+            let result = PostgresEndpoint::at(&url.replace(change, into)).unwrap().psql("postgres", used);
+            assert!(result.is_err(), "{into}");
         }
     }
 
     #[test]
-    fn a_copy_of_a_stopped_server_is_the_same_system() {
+    fn copy_keeps_system_identifier() {
         let mut original = Postgres::start().unwrap();
         let system = "SELECT system_identifier FROM pg_control_system()";
         let identifier = original.psql("postgres", system).unwrap();

@@ -1,4 +1,4 @@
-//! The processes of servers: born so that they die with us, named so that a reused number is never signalled.
+//! Spawns server processes that die with their parent, and identifies them so that a reused PID is never signalled.
 
 use std::ffi::OsStr;
 use std::os::unix::process::CommandExt;
@@ -13,7 +13,7 @@ use super::account::Account;
 use super::wait::Patience;
 use super::{Error, Result};
 
-/// What can be sent to a process.
+/// A signal that can be sent to a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Signal {
     /// SIGHUP
@@ -46,23 +46,23 @@ impl Signal {
     }
 }
 
-/// Sends a signal to a whole process group, named by its leader's number.
+/// Sends a signal to the process group whose leader has the PID `leader`.
 ///
 /// # Errors
 ///
-/// [`Error::Command`] when there is no such group.
+/// [`Error::Command`] if the group does not exist.
 pub fn signal_group(leader: u32, signal: Signal) -> Result<()> {
     send(signal, &[format!("-{leader}")])
 }
 
-/// The shell's own `kill`: the standard library has no call for it.
+/// Sends a signal with the shell's `kill` builtin, because the standard library cannot send arbitrary signals.
 fn send(signal: Signal, targets: &[String]) -> Result<()> {
     let mut shell = Command::new("sh");
     shell.args(["-c", r#"kill -s "$0" -- "$@""#, signal.name()]).args(targets);
     run(shell, &format!("kill -s {} {}", signal.name(), targets.join(" "))).map(drop)
 }
 
-/// A process as the kernel knows it: its number, which is used again, and when it began, which is not.
+/// Identifies a process by its PID and start time. The kernel reuses PIDs, but the pair is unique.
 ///
 /// Its text form is `pid-start`, with the start in clock ticks since boot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,37 +72,37 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// The process that has this number now.
+    /// Returns the identity of the process that currently has this PID.
     #[must_use]
     pub fn of(pid: u32) -> Option<Self> {
         Some(Self { pid, started: Stat::of(pid)?.started })
     }
 
-    /// Its number.
+    /// Returns the PID.
     #[must_use]
     pub fn pid(self) -> u32 {
         self.pid
     }
 
-    /// Whether it still runs; one that waits to be reaped does not.
+    /// Returns whether the process is still running. A zombie does not count as running.
     #[must_use]
     pub fn is_alive(self) -> bool {
         Stat::of(self.pid).is_some_and(|stat| stat.started == self.started && stat.state != 'Z' && stat.state != 'X')
     }
 
-    /// Sends it a signal, unless it has ended.
+    /// Sends a signal to the process, unless it has exited.
     ///
     /// # Errors
     ///
-    /// [`Error::Command`] when the signal was refused and the process is still there.
+    /// [`Error::Command`] if sending fails and the process is still running.
     pub fn signal(self, signal: Signal) -> Result<()> {
         if !self.is_alive() {
             return Ok(());
         }
-        send(signal, &[self.pid.to_string()]).or_else(|refused| if self.is_alive() { Err(refused) } else { Ok(()) })
+        send(signal, &[self.pid.to_string()]).or_else(|error| if self.is_alive() { Err(error) } else { Ok(()) })
     }
 
-    /// The processes that it started and that still run.
+    /// Returns the process's direct children.
     #[must_use]
     pub fn children(self) -> Vec<Self> {
         let Ok(entries) = fs::read_dir("/proc") else { return Vec::new() };
@@ -125,7 +125,7 @@ impl FromStr for Identity {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self> {
-        let malformed = || Error::Malformed { what: "the name of a process", text: text.to_owned() };
+        let malformed = || Error::Malformed { what: "the process identity", text: text.to_owned() };
         let (pid, started) = text.split_once('-').ok_or_else(malformed)?;
         let pid = pid.parse().map_err(|_| malformed())?;
         let started = started.parse().map_err(|_| malformed())?;
@@ -133,7 +133,7 @@ impl FromStr for Identity {
     }
 }
 
-/// What we need of `/proc/<pid>/stat`; proc(5) numbers the fields from the number of the process on.
+/// Selected fields of `/proc/<pid>/stat`. proc(5) numbers the fields starting with the PID.
 struct Stat {
     state: char,
     parent: u32,
@@ -159,51 +159,51 @@ impl Stat {
 /// How long a server lives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Lifetime {
-    /// At most as long as this process: the kernel kills it otherwise.
-    WithUs,
-    /// Until somebody stops it.
-    OnItsOwn,
+    /// The kernel kills the server when this process exits.
+    Dependent,
+    /// The server runs until it is explicitly stopped.
+    Detached,
 }
 
-/// A command that runs `program` with that lifetime, as `account` if one is given, away from the terminal's signals.
+/// Returns a command that runs `program` with the given lifetime and optional account, isolated from terminal signals.
 pub(super) fn command(program: impl AsRef<OsStr>, lifetime: Lifetime, account: Option<&Account>) -> Command {
-    let mut words = match lifetime {
-        Lifetime::WithUs => vec!["setpriv".to_owned(), "--pdeathsig=KILL".to_owned()],
-        Lifetime::OnItsOwn => vec!["setsid".to_owned()],
+    let mut prefix = match lifetime {
+        Lifetime::Dependent => vec!["setpriv".to_owned(), "--pdeathsig=KILL".to_owned()],
+        Lifetime::Detached => vec!["setsid".to_owned()],
     };
     if let Some(account) = account {
-        if lifetime == Lifetime::OnItsOwn {
-            words.push("setpriv".to_owned());
+        if lifetime == Lifetime::Detached {
+            prefix.push("setpriv".to_owned());
         }
-        words.extend(account.setpriv_arguments());
+        prefix.extend(account.setpriv_arguments());
     }
-    let mut words = words.into_iter();
-    let mut command = Command::new(words.next().unwrap_or_default());
-    command.args(words).arg("--").arg(program).stdin(Stdio::null());
-    if lifetime == Lifetime::WithUs {
+    let mut prefix = prefix.into_iter();
+    let mut command = Command::new(prefix.next().unwrap_or_default());
+    command.args(prefix).arg("--").arg(program).stdin(Stdio::null());
+    if lifetime == Lifetime::Dependent {
         command.process_group(0);
     }
     command
 }
 
-/// A command for a program that dies with us and does not hear the terminal's signals; to be started by
+/// Returns a command for a program that dies with this process and receives no terminal signals. Start it with
 /// [`spawn_dependent`].
 #[must_use]
 pub fn dependent(program: impl AsRef<OsStr>) -> Command {
-    command(program, Lifetime::WithUs, None)
+    command(program, Lifetime::Dependent, None)
 }
 
-/// Starts a command made by [`dependent`], from a thread that lasts as long as we do.
+/// Spawns a command from [`dependent`] on a thread that lives as long as this process.
 ///
 /// # Errors
 ///
-/// [`Error::Io`] when it cannot be started.
+/// [`Error::Io`] if the command cannot be started.
 pub fn spawn_dependent(command: Command) -> Result<Child> {
     let what = format!("{command:?}");
-    spawn_from_lasting_thread(command).map_err(Error::io(format_args!("start {what}")))
+    spawn_from_long_lived_thread(command).map_err(Error::io(format_args!("start {what}")))
 }
 
-/// A server's main process, ours to wait for.
+/// A server's main process, which is a child of this process.
 #[derive(Debug)]
 pub(super) struct Process {
     child: Child,
@@ -211,12 +211,12 @@ pub(super) struct Process {
 }
 
 impl Process {
-    /// Starts it, for as long as its command's [`Lifetime`] says.
+    /// Spawns the command. The process has the [`Lifetime`] that the command was built with.
     pub(super) fn spawn(command: Command, what: &str) -> Result<Self> {
-        let child = spawn_from_lasting_thread(command).map_err(Error::io(format_args!("start {what}")))?;
-        // Not reaped yet, so its entry is there even if it has ended.
+        let child = spawn_from_long_lived_thread(command).map_err(Error::io(format_args!("start {what}")))?;
+        // The child has not been reaped, so its `/proc` entry exists even if it has exited.
         let identity = Identity::of(child.id()).ok_or_else(|| Error::Malformed {
-            what: "the entry of a new process in /proc",
+            what: "the /proc entry of a new process",
             text: child.id().to_string(),
         })?;
         Ok(Self { child, identity })
@@ -226,82 +226,82 @@ impl Process {
         self.identity
     }
 
-    /// How it ended, if it has.
-    pub(super) fn ended(&mut self) -> Option<ExitStatus> {
+    /// Returns the exit status if the process has exited.
+    pub(super) fn exit_status(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().ok().flatten()
     }
 
-    /// Waits until it has ended.
+    /// Waits for the process to exit and returns the elapsed time.
     pub(super) fn wait(&mut self, what: &str, limit: Duration) -> Result<Duration> {
-        let patience = Patience::of(limit);
-        while self.ended().is_none() {
-            patience.pause(&format!("the end of {what}"))?;
+        let deadline = Patience::of(limit);
+        while self.exit_status().is_none() {
+            deadline.pause(&format!("{what} to exit"))?;
         }
-        Ok(patience.spent())
+        Ok(deadline.spent())
     }
 
-    /// Takes it and all that it started away, as a loss of power would.
+    /// Kills the process and its children, like a power failure.
     pub(super) fn kill(&mut self, what: &str) -> Result<()> {
-        self.signal_family(Signal::Stop)?;
-        let family = self.identity.children();
+        self.signal_with_children(Signal::Stop)?;
+        let children = self.identity.children();
         self.identity.signal(Signal::Kill)?;
-        for child in &family {
+        for child in &children {
             child.signal(Signal::Kill)?;
         }
         let limit = Duration::from_secs(10);
         self.wait(what, limit)?;
-        super::wait_until(&format!("the end of all processes of {what}"), limit, || {
-            family.iter().all(|child| !child.is_alive())
+        super::wait_until(&format!("all processes of {what} to exit"), limit, || {
+            children.iter().all(|child| !child.is_alive())
         })?;
         Ok(())
     }
 
-    /// Signals it first, so that it starts no more processes, and then all that it started.
-    pub(super) fn signal_family(&self, signal: Signal) -> Result<()> {
+    /// Signals the process and then its children. The parent goes first, so that it cannot fork more children.
+    pub(super) fn signal_with_children(&self, signal: Signal) -> Result<()> {
         self.identity.signal(signal)?;
         self.identity.children().into_iter().try_for_each(|child| child.signal(signal))
     }
 }
 
-/// Starts a process from a thread that lasts as long as we do: the kernel ties the death signal to the thread that
-/// started the process, and a test's thread ends long before a shared server may.
-fn spawn_from_lasting_thread(command: Command) -> io::Result<Child> {
-    type Order = (Command, Sender<io::Result<Child>>);
-    static SPAWNER: OnceLock<Sender<Order>> = OnceLock::new();
+/// Spawns a process from a thread that lives as long as this process. The kernel sends the parent-death signal when the
+/// spawning thread exits, and a shared server outlives the test thread that started it.
+fn spawn_from_long_lived_thread(command: Command) -> io::Result<Child> {
+    type Request = (Command, Sender<io::Result<Child>>);
+    static SPAWNER: OnceLock<Sender<Request>> = OnceLock::new();
     let spawner = SPAWNER.get_or_init(|| {
-        let (sender, orders) = mpsc::channel::<Order>();
+        let (sender, requests) = mpsc::channel::<Request>();
         thread::spawn(move || {
-            for (mut command, answer) in orders {
-                // Whoever asked waits for it below.
-                let _ = answer.send(command.spawn());
+            for (mut command, reply) in requests {
+                // The caller is blocked on the receiver below, so the send succeeds.
+                let _ = reply.send(command.spawn());
             }
         });
         sender
     });
-    let (sender, answer) = mpsc::channel();
-    let gone = || io::Error::other("the thread that starts servers has ended");
+    let (sender, reply) = mpsc::channel();
+    let gone = || io::Error::other("the thread that starts servers has exited");
     spawner.send((command, sender)).map_err(|_| gone())?;
-    answer.recv().map_err(|_| gone())?
+    reply.recv().map_err(|_| gone())?
 }
 
-/// Runs a program to its end and returns what it wrote to its output.
+/// Runs a program to completion and returns its stdout.
 pub(super) fn run(mut command: Command, what: &str) -> Result<String> {
     let output = command.stdin(Stdio::null()).output().map_err(Error::io(format_args!("run {what}")))?;
     check(&output, what)
 }
 
-/// The output of a program that succeeded, or what it said when it failed.
+/// Returns the stdout of a successful program, or an error with the tail of a failed program's output.
 pub(super) fn check(output: &std::process::Output, what: &str) -> Result<String> {
     let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
     if output.status.success() {
         return Ok(stdout);
     }
     let stderr = String::from_utf8_lossy(&output.stderr);
-    let said = if stderr.trim().is_empty() { tail(&stdout) } else { tail(&stderr) };
-    Err(Error::Command { command: what.to_owned(), status: output.status, output: said })
+    let details = if stderr.trim().is_empty() { tail(&stdout) } else { tail(&stderr) };
+    Err(Error::Command { command: what.to_owned(), status: output.status, output: details })
 }
 
-/// The last lines of a text, enough to see why.
+/// Returns the last lines of a text, for use in an error message.
 pub(crate) fn tail(text: &str) -> String {
     const LINES: usize = 25;
     let lines: Vec<&str> = text.lines().collect();
@@ -319,21 +319,21 @@ mod tests {
     }
 
     #[test]
-    fn a_program_name_with_spaces_and_parentheses_does_not_shift_the_fields() {
+    fn parses_stat_with_spaces_and_parentheses_in_name() {
         let text = "12 (a) S (b)) Z 7 1 1 0 -1 4 0 0 0 0 0 0 0 0 20 0 1 0 4711 0 0";
         let stat = Stat::parse(text).unwrap();
         assert_eq!((stat.state, stat.parent, stat.started), ('Z', 7, 4711));
     }
 
     #[test]
-    fn what_is_not_a_stat_line_is_refused() {
+    fn rejects_malformed_stat() {
         for text in ["", "12 (a", "12 (a)", "12 (a) S", "12 (a) S x 1", "12 (a) S 7 1 1 0 -1 4 0 0 0"] {
             assert!(Stat::parse(text).is_none(), "{text:?}");
         }
     }
 
     #[test]
-    fn an_identity_survives_being_written_and_read() {
+    fn identity_round_trips_through_text() {
         let ours = Identity::of(std::process::id()).unwrap();
         assert_eq!(ours.to_string().parse::<Identity>().unwrap(), ours);
         for text in ["", "1", "-", "1-", "-1", "a-1", "1-a", "1-1-1"] {
@@ -342,51 +342,51 @@ mod tests {
     }
 
     #[test]
-    fn a_number_that_was_used_again_is_another_process() {
+    fn reused_pid_is_a_different_process() {
         let ours = Identity::of(std::process::id()).unwrap();
         assert!(ours.is_alive());
         assert!(!Identity { started: ours.started + 1, ..ours }.is_alive());
     }
 
     #[test]
-    fn a_killed_process_has_ended_with_all_that_it_started() {
-        let mut command = command("sh", Lifetime::WithUs, None);
+    fn kill_also_kills_children() {
+        let mut command = command("sh", Lifetime::Dependent, None);
         command.args(["-c", "sleep 600 & sleep 600 & wait"]);
-        let mut process = Process::spawn(command, "a family").unwrap();
+        let mut process = Process::spawn(command, "a shell").unwrap();
         super::super::wait_until("two children", Duration::from_secs(10), || process.identity().children().len() == 2)
             .unwrap();
         let children = process.identity().children();
-        process.kill("the family").unwrap();
+        process.kill("the shell").unwrap();
         assert!(!process.identity().is_alive());
         assert!(children.iter().all(|child| !child.is_alive()));
     }
 
     #[test]
-    fn a_stopped_process_goes_on_when_told_to() {
-        let mut process = sleeper(Lifetime::WithUs);
+    fn suspended_process_resumes_on_sigcont() {
+        let mut process = sleeper(Lifetime::Dependent);
         let state = |process: &Process| Stat::of(process.identity().pid()).unwrap().state;
-        process.signal_family(Signal::Stop).unwrap();
-        super::super::wait_until("its stop", Duration::from_secs(10), || state(&process) == 'T').unwrap();
-        process.signal_family(Signal::Continue).unwrap();
-        super::super::wait_until("its going on", Duration::from_secs(10), || state(&process) == 'S').unwrap();
+        process.signal_with_children(Signal::Stop).unwrap();
+        super::super::wait_until("the process to stop", Duration::from_secs(10), || state(&process) == 'T').unwrap();
+        process.signal_with_children(Signal::Continue).unwrap();
+        super::super::wait_until("the process to resume", Duration::from_secs(10), || state(&process) == 'S').unwrap();
         process.kill("the sleeper").unwrap();
     }
 
     #[test]
-    fn a_server_outlives_the_thread_that_asked_for_it_but_not_longer_than_it_is_wanted() {
-        let mut process = thread::spawn(|| sleeper(Lifetime::WithUs)).join().unwrap();
-        assert!(process.ended().is_none());
+    fn server_outlives_requesting_thread_until_killed() {
+        let mut process = thread::spawn(|| sleeper(Lifetime::Dependent)).join().unwrap();
+        assert!(process.exit_status().is_none());
         process.kill("the sleeper").unwrap();
-        let mut kept = sleeper(Lifetime::OnItsOwn);
+        let mut kept = sleeper(Lifetime::Detached);
         assert!(kept.identity().is_alive());
         kept.kill("the kept sleeper").unwrap();
     }
 
     #[test]
-    fn what_a_failed_program_said_is_in_the_refusal() {
+    fn error_includes_stderr_of_failed_program() {
         let mut shell = Command::new("sh");
         shell.args(["-c", "echo the reason >&2; exit 3"]);
-        let refused = run(shell, "a failing program").unwrap_err();
-        assert!(refused.to_string().contains("the reason"), "{refused}");
+        let error = run(shell, "a failing program").unwrap_err();
+        assert!(error.to_string().contains("the reason"), "{error}");
     }
 }

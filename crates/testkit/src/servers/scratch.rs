@@ -1,8 +1,9 @@
-//! Temporary folders that go away with the process that made them, however it ends.
+//! Temporary directories that are removed when their process exits for any reason.
 //!
-//! All of a process's folders lie below one, named by its [`Identity`]. Dropping a [`Scratch`] removes it; what is
-//! left when the process is killed, or ends without dropping its statics, is removed by a janitor: a shell that waits
-//! for the end of a pipe that only this process holds. [`sweep`] takes what even that left, say at a loss of power.
+//! All directories of a process share one parent, named after its [`Identity`]. Dropping a [`Scratch`] removes it. If
+//! the process is killed or exits without dropping its statics, a cleanup shell removes the rest. That shell waits for
+//! EOF on a pipe that only this process holds. [`sweep`] removes anything that is still left, for example after a power
+//! failure.
 
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt;
@@ -18,9 +19,10 @@ use super::{Error, Result};
 
 const PREFIX: &str = "walpost-test-";
 
-/// Waits for its input to end, then removes the folder. A PostgreSQL that was killed leaves the shared memory that the
-/// seventh line of its `postmaster.pid` names; and servers that die at the same moment may still be writing.
-const JANITOR: &str = r#"cat >/dev/null
+/// Waits for EOF on stdin, then removes the directory. It also removes the shared memory segment that a killed
+/// PostgreSQL leaves behind, whose id is on line 7 of `postmaster.pid`. It retries because dying servers may still be
+/// writing.
+const CLEANUP_SCRIPT: &str = r#"cat >/dev/null
 for file in "$0"/*/data/postmaster.pid; do
     memory=$(sed -n '7s/.* //p' "$file") && [ -n "$memory" ] && ipcrm --shmem-id "$memory"
 done 2>/dev/null
@@ -29,27 +31,27 @@ for attempt in 1 2 3 4 5 6 7 8 9 10; do
     sleep 0.2
 done"#;
 
-/// A temporary folder that others may enter; removed when dropped.
+/// A temporary directory that other accounts can enter. Dropping it removes the directory.
 #[derive(Debug)]
 pub struct Scratch {
     path: PathBuf,
 }
 
 impl Scratch {
-    /// Makes a new folder whose name begins with `label`.
+    /// Creates a directory whose name starts with `label`.
     ///
     /// # Errors
     ///
-    /// [`Error::Io`] when the temporary folder cannot be written.
+    /// [`Error::Io`] if the temporary directory is not writable.
     pub fn new(label: &str) -> Result<Self> {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let number = COUNT.fetch_add(1, Ordering::Relaxed);
-        let path = folder_of_this_process()?.join(format!("{label}-{number}"));
-        make_folder(&path)?;
+        let path = process_dir()?.join(format!("{label}-{number}"));
+        create_dir(&path)?;
         Ok(Self { path })
     }
 
-    /// Where it is.
+    /// Returns the directory's path.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
@@ -58,29 +60,29 @@ impl Scratch {
 
 impl Drop for Scratch {
     fn drop(&mut self) {
-        // The janitor takes what cannot be removed now.
+        // The cleanup shell removes anything that cannot be removed now.
         let _ = fs::remove_dir_all(&self.path);
         if let Some(parent) = self.path.parent() {
-            // Refused, as it should be, while there are other folders in it.
+            // This fails, as intended, while the parent contains other directories.
             let _ = fs::remove_dir(parent);
         }
     }
 }
 
-/// Where a server's data lies, which decides how long it lives.
+/// A server's directory, whose kind determines the server's lifetime.
 #[derive(Debug)]
-pub(super) enum Place {
-    /// In a folder that goes with us.
+pub(super) enum ServerDir {
+    /// A directory that is removed when this process exits.
     Temporary(Scratch),
-    /// In a folder that somebody named.
+    /// A directory that the caller chose, and that is kept.
     Kept(PathBuf),
 }
 
-impl Place {
-    /// The folder that was named, made if need be, else a temporary one.
+impl ServerDir {
+    /// Uses `kept`, creating it if needed, or else a temporary directory.
     pub(super) fn choose(kept: Option<&Path>, label: &str) -> Result<Self> {
         let Some(kept) = kept else { return Scratch::new(label).map(Self::Temporary) };
-        make_folder(kept)?;
+        create_dir(kept)?;
         Ok(Self::Kept(kept.to_owned()))
     }
 
@@ -93,54 +95,54 @@ impl Place {
 
     pub(super) fn lifetime(&self) -> Lifetime {
         match self {
-            Self::Temporary(_) => Lifetime::WithUs,
-            Self::Kept(_) => Lifetime::OnItsOwn,
+            Self::Temporary(_) => Lifetime::Dependent,
+            Self::Kept(_) => Lifetime::Detached,
         }
     }
 }
 
-/// Makes a folder and its parents, which every account may enter.
-pub(super) fn make_folder(path: &Path) -> Result<()> {
-    let made = DirBuilder::new().recursive(true).mode(0o755).create(path);
-    made.map_err(Error::io(format_args!("make the folder {}", path.display())))
+/// Creates a directory and its parents, accessible to every account.
+pub(super) fn create_dir(path: &Path) -> Result<()> {
+    let created = DirBuilder::new().recursive(true).mode(0o755).create(path);
+    created.map_err(Error::io(format_args!("create directory {}", path.display())))
 }
 
-/// Writes a file, or says which one could not be.
+/// Writes a file. The error includes the path.
 pub(super) fn write_file(path: &Path, text: &str) -> Result<()> {
     fs::write(path, text).map_err(Error::io(format_args!("write {}", path.display())))
 }
 
-fn folder_of_this_process() -> Result<&'static Path> {
-    static FOLDER: OnceLock<(PathBuf, Option<ChildStdin>)> = OnceLock::new();
-    if let Some((folder, _)) = FOLDER.get() {
-        return Ok(folder);
+fn process_dir() -> Result<&'static Path> {
+    static DIR: OnceLock<(PathBuf, Option<ChildStdin>)> = OnceLock::new();
+    if let Some((dir, _)) = DIR.get() {
+        return Ok(dir);
     }
-    let us = Identity::of(std::process::id())
-        .ok_or(Error::Malformed { what: "our own entry in /proc", text: "/proc/self/stat".to_owned() })?;
-    let folder = temporary_folder().join(format!("{PREFIX}{us}"));
-    let (folder, _) = FOLDER.get_or_init(|| {
+    let identity = Identity::of(std::process::id())
+        .ok_or(Error::Malformed { what: "the /proc entry of this process", text: "/proc/self/stat".to_owned() })?;
+    let dir = temporary_folder().join(format!("{PREFIX}{identity}"));
+    let (dir, _) = DIR.get_or_init(|| {
         sweep();
-        let janitor = start_janitor(&folder);
-        (folder, janitor)
+        let cleanup = start_cleanup_shell(&dir);
+        (dir, cleanup)
     });
-    Ok(folder)
+    Ok(dir)
 }
 
-/// The end of the pipe that the janitor waits for. Without a janitor there is still [`sweep`].
-fn start_janitor(folder: &Path) -> Option<ChildStdin> {
+/// Starts the cleanup shell and returns the write end of its pipe. If that fails, [`sweep`] cleans up later.
+fn start_cleanup_shell(dir: &Path) -> Option<ChildStdin> {
     let mut shell = Command::new("sh");
-    shell.args(["-c", JANITOR]).arg(folder).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
+    shell.args(["-c", CLEANUP_SCRIPT]).arg(dir).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
     shell.process_group(0).spawn().ok()?.stdin
 }
 
-/// Removes the temporary folders of processes that are no more.
+/// Removes the temporary directories of processes that have exited.
 pub fn sweep() {
     let Ok(entries) = fs::read_dir(temporary_folder()) else { return };
     for entry in entries.flatten() {
         let name = entry.file_name();
         let owner = name.to_str().and_then(|name| name.strip_prefix(PREFIX)).and_then(|name| name.parse().ok());
         if owner.is_some_and(|owner: Identity| !owner.is_alive()) {
-            // Another process may be sweeping too, or it belongs to somebody else.
+            // This can fail if another process is sweeping too, or if another user owns the directory.
             let _ = fs::remove_dir_all(entry.path());
         }
     }
@@ -151,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_dropped_folder_is_gone_with_all_that_is_in_it() {
+    fn drop_removes_directory_and_contents() {
         let scratch = Scratch::new("dropped").unwrap();
         let path = scratch.path().to_owned();
         fs::write(path.join("file"), "content").unwrap();
@@ -160,18 +162,18 @@ mod tests {
     }
 
     #[test]
-    fn two_folders_of_one_label_differ() {
+    fn same_label_gives_distinct_directories() {
         assert_ne!(Scratch::new("same").unwrap().path(), Scratch::new("same").unwrap().path());
     }
 
     #[test]
-    fn a_sweep_takes_the_folders_of_the_dead_and_leaves_those_of_the_living() {
+    fn sweep_removes_only_directories_of_exited_processes() {
         let alive = Scratch::new("alive").unwrap();
         let ours = Identity::of(std::process::id()).unwrap();
         let dead = temporary_folder().join(format!("{PREFIX}{}-{}", ours.pid(), 1));
-        let foreign = temporary_folder().join(format!("{PREFIX}of-somebody-else"));
-        make_folder(&dead).unwrap();
-        make_folder(&foreign).unwrap();
+        let foreign = temporary_folder().join(format!("{PREFIX}unrelated"));
+        create_dir(&dead).unwrap();
+        create_dir(&foreign).unwrap();
         sweep();
         assert!(alive.path().exists());
         assert!(!dead.exists());

@@ -1,4 +1,4 @@
-//! The servers for all tests that do not harm them: a pool of PostgreSQL servers, and one Kafka broker.
+//! Shared servers for tests that do not disrupt them: a pool of PostgreSQL servers and one Kafka broker.
 //!
 //! A server starts when a test first asks for it and dies with the test process, unless the environment names a
 //! running one. A test that stops, stalls or reconfigures a server starts its own.
@@ -7,9 +7,9 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 
 use super::{Kafka, KafkaEndpoint, Postgres, PostgresEndpoint};
 
-/// Names a running PostgreSQL server to use instead of the pool: a URL for its superuser.
+/// The environment variable with the superuser URL of a running PostgreSQL server to use instead of the pool.
 pub const POSTGRES_VARIABLE: &str = "WALPOST_TEST_POSTGRES_URL";
-/// Names the shared Kafka: its `bootstrap.servers`.
+/// The environment variable with the `bootstrap.servers` of a running broker to use as the shared one.
 pub const KAFKA_VARIABLE: &str = "WALPOST_TEST_KAFKA";
 
 /// Running servers that no thread is using.
@@ -23,7 +23,7 @@ impl Lease {
         let idle = IDLE.lock().unwrap_or_else(PoisonError::into_inner).pop();
         Self(idle.unwrap_or_else(|| {
             // Leaked on purpose: the server runs until this process exits.
-            Box::leak(Box::new(Postgres::start().unwrap_or_else(|error| refuse(&error)))).endpoint()
+            Box::leak(Box::new(Postgres::start().unwrap_or_else(|error| fail(&error)))).endpoint()
         }))
     }
 }
@@ -34,7 +34,8 @@ impl Drop for Lease {
     }
 }
 
-/// A running PostgreSQL server, on which the test creates its own [`fresh_database`](PostgresEndpoint::fresh_database).
+/// Returns a running PostgreSQL server, on which the test creates its own
+/// [`fresh_database`](PostgresEndpoint::fresh_database).
 ///
 /// The calling thread has the server to itself until it exits; then the next test reuses it. Tests that run in
 /// parallel would slow each other down on one server, because creating a slot waits for the open transactions of all
@@ -42,7 +43,7 @@ impl Drop for Lease {
 ///
 /// # Panics
 ///
-/// When the server cannot be started.
+/// If the server cannot be started.
 pub fn shared_postgres() -> &'static PostgresEndpoint {
     static EXTERNAL: OnceLock<Option<PostgresEndpoint>> = OnceLock::new();
     thread_local! {
@@ -50,30 +51,30 @@ pub fn shared_postgres() -> &'static PostgresEndpoint {
     }
     let external = EXTERNAL.get_or_init(|| {
         let url = std::env::var(POSTGRES_VARIABLE).ok()?;
-        Some(PostgresEndpoint::at(&url).expect("the variable names a PostgreSQL server"))
+        Some(PostgresEndpoint::at(&url).expect("WALPOST_TEST_POSTGRES_URL must be a PostgreSQL URL"))
     });
     external.as_ref().unwrap_or_else(|| LEASE.with(|lease| lease.0))
 }
 
-/// The Kafka that tests share. Each test makes topics of its own.
+/// Returns the broker that tests share. Each test creates its own topics.
 ///
 /// # Panics
 ///
-/// When there is none to be had: every test that asks fails, and says why.
+/// If the broker cannot be started. Every test that calls this then fails with the cause.
 pub fn shared_kafka() -> &'static KafkaEndpoint {
     static SERVER: OnceLock<(KafkaEndpoint, Option<Kafka>)> = OnceLock::new();
     let (endpoint, _) = SERVER.get_or_init(|| {
         if let Ok(bootstrap) = std::env::var(KAFKA_VARIABLE) {
             return (KafkaEndpoint::at(&bootstrap), None);
         }
-        let server = Kafka::start().unwrap_or_else(|error| refuse(&error));
+        let server = Kafka::start().unwrap_or_else(|error| fail(&error));
         (server.endpoint().clone(), Some(server))
     });
     endpoint
 }
 
-/// A test without its server can only fail, and with a sentence.
-#[expect(clippy::panic, reason = "called by tests alone")]
-fn refuse(error: &super::Error) -> ! {
-    panic!("no server for the tests: {error}")
+/// Fails the test with a readable message, because it cannot run without its server.
+#[expect(clippy::panic, reason = "only tests call this")]
+fn fail(error: &super::Error) -> ! {
+    panic!("cannot start a test server: {error}")
 }

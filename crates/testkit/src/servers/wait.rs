@@ -1,17 +1,17 @@
-//! Waiting for a condition, with a limit: the only place in the test kit that sleeps.
+//! Polls a condition until it holds or a timeout expires. The rest of the test kit uses this instead of fixed sleeps.
 
 use std::thread;
 use std::time::{Duration, Instant};
 
 use super::{Error, Result};
 
-/// Between two looks at a condition. Short beside what is waited for, long beside what a look costs.
-const PAUSE: Duration = Duration::from_millis(15);
+/// The minimum interval between checks. It is short compared with a typical wait, and long compared with a check.
+const POLL_INTERVAL: Duration = Duration::from_millis(15);
 
-/// The most that [`wait_until`] adds to that pause.
-const LONGEST_REST: Duration = Duration::from_millis(250);
+/// The maximum backoff that [`wait_until`] adds to that interval.
+const MAX_BACKOFF: Duration = Duration::from_millis(250);
 
-/// A limit that has begun to run.
+/// A deadline for a polling loop.
 #[derive(Clone, Copy, Debug)]
 pub struct Patience {
     since: Instant,
@@ -19,47 +19,47 @@ pub struct Patience {
 }
 
 impl Patience {
-    /// Begins now and ends after `limit`.
+    /// Creates a deadline that expires `limit` from now.
     #[must_use]
     pub fn of(limit: Duration) -> Self {
         Self { since: Instant::now(), limit }
     }
 
-    /// How long it has run.
+    /// Returns the time since the deadline was created.
     #[must_use]
     pub fn spent(&self) -> Duration {
         self.since.elapsed()
     }
 
-    /// Pauses a moment, or refuses when the limit has passed.
+    /// Sleeps for one polling interval, or fails if the deadline has expired.
     ///
     /// # Errors
     ///
-    /// [`Error::TimedOut`], naming `waiting_for`, once the limit has passed.
+    /// [`Error::TimedOut`], naming `waiting_for`, if the deadline has expired.
     pub fn pause(&self, waiting_for: &str) -> Result<()> {
         if self.spent() >= self.limit {
             return Err(Error::TimedOut { waiting_for: waiting_for.to_owned(), limit: self.limit, log: String::new() });
         }
-        thread::sleep(PAUSE);
+        thread::sleep(POLL_INTERVAL);
         Ok(())
     }
 }
 
-/// Looks at `condition` until it is true and returns how long that took.
+/// Polls `condition` until it is true, and returns the elapsed time.
 ///
 /// # Errors
 ///
-/// [`Error::TimedOut`], naming `waiting_for`, when it is still false after `limit`.
+/// [`Error::TimedOut`], naming `waiting_for`, if it is still false after `limit`.
 pub fn wait_until(waiting_for: &str, limit: Duration, mut condition: impl FnMut() -> bool) -> Result<Duration> {
-    let patience = Patience::of(limit);
+    let deadline = Patience::of(limit);
     loop {
         let since = Instant::now();
         if condition() {
-            return Ok(patience.spent());
+            return Ok(deadline.spent());
         }
         // Poll less often when a check is expensive or the wait is long, to leave the CPUs to the awaited work.
-        thread::sleep((3 * since.elapsed()).max(patience.spent() / 16).min(LONGEST_REST));
-        patience.pause(waiting_for)?;
+        thread::sleep((3 * since.elapsed()).max(deadline.spent() / 16).min(MAX_BACKOFF));
+        deadline.pause(waiting_for)?;
     }
 }
 
@@ -68,19 +68,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_condition_that_comes_true_ends_the_wait() {
-        let mut looks = 0;
-        wait_until("the third look", Duration::from_secs(10), || {
-            looks += 1;
-            looks == 3
+    fn returns_once_condition_is_true() {
+        let mut checks = 0;
+        wait_until("the third check", Duration::from_secs(10), || {
+            checks += 1;
+            checks == 3
         })
         .unwrap();
-        assert_eq!(looks, 3);
+        assert_eq!(checks, 3);
     }
 
     #[test]
-    fn a_condition_that_stays_false_is_named_when_the_limit_has_passed() {
-        let refused = wait_until("the moon", Duration::from_millis(1), || false).unwrap_err();
-        assert!(matches!(&refused, Error::TimedOut { waiting_for, .. } if waiting_for == "the moon"), "{refused}");
+    fn timeout_names_the_condition() {
+        let error = wait_until("the moon", Duration::from_millis(1), || false).unwrap_err();
+        assert!(matches!(&error, Error::TimedOut { waiting_for, .. } if waiting_for == "the moon"), "{error}");
     }
 }

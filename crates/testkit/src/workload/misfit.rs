@@ -1,37 +1,39 @@
-//! Rows that no relay can deliver, or not yet: one for each way in which a relay knows a row to be bad that a table of writers can express.
+//! Rows that the relay cannot deliver, permanently or temporarily. There is one kind for each delivery error that the
+//! workload's tables can express.
 //!
-//! They are rows like others: written in the midst of transactions, rolled back with them, of keys that others write too. Only a column
-//! `misfit`, which no record carries, says what they are, for whoever counts them afterwards.
+//! Writers treat them like any other row: they appear in the middle of transactions, are rolled back with them, and
+//! share keys with good rows. Only the `misfit` column, which is not published in records, identifies them for the
+//! checker.
 
 use std::fmt;
 
 use super::random::Random;
 
-/// What is wrong with a row.
+/// The reason why a row is undeliverable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Misfit {
-    /// Its payload is larger than its topic takes, until somebody raises `max.message.bytes`.
+    /// The payload exceeds the topic's limit until `max.message.bytes` is raised.
     TooLargeForTopic,
-    /// Its payload is larger than a producer takes, whatever the topic says.
+    /// The payload exceeds the producer's limit, regardless of the topic's.
     TooLargeForProducer,
-    /// No topic can be called what it asks for.
+    /// The row routes to an illegal topic name.
     IllegalTopic,
-    /// It asks for no topic.
+    /// The routing column is NULL.
     NoTopic,
-    /// It asks for a partition that its topic does not have.
+    /// The row names a partition that its topic does not have.
     NoSuchPartition,
-    /// It asks for a partition that no topic has.
+    /// The row names a negative partition.
     NegativePartition,
-    /// Its time lies before 1970.
+    /// The timestamp is before 1970.
     BeforeTime,
-    /// Its amount is no number, for which the header that carries it has no form; and its column may not be NULL, which would stand in for it.
+    /// The amount is NaN, which its header cannot represent. The column is `NOT NULL`, so null cannot replace it.
     NotANumber,
-    /// Its time lies before 1970, and it has no key, so that nothing waits behind it.
+    /// The timestamp is before 1970 and the row has no key, so no later row is parked behind it.
     Keyless,
 }
 
 impl Misfit {
-    /// All of them.
+    /// Every kind.
     pub const ALL: [Self; 9] = [
         Self::TooLargeForTopic,
         Self::TooLargeForProducer,
@@ -44,7 +46,7 @@ impl Misfit {
         Self::Keyless,
     ];
 
-    /// What the column `misfit` says of it.
+    /// Returns the value stored in the `misfit` column.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -60,7 +62,7 @@ impl Misfit {
         }
     }
 
-    /// Any of them; every third one can be mended.
+    /// Picks a random kind. One in three is `TooLargeForTopic`, which an operator can fix.
     pub(super) fn random(random: &mut Random) -> Self {
         let others = Self::ALL.get(1..).unwrap_or_default();
         let index = usize::try_from(random.below(12)).unwrap_or(0);
@@ -79,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_kind_is_drawn_and_the_one_that_can_be_mended_most_often() {
+    fn draws_every_kind_and_favours_the_fixable_one() {
         let mut random = Random::of_writer(1, 1);
         let drawn: Vec<Misfit> = (0..600).map(|_| Misfit::random(&mut random)).collect();
         let count = |kind| drawn.iter().filter(|drawn| **drawn == kind).count();

@@ -1,23 +1,23 @@
-//! Numbers that look random and are the same for the same seed: SplitMix64, as Steele, Lea and Flood describe it.
+//! A seeded pseudorandom number generator: SplitMix64, as described by Steele, Lea and Flood.
 
-/// A sequence of numbers.
+/// A deterministic sequence of pseudorandom numbers.
 #[derive(Clone, Debug)]
 pub(crate) struct Random {
     state: u64,
 }
 
 impl Random {
-    /// The sequence of a writer.
+    /// Creates the generator for one writer.
     pub(crate) fn of_writer(seed: u64, writer: u32) -> Self {
         let mut random = Self { state: seed ^ u64::from(writer).wrapping_mul(0x9e6c_63d0_676a_9a99) };
         random.next();
         random
     }
 
-    /// A number below `limit`; 0 where there is none.
+    /// Returns a number below `limit`, or 0 if `limit` is 0.
     pub(crate) fn below(&mut self, limit: u32) -> u32 {
         let number = self.next().checked_rem(u64::from(limit)).unwrap_or(0);
-        // Smaller than a number of that type.
+        // The remainder is below a `u32`, so it always fits.
         u32::try_from(number).unwrap_or(0)
     }
 
@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_same_seed_gives_the_same_numbers_and_another_writer_others() {
+    fn sequence_depends_only_on_seed_and_writer() {
         let draw = |writer| {
             let mut random = Random::of_writer(7, writer);
             (0..20).map(|_| random.below(1_000)).collect::<Vec<_>>()
@@ -44,7 +44,7 @@ mod tests {
     }
 
     #[test]
-    fn every_number_below_the_limit_comes_and_none_beyond() {
+    fn below_covers_exactly_its_range() {
         let mut random = Random::of_writer(1, 1);
         let mut seen = [false; 5];
         (0..500).for_each(|_| seen[random.below(5) as usize] = true);

@@ -1,24 +1,24 @@
-//! The tables that a workload writes into.
+//! The tables that a workload writes to, and the SQL for them.
 
 use super::Misfit;
 
-/// Where a writer takes the next number of a key; its row lock is what orders the commits of a key.
+/// The table that holds each key's last sequence number. Its row locks order the commits of a key.
 pub(super) const KEYS: &str = "workload_keys";
 /// A table that is in no publication.
-pub(super) const FOREIGN: &str = "workload_foreign";
+pub(super) const UNPUBLISHED: &str = "workload_foreign";
 
-/// The two values of `aggregatetype`; a key always goes with the same one.
+/// The two values of `aggregatetype`. A key always uses the same one.
 const TYPES: [&str; 2] = ["order", "customer"];
 
-/// The sizes of a payload that its topic does not take, in pieces of 32 bytes that no compression makes smaller: from the first on, with so many
-/// more for each byte that the filling of another row would have.
-const PIECES: (u32, u32) = (14_500, 30);
-/// The most bytes of a batch that a topic may be made to take for these to be too large for it.
+/// The size of a payload that is too large for its topic, in 32-byte chunks of random hex digits. The pair is the
+/// minimum, and the increment for each byte of padding that a normal row would have.
+const OVERSIZED_CHUNKS: (u32, u32) = (14_500, 30);
+/// The highest `max.message.bytes` at which a topic still rejects [`Misfit::TooLargeForTopic`] rows.
 pub const NARROW_TOPIC: u32 = 400_000;
-/// Letters of two bytes, together more than a producer takes.
-const MOST_LETTERS: u32 = 560_000;
+/// This many two-byte characters exceed the producer's size limit.
+const OVERSIZED_CHARS: u32 = 560_000;
 
-/// An outbox table of the reference form, with a column `seq` more, which no record carries.
+/// An outbox table with the reference schema, plus a `seq` column that is not published in records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outbox {
     table: String,
@@ -27,38 +27,38 @@ pub struct Outbox {
 }
 
 impl Outbox {
-    /// The table of this name, written as in SQL, whose rows go to topics that begin with `prefix` and a dot.
+    /// Describes the table with the SQL name `table`, whose rows go to topics that start with `prefix` and a dot.
     #[must_use]
     pub fn new(table: &str, prefix: &str) -> Self {
         Self { table: table.to_owned(), prefix: prefix.to_owned(), has_misfits: false }
     }
 
-    /// Gives it the columns that a row needs to be a [`Misfit`]; [`Outbox::router`] then has their options.
+    /// Adds the columns that [`Misfit`] rows need. [`Outbox::router`] then includes their options.
     #[must_use]
     pub fn with_misfits(mut self) -> Self {
         self.has_misfits = true;
         self
     }
 
-    /// Its name, written as in SQL.
+    /// Returns the table name, as written in SQL.
     #[must_use]
     pub fn table(&self) -> &str {
         &self.table
     }
 
-    /// The topics that its rows go to.
+    /// Returns the topics that the rows go to.
     #[must_use]
     pub fn topics(&self) -> [String; 2] {
         TYPES.map(|kind| format!("{}.{kind}", self.prefix))
     }
 
-    /// The value of `route.topic.replacement` that leads there.
+    /// Returns the `route.topic.replacement` value that routes to those topics.
     #[must_use]
     pub fn route(&self) -> String {
         format!("{}.${{routedByValue}}", self.prefix)
     }
 
-    /// The options of its router.
+    /// Returns the router options for this table.
     #[must_use]
     pub fn router(&self) -> Vec<(&'static str, String)> {
         let mut options = vec![("route.topic.replacement", self.route())];
@@ -72,7 +72,7 @@ impl Outbox {
         options
     }
 
-    /// The query of [`Truth::read`](crate::checker::Truth::read) for its rows.
+    /// Returns the query that [`Truth::read`](crate::checker::Truth::read) needs for this table.
     #[must_use]
     pub fn truth(&self) -> String {
         let amount = if self.has_misfits { r#", amount::text AS "header.amount""# } else { "" };
@@ -83,8 +83,9 @@ impl Outbox {
         )
     }
 
-    /// The query of [`for_each_row`](crate::checker::for_each_row) for its rows, each with the time of its commit and whether it is a
-    /// [`Misfit`], those of a topic and key in the order of their commits. The server has to keep those times (`track_commit_timestamp`).
+    /// Returns the query that [`for_each_row`](crate::checker::for_each_row) needs for this table. It adds each row's
+    /// commit time and whether it is a [`Misfit`], and sorts by topic, key and commit order. The server needs
+    /// `track_commit_timestamp`.
     #[must_use]
     pub fn history(&self) -> String {
         let is_misfit = if self.has_misfits { "misfit IS NOT NULL" } else { "false" };
@@ -95,13 +96,13 @@ impl Outbox {
             + " ORDER BY aggregatetype COLLATE \"C\", aggregateid COLLATE \"C\", seq"
     }
 
-    /// The query for how many rows were committed of each kind of [`Misfit`], by its name.
+    /// Returns a query that counts the committed rows of each [`Misfit`] kind, by name.
     #[must_use]
     pub fn misfits(&self) -> String {
         format!("SELECT misfit, count(*) FROM {} WHERE misfit IS NOT NULL GROUP BY misfit", self.table)
     }
 
-    /// The statement that creates it, if it is not there.
+    /// Returns the statement that creates the table if it does not exist.
     #[must_use]
     pub fn definition(&self) -> String {
         let (required, more) = match self.has_misfits {
@@ -115,16 +116,17 @@ impl Outbox {
         )
     }
 
-    /// Takes the key's next numbers, holding its lock from then on, and writes a row with each.
-    /// Parameters: key, `type`, writer, transaction, fate, bytes of filling, how many rows, the name of a [`Misfit`] or NULL.
-    /// Returns the id of one of them, by which [`Outbox::presence`] can be asked later.
-    pub(super) fn insertion(&self) -> String {
+    /// Returns a statement that locks a key, takes its next sequence numbers, and inserts one row for each.
+    ///
+    /// The parameters are the key, `type`, writer, transaction, fate, padding bytes, row count, and a [`Misfit`] name
+    /// or NULL. The statement returns one row's id, for use with [`Outbox::exists_query`].
+    pub(super) fn insert_statement(&self) -> String {
         let [even, odd] = TYPES;
         let kind = format!("CASE key % 2 WHEN 0 THEN '{even}' ELSE '{odd}' END");
         let filling = "repeat('é', $6::int / 2)";
         let columns = match self.has_misfits {
-            true => self::misfits(&kind, filling),
-            // The parameter has to have a type all the same.
+            true => misfit_columns(&kind, filling),
+            // `$8` must still appear, so that PostgreSQL can infer its type.
             false => Columns {
                 kind,
                 filling: format!("concat({filling}, left($8::text, 0))"),
@@ -146,25 +148,25 @@ impl Outbox {
         )
     }
 
-    /// Asks whether the row with this id is there.
-    pub(super) fn presence(&self) -> String {
+    /// Returns a query that checks whether the row with a given id exists.
+    pub(super) fn exists_query(&self) -> String {
         format!("SELECT EXISTS (SELECT FROM {} WHERE id = $1::text::uuid)", self.table)
     }
 }
 
-/// What an insertion writes into the columns that a misfit may spoil.
+/// SQL expressions for the columns that a [`Misfit`] can make invalid.
 struct Columns {
     kind: String,
     key: String,
     filling: String,
-    /// Of the columns that only such tables have.
+    /// The extra columns that only [`Outbox::with_misfits`] tables have.
     names: &'static str,
     values: String,
 }
 
-/// Each as the misfit `$8` wants it, or as it should be.
-fn misfits(kind: &str, filling: &str) -> Columns {
-    let (least, more) = PIECES;
+/// Returns expressions that yield the invalid value for the [`Misfit`] named by `$8`, and the normal value otherwise.
+fn misfit_columns(kind: &str, filling: &str) -> Columns {
+    let (least, more) = OVERSIZED_CHUNKS;
     let random = format!(
         "(SELECT string_agg(md5(random()::text), '') FROM generate_series(1, {least} + {more} * least($6::int, 400)))"
     );
@@ -182,7 +184,7 @@ fn misfits(kind: &str, filling: &str) -> Columns {
         filling: case(
             &[
                 when(Misfit::TooLargeForTopic, &random),
-                when(Misfit::TooLargeForProducer, &format!("repeat('é', {MOST_LETTERS})")),
+                when(Misfit::TooLargeForProducer, &format!("repeat('é', {OVERSIZED_CHARS})")),
             ],
             filling,
         ),
@@ -191,13 +193,13 @@ fn misfits(kind: &str, filling: &str) -> Columns {
     }
 }
 
-/// Creates all of them, with so many keys.
+/// Returns a script that creates all tables and `keys` keys.
 pub(super) fn script(outboxes: &[Outbox], keys: u32) -> String {
     let outboxes: String = outboxes.iter().map(|outbox| outbox.definition() + ";\n").collect();
     format!(
         "{outboxes}\
          CREATE TABLE IF NOT EXISTS {KEYS} (key int PRIMARY KEY, seq bigint NOT NULL);\n\
          INSERT INTO {KEYS} SELECT key, 0 FROM generate_series(0, {keys}) AS key ON CONFLICT DO NOTHING;\n\
-         CREATE TABLE IF NOT EXISTS {FOREIGN} (id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY, filling text);\n"
+         CREATE TABLE IF NOT EXISTS {UNPUBLISHED} (id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY, filling text);\n"
     )
 }

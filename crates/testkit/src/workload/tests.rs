@@ -18,7 +18,7 @@ fn two_outboxes() -> [Outbox; 2] {
 }
 
 #[test]
-fn a_workload_writes_as_many_transactions_as_ordered_and_what_it_says() {
+fn runs_configured_transactions_and_reports_committed_rows() {
     let outboxes = two_outboxes();
     let (database, workload) = database_with(&outboxes);
     let report = workload.transactions(200).run(LIMIT).unwrap();
@@ -33,7 +33,7 @@ fn a_workload_writes_as_many_transactions_as_ordered_and_what_it_says() {
 }
 
 #[test]
-fn what_was_rolled_back_is_not_in_the_tables() {
+fn rolled_back_rows_are_absent() {
     let outboxes = [Outbox::new("outbox", "p")];
     let (database, workload) = database_with(&outboxes);
     let report = workload.transactions(100).run(LIMIT).unwrap();
@@ -42,7 +42,7 @@ fn what_was_rolled_back_is_not_in_the_tables() {
 }
 
 #[test]
-fn the_numbers_of_a_key_are_in_the_order_of_its_commits_and_without_gaps() {
+fn sequence_numbers_follow_commit_order_without_gaps() {
     let outboxes = [Outbox::new("outbox", "p")];
     let (database, workload) = database_with(&outboxes);
     let slot = database.name();
@@ -63,7 +63,7 @@ fn the_numbers_of_a_key_are_in_the_order_of_its_commits_and_without_gaps() {
 }
 
 #[test]
-fn large_transactions_and_large_rows_are_written_where_they_are_ordered() {
+fn writes_large_transactions_and_rows_when_configured() {
     let outboxes = [Outbox::new("outbox", "p")];
     let (database, workload) = database_with(&outboxes);
     let report = workload.large_rows(900).largest_payload(50_000).transactions(1_200).run(LIMIT).unwrap();
@@ -73,13 +73,13 @@ fn large_transactions_and_large_rows_are_written_where_they_are_ordered() {
         );
         database.value(&query).unwrap().parse::<u64>().unwrap()
     };
-    assert!((u64::from(writer::MOST_ROWS) + 1..=900).contains(&largest("count(*)")));
+    assert!((u64::from(writer::MAX_ROWS) + 1..=900).contains(&largest("count(*)")));
     assert!(largest("max(length(payload->>'filling'))") > 400);
     assert_eq!(database.value("SELECT count(*) FROM outbox").unwrap(), report.committed_rows.to_string());
 }
 
 #[test]
-fn the_rows_of_a_commit_that_was_not_answered_are_counted_if_they_are_there() {
+fn counts_in_doubt_commits_that_succeeded() {
     let outboxes = [Outbox::new("outbox", "p")];
     let mut server = crate::servers::Postgres::start().unwrap();
     server.psql("postgres", "CREATE DATABASE doubt").unwrap();
@@ -100,7 +100,7 @@ fn the_rows_of_a_commit_that_was_not_answered_are_counted_if_they_are_there() {
 }
 
 #[test]
-fn a_workload_goes_on_until_it_is_stopped() {
+fn runs_until_stopped() {
     let outboxes = [Outbox::new("outbox", "p")];
     let (database, workload) = database_with(&outboxes);
     let running = workload.start();
@@ -112,7 +112,7 @@ fn a_workload_goes_on_until_it_is_stopped() {
 }
 
 #[test]
-fn writers_survive_the_loss_of_their_connections() {
+fn writers_reconnect_after_connection_loss() {
     let outboxes = [Outbox::new("outbox", "p")];
     let (database, workload) = database_with(&outboxes);
     let running = workload.start();
@@ -127,11 +127,11 @@ fn writers_survive_the_loss_of_their_connections() {
     assert!(report.in_doubt + report.failed > 0);
     let written: u64 = database.value("SELECT count(*) FROM outbox").unwrap().parse().unwrap();
     assert!(written >= report.committed_rows);
-    assert!(written <= report.committed_rows + report.in_doubt * u64::from(writer::MOST_ROWS));
+    assert!(written <= report.committed_rows + report.in_doubt * u64::from(writer::MAX_ROWS));
 }
 
 #[test]
-fn a_workload_that_cannot_write_says_why() {
+fn timeout_includes_writer_error() {
     let outboxes = [Outbox::new("outbox", "p")];
     let (database, workload) = database_with(&outboxes);
     database.psql("DROP TABLE outbox").unwrap();
@@ -140,7 +140,7 @@ fn a_workload_that_cannot_write_says_why() {
 }
 
 #[test]
-fn misfits_of_every_kind_are_written_where_they_are_ordered_and_go_with_what_is_rolled_back() {
+fn writes_and_counts_every_undeliverable_kind() {
     let outboxes = two_outboxes().map(Outbox::with_misfits);
     let (database, workload) = database_with(&outboxes);
     let report = workload.misfits(10).transactions(400).run(LIMIT).unwrap();

@@ -1,17 +1,17 @@
-//! What a Connect is to be like, and the steps to its first start.
+//! Configures a Kafka Connect worker and starts it for the first time.
 
 use super::{Debezium, Layout, SERVER, spawn, wait_until_ready};
 use crate::servers::daemon::{self, Daemon};
 use crate::servers::jars::LOGGING_TO_CONSOLE;
 use crate::servers::process::Lifetime;
-use crate::servers::scratch::{Place, make_folder, write_file};
+use crate::servers::scratch::{ServerDir, create_dir, write_file};
 use crate::servers::{Need, Result, install, ports};
 
-/// Connectors bring converters of their own where it matters.
+/// Default worker properties. A connector sets its own converters where they matter.
 const PROPERTIES: &[(&str, &str)] = &[
     ("key.converter", "org.apache.kafka.connect.storage.StringConverter"),
     ("value.converter", "org.apache.kafka.connect.storage.StringConverter"),
-    // By the lists in the jars: to look into every class takes ten seconds.
+    // Use the jars' service manifests, because scanning every class takes ten seconds.
     ("plugin.discovery", "service_load"),
 ];
 
@@ -23,13 +23,13 @@ logger.debezium.name = io.debezium
 logger.debezium.level = warn
 ";
 
-/// A Connect to be started; by default with string converters, and with offsets flushed as seldom as Connect does.
+/// Builds a Kafka Connect worker. The defaults are string converters and Connect's own, long, offset flush interval.
 #[derive(Clone, Debug)]
 pub struct DebeziumBuilder {
     bootstrap: String,
     properties: Vec<(String, String)>,
     jvm: Option<&'static [&'static str]>,
-    /// The text of its file.
+    /// The contents of `connector.properties`.
     connector: Option<String>,
 }
 
@@ -38,45 +38,46 @@ impl DebeziumBuilder {
         Self { bootstrap: bootstrap.to_owned(), properties: Vec::new(), jvm: None, connector: None }
     }
 
-    /// A line of `worker.properties`, such as `("offset.flush.interval.ms", "500")`; a later one wins.
+    /// Adds a line to `worker.properties`, such as `("offset.flush.interval.ms", "500")`. The last value wins.
     #[must_use]
     pub fn property(mut self, name: &str, value: &str) -> Self {
         self.properties.push((name.to_owned(), value.to_owned()));
         self
     }
 
-    /// Options of the Java machine, in place of those that keep it small and have it start soon.
+    /// Replaces the default JVM options, which favour low memory use and fast startup.
     #[must_use]
     pub fn jvm(mut self, options: &'static [&'static str]) -> Self {
         self.jvm = Some(options);
         self
     }
 
-    /// A connector that begins with each start of Connect. Its `name` is one of the options.
+    /// Sets a connector that starts whenever the worker does. `options` must include `name`.
     #[must_use]
     pub fn connector(mut self, options: &[(&str, &str)]) -> Self {
         self.connector = Some(options.iter().map(|(name, value)| format!("{name}={value}\n")).collect());
         self
     }
 
-    /// Fetches Debezium if need be, starts Connect and waits until it answers.
+    /// Downloads Debezium if needed, starts the worker and waits until it is ready.
     ///
     /// # Errors
     ///
-    /// What [`install`] refuses; [`Error::Ended`](crate::servers::Error::Ended) with its log when it does not like its
-    /// properties; [`Error::TimedOut`](crate::servers::Error::TimedOut) when it is not ready within two minutes.
+    /// Any error from [`install`](crate::servers::install()), [`Error::Ended`](crate::servers::Error::Ended) with the
+    /// log if the worker rejects its properties, or [`Error::TimedOut`](crate::servers::Error::TimedOut) if it is not
+    /// ready within two minutes.
     pub fn start(self) -> Result<Debezium> {
         install(&[Need::Debezium])?;
-        let place = Place::choose(None, "debezium")?;
-        let layout = Layout::below(place.path());
+        let dir = ServerDir::choose(None, "debezium")?;
+        let layout = Layout::in_dir(dir.path());
         let layout = Layout { jvm: self.jvm.unwrap_or(layout.jvm), ..layout };
         if let Some(connector) = &self.connector {
             write_file(&layout.connector, connector)?;
         }
-        make_folder(&layout.plugins)?;
+        create_dir(&layout.plugins)?;
         write_file(&layout.logging, &[LOGGING_TO_CONSOLE, LOGGING].concat())?;
-        let (daemon, port) = self.first_start(&layout, place.lifetime())?;
-        Ok(Debezium { port, layout, daemon, place })
+        let (daemon, port) = self.first_start(&layout, dir.lifetime())?;
+        Ok(Debezium { port, layout, daemon, dir })
     }
 
     fn first_start(&self, layout: &Layout, lifetime: Lifetime) -> Result<(Daemon, u16)> {
@@ -108,9 +109,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_property_of_the_caller_comes_last() {
-        let built = Debezium::builder("127.0.0.1:1").property("offset.flush.interval.ms", "500");
-        let text = built.worker_properties(&Layout::below(Path::new("/f")), 2);
+    fn caller_properties_come_last() {
+        let builder = Debezium::builder("127.0.0.1:1").property("offset.flush.interval.ms", "500");
+        let text = builder.worker_properties(&Layout::in_dir(Path::new("/f")), 2);
         assert!(text.ends_with("offset.flush.interval.ms=500\n"), "{text}");
         assert!(text.contains("listeners=http://127.0.0.1:2\n"), "{text}");
     }

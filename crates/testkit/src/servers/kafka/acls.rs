@@ -1,34 +1,33 @@
-//! Access lists of a broker, by Kafka's own protocol: `CreateAcls` and `DeleteAcls` in their version 1, as
-//! [the protocol's description](https://kafka.apache.org/protocol.html) has them.
+//! Creates and deletes ACLs with version 1 of `CreateAcls` and `DeleteAcls`, as described in [the Kafka protocol
+//! guide](https://kafka.apache.org/protocol.html).
 //!
-//! `kafka-acls.sh` would do the same, and starts a Java machine each time, which takes seconds where several run beside each other.
+//! `kafka-acls.sh` does the same, but starts a JVM for each call, which takes seconds when tests run in parallel.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::Duration;
 
-/// Until the broker answers.
-const ANSWER: Duration = Duration::from_secs(30);
-/// Longer than any answer to what is asked here; a length beyond it is no answer.
-const MOST: i32 = 1 << 20;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// Larger than any valid response to these requests.
+const MAX_RESPONSE_BYTES: i32 = 1 << 20;
 const CREATE_ACLS: i16 = 30;
 const DELETE_ACLS: i16 = 31;
 const VERSION: i16 = 1;
 const ALLOW: i8 = 3;
 
-/// What somebody may do something with.
+/// The resource that an ACL applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Resource<'a> {
-    /// The topic of this name.
+    /// The topic with this name.
     Topic(&'a str),
-    /// Every topic whose name begins so.
+    /// Every topic whose name has this prefix.
     Topics(&'a str),
-    /// The producer that commits by transactions under this id.
+    /// The transactional id with this name.
     TransactionalId(&'a str),
 }
 
 impl<'a> Resource<'a> {
-    /// Kafka's numbers of the kind of resource and of the kind of pattern, and the name between the two.
+    /// Returns the resource type code, the resource name and the pattern type code, in wire order.
     fn pattern(self) -> (i8, &'a str, i8) {
         const TOPIC: i8 = 2;
         const TRANSACTIONAL_ID: i8 = 5;
@@ -42,24 +41,24 @@ impl<'a> Resource<'a> {
     }
 }
 
-/// What somebody may do.
+/// The operation that an ACL allows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
-    /// To read records.
+    /// Read records.
     Read,
-    /// To write records.
+    /// Write records.
     Write,
-    /// To make topics.
+    /// Create topics.
     Create,
-    /// To see that it is there.
+    /// See that the resource exists.
     Describe,
 }
 
 impl Operation {
-    /// Whoever may produce to a topic, as `kafka-acls.sh --producer` has it.
+    /// The operations that `kafka-acls.sh --producer` grants on a topic.
     pub const PRODUCE: &'static [Self] = &[Self::Write, Self::Describe, Self::Create];
 
-    /// Kafka's number.
+    /// Returns the operation's code in the Kafka protocol.
     fn code(self) -> i8 {
         match self {
             Self::Read => 3,
@@ -70,7 +69,7 @@ impl Operation {
     }
 }
 
-/// Gives these operations to a user, or takes them, as whoever this address lets in.
+/// Grants or revokes `operations` for `user`. The request is sent without authentication to `bootstrap`.
 pub(super) fn allow(
     bootstrap: &str,
     is_allowed: bool,
@@ -80,19 +79,19 @@ pub(super) fn allow(
 ) -> io::Result<()> {
     let request = request(is_allowed, user, resource, operations)?;
     let mut broker = TcpStream::connect(bootstrap)?;
-    broker.set_read_timeout(Some(ANSWER))?;
-    broker.set_write_timeout(Some(ANSWER))?;
+    broker.set_read_timeout(Some(REQUEST_TIMEOUT))?;
+    broker.set_write_timeout(Some(REQUEST_TIMEOUT))?;
     broker.write_all(&request)?;
     let mut length = [0; 4];
     broker.read_exact(&mut length)?;
     let length = i32::from_be_bytes(length);
-    let length = usize::try_from(length).ok().filter(|_| length <= MOST).ok_or_else(misread)?;
-    let mut answer = vec![0; length];
-    broker.read_exact(&mut answer)?;
-    read(&answer, is_allowed, operations.len())
+    let length = usize::try_from(length).ok().filter(|_| length <= MAX_RESPONSE_BYTES).ok_or_else(malformed)?;
+    let mut response = vec![0; length];
+    broker.read_exact(&mut response)?;
+    check_response(&response, is_allowed, operations.len())
 }
 
-/// A request with its length in front: what is asked, a number of ours, no name of the client; then one entry an operation.
+/// Encodes a length-prefixed request: API key, version, correlation id, null client id, then one entry per operation.
 fn request(is_allowed: bool, user: &str, resource: Resource<'_>, operations: &[Operation]) -> io::Result<Vec<u8>> {
     let (kind, name, pattern) = resource.pattern();
     let principal = format!("User:{user}");
@@ -104,10 +103,10 @@ fn request(is_allowed: bool, user: &str, resource: Resource<'_>, operations: &[O
     body.extend(i32::try_from(operations.len()).map_err(io::Error::other)?.to_be_bytes());
     for operation in operations {
         body.extend(kind.to_be_bytes());
-        put(&mut body, name)?;
+        put_string(&mut body, name)?;
         body.extend(pattern.to_be_bytes());
-        put(&mut body, &principal)?;
-        put(&mut body, "*")?;
+        put_string(&mut body, &principal)?;
+        put_string(&mut body, "*")?;
         body.extend(operation.code().to_be_bytes());
         body.extend(ALLOW.to_be_bytes());
     }
@@ -115,81 +114,82 @@ fn request(is_allowed: bool, user: &str, resource: Resource<'_>, operations: &[O
     Ok([&length.to_be_bytes() as &[u8], &body].concat())
 }
 
-fn put(body: &mut Vec<u8>, text: &str) -> io::Result<()> {
+fn put_string(body: &mut Vec<u8>, text: &str) -> io::Result<()> {
     body.extend(i16::try_from(text.len()).map_err(io::Error::other)?.to_be_bytes());
     body.extend(text.as_bytes());
     Ok(())
 }
 
-/// An answer: our number, how long the broker held us back, then of each entry what became of it; of one that was taken, what matched it too.
-fn read(answer: &[u8], is_allowed: bool, asked: usize) -> io::Result<()> {
-    let mut answer = Answer(answer);
-    answer.take::<8>()?;
-    let answered = i32::from_be_bytes(answer.take()?);
-    if usize::try_from(answered).ok() != Some(asked) {
-        return Err(misread());
+/// Checks a response: correlation id, throttle time, then one result per entry. A `DeleteAcls` result also lists the
+/// ACLs that matched.
+fn check_response(response: &[u8], is_allowed: bool, expected: usize) -> io::Result<()> {
+    let mut response = Response(response);
+    response.take::<8>()?;
+    let results = i32::from_be_bytes(response.take()?);
+    if usize::try_from(results).ok() != Some(expected) {
+        return Err(malformed());
     }
-    for _ in 0..asked {
-        answer.refusal()?;
+    for _ in 0..expected {
+        response.check_error()?;
         if is_allowed {
             continue;
         }
-        for _ in 0..i32::from_be_bytes(answer.take()?) {
-            answer.refusal()?;
-            answer.take::<1>()?;
-            answer.text()?;
-            answer.take::<1>()?;
-            answer.text()?;
-            answer.text()?;
-            answer.take::<2>()?;
+        for _ in 0..i32::from_be_bytes(response.take()?) {
+            response.check_error()?;
+            response.take::<1>()?;
+            response.text()?;
+            response.take::<1>()?;
+            response.text()?;
+            response.text()?;
+            response.take::<2>()?;
         }
     }
-    if answer.0.is_empty() { Ok(()) } else { Err(misread()) }
+    if response.0.is_empty() { Ok(()) } else { Err(malformed()) }
 }
 
-struct Answer<'a>(&'a [u8]);
+struct Response<'a>(&'a [u8]);
 
-impl<'a> Answer<'a> {
+impl<'a> Response<'a> {
     fn take<const N: usize>(&mut self) -> io::Result<[u8; N]> {
-        let (taken, rest) = self.0.split_first_chunk().ok_or_else(misread)?;
+        let (taken, rest) = self.0.split_first_chunk().ok_or_else(malformed)?;
         self.0 = rest;
         Ok(*taken)
     }
 
-    /// A text, where there is one.
+    /// Reads a nullable string.
     fn text(&mut self) -> io::Result<Option<&'a str>> {
         let Ok(length) = usize::try_from(i16::from_be_bytes(self.take()?)) else { return Ok(None) };
-        let (text, rest) = self.0.split_at_checked(length).ok_or_else(misread)?;
+        let (text, rest) = self.0.split_at_checked(length).ok_or_else(malformed)?;
         self.0 = rest;
         std::str::from_utf8(text).map(Some).map_err(io::Error::other)
     }
 
-    /// The broker's number of what is wrong, and its words for it.
-    fn refusal(&mut self) -> io::Result<()> {
+    /// Reads an error code and message, and fails unless the code is 0.
+    fn check_error(&mut self) -> io::Result<()> {
         let code = i16::from_be_bytes(self.take()?);
-        let words = self.text()?;
+        let message = self.text()?;
         if code == 0 {
             return Ok(());
         }
         Err(io::Error::other(format!(
-            "the broker refuses the access list with error {code}: {}",
-            words.unwrap_or("no words")
+            "the broker rejected the ACL change with error {code}: {}",
+            message.unwrap_or("no message")
         )))
     }
 }
 
-fn misread() -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, "what the broker answers is no answer to a request about access lists")
+fn malformed() -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, "the broker sent a malformed ACL response")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const NOBODY: [u8; 2] = [0xff, 0xff];
+    const NULL_STRING: [u8; 2] = [0xff, 0xff];
 
     #[test]
-    fn a_request_says_who_may_do_what_with_what() {
+    fn encodes_create_acls_request() {
         let bytes = request(true, "me", Resource::Topics("or"), &[Operation::Write]).unwrap();
         let expected: &[&[u8]] = &[
             &[0, 0, 0, 34, 0, 30, 0, 1, 0, 0, 0, 0, 0xff, 0xff, 0, 0, 0, 1],
@@ -201,23 +201,23 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_without_errors_is_good_and_anything_else_is_told() {
+    fn accepts_success_and_reports_errors() {
         let head = [0; 8];
-        let fine = [&head[..], &[0, 0, 0, 1, 0, 0], &NOBODY].concat();
-        read(&fine, true, 1).unwrap();
-        let refused = [&head[..], &[0, 0, 0, 1, 0, 31, 0, 2, b'n', b'o']].concat();
-        assert!(read(&refused, true, 1).unwrap_err().to_string().contains("error 31: no"));
-        let taken = [
+        let success = [&head[..], &[0, 0, 0, 1, 0, 0], &NULL_STRING].concat();
+        check_response(&success, true, 1).unwrap();
+        let rejected = [&head[..], &[0, 0, 0, 1, 0, 31, 0, 2, b'n', b'o']].concat();
+        assert!(check_response(&rejected, true, 1).unwrap_err().to_string().contains("error 31: no"));
+        let deleted = [
             &head[..],
             &[0, 0, 0, 1, 0, 0],
-            &NOBODY,
+            &NULL_STRING,
             &[0, 0, 0, 1, 0, 0],
-            &NOBODY,
+            &NULL_STRING,
             &[2, 0, 1, b't', 3, 0, 1, b'u', 0, 1, b'*', 4, 3],
         ];
-        read(&taken.concat(), false, 1).unwrap();
-        for (misread, asked) in [(&fine[..], 2), (&fine[..9], 1), (&[&fine[..], &[0]].concat(), 1)] {
-            read(misread, true, asked).unwrap_err();
+        check_response(&deleted.concat(), false, 1).unwrap();
+        for (response, expected) in [(&success[..], 2), (&success[..9], 1), (&[&success[..], &[0]].concat(), 1)] {
+            check_response(response, true, expected).unwrap_err();
         }
     }
 }

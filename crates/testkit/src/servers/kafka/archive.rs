@@ -1,4 +1,4 @@
-//! An archive of the classes that a broker loads, made once: with it every broker starts in half the time.
+//! Creates a class data sharing archive of the broker's classes, which halves the startup time of every later broker.
 
 use std::fs;
 use std::path::Path;
@@ -7,10 +7,10 @@ use std::time::Duration;
 use super::Kafka;
 use crate::servers::{Error, Result};
 
-/// Writing the archive is part of the broker's end.
+/// The shutdown timeout, which includes the time to write the archive.
 const LIMIT: Duration = Duration::from_secs(120);
 
-/// Starts a broker, stops it, and has its Java machine write down what it had loaded. The file gets its name last.
+/// Starts and stops a broker whose JVM writes the archive on exit, then renames the archive into place.
 pub(in crate::servers) fn make(archive: &Path) -> Result<()> {
     let partial = archive.with_extension("partial");
     let mut kafka = Kafka::builder().start_installed(&[format!("-XX:ArchiveClassesAtExit={}", partial.display())])?;

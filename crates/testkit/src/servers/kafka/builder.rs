@@ -1,4 +1,4 @@
-//! What a Kafka broker is to be like, and the steps to its first start.
+//! Configures a Kafka broker and starts it for the first time.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -9,13 +9,13 @@ use crate::servers::daemon::{self, Daemon};
 use crate::servers::install::{SMALL_JVM, java_arguments};
 use crate::servers::jars::LOGGING_TO_CONSOLE;
 use crate::servers::process::{Lifetime, run};
-use crate::servers::scratch::{Place, write_file};
+use crate::servers::scratch::{ServerDir, write_file};
 use crate::servers::{Certificates, Error, Need, Result, SmallDisk, install, ports};
 
-/// Any 16 bytes in URL-safe base64 do.
+/// Any 16 bytes in URL-safe base64 are a valid cluster id.
 const CLUSTER_ID: &str = "d2FscG9zdC10ZXN0cyEhIQ";
 
-/// One node that needs no other, and as few internal partitions as it can do with.
+/// Defaults for a self-contained single node with as few internal partitions as possible.
 const PROPERTIES: &[(&str, &str)] = &[
     ("process.roles", "broker,controller"),
     ("node.id", "1"),
@@ -45,7 +45,7 @@ logger.server.name = kafka.server.KafkaConfig
 logger.server.level = warn
 ";
 
-/// A broker to be started; see [`Kafka::builder`] for the defaults.
+/// Builds a broker. See [`Kafka::builder`] for the defaults.
 #[derive(Clone, Default)]
 pub struct KafkaBuilder {
     properties: Vec<(String, String)>,
@@ -53,7 +53,7 @@ pub struct KafkaBuilder {
     scram: Option<Credentials>,
     proxy: Option<u16>,
     kept: Option<PathBuf>,
-    /// The port of the controller that it belongs to, where that is another broker.
+    /// The controller's port, if another broker is the controller.
     controller: Option<u16>,
 }
 
@@ -63,7 +63,7 @@ struct Credentials {
     password: String,
 }
 
-/// Without the password.
+/// Omits the password.
 impl fmt::Debug for KafkaBuilder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let user = self.scram.as_ref().map(|scram| &scram.user);
@@ -78,7 +78,7 @@ impl fmt::Debug for KafkaBuilder {
     }
 }
 
-/// What one attempt to start gives out.
+/// The ports chosen for one start attempt.
 struct Ports {
     plain: u16,
     controller: u16,
@@ -87,99 +87,99 @@ struct Ports {
 }
 
 impl KafkaBuilder {
-    /// A line of `server.properties`, such as `("message.max.bytes", "1000")`; a later one wins.
+    /// Adds a line to `server.properties`, such as `("message.max.bytes", "1000")`. The last value wins.
     #[must_use]
     pub fn property(mut self, name: &str, value: &str) -> Self {
         self.properties.push((name.to_owned(), value.to_owned()));
         self
     }
 
-    /// Options of the Java machine, in place of those that keep it small and have it start soon.
+    /// Replaces the default JVM options, which favour low memory use and fast startup.
     #[must_use]
     pub fn jvm(mut self, options: &'static [&'static str]) -> Self {
         self.jvm = Some(options);
         self
     }
 
-    /// Adds a listener for `SASL_SSL` with SCRAM-SHA-256 and SCRAM-SHA-512, and a user of both; its certificate is for
-    /// `localhost` and `127.0.0.1`.
+    /// Adds a `SASL_SSL` listener with SCRAM-SHA-256 and SCRAM-SHA-512, and a user with credentials for both. The
+    /// certificate is valid for `localhost` and `127.0.0.1`.
     #[must_use]
     pub fn scram(mut self, user: &str, password: &str) -> Self {
         self.scram = Some(Credentials { user: user.to_owned(), password: password.to_owned() });
         self
     }
 
-    /// Adds a plain listener that sends its clients to this port of the machine, where a proxy is to listen; the proxy finds the
-    /// broker at [`Kafka::proxied_port`].
+    /// Adds a plaintext listener that advertises the local `port`. A proxy must listen there and forward to
+    /// [`Kafka::proxied_port`].
     #[must_use]
     pub fn proxied_by(mut self, port: u16) -> Self {
         self.proxy = Some(port);
         self
     }
 
-    /// Joins the cluster of a broker that is its controller, as the second one.
+    /// Joins the cluster of `first` as its second broker. `first` is the controller.
     #[must_use]
     pub fn beside(mut self, first: &Kafka) -> Self {
         self.controller = Some(first.controller);
         self
     }
 
-    /// Keeps broker and data, in this folder, beyond the end of this process: whoever starts it so must stop it.
+    /// Stores the data in `dir` and keeps the broker running after this process exits. The caller must stop it.
     #[must_use]
-    pub fn kept(mut self, folder: &Path) -> Self {
-        self.kept = Some(folder.to_owned());
+    pub fn kept(mut self, dir: &Path) -> Self {
+        self.kept = Some(dir.to_owned());
         self
     }
 
-    /// Installs Kafka if need be, formats its data, starts it and waits until it serves.
+    /// Installs Kafka if needed, formats the storage, starts the broker and waits until it is ready.
     ///
     /// # Errors
     ///
-    /// What [`install`] refuses; [`Error::Ended`] with the broker's log when it does not like its properties;
-    /// [`Error::TimedOut`] when it does not serve within two minutes.
+    /// Any error from [`install`](crate::servers::install()), [`Error::Ended`] with the log if the broker rejects its
+    /// properties, or [`Error::TimedOut`] if it is not ready within two minutes.
     pub fn start(self) -> Result<Kafka> {
         install(&[Need::Kafka])?;
         self.start_installed(&[])
     }
 
-    /// As [`KafkaBuilder::start`], with its data on a small disk.
+    /// Like [`KafkaBuilder::start`], but stores the data on `disk`.
     ///
     /// # Errors
     ///
-    /// As there.
+    /// Same as [`KafkaBuilder::start`].
     pub fn start_on(self, disk: &SmallDisk) -> Result<Kafka> {
         install(&[Need::Kafka])?;
-        let place = Place::choose(self.kept.as_deref(), "kafka")?;
-        let layout = Layout::below(place.path()).with_data_on(disk);
-        self.start_at(place, layout, &[])
+        let dir = ServerDir::choose(self.kept.as_deref(), "kafka")?;
+        let layout = Layout::in_dir(dir.path()).with_data_on(disk);
+        self.start_at(dir, layout, &[])
     }
 
-    /// Without a look at what is installed, and with `options` for the Java machine.
+    /// Starts the broker with extra JVM `options`, and skips the installation check.
     pub(super) fn start_installed(self, options: &[String]) -> Result<Kafka> {
-        let place = Place::choose(self.kept.as_deref(), "kafka")?;
-        let layout = Layout::below(place.path());
-        self.start_at(place, layout, options)
+        let dir = ServerDir::choose(self.kept.as_deref(), "kafka")?;
+        let layout = Layout::in_dir(dir.path());
+        self.start_at(dir, layout, options)
     }
 
-    fn start_at(self, place: Place, layout: Layout, options: &[String]) -> Result<Kafka> {
+    fn start_at(self, dir: ServerDir, layout: Layout, options: &[String]) -> Result<Kafka> {
         let layout = Layout { jvm: self.jvm.unwrap_or(layout.jvm), ..layout };
         write_file(&layout.logging, &[LOGGING_TO_CONSOLE, LOGGING].concat())?;
-        let certificates = self.make_certificates(place.path())?;
-        let (daemon, ports) = self.first_start(&layout, certificates.as_ref(), place.lifetime(), options)?;
+        let certificates = self.make_certificates(dir.path())?;
+        let (daemon, ports) = self.first_start(&layout, certificates.as_ref(), dir.lifetime(), options)?;
         let endpoint = KafkaEndpoint::at(&format!("127.0.0.1:{}", ports.plain));
         let sasl_bootstrap = ports.sasl.map(|port| format!("127.0.0.1:{port}"));
         let Ports { proxied: proxied_port, controller, .. } = ports;
-        Ok(Kafka { endpoint, sasl_bootstrap, proxied_port, controller, certificates, layout, daemon, place })
+        Ok(Kafka { endpoint, sasl_bootstrap, proxied_port, controller, certificates, layout, daemon, dir })
     }
 
-    fn make_certificates(&self, folder: &Path) -> Result<Option<Certificates>> {
+    fn make_certificates(&self, dir: &Path) -> Result<Option<Certificates>> {
         if self.scram.is_none() {
             return Ok(None);
         }
-        let certificates = Certificates::make(folder)?;
-        // Kafka wants key and certificate in one file.
+        let certificates = Certificates::make(dir)?;
+        // Kafka expects the key and the certificate in one file.
         let read = |path: &Path| fs::read_to_string(path).map_err(Error::io(format_args!("read {}", path.display())));
-        write_file(&keystore(folder), &(read(&certificates.key)? + &read(&certificates.certificate)?))?;
+        write_file(&keystore(dir), &(read(&certificates.key)? + &read(&certificates.certificate)?))?;
         Ok(Some(certificates))
     }
 
@@ -192,7 +192,7 @@ impl KafkaBuilder {
     ) -> Result<(Daemon, Ports)> {
         daemon::first_start(SERVER, "Address already in use", &layout.log, |is_first| {
             if !is_first {
-                // The format holds the controller's port.
+                // Formatted storage records the controller's port, which changes with each attempt.
                 let removed = fs::remove_dir_all(&layout.data);
                 removed.map_err(Error::io("remove the data of a broker that did not start"))?;
             }
@@ -250,23 +250,23 @@ impl KafkaBuilder {
                 format.arg("--add-scram").arg(format!("{mechanism}=[name={user},password={password}]"));
             }
         }
-        run(format, "the format of Kafka's data").map(drop)
+        run(format, "kafka-storage format").map(drop)
     }
 }
 
-fn keystore(folder: &Path) -> PathBuf {
-    folder.join("keystore.pem")
+fn keystore(dir: &Path) -> PathBuf {
+    dir.join("keystore.pem")
 }
 
 fn sasl_properties(certificates: &Certificates) -> Vec<String> {
-    let folder = certificates.key.parent().unwrap_or(Path::new(""));
+    let dir = certificates.key.parent().unwrap_or(Path::new(""));
     let login = "org.apache.kafka.common.security.scram.ScramLoginModule required;";
     vec![
         "sasl.enabled.mechanisms=SCRAM-SHA-256,SCRAM-SHA-512".to_owned(),
         format!("listener.name.sasl.scram-sha-256.sasl.jaas.config={login}"),
         format!("listener.name.sasl.scram-sha-512.sasl.jaas.config={login}"),
         "listener.name.sasl.ssl.keystore.type=PEM".to_owned(),
-        format!("listener.name.sasl.ssl.keystore.location={}", keystore(folder).display()),
+        format!("listener.name.sasl.ssl.keystore.location={}", keystore(dir).display()),
     ]
 }
 
@@ -277,19 +277,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_property_of_the_test_comes_last() {
+    fn caller_properties_come_last() {
         let ports = Ports { plain: 1, controller: 2, sasl: None, proxied: None };
-        let built = Kafka::builder().property("num.io.threads", "9");
-        let text = built.server_properties(&Layout::below(Path::new("/f")), &ports, None);
+        let builder = Kafka::builder().property("num.io.threads", "9");
+        let text = builder.server_properties(&Layout::in_dir(Path::new("/f")), &ports, None);
         let last = text.lines().rfind(|line| line.starts_with("num.io.threads=")).unwrap();
         assert_eq!(last, "num.io.threads=9");
         assert!(!text.contains("SASL://"), "{text}");
     }
 
     #[test]
-    fn clients_of_the_proxied_listener_are_sent_to_the_proxy() {
+    fn proxied_listener_advertises_the_proxy_port() {
         let ports = Ports { plain: 1, controller: 2, sasl: None, proxied: Some(3) };
-        let text = Kafka::builder().proxied_by(4).server_properties(&Layout::below(Path::new("/f")), &ports, None);
+        let text = Kafka::builder().proxied_by(4).server_properties(&Layout::in_dir(Path::new("/f")), &ports, None);
         for line in [
             "listeners=PLAINTEXT://127.0.0.1:1,PROXIED://127.0.0.1:3,CONTROLLER://127.0.0.1:2",
             "advertised.listeners=PLAINTEXT://127.0.0.1:1,PROXIED://127.0.0.1:4",
@@ -299,19 +299,19 @@ mod tests {
     }
 
     #[test]
-    fn a_password_is_not_shown() {
+    fn debug_output_omits_password() {
         let shown = format!("{:?}", Kafka::builder().scram("relay", "pearl"));
         assert!(shown.contains("relay") && !shown.contains("pearl"), "{shown}");
     }
 
     #[test]
-    fn a_property_that_the_broker_refuses_is_named() {
-        let refused = Kafka::builder().property("log.retention.bytes", "many").start().unwrap_err();
-        assert!(refused.to_string().contains("log.retention.bytes"), "{refused}");
+    fn error_names_rejected_property() {
+        let error = Kafka::builder().property("log.retention.bytes", "many").start().unwrap_err();
+        assert!(error.to_string().contains("log.retention.bytes"), "{error}");
     }
 
     #[test]
-    fn a_broker_comes_back_after_a_stop_and_after_a_kill_and_is_gone_when_dropped() {
+    fn restarts_after_stop_and_kill_and_exits_on_drop() {
         let mut kafka = Kafka::start().unwrap();
         let first = kafka.identity().unwrap();
         kafka.stop(Duration::from_secs(60)).unwrap();

@@ -1,7 +1,8 @@
-//! What a broker says of a record, without one being left behind: it is of a time that has not come, which no topic takes.
+//! Tests whether a broker would accept a record, without writing one. The probe record has a timestamp in the far
+//! future, which every topic rejects.
 //!
-//! A broker looks at that last, behind rights and size. So its answer tells whether it goes by what it was told of those, which it does only a while
-//! after the program or the client that told it has been answered: on a busy machine seconds later.
+//! The broker checks the timestamp after ACLs and size, so the error shows whether an ACL or size limit is in effect.
+//! On a busy machine, a change can take effect seconds after the broker acknowledged it.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -12,59 +13,58 @@ use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::message::DeliveryResult;
 use rdkafka::producer::{BaseProducer, BaseRecord, NoCustomPartitioner, Producer as _, ProducerContext};
 
-/// Until the broker answers.
-pub(super) const ANSWER: Duration = Duration::from_secs(10);
-/// In the year 2100. A broker takes what lies an hour ahead at most (`message.timestamp.after.max.ms`).
-const FAR_AWAY_MS: i64 = 4_102_444_800_000;
-/// As much as librdkafka lets be set: the broker is to refuse a record, not the client.
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// A time in the year 2100. A broker accepts timestamps at most an hour ahead (`message.timestamp.after.max.ms`).
+const FAR_FUTURE_MS: i64 = 4_102_444_800_000;
+/// The highest `message.max.bytes` that librdkafka allows, so that the size check happens on the broker.
 const NO_LIMIT: &str = "1000000000";
 
-/// Why a record was refused.
+/// Why the broker rejected a probe record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Refusal {
-    /// Its user has no right to write.
+pub(super) enum Rejection {
+    /// The user may not write to the topic.
     Forbidden,
-    /// The topic takes no record of this size.
+    /// The record exceeds the topic's size limit.
     TooLarge,
-    /// Nothing but its time, or that it has no key.
-    OfItself,
+    /// Only the timestamp or the missing key was invalid, so a normal record would be accepted.
+    OtherwiseValid,
 }
 
-/// Whoever asks.
-pub(super) struct Probe(BaseProducer<Answer, NoCustomPartitioner>);
+/// A producer of probe records.
+pub(super) struct Probe(BaseProducer<LastError, NoCustomPartitioner>);
 
 impl Probe {
-    /// As this client.
+    /// Creates a probe with the given client's address and credentials.
     pub(super) fn new(client: &ClientConfig) -> KafkaResult<Self> {
         let mut config = client.clone();
-        config.set("message.timeout.ms", ANSWER.as_millis().to_string()).set("message.max.bytes", NO_LIMIT);
-        config.create_with_context(Answer::default()).map(Self)
+        config.set("message.timeout.ms", REQUEST_TIMEOUT.as_millis().to_string()).set("message.max.bytes", NO_LIMIT);
+        config.create_with_context(LastError::default()).map(Self)
     }
 
-    /// What the broker says of a record of so many bytes.
-    pub(super) fn ask(&self, topic: &str, partition: i32, bytes: usize) -> KafkaResult<Refusal> {
+    /// Sends a probe record with a value of `bytes` bytes, and returns why the broker rejected it.
+    pub(super) fn send(&self, topic: &str, partition: i32, bytes: usize) -> KafkaResult<Rejection> {
         let payload = vec![b' '; bytes];
-        let record = BaseRecord::<(), [u8]>::to(topic).partition(partition).payload(&payload).timestamp(FAR_AWAY_MS);
+        let record = BaseRecord::<(), [u8]>::to(topic).partition(partition).payload(&payload).timestamp(FAR_FUTURE_MS);
         self.0.send(record).map_err(|(error, _)| error)?;
-        self.0.flush(ANSWER)?;
+        self.0.flush(REQUEST_TIMEOUT)?;
         let error = self.0.context().0.lock().unwrap_or_else(PoisonError::into_inner).take();
         let error = error.unwrap_or(KafkaError::AdminOp(RDKafkaErrorCode::RequestTimedOut));
         match error.rdkafka_error_code() {
-            Some(RDKafkaErrorCode::TopicAuthorizationFailed) => Ok(Refusal::Forbidden),
-            Some(RDKafkaErrorCode::MessageSizeTooLarge) => Ok(Refusal::TooLarge),
-            Some(RDKafkaErrorCode::InvalidTimestamp | RDKafkaErrorCode::InvalidRecord) => Ok(Refusal::OfItself),
+            Some(RDKafkaErrorCode::TopicAuthorizationFailed) => Ok(Rejection::Forbidden),
+            Some(RDKafkaErrorCode::MessageSizeTooLarge) => Ok(Rejection::TooLarge),
+            Some(RDKafkaErrorCode::InvalidTimestamp | RDKafkaErrorCode::InvalidRecord) => Ok(Rejection::OtherwiseValid),
             _ => Err(error),
         }
     }
 }
 
-/// Why the record was not written.
+/// Stores the error from the latest delivery report.
 #[derive(Default)]
-struct Answer(Mutex<Option<KafkaError>>);
+struct LastError(Mutex<Option<KafkaError>>);
 
-impl ClientContext for Answer {}
+impl ClientContext for LastError {}
 
-impl ProducerContext for Answer {
+impl ProducerContext for LastError {
     type DeliveryOpaque = ();
 
     fn delivery(&self, result: &DeliveryResult<'_>, (): Self::DeliveryOpaque) {

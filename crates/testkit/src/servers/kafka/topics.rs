@@ -1,4 +1,4 @@
-//! Topics made by an admin client, which is quicker than Kafka's own program by the start of a Java machine.
+//! Manages topics with an admin client, which avoids the JVM startup of Kafka's command-line tools.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -14,31 +14,31 @@ use rdkafka::metadata::{Metadata, MetadataTopic};
 use rdkafka::types::RDKafkaErrorCode;
 
 use super::KafkaEndpoint;
-use super::probe::{Probe, Refusal};
+use super::probe::{Probe, Rejection};
 use crate::servers::{Error, Result, wait_until};
 
 const LIMIT: Duration = Duration::from_secs(120);
-/// Between the first two questions what became of a topic.
+/// The initial interval between metadata polls.
 const POLL: Duration = Duration::from_millis(50);
-/// More than a batch is larger than the value of its only record, where that has neither key nor headers.
-const BATCH_BYTES: usize = 100;
+/// An upper bound on the overhead of a batch that holds one record without key or headers.
+const BATCH_OVERHEAD: usize = 100;
 
 impl KafkaEndpoint {
-    /// Makes a topic and returns when the broker has it. May be called from anywhere, also from within a runtime,
-    /// which waits so long.
+    /// Creates a topic and waits until the broker serves it. It is safe to call from an async runtime, but blocks the
+    /// calling thread.
     ///
     /// # Errors
     ///
-    /// [`Error::Kafka`] when the broker cannot be reached or refuses, as it does for a topic that exists.
+    /// [`Error::Kafka`] if the broker is unreachable or rejects the request, for example because the topic exists.
     pub fn create_topic(&self, name: &str, partitions: i32) -> Result<()> {
         self.create_topic_with(name, partitions, &[])
     }
 
-    /// As [`KafkaEndpoint::create_topic`], with configuration such as `("cleanup.policy", "compact")`.
+    /// Like [`KafkaEndpoint::create_topic`], with topic configuration such as `("cleanup.policy", "compact")`.
     ///
     /// # Errors
     ///
-    /// As there.
+    /// Same as [`KafkaEndpoint::create_topic`].
     pub fn create_topic_with(&self, name: &str, partitions: i32, configuration: &[(&str, &str)]) -> Result<()> {
         let mut topic = NewTopic::new(name, partitions, TopicReplication::Fixed(1));
         for (key, value) in configuration {
@@ -47,89 +47,91 @@ impl KafkaEndpoint {
         self.create(&[topic], name)
     }
 
-    /// Makes several topics, each with so many partitions, in the time of one.
+    /// Creates several topics in one request. Each entry is a name and a partition count.
     ///
     /// # Errors
     ///
-    /// As [`KafkaEndpoint::create_topic`], when one of them cannot be made.
+    /// Same as [`KafkaEndpoint::create_topic`], if any topic cannot be created.
     pub fn create_topics(&self, topics: &[(&str, i32)]) -> Result<()> {
         let new = |&(name, partitions)| NewTopic::new(name, partitions, TopicReplication::Fixed(1));
         let names: Vec<&str> = topics.iter().map(|&(name, _)| name).collect();
         self.create(&topics.iter().map(new).collect::<Vec<_>>(), &names.join(", "))
     }
 
-    /// As [`KafkaEndpoint::create_topic`], each partition on so many brokers.
+    /// Like [`KafkaEndpoint::create_topic`], with a replication factor of `replicas`.
     ///
     /// # Errors
     ///
-    /// As there.
+    /// Same as [`KafkaEndpoint::create_topic`].
     pub fn create_replicated_topic(&self, name: &str, partitions: i32, replicas: i32) -> Result<()> {
         self.create(&[NewTopic::new(name, partitions, TopicReplication::Fixed(replicas))], name)
     }
 
-    /// Gives a topic more partitions, so many in all, and returns when the broker has them.
+    /// Increases a topic's partition count to `partitions`, and waits until the broker serves them all.
     ///
     /// # Errors
     ///
-    /// As [`KafkaEndpoint::create_topic`].
+    /// Same as [`KafkaEndpoint::create_topic`].
     pub fn widen_topic(&self, name: &str, partitions: i32) -> Result<()> {
-        let wanted = NewTopic::new(name, partitions, TopicReplication::Fixed(1));
-        self.ask(&format!("cannot give the topic {name} {partitions} partitions"), async |admin, options| {
+        let expected = NewTopic::new(name, partitions, TopicReplication::Fixed(1));
+        self.run_admin(&format!("cannot grow topic {name} to {partitions} partitions"), async |admin, options| {
             let count = usize::try_from(partitions).unwrap_or_default();
             let results = admin.create_partitions(&[NewPartitions::new(name, count)], options).await?;
             results
                 .into_iter()
                 .try_for_each(|result| result.map(drop).map_err(|(_, code)| KafkaError::AdminOp(code)))?;
-            wait_for(admin, |metadata| is_led(metadata, &wanted))
+            wait_for(admin, |metadata| has_leaders(metadata, &expected))
         })
     }
 
-    /// Gives a topic this configuration and no other. Where it says how large records may be, this returns when each partition goes by it.
+    /// Replaces a topic's entire configuration. If it sets `max.message.bytes`, waits until every partition enforces
+    /// it.
     ///
     /// # Errors
     ///
-    /// As [`KafkaEndpoint::create_topic`], and [`Error::TimedOut`].
+    /// Same as [`KafkaEndpoint::create_topic`], or [`Error::TimedOut`].
     pub fn configure_topic(&self, name: &str, configuration: &[(&str, &str)]) -> Result<()> {
         self.order_configuration(name, configuration)?;
         let limit = configuration.iter().find(|(key, _)| *key == "max.message.bytes");
-        limit.and_then(|(_, bytes)| bytes.parse().ok()).map_or(Ok(()), |bytes| self.wait_until_limited(name, bytes))
+        limit.and_then(|(_, bytes)| bytes.parse().ok()).map_or(Ok(()), |bytes| self.wait_for_size_limit(name, bytes))
     }
 
-    /// As [`KafkaEndpoint::configure_topic`], and returns when the broker says that it will go by it.
+    /// Like [`KafkaEndpoint::configure_topic`], but returns as soon as the broker acknowledges the change.
     ///
     /// # Errors
     ///
-    /// As [`KafkaEndpoint::create_topic`].
+    /// Same as [`KafkaEndpoint::create_topic`].
     pub fn order_configuration(&self, name: &str, configuration: &[(&str, &str)]) -> Result<()> {
-        let nothing_else = AlterConfig::new(ResourceSpecifier::Topic(name));
-        let wanted = configuration.iter().fold(nothing_else, |wanted, (key, value)| wanted.set(key, value));
-        self.ask(&format!("cannot configure the topic {name}"), async |admin, options| {
-            let results = admin.alter_configs([&wanted], options).await?;
+        let empty = AlterConfig::new(ResourceSpecifier::Topic(name));
+        let config = configuration.iter().fold(empty, |config, (key, value)| config.set(key, value));
+        self.run_admin(&format!("cannot configure topic {name}"), async |admin, options| {
+            let results = admin.alter_configs([&config], options).await?;
             results.into_iter().try_for_each(|result| result.map(drop).map_err(|(_, code)| KafkaError::AdminOp(code)))
         })
     }
 
-    fn wait_until_limited(&self, topic: &str, bytes: usize) -> Result<()> {
+    fn wait_for_size_limit(&self, topic: &str, bytes: usize) -> Result<()> {
         let mut client = ClientConfig::new();
         client.set("bootstrap.servers", self.bootstrap());
-        let failed = |source| Error::Kafka { doing: format!("cannot see the partitions of the topic {topic}"), source };
+        let failed = |source| Error::Kafka { doing: format!("cannot list the partitions of topic {topic}"), source };
         let probe = Probe::new(&client).map_err(failed)?;
         for partition in 0..partitions_of(&client, topic).map_err(failed)? {
-            wait_until(&format!("{topic}/{partition} to take {bytes} bytes at most"), LIMIT, || {
-                probe.ask(topic, partition, bytes.saturating_sub(BATCH_BYTES)) == Ok(Refusal::OfItself)
-                    && probe.ask(topic, partition, bytes) == Ok(Refusal::TooLarge)
+            wait_until(&format!("{topic}/{partition} to enforce a limit of {bytes} bytes"), LIMIT, || {
+                probe.send(topic, partition, bytes.saturating_sub(BATCH_OVERHEAD)) == Ok(Rejection::OtherwiseValid)
+                    && probe.send(topic, partition, bytes) == Ok(Rejection::TooLarge)
             })?;
         }
         Ok(())
     }
 
-    /// Deletes a topic, and waits until the broker knows it no more: before that it still takes records, which go with it.
+    /// Deletes a topic and waits until it leaves the broker's metadata. Until then, the broker still accepts records
+    /// and discards them with the topic.
     ///
     /// # Errors
     ///
-    /// As [`KafkaEndpoint::create_topic`].
+    /// Same as [`KafkaEndpoint::create_topic`].
     pub fn delete_topic(&self, name: &str) -> Result<()> {
-        self.ask(&format!("cannot delete the topic {name}"), async |admin, options| {
+        self.run_admin(&format!("cannot delete topic {name}"), async |admin, options| {
             let results = admin.delete_topics(&[name], options).await?;
             results
                 .into_iter()
@@ -138,11 +140,11 @@ impl KafkaEndpoint {
         })
     }
 
-    /// The names of all topics, without Kafka's internal ones. Creates none.
+    /// Returns the names of all topics except Kafka's internal ones. Never creates a topic.
     ///
     /// # Errors
     ///
-    /// The broker does not answer.
+    /// [`Error::Kafka`] if the broker does not respond.
     pub fn topics(&self) -> Result<Vec<String>> {
         let failed = |source| Error::Kafka { doing: "cannot list the topics".to_owned(), source };
         let consumer: BaseConsumer =
@@ -153,55 +155,55 @@ impl KafkaEndpoint {
     }
 
     fn create(&self, topics: &[NewTopic<'_>], names: &str) -> Result<()> {
-        self.ask(&format!("cannot make the topic {names}"), async |admin, options| {
+        self.run_admin(&format!("cannot create topic {names}"), async |admin, options| {
             let results = admin.create_topics(topics, options).await?;
             results
                 .into_iter()
                 .try_for_each(|result| result.map(drop).map_err(|(_, code)| KafkaError::AdminOp(code)))?;
-            // The controller has made them; the broker hears of it a while later.
-            wait_for(admin, |metadata| topics.iter().all(|topic| is_led(metadata, topic)))
+            // The controller has created the topics, but the broker learns of them a little later.
+            wait_for(admin, |metadata| topics.iter().all(|topic| has_leaders(metadata, topic)))
         })
     }
 
-    /// Asks in a thread of its own: a runtime cannot be waited for inside another.
-    fn ask<Q>(&self, doing: &str, question: Q) -> Result<()>
+    /// Runs an admin request on a separate thread, because a runtime cannot block inside another runtime.
+    fn run_admin<Q>(&self, doing: &str, request: Q) -> Result<()>
     where
         Q: AsyncFnOnce(&AdminClient<DefaultClientContext>, &AdminOptions) -> KafkaResult<()> + Send,
     {
-        let answer = thread::scope(|scope| {
-            let asked = scope.spawn(|| {
+        let result = thread::scope(|scope| {
+            let worker = scope.spawn(|| {
                 let admin = ClientConfig::new().set("bootstrap.servers", self.bootstrap()).create()?;
                 let options = AdminOptions::new().request_timeout(Some(LIMIT)).operation_timeout(Some(LIMIT));
                 let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
                 let runtime = runtime.map_err(|error| KafkaError::ClientCreation(error.to_string()))?;
-                runtime.block_on(question(&admin, &options))
+                runtime.block_on(request(&admin, &options))
             });
-            asked.join().unwrap_or(Err(KafkaError::Canceled))
+            worker.join().unwrap_or(Err(KafkaError::Canceled))
         });
-        answer.map_err(|source| Error::Kafka { doing: doing.to_owned(), source })
+        result.map_err(|source| Error::Kafka { doing: doing.to_owned(), source })
     }
 }
 
-/// Waits until the broker's topics are so.
-fn wait_for(admin: &AdminClient<DefaultClientContext>, is_so: impl Fn(&Metadata) -> bool) -> KafkaResult<()> {
+/// Polls the broker's metadata until `condition` holds.
+fn wait_for(admin: &AdminClient<DefaultClientContext>, condition: impl Fn(&Metadata) -> bool) -> KafkaResult<()> {
     let (since, mut pause) = (Instant::now(), POLL);
-    while !is_so(&admin.inner().fetch_metadata(None, LIMIT)?) {
+    while !condition(&admin.inner().fetch_metadata(None, LIMIT)?) {
         if since.elapsed() > LIMIT {
             return Err(KafkaError::AdminOp(RDKafkaErrorCode::RequestTimedOut));
         }
-        // No broker tells when it has taken a topic over or let go of one; and to tell all that it has costs it time, where there are thousands.
+        // The broker sends no notification of topic changes, and listing thousands of topics is slow, so back off.
         thread::sleep(pause);
         pause = (pause * 2).min(Duration::from_secs(1));
     }
     Ok(())
 }
 
-/// Whether the broker knows all partitions of a topic, and who leads them.
-fn is_led(metadata: &Metadata, wanted: &NewTopic<'_>) -> bool {
-    let known = metadata.topics().iter().find(|topic| topic.name() == wanted.name);
+/// Returns whether every partition of the topic has a leader.
+fn has_leaders(metadata: &Metadata, expected: &NewTopic<'_>) -> bool {
+    let known = metadata.topics().iter().find(|topic| topic.name() == expected.name);
     let partitions = known.map(MetadataTopic::partitions).unwrap_or_default();
     let led = partitions.iter().filter(|partition| partition.leader() >= 0).count();
-    i32::try_from(led).is_ok_and(|led| led >= wanted.num_partitions.max(1))
+    i32::try_from(led).is_ok_and(|led| led >= expected.num_partitions.max(1))
 }
 
 fn partitions_of(client: &ClientConfig, topic: &str) -> KafkaResult<i32> {
@@ -220,7 +222,7 @@ mod tests {
     use crate::servers::{Kafka, shared_kafka};
 
     #[test]
-    fn a_topic_is_made_once_and_refused_the_second_time() {
+    fn rejects_duplicate_topic() {
         let kafka = shared_kafka();
         let name = format!("made-once-{}", std::process::id());
         kafka.create_topic_with(&name, 3, &[("cleanup.policy", "compact")]).unwrap();
@@ -228,23 +230,23 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_goes_by_its_limit_once_it_is_set_and_nothing_is_left_in_it_by_the_question() {
+    fn size_limit_takes_effect_and_probe_writes_nothing() {
         let kafka = shared_kafka();
         let name = format!("limited-{}", std::process::id());
         kafka.create_topic(&name, 2).unwrap();
         let mut client = ClientConfig::new();
         client.set("bootstrap.servers", kafka.bootstrap());
-        for (limit, is_taken) in [("1000", false), ("3000", true)] {
+        for (limit, fits) in [("1000", false), ("3000", true)] {
             kafka.configure_topic(&name, &[("max.message.bytes", limit)]).unwrap();
-            let said = Probe::new(&client).unwrap().ask(&name, 1, 2_000).unwrap();
-            assert_eq!(said, if is_taken { Refusal::OfItself } else { Refusal::TooLarge });
+            let rejection = Probe::new(&client).unwrap().send(&name, 1, 2_000).unwrap();
+            assert_eq!(rejection, if fits { Rejection::OtherwiseValid } else { Rejection::TooLarge });
         }
         let consumer: BaseConsumer = client.create().unwrap();
         assert_eq!(consumer.fetch_watermarks(&name, 1, LIMIT).unwrap(), (0, 0));
     }
 
     #[test]
-    fn several_topics_are_made_at_once_each_with_its_partitions() {
+    fn creates_several_topics_with_their_partition_counts() {
         let kafka = shared_kafka();
         let [one, other] = ["one", "other"].map(|name| format!("several-{name}-{}", std::process::id()));
         kafka.create_topics(&[(&one, 1), (&other, 3)]).unwrap();
@@ -257,12 +259,12 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_name_that_kafka_forbids_is_refused() {
+    fn rejects_illegal_topic_name() {
         assert!(shared_kafka().create_topic("no spaces", 1).is_err());
     }
 
     #[test]
-    fn with_scram_only_the_right_password_comes_in_over_tls() {
+    fn scram_over_tls_accepts_only_the_right_password() {
         let kafka = Kafka::builder().scram("relay", "pearl").start().unwrap();
         let authority = kafka.certificates().unwrap().authority.display().to_string();
         let topics = |mechanism: &str, password: &str| {

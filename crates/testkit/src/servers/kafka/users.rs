@@ -1,6 +1,7 @@
-//! Users of a broker that asks who comes, and what they may do.
+//! Manages the SCRAM users of a broker and their ACLs.
 //!
-//! A right is given or taken once the broker goes by it, which on a busy machine is seconds after it has said yes. Whether it does is asked by a client of the user's own, in ways that leave nothing behind.
+//! On a busy machine, an ACL change can take effect seconds after the broker acknowledged it. To detect that moment, a
+//! client logs in as the user and tries operations that have no side effects.
 
 use std::time::{Duration, Instant};
 
@@ -10,17 +11,17 @@ use rdkafka::{ClientConfig, Offset, TopicPartitionList};
 
 use super::Kafka;
 use super::acls::{self, Operation, Resource};
-use super::probe::{ANSWER, Probe, Refusal};
+use super::probe::{Probe, REQUEST_TIMEOUT, Rejection};
 use crate::servers::install::kafka_tool;
 use crate::servers::process::run;
 use crate::servers::{Error, Result, wait_until};
 
-/// Until the broker goes by what it was told.
+/// How long an ACL change may take to come into effect.
 const LIMIT: Duration = Duration::from_secs(60);
 
-const REFUSED: RDKafkaErrorCode = RDKafkaErrorCode::TopicAuthorizationFailed;
+const UNAUTHORIZED: RDKafkaErrorCode = RDKafkaErrorCode::TopicAuthorizationFailed;
 
-/// Somebody who logs in by SCRAM-SHA-512, over TLS.
+/// A user who authenticates with SCRAM-SHA-512 over TLS.
 #[derive(Clone, Debug)]
 pub struct KafkaUser<'a> {
     kafka: &'a Kafka,
@@ -28,21 +29,21 @@ pub struct KafkaUser<'a> {
     password: String,
 }
 
-/// What a user may do with a topic. Either brings the right to see it.
+/// A permission on a topic. Both imply the Describe permission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Right {
-    /// To read its records.
+    /// Read records.
     Read,
-    /// To write records.
+    /// Write records.
     Write,
 }
 
 impl Kafka {
-    /// Makes a user, who may do nothing yet.
+    /// Creates a user without any ACLs.
     ///
     /// # Errors
     ///
-    /// [`Error::Command`] when Kafka's program says no.
+    /// [`Error::Command`] if Kafka's configuration tool fails.
     pub fn add_user(&self, name: &str, password: &str) -> Result<KafkaUser<'_>> {
         let mut user = KafkaUser { kafka: self, name: name.to_owned(), password: String::new() };
         user.set_password(password)?;
@@ -51,17 +52,17 @@ impl Kafka {
 }
 
 impl KafkaUser<'_> {
-    /// Who it is.
+    /// Returns the user name.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Gives the user another password.
+    /// Changes the user's password.
     ///
     /// # Errors
     ///
-    /// [`Error::Command`] when Kafka's program says no.
+    /// [`Error::Command`] if Kafka's configuration tool fails.
     pub fn set_password(&mut self, password: &str) -> Result<()> {
         let credentials = format!("SCRAM-SHA-512=[password={password}]");
         let user = ["--entity-type", "users", "--entity-name", &self.name];
@@ -71,21 +72,21 @@ impl KafkaUser<'_> {
         Ok(())
     }
 
-    /// Gives or takes these operations.
+    /// Grants or revokes `operations` on `resource`.
     ///
     /// # Errors
     ///
-    /// [`Error::Io`] when the broker cannot be asked or says no.
+    /// [`Error::Io`] if the broker is unreachable or rejects the request.
     pub fn allow(&self, is_allowed: bool, resource: Resource<'_>, operations: &[Operation]) -> Result<()> {
-        let answer = acls::allow(self.kafka.bootstrap(), is_allowed, &self.name, resource, operations);
-        answer.map_err(|source| Error::Io { doing: format!("cannot change what {} may do", self.name), source })
+        let result = acls::allow(self.kafka.bootstrap(), is_allowed, &self.name, resource, operations);
+        result.map_err(|source| Error::Io { doing: format!("cannot change the ACLs of user {}", self.name), source })
     }
 
-    /// Gives or takes these operations on a topic that exists, and returns when the broker goes by it.
+    /// Grants or revokes `operations` on an existing topic, and waits until the change takes effect.
     ///
     /// # Errors
     ///
-    /// As [`KafkaUser::allow`] and [`KafkaUser::wait_until_allowed`].
+    /// Same as [`KafkaUser::allow`] and [`KafkaUser::wait_until_allowed`].
     pub fn allow_on_topic(&self, is_allowed: bool, topic: &str, operations: &[Operation]) -> Result<()> {
         self.allow(is_allowed, Resource::Topic(topic), operations)?;
         for (operation, right) in [(Operation::Read, Right::Read), (Operation::Write, Right::Write)] {
@@ -96,35 +97,36 @@ impl KafkaUser<'_> {
         Ok(())
     }
 
-    /// Runs one of Kafka's programs as a superuser.
+    /// Runs one of Kafka's tools as a superuser.
     fn administer(&self, class: &str, arguments: &[&str]) -> Result<()> {
         let mut tool = kafka_tool(class)?;
         tool.args(["--bootstrap-server", self.kafka.bootstrap()]).args(arguments);
         run(tool, class).map(drop)
     }
 
-    /// Waits until the broker goes by it that the user has this right to a topic that exists, or has it not.
+    /// Waits until the broker allows or denies this user the given access to an existing topic.
     ///
     /// # Errors
     ///
-    /// [`Error::TimedOut`] when it does not.
+    /// [`Error::TimedOut`] if the change does not take effect in time.
     pub fn wait_until_allowed(&self, is_allowed: bool, right: Right, topic: &str) -> Result<()> {
-        let mut answer = Ok(!is_allowed);
-        let what = format!("{right:?} of {topic} to be {is_allowed} for {}", self.name);
+        let mut result = Ok(!is_allowed);
+        let state = if is_allowed { "allowed" } else { "denied" };
+        let what = format!("{right:?} on {topic} to be {state} for {}", self.name);
         let waited = wait_until(&what, LIMIT, || {
-            answer = self.may(right, topic);
-            answer == Ok(is_allowed)
+            result = self.has_access(right, topic);
+            result == Ok(is_allowed)
         });
-        waited.map(drop).map_err(|error| match answer {
-            Err(source) => Error::Kafka { doing: format!("cannot tell whether {what}"), source },
+        waited.map(drop).map_err(|error| match result {
+            Err(source) => Error::Kafka { doing: format!("cannot wait for {what}"), source },
             Ok(_) => error,
         })
     }
 
-    fn may(&self, right: Right, topic: &str) -> KafkaResult<bool> {
+    fn has_access(&self, right: Right, topic: &str) -> KafkaResult<bool> {
         match right {
-            Right::Read => may_read(&self.client()?, topic),
-            Right::Write => Ok(Probe::new(&self.client()?)?.ask(topic, 0, 0)? != Refusal::Forbidden),
+            Right::Read => can_read(&self.client()?, topic),
+            Right::Write => Ok(Probe::new(&self.client()?)?.send(topic, 0, 0)? != Rejection::Forbidden),
         }
     }
 
@@ -143,24 +145,28 @@ impl KafkaUser<'_> {
     }
 }
 
-/// Reads from the beginning: a record, or that there is none, is a yes.
-fn may_read(client: &ClientConfig, topic: &str) -> KafkaResult<bool> {
+/// Reads from the start of the topic. Both a record and the end of the partition prove that reading is allowed.
+fn can_read(client: &ClientConfig, topic: &str) -> KafkaResult<bool> {
     let mut config = client.clone();
-    // A group is named by every consumer, and joined by none that chooses its partitions itself.
+    // A consumer needs a `group.id`, but never joins the group when it assigns partitions itself.
     let consumer: BaseConsumer = config.set("group.id", "nobody").set("enable.partition.eof", "true").create()?;
-    // Of a topic that is not to be seen a consumer hears nothing more.
-    let metadata = consumer.fetch_metadata(Some(topic), ANSWER)?;
-    if metadata.topics().iter().any(|topic| topic.error().is_some_and(|code| RDKafkaErrorCode::from(code) == REFUSED)) {
+    // Check the metadata first, because polling reports nothing for a topic that the user may not describe.
+    let metadata = consumer.fetch_metadata(Some(topic), REQUEST_TIMEOUT)?;
+    if metadata
+        .topics()
+        .iter()
+        .any(|topic| topic.error().is_some_and(|code| RDKafkaErrorCode::from(code) == UNAUTHORIZED))
+    {
         return Ok(false);
     }
     let mut partitions = TopicPartitionList::new();
     partitions.add_partition_offset(topic, 0, Offset::Beginning)?;
     consumer.assign(&partitions)?;
     let since = Instant::now();
-    while since.elapsed() < ANSWER {
-        match consumer.poll(ANSWER) {
+    while since.elapsed() < REQUEST_TIMEOUT {
+        match consumer.poll(REQUEST_TIMEOUT) {
             Some(Ok(_) | Err(KafkaError::PartitionEOF(_))) => return Ok(true),
-            Some(Err(error)) if error.rdkafka_error_code() == Some(REFUSED) => {
+            Some(Err(error)) if error.rdkafka_error_code() == Some(UNAUTHORIZED) => {
                 return Ok(false);
             }
             Some(Err(_)) | None => {}

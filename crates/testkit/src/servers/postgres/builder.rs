@@ -1,4 +1,4 @@
-//! What a PostgreSQL server is to be like, and the steps to its first start.
+//! Configures a PostgreSQL server and starts it for the first time.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -11,10 +11,10 @@ use crate::servers::account::Account;
 use crate::servers::daemon::{self, Daemon};
 use crate::servers::install::postgres_programs;
 use crate::servers::process::{Lifetime, Signal, command, run};
-use crate::servers::scratch::{Place, write_file};
+use crate::servers::scratch::{ServerDir, write_file};
 use crate::servers::{Certificates, Error, Need, Result, install, ports};
 
-/// Generous where tests would hit a limit, quick where they would wait.
+/// Default settings, with limits high enough that tests do not hit them.
 const SETTINGS: &[(&str, &str)] = &[
     ("listen_addresses", "127.0.0.1"),
     ("wal_level", "logical"),
@@ -22,18 +22,18 @@ const SETTINGS: &[(&str, &str)] = &[
     ("max_replication_slots", "60"),
     ("max_connections", "200"),
     ("max_prepared_transactions", "20"),
-    // In the data folder: its files go with it, even after a kill.
+    // `mmap` keeps the segments in the data directory, so they are deleted with it even after a kill.
     ("dynamic_shared_memory_type", "mmap"),
     ("log_line_prefix", "%m [%p] %q%a %d "),
     ("log_replication_commands", "on"),
 ];
 
-/// How clients prove who they are.
+/// The client authentication method.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Authentication {
-    /// Everybody is believed.
+    /// Accepts every connection without a password.
     Trust,
-    /// SCRAM-SHA-256 for every connection by TCP; other roles get a password by `ALTER ROLE`.
+    /// Requires SCRAM-SHA-256 for every TCP connection. Use `ALTER ROLE` to give other roles a password.
     Scram {
         /// The superuser's password.
         password: String,
@@ -62,7 +62,7 @@ impl Authentication {
     }
 }
 
-/// A server to be started; see [`Postgres::builder`] for the defaults.
+/// Builds a server. See [`Postgres::builder`] for the defaults.
 #[derive(Clone, Debug)]
 pub struct PostgresBuilder {
     programs: Option<PathBuf>,
@@ -93,57 +93,58 @@ impl Default for PostgresBuilder {
 }
 
 impl PostgresBuilder {
-    /// A line of `postgresql.conf`, such as `("wal_sender_timeout", "2s")`; a later one wins.
+    /// Adds a line to `postgresql.conf`, such as `("wal_sender_timeout", "2s")`. The last value wins.
     #[must_use]
     pub fn setting(mut self, name: &str, value: &str) -> Self {
         self.settings.push((name.to_owned(), value.to_owned()));
         self
     }
 
-    /// A line of `pg_hba.conf` before the usual ones; the first that fits a connection decides.
+    /// Adds a line to `pg_hba.conf` before the default lines. The first matching line applies.
     #[must_use]
     pub fn hba(mut self, line: &str) -> Self {
         self.hba.push(line.to_owned());
         self
     }
 
-    /// How clients prove who they are.
+    /// Sets the client authentication method.
     #[must_use]
     pub fn authentication(mut self, authentication: Authentication) -> Self {
         self.authentication = authentication;
         self
     }
 
-    /// Whether it forces its writes to the disk: needless against the death of processes, needed for honest figures.
+    /// Sets `fsync`. Surviving a process crash does not need it, but realistic benchmarks do.
     #[must_use]
     pub fn fsync(mut self, fsync: bool) -> Self {
         self.fsync = fsync;
         self
     }
 
-    /// Offers TLS, with a certificate for `localhost` and `127.0.0.1` from an authority of its own.
+    /// Enables TLS, with a certificate for `localhost` and `127.0.0.1` from a newly generated CA.
     #[must_use]
     pub fn tls(mut self) -> Self {
         self.tls = true;
         self
     }
 
-    /// The folder of the server's programs, for a version other than the newest one installed.
+    /// Sets the directory of the server binaries, to run a version other than the newest installed one.
     #[must_use]
-    pub fn programs(mut self, folder: &Path) -> Self {
-        self.programs = Some(folder.to_owned());
+    pub fn programs(mut self, dir: &Path) -> Self {
+        self.programs = Some(dir.to_owned());
         self
     }
 
-    /// Begins with a copy of a stopped server's data instead of an empty system.
+    /// Starts from a copy of a stopped server's data directory instead of running `initdb`.
     #[must_use]
     pub fn copy_of(mut self, original: &Postgres) -> Self {
         self.original = Some(original.data().to_owned());
         self
     }
 
-    /// Follows a server, from a copy of its data: that one has to be stopped meanwhile, and keeps log for the standby in a physical slot
-    /// of the name `standby`. `database` is the one that it connects to for what is not in the log.
+    /// Starts as a standby of `primary`, from a copy of its data directory. The primary must be stopped during the
+    /// copy, and must retain WAL in a physical slot named `standby`. `database` is the `dbname` in `primary_conninfo`,
+    /// which the standby uses for state that is not in the WAL.
     #[must_use]
     pub fn standby_of(mut self, primary: &Postgres, database: &str) -> Self {
         self.is_standby = true;
@@ -151,75 +152,78 @@ impl PostgresBuilder {
         self.copy_of(primary).setting("primary_conninfo", &connection).setting("primary_slot_name", "standby")
     }
 
-    /// Keeps server and data, in this folder, beyond the end of this process: whoever starts it so must stop it.
+    /// Stores the data in `dir` and keeps the server running after this process exits. The caller must stop it.
     #[must_use]
-    pub fn kept(mut self, folder: &Path) -> Self {
-        self.kept = Some(folder.to_owned());
+    pub fn kept(mut self, dir: &Path) -> Self {
+        self.kept = Some(dir.to_owned());
         self
     }
 
-    /// Installs PostgreSQL if need be, makes the data, starts the server and waits until it is ready.
+    /// Installs PostgreSQL if needed, creates the data directory, starts the server and waits until it is ready.
     ///
     /// # Errors
     ///
-    /// What [`install`] refuses; [`Error::Ended`] with the server's log when it does not like its settings;
-    /// [`Error::TimedOut`] when it is not ready within a minute.
+    /// Any error from [`install`](crate::servers::install()), [`Error::Ended`] with the log if the server rejects its
+    /// settings, or [`Error::TimedOut`] if it is not ready within a minute.
     pub fn start(self) -> Result<Postgres> {
         install_once()?;
         let account = Account::for_server()?;
-        let place = Place::choose(self.kept.as_deref(), "postgres")?;
-        let folder = place.path();
+        let server_dir = ServerDir::choose(self.kept.as_deref(), "postgres")?;
+        let dir = server_dir.path();
         if let Some(account) = &account {
-            account.give(folder)?;
+            account.make_owner_of(dir)?;
         }
-        let layout = self.layout(folder)?;
-        self.make_data(&layout, folder, account.as_ref())?;
-        let certificates = self.make_certificates(folder, account.as_ref())?;
+        let layout = self.layout(dir)?;
+        self.make_data(&layout, dir, account.as_ref())?;
+        let certificates = self.make_certificates(dir, account.as_ref())?;
         let (daemon, port) =
-            self.first_start(&layout, folder, certificates.as_ref(), account.as_ref(), place.lifetime())?;
+            self.first_start(&layout, dir, certificates.as_ref(), account.as_ref(), server_dir.lifetime())?;
         let endpoint = PostgresEndpoint::new(port, self.authentication.password());
-        Ok(Postgres { endpoint, certificates, layout, account, daemon, place })
+        Ok(Postgres { endpoint, certificates, layout, account, daemon, dir: server_dir })
     }
 
-    fn layout(&self, folder: &Path) -> Result<Layout> {
+    fn layout(&self, dir: &Path) -> Result<Layout> {
         let programs = self.programs.clone().or_else(postgres_programs);
-        let programs =
-            programs.ok_or(Error::Missing { packages: vec!["postgresql"], reason: "they are not there".to_owned() })?;
-        Ok(Layout { programs, data: folder.join("data"), log: folder.join("log") })
+        let programs = programs.ok_or(Error::Missing {
+            packages: vec!["postgresql"],
+            reason: "the server binaries were not found".to_owned(),
+        })?;
+        Ok(Layout { programs, data: dir.join("data"), log: dir.join("log") })
     }
 
-    fn make_data(&self, layout: &Layout, folder: &Path, account: Option<&Account>) -> Result<()> {
+    fn make_data(&self, layout: &Layout, dir: &Path, account: Option<&Account>) -> Result<()> {
         if let Some(original) = &self.original {
             let mut copy = Command::new("cp");
             copy.arg("-a").arg(original).arg(&layout.data);
-            run(copy, "cp -a of a data folder")?;
+            run(copy, "cp -a of a data directory")?;
             if self.is_standby {
                 write_file(&layout.data.join("standby.signal"), "")?;
-                // A base backup leaves the slots out, and one of the same name would not be synchronised.
+                // Omit the slots, as a base backup does. A local slot with the same name would block slot
+                // synchronisation.
                 let mut slots = Command::new("find");
                 slots.arg(layout.data.join("pg_replslot")).args(["-mindepth", "1", "-delete"]);
                 run(slots, "find -delete of the slots")?;
             }
             return Ok(());
         }
-        let mut initdb = command(layout.programs.join("initdb"), Lifetime::WithUs, account);
+        let mut initdb = command(layout.programs.join("initdb"), Lifetime::Dependent, account);
         initdb.args(["--username=postgres", "--encoding=UTF8", "--locale=C.UTF-8", "--no-sync"]).current_dir("/");
         initdb.arg("--auth").arg(self.authentication.method()).arg("--pgdata").arg(&layout.data);
         if let Some(password) = self.authentication.password() {
-            let file = folder.join("password");
+            let file = dir.join("password");
             write_private(&file, password, account)?;
             initdb.arg("--pwfile").arg(&file);
         }
         run(initdb, "initdb").map(drop)
     }
 
-    fn make_certificates(&self, folder: &Path, account: Option<&Account>) -> Result<Option<Certificates>> {
+    fn make_certificates(&self, dir: &Path, account: Option<&Account>) -> Result<Option<Certificates>> {
         if !self.tls {
             return Ok(None);
         }
-        let certificates = Certificates::make(folder)?;
+        let certificates = Certificates::make(dir)?;
         if let Some(account) = account {
-            account.give(&certificates.key)?;
+            account.make_owner_of(&certificates.key)?;
         }
         Ok(Some(certificates))
     }
@@ -227,7 +231,7 @@ impl PostgresBuilder {
     fn first_start(
         &self,
         layout: &Layout,
-        folder: &Path,
+        dir: &Path,
         certificates: Option<&Certificates>,
         account: Option<&Account>,
         lifetime: Lifetime,
@@ -235,19 +239,19 @@ impl PostgresBuilder {
         let conf = layout.data.join("postgresql.conf");
         daemon::first_start(SERVER, "Address already in use", &layout.log, |_| {
             let port = ports::free()?;
-            write_private(&conf, &self.configuration(port, folder, certificates), account)?;
-            write_private(&layout.data.join("pg_hba.conf"), &self.host_based(), account)?;
+            write_private(&conf, &self.configuration(port, dir, certificates), account)?;
+            write_private(&layout.data.join("pg_hba.conf"), &self.pg_hba_conf(), account)?;
             let mut process = spawn(layout, account, lifetime)?;
             let ready = wait_until_ready(layout, &mut process);
             if ready.is_err() {
-                // So that it lets go of its shared memory.
+                // SIGQUIT lets the server release its shared memory.
                 let _ = process.identity().signal(Signal::Quit);
             }
             Ok((process, port, ready))
         })
     }
 
-    fn configuration(&self, port: u16, folder: &Path, certificates: Option<&Certificates>) -> String {
+    fn configuration(&self, port: u16, dir: &Path, certificates: Option<&Certificates>) -> String {
         let mut text = String::new();
         let mut set = |name: &str, value: &str| {
             // Writing to a String cannot fail.
@@ -257,7 +261,7 @@ impl PostgresBuilder {
             set(name, value);
         }
         set("port", &port.to_string());
-        set("unix_socket_directories", &folder.display().to_string());
+        set("unix_socket_directories", &dir.display().to_string());
         set("fsync", if self.fsync { "on" } else { "off" });
         if let Some(certificates) = certificates {
             set("ssl", "on");
@@ -271,20 +275,20 @@ impl PostgresBuilder {
         text
     }
 
-    fn host_based(&self) -> String {
+    fn pg_hba_conf(&self) -> String {
         let method = self.authentication.method();
-        let usual = [
+        let defaults = [
             "local all all trust".to_owned(),
             "local replication all trust".to_owned(),
             format!("host all all 127.0.0.1/32 {method}"),
             format!("host replication all 127.0.0.1/32 {method}"),
         ];
-        let lines: Vec<String> = self.hba.iter().cloned().chain(usual).collect();
+        let lines: Vec<String> = self.hba.iter().cloned().chain(defaults).collect();
         lines.join("\n") + "\n"
     }
 }
 
-/// Looks for PostgreSQL once a process, not once a server.
+/// Checks the PostgreSQL installation once per process instead of once per server.
 fn install_once() -> Result<()> {
     static DONE: std::sync::OnceLock<()> = std::sync::OnceLock::new();
     if DONE.get().is_none() {
@@ -299,7 +303,7 @@ fn write_private(path: &Path, text: &str, account: Option<&Account>) -> Result<(
     let doing = || format!("write {}", path.display());
     fs::write(path, text).map_err(Error::io(doing()))?;
     fs::set_permissions(path, fs::Permissions::from_mode(0o600)).map_err(Error::io(doing()))?;
-    account.map_or(Ok(()), |account| account.give(path))
+    account.map_or(Ok(()), |account| account.make_owner_of(path))
 }
 
 #[cfg(test)]
@@ -307,20 +311,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_setting_of_the_test_comes_last_and_its_quotes_are_doubled() {
+    fn caller_settings_come_last_with_quotes_escaped() {
         let text = Postgres::builder().setting("wal_level", "it's").configuration(1, Path::new("/f"), None);
         let lines: Vec<&str> = text.lines().filter(|line| line.starts_with("wal_level")).collect();
         assert_eq!(lines, ["wal_level = 'logical'", "wal_level = 'it''s'"]);
     }
 
     #[test]
-    fn a_line_of_the_test_comes_before_the_usual_ones() {
-        let text = Postgres::builder().hba("hostnossl all all all reject").host_based();
+    fn caller_hba_lines_come_first() {
+        let text = Postgres::builder().hba("hostnossl all all all reject").pg_hba_conf();
         assert!(text.starts_with("hostnossl all all all reject\nlocal "), "{text}");
     }
 
     #[test]
-    fn a_password_is_not_shown() {
+    fn debug_output_omits_password() {
         let shown =
             format!("{:?}", Postgres::builder().authentication(Authentication::Scram { password: "pearl".to_owned() }));
         assert!(!shown.contains("pearl"), "{shown}");

@@ -1,4 +1,4 @@
-//! How a PostgreSQL server is reached, and a runner of SQL by its own client.
+//! The address of a PostgreSQL server, and helpers that run SQL on it with `psql`.
 
 use std::fmt;
 use std::io::Write as _;
@@ -9,75 +9,73 @@ use crate::servers::install::psql_program;
 use crate::servers::process::check;
 use crate::servers::{Error, Result};
 
-/// A row as text, a cell a string; NULL is empty.
+/// A result row with one string per column. NULL is an empty string.
 pub type Row = Vec<String>;
 
-/// Between the cells of a row; no text that a test writes holds it.
-const CELL_END: char = '\u{1f}';
+/// The field separator for `psql` output. No test data contains it.
+const FIELD_SEPARATOR: char = '\u{1f}';
 
-/// A server's address, and as whom to come.
+/// A server's address and login credentials.
 #[derive(Clone, PartialEq, Eq)]
 pub struct PostgresEndpoint {
     user: String,
     password: Option<String>,
     host: String,
     port: u16,
-    /// With its question mark, or empty.
+    /// The URL's query string including the `?`, or empty.
     parameters: String,
 }
 
 impl PostgresEndpoint {
-    /// A server of ours, for its superuser.
+    /// Creates the superuser's endpoint for a local test server.
     pub(super) fn new(port: u16, password: Option<&str>) -> Self {
         let (user, host) = ("postgres".to_owned(), "127.0.0.1".to_owned());
         Self { user, password: password.map(escape), host, port, parameters: String::new() }
     }
 
-    /// The server that a URL names: `postgres://user[:password]@host:port[/database][?parameters]`. The database in it
-    /// does not matter.
+    /// Parses `postgres://user[:password]@host:port[/database][?parameters]`. The database is ignored.
     ///
     /// # Errors
     ///
-    /// [`Error::Malformed`] for any other form.
+    /// [`Error::Malformed`] if the URL has any other form.
     pub fn at(url: &str) -> Result<Self> {
-        Self::parse(url)
-            .ok_or_else(|| Error::Malformed { what: "the URL of a PostgreSQL server", text: without_password(url) })
+        Self::parse(url).ok_or_else(|| Error::Malformed { what: "the PostgreSQL URL", text: without_password(url) })
     }
 
     fn parse(url: &str) -> Option<Self> {
         let rest = url.strip_prefix("postgres://").or_else(|| url.strip_prefix("postgresql://"))?;
         let (rest, parameters) =
             rest.split_once('?').map_or((rest, String::new()), |(rest, text)| (rest, format!("?{text}")));
-        let (credentials, place) = rest.split_once('@')?;
+        let (credentials, address) = rest.split_once('@')?;
         let (user, password) = credentials
             .split_once(':')
             .map_or((credentials, None), |(user, password)| (user, Some(password.to_owned())));
-        let (place, _database) = place.split_once('/').unwrap_or((place, ""));
-        let (host, port) = place.rsplit_once(':')?;
+        let (address, _database) = address.split_once('/').unwrap_or((address, ""));
+        let (host, port) = address.rsplit_once(':')?;
         let port = port.parse().ok()?;
-        let is_whole = !user.is_empty() && !host.is_empty();
-        is_whole.then(|| Self { user: user.to_owned(), password, host: host.to_owned(), port, parameters })
+        let is_complete = !user.is_empty() && !host.is_empty();
+        is_complete.then(|| Self { user: user.to_owned(), password, host: host.to_owned(), port, parameters })
     }
 
-    /// The name or address of its machine.
+    /// Returns the host name or address.
     #[must_use]
     pub fn host(&self) -> &str {
         &self.host
     }
 
-    /// Its port.
+    /// Returns the port.
     #[must_use]
     pub fn port(&self) -> u16 {
         self.port
     }
 
-    /// The URL of one of its databases.
+    /// Returns the URL of `database`.
     #[must_use]
     pub fn url(&self, database: &str) -> String {
         self.url_as(&self.user, self.password.as_deref(), database)
     }
 
-    /// The URL of one of its databases for another role; a password is given as it is typed.
+    /// Returns the URL of `database` for another role. Pass the password without percent-encoding.
     #[must_use]
     pub fn url_for(&self, role: &str, password: Option<&str>, database: &str) -> String {
         self.url_as(&escape(role), password.map(escape).as_deref(), database)
@@ -89,24 +87,24 @@ impl PostgresEndpoint {
         format!("postgres://{user}{password}@{host}:{port}/{}{parameters}", escape(database))
     }
 
-    /// Runs a script in one session of `psql`, which stops at the first error, and returns the rows of its results,
-    /// one a line: for cells without line breaks.
+    /// Runs a script in one `psql` session, stops at the first error, and returns the rows of all results. Each output
+    /// line is one row, so values must not contain line breaks.
     ///
     /// # Errors
     ///
-    /// [`Error::Command`] with what `psql` wrote when the server cannot be reached or refuses a statement.
+    /// [`Error::Command`] with `psql`'s output if the server is unreachable or a statement fails.
     pub fn psql(&self, database: &str, sql: &str) -> Result<Vec<Row>> {
         let mut psql = Command::new(psql_program());
         psql.args(["--no-psqlrc", "--quiet", "--no-align", "--tuples-only", "--no-password", "--set=ON_ERROR_STOP=1"]);
-        psql.arg(format!("--field-separator={CELL_END}")).args(["--file=-", "--dbname"]).arg(self.url(database));
-        // Nothing of the caller's own servers.
+        psql.arg(format!("--field-separator={FIELD_SEPARATOR}")).args(["--file=-", "--dbname"]).arg(self.url(database));
+        // Ignore the caller's own connection settings.
         for variable in ["PGHOST", "PGPORT", "PGUSER", "PGPASSWORD", "PGDATABASE", "PGSERVICE", "PGOPTIONS"] {
             psql.env_remove(variable);
         }
         psql.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = psql.spawn().map_err(Error::io("run psql"))?;
         if let Some(mut input) = child.stdin.take() {
-            // It may have failed to connect and be gone; its own words, below, are better than ours.
+            // The write fails if `psql` could not connect and has exited. Its own error, checked below, is more useful.
             let _ = input.write_all(sql.as_bytes());
         }
         let output = child.wait_with_output().map_err(Error::io("wait for psql"))?;
@@ -114,38 +112,37 @@ impl PostgresEndpoint {
         Ok(rows
             .lines()
             .filter(|line| !line.is_empty())
-            .map(|line| line.split(CELL_END).map(str::to_owned).collect())
+            .map(|line| line.split(FIELD_SEPARATOR).map(str::to_owned).collect())
             .collect())
     }
 
-    /// The first cell of the first row.
+    /// Runs a query and returns the first column of the first row.
     ///
     /// # Errors
     ///
-    /// As [`PostgresEndpoint::psql`], and [`Error::Malformed`] when there is no row.
+    /// Same as [`PostgresEndpoint::psql`], or [`Error::Malformed`] if there is no row.
     pub fn value(&self, database: &str, sql: &str) -> Result<String> {
         let first = self.psql(database, sql)?.into_iter().flatten().next();
         first.ok_or_else(|| Error::Malformed {
-            what: "the empty result of a query that must have a row",
+            what: "the empty result of a query that must return a row",
             text: sql.to_owned(),
         })
     }
 
-    /// Makes a database that no other test has, with a name that begins with `label` (lower-case letters, digits and
-    /// underscores).
+    /// Creates a database with a unique name that starts with `label`. The label may contain only `a-z`, `0-9` and `_`.
     ///
     /// # Errors
     ///
-    /// As [`PostgresEndpoint::psql`].
+    /// Same as [`PostgresEndpoint::psql`].
     pub fn fresh_database(&self, label: &str) -> Result<Database> {
         self.fresh_database_with(label, "")
     }
 
-    /// As [`PostgresEndpoint::fresh_database`], with these options of CREATE DATABASE.
+    /// Like [`PostgresEndpoint::fresh_database`], with extra `CREATE DATABASE` options.
     ///
     /// # Errors
     ///
-    /// As there.
+    /// Same as [`PostgresEndpoint::psql`].
     pub fn fresh_database_with(&self, label: &str, options: &str) -> Result<Database> {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let name = format!("{label}_{}_{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
@@ -154,7 +151,7 @@ impl PostgresEndpoint {
     }
 }
 
-/// Without the password.
+/// Omits the password.
 impl fmt::Debug for PostgresEndpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("PostgresEndpoint")
@@ -165,8 +162,8 @@ impl fmt::Debug for PostgresEndpoint {
     }
 }
 
-/// A database of one test on a server that others use too. Its name is unique on this server and makes good names for
-/// what is not inside a database: slots above all. Dropped, it takes its slots and itself away.
+/// One test's database on a shared server. Its name is unique on the server, so it also suits cluster-wide objects such
+/// as slots. Dropping this value drops the database and its slots.
 #[derive(Debug)]
 pub struct Database {
     endpoint: PostgresEndpoint,
@@ -174,38 +171,38 @@ pub struct Database {
 }
 
 impl Database {
-    /// Its name.
+    /// Returns the database name.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The server that it is on.
+    /// Returns the server's endpoint.
     #[must_use]
     pub fn endpoint(&self) -> &PostgresEndpoint {
         &self.endpoint
     }
 
-    /// Its URL, for the superuser.
+    /// Returns the superuser's URL for this database.
     #[must_use]
     pub fn url(&self) -> String {
         self.endpoint.url(&self.name)
     }
 
-    /// As [`PostgresEndpoint::psql`].
+    /// Runs a script in this database with [`PostgresEndpoint::psql`].
     ///
     /// # Errors
     ///
-    /// As there.
+    /// Same as [`PostgresEndpoint::psql`].
     pub fn psql(&self, sql: &str) -> Result<Vec<Row>> {
         self.endpoint.psql(&self.name, sql)
     }
 
-    /// As [`PostgresEndpoint::value`].
+    /// Runs a query in this database with [`PostgresEndpoint::value`].
     ///
     /// # Errors
     ///
-    /// As there.
+    /// Same as [`PostgresEndpoint::value`].
     pub fn value(&self, sql: &str) -> Result<String> {
         self.endpoint.value(&self.name, sql)
     }
@@ -213,8 +210,8 @@ impl Database {
 
 impl Drop for Database {
     fn drop(&mut self) {
-        // A slot in use cannot be dropped, and a database with slots cannot either. One statement each: a walsender
-        // takes a moment to go.
+        // An active slot cannot be dropped, and it blocks dropping its database. The steps are separate statements
+        // because a walsender takes a moment to exit.
         let name = &self.name;
         let slots = format!("FROM pg_replication_slots WHERE database = '{name}'");
         let script = format!(
@@ -229,12 +226,12 @@ impl Drop for Database {
              SELECT pg_drop_replication_slot(slot_name) {slots};\n\
              DROP DATABASE {name} WITH (FORCE);"
         );
-        // The server may be stopped, or gone before its databases: then they go with it.
+        // The server may already be stopped or deleted. The database is then removed with the server's data.
         let _ = self.endpoint.psql("postgres", &script);
     }
 }
 
-/// Percent-encodes what has a meaning in a URL.
+/// Percent-encodes every byte that is not unreserved in a URL.
 fn escape(text: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~');
     text.bytes()
@@ -242,9 +239,9 @@ fn escape(text: &str) -> String {
         .collect()
 }
 
-/// For a message.
+/// Strips the credentials from a URL, for use in an error message.
 fn without_password(url: &str) -> String {
-    url.rsplit_once('@').map_or(url, |(_, place)| place).to_owned()
+    url.rsplit_once('@').map_or(url, |(_, address)| address).to_owned()
 }
 
 #[cfg(test)]
@@ -253,35 +250,35 @@ mod tests {
     use crate::servers::shared_postgres;
 
     #[test]
-    fn an_endpoint_comes_back_from_its_own_url() {
+    fn url_round_trips() {
         for url in ["postgres://postgres@127.0.0.1:15000/app", "postgres://a:p%20w@db.test:1/app?sslmode=require"] {
             assert_eq!(PostgresEndpoint::at(url).unwrap().url("app"), url);
         }
     }
 
     #[test]
-    fn what_is_no_url_of_a_server_is_refused_without_its_password() {
+    fn rejects_invalid_url_without_leaking_password() {
         let urls =
             ["", "mysql://a@b:1", "postgres://b:1", "postgres://a@b", "postgres://a:pearl@b:x/c", "postgres://@b:1"];
         for url in urls {
-            let refused = PostgresEndpoint::at(url).unwrap_err().to_string();
-            assert!(!refused.contains("pearl"), "{refused}");
+            let error = PostgresEndpoint::at(url).unwrap_err().to_string();
+            assert!(!error.contains("pearl"), "{error}");
         }
     }
 
     #[test]
-    fn a_script_returns_its_rows_and_stops_at_its_first_error() {
+    fn script_returns_rows_and_stops_at_first_error() {
         let database = shared_postgres().fresh_database("psql").unwrap();
         let rows =
             database.psql("CREATE TABLE t (a int, b text); INSERT INTO t VALUES (1, 'x'), (2, NULL); TABLE t").unwrap();
         assert_eq!(rows, [["1", "x"], ["2", ""]]);
-        let refused = database.psql("SELECT no_such_function(); DROP TABLE t").unwrap_err();
-        assert!(refused.to_string().contains("no_such_function"), "{refused}");
+        let error = database.psql("SELECT no_such_function(); DROP TABLE t").unwrap_err();
+        assert!(error.to_string().contains("no_such_function"), "{error}");
         assert_eq!(database.value("SELECT count(*) FROM t").unwrap(), "2");
     }
 
     #[test]
-    fn a_dropped_database_takes_its_slots_along() {
+    fn dropping_database_drops_its_slots() {
         let server = shared_postgres();
         let database = server.fresh_database("dropped").unwrap();
         let name = database.name().to_owned();
