@@ -36,7 +36,8 @@ pub use debezium::{Connectors, Task};
 pub use debezium::{Debezium, DebeziumBuilder};
 pub use disk::SmallDisk;
 pub use error::Error;
-pub use install::{Need, PROGRAMS_VARIABLE, install, kafka_tool, services_folder};
+pub use install::{Need, PROGRAMS_VARIABLE, kafka_tool};
+pub use jars::services_folder;
 pub use kafka::{Kafka, KafkaBuilder, KafkaEndpoint};
 #[cfg(feature = "clients")]
 pub use kafka::{KafkaUser, Operation, Resource, Right};
@@ -51,3 +52,17 @@ pub use wait::{Patience, wait_until};
 
 /// The result of a server operation.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// Installs any missing dependencies, and reports downloads on stderr.
+///
+/// # Errors
+///
+/// [`Error::Missing`] with the package names if they cannot be installed, or [`Error::Command`] if Maven cannot
+/// download the jars.
+pub fn install(needs: &[Need]) -> Result<()> {
+    install::install_dependencies(needs)?;
+    if needs.contains(&Need::Kafka) {
+        kafka::archive::create_if_missing()?;
+    }
+    Ok(())
+}

@@ -16,28 +16,10 @@ pub use builder::DebeziumBuilder;
 pub use connectors::{Connectors, Task};
 
 use super::daemon::Daemon;
-use super::jars::Jars;
+use super::jars::DEBEZIUM;
 use super::process::{Identity, Lifetime, Process, Signal, command};
 use super::scratch::ServerDir;
 use super::{Result, daemon};
-
-/// Kafka Connect and the connector. slf4j is pinned because the version that the Kafka client selects would log
-/// nothing.
-pub(super) const DEBEZIUM: Jars = Jars {
-    name: "debezium",
-    version: "3.6.1.Final",
-    size: "41 MB",
-    artifacts: &[
-        "org.apache.kafka:connect-runtime:4.3.1",
-        "org.apache.kafka:connect-json:4.3.1",
-        "io.debezium:debezium-api:3.6.1.Final",
-        "io.debezium:debezium-embedded:3.6.1.Final",
-        "io.debezium:debezium-connector-postgres:3.6.1.Final",
-        "org.slf4j:slf4j-api:2.0.17",
-        "org.apache.logging.log4j:log4j-slf4j2-impl:2.25.3",
-        "org.apache.logging.log4j:log4j-core:2.25.3",
-    ],
-};
 
 const SERVER: &str = "Kafka Connect";
 const START_LIMIT: Duration = Duration::from_secs(120);

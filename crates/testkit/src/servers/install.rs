@@ -8,13 +8,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use super::account::is_root;
-use super::debezium::DEBEZIUM;
-use super::kafka::{KAFKA, archive};
+use super::jars::{DEBEZIUM, KAFKA, services_folder};
 use super::process::check;
 use super::scratch::create_dir;
 use super::{Error, Result};
 
-/// A set of dependencies that [`install`] can provide.
+/// A set of dependencies that [`install`](super::install()) can provide.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Need {
     /// Compiling walpost with its Kafka sink: a C and C++ compiler, make, and OpenSSL's headers.
@@ -33,13 +32,8 @@ pub enum Need {
     Valgrind,
 }
 
-/// Installs any missing dependencies, and reports downloads on stderr.
-///
-/// # Errors
-///
-/// [`Error::Missing`] with the package names if they cannot be installed, or [`Error::Command`] if Maven cannot
-/// download the jars.
-pub fn install(needs: &[Need]) -> Result<()> {
+/// Installs any missing packages and jars.
+pub(super) fn install_dependencies(needs: &[Need]) -> Result<()> {
     let lock = lock()?;
     let packages = missing_packages(needs);
     if !packages.is_empty() {
@@ -50,28 +44,15 @@ pub fn install(needs: &[Need]) -> Result<()> {
             jars.fetch()?;
         }
     }
-    if needs.contains(&Need::Kafka) && !kafka_archive().is_file() {
-        eprintln!("starting Kafka once to create its class data sharing archive");
-        archive::make(&kafka_archive())?;
-    }
     drop(lock);
     Ok(())
-}
-
-/// Returns the directory for downloads and running services: `$WALPOST_SERVICES`, or else `.services` in the workspace.
-#[must_use]
-pub fn services_folder() -> PathBuf {
-    let default = || Path::new(env!("CARGO_MANIFEST_DIR")).join("../../.services");
-    let dir = std::env::var_os("WALPOST_SERVICES").map_or_else(default, PathBuf::from);
-    // Resolve `../..` to keep messages readable. This fails if the directory does not exist yet.
-    dir.canonicalize().unwrap_or(dir)
 }
 
 /// Returns a command that runs the Kafka tool with the given main class in a small, fast-starting JVM.
 ///
 /// # Errors
 ///
-/// [`Error::Io`] if the jars have not been downloaded. See [`install`].
+/// [`Error::Io`] if the jars have not been downloaded. See [`install`](super::install()).
 pub fn kafka_tool(class: &str) -> Result<Command> {
     let mut command = Command::new("java");
     command.args(java_arguments(SMALL_JVM, class)?);
@@ -126,7 +107,7 @@ fn installed_programs() -> Option<PathBuf> {
 }
 
 /// Returns the path of the broker's class data sharing archive, which halves its startup time.
-fn kafka_archive() -> PathBuf {
+pub(super) fn kafka_archive() -> PathBuf {
     KAFKA.dir().join("classes.jsa")
 }
 

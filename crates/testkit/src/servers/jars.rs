@@ -4,13 +4,43 @@
 //! each run with the dependencies that they were tested with.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use super::install::services_folder;
 use super::process::tail;
 use super::scratch::{create_dir, write_file};
 use super::{Error, Result};
+
+/// Kafka and its logging backend. Update these versions together.
+pub(super) const KAFKA: Jars = Jars {
+    name: "kafka",
+    version: "4.4.0",
+    size: "54 MB",
+    artifacts: &[
+        "org.apache.kafka:kafka_2.13:4.4.0",
+        "org.apache.kafka:kafka-tools:4.4.0",
+        "org.apache.logging.log4j:log4j-slf4j-impl:2.25.3",
+        "org.apache.logging.log4j:log4j-core:2.25.3",
+    ],
+};
+
+/// Kafka Connect and the connector. slf4j is pinned because the version that the Kafka client selects would log
+/// nothing.
+pub(super) const DEBEZIUM: Jars = Jars {
+    name: "debezium",
+    version: "3.6.1.Final",
+    size: "41 MB",
+    artifacts: &[
+        "org.apache.kafka:connect-runtime:4.3.1",
+        "org.apache.kafka:connect-json:4.3.1",
+        "io.debezium:debezium-api:3.6.1.Final",
+        "io.debezium:debezium-embedded:3.6.1.Final",
+        "io.debezium:debezium-connector-postgres:3.6.1.Final",
+        "org.slf4j:slf4j-api:2.0.17",
+        "org.apache.logging.log4j:log4j-slf4j2-impl:2.25.3",
+        "org.apache.logging.log4j:log4j-core:2.25.3",
+    ],
+};
 
 /// The log4j settings that all Java servers start with, which send the log to stdout.
 pub(super) const LOGGING_TO_CONSOLE: &str = "\
@@ -21,6 +51,15 @@ appender.console.layout.type = PatternLayout
 appender.console.layout.pattern = %d{HH:mm:ss.SSS} %p %c{1}: %m%n
 rootLogger.appenderRef.console.ref = console
 ";
+
+/// Returns the directory for downloads and running services: `$WALPOST_SERVICES`, or else `.services` in the workspace.
+#[must_use]
+pub fn services_folder() -> PathBuf {
+    let default = || Path::new(env!("CARGO_MANIFEST_DIR")).join("../../.services");
+    let dir = std::env::var_os("WALPOST_SERVICES").map_or_else(default, PathBuf::from);
+    // Resolve `../..` to keep messages readable. This fails if the directory does not exist yet.
+    dir.canonicalize().unwrap_or(dir)
+}
 
 /// A Java program and its Maven artifacts, including its logging backend.
 pub(super) struct Jars {

@@ -22,23 +22,9 @@ pub use users::{KafkaUser, Right};
 
 use super::daemon::Daemon;
 use super::install::{SMALL_JVM, java_arguments};
-use super::jars::Jars;
 use super::process::{Identity, Lifetime, Process, Signal, command};
 use super::scratch::ServerDir;
 use super::{Certificates, Result, SmallDisk, daemon};
-
-/// Kafka and its logging backend. Update these versions together.
-pub(super) const KAFKA: Jars = Jars {
-    name: "kafka",
-    version: "4.4.0",
-    size: "54 MB",
-    artifacts: &[
-        "org.apache.kafka:kafka_2.13:4.4.0",
-        "org.apache.kafka:kafka-tools:4.4.0",
-        "org.apache.logging.log4j:log4j-slf4j-impl:2.25.3",
-        "org.apache.logging.log4j:log4j-core:2.25.3",
-    ],
-};
 
 const SERVER: &str = "Kafka";
 const START_LIMIT: Duration = Duration::from_secs(120);

@@ -2,10 +2,11 @@
 
 use super::{Debezium, Layout, SERVER, spawn, wait_until_ready};
 use crate::servers::daemon::{self, Daemon};
+use crate::servers::install::install_dependencies;
 use crate::servers::jars::LOGGING_TO_CONSOLE;
 use crate::servers::process::Lifetime;
 use crate::servers::scratch::{ServerDir, create_dir, write_file};
-use crate::servers::{Need, Result, install, ports};
+use crate::servers::{Need, Result, ports};
 
 /// Default worker properties. A connector sets its own converters where they matter.
 const PROPERTIES: &[(&str, &str)] = &[
@@ -67,7 +68,7 @@ impl DebeziumBuilder {
     /// log if the worker rejects its properties, or [`Error::TimedOut`](crate::servers::Error::TimedOut) if it is not
     /// ready within two minutes.
     pub fn start(self) -> Result<Debezium> {
-        install(&[Need::Debezium])?;
+        install_dependencies(&[Need::Debezium])?;
         let dir = ServerDir::choose(None, "debezium")?;
         let layout = Layout::in_dir(dir.path());
         let layout = Layout { jvm: self.jvm.unwrap_or(layout.jvm), ..layout };

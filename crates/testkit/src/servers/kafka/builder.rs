@@ -4,13 +4,13 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{fmt, fs};
 
-use super::{Kafka, KafkaEndpoint, Layout, SERVER, spawn, wait_until_ready};
+use super::{Kafka, KafkaEndpoint, Layout, SERVER, archive, spawn, wait_until_ready};
 use crate::servers::daemon::{self, Daemon};
-use crate::servers::install::{SMALL_JVM, java_arguments};
+use crate::servers::install::{SMALL_JVM, install_dependencies, java_arguments};
 use crate::servers::jars::LOGGING_TO_CONSOLE;
 use crate::servers::process::{Lifetime, run};
 use crate::servers::scratch::{ServerDir, write_file};
-use crate::servers::{Certificates, Error, Need, Result, SmallDisk, install, ports};
+use crate::servers::{Certificates, Error, Need, Result, SmallDisk, ports};
 
 /// Any 16 bytes in URL-safe base64 are a valid cluster id.
 const CLUSTER_ID: &str = "d2FscG9zdC10ZXN0cyEhIQ";
@@ -138,7 +138,7 @@ impl KafkaBuilder {
     /// Any error from [`install`](crate::servers::install()), [`Error::Ended`] with the log if the broker rejects its
     /// properties, or [`Error::TimedOut`] if it is not ready within two minutes.
     pub fn start(self) -> Result<Kafka> {
-        install(&[Need::Kafka])?;
+        install_kafka()?;
         self.start_installed(&[])
     }
 
@@ -148,7 +148,7 @@ impl KafkaBuilder {
     ///
     /// Same as [`KafkaBuilder::start`].
     pub fn start_on(self, disk: &SmallDisk) -> Result<Kafka> {
-        install(&[Need::Kafka])?;
+        install_kafka()?;
         let dir = ServerDir::choose(self.kept.as_deref(), "kafka")?;
         let layout = Layout::in_dir(dir.path()).with_data_on(disk);
         self.start_at(dir, layout, &[])
@@ -252,6 +252,11 @@ impl KafkaBuilder {
         }
         run(format, "kafka-storage format").map(drop)
     }
+}
+
+fn install_kafka() -> Result<()> {
+    install_dependencies(&[Need::Kafka])?;
+    archive::create_if_missing()
 }
 
 fn keystore(dir: &Path) -> PathBuf {

@@ -9,10 +9,10 @@ use std::process::Command;
 use super::{Layout, Postgres, PostgresEndpoint, SERVER, spawn, wait_until_ready};
 use crate::servers::account::Account;
 use crate::servers::daemon::{self, Daemon};
-use crate::servers::install::postgres_programs;
+use crate::servers::install::{install_dependencies, postgres_programs};
 use crate::servers::process::{Lifetime, Signal, command, run};
 use crate::servers::scratch::{ServerDir, write_file};
-use crate::servers::{Certificates, Error, Need, Result, install, ports};
+use crate::servers::{Certificates, Error, Need, Result, ports};
 
 /// Default settings, with limits high enough that tests do not hit them.
 const SETTINGS: &[(&str, &str)] = &[
@@ -292,7 +292,7 @@ impl PostgresBuilder {
 fn install_once() -> Result<()> {
     static DONE: std::sync::OnceLock<()> = std::sync::OnceLock::new();
     if DONE.get().is_none() {
-        install(&[Need::Postgres])?;
+        install_dependencies(&[Need::Postgres])?;
         DONE.get_or_init(|| ());
     }
     Ok(())
