@@ -1,10 +1,21 @@
-//! The whole session in a simulated world, each run from one seed.
+//! A deterministic simulation of the session and everything around it. One seed determines a whole run.
 //!
-//! A run goes through a few hundred random steps (frames, deliveries, time, and faults of every edge), then the weather
-//! clears, and everything that was promised has to have come true. [`facts`] checks what was delivered, [`watch`] what one
-//! session promises, and [`server`] that no position leaves an undelivered event behind.
+//! A run takes a few hundred random steps: frames arrive, records are delivered, time passes, and any component may
+//! fail. Then the faults stop, and the session must deliver and confirm everything.
 //!
-//! `WALPOST_SEEDS=n` chooses how many runs, `WALPOST_SEED=n` replays one.
+//! | module | role |
+//! |---|---|
+//! | [`world`] | drives the session in at-least-once mode |
+//! | [`exactly_once`] | drives the session in exactly-once mode |
+//! | [`server`] | simulates PostgreSQL, and checks that no confirmed position skips an unsettled event |
+//! | [`broker`] | simulates the sink |
+//! | [`dlq_store`] | simulates the DLQ store and its operator, and checks each dead letter |
+//! | [`oracle`] | checks what consumers read against what was committed |
+//! | [`model`], [`bisection`] | check the invariants of one session |
+//! | [`scenario`] | chooses a run's settings and fault rates, and counts what the run covered |
+//! | [`idle`] | runs a relay for days without outbox events |
+//!
+//! `WALPOST_SEEDS=n` sets the number of runs, and `WALPOST_SEED=n` replays one run.
 
 mod broker;
 mod facts;
@@ -33,11 +44,11 @@ use crate::protocol::lsn::Lsn;
 const STEPS: u64 = 250;
 const SEEDS: u64 = 3000;
 const DAY: Duration = Duration::from_secs(86_400);
-/// How many transactions are committed at each turn by those who never rest.
+/// The number of transactions that a busy writer commits at a time.
 const BUSY_COMMITS: u64 = 4;
-/// How many letters are taken up at once when nothing goes wrong.
+/// The maximum number of marked dead letters that one poll returns after the faults have stopped.
 const MARKED_AT_ONCE: usize = 100;
-/// How much of a failed run is shown.
+/// The number of trace lines to show for a failed run.
 const SHOWN: usize = 60;
 
 impl World {
@@ -47,7 +58,7 @@ impl World {
             self.step();
         }
         self.clear_up();
-        self.until_busily("a key that has events all the time leaves parking", |world| {
+        self.until_busily("busy keys are unparked", |world| {
             world.letters.is_empty() && world.session.parked_keys() == 0
         });
         self.until("everything is delivered and confirmed", |world| {
@@ -58,18 +69,18 @@ impl World {
                 && world.server.confirmed >= end
         });
         self.facts.check_nothing_is_missing();
-        self.until("no key is parked once no letter lies there", |world| {
+        self.until("the session counts no parked key and no dead letter", |world| {
             world.session.parked_keys() == 0 && world.session.open_dead_letters() == 0
         });
 
         self.server.write_others(2 << 20);
-        note!(self, "others wrote to {:X}", self.server.insert);
-        self.until("the slot moves while only others write", |world| world.server.confirmed == world.server.insert);
+        note!(self, "other clients wrote WAL up to {:X}", self.server.insert);
+        self.until("the slot advances without outbox events", |world| world.server.confirmed == world.server.insert);
 
         self.stop();
         let sessions = self.tally.sessions;
         self.until("the session ends", |world| world.tally.sessions > sessions);
-        assert_eq!(Lsn::new(self.server.confirmed), self.store.position, "the last confirmation");
+        assert_eq!(Lsn::new(self.server.confirmed), self.store.position, "the last checkpoint was not confirmed");
         self.tally.repeats = self.facts.repeats;
     }
 
@@ -121,7 +132,7 @@ impl World {
         }
         if self.random.one_in(400) {
             self.is_mended = true;
-            note!(self, "the configuration is mended");
+            note!(self, "the configuration is fixed");
         }
     }
 
@@ -137,7 +148,7 @@ impl World {
         }
     }
 
-    /// So that there is always more for the relay to read; and nothing bad.
+    /// Commits more good rows whenever the relay has caught up, so that it never becomes idle.
     fn write_busily(&mut self) {
         let has_read_all = self.stream.as_ref().is_some_and(|stream| stream.has_read_all(&self.server));
         for _ in 0..if has_read_all { BUSY_COMMITS } else { 0 } {
@@ -160,7 +171,8 @@ impl World {
         self.report_again(session, delivery);
     }
 
-    /// To the next deadline, or not quite, and no further than so. The network is slow, but not so slow that nothing comes all the while.
+    /// Advances the clock to the next deadline or part of the way, but by at most `limit`. Offers the session a frame
+    /// first, because the network may be slow but is not silent for the whole wait.
     fn pass_time(&mut self, most: Duration) {
         self.perform();
         self.receive(1);
@@ -171,7 +183,7 @@ impl World {
         self.perform();
     }
 
-    /// What happens to the relay, its connection and its clock.
+    /// Injects random faults into the relay process, its connection and the clocks.
     fn suffer(&mut self) {
         let Weather { kill, source_lost, mute, server_crash, stop, jump, clock, .. } = self.weather;
         if self.random.one_in(kill) {
@@ -184,7 +196,7 @@ impl World {
             && let Some(stream) = &mut self.stream
         {
             stream.is_mute = true;
-            note!(self, "the server falls silent");
+            note!(self, "the server stops responding");
         }
         if self.random.one_in(server_crash) {
             self.server.crash();
@@ -200,32 +212,32 @@ impl World {
             let is_back = self.server.set_clock(&mut self.random);
             self.tally.clock_back += u64::from(is_back);
             self.tally.clock_forth += u64::from(!is_back);
-            note!(self, "the server's clock was set back: {is_back}");
+            note!(self, "the server's clock changed, backwards: {is_back}");
         }
         self.change_weather();
     }
 
-    /// The relay is not run for a while, as where its machine sleeps.
+    /// Advances the clock without polling the session, as if its host were suspended.
     fn jump(&mut self) {
         let span = self.random.jump();
         self.now = self.now.after(span);
         self.watch.jumped(span, &self.settings);
         self.tally.jumps += 1;
         self.tally.jumps_of_days += u64::from(span >= DAY);
-        note!(self, "time has jumped by {span:?}");
+        note!(self, "suspended for {span:?}");
     }
 
-    /// What is well falls ill, and the other way round.
+    /// Starts or ends an outage of each component at random.
     fn change_weather(&mut self) {
         let Weather { sink_away, lane_hangs, route_closed, store_away, catalogue_away, .. } = self.weather;
         if self.random.one_in(if self.broker.is_away { 15 } else { sink_away }) {
             self.broker.is_away = !self.broker.is_away;
-            note!(self, "the sink is away: {}", self.broker.is_away);
+            note!(self, "the sink is down: {}", self.broker.is_away);
         }
         if self.random.one_in(if self.broker.hanging.is_some() { 25 } else { lane_hangs }) {
             let lane = self.random.index(LANES);
             self.broker.hanging = self.broker.hanging.is_none().then_some(lane);
-            note!(self, "a lane hangs: {:?}", self.broker.hanging);
+            note!(self, "hanging partition: {:?}", self.broker.hanging);
         }
         let topic = self.random.index(self.broker.closed.len());
         if self.random.one_in(if self.broker.closed[topic] { 15 } else { route_closed }) {
@@ -235,21 +247,21 @@ impl World {
         }
         if self.random.one_in(if self.store.is_away { 15 } else { store_away }) {
             self.store.is_away = !self.store.is_away;
-            note!(self, "the store is away: {}", self.store.is_away);
+            note!(self, "the checkpoint store is down: {}", self.store.is_away);
         }
         if self.random.one_in(if self.letters.is_away { 15 } else { self.weather.letters_away }) {
             self.letters.is_away = !self.letters.is_away;
-            note!(self, "the letters are away: {}", self.letters.is_away);
+            note!(self, "the DLQ store is down: {}", self.letters.is_away);
         }
         if self.random.one_in(if self.catalogue.is_away { 15 } else { catalogue_away }) {
             self.catalogue.is_away = !self.catalogue.is_away;
-            note!(self, "the catalogue is away: {}", self.catalogue.is_away);
+            note!(self, "the catalog is down: {}", self.catalogue.is_away);
         }
     }
 
-    /// From here on nothing goes wrong any more. Where rows are set aside, what is bad is mended as far as it can be.
+    /// Stops all faults. If the policy dead-letters bad rows, also fixes every bad row that can be fixed.
     fn clear_up(&mut self) {
-        note!(self, "the weather clears");
+        note!(self, "the faults stop");
         self.weather = Weather { chatty: 4, describe: 1, ..Weather::default() };
         self.broker.faults = Faults::default();
         self.broker.is_away = false;
@@ -265,12 +277,12 @@ impl World {
         }
     }
 
-    /// Lets the world go on until the condition holds.
+    /// Runs the simulation until the condition holds.
     fn until(&mut self, what: &str, condition: impl Fn(&Self) -> bool) {
         self.until_while(what, Duration::MAX, |_| {}, condition);
     }
 
-    /// The same while events are written all the time, and everybody is quick.
+    /// Like [`until`](Self::until), but keeps committing events and advances the clock only in small steps.
     fn until_busily(&mut self, what: &str, condition: impl Fn(&Self) -> bool) {
         self.until_while(what, Duration::from_millis(100), Self::write_busily, condition);
     }
@@ -309,11 +321,11 @@ impl World {
                 self.pass_time(most);
             }
         }
-        panic!("it never comes true that {what}");
+        panic!("gave up waiting until {what}");
     }
 }
 
-/// What a run that broke a promise has to say.
+/// The panic message and the trace of a failed run.
 #[derive(Debug)]
 struct Broken {
     promise: String,
@@ -336,13 +348,13 @@ fn run(seed: u64, journal: Option<Vec<String>>) -> Result<Tally, Broken> {
     }
 }
 
-#[allow(clippy::disallowed_methods, reason = "a developer says on the command line which runs to make")]
+#[allow(clippy::disallowed_methods, reason = "a developer selects the seeds with environment variables")]
 fn number_from_environment(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
 #[test]
-fn every_promise_holds_in_every_run() {
+fn invariants_hold_for_every_seed() {
     let seeds = match number_from_environment("WALPOST_SEED") {
         Some(seed) => seed..seed + 1,
         None => 0..number_from_environment("WALPOST_SEEDS").unwrap_or(SEEDS),
@@ -350,7 +362,7 @@ fn every_promise_holds_in_every_run() {
     let mut total = Tally::default();
     let runs = seeds.end - seeds.start;
     for seed in seeds {
-        // The journal is kept only where it is read: the same seed breaks the same promise again.
+        // Runs are deterministic, so only a failed seed is run again with tracing.
         match run(seed, None).or_else(|_| run(seed, Some(Vec::new()))) {
             Ok(tally) => total.add(tally),
             Err(Broken { promise, journal }) => {
@@ -360,5 +372,5 @@ fn every_promise_holds_in_every_run() {
         }
     }
     println!("{total:?}");
-    assert!(runs < 500 || total.has_seen_all(), "the simulation no longer shows what it is for: {total:?}");
+    assert!(runs < 500 || total.has_seen_all(), "the simulation no longer covers every case: {total:?}");
 }

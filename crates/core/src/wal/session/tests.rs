@@ -1,4 +1,5 @@
-//! What a session promises, one sentence a test. The simulation looks for what nobody thought of; these say what was.
+//! Tests of specific session behaviours, and the driver that they share. The simulation searches for the cases that
+//! these tests miss.
 
 mod again;
 mod delivery;
@@ -35,13 +36,13 @@ const FOREIGN: usize = 2;
 const START: u64 = 0x1000;
 const LETTER: DeadLetterId = DeadLetterId(7);
 
-/// A session, and somebody who does what it asks for.
+/// A session and a manual clock. Its methods pass inputs to the session and poll it.
 struct Desk {
     session: Session,
     now: Moment,
 }
 
-/// What a session asked for, in short.
+/// A summary of an [`Action`] that tests can compare.
 #[derive(Debug, PartialEq, Eq)]
 enum Asked {
     Publish(u64),
@@ -53,7 +54,7 @@ enum Asked {
     Checkpoint(u64),
     Commit(u64),
     Confirm(u64),
-    /// A status update that asks the server for a sign of life.
+    /// A status update that requests a reply from the server.
     AskForLife(u64),
     Notice(Notice),
     End(End),
@@ -68,7 +69,7 @@ impl Desk {
         Self::at(start(), settings)
     }
 
-    /// The relations are told and described already, and so is the first status update told.
+    /// Creates a session that has already received its relations and the description, and sent its first status update.
     fn at(start: Start, settings: Settings) -> Self {
         let now = Moment::since_origin(Duration::from_secs(100));
         let confirmed = start.retraces_from.unwrap_or(start.checkpointed).get();
@@ -78,12 +79,12 @@ impl Desk {
         desk
     }
 
-    /// The session that follows on a lost connection, in the same process.
+    /// Returns the next session of the same process, as after a reconnect.
     fn next(&self, end: &End, timeline: u32) -> Self {
         Self::at(self.start_of_next(end, timeline), self.session.settings.clone())
     }
 
-    /// The same where letters lie.
+    /// Like [`next`](Self::next), but starts with this DLQ inventory.
     fn next_with(&self, end: &End, inventory: Inventory) -> Self {
         Self::at(Start { inventory, ..self.start_of_next(end, 1) }, self.session.settings.clone())
     }
@@ -105,7 +106,7 @@ impl Desk {
         self
     }
 
-    /// The outbox gets this shape, and is described at once.
+    /// Sends a `Relation` message with this shape for the outbox, followed by its description.
     fn tell_shape(&mut self, shape: u8) -> &mut Self {
         self.receive(&relation(OUTBOX, shape)).describe(shape)
     }
@@ -127,14 +128,14 @@ impl Desk {
         self
     }
 
-    /// A row with a payload of so many bytes.
+    /// Sends a row with a payload of `length` bytes.
     fn row_of(&mut self, length: usize) -> &mut Self {
         let payload = Bytes::from(vec![b'x'; length]);
         let new = row(0, "00000000-0000-4000-8000-000000000001", "order", "1", &payload);
         self.receive(&Message::Insert(Insert { relation: TABLES[OUTBOX].0, new }))
     }
 
-    /// A row of this key, or of none.
+    /// Sends a row with this key, or with a NULL key.
     fn row_of_key(&mut self, key: Option<&str>) -> &mut Self {
         let payload = Bytes::from_static(b"x");
         let mut new = row(0, "00000000-0000-4000-8000-000000000001", "order", key.unwrap_or_default(), &payload);
@@ -144,7 +145,7 @@ impl Desk {
         self.receive(&Message::Insert(Insert { relation: TABLES[OUTBOX].0, new }))
     }
 
-    /// A row that routes to no topic, so that no record can be made of it.
+    /// Sends a row that routes to no topic, and so cannot be converted to a record.
     fn bad_row(&mut self, key: &str) -> &mut Self {
         let payload = Bytes::from_static(b"x");
         let mut new = row(0, "00000000-0000-4000-8000-000000000001", "order", key, &payload);
@@ -152,7 +153,7 @@ impl Desk {
         self.receive(&Message::Insert(Insert { relation: TABLES[OUTBOX].0, new }))
     }
 
-    /// A row whose record in the log is there.
+    /// Sends a row at this WAL position.
     fn row_at(&mut self, wal: u64) -> &mut Self {
         let payload = Bytes::from_static(b"x");
         let new = row(0, "00000000-0000-4000-8000-000000000001", "order", "1", &payload);
@@ -170,7 +171,7 @@ impl Desk {
         self.receive(&Message::Commit(Commit { flags: 0, commit_lsn, end_lsn, commit_time: Timestamp::default() }))
     }
 
-    /// A transaction of so many outbox rows whose commit record is 0x30 bytes long.
+    /// Sends a transaction with `count` outbox rows. Its commit record is 0x30 bytes long.
     fn transaction(&mut self, commit_lsn: u64, count: usize) -> &mut Self {
         self.begin(commit_lsn).rows(count).commit(commit_lsn, commit_lsn + 0x30)
     }
@@ -181,12 +182,12 @@ impl Desk {
         self
     }
 
-    /// The next thing that the session asks for.
+    /// Polls the session once.
     fn next_asked(&mut self) -> Option<Asked> {
         Some(match self.session.poll(self.now)? {
             Action::Publish(ticket, _) => Asked::Publish(ticket.0),
             Action::Describe(relation, table) => {
-                // A letter whose row is empty is of no relation.
+                // The tests' dead letters have an empty row, so their OID is 0.
                 assert!([TABLES[OUTBOX].0, 0].contains(&relation), "{relation}");
                 assert_eq!(table, &outboxes()[OUTBOX].table);
                 Asked::Describe(relation)
@@ -204,12 +205,12 @@ impl Desk {
         })
     }
 
-    /// All that it asks for now.
+    /// Polls the session until it has no more actions.
     fn asked(&mut self) -> Vec<Asked> {
         std::iter::from_fn(|| self.next_asked()).collect()
     }
 
-    /// The same but for status updates that tell nothing new.
+    /// Like [`poll_all`](Self::poll_all), but omits plain status updates that confirm `confirmed`.
     fn asked_besides(&mut self, confirmed: u64) -> Vec<Asked> {
         self.asked().into_iter().filter(|asked| *asked != Asked::Confirm(confirmed)).collect()
     }
@@ -217,7 +218,7 @@ impl Desk {
     fn end(&mut self) -> End {
         match self.asked().pop() {
             Some(Asked::End(end)) => end,
-            other => panic!("it has not ended: {other:?}"),
+            other => panic!("the session has not ended: {other:?}"),
         }
     }
 
@@ -262,10 +263,10 @@ impl Desk {
         self
     }
 
-    /// To the deadline that the session names.
+    /// Advances the clock to the session's deadline, and returns the time waited.
     fn wait_for_deadline(&mut self) -> Duration {
         let wait = self.session.deadline(self.now).since(self.now);
-        assert!(wait > Duration::ZERO, "there was nothing to do, and still it would not wait");
+        assert!(wait > Duration::ZERO, "the deadline has passed, so the driver would spin");
         self.now = self.now.after(wait);
         wait
     }
@@ -275,7 +276,7 @@ impl Desk {
     }
 }
 
-/// A letter of the key of the rows lies there.
+/// Returns a start with one open dead letter, which parks the default key of the tests' rows.
 fn start_with_a_letter() -> Start {
     let first = Place {
         commit_lsn: Lsn::new(0x800),
@@ -306,7 +307,7 @@ fn marked(request: Request) -> Vec<Marked> {
     }]
 }
 
-/// Letters that were set aside behind that one.
+/// Returns replay requests for dead letters that are parked behind [`DEAD_LETTER`].
 fn followers(ids: &[i64]) -> Vec<Marked> {
     let follower = |id: &i64| {
         let [Marked { letter, .. }] = <[_; 1]>::try_from(marked(Request::Replay)).unwrap();
@@ -320,7 +321,7 @@ fn row_cause(reason: &str) -> dlq::Cause {
     dlq::Cause::Row(reason.to_owned())
 }
 
-/// Nothing is set aside.
+/// Returns a policy that stops on a bad row instead of dead-lettering it.
 fn stopping() -> Policy {
     Policy { on_bad_row: OnBadRow::Stop, ..Policy::default() }
 }

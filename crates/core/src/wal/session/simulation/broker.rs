@@ -1,7 +1,7 @@
-//! The simulated sink, as bad as its contract in [`crate::port::Sink`] lets it be.
+//! The simulated sink, which behaves as badly as the contract of [`crate::port::Sink`] allows.
 //!
-//! Each lane (a partition of a topic) delivers in order; among lanes there is none. A failure breaks its lane, or all of
-//! them: what was accepted after it comes back, until a reset has given everything back.
+//! Each partition delivers its records in order, but there is no order across partitions. A failure breaks one
+//! partition or all of them. A broken partition fails all later records until the sink is reset.
 
 use std::collections::VecDeque;
 
@@ -15,30 +15,30 @@ use crate::record::Record;
 const PARTITIONS: usize = 2;
 pub(super) const LANES: usize = TOPICS.len() * PARTITIONS;
 
-/// See the module's documentation.
+/// A sink that delivers records at least once.
 #[derive(Debug, Default)]
 pub(super) struct Broker {
     lanes: [Lane; LANES],
-    /// Topics that are missing, or closed to the relay.
+    /// Whether each topic is missing or denied to the relay.
     pub(super) closed: [bool; TOPICS.len()],
     pub(super) is_away: bool,
-    /// A lane whose leader answers nothing, while the others go on.
+    /// A partition whose leader does not respond, while the other partitions keep working.
     pub(super) hanging: Option<usize>,
     pub(super) capacity: usize,
     pub(super) faults: Faults,
     phase: Phase,
 }
 
-/// One in so many times; never for 0.
+/// The rates of the sink's faults. A value of `n` means one time in `n`, and 0 means never.
 #[derive(Debug, Default, Clone, Copy)]
 pub(super) struct Faults {
-    /// A batch fails, the good with the bad.
+    /// A whole batch fails, including its good records.
     pub(super) batch: u64,
-    /// A record is delivered and reported as failed.
+    /// A record is delivered but reported as failed.
     pub(super) lost_acknowledgement: u64,
-    /// A full queue that nobody could foresee.
+    /// The sink reports a full queue although it is below its capacity.
     pub(super) full: u64,
-    /// The process has to end.
+    /// A fatal configuration error, which ends the process.
     pub(super) configuration: u64,
     /// A reset fails.
     pub(super) reset: u64,
@@ -49,7 +49,7 @@ struct Lane {
     queue: VecDeque<(Ticket, Record)>,
     reports: VecDeque<Delivery>,
     is_broken: bool,
-    /// What was given up while it was on the wire: it may yet arrive, in order, or be gone.
+    /// Records that were withdrawn after they had been sent. They may still arrive, in order, or be lost.
     wire: VecDeque<Record>,
 }
 
@@ -57,14 +57,14 @@ struct Lane {
 enum Phase {
     #[default]
     Open,
-    /// A reset is under way.
+    /// A reset is in progress.
     Resetting,
-    /// A reset has failed: it takes another before anything is accepted.
+    /// A reset failed. The sink accepts nothing until another reset succeeds.
     Shut,
 }
 
 impl Broker {
-    /// Every run has faults of its own.
+    /// Creates a sink with a random capacity and random fault rates.
     pub(super) fn new(random: &mut Random) -> Self {
         let mut often = |from: u64| if random.one_in(2) { from * random.between(1, 4) } else { 0 };
         let faults = Faults {
@@ -84,7 +84,7 @@ impl Broker {
         facts: &Facts,
         random: &mut Random,
     ) -> Result<(), Refusal> {
-        assert_eq!(self.phase, Phase::Open, "{ticket:?} was published into a sink that has not been reset");
+        assert_eq!(self.phase, Phase::Open, "{ticket:?} was published before the sink was reset");
         let held: usize = self.lanes.iter().map(|lane| lane.queue.len()).sum();
         if held >= self.capacity || random.one_in(self.faults.full) {
             return Err(Refusal::Full);
@@ -104,7 +104,7 @@ impl Broker {
         Ok(())
     }
 
-    /// Something happens in one of the lanes.
+    /// Delivers or fails the next records of a random partition.
     pub(super) fn work(&mut self, facts: &mut Facts, random: &mut Random) {
         self.let_arrive(random.index(LANES), facts, random);
         let busy: Vec<usize> =
@@ -128,7 +128,7 @@ impl Broker {
         } else if let Some(class) = self.fault_in(lane, batch, facts) {
             self.fail(lane, batch, class, random);
         } else if random.one_in(self.faults.batch) {
-            // A batch that is too large is the fault of no record in it, and no such thing happens to one sent alone.
+            // An oversized batch fails although no record in it is bad. That cannot happen to a single record.
             self.fail(lane, batch, if length > 1 { Class::Row } else { Class::Sink }, random);
         } else if random.one_in(self.faults.lost_acknowledgement) {
             facts.deliver(lane, &self.lanes[lane].queue[0].1);
@@ -140,7 +140,7 @@ impl Broker {
         }
     }
 
-    /// Some reports, in order within a lane and in none among them.
+    /// Takes a few delivery reports. They are in order within a partition, but not across partitions.
     pub(super) fn take_reports(&mut self, random: &mut Random) -> Vec<Delivery> {
         let mut reports = Vec::new();
         for _ in 0..random.between(1, 6) {
@@ -150,7 +150,7 @@ impl Broker {
     }
 
     pub(super) fn begin_reset(&mut self) {
-        assert_ne!(self.phase, Phase::Resetting, "a reset was asked for within another");
+        assert_ne!(self.phase, Phase::Resetting, "a reset was requested during another reset");
         self.phase = Phase::Resetting;
     }
 
@@ -158,9 +158,9 @@ impl Broker {
         self.phase == Phase::Resetting
     }
 
-    /// What was accepted is given up, unless it is just arriving.
+    /// Completes a reset, which may fail. Queued records are either delivered at the last moment or withdrawn.
     pub(super) fn finish_reset(&mut self, facts: &mut Facts, random: &mut Random) -> Result<(), Failure> {
-        // While the broker is away a reset may fail again and again.
+        // A reset is more likely to fail while the broker is down.
         let has_failed = random.one_in(if self.is_away { self.faults.reset.min(2) } else { self.faults.reset });
         let keeps_some = has_failed && random.one_in(2);
         for lane in 0..LANES {
@@ -174,7 +174,7 @@ impl Broker {
         }
         self.phase = if has_failed { Phase::Shut } else { Phase::Open };
         if has_failed {
-            return Err(Failure::new(Class::Sink, "no new producer can be made"));
+            return Err(Failure::new(Class::Sink, "cannot create a producer"));
         }
         for lane in &mut self.lanes {
             lane.is_broken = false;
@@ -182,7 +182,7 @@ impl Broker {
         Ok(())
     }
 
-    /// The process is gone, and with it every report. What was under way arrived, or did not.
+    /// Simulates the death of the process. All reports are lost, and queued records may or may not arrive.
     pub(super) fn kill(&mut self, facts: &mut Facts, random: &mut Random) {
         for lane in 0..LANES {
             self.deliver_prefix(lane, facts, random);
@@ -204,7 +204,7 @@ impl Broker {
         }
     }
 
-    /// Of what is given up, some is on the wire. Nothing is, after a failure.
+    /// Leaves some of the withdrawn records on the wire, unless the partition is broken.
     fn leave_on_the_wire(&mut self, lane: usize, random: &mut Random) {
         let lane = &mut self.lanes[lane];
         if !lane.is_broken && random.one_in(2) {
@@ -213,7 +213,7 @@ impl Broker {
         }
     }
 
-    /// Something that was given up long ago arrives after all.
+    /// Delivers a record that was left on the wire, loses all such records, or does nothing.
     fn let_arrive(&mut self, lane: usize, facts: &mut Facts, random: &mut Random) {
         let Some(record) = self.lanes[lane].wire.front() else { return };
         let event = &facts.events[facts.event_of(record)];
@@ -225,7 +225,8 @@ impl Broker {
         }
     }
 
-    /// Why the broker takes a batch of so many records by no means. It blames the good ones with the bad one, and those in front of it too.
+    /// Returns the failure class if the first `batch` records include one that the broker always rejects. The whole
+    /// batch then fails, including the good records before that one.
     fn fault_in(&self, lane: usize, batch: usize, facts: &Facts) -> Option<Class> {
         self.lanes[lane].queue.iter().take(batch).find_map(|(_, record)| {
             let event = &facts.events[facts.event_of(record)];
@@ -234,7 +235,7 @@ impl Broker {
         })
     }
 
-    /// The first batch fails.
+    /// Fails the first `batch` records of a partition.
     fn fail(&mut self, lane: usize, batch: usize, class: Class, random: &mut Random) {
         self.lanes[lane].give_back(batch, class);
         self.break_lanes(lane, random);
@@ -266,7 +267,7 @@ impl Lane {
     }
 }
 
-/// All events of a key go to one lane.
+/// Returns the partition of a key in a topic.
 fn lane_of(topic: usize, key: Option<&str>) -> usize {
     topic * PARTITIONS + key.map_or(0, |key| usize::from(key.as_bytes()[0])) % PARTITIONS
 }

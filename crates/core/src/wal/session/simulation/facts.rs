@@ -1,6 +1,6 @@
-//! What is true in the simulated world, whoever knows it: which events were committed, and what a consumer has read.
+//! The ground truth of a run: which events were committed, and which records consumers have read.
 //!
-//! Every promise about delivery is checked here, at the moment that it would be broken.
+//! The oracle checks the delivery guarantees on each delivery, so a run fails at the step that violates one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,26 +12,26 @@ use crate::position::{Identity, Timeline};
 use crate::protocol::lsn::Lsn;
 use crate::record::Record;
 
-/// The events in the order of the log, and the lanes (a partition of a topic each) that consumers read.
+/// The committed events in WAL order, and the delivery state of each.
 #[derive(Debug, Default)]
 pub(super) struct Facts {
     pub(super) events: Vec<Event>,
-    /// The last event of each lane that was not there before.
+    /// For each partition, the last event that was delivered for the first time.
     newest: [Option<usize>; LANES],
-    /// Those of each key.
+    /// The events of each key, in WAL order.
     of_key: BTreeMap<Key, Vec<usize>>,
-    /// Letters overtake nobody.
+    /// Whether keys are parked, so that no event may overtake a dead letter of its key.
     pub(super) is_parking: bool,
-    /// Topics that were ever missing, or closed to the relay.
+    /// Whether each topic was ever missing or denied to the relay.
     pub(super) were_closed: [bool; TOPICS.len()],
     pub(super) repeats: u64,
     delivered: u64,
 }
 
-/// Whose order is kept: table, topic, key.
+/// The scope in which events stay in order: table, topic and key.
 type Key = (usize, usize, &'static str);
 
-/// A committed row of an outbox.
+/// A committed outbox row.
 #[derive(Debug)]
 pub(super) struct Event {
     pub(super) identity: Identity,
@@ -39,39 +39,41 @@ pub(super) struct Event {
     pub(super) key: Option<&'static str>,
     pub(super) payload: Bytes,
     pub(super) table: usize,
-    /// No record can be made of it.
+    /// Why the row cannot be converted to a record, if it cannot.
     pub(super) fault: Option<Fault>,
-    /// The broker takes it by no means.
+    /// Whether the broker always rejects the record.
     pub(super) is_bad: bool,
-    /// Or took it by none before somebody mended that.
+    /// Whether the broker rejected the record at first, even if that has since been fixed.
     pub(super) was_bad: bool,
-    /// It lies with the dead letters, or did so.
+    /// Whether the event was ever dead-lettered.
     pub(super) is_set_aside: bool,
-    /// It was to be set aside, and may come after all, behind events of other keys.
+    /// Whether a session ended while dead-lettering the event. It may then be delivered after later events of other
+    /// keys.
     pub(super) is_delayed: bool,
-    /// An operator dropped its letter.
+    /// Whether an operator dropped the event's dead letter.
     pub(super) is_given_up: bool,
-    /// Or will have done so soon: its session goes on as if it were.
+    /// Whether a session received a request to drop the dead letter. The session acts as if it were already dropped.
     pub(super) is_being_given_up: bool,
-    /// A failover lost its transaction: it was never committed for those who look at the new primary.
+    /// Whether a failover lost the event's transaction, so that the new primary does not have it.
     pub(super) is_lost: bool,
-    /// An operator moved the checkpoint back to before it.
+    /// Whether an operator moved the checkpoint back to before the event.
     pub(super) has_come_again: bool,
     first: Option<Record>,
-    /// How many records a consumer had read when it read this one last.
+    /// The sequence number of the event's latest delivery, counted over all records.
     last: u64,
-    /// The relay was killed, an acknowledgement was lost, or a session gave up on its sink: it may come once more.
+    /// Whether one duplicate is allowed, because the relay was killed, an acknowledgement was lost, or a session ended
+    /// with pending rows.
     may_repeat: bool,
-    /// An operator had its letter sent so many times; it may have been delivered before.
+    /// The number of further duplicates that replays of the event's dead letters may cause.
     replays: u32,
 }
 
-/// Why no record can be made of a row.
+/// Why a row cannot be converted to a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fault {
-    /// A column is missing, until the configuration is mended.
+    /// A required column is missing. Fixing the configuration makes the row valid.
     Column,
-    /// It routes to no topic.
+    /// The row routes to no topic.
     Route,
 }
 
@@ -85,7 +87,7 @@ impl Facts {
         number
     }
 
-    /// The event that a record carries.
+    /// Returns the number of the event in a record.
     pub(super) fn event_of(&self, record: &Record) -> usize {
         let value = record.value.as_ref().expect("every event of the simulation has a payload");
         let digits: Vec<u8> =
@@ -95,20 +97,20 @@ impl Facts {
         event
     }
 
-    /// A consumer can read the record from now on.
+    /// Makes a record visible to consumers, and checks its content, its order and whether it may be a duplicate.
     pub(super) fn deliver(&mut self, lane: usize, record: &Record) {
         let number = self.event_of(record);
         self.delivered += 1;
         let event = &mut self.events[number];
         event.last = self.delivered;
-        assert!(!event.is_bad, "the broker took the bad event {number}");
+        assert!(!event.is_bad, "the broker accepted bad event {number}");
         match &event.first {
             None => {
                 event.check_first(number, record);
                 event.first = Some(record.clone());
                 if !event.is_set_aside && !event.is_delayed {
                     let newest = self.newest[lane].replace(number);
-                    assert!(newest < Some(number), "event {number} first came behind {newest:?} on lane {lane}");
+                    assert!(newest < Some(number), "event {number} arrived after {newest:?} on partition {lane}");
                 }
                 if self.is_parking && !event.is_given_up && !event.is_being_given_up {
                     self.check_all_before_it_of_its_key_came(number);
@@ -116,12 +118,12 @@ impl Facts {
             }
             Some(first) => {
                 let may_repeat = event.may_repeat || event.replays > 0;
-                assert!(may_repeat, "event {number} was repeated though it had been acknowledged and nobody crashed");
+                assert!(may_repeat, "event {number} was duplicated without a crash or a lost acknowledgement");
                 let same_timeline = Record {
                     identity: Identity { timeline: first.identity.timeline, ..record.identity },
                     ..record.clone()
                 };
-                assert_eq!(*first, same_timeline, "the repeat of event {number} differs");
+                assert_eq!(*first, same_timeline, "the duplicate of event {number} differs from the original");
                 match event.may_repeat {
                     true => event.may_repeat = false,
                     false => event.replays -= 1,
@@ -131,7 +133,7 @@ impl Facts {
         }
     }
 
-    /// A key's events come in order, also where some of them were set aside: none overtakes a letter.
+    /// Checks that an event overtakes no earlier event of its key, including dead-lettered ones.
     fn check_all_before_it_of_its_key_came(&self, number: usize) {
         let of_key = self.events[number].ordered_by().and_then(|key| self.of_key.get(&key));
         let is_missing = |other: &&usize| {
@@ -139,10 +141,10 @@ impl Facts {
             event.first.is_none() && !event.is_given_up && !event.is_being_given_up && !event.is_lost
         };
         let overtaken = of_key.into_iter().flatten().take_while(|other| **other < number).find(is_missing);
-        assert_eq!(overtaken, None, "event {number} overtook one of its key");
+        assert_eq!(overtaken, None, "event {number} overtook an earlier event of its key");
     }
 
-    /// A record that its sender has given up is there all the same.
+    /// Delivers a record that the relay has already withdrawn.
     pub(super) fn deliver_late(&mut self, lane: usize, record: &Record) {
         let event = self.event_of(record);
         let may_repeat = self.events[event].may_repeat;
@@ -150,14 +152,14 @@ impl Facts {
         let is_first = !self.is_delivered(event);
         let last = self.events[event].last;
         self.deliver(lane, record);
-        // It says nothing about what the relay does now.
+        // A late duplicate is outside the relay's control, so it does not count for the order of deliveries.
         if !is_first {
             self.events[event].last = last;
         }
         self.events[event].may_repeat = may_repeat || is_first;
     }
 
-    /// A consumer has it, or it lies with the dead letters.
+    /// Returns whether an event was delivered or dead-lettered.
     pub(super) fn is_accounted_for(&self, event: usize) -> bool {
         self.is_delivered(event) || self.events[event].is_set_aside
     }
@@ -166,12 +168,12 @@ impl Facts {
         self.events[event].first.is_some()
     }
 
-    /// It was delivered, and nobody may ever know.
+    /// Allows one duplicate of an event whose acknowledgement may never reach the relay.
     pub(super) fn allow_repeat(&mut self, event: usize) {
         self.events[event].may_repeat = true;
     }
 
-    /// Its session ended before it was set aside.
+    /// Notes that a session ended before the row's dead letter was acknowledged.
     pub(super) fn delay(&mut self, identity: Identity) {
         let place = (identity.commit_lsn, identity.ordinal);
         for event in self.events.iter_mut().filter(|event| event.place() == place) {
@@ -179,12 +181,12 @@ impl Facts {
         }
     }
 
-    /// Its letter goes again.
+    /// Allows one more duplicate of an event, because its dead letter is replayed.
     pub(super) fn replay(&mut self, event: usize) {
         self.events[event].replays += 1;
     }
 
-    /// All that was delivered of these transactions, and of what comes after them, may come again.
+    /// Allows one duplicate of every event at or after this position.
     pub(super) fn allow_repeats_from(&mut self, commit_lsn: Lsn, ordinal: u64) {
         for event in &mut self.events {
             let is_before = (event.identity.commit_lsn, event.identity.ordinal) < (commit_lsn, ordinal);
@@ -194,7 +196,7 @@ impl Facts {
         }
     }
 
-    /// The same process goes on, and knows that these have arrived or lie there.
+    /// Forbids duplicates of these events, because the process keeps running and knows that they are settled.
     pub(super) fn forbid_repeats_of(&mut self, settled: &[Identity]) {
         let settled: BTreeSet<_> = settled.iter().map(|identity| (identity.commit_lsn, identity.ordinal)).collect();
         for event in &mut self.events {
@@ -202,20 +204,22 @@ impl Facts {
         }
     }
 
-    /// The relay takes up the log from here on again, whatever came of it before: once more for each time that this is done, and once for each of its
-    /// letters that lie there. On another timeline none of them is known for the same row's.
+    /// Notes that the relay reads the WAL again from `position`. Each later event may be duplicated once for the
+    /// rewind, and once for each of its open dead letters. An event can have several, because a row has a different
+    /// identity on each timeline.
     pub(super) fn come_again_from(&mut self, position: Lsn, letters_of: impl Fn(usize) -> u32) {
         self.allow_repeats_from(position, 0);
         let come_again = self.events.iter_mut().enumerate().filter(|(_, event)| event.identity.commit_lsn >= position);
         for (number, event) in come_again {
             event.has_come_again = true;
-            // One that is lost does not, and of its letters the first is no repeat.
+            // The replay of a lost event gets no allowance. For an undelivered event, the first delivery is not a
+            // duplicate.
             let letters = if event.is_lost { 0 } else { letters_of(number) };
             event.replays = letters.saturating_sub(u32::from(event.first.is_none()));
         }
     }
 
-    /// A failover lost every transaction that is not complete at this position.
+    /// Notes that a failover lost every transaction that commits at or after `switch`.
     pub(super) fn lose_from(&mut self, switch: Lsn) {
         for event in &mut self.events {
             event.is_lost |= event.identity.commit_lsn >= switch;
@@ -230,8 +234,11 @@ impl Facts {
         self.check_what_is_read_last();
     }
 
-    /// Whoever keeps the last record of a key keeps the newest: what comes again comes before what follows it, or that comes again too. A letter may be
-    /// sent by a session before the log has come to its place again, so that what is before it there is read behind it.
+    /// Checks that a consumer that keeps the last record of each key ends up with the newest event. If an event is
+    /// duplicated after later events of its key, those must be duplicated too.
+    ///
+    /// Dead-lettered events are exempt. A session may replay one before it has read the WAL up to that row again, so
+    /// earlier rows can arrive after it.
     fn check_what_is_read_last(&self) {
         let is_of_the_log = |number: &&usize| {
             let event = &self.events[**number];
@@ -240,7 +247,7 @@ impl Facts {
         for of_key in self.of_key.values().filter(|_| self.is_parking) {
             let read: Vec<usize> = of_key.iter().filter(is_of_the_log).copied().collect();
             let behind = read.windows(2).find(|pair| self.events[pair[0]].last > self.events[pair[1]].last);
-            assert_eq!(behind, None, "the first was read again behind the second, which is of its key and later");
+            assert_eq!(behind, None, "an event was last delivered after a later event of its key");
         }
     }
 }
@@ -275,7 +282,7 @@ impl Event {
         }
     }
 
-    /// A row without a route has an order of its own.
+    /// Returns the scope in which the event stays in order. Rows without a key or a route have none here.
     fn ordered_by(&self) -> Option<Key> {
         let key = self.key.filter(|_| self.fault != Some(Fault::Route))?;
         Some((self.table, self.topic, key))
@@ -285,15 +292,16 @@ impl Event {
         (self.identity.commit_lsn, self.identity.ordinal)
     }
 
-    /// The text that routes it.
+    /// Returns the value of the routing column.
     pub(super) fn route(&self) -> Option<&'static str> {
         (self.fault != Some(Fault::Route)).then_some(TOPICS[self.topic])
     }
 
-    /// The timeline is the one that the session's server is on, which may be a later one than that of the commit.
+    /// Checks the first record of an event. The record has the timeline of the session's server, which may be later
+    /// than the timeline of the commit.
     fn check_first(&self, number: usize, record: &Record) {
         let Identity { timeline: Timeline(timeline), commit_lsn, ordinal } = record.identity;
-        assert!(!self.is_lost || self.is_set_aside, "event {number} is delivered from a history that is gone");
+        assert!(!self.is_lost || self.is_set_aside, "event {number} was delivered after a failover lost it");
         assert!(timeline >= self.identity.timeline.0, "event {number} has an older timeline than its commit");
         assert_eq!(
             (commit_lsn, ordinal),

@@ -1,10 +1,12 @@
-//! The same for a sink that commits records, letters and position as one: a reader of committed records sees each event exactly once and in the
-//! order of the log, or exactly once as a letter that lies there, whatever happens to the relay, its source, its broker, and to the answers
-//! of commits. A letter that is sent is an event exactly once, behind all of its key that came before.
+//! Simulates exactly-once mode, in which the sink commits records, dead letters and the checkpoint in one transaction.
 //!
-//! The [`broker`] here keeps a group to itself until it is committed, may apply a commit and say that it failed, and fails innocents together
-//! with a bad row. What a session leaves uncommitted is gone: whoever comes next fences it. The store of the letters may tell of marks as they
-//! were a while ago.
+//! A `read_committed` consumer must see each event exactly once: either as a record, in WAL order, or as an open dead
+//! letter. This must hold whatever happens to the relay, the source, the broker and the responses to commits. A
+//! replayed dead letter is delivered exactly once, after all earlier events of its key.
+//!
+//! The [`broker`] hides a transaction until it commits, may apply a commit but report a failure, and fails good records
+//! together with a bad one. Each session fences the previous one, which discards any uncommitted data. The DLQ store
+//! may return stale marks.
 
 mod blame;
 mod broker;
@@ -37,9 +39,10 @@ use crate::wal::session::{
 
 const STEPS: u64 = 250;
 const SEEDS: u64 = 2000;
-/// One lane for all: the order of the log is kept among all events.
+/// All events go to one partition, so the oracle checks WAL order across all of them.
 const LANE: usize = 0;
 
+/// Counts the cases that a run covered.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 struct Tally {
     commits: u64,
@@ -55,23 +58,23 @@ struct Tally {
     replayed: u64,
     returned: u64,
     dropped: u64,
-    /// Commits of letters alone.
+    /// Commits that did not advance the checkpoint, and so contained only DLQ changes.
     letter_commits: u64,
-    /// Groups that were given up because they were held up.
+    /// Kafka transactions that were aborted because a row was held.
     held_groups: u64,
-    /// Rows that were held while no group was open.
+    /// Times that a row was held while no Kafka transaction was open.
     held_between: u64,
-    /// Letters that were offered again after they had ended.
+    /// Marks that the store returned for dead letters that were already sent or dropped.
     stale_marks: u64,
     promotions: u64,
-    /// How often the checkpoint was moved back by hand.
+    /// Times that an operator moved the checkpoint back.
     moved_back: u64,
-    /// Rows that were set aside and whose letter was there already.
+    /// Dead-lettered rows that the store already had.
     known_letters: u64,
-    /// Jumps of the relay's clock, and those of a day and more.
+    /// Suspensions of the relay. The next field counts those that lasted at least a day.
     jumps: u64,
     jumps_of_days: u64,
-    /// Times that the server's clock was set forwards and back.
+    /// Times that the server's clock was set forward. The next field counts the times that it was set back.
     clock_forth: u64,
     clock_back: u64,
 }
@@ -128,37 +131,38 @@ struct World {
     session: Session,
     stream: Option<Stream>,
     asked: Option<u32>,
-    /// Where the last committed checkpoint stands.
+    /// The position of the last committed checkpoint.
     stored: Lsn,
-    /// Where the furthest one stood.
+    /// The highest position that any checkpoint has had.
     reached: Lsn,
     committing: Option<Progress>,
-    /// The transactions of the source of which a row is in the open group. A letter that goes again is of none, though one may come again with it.
+    /// The source transactions that have a row in the open Kafka transaction. Replays do not count, even if their
+    /// source transaction is being read again.
     begun: BTreeSet<Lsn>,
     letters: LetterStore,
-    /// The same as it was a while ago.
+    /// An older copy of the DLQ store, from which marks are read.
     behind: LetterStore,
-    /// The configuration fits the rows of every table, from the next session on.
+    /// Whether the configuration accepts rows that lack a column. Takes effect with the next session.
     is_mended: bool,
     lessons: Bisection,
-    /// What failed since the process began.
+    /// The delivery failures since the process started.
     blame: Blame,
     next_ticket: Ticket,
-    /// When the session was told to stop.
+    /// When the session was asked to stop.
     stopped_at: Option<Moment>,
-    /// Time has jumped in this session.
+    /// Whether the relay was suspended during this session.
     has_jumped: bool,
-    /// It did so past the silence timeout: the slot may be another's.
+    /// Whether a suspension reached the silence timeout, so that another instance may have taken over the slot.
     has_overslept: bool,
-    /// Once in how many frames the server says by itself that it lives; never for 0.
+    /// The server sends an unrequested keepalive once in this many frames, or never if 0.
     chatty: u64,
-    /// The session was told that the broker takes nothing more into this group.
+    /// Whether the session has learned that the open Kafka transaction failed.
     is_lost: bool,
-    /// Since when a group has been held up in the midst of a transaction.
+    /// When delivery became blocked in the middle of a source transaction.
     held_since: Option<Moment>,
     sessions: u64,
     tally: Tally,
-    /// What happened, kept only for a run that is known to fail.
+    /// The steps of the run. Recorded only when a failed seed is run again.
     journal: Option<Vec<String>>,
 }
 
@@ -176,7 +180,7 @@ impl World {
         Self::of(random, settings, trouble, journal)
     }
 
-    /// One in which something goes wrong once in so many steps; never for 0.
+    /// Creates a world that injects a fault once in `fault_rate` steps, or never if 0.
     fn of(mut random: Random, settings: Settings, trouble: u64, journal: Option<Vec<String>>) -> Self {
         let server = Server::new(&mut random);
         let now = Moment::since_origin(Duration::from_secs(1));
@@ -224,7 +228,7 @@ impl World {
             self.step();
         }
         self.clear_up();
-        self.until_while("a key that has events all the time leaves parking", Self::write_busily, |world| {
+        self.until_while("busy keys are unparked", Self::write_busily, |world| {
             world.letters.is_empty() && world.session.parked_keys() == 0
         });
         self.until("everything is committed and confirmed", |world| {
@@ -233,7 +237,7 @@ impl World {
         });
         self.facts.check_nothing_is_missing();
         self.server.write_others(2 << 20);
-        self.until("the slot moves while only others write", |world| world.server.confirmed == world.server.insert);
+        self.until("the slot advances without outbox events", |world| world.server.confirmed == world.server.insert);
         self.stop();
         let sessions = self.sessions;
         self.until("the session ends", |world| world.sessions > sessions);
@@ -279,7 +283,7 @@ impl World {
         }
     }
 
-    /// So that there is always more for the relay to read; and nothing bad.
+    /// Commits more good rows whenever the relay has caught up, so that it never becomes idle.
     fn write_busily(&mut self) {
         let has_read_all = self.stream.as_ref().is_some_and(|stream| stream.has_read_all(&self.server));
         for _ in 0..if has_read_all { BUSY_COMMITS } else { 0 } {
@@ -317,7 +321,7 @@ impl World {
         }
     }
 
-    /// The relay is not run for a while, as where its machine sleeps.
+    /// Advances the clock without polling the session, as if its host were suspended.
     fn jump(&mut self) {
         let span = self.random.jump();
         self.now = self.now.after(span);
@@ -325,24 +329,24 @@ impl World {
         self.has_overslept |= span >= self.settings.silence_timeout;
         self.tally.jumps += 1;
         self.tally.jumps_of_days += u64::from(span >= DAY);
-        note!(self, "time has jumped by {span:?}");
+        note!(self, "suspended for {span:?}");
     }
 
     fn set_clock(&mut self) {
         let is_back = self.server.set_clock(&mut self.random);
         self.tally.clock_back += u64::from(is_back);
         self.tally.clock_forth += u64::from(!is_back);
-        note!(self, "the server's clock was set back: {is_back}");
+        note!(self, "the server's clock changed, backwards: {is_back}");
     }
 
-    /// An operator takes the slot's position for the checkpoint, and so has events come again.
+    /// Simulates an operator who resets the checkpoint to the slot's position, so that events are read again.
     fn move_back(&mut self) {
         if let Some(progress) = self.committing.take() {
-            note!(self, "commit {} has never arrived", progress.position);
+            note!(self, "commit {} never reached the broker", progress.position);
         }
         self.server.fall_behind(&mut self.random);
         let position = Lsn::new(self.server.confirmed);
-        note!(self, "moved back from {} to {position}", self.stored);
+        note!(self, "checkpoint moved back from {} to {position}", self.stored);
         self.tally.moved_back += u64::from(position < self.stored);
         self.stored = position;
         self.facts.come_again_from(position, |event| self.letters.open_of(event));
@@ -359,11 +363,12 @@ impl World {
         }
     }
 
-    /// A standby takes over that has all that is committed here, and maybe nothing else. At the same place there may be another row.
+    /// Fails over to a standby that has all checkpointed transactions, but may lack later ones. The new primary can
+    /// write different rows at the same LSNs.
     fn promote(&mut self) {
         if self.committing.is_none() {
             self.tally.promotions += 1;
-            // Nobody hears what this session learned.
+            // The session is replaced without ending, so what it learned about suspects is lost.
             self.blame = Blame::default();
             self.server.promote(self.reached, &mut self.facts, &mut self.random);
             note!(self, "promoted: timeline {}", self.server.timeline);
@@ -371,7 +376,8 @@ impl World {
         }
     }
 
-    /// The next session: what the last one left is fenced, and the checkpoint says what came of its commit.
+    /// Starts the next session, which fences the previous one. A commit in progress may or may not be applied, and the
+    /// checkpoint shows which.
     fn begin(&mut self) {
         if let Some(progress) = self.committing.take()
             && self.random.one_in(2)
@@ -408,7 +414,7 @@ impl World {
         for _ in 0..10_000 {
             match self.session.poll(self.now) {
                 None => {
-                    assert!(self.session.deadline(self.now) > self.now, "it would be polled for ever");
+                    assert!(self.session.deadline(self.now) > self.now, "the deadline has passed, so the driver would spin");
                     return self.check_hold();
                 }
                 Some(Action::Notice(Notice::GroupOld(age, timeout))) => {
@@ -417,11 +423,11 @@ impl World {
                 }
                 Some(Action::Notice(_)) => {}
                 Some(Action::Publish(ticket, record)) => {
-                    assert!(self.committing.is_none(), "a record was handed over while a commit was under way");
-                    assert!(!self.is_lost, "a record was handed over into a group that is lost");
-                    assert!(!self.has_overslept, "a record was handed over though the slot may have become another's");
+                    assert!(self.committing.is_none(), "a record was published during a commit");
+                    assert!(!self.is_lost, "a record was published into a failed transaction");
+                    assert!(!self.has_overslept, "a record was published after a long suspension");
                     let is_whole = self.stream.is_some() || self.stopped_at.is_some();
-                    assert!(is_whole, "a record was handed over though the end of its transaction may never come");
+                    assert!(is_whole, "a record was published after the source was lost");
                     let outcome = self.broker.publish(ticket, record, &self.facts, &mut self.random);
                     note!(self, "publish {ticket:?}: {outcome:?}");
                     let begun = record.identity.commit_lsn;
@@ -433,11 +439,11 @@ impl World {
                 }
                 Some(Action::Describe(relation, _)) => self.asked = Some(relation),
                 Some(Action::SetAside(ticket, letter)) => {
-                    assert!(self.committing.is_none(), "a row was set aside while a commit was under way");
-                    assert!(!self.is_lost, "a row was set aside into a group that is lost");
+                    assert!(self.committing.is_none(), "a row was dead-lettered during a commit");
+                    assert!(!self.is_lost, "a row was dead-lettered in a failed transaction");
                     let is_whole = self.stream.is_some() || self.stopped_at.is_some();
-                    assert!(is_whole, "a row was set aside though the end of its transaction may never come");
-                    note!(self, "set aside {ticket:?}, event {}: {:?}", event_of(&letter), letter.cause);
+                    assert!(is_whole, "a row was dead-lettered after the source was lost");
+                    note!(self, "dead-letter {ticket:?}, event {}: {:?}", event_of(&letter), letter.cause);
                     let is_new = !self.letters.has(letter.identity);
                     self.tally.known_letters += u64::from(!is_new);
                     let begun = letter.identity.commit_lsn;
@@ -450,26 +456,26 @@ impl World {
                     }
                 }
                 Some(Action::Conclude(letter, conclusion)) => {
-                    assert!(self.committing.is_none(), "a letter ended while a commit was under way");
-                    assert!(!self.is_lost, "a letter ended in a group that is lost");
+                    assert!(self.committing.is_none(), "a dead letter was concluded during a commit");
+                    assert!(!self.is_lost, "a dead letter was concluded in a failed transaction");
                     note!(self, "conclude {letter:?}: {conclusion:?}");
                     match self.broker.conclude(letter, conclusion, &mut self.random) {
                         Ok(()) => self.session.concluded(letter),
                         Err(refusal) => self.refuse_letter(refusal),
                     }
                 }
-                Some(Action::TakeInventory) => panic!("what lies there is known exactly"),
-                Some(Action::ResetSink) => panic!("a reset gives the group up, and is for the next session"),
-                Some(Action::Checkpoint(_)) => panic!("a checkpoint outside of a commit"),
+                Some(Action::TakeInventory) => panic!("exactly-once mode needs no inventory"),
+                Some(Action::ResetSink) => panic!("the sink must be reset only between sessions"),
+                Some(Action::Checkpoint(_)) => panic!("a checkpoint was written outside a commit"),
                 Some(Action::Commit(progress)) => self.commit(progress),
                 Some(Action::Confirm(status)) => {
-                    assert!(status.confirmed <= self.stored, "the server was told more than is committed");
+                    assert!(status.confirmed <= self.stored, "an uncommitted position was confirmed");
                     self.server.confirm(status, self.stream.as_mut(), &self.facts, &mut self.random);
                 }
                 Some(Action::End(end)) => return self.on_end(&end),
             }
         }
-        panic!("the session asks for more and more at one moment");
+        panic!("the session never stops returning actions");
     }
 
     fn refuse_letter(&mut self, refusal: Refusal) {
@@ -479,10 +485,10 @@ impl World {
 
     fn commit(&mut self, progress: Progress) {
         let Broker { out, reports, group, is_broken, .. } = &self.broker;
-        assert!(out.is_empty() && reports.is_empty(), "a commit of what is not acknowledged");
-        assert!(!is_broken, "a commit of what failed");
-        assert!(self.committing.is_none(), "a commit within another");
-        assert!(progress.position > self.stored || group.len() > 0, "a commit of no progress");
+        assert!(out.is_empty() && reports.is_empty(), "a commit includes unacknowledged records");
+        assert!(!is_broken, "a failed transaction was committed");
+        assert!(self.committing.is_none(), "a commit started during another commit");
+        assert!(progress.position > self.stored || group.len() > 0, "a commit is empty and makes no progress");
         note!(self, "commit {} with {} records", progress.position, group.len());
         self.tally.commits += 1;
         self.tally.idle_commits += u64::from(group.len() == 0);
@@ -491,17 +497,17 @@ impl World {
         self.committing = Some(progress);
     }
 
-    /// All of it becomes visible at once. What is given up stands in nobody's way.
+    /// Makes the whole transaction visible. Drops are applied first, because a dropped event no longer blocks its key.
     fn apply(&mut self, progress: Progress) {
         let Group { records, letters, ends, known: _ } = std::mem::take(&mut self.broker.group);
         let (dropped, others): (Vec<_>, Vec<_>) = ends.into_iter().partition(|(_, end)| *end == Conclusion::Dropped);
         self.conclude(dropped);
         for record in records {
-            // It breaks off where an event is there already, or comes before one that is.
+            // This panics on a duplicate or an out-of-order event.
             self.facts.deliver(LANE, &record);
         }
         for letter in letters {
-            assert!(self.letters.set_aside(letter, &mut self.facts), "a row was set aside twice");
+            assert!(self.letters.set_aside(letter, &mut self.facts), "a row was dead-lettered twice");
         }
         self.conclude(others);
         self.letters.check_exactly_once(&self.facts);
@@ -513,7 +519,7 @@ impl World {
 
     fn conclude(&mut self, ends: Vec<(DeadLetterId, Conclusion)>) {
         for (id, conclusion) in ends {
-            assert!(self.letters.is_open(id), "{id:?} ended twice");
+            assert!(self.letters.is_open(id), "{id:?} was concluded twice");
             self.letters.conclude(id, &conclusion, &mut self.facts);
             if let Conclusion::Returned(_) = conclusion {
                 self.blame.returned(id);
@@ -528,7 +534,7 @@ impl World {
             self.apply(progress);
             self.tally.unknown += u64::from(has_failed);
         }
-        note!(self, "commit {} has failed: {has_failed}", progress.position);
+        note!(self, "commit {} failed: {has_failed}", progress.position);
         let failure = Failure::new(Class::Sink, "no answer");
         self.session.committed(if has_failed { Err(failure) } else { Ok(()) }, self.now);
         if !has_failed {
@@ -537,11 +543,11 @@ impl World {
         }
     }
 
-    /// What the session knows of the letters is exact: what lies there, and what is on its way.
+    /// Checks that the session's DLQ counts equal the stored dead letters plus those that it has yet to write.
     fn check_counts(&self) {
         let inventory = self.letters.inventory();
         let on_their_way = self.session.dispatcher.ledger.dead_lettering().count();
-        assert_eq!(self.session.open_dead_letters(), inventory.letters + on_their_way as u64, "letters");
+        assert_eq!(self.session.open_dead_letters(), inventory.letters + on_their_way as u64, "open dead letters");
         if on_their_way == 0 {
             assert_eq!(self.session.parked_keys(), inventory.parked.len(), "parked keys");
             let [_, roots, parked_bytes] = self.session.dispatcher.dlq.totals();
@@ -549,7 +555,8 @@ impl World {
         }
     }
 
-    /// What is held up keeps no transaction open: between two of the source it is committed at once, and within one it is given up after a grace.
+    /// Checks that blocked delivery keeps no Kafka transaction open. The session must commit immediately if it is
+    /// between source transactions, and abort after a grace period if it is inside one.
     fn check_hold(&mut self) {
         let dispatcher = &self.session.dispatcher;
         let is_held_up = dispatcher.blocker().is_some() && self.broker.is_open() && self.committing.is_none();
@@ -562,23 +569,23 @@ impl World {
             let since = *self.held_since.get_or_insert(self.now);
             let timeout = self.settings.grouping.as_ref().unwrap().timeout;
             let grace = Duration::from_secs(5).min(timeout / 4);
-            assert!(self.now.since(since) < grace, "a transaction is held open");
+            assert!(self.now.since(since) < grace, "a blocked transaction outlasted the grace period");
         } else {
             let waits_for_room =
                 dispatcher.dlq.has_unsaved_conclusions() || dispatcher.ledger.dead_lettering().next().is_some();
             let is_moving =
                 !out.is_empty() || !reports.is_empty() || dispatcher.ledger.has_waiting_replays() || waits_for_room;
-            assert!(is_moving, "a transaction is held open while nothing of the one that is held is in it");
+            assert!(is_moving, "the transaction stays open although it has no row of the blocked source transaction");
             self.held_since = None;
         }
     }
 
-    /// The driver looks for letters that are marked, in a store that may be behind.
+    /// Polls the DLQ store for marks, which may be stale.
     fn look_for_marked(&mut self, limit: usize) {
         if !self.session.wants_marked() {
             return;
         }
-        // Readers of committed records see nothing behind the first that an open transaction has written there.
+        // A `read_committed` consumer sees nothing after an open transaction's first write to the DLQ topic.
         let Group { letters, known, ends, records: _ } = &self.broker.group;
         let is_hidden = !(letters.is_empty() && known.is_empty() && ends.is_empty());
         if !is_hidden && self.random.one_in(2) {
@@ -591,8 +598,8 @@ impl World {
         self.session.replay(marked);
     }
 
-    /// From here on nothing goes wrong by itself any more, and more may lie there than one transaction sets aside. What is bad is bad still until it is
-    /// a letter, or somebody was told.
+    /// Stops all faults, and raises the DLQ limits above what one transaction can reach. A bad row stays bad until it
+    /// is dead-lettered or stops the relay.
     fn clear_up(&mut self) {
         self.broker.trouble = 0;
         self.broker.closed = Default::default();
@@ -610,7 +617,7 @@ impl World {
         }
     }
 
-    /// A route that is closed is waited for, unless its rows are to be set aside.
+    /// Adds a failed delivery to the history. Ignores a row with a closed route if the policy is to wait for the route.
     fn blame(&mut self, report: &Delivery, was_alone: bool) {
         let ledger = &self.session.dispatcher.ledger;
         let item = ledger.item(report.ticket).filter(|_| ledger.is_in_flight(report.ticket));
@@ -656,34 +663,34 @@ impl World {
     fn on_end(&mut self, end: &End) {
         note!(self, "ended: {end:?}");
         self.next_ticket = end.next_ticket;
-        assert_eq!(end.position, self.session.checkpointed_position(), "nothing behind the checkpoint is in memory");
-        assert_eq!(end.first_owed, None, "a transaction is committed whole");
+        assert_eq!(end.position, self.session.checkpointed_position(), "the next session must start at the checkpoint");
+        assert_eq!(end.first_owed, None, "a source transaction was committed in part");
         let Broker { out, group, is_broken, .. } = &self.broker;
         let is_clean = out.is_empty() && group.len() == 0 && !is_broken;
-        assert!(is_clean || end.needs_reset, "what was not committed would come with the next group");
-        assert!(end.lessons.rows().all(|row| row.commit_lsn >= end.position), "it remembers what is committed");
+        assert!(is_clean || end.needs_reset, "uncommitted data would leak into the next transaction");
+        assert!(end.lessons.rows().all(|row| row.commit_lsn >= end.position), "a committed row is still a suspect");
         self.lessons.clone_from(&end.lessons);
         let stops = self.settings.poison.on_bad_row == OnBadRow::Stop;
         match &end.cause {
             Cause::Stopped => {
                 let is_late = self.now.since(self.stopped_at.unwrap_or_default()) >= self.settings.drain_timeout;
                 let has_left = self.broker.is_open() && self.stream.is_some() && !is_late && !self.has_jumped;
-                assert!(!has_left, "a stop left something behind that could have been committed");
+                assert!(!has_left, "a stop did not commit although it could have");
             }
             Cause::SourceLost | Cause::Silent => {}
             Cause::Broken(SessionError::Row { .. }) if stops => self.is_mended = true,
-            Cause::Broken(error) => panic!("a frame could not be applied: {error}"),
+            Cause::Broken(error) => panic!("cannot apply a frame: {error}"),
             Cause::Aborted(_, failure) => {
                 self.tally.aborted += 1;
                 self.tally.held_groups += u64::from(failure.reason.contains("walpost dlq list"));
             }
             Cause::Undeliverable(identity, _) => {
-                assert!(stops, "it could have been set aside: {identity:?}");
-                // The operator makes the broker take the row.
+                assert!(stops, "the policy was to dead-letter {identity:?}");
+                // The operator reconfigures the broker to accept the row.
                 let place = (identity.commit_lsn, identity.ordinal);
                 let mut events = self.facts.events.iter_mut();
                 let event = events.find(|event| event.place() == place && !event.is_lost).unwrap();
-                assert!(event.is_bad, "an innocent row was judged: {identity:?}");
+                assert!(event.is_bad, "a good row was treated as bad: {identity:?}");
                 event.is_bad = false;
                 self.tally.bad_rows += 1;
             }
@@ -695,7 +702,7 @@ impl World {
         self.until_while(what, |_| {}, condition);
     }
 
-    /// The same while something happens again and again.
+    /// Runs the simulation until the condition holds, and calls `each_round` at the start of each round.
     fn until_while(&mut self, what: &str, mut happens: impl FnMut(&mut Self), condition: impl Fn(&Self) -> bool) {
         for _ in 0..3000 {
             if condition(self) {
@@ -721,7 +728,7 @@ impl World {
                 self.pass_time();
             }
         }
-        panic!("it never comes true that {what}");
+        panic!("gave up waiting until {what}");
     }
 }
 
@@ -738,7 +745,7 @@ fn run(seed: u64, journal: Option<Vec<String>>) -> Result<Tally, Broken> {
 }
 
 #[test]
-fn a_reader_of_committed_records_sees_each_event_exactly_once_in_every_run() {
+fn delivers_each_event_exactly_once_for_every_seed() {
     let seeds = match number_from_environment("WALPOST_SEED") {
         Some(seed) => seed..seed + 1,
         None => 0..number_from_environment("WALPOST_SEEDS").unwrap_or(SEEDS),
@@ -746,7 +753,7 @@ fn a_reader_of_committed_records_sees_each_event_exactly_once_in_every_run() {
     let runs = seeds.end - seeds.start;
     let mut seen = Tally::default();
     for seed in seeds {
-        // The journal is kept only where it is read: the same seed breaks the same promise again.
+        // Runs are deterministic, so only a failed seed is run again with tracing.
         match run(seed, None).or_else(|_| run(seed, Some(Vec::new()))) {
             Ok(tally) => seen.add(tally),
             Err(Broken { promise, journal }) => {
@@ -758,6 +765,6 @@ fn a_reader_of_committed_records_sees_each_event_exactly_once_in_every_run() {
     println!("{seen:?}");
     assert!(
         runs < 500 || seen.clone().counts().iter().all(|count| **count > 0),
-        "the simulation no longer shows what it is for: {seen:?}"
+        "the simulation no longer covers every case: {seen:?}"
     );
 }

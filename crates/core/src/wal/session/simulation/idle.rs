@@ -1,8 +1,8 @@
-//! A relay beside an outbox that is quiet for days, while others write: nothing that is counted from the last event, the last checkpoint or the
-//! last frame may come to an end by itself.
+//! Simulates an outbox that is idle for days while other clients write WAL. The slot must keep advancing, and no timer
+//! that runs from the last event, checkpoint or frame may end the session.
 //!
-//! Nothing goes wrong here but the server's clock, which is set now and then. Time goes from deadline to deadline, and the server says something
-//! where a real one does: when it was asked, and at half of `wal_sender_timeout`.
+//! The only faults are occasional changes of the server's clock. Time advances from one deadline to the next. The
+//! server sends keepalives when a real one does: on request, and after half of `wal_sender_timeout`.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -18,19 +18,20 @@ use crate::wal::session::Settings;
 
 pub(super) const SEEDS: u64 = 3;
 const DAYS: u32 = 4;
-/// Half of the server's `wal_sender_timeout`: so long it says nothing by itself.
+/// The interval between unrequested keepalives, which is half of the server's `wal_sender_timeout`.
 const KEEPALIVE: Duration = Duration::from_secs(30);
-/// What others have written is confirmed after so long: several times the longest wait for a checkpoint (`idle_age`), for a keepalive may tell of half
-/// of it, and the rest is worth a checkpoint only after another wait.
+/// The time within which other clients' WAL must be confirmed. It is several times the longest wait for a checkpoint
+/// (`idle_age`), because a keepalive may report only half of the new WAL, and the rest is checkpointed after another
+/// wait.
 const BEHIND: Duration = Duration::from_secs(12 * 300);
 
-/// What others write, and when the server speaks by itself.
+/// Schedules other clients' writes and the server's unrequested keepalives.
 #[derive(Debug)]
 pub(super) struct Neighbours {
     ends_at: Moment,
     keepalive_at: Moment,
     write_at: Moment,
-    /// What they have written and nobody has confirmed, by its time.
+    /// The time and end position of each write that is not confirmed yet.
     written: VecDeque<(Moment, u64)>,
     writes: u64,
 }
@@ -40,17 +41,17 @@ impl Neighbours {
         Self { ends_at: now.after(DAY * DAYS), keepalive_at: now, write_at: now, written: VecDeque::new(), writes: 0 }
     }
 
-    /// Whether the days are over.
+    /// Returns whether the idle period is over.
     pub(super) fn are_done(&self, now: Moment) -> bool {
         now >= self.ends_at
     }
 
-    /// When something happens next, if the relay does nothing before.
+    /// Returns the time of the next keepalive or write.
     pub(super) fn next_at(&self) -> Moment {
         self.keepalive_at.min(self.write_at)
     }
 
-    /// Whether the server says by itself that it lives.
+    /// Returns whether a keepalive is due, and if so schedules the next one.
     pub(super) fn is_keepalive_due(&mut self, now: Moment) -> bool {
         let is_due = now >= self.keepalive_at;
         if is_due {
@@ -59,7 +60,7 @@ impl Neighbours {
         is_due
     }
 
-    /// Others write, much or little, into tables that are no outboxes or are not decoded at all. Whether they did.
+    /// Writes a random amount of WAL that is not decoded, if a write is due. Returns whether it wrote.
     pub(super) fn write(&mut self, now: Moment, server: &mut Server, random: &mut Random) -> bool {
         if now < self.write_at {
             return false;
@@ -75,22 +76,22 @@ impl Neighbours {
         true
     }
 
-    /// The slot goes on: what was written a while ago is confirmed.
+    /// Checks that every write is confirmed within [`MAX_CONFIRM_DELAY`].
     pub(super) fn check(&mut self, now: Moment, server: &Server) {
         while self.written.pop_front_if(|(_, end)| *end <= server.confirmed).is_some() {}
         let late = self.written.front().filter(|(since, _)| now.since(*since) > BEHIND);
-        assert_eq!(late, None, "the slot stays at {:X} while others write", server.confirmed);
+        assert_eq!(late, None, "the slot is stuck at {:X} while other clients write", server.confirmed);
     }
 
-    /// How many checkpoints there may be at most, where one is worth a wait of so long; and that they were worth one.
+    /// Checks that the session wrote checkpoints regularly, but at most one per idle interval and one per write.
     pub(super) fn check_checkpoints(&self, checkpoints: u64, settings: &Settings) {
         let most = (DAY * DAYS).as_secs() / settings.feedback.idle_interval.as_secs() + 1;
-        assert!(self.writes > 50 && checkpoints > 50, "{checkpoints} checkpoints of {} writes", self.writes);
-        assert!(checkpoints <= most.min(self.writes + 1), "{checkpoints} checkpoints of {} writes", self.writes);
+        assert!(self.writes > 50 && checkpoints > 50, "{checkpoints} checkpoints for {} writes", self.writes);
+        assert!(checkpoints <= most.min(self.writes + 1), "{checkpoints} checkpoints for {} writes", self.writes);
     }
 }
 
-/// Nothing that they write is bad.
+/// Rates that produce no bad rows.
 pub(super) const GOOD: Bad = Bad { record_in: 0, row_in: 0, is_hopeless_too: false };
 
 impl World {
@@ -104,7 +105,7 @@ impl World {
             self.weather.chatty = u64::from(neighbours.is_keepalive_due(self.now));
             self.receive(1);
             self.weather.chatty = 0;
-            // Others write to the outboxes too, what is no event: their shapes are asked about.
+            // Updates, deletes and truncates of an outbox are not events, but they still cause describe requests.
             for _ in 0..4 {
                 self.receive(100);
                 self.perform();
@@ -132,7 +133,7 @@ impl World {
 }
 
 #[test]
-fn a_relay_that_is_idle_for_days_has_its_slot_go_on_repeats_nothing_and_ends_no_session() {
+fn idle_relay_advances_slot_without_duplicates_or_reconnects() {
     for seed in 0..SEEDS {
         let weather = Weather { chatty: 4, describe: 1, ..Weather::default() };
         let mut world = World::of(Random::new(seed), Settings::default(), weather, None);
@@ -146,6 +147,6 @@ fn a_relay_that_is_idle_for_days_has_its_slot_go_on_repeats_nothing_and_ends_no_
         assert_eq!((world.facts.repeats, world.tally.sessions, world.tally.resets), (0, 0, 0), "seed {seed}");
         world.stop();
         world.until("the session ends", |world| world.tally.sessions > 0);
-        assert_eq!(world.server.confirmed, world.store.position.get(), "the last confirmation");
+        assert_eq!(world.server.confirmed, world.store.position.get(), "the last checkpoint was not confirmed");
     }
 }

@@ -1,4 +1,4 @@
-//! The simulated store of the dead letters, and the operator who looks after it.
+//! The simulated DLQ store, and the operator who replays or drops its dead letters.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -13,16 +13,16 @@ use crate::port::Ticket;
 use crate::position::{Identity, Place};
 use crate::protocol::pgoutput::Message;
 
-/// See the module's documentation.
+/// A DLQ store that checks each dead letter against the oracle.
 #[derive(Debug, Default, Clone)]
 pub(super) struct LetterStore {
     letters: Vec<Stored>,
-    /// What was asked for and is not answered.
+    /// The commands that are not answered yet.
     pub(super) orders: VecDeque<StoreOrder>,
     pub(super) is_away: bool,
 }
 
-/// What a session asks of the store.
+/// A command from the session to the store.
 #[derive(Debug, Clone)]
 pub(super) enum StoreOrder {
     SetAside(Ticket, Box<DeadLetter>),
@@ -30,7 +30,7 @@ pub(super) enum StoreOrder {
     Inventory,
 }
 
-/// What the store answers.
+/// The store's answer to a command.
 #[derive(Debug)]
 pub(super) enum StoreAnswer {
     SetAside(Ticket, bool),
@@ -43,19 +43,20 @@ struct Stored {
     letter: DeadLetter,
     event: usize,
     mark: Option<Request>,
-    /// An operator took a mark of it back: it does not go by itself.
+    /// Whether an operator cleared the mark, which turns off automatic replay.
     is_kept: bool,
-    /// An operator gave it up, whatever was asked for since.
+    /// Whether an operator ever marked the dead letter for dropping, even if the mark has since changed.
     was_given_up: bool,
-    /// It waited for another one, and failed by itself.
+    /// Whether the dead letter was parked at first, and then its replay failed.
     became_root: bool,
     is_open: bool,
-    /// How many events there were when an inventory said that it is gone. Until then its key may be parked for it.
+    /// The number of events that existed when an inventory first showed the dead letter as closed. Until then, it may
+    /// still park its key.
     missed_at: Option<usize>,
 }
 
 impl LetterStore {
-    /// The first of the orders is done and answered.
+    /// Executes the first command, and returns the answer.
     pub(super) fn perform(&mut self, facts: &mut Facts) -> Option<StoreAnswer> {
         Some(match self.orders.pop_front()? {
             StoreOrder::SetAside(ticket, letter) => StoreAnswer::SetAside(ticket, self.set_aside(*letter, facts)),
@@ -67,7 +68,8 @@ impl LetterStore {
         })
     }
 
-    /// It fails, or whoever asked is gone. A batch may be done all the same, and nobody knows.
+    /// Discards all commands, because the store failed or the session ended. Some may be executed first, without an
+    /// answer.
     pub(super) fn fail(&mut self, facts: &mut Facts, random: &mut Random) {
         let count = if random.one_in(2) { random.index(self.orders.len() + 1) } else { 0 };
         for _ in 0..count {
@@ -95,14 +97,14 @@ impl LetterStore {
         }
     }
 
-    /// A session has got an inventory, and knows which letters are gone.
+    /// Notes that the session received an inventory, and so knows which dead letters are closed.
     pub(super) fn inventoried(&mut self, facts: &Facts) {
         for stored in self.letters.iter_mut().filter(|stored| !stored.is_open) {
             stored.missed_at.get_or_insert(facts.events.len());
         }
     }
 
-    /// See [`crate::port::DeadLetters::marked`].
+    /// Implements [`crate::port::DeadLetters::marked`].
     pub(super) fn marked(&self, limit: usize, is_overtaking: bool) -> Vec<Marked> {
         let mut blocked = BTreeSet::new();
         let next = self.requests().filter(|(_, Stored { letter, .. }, request)| {
@@ -118,8 +120,8 @@ impl LetterStore {
         marked.take(limit).collect()
     }
 
-    /// What is to become of each letter that is open, in order: what an operator asked for; and what lies there only because of its key goes by itself
-    /// where all that stands in front of it goes, or nothing does.
+    /// Returns each open dead letter in order, with its request. The request is the operator's mark, if there is one. A
+    /// parked dead letter is replayed automatically if all earlier open dead letters of its key are being replayed.
     fn requests(&self) -> impl Iterator<Item = (usize, &Stored, Option<Request>)> {
         let mut waiting = BTreeSet::new();
         let open = self.letters.iter().enumerate().filter(|(_, stored)| stored.is_open);
@@ -134,7 +136,8 @@ impl LetterStore {
         })
     }
 
-    /// An operator looks at the letters: marks one, or mends what it failed for.
+    /// Simulates an operator who picks a dead letter, and either changes its mark or fixes the cause of its failure.
+    /// Returns a line for the trace.
     pub(super) fn look_after(&mut self, facts: &mut Facts, random: &mut Random) -> Option<String> {
         let open: Vec<usize> = (0..self.letters.len()).filter(|place| self.letters[*place].is_open).collect();
         if open.is_empty() {
@@ -144,7 +147,7 @@ impl LetterStore {
         let event = self.letters[place].event;
         if random.one_in(3) {
             facts.events[event].is_bad = false;
-            return Some(format!("the broker would take event {event}"));
+            return Some(format!("the broker now accepts event {event}"));
         }
         let replay = Some(Request::Replay);
         let request = random.pick(&[replay, replay, replay, replay, Some(Request::Drop), None]);
@@ -154,7 +157,8 @@ impl LetterStore {
         Some(format!("{:?}, event {event}, is marked: {request:?}", id_of(place)))
     }
 
-    /// The operator clears up: of what does not go by itself, all that can be sent is, and the rest is given up.
+    /// Simulates an operator who empties the DLQ. Unless a dead letter is marked or replayed automatically, the
+    /// operator replays it if possible and drops it otherwise.
     pub(super) fn clear_up(&mut self, facts: &mut Facts) {
         for stored in self.letters.iter_mut().filter(|stored| stored.is_open) {
             facts.events[stored.event].is_bad = false;
@@ -171,35 +175,35 @@ impl LetterStore {
     }
 
     pub(super) fn check(&self, policy: &Policy) {
-        assert!(policy.needs_store() || self.letters.is_empty(), "a row was set aside and nothing allows it");
+        assert!(policy.needs_store() || self.letters.is_empty(), "the policy forbids dead letters");
         let is_of_route = |stored: &Stored| matches!(stored.letter.cause, Cause::Route(_));
         let sets_routes_aside = policy.on_closed_route == OnClosedRoute::DeadLetter;
-        assert!(sets_routes_aside || !self.open().any(is_of_route), "a row was set aside for a route to be waited for");
+        assert!(sets_routes_aside || !self.open().any(is_of_route), "the policy was to wait for the route");
         let roots = self.open().filter(|stored| stored.letter.cause.is_root() && !stored.became_root).count() as u64;
-        assert!(roots <= policy.flood_limit, "{roots} letters lie there for a reason of their own");
+        assert!(roots <= policy.flood_limit, "{roots} root dead letters exceed the flood limit");
         let parked = || self.open().filter(|stored| stored.letter.cause == Cause::Parked);
-        assert!(policy.on_bad_row != OnBadRow::DeadLetter || parked().next().is_none(), "a row is parked");
+        assert!(policy.on_bad_row != OnBadRow::DeadLetter || parked().next().is_none(), "a row is parked against the policy");
         let bytes: u64 = parked().map(|stored| stored.letter.parked_bytes()).sum();
-        assert!(bytes <= policy.parked_bytes || parked().count() == 1, "letters of {bytes} bytes wait for others");
+        assert!(bytes <= policy.parked_bytes || parked().count() == 1, "{bytes} parked bytes exceed the limit");
     }
 
-    /// Each row that was ever set aside lies there, was sent, or was given up: one of them, and once.
+    /// Checks that each dead-lettered row is in exactly one state: open, sent or dropped.
     pub(super) fn check_exactly_once(&self, facts: &Facts) {
         let has_come_again = |stored: &&Stored| facts.events[stored.event].has_come_again;
         for Stored { event, is_open, .. } in self.letters.iter().filter(|stored| !has_come_again(stored)) {
             let was_sent = facts.is_delivered(*event);
             let fates = [*is_open, was_sent, facts.events[*event].is_given_up];
             let count = fates.iter().filter(|is_its| **is_its).count();
-            assert_eq!(count, 1, "event {event}: lies there, was sent, was given up: {fates:?}");
+            assert_eq!(count, 1, "event {event}: open, sent, dropped: {fates:?}");
         }
     }
 
-    /// Whether a letter of this row lies there or has lain there.
+    /// Returns whether the store has a dead letter for this row, open or closed.
     pub(super) fn has(&self, row: Identity) -> bool {
         self.letters.iter().any(|stored| stored.letter.identity == row)
     }
 
-    /// How many letters of an event lie there: one for each timeline that it was read on.
+    /// Returns the number of open dead letters of an event. It can have one for each timeline that it was read on.
     pub(super) fn open_of(&self, event: usize) -> u32 {
         self.open().map(|stored| u32::from(stored.event == event)).sum()
     }
@@ -218,7 +222,7 @@ impl LetterStore {
 
     pub(super) fn set_aside(&mut self, letter: DeadLetter, facts: &mut Facts) -> bool {
         if let Some(stored) = self.letters.iter_mut().find(|stored| stored.letter.identity == letter.identity) {
-            // Whoever offers it holds its key, until an inventory says anew that it is gone.
+            // The session that wrote it again keeps its key parked until a new inventory shows it as closed.
             stored.missed_at = None;
             return false;
         }
@@ -241,11 +245,13 @@ impl LetterStore {
         true
     }
 
-    /// A row that waits for another one waits for an older one: an innocent row is not set aside for what a younger one did. One that was published
-    /// before, and comes again, would be read last of its key. On another timeline it may wait for a letter of its own.
+    /// Checks that a row is parked only behind an older row, never because a newer one failed. Otherwise a published
+    /// row that is read again would end up as the last record of its key. On a new timeline, a row may be parked behind
+    /// its own dead letter.
     ///
-    /// Where the server's clock was set back between the two, nobody knows which is older, for another cluster counts its log by itself. Then one that
-    /// comes again may wait; one that was never published is never behind a younger one.
+    /// If the server's clock was set back between the two rows, their order is unknown, because LSNs of different
+    /// clusters are not comparable. A row that was already delivered may then be parked. An undelivered row is still
+    /// never parked behind a newer one.
     fn check_reason(&self, letter: &DeadLetter, number: usize, facts: &Facts) {
         if letter.cause != Cause::Parked {
             return;
@@ -256,7 +262,7 @@ impl LetterStore {
         let is_set_back = |stored: &&Stored| stored.letter.commit_time < letter.commit_time;
         let is_disputed =
             || facts.is_delivered(number) && self.letters.iter().filter(of_key).any(|stored| is_set_back(&stored));
-        assert!(older.is_some() || is_disputed(), "event {number} was set aside though none before it of its key was");
+        assert!(older.is_some() || is_disputed(), "event {number} was parked without an older dead letter of its key");
     }
 
     pub(super) fn conclude(&mut self, id: DeadLetterId, conclusion: &Conclusion, facts: &mut Facts) {
@@ -266,16 +272,16 @@ impl LetterStore {
         }
         match conclusion {
             Conclusion::Sent => {
-                assert!(facts.is_delivered(stored.event), "event {} is said to be sent", stored.event);
+                assert!(facts.is_delivered(stored.event), "undelivered event {} was concluded as sent", stored.event);
                 stored.is_open = false;
             }
             Conclusion::Dropped => {
-                assert!(stored.was_given_up, "nobody gave event {} up", stored.event);
+                assert!(stored.was_given_up, "event {} was dropped without a request", stored.event);
                 facts.events[stored.event].is_given_up = true;
                 stored.is_open = false;
             }
             Conclusion::Returned(reason) => {
-                assert!(!is_innocent(stored.event, facts), "event {} is innocent, and came back", stored.event);
+                assert!(!is_innocent(stored.event, facts), "the replay of good event {} was returned", stored.event);
                 stored.mark = None;
                 if stored.letter.cause == Cause::Parked {
                     stored.letter.cause = Cause::Row(reason.clone());
@@ -287,7 +293,8 @@ impl LetterStore {
 }
 
 impl Stored {
-    /// It lies there only because of its key, and no operator has said anything of it.
+    /// Returns whether the dead letter may be replayed automatically: it is parked, and no operator has changed its
+    /// mark.
     fn may_follow(&self) -> bool {
         self.letter.cause == Cause::Parked && self.mark.is_none() && !self.is_kept
     }
@@ -297,13 +304,13 @@ fn id_of(place: usize) -> DeadLetterId {
     DeadLetterId(i64::try_from(place).unwrap())
 }
 
-/// The event that a letter is of, by its id.
+/// Returns the number of a dead letter's event, which is encoded in the event ID.
 pub(super) fn event_of(letter: &DeadLetter) -> usize {
     let id = letter.event_id.as_deref().expect("every event has an id");
     usize::from_str_radix(id.rsplit('-').next().unwrap(), 16).unwrap()
 }
 
-/// Where keys are parked, a row is set aside behind all of its key: none that comes before it is on its way still.
+/// If keys are parked, checks that all earlier events of the key are settled before this one is dead-lettered.
 fn check_order(number: usize, facts: &Facts) {
     let event = &facts.events[number];
     let key = |event: &Event| event.key.map(|key| (event.table, event.route(), key));
@@ -312,43 +319,43 @@ fn check_order(number: usize, facts: &Facts) {
     }
     let is_missing = |other: &usize| !facts.is_accounted_for(*other) && !facts.events[*other].is_lost;
     let older = (0..number).filter(|other| key(&facts.events[*other]) == key(event)).find(is_missing);
-    assert_eq!(older, None, "event {number} was set aside in front of one of its key");
+    assert_eq!(older, None, "event {number} was dead-lettered before an earlier event of its key was settled");
 }
 
-/// A bad row takes no good ones with it.
+/// Checks that the cause is true, so that no good row is dead-lettered together with a bad one.
 fn check_cause(cause: &Cause, number: usize, facts: &Facts) {
     let event = &facts.events[number];
     match cause {
-        Cause::Row(_) => assert!(event.was_bad || event.fault.is_some(), "event {number} is no bad row"),
+        Cause::Row(_) => assert!(event.was_bad || event.fault.is_some(), "event {number} is not a bad row"),
         Cause::Route(_) => assert!(facts.were_closed[event.topic], "the route of event {number} was never closed"),
         Cause::Parked => {}
     }
 }
 
-/// Whether nothing was ever wrong with an event.
+/// Returns whether the event never had a reason to fail.
 fn is_innocent(number: usize, facts: &Facts) -> bool {
     let event = &facts.events[number];
     !event.was_bad && event.fault.is_none() && !facts.were_closed[event.topic]
 }
 
-/// A letter says what its row says, and keeps it.
+/// Checks that a dead letter matches its event and contains the original row.
 fn check(letter: &DeadLetter, number: usize, facts: &Facts) {
     let event = &facts.events[number];
     let (table, record) = (&letter.table, letter.record.as_ref());
-    assert_eq!((letter.identity.commit_lsn, letter.identity.ordinal), event.place(), "the letter of event {number}");
+    assert_eq!((letter.identity.commit_lsn, letter.identity.ordinal), event.place(), "position of event {number}");
     assert_eq!((table.schema.as_str(), table.table.as_str()), (TABLES[event.table].1, TABLES[event.table].2));
     let key = letter.parking_key.as_ref().map(|key| (key.route.as_deref(), key.key.as_ref()));
     assert_eq!(
         key,
         event.key.map(|key| (event.route().map(str::as_bytes), key.as_bytes())),
-        "the key of event {number}"
+        "key of event {number}"
     );
-    assert_eq!(record.map_or(number, |record| facts.event_of(record)), number, "the record of the letter");
+    assert_eq!(record.map_or(number, |record| facts.event_of(record)), number, "event in the dead letter's record");
     assert!(record.is_some() || event.fault.is_some(), "event {number} has lost its record");
-    assert!(record.is_none() || event.fault != Some(Fault::Route), "event {number} has a record of no topic");
+    assert!(record.is_none() || event.fault != Some(Fault::Route), "unroutable event {number} has a record");
     let (relation, insert) = (Message::parse(&letter.row.relation), Message::parse(&letter.row.insert));
     let (Ok(Message::Relation(relation)), Ok(Message::Insert(insert))) = (relation, insert) else {
-        panic!("the letter of event {number} keeps no row");
+        panic!("the dead letter of event {number} has no row");
     };
     assert_eq!((relation.id, relation.columns.len()), (insert.relation, insert.new.cells.len()));
 }

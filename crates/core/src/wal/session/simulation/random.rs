@@ -1,8 +1,8 @@
-//! Every choice of a simulated run, from one number.
+//! The seeded random number generator that makes every choice in a run.
 
 use std::time::Duration;
 
-/// `SplitMix64`.
+/// A `SplitMix64` generator.
 #[derive(Debug)]
 pub(super) struct Random(u64);
 
@@ -19,28 +19,28 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number below `bound`, which is not 0.
+    /// Returns a number below `bound`, which must not be 0.
     pub(super) fn below(&mut self, bound: u64) -> u64 {
         self.next() % bound
     }
 
-    /// A number from `low` to `high`, both included.
+    /// Returns a number from `low` to `high`, inclusive.
     pub(super) fn between(&mut self, low: u64, high: u64) -> u64 {
         low + self.below(high - low + 1)
     }
 
-    /// How far a clock jumps: seconds, hours, or up to ten days.
+    /// Returns the length of a clock jump, from one second to ten days.
     pub(super) fn jump(&mut self) -> Duration {
         let most = self.pick(&[60, 3_600, 86_400, 864_000]);
         Duration::from_secs(self.between(1, most))
     }
 
-    /// A place among so many.
+    /// Returns an index into a slice of this length.
     pub(super) fn index(&mut self, length: usize) -> usize {
         usize::try_from(self.below(length as u64)).unwrap()
     }
 
-    /// Once in so many times; never for 0.
+    /// Returns true once in `times` calls on average, or never if `times` is 0.
     pub(super) fn one_in(&mut self, times: u64) -> bool {
         times != 0 && self.below(times) == 0
     }

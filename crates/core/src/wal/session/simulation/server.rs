@@ -1,4 +1,4 @@
-//! The simulated PostgreSQL: a log of random transactions, a slot, and a walsender that follows the log.
+//! The simulated PostgreSQL server: a WAL of random transactions, a replication slot and a walsender.
 
 use std::collections::VecDeque;
 
@@ -30,34 +30,35 @@ const KEYS: [&str; 5] = ["1", "2", "3", "4", "5"];
 const UUID: u32 = 2950;
 const TEXT: u32 = 25;
 const BYTEA: u32 = 17;
-/// A domain over `bytea`, as only its description tells.
+/// A domain over `bytea`. Only the table's description reveals its base type.
 const BYTES: u32 = 20_001;
-/// Shapes of a table: as it is in the documentation, with another column in front, with a payload in [`BYTES`].
+/// The column layouts to pick from. Shape 0 is the documented outbox table, shape 1 has an extra first column, and
+/// shape 2 has a payload of type [`BYTES`].
 const SHAPES: [u8; 8] = [0, 0, 0, 0, 1, 1, 2, 2];
 /// A shape without the column `type`.
 const NARROW: u8 = 3;
 
-/// See the module's documentation.
+/// A server with one replication slot.
 #[derive(Debug)]
 pub(super) struct Server {
     pub(super) log: Vec<Transaction>,
-    /// Where the next record of the log goes.
+    /// The WAL insert position.
     pub(super) insert: u64,
     pub(super) timeline: u32,
     /// The slot's `confirmed_flush_lsn`.
     pub(super) confirmed: u64,
-    /// The same, as a crash of the server would leave it.
+    /// The value of `confirmed` that survives a server crash.
     confirmed_on_disk: u64,
-    /// Up to here the events of whole transactions were seen delivered.
+    /// The number of transactions whose events have been checked to be settled.
     checked: usize,
-    /// The first transaction after a failover takes the place of this one.
+    /// The commit LSN of a transaction lost in a failover, which the next transaction reuses.
     replaces: Option<u64>,
-    /// How far its clock is ahead of what it was at first, in microseconds. Somebody sets it, and nobody says so.
+    /// The offset of the server's clock in microseconds. It changes without notice to the relay.
     clock: i64,
     spread: Spread,
 }
 
-/// Over how many tables, topics and keys the rows are spread. Where they are few, rows of a key meet.
+/// The number of tables, topics and keys that rows are spread over. With fewer, rows share a key more often.
 #[derive(Debug, Clone, Copy)]
 struct Spread {
     tables: usize,
@@ -87,14 +88,14 @@ enum Change {
     Unknown,
 }
 
-/// How often rows are bad: once in so many; never for 0.
+/// The rates of bad rows. A value of `n` means one row in `n`, and 0 means never.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Bad {
-    /// The broker takes their records by no means.
+    /// Rows whose records the broker rejects.
     pub(super) record_in: u64,
-    /// No record can be made of them.
+    /// Rows that cannot be converted to a record.
     pub(super) row_in: u64,
-    /// Some of them are beyond help.
+    /// Whether to include unroutable rows, which cannot be fixed.
     pub(super) is_hopeless_too: bool,
 }
 
@@ -106,14 +107,14 @@ impl Bad {
 #[derive(Debug)]
 pub(super) struct Stream {
     transaction: usize,
-    /// How much of the transaction was sent, its BEGIN and COMMIT counted; 0 outside of any.
+    /// The number of messages sent of the current transaction, including its BEGIN, or 0 between transactions.
     sent: usize,
-    /// The shape of each table as this connection was told it.
+    /// The shape of each table in its last `Relation` message on this connection.
     told: [Option<u8>; TABLES.len()],
-    /// How far the server has read, as long as no transaction is open.
+    /// The position up to which the walsender has read the WAL. Valid only between transactions.
     read: u64,
     answers: VecDeque<()>,
-    /// Nothing arrives any more, and nobody says so.
+    /// Whether the connection has stopped delivering frames without closing.
     pub(super) is_mute: bool,
 }
 
@@ -146,7 +147,7 @@ impl Server {
 
     fn commit_to(&mut self, random: &mut Random, facts: &mut Facts, bad: Bad, only_others: bool) {
         let length: u64 = random.pick(&[0, 0, 1, 1, 1, 2, 3, 5, 8, 30]);
-        // A commit record may follow the one before at once: then a COMMIT and the next BEGIN share an LSN.
+        // A commit record may directly follow the previous one. A COMMIT and the next BEGIN then share an LSN.
         let gap = random.pick(&[0, 0, 8, 64, 4096]) + 8 * length * u64::from(random.one_in(2));
         let replaced = self.replaces.take().filter(|first| *first >= self.insert);
         let commit_lsn = replaced.unwrap_or(self.insert + gap);
@@ -179,38 +180,38 @@ impl Server {
         self.insert = commit_end;
     }
 
-    /// Somebody sets the server's clock, forwards or back. Whether back.
+    /// Sets the server's clock forward or back. Returns whether it was set back.
     pub(super) fn set_clock(&mut self, random: &mut Random) -> bool {
         let (span, is_back) = (i64::try_from(random.jump().as_micros()).unwrap(), random.one_in(2));
         self.clock += if is_back { -span } else { span };
         is_back
     }
 
-    /// What the server's clock says when its log is here.
+    /// Returns the server's time at a WAL position.
     fn time_at(&self, wal: u64) -> Timestamp {
         Timestamp::from_postgres_micros(i64::try_from(wal).unwrap() * 10 + self.clock)
     }
 
-    /// Writes log that nobody decodes.
+    /// Writes WAL that is not decoded.
     pub(super) fn write_others(&mut self, bytes: u64) {
         self.insert += bytes;
     }
 
-    /// Starts to stream to a relay that asks for `start`.
+    /// Starts streaming to a relay that requests `start`.
     pub(super) fn stream(&self, start: Lsn, random: &mut Random) -> Stream {
         let start = start.get().max(self.confirmed);
         Stream {
             transaction: self.log.partition_point(|transaction| transaction.commit_lsn < start),
             sent: 0,
             told: [None; TABLES.len()],
-            // It reads from the slot's restart position on, and says so.
+            // The walsender reads from the slot's restart position, so its first keepalives may be before `start`.
             read: start - random.pick(&[0, 0, 8, 100_000]),
             answers: VecDeque::new(),
             is_mute: false,
         }
     }
 
-    /// What arrives next on a connection, if anything does.
+    /// Returns the next frame of a connection, if there is one.
     pub(super) fn next_frame(
         &self,
         stream: &mut Stream,
@@ -232,7 +233,7 @@ impl Server {
         has_more.then(|| self.next_message(stream, facts, random))
     }
 
-    /// The relay confirms a position.
+    /// Checks and applies a status update from the relay.
     pub(super) fn confirm(
         &mut self,
         status: StatusUpdate,
@@ -241,8 +242,8 @@ impl Server {
         random: &mut Random,
     ) {
         let confirmed = status.confirmed.get();
-        assert!(confirmed >= self.confirmed, "the server was told less than before");
-        assert!(confirmed <= self.insert, "a position was confirmed that the log has not reached");
+        assert!(confirmed >= self.confirmed, "the confirmed position went backwards");
+        assert!(confirmed <= self.insert, "the confirmed position is past the end of the WAL");
         self.check_durable(Lsn::new(confirmed), facts);
         let Some(stream) = stream else { return };
         self.confirmed = confirmed;
@@ -254,14 +255,14 @@ impl Server {
         }
     }
 
-    /// Every event of a transaction that the server would not send again from this position is with the consumers.
+    /// Checks that all events before this position are settled, because the server would not send them again.
     pub(super) fn check_durable(&mut self, position: Lsn, facts: &Facts) {
         while let Some(transaction) = self.log.get(self.checked).filter(|next| next.commit_lsn < position.get()) {
             for change in &transaction.changes {
                 if let Change::Event { event, .. } = change {
                     assert!(
                         facts.is_accounted_for(*event),
-                        "position {position} leaves event {event} behind, which nobody has"
+                        "position {position} skips unsettled event {event}"
                     );
                 }
             }
@@ -269,12 +270,12 @@ impl Server {
         }
     }
 
-    /// Recovery: the log is whole, the slot may have forgotten what it was told last.
+    /// Simulates crash recovery. The WAL survives, but the slot may lose its latest confirmations.
     pub(super) fn crash(&mut self) {
         self.confirmed = self.confirmed_on_disk;
     }
 
-    /// The slot is one that has stayed behind, by a few transactions.
+    /// Moves the slot back by a few transactions.
     pub(super) fn fall_behind(&mut self, random: &mut Random) {
         let ends = self.log.iter().map(|transaction| transaction.commit_end);
         let confirmed = ends.rev().skip_while(|end| *end > self.confirmed).nth(random.index(5));
@@ -282,7 +283,7 @@ impl Server {
         self.confirmed_on_disk = self.confirmed;
     }
 
-    /// A standby takes over. It may lack the newest transactions, but none from before `safe`, where the relay is.
+    /// Fails over to a standby. It may lack the newest transactions, but has all up to `safe`, the relay's position.
     pub(super) fn promote(&mut self, safe: Lsn, facts: &mut Facts, random: &mut Random) {
         self.timeline += 1;
         self.confirmed_on_disk = self.confirmed;
@@ -292,12 +293,13 @@ impl Server {
             facts.lose_from(Lsn::new(first_lost));
             self.log.truncate(kept);
             self.insert = self.log.last().map_or(0, |transaction| transaction.commit_end).max(safe.get());
-            // On the new timeline another transaction can commit at the very same LSN.
+            // On the new timeline, a different transaction can commit at the same LSN.
             self.replaces = random.one_in(2).then_some(first_lost);
         }
     }
 
-    /// A sign of life. Outside of a transaction everything before its WAL end was sent; within one that is said by nobody.
+    /// Returns a keepalive. Between transactions, everything before its WAL end has been sent. Inside a transaction,
+    /// there is no such guarantee.
     fn keepalive(&self, stream: &mut Stream, reply_requested: bool, random: &mut Random) -> Frame {
         let next = self.log.get(stream.transaction).map_or(self.insert, |transaction| transaction.commit_lsn);
         let wal_end = if stream.sent > 0 {
@@ -336,7 +338,7 @@ impl Server {
         if let Some((table, shape)) = change.table(facts)
             && (stream.told[table] != Some(shape) || random.one_in(12))
         {
-            // After an invalidation the server tells a shape again that it has told before.
+            // After a cache invalidation, the server repeats a `Relation` message even if the table is unchanged.
             stream.told[table] = Some(shape);
             return frame(0, &relation(table, shape));
         }
@@ -347,13 +349,13 @@ impl Server {
 }
 
 impl Stream {
-    /// What the catalogue says of a table of this connection: in the shape that was told last, where one was.
+    /// Returns the catalog's description of a table, with the shape of its last `Relation` message, or shape 0.
     pub(super) fn description(&self, relation: u32) -> Description {
         let table = TABLES.iter().position(|table| table.0 == relation).expect("a table of the publication");
         description(table, self.told[table].unwrap_or(0))
     }
 
-    /// Whether a frame could arrive only if somebody asked for it or wrote to the log.
+    /// Returns whether the stream has no more changes and no requested keepalives to send.
     pub(super) fn has_read_all(&self, server: &Server) -> bool {
         self.transaction >= server.log.len() && self.answers.is_empty()
     }
@@ -423,7 +425,7 @@ pub(in crate::wal::session) fn frame(wal: u64, message: &Message<'_>) -> Frame {
     Frame::XLogData(XLogData { wal_start: wal, wal_end: wal, server_time: Timestamp::default(), data: data.freeze() })
 }
 
-/// See [`SHAPES`]. They change as after ALTER TABLE in a copy of the table.
+/// Returns the `Relation` message of a table with one of the [`SHAPES`]. A change of shape simulates ALTER TABLE.
 pub(in crate::wal::session) fn relation(table: usize, shape: u8) -> Message<'static> {
     let (id, namespace, name) = TABLES[table];
     let column = |name, type_id| Column { flags: 0, name, type_id, type_modifier: -1 };
@@ -439,9 +441,9 @@ pub(in crate::wal::session) fn relation(table: usize, shape: u8) -> Message<'sta
     Message::Relation(Relation { id, namespace, name, replica_identity: b'd', columns })
 }
 
-/// What the catalogue says of a table of this shape.
+/// Returns the catalog's description of a table with this shape.
 pub(in crate::wal::session) fn description(table: usize, shape: u8) -> Description {
-    let Message::Relation(told) = relation(table, shape) else { unreachable!("it is one") };
+    let Message::Relation(told) = relation(table, shape) else { unreachable!("always a Relation message") };
     let column = |column: &Column<'_>| ColumnDescription {
         name: column.name.to_owned(),
         type_id: column.type_id,
@@ -455,7 +457,7 @@ pub(in crate::wal::session) fn description(table: usize, shape: u8) -> Descripti
     Description { columns: told.columns.iter().map(column).collect(), types }
 }
 
-/// As `byteaout` writes it.
+/// Encodes bytes as `byteaout` does.
 fn hexadecimal(bytes: &[u8]) -> Bytes {
     let digits =
         bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]).map(|digit| b"0123456789abcdef"[usize::from(digit)]);
@@ -487,7 +489,7 @@ pub(in crate::wal::session) fn foreign_row(shape: u8) -> Tuple<'static> {
 }
 
 impl Spread {
-    /// Two runs of three have a spread of their own, mostly a narrow one.
+    /// Picks a spread. One run in three uses all tables, topics and keys, and the others mostly use few.
     fn new(random: &mut Random) -> Self {
         if random.one_in(3) {
             return Self { tables: OUTBOXES, topics: TOPICS.len(), keys: KEYS.len() };
@@ -500,7 +502,7 @@ impl Spread {
     }
 
     fn event(self, random: &mut Random, number: usize, identity: Identity, bad: Bad) -> Event {
-        // Now and then one larger than the whole budget.
+        // Some events are larger than the session's whole byte limit.
         let padding = random.pick(&[0, 0, 0, 0, 10, 10, 200, 3000]);
         let payload = Bytes::from(format!("event {number} {}", "x".repeat(padding)));
         let (topic, table) = (random.index(self.topics), random.index(self.tables));

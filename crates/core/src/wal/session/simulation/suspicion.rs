@@ -1,61 +1,63 @@
-//! What follows for a session from the failures that its sink reported: what may be with the sink beside what, and how often a record may fail
-//! among others.
+//! A model of bisection. After a failure, it checks which records may be in flight together, and how often a record
+//! fails with others in flight.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::diagnostics::failure::Class;
 use crate::port::Ticket;
 
-/// See the module's documentation.
+/// The bisection state that the sink's failures imply.
 #[derive(Debug, Default)]
 pub(super) struct Suspicion {
-    /// A record has failed, and none has left since.
+    /// Whether a record failed and nothing has been published since.
     has_failed: bool,
-    /// Rows that were blamed since then.
+    /// The rows that failed with a row or route error since the last publish.
     blamed: BTreeSet<Ticket>,
-    /// The records that were blamed before, each with those that it may go with.
+    /// The part that each earlier suspect belongs to.
     companies: BTreeMap<Ticket, Company>,
-    /// Who is with the sink, or was so last.
+    /// The part that is in flight, or was last in flight.
     company: Company,
-    /// How often a record was blamed while others were with the sink.
+    /// How often each record failed without being published alone.
     times: BTreeMap<Ticket, u32>,
 }
 
-/// Records that may be with the sink at the same time.
+/// A set of records that may be in flight together.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 enum Company {
-    /// None of them is suspected.
+    /// Records that are not suspects.
     #[default]
     Innocents,
-    /// A third of the rows that were blamed together, up to this one.
+    /// A third of the rows that failed together, ending with `last`.
     Third {
         last: Ticket,
     },
+    /// A record that must be published alone.
     Nobody,
 }
 
-/// Of a dozen that are with the sink a third is left each time, and whoever goes among those.
+/// How often a record may fail with others in flight. At most a dozen rows are in flight, and each failure leaves a
+/// third of the suspects, plus any rows between them.
 const AMONG_OTHERS: u32 = 4;
 
 impl Suspicion {
-    /// A record is handed over beside so many others.
+    /// Checks that a record may be published while `in_flight` others are in flight.
     pub(super) fn publishing(&mut self, ticket: Ticket, is_letter: bool, out: usize) {
         if std::mem::take(&mut self.has_failed) {
-            assert_eq!(out, 0, "{ticket:?} left after a failure, before the sink had given everything back");
+            assert_eq!(out, 0, "{ticket:?} was published after a failure with records still in flight");
             self.divide();
         }
         let company = self.company_of(ticket, is_letter);
         let may_go = self.may_go(ticket, is_letter, out);
-        assert!(may_go, "{ticket:?} belongs to {company:?}, and {:?} are with the sink", self.company);
+        assert!(may_go, "{ticket:?} belongs to {company:?}, but {:?} is in flight", self.company);
         self.company = company;
     }
 
-    /// Whether nothing has left since a failure.
+    /// Returns whether nothing has been published since the last failure.
     pub(super) fn awaits_reset(&self) -> bool {
         self.has_failed
     }
 
-    /// Whether it may be handed over beside so many others.
+    /// Returns whether a record may be published while `in_flight` others are in flight.
     pub(super) fn may_go(&self, ticket: Ticket, is_letter: bool, out: usize) -> bool {
         let company = self.company_of(ticket, is_letter);
         out == 0 || (company == self.company && company != Company::Nobody)
@@ -69,7 +71,7 @@ impl Suspicion {
         self.companies.get(&ticket).copied().unwrap_or(among)
     }
 
-    /// The sink did not accept it.
+    /// Notes that the sink refused a record.
     pub(super) fn refused(&mut self, ticket: Ticket, class: Class) {
         match class {
             Class::Row | Class::Route => drop(self.companies.insert(ticket, Company::Nobody)),
@@ -77,7 +79,7 @@ impl Suspicion {
         }
     }
 
-    /// The sink had so many, and this one failed.
+    /// Notes that a record failed while `in_flight` records, including itself, were in flight.
     pub(super) fn failed(&mut self, ticket: Ticket, is_letter: bool, class: Class, out: usize) {
         self.has_failed = true;
         if !matches!(class, Class::Row | Class::Route) {
@@ -90,10 +92,10 @@ impl Suspicion {
         }
         let times = self.times.entry(ticket).or_default();
         *times += u32::from(self.company != Company::Nobody);
-        assert!(*times <= AMONG_OTHERS, "{ticket:?} has failed among others {times} times, {out} this time");
+        assert!(*times <= AMONG_OTHERS, "{ticket:?} failed {times} times with others, now with {out} in flight");
     }
 
-    /// What was blamed goes again by thirds.
+    /// Splits the new suspects into thirds.
     fn divide(&mut self) {
         let blamed: Vec<Ticket> = std::mem::take(&mut self.blamed).into_iter().collect();
         for third in blamed.chunks(blamed.len().div_ceil(3).max(1)) {

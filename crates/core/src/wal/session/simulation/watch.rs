@@ -1,4 +1,4 @@
-//! What one session promises, checked after every step from the outside.
+//! Checks the invariants of one session after every step.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,35 +13,35 @@ use crate::protocol::pgoutput::Message;
 use crate::time::Moment;
 use crate::wal::session::{Session, Settings, Start};
 
-/// A model of one session: what was handed to it and what it answered.
+/// A model of one session, built from its inputs and actions.
 #[derive(Debug)]
 pub(super) struct Watch {
-    /// Where the watermark may rest.
+    /// The positions at which the watermark may stop.
     rests: BTreeSet<Lsn>,
-    /// Confirmed, checkpointed, watermark, received, as they were last seen.
+    /// The confirmed, checkpointed, watermark and received positions at the last check.
     positions: [Lsn; 4],
-    /// Records that the sink has.
+    /// The records in flight.
     pub(super) out: BTreeSet<Ticket>,
-    /// Records that came back.
+    /// The records that failed or were refused, and must be published again.
     returned: BTreeSet<Ticket>,
-    /// Records of letters that go again.
+    /// The records that are replays of dead letters.
     letters: BTreeSet<Ticket>,
-    /// What the next record will be that has not been handed over before.
+    /// The lowest ticket that may be published for the first time.
     next_new: Ticket,
     newest_event: Option<usize>,
     pub(super) settled: u64,
     suspicion: Suspicion,
-    /// The sink had no room, and has reported nothing since.
+    /// Whether the sink was full and has reported no delivery since.
     is_full: bool,
     is_in_transaction: bool,
-    /// The outbox whose shape was told and that nobody described since.
+    /// The outbox that had a `Relation` message and has not been described since.
     pub(super) undescribed: Option<u32>,
     told_at: Moment,
-    /// When it was told to end.
+    /// When the session was stopped or lost its source.
     pub(super) ending_since: Option<Moment>,
     pub(super) was_stopped: bool,
     pub(super) has_jumped: bool,
-    /// Time has jumped past the silence timeout: the slot may be another's.
+    /// Whether a suspension reached the silence timeout, so that another instance may have taken over the slot.
     has_overslept: bool,
 }
 
@@ -68,7 +68,7 @@ impl Watch {
         }
     }
 
-    /// A frame is about to be received.
+    /// Notes a frame that the session is about to receive.
     pub(super) fn receiving(&mut self, frame: &Frame) {
         match frame {
             Frame::Keepalive(keepalive) if !self.is_in_transaction => {
@@ -87,22 +87,22 @@ impl Watch {
         }
     }
 
-    /// The session gets a description. Whether it awaits that one.
+    /// Notes a description that the session is about to receive. Returns whether the session is waiting for it.
     pub(super) fn describing(&mut self, relation: u32) -> bool {
         self.undescribed.take_if(|awaited| *awaited == relation).is_some()
     }
 
-    /// A frame was received; `before` is the watermark from before it.
+    /// Checks the session after it received a frame. `before` is the previous watermark.
     pub(super) fn received(&mut self, frame: &Frame, before: Lsn, session: &Session) {
         if matches!(frame, Frame::Keepalive(_)) && session.watermark() != before {
-            assert_eq!(session.pending().records, 0, "a keepalive moved the watermark while something was owed");
+            assert_eq!(session.pending().records, 0, "a keepalive moved the watermark while rows were pending");
         }
     }
 
-    /// A record is handed over: the first that came back, or else the next in the order of the log. Rows that are set aside are passed
-    /// over; a letter may pass a row that is held.
+    /// Checks that a published record is the first one to retry, or else the next one in WAL order. Dead-lettered rows
+    /// are skipped, and a replay may pass a held row.
     pub(super) fn publishing(&mut self, ticket: Ticket, event: usize, session: &Session) {
-        assert!(!self.has_overslept, "{ticket:?} left after a sleep in which the slot may have become another's");
+        assert!(!self.has_overslept, "{ticket:?} was published after a long suspension");
         let ledger = &session.dispatcher.ledger;
         let is_letter = ledger.is_replay(ticket);
         let is_gone = |ticket: &Ticket| ledger.item(*ticket).is_none() || ledger.is_dead_lettering(*ticket);
@@ -112,14 +112,14 @@ impl Watch {
             self.returned.remove(&ticket);
         } else if self.returned.remove(&ticket) {
             let before = self.returned.range(..ticket).find(|ticket| !self.letters.contains(ticket));
-            assert_eq!(before, None, "another record than the first that came back leaves again: {ticket:?}");
+            assert_eq!(before, None, "{ticket:?} was retried before an earlier record");
         } else {
             let before = self.returned.iter().find(|ticket| !self.letters.contains(ticket));
-            assert_eq!(before, None, "{ticket:?} left while others had come back");
+            assert_eq!(before, None, "{ticket:?} was published while others awaited a retry");
             let is_passed = |number| is_gone(&Ticket(number)) || ledger.is_replay(Ticket(number));
-            assert!(ticket >= self.next_new, "{ticket:?} left again though it had not come back");
-            assert!((self.next_new.0..ticket.0).all(is_passed), "{ticket:?} left out of turn");
-            assert!(self.newest_event < Some(event), "event {event} left behind {:?}", self.newest_event);
+            assert!(ticket >= self.next_new, "{ticket:?} was published again without having failed");
+            assert!((self.next_new.0..ticket.0).all(is_passed), "{ticket:?} was published out of order");
+            assert!(self.newest_event < Some(event), "event {event} was published after {:?}", self.newest_event);
             self.newest_event = Some(event);
             self.next_new = Ticket(ticket.0 + 1);
         }
@@ -127,12 +127,12 @@ impl Watch {
         self.out.insert(ticket);
     }
 
-    /// A row is durable with the dead letters.
+    /// Notes that a row's dead letter is durable.
     pub(super) fn set_aside(&mut self) {
         self.settled += 1;
     }
 
-    /// Whether nothing more may be handed over: the session is past its time.
+    /// Returns whether the drain timeout has passed, after which the session must not publish.
     pub(super) fn is_out_of_time(&self, settings: &Settings, now: Moment) -> bool {
         self.ending_since.is_some_and(|since| now.since(since) >= settings.drain_timeout)
     }
@@ -146,7 +146,7 @@ impl Watch {
         }
     }
 
-    /// A report is handed to the session. Whether it is about a record that the sink has.
+    /// Notes a delivery report that the session is about to receive. Returns whether its record is in flight.
     pub(super) fn reporting(&mut self, delivery: &Delivery) -> bool {
         let ticket = delivery.ticket;
         let out = self.out.len();
@@ -164,7 +164,7 @@ impl Watch {
         true
     }
 
-    /// Time has jumped so far, in which nobody polled.
+    /// Notes that the session was not polled for `span`.
     pub(super) fn jumped(&mut self, span: Duration, settings: &Settings) {
         self.has_jumped = true;
         self.has_overslept |= span >= settings.silence_timeout;
@@ -174,59 +174,60 @@ impl Watch {
         self.told_at = now;
     }
 
-    /// Everything that may be said about a session at any moment.
+    /// Checks the invariants that hold at all times.
     pub(super) fn check(&mut self, session: &Session, settings: &Settings) {
         let now = positions(session);
         assert!(now.is_sorted(), "confirmed, checkpointed, watermark and received are out of order: {now:?}");
         for (before, after) in self.positions.iter().zip(&now) {
-            assert!(before <= after, "a position fell: {:?}, then {now:?}", self.positions);
+            assert!(before <= after, "a position decreased from {:?} to {now:?}", self.positions);
         }
-        assert!(self.rests.contains(&session.watermark()), "the watermark {} is no place to rest", session.watermark());
+        assert!(self.rests.contains(&session.watermark()), "invalid watermark {}", session.watermark());
         self.positions = now;
         let owed = session.pending();
-        assert!(owed.records <= settings.max_records, "{} records are owed", owed.records);
-        assert!(owed.records <= 1 || owed.bytes <= settings.max_bytes, "{} bytes are owed", owed.bytes);
+        assert!(owed.records <= settings.max_records, "{} records are pending", owed.records);
+        assert!(owed.records <= 1 || owed.bytes <= settings.max_bytes, "{} bytes are pending", owed.bytes);
         let unsettled_since = session.dispatcher.ledger.oldest_commit_time();
-        assert!(owed.records > 0 || unsettled_since.is_none(), "nothing is owed, and the watermark stays behind");
+        assert!(owed.records > 0 || unsettled_since.is_none(), "the watermark lags although no row is pending");
         let span = session.dispatcher.ledger.span();
-        assert!(span <= settings.max_records * SPAN + REPLAY_SPAN, "the books hold {span} places");
-        assert!(self.undescribed.is_none() || !session.wants_frames(), "frames are wanted before a description");
+        assert!(span <= settings.max_records * SPAN + REPLAY_SPAN, "the ledger has {span} entries");
+        assert!(self.undescribed.is_none() || !session.wants_frames(), "frames are accepted before the description");
         let held = self.unsettled(session) - owed.records as u64;
-        assert!(held == 0 || (held == 1 && !session.wants_frames()), "{held} records are neither owed nor settled");
+        assert!(held == 0 || (held == 1 && !session.wants_frames()), "{held} rows are neither pending nor settled");
     }
 
-    /// Records that were taken in and are not settled.
+    /// Returns the number of rows that were read but are not settled.
     pub(super) fn unsettled(&self, session: &Session) -> u64 {
         session.counters().events - self.settled
     }
 
-    /// There is nothing to do at this moment, says the session.
+    /// Checks the invariants that hold when `poll` returns `None`.
     pub(super) fn check_idle(&self, session: &Session, settings: &Settings, now: Moment) {
-        assert!(session.deadline(now) > now, "the deadline is now, and there is nothing to do");
+        assert!(session.deadline(now) > now, "the deadline has passed, so the driver would spin");
         let silent_for = now.since(self.told_at);
-        assert!(silent_for <= settings.feedback.status_interval, "the server was told nothing for {silent_for:?}");
+        assert!(silent_for <= settings.feedback.status_interval, "no status update was sent for {silent_for:?}");
         let ending_for = self.ending_since.map(|since| now.since(since)).unwrap_or_default();
         assert!(ending_for < settings.drain_timeout, "the session has been ending for {ending_for:?}");
         self.check_that_nothing_lingers(session);
     }
 
-    /// Whatever may go beside all that is with the sink has gone.
+    /// Checks that the session has published every record that it may publish now.
     fn check_that_nothing_lingers(&self, session: &Session) {
         let is_held = session.stall_reason().is_some() || !session.dispatcher.has_more() || !session.is_reading();
         if is_held || self.is_full || self.suspicion.awaits_reset() {
             return;
         }
         let ledger = &session.dispatcher.ledger;
-        // A letter that failed before goes alone whenever it is marked again.
+        // A replay that failed before is published alone whenever it is marked again, and the model does not track
+        // that.
         if ledger.replays() > 0 {
             return;
         }
         let is_free = |ticket: Ticket| self.suspicion.may_go(ticket, false, self.out.len());
-        assert!(!ledger.waiting().all(is_free), "nothing keeps what waits from leaving, and it does not");
+        assert!(!ledger.waiting().all(is_free), "waiting records are not published although nothing blocks them");
     }
 }
 
-/// The relation that a message tells, if it is an outbox.
+/// Returns the OID in a `Relation` message, if the table is an outbox.
 fn outbox_told(message: &[u8]) -> Option<u32> {
     let Ok(Message::Relation(relation)) = Message::parse(message) else { return None };
     TABLES[..OUTBOXES].iter().any(|table| table.0 == relation.id).then_some(relation.id)

@@ -1,4 +1,4 @@
-//! What kind of world a run is in: how often each edge fails, what the operator chose, and what came of it.
+//! The random parameters of a run (settings and fault rates), and counters of what the run covered.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use crate::dlq::{OnBadRow, OnClosedRoute, Policy};
 use crate::wal::feedback;
 use crate::wal::session::Settings;
 
-/// How often what goes wrong: once in so many steps; never for 0.
+/// How often each fault or event occurs. A value of `n` means once in `n` opportunities, and 0 means never.
 #[derive(Debug, Default, Clone, Copy)]
 pub(super) struct Weather {
     pub(super) kill: u64,
@@ -22,21 +22,22 @@ pub(super) struct Weather {
     pub(super) store_fails: u64,
     pub(super) store_away: u64,
     pub(super) catalogue_away: u64,
-    /// How often the catalogue answers, rather.
+    /// How often the catalog answers a describe request. This is not a fault.
     pub(super) describe: u64,
     pub(super) jump: u64,
-    /// How often somebody sets the server's clock.
+    /// How often the server's clock changes.
     pub(super) clock: u64,
     pub(super) bad_record: u64,
     pub(super) bad_row: u64,
     pub(super) letters_fail: u64,
     pub(super) letters_away: u64,
-    /// How often an operator looks at the letters, rather.
+    /// How often an operator acts on a dead letter. This is not a fault.
     pub(super) operator: u64,
+    /// How often the server sends an unrequested keepalive. This is not a fault.
     pub(super) chatty: u64,
 }
 
-/// What happened in a run, to see that the simulation shows what it is for.
+/// Counts the cases that a run covered, so that the test fails if the simulation stops reaching one.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Tally {
     pub(super) events: u64,
@@ -65,16 +66,16 @@ pub(super) struct Tally {
     pub(super) inventories: u64,
     pub(super) held: u64,
     pub(super) failed_letters: u64,
-    /// Jumps of the relay's clock, and those of a day and more.
+    /// Suspensions of the relay. The next field counts those that lasted at least a day.
     pub(super) jumps: u64,
     pub(super) jumps_of_days: u64,
-    /// Times that the server's clock was set forwards and back.
+    /// Times that the server's clock was set forward. The next field counts the times that it was set back.
     pub(super) clock_forth: u64,
     pub(super) clock_back: u64,
 }
 
 impl Weather {
-    /// Every run has weather of its own, so that each fault is also seen without the others.
+    /// Picks random rates. Each fault is off in half of the runs, so that the faults also occur without each other.
     pub(super) fn new(random: &mut Random) -> Self {
         let mut often = |from: u64| if random.one_in(2) { from * random.between(1, 4) } else { 0 };
         Self {

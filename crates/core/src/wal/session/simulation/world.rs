@@ -1,5 +1,5 @@
-//! The driver of the simulation, and what it drives: it performs the session's actions as the real one does, in a world
-//! where every edge may fail.
+//! The simulated driver for at-least-once mode. It performs the session's actions as the real driver does, against
+//! components that may all fail.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -25,7 +25,7 @@ use crate::table::description::Description;
 use crate::time::{Moment, Timestamp};
 use crate::wal::session::{Action, Cause, End, Session, SessionError, Settings, Start};
 
-/// See the module's documentation.
+/// A session and all the simulated components around it.
 #[derive(Debug)]
 pub(super) struct World {
     pub(super) random: Random,
@@ -36,19 +36,19 @@ pub(super) struct World {
     pub(super) store: Store,
     pub(super) catalogue: Catalogue,
     pub(super) letters: LetterStore,
-    /// When the session was told last that the letters have failed.
+    /// When the session last learned that the DLQ store had failed.
     pub(super) letters_failed_at: Option<Moment>,
-    /// The configuration fits the rows of every table, from the next session on.
+    /// Whether the configuration accepts rows that lack a column. Takes effect with the next session.
     pub(super) is_mended: bool,
     pub(super) settings: Settings,
     pub(super) session: Session,
     pub(super) watch: Watch,
     pub(super) stream: Option<Stream>,
-    /// Reports that were given before, each with the number of its session. A process may give them again.
+    /// The earlier delivery reports of this process, each with the number of its session. The sink may repeat them.
     pub(super) old_reports: Vec<(u64, Delivery)>,
     pub(super) weather: Weather,
     pub(super) tally: Tally,
-    /// What happened, kept only for a run that is known to fail.
+    /// The steps of the run. Recorded only when a failed seed is run again.
     pub(super) journal: Option<Vec<String>>,
 }
 
@@ -61,15 +61,15 @@ pub(super) struct Store {
     pub(super) is_away: bool,
 }
 
-/// Who is asked for descriptions, beside the stream.
+/// The system catalog, which answers describe requests outside the replication stream.
 #[derive(Debug, Default)]
 pub(super) struct Catalogue {
-    /// The relation that the session has asked about and nobody has answered.
+    /// The OID in the unanswered describe request.
     pub(super) asked: Option<u32>,
     pub(super) is_away: bool,
 }
 
-/// Notes what happens, where anybody is going to read it.
+/// Adds a line to the trace, if the run is being traced.
 macro_rules! note {
     ($world:expr, $($text:tt)*) => {
         if let Some(journal) = &mut $world.journal {
@@ -120,24 +120,24 @@ impl World {
         }
     }
 
-    /// Does what the session says until there is nothing more to do, or it has ended.
+    /// Performs the session's actions until it has none left or it ends.
     pub(super) fn perform(&mut self) {
         for _ in 0..10_000 {
             match self.session.poll(self.now) {
                 None => {
-                    assert!(self.session.poll(self.now).is_none(), "there was nothing to do, and then there was");
+                    assert!(self.session.poll(self.now).is_none(), "poll returned an action right after None");
                     self.watch.check_idle(&self.session, &self.settings, self.now);
                     let is_asked = self.watch.undescribed.is_none() || self.catalogue.asked.is_some();
-                    assert!(is_asked || !self.session.is_reading(), "it awaits an answer and has not asked");
+                    assert!(is_asked || !self.session.is_reading(), "a needed description was not requested");
                     let is_awaiting = self.session.dispatcher.dlq.is_awaiting_store();
-                    assert_eq!(is_awaiting, !self.letters.orders.is_empty(), "what it awaits of the store");
+                    assert_eq!(is_awaiting, !self.letters.orders.is_empty(), "unanswered DLQ commands");
                     return self.check();
                 }
                 Some(Action::Notice(notice)) => note!(self, "notice: {notice:?}"),
                 Some(Action::Publish(ticket, record)) => {
                     let record = &record.clone();
                     let event = self.facts.event_of(record);
-                    assert!(!self.watch.is_out_of_time(&self.settings, self.now), "it publishes at its very end");
+                    assert!(!self.watch.is_out_of_time(&self.settings, self.now), "published after the drain timeout");
                     self.watch.publishing(ticket, event, &self.session);
                     let outcome = self.broker.publish(ticket, record, &self.facts, &mut self.random);
                     note!(self, "publish {ticket:?}, event {event}: {outcome:?}");
@@ -150,12 +150,12 @@ impl World {
                     note!(self, "describe {table}");
                     let is_of_letters = self.session.dispatcher.dlq.awaits_description_of(relation);
                     let is_expected = is_of_letters || self.watch.undescribed == Some(relation);
-                    assert!(is_expected, "nothing is to be asked about it");
-                    assert!(self.catalogue.asked.is_none(), "it was asked about already");
+                    assert!(is_expected, "the table needs no description");
+                    assert!(self.catalogue.asked.is_none(), "a describe request is already outstanding");
                     self.catalogue.asked = Some(relation);
                 }
                 Some(Action::SetAside(ticket, letter)) => {
-                    note!(self, "set aside {ticket:?}, event {}: {:?}", letters::event_of(&letter), letter.cause);
+                    note!(self, "dead-letter {ticket:?}, event {}: {:?}", letters::event_of(&letter), letter.cause);
                     self.order(StoreOrder::SetAside(ticket, letter));
                 }
                 Some(Action::Conclude(letter, conclusion)) => {
@@ -173,10 +173,10 @@ impl World {
                     self.broker.begin_reset();
                 }
                 Some(Action::Checkpoint(progress)) => self.checkpoint(progress),
-                Some(Action::Commit(_)) => panic!("there are no groups here"),
+                Some(Action::Commit(_)) => panic!("at-least-once mode has no Kafka transactions"),
                 Some(Action::Confirm(status)) => {
                     note!(self, "confirm {status:?}");
-                    assert!(status.confirmed <= self.store.position, "the server was told more than the store knows");
+                    assert!(status.confirmed <= self.store.position, "confirmed a position past the checkpoint");
                     self.watch.told(self.now);
                     let (stream, facts) = (self.stream.as_mut(), &self.facts);
                     self.server.confirm(status, stream, facts, &mut self.random);
@@ -187,7 +187,7 @@ impl World {
                 }
             }
         }
-        panic!("the session asks for more and more at one moment");
+        panic!("the session never stops returning actions");
     }
 
     pub(super) fn check(&mut self) {
@@ -196,11 +196,12 @@ impl World {
         self.check_counts();
         let trouble = self.session.stall_reason();
         let is_held = trouble.is_some_and(|trouble| trouble.reason.contains("walpost dlq list"));
-        assert!(!is_held || self.session.pending().records > 0, "it says that a row is held, and there is none");
+        assert!(!is_held || self.session.pending().records > 0, "a row is reported as held, but none is pending");
         self.tally.held += u64::from(is_held);
     }
 
-    /// What the session knows of the letters may be too much and is never too little; it may not know yet how some ended.
+    /// Checks that the session's DLQ counts are never too low. They may be too high. Skips the check while conclusions
+    /// are unacknowledged.
     fn check_counts(&self) {
         let letters = &self.session.dispatcher.dlq;
         if letters.has_unsaved_conclusions() {
@@ -208,35 +209,35 @@ impl World {
         }
         let Inventory { letters: open, parked, roots, parked_bytes } = self.letters.inventory();
         let (known, lying) = (letters.totals(), [open, roots, parked_bytes]);
-        assert!(known.iter().zip(&lying).all(|(known, lies)| known >= lies), "of {lying:?} it knows {known:?}");
+        assert!(known.iter().zip(&lying).all(|(known, lies)| known >= lies), "stored: {lying:?}, counted: {known:?}");
         let unknown = parked.iter().find(|parked| !letters.is_known(&parked.key));
-        assert_eq!(unknown, None, "a letter lies there, and its key is not parked");
+        assert_eq!(unknown, None, "the key of an open dead letter is not parked");
     }
 
-    /// The session asks something of the store of the letters; not at once after it has failed.
+    /// Queues a command for the DLQ store, and checks that the session backed off after the last failure.
     fn order(&mut self, order: StoreOrder) {
         let least = self.settings.retry_initial / 2;
         let is_patient = self.letters_failed_at.is_none_or(|failed_at| self.now.since(failed_at) >= least);
-        assert!(is_patient, "the store of the letters has just failed");
+        assert!(is_patient, "the DLQ store was retried without a backoff");
         self.letters.orders.push_back(order);
     }
 
-    /// The store of the letters answers some of what it was asked for, or fails.
+    /// Makes the DLQ store answer a few commands, or fail.
     pub(super) fn finish_letters(&mut self) {
         if self.letters.orders.is_empty() {
             return;
         }
         if self.letters.is_away || self.random.one_in(self.weather.letters_fail) {
             self.letters.fail(&mut self.facts, &mut self.random);
-            note!(self, "the letters have failed");
+            note!(self, "the DLQ store failed");
             self.tally.failed_letters += 1;
             self.letters_failed_at = Some(self.now);
-            self.session.dlq_failed("it is away", self.now);
+            self.session.dlq_failed("the store is down", self.now);
             return self.check();
         }
         for _ in 0..self.random.between(1, 6) {
             let Some(answer) = self.letters.perform(&mut self.facts) else { return };
-            note!(self, "the letters answer {answer:?}");
+            note!(self, "the DLQ store answers {answer:?}");
             match answer {
                 StoreAnswer::SetAside(ticket, is_new) => {
                     self.watch.set_aside();
@@ -252,7 +253,7 @@ impl World {
         }
     }
 
-    /// The driver looks for letters that are marked.
+    /// Polls the DLQ store for marks.
     pub(super) fn look_for_marked(&mut self, limit: usize) {
         if self.letters.is_away || !self.session.wants_marked() {
             return;
@@ -268,7 +269,7 @@ impl World {
         self.check();
     }
 
-    /// Up to so many frames arrive.
+    /// Passes up to `count` frames to the session.
     pub(super) fn receive(&mut self, count: u64) {
         for _ in 0..count {
             let Some(stream) = self.stream.as_mut().filter(|_| self.session.wants_frames()) else { return };
@@ -284,14 +285,14 @@ impl World {
         }
     }
 
-    /// The sink reports.
+    /// Passes a delivery report to the session.
     pub(super) fn report(&mut self, delivery: Delivery) {
         note!(self, "report {delivery:?}");
         let is_awaited = self.watch.reporting(&delivery);
         self.settle(delivery, is_awaited);
     }
 
-    /// A report comes once more: of an earlier session, or of a record that is not out.
+    /// Repeats a delivery report, if it is from an earlier session or its record is no longer in flight.
     pub(super) fn report_again(&mut self, session: u64, delivery: Delivery) {
         if session < self.tally.sessions || !self.watch.out.contains(&delivery.ticket) {
             note!(self, "report again {delivery:?}");
@@ -303,11 +304,11 @@ impl World {
         let before = self.session.counters().stale_reports;
         self.session.delivery_reported(delivery, self.now);
         let is_stale = self.session.counters().stale_reports > before;
-        assert_ne!(is_awaited, is_stale, "a report was taken for another's, or not taken");
+        assert_ne!(is_awaited, is_stale, "a stale report was applied, or a valid one was ignored");
         self.check();
     }
 
-    /// The store answers, well or badly.
+    /// Completes the checkpoint in progress. A checkpoint that is reported as failed may still have been saved.
     pub(super) fn finish_saving(&mut self) {
         let Some(progress) = self.store.saving.take() else { return };
         let has_failed = self.store.is_away || self.random.one_in(self.weather.store_fails);
@@ -315,7 +316,7 @@ impl World {
         if is_applied {
             self.store.apply(progress);
         }
-        note!(self, "checkpoint {} has failed: {has_failed}, is applied: {is_applied}", progress.position);
+        note!(self, "checkpoint {} failed: {has_failed}, saved: {is_applied}", progress.position);
         if has_failed {
             self.tally.failed_checkpoints += 1;
             self.session.checkpoint_failed(self.now);
@@ -325,7 +326,7 @@ impl World {
         self.check();
     }
 
-    /// The catalogue answers, if it can.
+    /// Answers the describe request, unless the catalog is down.
     pub(super) fn finish_describing(&mut self) {
         let (Some(stream), false) = (&self.stream, self.catalogue.is_away) else { return };
         let Some(relation) = self.catalogue.asked.take() else { return };
@@ -333,17 +334,17 @@ impl World {
         note!(self, "{relation} is described");
         self.tally.descriptions += 1;
         let is_of_letters = self.session.dispatcher.dlq.awaits_description_of(relation);
-        assert!(is_of_letters || self.watch.describing(relation), "the question was about another");
+        assert!(is_of_letters || self.watch.describing(relation), "the request was for another table");
         self.session.described(relation, &description);
         self.check();
     }
 
-    /// Somebody answers what nobody asked, and answers it wrongly.
+    /// Passes the session a wrong description that it did not request.
     pub(super) fn describe_unasked(&mut self) {
         let relation = TABLES[self.random.index(TABLES.len())].0;
         let is_of_letters = self.session.dispatcher.dlq.awaits_description_of(relation);
         if self.watch.undescribed != Some(relation) && !is_of_letters {
-            note!(self, "{relation} is described, and nobody asked");
+            note!(self, "{relation} is described without a request");
             self.tally.idle_answers += 1;
             self.session.described(relation, &Description::default());
             self.check();
@@ -359,7 +360,7 @@ impl World {
         }
     }
 
-    /// kill −9: what was in memory is gone.
+    /// Simulates `kill -9`, which loses all state in memory.
     pub(super) fn kill(&mut self) {
         note!(self, "killed");
         self.tally.kills += 1;
@@ -385,32 +386,32 @@ impl World {
 
     fn checkpoint(&mut self, progress: Progress) {
         note!(self, "checkpoint {}", progress.position);
-        assert!(self.store.saving.is_none(), "a checkpoint was asked for within another");
+        assert!(self.store.saving.is_none(), "a checkpoint started during another checkpoint");
         self.server.check_durable(progress.position, &self.facts);
         self.store.saving = Some(progress);
     }
 
     fn on_end(&mut self, end: &End) {
         note!(self, "ended: {end:?}");
-        assert_eq!(end.unsettled as u64, self.watch.unsettled(&self.session), "what is unsettled");
-        assert_eq!(end.out, self.watch.out.len(), "what the sink has");
-        assert_eq!(end.position, self.session.watermark(), "where the next one takes up");
+        assert_eq!(end.unsettled as u64, self.watch.unsettled(&self.session), "unsettled rows");
+        assert_eq!(end.out, self.watch.out.len(), "records in flight");
+        assert_eq!(end.position, self.session.watermark(), "start position of the next session");
         let is_saved = end.position == self.session.checkpointed_position();
         let is_broken_off = end.is_within_transaction();
         let is_clean = end.unsettled == 0 && !is_broken_off && is_saved;
         let is_over = match &end.cause {
             Cause::Stopped => {
-                assert!(self.watch.was_stopped, "nobody asked for a stop");
+                assert!(self.watch.was_stopped, "no stop was requested");
                 let waited = self.now.since(self.watch.ending_since.unwrap_or(self.now));
-                // It may have found its source silent before.
+                // The session may already have been ending because the server was silent.
                 let is_forlorn = self.watch.has_jumped || self.stream.as_ref().is_none_or(|stream| stream.is_mute);
                 let is_late = waited >= self.settings.drain_timeout;
-                assert!(is_clean || is_late || is_forlorn, "a stop left something behind");
+                assert!(is_clean || is_late || is_forlorn, "a stop did not drain although it could have");
                 self.tally.stopped += 1;
                 true
             }
             Cause::SourceLost => {
-                assert!(self.stream.is_none() && !self.watch.was_stopped, "the source was there");
+                assert!(self.stream.is_none() && !self.watch.was_stopped, "the source was not lost, or a stop was requested");
                 self.tally.source_lost += 1;
                 false
             }
@@ -424,8 +425,8 @@ impl World {
                 self.on_bad_row(*identity);
                 true
             }
-            Cause::Broken(error) => panic!("a frame could not be applied: {error}"),
-            Cause::Aborted(..) => panic!("there are no groups here"),
+            Cause::Broken(error) => panic!("cannot apply a frame: {error}"),
+            Cause::Aborted(..) => panic!("at-least-once mode has no Kafka transactions"),
             Cause::Undeliverable(identity, failure) => {
                 self.on_undeliverable(*identity, failure.class);
                 true
@@ -434,7 +435,7 @@ impl World {
         if is_over { self.begin_process(!is_clean) } else { self.begin_session(end) }
     }
 
-    /// The operator makes the broker take the row.
+    /// Simulates an operator who reconfigures the broker to accept the row that stopped the relay.
     fn on_undeliverable(&mut self, identity: Identity, class: Class) {
         if class == Class::Configuration {
             return;
@@ -443,23 +444,23 @@ impl World {
             (event.identity.commit_lsn, event.identity.ordinal) == (identity.commit_lsn, identity.ordinal)
                 && !event.is_lost
         };
-        let event = self.facts.events.iter_mut().find(is_it).expect("the row that is judged was committed");
-        assert!(event.is_bad, "an innocent row was judged: {identity:?}");
-        assert_eq!(self.settings.poison.on_bad_row, OnBadRow::Stop, "it could have been set aside: {identity:?}");
+        let event = self.facts.events.iter_mut().find(is_it).expect("the undeliverable row was committed");
+        assert!(event.is_bad, "a good row was treated as bad: {identity:?}");
+        assert_eq!(self.settings.poison.on_bad_row, OnBadRow::Stop, "the policy was to dead-letter {identity:?}");
         event.is_bad = false;
         self.tally.bad_rows += 1;
     }
 
-    /// The operator mends the configuration.
+    /// Simulates an operator who fixes the configuration after a row stopped the relay.
     fn on_bad_row(&mut self, identity: Identity) {
-        assert_eq!(self.settings.poison.on_bad_row, OnBadRow::Stop, "it could have been set aside: {identity:?}");
+        assert_eq!(self.settings.poison.on_bad_row, OnBadRow::Stop, "the policy was to dead-letter {identity:?}");
         let place = (identity.commit_lsn, identity.ordinal);
         let event = self.facts.events.iter().find(|event| event.place() == place && !event.is_lost);
-        assert_eq!(event.and_then(|event| event.fault), Some(Fault::Column), "an innocent row: {identity:?}");
+        assert_eq!(event.and_then(|event| event.fault), Some(Fault::Column), "not a bad row: {identity:?}");
         self.is_mended = true;
     }
 
-    /// A new process reads the checkpoint.
+    /// Starts a new process, which resumes from the checkpoint.
     fn begin_process(&mut self, may_repeat: bool) {
         self.forget_saving();
         self.broker.kill(&mut self.facts, &mut self.random);
@@ -470,10 +471,10 @@ impl World {
         self.begin(&Start { commit_time: self.store.commit_time, ..Start::at(self.store.position, Timeline(1), 0) });
     }
 
-    /// The same process connects anew.
+    /// Reconnects within the same process.
     fn begin_session(&mut self, end: &End) {
         self.forget_saving();
-        // A reset that is under way is awaited, whatever comes of it.
+        // The driver waits for a reset in progress, and ignores its outcome.
         if self.broker.is_resetting() {
             let _ = self.broker.finish_reset(&mut self.facts, &mut self.random);
         }
@@ -483,7 +484,7 @@ impl World {
             needs_reset = self.broker.finish_reset(&mut self.facts, &mut self.random).is_err();
         }
         if end.unsettled > 0 {
-            let Identity { commit_lsn, ordinal, .. } = end.first_owed.expect("what is unsettled is known");
+            let Identity { commit_lsn, ordinal, .. } = end.first_owed.expect("the first unsettled row is known");
             self.facts.allow_repeats_from(commit_lsn, ordinal);
             self.facts.forbid_repeats_of(&end.settled_ahead);
             self.tally.given_up += 1;
@@ -500,7 +501,7 @@ impl World {
 
     fn begin(&mut self, start: &Start) {
         self.letters_failed_at = None;
-        // Nobody waits for what was asked of the store any more.
+        // The previous session's DLQ commands get no answer.
         self.letters.fail(&mut self.facts, &mut self.random);
         self.session.dispatcher.ledger.dead_lettering().for_each(|identity| self.facts.delay(identity));
         let counters = self.session.counters();
@@ -514,7 +515,7 @@ impl World {
         self.tally.skipped_transactions += counters.skipped_transactions;
         self.tally.skipped_rows += counters.skipped_rows;
         self.tally.sessions += 1;
-        // Whoever still answers it answers nobody: answers belong to a session.
+        // A describe request belongs to its session, so the next session gets no answer to it.
         self.tally.open_questions += u64::from(self.catalogue.asked.take().is_some());
         if self.random.one_in(self.weather.promotion) {
             self.server.promote(
@@ -522,28 +523,29 @@ impl World {
                 &mut self.facts,
                 &mut self.random,
             );
-            note!(self, "promoted: timeline {}, the log goes on at {:X}", self.server.timeline, self.server.insert);
+            note!(self, "promoted: timeline {}, the WAL continues at {:X}", self.server.timeline, self.server.insert);
             self.tally.promotions += 1;
-            // What came in part before cannot be told from another transaction at the same place.
+            // On the new timeline, a partly delivered transaction is indistinguishable from another one at its LSN.
             if let Some(first) = start.first_owed {
                 self.facts.allow_repeats_from(first.commit_lsn, 0);
             }
         }
         let (timeline, inventory) = (Timeline(self.server.timeline), self.letters.inventory());
         self.letters.inventoried(&self.facts);
-        // No server is restored here, so none may be taken for one, whatever its clock did.
+        // The simulation never restores a server from a snapshot, so the divergence check must pass despite clock
+        // changes.
         let slot = Lsn::new(self.server.confirmed);
         let retraces_from = (start.commit_time.is_some() && slot < start.checkpointed).then_some(slot);
         let start = Start { timeline, inventory, retraces_from, seed: self.random.next(), ..start.clone() };
         note!(self, "connected: {start:?}");
         self.session = Session::new(self.settings.clone(), configured(self.is_mended), start.clone(), self.now);
         self.watch = Watch::new(&start, &self.session, self.now);
-        // Either is right: what the server sends from before the position is skipped.
+        // Either position is valid, because the session skips transactions before its start position.
         let asked_for = self.random.pick(&[start.position, start.checkpointed]);
         self.stream = Some(self.server.stream(retraces_from.unwrap_or(asked_for), &mut self.random));
     }
 
-    /// Nobody waits any more for what was being saved.
+    /// Abandons the checkpoint in progress, which may or may not be saved.
     fn forget_saving(&mut self) {
         if let Some(progress) = self.store.saving.take()
             && !self.store.is_away
@@ -562,13 +564,13 @@ impl Store {
     }
 }
 
-/// Two outboxes with the default router.
+/// Returns two outboxes with the default router.
 pub(in crate::wal::session) fn outboxes() -> Outboxes {
     static OUTBOXES: OnceLock<Outboxes> = OnceLock::new();
     Arc::clone(OUTBOXES.get_or_init(|| with_options(&[])))
 }
 
-/// Two outboxes whose rows have to have a type, unless that is mended.
+/// Returns two outboxes that require the `type` column, unless the configuration has been fixed.
 pub(super) fn configured(is_mended: bool) -> Outboxes {
     static OUTBOXES: OnceLock<[Outboxes; 2]> = OnceLock::new();
     const PLACEMENT: (&str, &str) = ("table.fields.additional.placement", "type:header:eventType");
@@ -580,10 +582,10 @@ pub(super) fn configured(is_mended: bool) -> Outboxes {
 
 fn with_options(pairs: &[(&str, &str)]) -> Outboxes {
     let outbox = |place: usize| {
-        let options = Options::from_pairs(pairs.iter().copied()).expect("they are known").options;
+        let options = Options::from_pairs(pairs.iter().copied()).expect("the options are known").options;
         Outbox {
             table: TableName { schema: TABLES[place].1.to_owned(), table: TABLES[place].2.to_owned() },
-            router: Router::new(options).expect("they are valid"),
+            router: Router::new(options).expect("the options are valid"),
         }
     };
     Arc::from([outbox(0), outbox(1)])
@@ -593,7 +595,7 @@ pub(super) fn describe(frame: &Frame) -> String {
     match frame {
         Frame::Keepalive(Keepalive { wal_end, reply_requested: false, .. }) => format!("keepalive {wal_end}"),
         Frame::Keepalive(Keepalive { wal_end, reply_requested: true, .. }) => {
-            format!("keepalive {wal_end}, please reply")
+            format!("keepalive {wal_end}, reply requested")
         }
         Frame::XLogData(data) => match Message::parse(&data.data) {
             Ok(Message::Begin(begin)) => format!("BEGIN {}", begin.final_lsn),
@@ -601,7 +603,7 @@ pub(super) fn describe(frame: &Frame) -> String {
             Ok(Message::Relation(relation)) => format!("relation {}", relation.id),
             Ok(Message::Insert(insert)) => format!("insert into {}", insert.relation),
             Ok(_) => "another message".to_owned(),
-            Err(error) => format!("nonsense: {error}"),
+            Err(error) => format!("invalid message: {error}"),
         },
     }
 }

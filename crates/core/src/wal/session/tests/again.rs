@@ -1,8 +1,9 @@
-//! What goes again after a failure, and beside what: rows that failed in parts, down to one that is judged, and everything else as ever.
+//! Tests retries after a failure. Suspects are split into parts until the bad row fails alone, and all other rows are
+//! retried at full speed.
 
 use super::*;
 
-/// What came of rows at a sink that takes all that it has as one batch, and fails it for one bad row.
+/// The result of draining rows into a sink that fails a whole batch for one bad row.
 #[derive(Debug, Default)]
 struct Course {
     resets: usize,
@@ -18,7 +19,7 @@ impl Course {
 }
 
 impl Desk {
-    /// So many rows without a key, which stand in nobody's way.
+    /// Creates a session with a transaction of `count` rows. The rows have no key, so none can be parked.
     fn keyless(count: u64) -> Self {
         let mut desk = Self::with(Settings::default());
         desk.begin(0x2000).keyless_rows(count).commit(0x2000, 0x2030);
@@ -51,7 +52,7 @@ impl Desk {
         self.session.described(0, &Description::default());
     }
 
-    /// Until nothing is owed.
+    /// Drives the session until no row is pending. Treats all records in flight as one batch.
     fn work_off(&mut self, is_bad: impl Fn(u64) -> bool) -> Course {
         let mut course = Course::default();
         while self.session.pending().records > 0 {
@@ -92,21 +93,21 @@ impl Desk {
 }
 
 #[test]
-fn one_bad_row_among_a_thousand_is_found_in_a_few_steps_and_holds_up_few_others() {
+fn finds_one_bad_row_among_a_thousand_in_few_steps() {
     for bad in [0, 617, 999] {
         let course = Desk::keyless(1000).work_off(|ticket| ticket == bad);
         assert_eq!(course.aside, [bad]);
         let others: Vec<u64> = (0..1000).filter(|ticket| *ticket != bad).collect();
         assert_eq!(course.delivered, others, "each once, and in order");
-        // A thousand is seven times a third.
+        // Seven splits into thirds narrow a thousand rows down to one.
         assert!(course.resets <= 8, "{} resets", course.resets);
-        assert!(course.singles() <= 8, "{} went alone", course.singles());
+        assert!(course.singles() <= 8, "{} rows were published alone", course.singles());
         assert!(course.batches.len() <= 8 * 3, "{} batches", course.batches.len());
     }
 }
 
 #[test]
-fn of_two_bad_rows_both_are_found_and_nothing_between_them_goes_again_that_was_delivered() {
+fn finds_two_bad_rows_without_duplicates() {
     for bad in [[3, 4], [100, 900], [0, 999]] {
         let course = Desk::keyless(1000).work_off(|ticket| bad.contains(&ticket));
         assert_eq!(course.aside, bad);
@@ -117,26 +118,26 @@ fn of_two_bad_rows_both_are_found_and_nothing_between_them_goes_again_that_was_d
 }
 
 #[test]
-fn only_what_was_blamed_goes_in_parts_and_what_lies_before_among_and_behind_them_flows() {
+fn splits_only_suspects_into_parts() {
     let mut desk = Desk::keyless(12);
     assert_eq!(desk.asked_besides(START), publications(0..12));
-    // 0, 1 and 5 are of another partition.
+    // Rows 0, 1 and 5 belong to another partition.
     desk.fail_all([2, 3, 4, 6, 7, 8], Class::Row).fail_all([0, 1, 5, 9, 10, 11], Class::Withdrawn).reset();
-    assert_eq!(desk.asked_besides(START), publications([0, 1]), "all before them");
-    assert_eq!(desk.deliver(1).asked_besides(START), [], "which is awaited");
-    assert_eq!(desk.deliver(0).asked_besides(START), publications([2, 3]), "a third of them");
-    assert_eq!(desk.deliver(3).asked_besides(START), [], "which is awaited too");
-    assert_eq!(desk.deliver(2).asked_besides(START), publications([4, 5, 6]), "with what lies among");
+    assert_eq!(desk.asked_besides(START), publications([0, 1]), "the rows before the suspects");
+    assert_eq!(desk.deliver(1).asked_besides(START), [], "row 0 is still in flight");
+    assert_eq!(desk.deliver(0).asked_besides(START), publications([2, 3]), "the first third of the suspects");
+    assert_eq!(desk.deliver(3).asked_besides(START), [], "row 2 is still in flight");
+    assert_eq!(desk.deliver(2).asked_besides(START), publications([4, 5, 6]), "includes the row between suspects");
     desk.deliver(4).deliver(5).deliver(6);
     assert_eq!(desk.asked_besides(START), publications([7, 8]));
     desk.begin(0x3000).row_of_key(None);
-    assert_eq!(desk.asked_besides(START), [], "nothing behind them yet");
-    assert_eq!(desk.deliver(7).deliver(8).asked_besides(START), publications(9..13), "and then all");
-    assert_eq!(desk.session.dispatcher.bisection, Bisection::default(), "what is delivered teaches nothing any more");
+    assert_eq!(desk.asked_besides(START), [], "later rows wait for the last part");
+    assert_eq!(desk.deliver(7).deliver(8).asked_besides(START), publications(9..13), "all remaining rows");
+    assert_eq!(desk.session.dispatcher.bisection, Bisection::default(), "delivered suspects are forgotten");
 }
 
 #[test]
-fn a_part_that_fails_goes_in_parts_of_its_own_down_to_one_row_and_the_other_parts_stay() {
+fn splits_failed_part_again_and_keeps_other_parts() {
     let mut desk = Desk::keyless(12);
     desk.asked();
     desk.fail_all(0..12, Class::Row).reset();
@@ -156,7 +157,7 @@ fn a_part_that_fails_goes_in_parts_of_its_own_down_to_one_row_and_the_other_part
 }
 
 #[test]
-fn a_sink_that_fails_blames_no_row_and_all_goes_again_at_once_letters_too() {
+fn sink_failure_retries_all_rows_and_replays_together() {
     let mut desk = Desk::at(start_with_a_letter(), Settings::default());
     desk.begin(0x2000).keyless_rows(3);
     desk.session.replay(marked(Request::Replay));
@@ -169,7 +170,7 @@ fn a_sink_that_fails_blames_no_row_and_all_goes_again_at_once_letters_too() {
 }
 
 #[test]
-fn a_letter_that_failed_among_others_goes_alone_and_comes_back_only_after_it_failed_alone() {
+fn returns_replay_only_after_it_fails_alone() {
     let mut desk = Desk::at(start_with_a_letter(), Settings::default());
     desk.begin(0x2000).keyless_rows(2);
     desk.session.replay(marked(Request::Replay));
@@ -179,7 +180,7 @@ fn a_letter_that_failed_among_others_goes_alone_and_comes_back_only_after_it_fai
     assert_eq!(desk.asked_besides(START), publications([3]));
     desk.fail(2, Class::Row).fail_all([0, 1, 3], Class::Withdrawn).reset();
     assert_eq!(desk.asked_besides(START), publications([0, 1]));
-    assert_eq!(desk.deliver(0).asked_besides(START), [], "what comes before it is awaited");
+    assert_eq!(desk.deliver(0).asked_besides(START), [], "the replay waits for earlier rows");
     assert_eq!(desk.deliver(1).asked_besides(START), publications([2]), "alone");
     let returned = Asked::Conclude(LETTER.0, Conclusion::Returned("it failed".to_owned()));
     assert_eq!(desk.fail(2, Class::Row).asked_besides(START), [Asked::Reset, returned]);
@@ -189,14 +190,14 @@ fn a_letter_that_failed_among_others_goes_alone_and_comes_back_only_after_it_fai
 
     desk.session.replay(marked(Request::Replay));
     desk.describe_letters();
-    assert_eq!(desk.asked_besides(START), [], "marked again, it goes alone at once");
+    assert_eq!(desk.asked_besides(START), [], "a second replay must be alone from the start");
     assert_eq!(desk.deliver(3).asked_besides(START), publications([4]));
     assert_eq!(desk.deliver(4).asked_besides(START), [Asked::Conclude(LETTER.0, Conclusion::Sent)]);
     assert_eq!(desk.session.dispatcher.bisection, Bisection::default());
 }
 
 #[test]
-fn behind_a_closed_route_nothing_goes_waits_grow_and_once_it_is_open_only_a_part_of_the_rows_goes_alone() {
+fn closed_route_blocks_with_backoff_then_resumes_in_parts() {
     let mut desk = Desk::keyless(9);
     desk.asked();
     desk.fail_all(0..9, Class::Route).reset();
@@ -213,7 +214,7 @@ fn behind_a_closed_route_nothing_goes_waits_grow_and_once_it_is_open_only_a_part
             asked = desk.asked_besides(START);
         }
         longest = longest.max(desk.now.since(failed_at));
-        assert_eq!(asked, publications([0]), "alone, and nothing behind it");
+        assert_eq!(asked, publications([0]), "only the first row is retried");
         desk.fail(0, Class::Route);
     }
     assert!(longest > Duration::from_secs(15) && longest <= Duration::from_secs(30), "{longest:?}");
@@ -227,7 +228,7 @@ fn behind_a_closed_route_nothing_goes_waits_grow_and_once_it_is_open_only_a_part
 }
 
 #[test]
-fn a_record_that_fails_again_and_again_is_waited_for_ever_longer_though_others_pass_behind_it() {
+fn backoff_grows_for_failing_record_while_later_records_succeed() {
     let mut desk = Desk::keyless(1);
     desk.asked();
     let mut longest = Duration::ZERO;
@@ -244,7 +245,7 @@ fn a_record_that_fails_again_and_again_is_waited_for_ever_longer_though_others_p
         longest = longest.max(desk.now.since(failed_at));
         assert_eq!(asked, publications([0, ticket]));
         desk.deliver(ticket);
-        assert!(desk.session.stall_reason().is_some(), "0 is still held");
+        assert!(desk.session.stall_reason().is_some(), "row 0 is still stalled");
     }
     assert!(longest > Duration::from_secs(15) && longest <= Duration::from_secs(30), "{longest:?}");
 }

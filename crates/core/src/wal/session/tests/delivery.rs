@@ -1,44 +1,44 @@
-//! What a sink may do to records, and what becomes of their order.
+//! Tests record order, sink failures and backpressure.
 
 use super::*;
 
 #[test]
-fn records_leave_in_the_order_of_the_log() {
+fn publishes_in_wal_order() {
     let mut desk = Desk::new();
     assert_eq!(desk.begin(0x2000).rows(2).foreign_row().rows(1).asked(), publications(0..3));
     assert_eq!(desk.commit(0x2000, 0x2030).transaction(0x3000, 2).asked(), publications(3..5));
 }
 
 #[test]
-fn rows_that_another_relay_published_are_passed_over_in_their_transaction_alone() {
+fn skips_rows_of_previous_relay_only_in_their_transaction() {
     let settled_rows = Some(SettledRows { commit_lsn: Lsn::new(0x2000), through: Lsn::new(0x1800) });
     let mut desk = Desk::at(Start { settled_rows, ..start() }, Settings::default());
     desk.begin(0x2000).row_at(0x1700).row_at(0x1800).row_at(0x1800).row_at(0x1801);
-    assert_eq!(desk.asked(), publications(0..1), "only what begins after the mark");
-    assert_eq!(desk.commit(0x2000, 0x2030).begin(0x3000).row_at(0x1700).asked(), publications(1..2), "of another one");
+    assert_eq!(desk.asked(), publications(0..1), "only rows after `through` are published");
+    assert_eq!(desk.commit(0x2000, 0x2030).begin(0x3000).row_at(0x1700).asked(), publications(1..2), "next transaction");
     assert_eq!(desk.deliver(0).deliver(1).lose_source().end().position, Lsn::new(0x2030));
 }
 
 #[test]
-fn a_failed_batch_goes_again_in_order_once_all_has_come_back_and_without_what_was_delivered() {
+fn retries_unacknowledged_records_in_order_after_all_reports() {
     let mut desk = Desk::new();
     desk.transaction(0x2000, 5).asked();
     desk.deliver(0).fail(2, Class::Sink).fail(1, Class::Withdrawn);
-    assert_eq!(desk.asked(), [Asked::Reset], "nothing more is handed over");
+    assert_eq!(desk.asked(), [Asked::Reset], "publishing stops");
     desk.transaction(0x3000, 1);
     assert_eq!(desk.asked(), []);
     desk.reset_succeeds().fail(3, Class::Withdrawn);
-    assert_eq!(desk.wait(Duration::from_millis(200)).asked(), [], "4 has not come back");
+    assert_eq!(desk.wait(Duration::from_millis(200)).asked(), [], "record 4 is still in flight");
     desk.deliver(4).wait(Duration::from_millis(200));
     assert_eq!(desk.asked(), publications([1, 2, 3, 5]));
 }
 
 #[test]
-fn a_row_is_judged_only_when_it_was_sent_alone() {
+fn treats_row_as_bad_only_if_it_fails_alone() {
     let mut desk = Desk::new();
     desk.transaction(0x2000, 2).asked();
     desk.fail(0, Class::Row).fail(1, Class::Row);
-    assert_eq!(desk.asked(), [Asked::Reset], "a failed batch blames innocents");
+    assert_eq!(desk.asked(), [Asked::Reset], "a failed batch may contain good rows");
     desk.reset_succeeds().wait(Duration::from_millis(200));
     assert_eq!(desk.asked(), publications([0]));
     assert_eq!(desk.deliver(0).asked(), publications([1]));
@@ -49,27 +49,27 @@ fn a_row_is_judged_only_when_it_was_sent_alone() {
 }
 
 #[test]
-fn the_only_record_of_a_sink_is_not_judged_by_the_first_failure_either() {
+fn does_not_treat_single_record_as_bad_on_first_failure() {
     let mut desk = Desk::new();
     desk.transaction(0x2000, 1).asked();
-    assert_eq!(desk.fail(0, Class::Row).asked(), [Asked::Reset], "others had been in the batch, perhaps");
+    assert_eq!(desk.fail(0, Class::Row).asked(), [Asked::Reset], "the batch may have had other records");
 }
 
 #[test]
-fn a_row_that_is_refused_at_once_is_offered_again_alone_before_it_is_judged() {
+fn retries_refused_row_alone_before_treating_it_as_bad() {
     let mut desk = Desk::new();
     desk.transaction(0x2000, 2);
     assert_eq!(desk.next_asked(), Some(Asked::Publish(0)));
     assert_eq!(desk.next_asked(), Some(Asked::Publish(1)));
     desk.refuse(1, refused(Class::Row));
-    assert_eq!(desk.asked(), [], "0 is awaited first");
+    assert_eq!(desk.asked(), [], "record 0 is still in flight");
     assert_eq!(desk.deliver(0).next_asked(), Some(Asked::Publish(1)));
     desk.refuse(1, refused(Class::Row));
     assert!(matches!(desk.end().cause, Cause::Undeliverable(identity, _) if identity.ordinal == 1));
 }
 
 #[test]
-fn a_full_sink_is_offered_the_same_record_again_after_a_report_or_a_moment() {
+fn retries_full_sink_after_report_or_short_delay() {
     let mut desk = Desk::new();
     desk.transaction(0x2000, 3);
     for ticket in [0, 1] {
@@ -81,12 +81,12 @@ fn a_full_sink_is_offered_the_same_record_again_after_a_report_or_a_moment() {
     desk.refuse(1, Refusal::Full);
     assert_eq!(desk.asked(), []);
     assert!(desk.wait_for_deadline() <= Duration::from_millis(20));
-    assert_eq!(desk.asked(), publications([1, 2]), "after a moment");
-    assert!(desk.session.stall_reason().is_none(), "a full queue is no trouble");
+    assert_eq!(desk.asked(), publications([1, 2]), "after a short delay");
+    assert!(desk.session.stall_reason().is_none(), "a full queue is not a stall");
 }
 
 #[test]
-fn a_closed_route_holds_everything_with_growing_waits_and_says_why() {
+fn closed_route_stalls_delivery_with_backoff_and_reason() {
     let mut desk = Desk::new();
     desk.transaction(0x2000, 2);
     let mut waits = Vec::new();
@@ -111,16 +111,16 @@ fn a_closed_route_holds_everything_with_growing_waits_and_says_why() {
 }
 
 #[test]
-fn what_was_under_way_before_a_failure_does_not_end_the_trouble() {
+fn late_acknowledgements_do_not_clear_stall() {
     let mut desk = Desk::new();
     desk.transaction(0x2000, 3).asked();
     desk.fail(1, Class::Route).deliver(0).asked();
     desk.reset_succeeds().deliver(2);
-    assert!(desk.session.stall_reason().is_some(), "1 is still held");
+    assert!(desk.session.stall_reason().is_some(), "record 1 is still stalled");
 }
 
 #[test]
-fn waits_grow_while_only_what_stands_before_the_failure_is_under_way() {
+fn backoff_grows_while_same_record_keeps_failing() {
     let mut desk = Desk::new();
     desk.transaction(0x2000, 1).asked();
     let mut longest = Duration::ZERO;
@@ -137,7 +137,7 @@ fn waits_grow_while_only_what_stands_before_the_failure_is_under_way() {
 }
 
 #[test]
-fn a_sink_that_cannot_be_made_anew_gets_nothing_until_it_is() {
+fn publishes_nothing_until_sink_reset_succeeds() {
     let mut desk = Desk::new();
     desk.transaction(0x2000, 1).asked();
     assert_eq!(desk.fail(0, Class::Sink).asked(), [Asked::Reset]);
@@ -145,14 +145,14 @@ fn a_sink_that_cannot_be_made_anew_gets_nothing_until_it_is() {
         desk.session.sink_reset(Err(Failure::new(Class::Sink, "no")), desk.now);
         assert_eq!(desk.asked_besides(START), []);
         desk.wait(Duration::from_secs(1));
-        assert_eq!(desk.asked_besides(START), [Asked::Reset], "and at once when it is due");
+        assert_eq!(desk.asked_besides(START), [Asked::Reset], "the reset is retried when it is due");
     }
     desk.reset_succeeds().wait(Duration::from_secs(2));
     assert_eq!(desk.asked_besides(START), publications([0]));
 }
 
 #[test]
-fn a_sink_that_is_gone_for_good_ends_the_session() {
+fn fatal_sink_error_ends_session() {
     for is_reset in [false, true] {
         let mut desk = Desk::new();
         desk.transaction(0x2000, 1).asked();
@@ -169,7 +169,7 @@ fn a_sink_that_is_gone_for_good_ends_the_session() {
 }
 
 #[test]
-fn a_report_that_nobody_awaits_changes_nothing() {
+fn ignores_stale_delivery_reports() {
     let mut desk = Desk::at(Start { first_ticket: Ticket(10), ..start() }, Settings::default());
     desk.transaction(0x2000, 2).asked();
     desk.deliver(9).fail(3, Class::Sink).deliver(12).deliver(u64::MAX);
@@ -181,7 +181,7 @@ fn a_report_that_nobody_awaits_changes_nothing() {
 }
 
 #[test]
-fn no_frame_is_wanted_while_the_budget_is_used_up() {
+fn pauses_reading_at_record_limit() {
     let mut desk = Desk::with(Settings { max_records: 2, ..Settings::default() });
     assert!(desk.begin(0x2000).rows(1).session.wants_frames());
     assert!(!desk.rows(1).session.wants_frames());
@@ -190,7 +190,7 @@ fn no_frame_is_wanted_while_the_budget_is_used_up() {
 }
 
 #[test]
-fn a_row_beyond_the_budget_waits_until_there_is_room() {
+fn row_over_byte_limit_waits_for_room() {
     let mut desk = Desk::with(Settings { max_bytes: 1000, ..Settings::default() });
     desk.begin(0x2000).row_of(100).row_of(500);
     assert!(!desk.session.wants_frames());
@@ -200,7 +200,7 @@ fn a_row_beyond_the_budget_waits_until_there_is_room() {
 }
 
 #[test]
-fn a_row_larger_than_the_whole_budget_is_taken_when_nothing_else_is_owed() {
+fn admits_oversized_row_when_nothing_is_pending() {
     let mut desk = Desk::with(Settings { max_bytes: 1000, ..Settings::default() });
     desk.begin(0x2000).row_of(10).row_of(50_000);
     assert_eq!(desk.asked(), publications([0]));
@@ -208,14 +208,14 @@ fn a_row_larger_than_the_whole_budget_is_taken_when_nothing_else_is_owed() {
     assert_eq!(desk.deliver(0).asked(), publications([1]));
     assert!(desk.session.pending().bytes > 50_000);
     desk.row_of(10);
-    assert_eq!(desk.asked(), [], "nothing beside it");
+    assert_eq!(desk.asked(), [], "the oversized row stays the only pending one");
     assert_eq!(desk.deliver(1).asked(), publications([2]));
     desk.deliver(2).commit(0x2000, 0x2030);
     assert_eq!(desk.watermark(), 0x2030);
 }
 
 #[test]
-fn one_partition_that_hangs_does_not_fill_the_books() {
+fn hanging_partition_does_not_grow_ledger_without_bound() {
     let mut desk = Desk::with(Settings { max_records: 10, ..Settings::default() });
     desk.begin(0x2000);
     let mut taken = 0;

@@ -1,10 +1,10 @@
-//! What pgoutput does not tell of an outbox, and what waits for it.
+//! Tests how a session requests table descriptions, which supply what pgoutput omits, and what waits for them.
 
 use super::*;
 
 const RELATION: u32 = TABLES[OUTBOX].0;
 
-/// In the middle of a transaction, with one row delivered, the table gets another shape.
+/// Returns a session whose outbox changed shape in the middle of a transaction, after one delivered row.
 fn altered() -> Desk {
     let mut desk = Desk::new();
     desk.begin(0x2000).rows(1);
@@ -13,7 +13,7 @@ fn altered() -> Desk {
     desk
 }
 
-/// A row of the third shape, whose payload is in a domain over `bytea`.
+/// Sends a row of shape 2, whose payload type is a domain over `bytea`.
 fn row_of_bytes(desk: &mut Desk) {
     let payload = Bytes::from_static(br"\x6869");
     let new = row(2, "00000000-0000-4000-8000-000000000002", "order", "9", &payload);
@@ -21,7 +21,7 @@ fn row_of_bytes(desk: &mut Desk) {
 }
 
 #[test]
-fn an_outbox_is_asked_about_once_each_time_that_it_is_told_and_another_table_never() {
+fn describes_only_outboxes_once_per_relation_message() {
     let mut desk = Desk::new();
     for shape in [0, 1, 1, 2] {
         desk.receive(&relation(OUTBOX, shape));
@@ -33,11 +33,11 @@ fn an_outbox_is_asked_about_once_each_time_that_it_is_told_and_another_table_nev
 }
 
 #[test]
-fn no_frame_is_taken_before_the_answer_and_the_rows_after_it_are_read_by_it() {
+fn pauses_until_description_and_decodes_rows_with_it() {
     let mut desk = altered();
     assert!(!desk.session.wants_frames());
     assert_eq!(desk.asked(), [Asked::Describe(RELATION)]);
-    assert!(!desk.session.wants_frames(), "nor once it was asked");
+    assert!(!desk.session.wants_frames(), "the request is still unanswered");
     desk.describe(2);
     assert!(desk.session.wants_frames());
     row_of_bytes(&mut desk);
@@ -47,7 +47,7 @@ fn no_frame_is_taken_before_the_answer_and_the_rows_after_it_are_read_by_it() {
 }
 
 #[test]
-fn a_row_that_comes_all_the_same_ends_the_session_and_is_not_published() {
+fn row_before_description_ends_session_unpublished() {
     let mut desk = altered();
     row_of_bytes(&mut desk);
     assert_eq!(desk.session.counters().events, 1);
@@ -59,10 +59,10 @@ fn a_row_that_comes_all_the_same_ends_the_session_and_is_not_published() {
 }
 
 #[test]
-fn an_answer_that_nobody_awaits_changes_nothing() {
+fn ignores_unrequested_description() {
     let mut desk = Desk::new();
     desk.tell_shape(2).begin(0x2000);
-    // As it was before, of another table, of one that does not exist.
+    // An outdated description, one for another table, and one for a table that does not exist.
     for relation in [RELATION, TABLES[FOREIGN].0, 1] {
         desk.session.described(relation, &description(OUTBOX, 0));
     }
@@ -70,11 +70,11 @@ fn an_answer_that_nobody_awaits_changes_nothing() {
     assert_eq!(desk.asked(), publications([0]));
     desk.receive(&relation(OUTBOX, 2));
     desk.session.described(TABLES[FOREIGN].0, &description(FOREIGN, 2));
-    assert!(!desk.session.wants_frames(), "it was about another");
+    assert!(!desk.session.wants_frames(), "the description was for another table");
 }
 
 #[test]
-fn an_outbox_that_was_dropped_meanwhile_is_read_by_what_the_stream_tells() {
+fn decodes_dropped_outbox_from_relation_message_alone() {
     let mut desk = altered();
     desk.session.described(RELATION, &Description::default());
     row_of_bytes(&mut desk);
@@ -84,7 +84,7 @@ fn an_outbox_that_was_dropped_meanwhile_is_read_by_what_the_stream_tells() {
 }
 
 #[test]
-fn while_an_answer_is_awaited_the_server_hears_of_us_and_is_not_taken_for_dead() {
+fn keeps_connection_alive_while_awaiting_description() {
     let mut desk = altered();
     assert_eq!(desk.asked(), [Asked::Describe(RELATION)]);
     let mut waited = Duration::ZERO;
@@ -100,7 +100,7 @@ fn while_an_answer_is_awaited_the_server_hears_of_us_and_is_not_taken_for_dead()
 }
 
 #[test]
-fn what_is_owed_is_delivered_and_checkpointed_while_an_answer_is_awaited() {
+fn delivers_and_checkpoints_while_awaiting_description() {
     let mut desk = Desk::new();
     desk.transaction(0x2000, 2).begin(0x3000).receive(&relation(OUTBOX, 0));
     assert_eq!(desk.asked(), [Asked::Describe(RELATION), Asked::Publish(0), Asked::Publish(1)]);
@@ -111,7 +111,7 @@ fn what_is_owed_is_delivered_and_checkpointed_while_an_answer_is_awaited() {
 }
 
 #[test]
-fn a_stop_within_a_transaction_awaits_the_answer_and_the_rest_of_the_transaction() {
+fn stop_inside_transaction_waits_for_description_and_commit() {
     for is_asked_before in [false, true] {
         let mut desk = altered();
         if is_asked_before {
@@ -132,7 +132,7 @@ fn a_stop_within_a_transaction_awaits_the_answer_and_the_rest_of_the_transaction
 }
 
 #[test]
-fn a_stop_gives_up_at_its_deadline_where_no_answer_comes() {
+fn stop_ends_at_deadline_without_description() {
     for is_asked_before in [false, true] {
         let mut desk = altered();
         if is_asked_before {
@@ -147,7 +147,7 @@ fn a_stop_gives_up_at_its_deadline_where_no_answer_comes() {
 }
 
 #[test]
-fn a_stop_between_transactions_and_a_lost_source_await_no_answer() {
+fn idle_stop_and_lost_source_do_not_wait_for_description() {
     type Ending = fn(&mut Desk) -> &mut Desk;
     for (ending, cause) in [(Desk::stop as Ending, Cause::Stopped), (Desk::lose_source, Cause::SourceLost)] {
         let mut desk = Desk::new();
@@ -158,7 +158,7 @@ fn a_stop_between_transactions_and_a_lost_source_await_no_answer() {
 }
 
 #[test]
-fn a_session_that_follows_asks_for_itself() {
+fn next_session_requests_its_own_description() {
     let mut desk = altered();
     desk.asked();
     let end = desk.lose_source().end();

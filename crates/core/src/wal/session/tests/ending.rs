@@ -1,4 +1,4 @@
-//! How a session ends, and where the next one takes up.
+//! Tests how a session ends, and where the next one resumes.
 
 use super::*;
 use crate::position::Identity;
@@ -6,7 +6,7 @@ use crate::position::Identity;
 const NOW: Moment = Moment::since_origin(Duration::from_secs(100));
 
 #[test]
-fn a_stop_finishes_the_open_transaction_its_checkpoint_and_its_confirmation() {
+fn stop_finishes_transaction_then_checkpoints_and_confirms() {
     let mut desk = Desk::new();
     desk.begin(0x2000).rows(1).stop();
     assert!(desk.session.wants_frames(), "the rest of the transaction");
@@ -23,7 +23,7 @@ fn a_stop_finishes_the_open_transaction_its_checkpoint_and_its_confirmation() {
 }
 
 #[test]
-fn a_stop_between_transactions_takes_nothing_more() {
+fn stop_between_transactions_reads_no_more_frames() {
     let mut desk = Desk::new();
     desk.stop();
     assert!(!desk.session.wants_frames());
@@ -31,7 +31,7 @@ fn a_stop_between_transactions_takes_nothing_more() {
 }
 
 #[test]
-fn a_stop_gives_up_at_its_deadline() {
+fn stop_ends_at_drain_timeout() {
     let mut desk = Desk::new();
     desk.transaction(0x2000, 1).transaction(0x3000, 2).asked();
     desk.deliver(0).stop().wait(Duration::from_secs(9));
@@ -43,7 +43,7 @@ fn a_stop_gives_up_at_its_deadline() {
 }
 
 #[test]
-fn past_its_deadline_a_session_hands_nothing_over() {
+fn publishes_nothing_after_drain_timeout() {
     let mut desk = Desk::new();
     desk.transaction(0x2000, 2);
     assert_eq!(desk.next_asked(), Some(Asked::Publish(0)));
@@ -52,7 +52,7 @@ fn past_its_deadline_a_session_hands_nothing_over() {
 }
 
 #[test]
-fn a_session_that_has_ended_asks_for_nothing_more() {
+fn ended_session_returns_no_actions() {
     let mut desk = Desk::new();
     desk.keepalive(0x2000, false).lose_source().end();
     desk.wait(Duration::from_secs(100));
@@ -62,7 +62,7 @@ fn a_session_that_has_ended_asks_for_nothing_more() {
 }
 
 #[test]
-fn a_slow_last_checkpoint_neither_silences_the_status_updates_nor_spins() {
+fn slow_last_checkpoint_keeps_status_updates_without_spinning() {
     let mut desk = Desk::new();
     desk.keepalive(0x2000, false).stop();
     assert_eq!(desk.asked(), [Asked::Checkpoint(0x2000)]);
@@ -76,24 +76,24 @@ fn a_slow_last_checkpoint_neither_silences_the_status_updates_nor_spins() {
 }
 
 #[test]
-fn a_lost_source_settles_what_is_out_and_the_next_session_repeats_none_of_it() {
+fn lost_source_drains_and_reconnects_without_duplicates() {
     let mut desk = Desk::new();
     desk.begin(0x2000).rows(3).asked();
     desk.lose_source();
     assert!(!desk.session.wants_frames());
-    assert_eq!(desk.asked(), [], "it waits for the three");
+    assert_eq!(desk.asked(), [], "three records are still in flight");
     desk.deliver(1).deliver(0).deliver(2);
     let end = desk.end();
     assert_eq!((end.cause.clone(), end.position, end.next_ticket), (Cause::SourceLost, Lsn::new(START), Ticket(3)));
     let mut next = desk.next(&end, 1);
-    assert_eq!(next.transaction(0x2000, 5).asked(), publications([3, 4]), "the last two, and under new tickets");
+    assert_eq!(next.transaction(0x2000, 5).asked(), publications([3, 4]), "the last two, with new tickets");
     assert_eq!(next.session.counters().skipped_rows, 3);
     next.deliver(3).deliver(4);
     assert_eq!(next.watermark(), 0x2030);
 }
 
 #[test]
-fn ordinals_count_the_rows_of_every_table() {
+fn ordinals_count_rows_of_every_table() {
     let mut desk = Desk::new();
     desk.begin(0x2000).foreign_row().rows(1).foreign_row().asked();
     let end = desk.deliver(0).lose_source().end();
@@ -104,7 +104,7 @@ fn ordinals_count_the_rows_of_every_table() {
 }
 
 #[test]
-fn a_broken_off_transaction_is_remembered_over_connections_that_never_reach_it() {
+fn remembers_partial_transaction_across_short_connections() {
     let mut desk = Desk::new();
     desk.begin(0x2000).rows(2).asked();
     let mut end = desk.deliver(0).deliver(1).lose_source().end();
@@ -121,17 +121,17 @@ fn a_broken_off_transaction_is_remembered_over_connections_that_never_reach_it()
     let mut last = desk.next(&end, 1);
     assert_eq!(last.transaction(0x2000, 3).asked(), publications([2]));
     let end = last.deliver(2).lose_source().end();
-    assert_eq!(end.first_owed, None, "it is complete");
+    assert_eq!(end.first_owed, None, "the transaction is complete");
 }
 
 #[test]
-fn what_arrived_ahead_of_a_row_that_is_owed_is_not_published_again_however_often_the_connection_is_lost() {
+fn skips_rows_settled_out_of_order_across_reconnects() {
     let mut desk = Desk::new();
     desk.transaction(0x2000, 2).transaction(0x3000, 2).begin(0x4000).rows(2).asked();
-    // The first stays with the sink to the end.
+    // The first record is never reported.
     let end = desk.deliver(1).deliver(2).deliver(5).lose_source().wait(Duration::from_secs(60)).end();
     assert_eq!((end.position, end.unsettled, end.settled_ahead.len()), (Lsn::new(START), 3, 3));
-    // One that is lost before it got as far knows what the first one knew.
+    // A session that ends before it reaches the settled rows passes them on to the next.
     let mut next = desk.next(&end, 1);
     assert_eq!(next.transaction(0x2000, 2).asked(), publications([6]));
     let end = next.deliver(6).lose_source().wait(Duration::from_secs(60)).end();
@@ -142,13 +142,13 @@ fn what_arrived_ahead_of_a_row_that_is_owed_is_not_published_again_however_often
     last.deliver(7).deliver(8);
     assert_eq!((last.watermark(), last.session.decoder.settled_ahead_count()), (0x4030, 2));
     assert_eq!(last.transaction(0x5000, 1).asked(), publications([9]));
-    assert_eq!(last.session.decoder.settled_ahead_count(), 0, "of what the watermark has passed nothing is remembered");
+    assert_eq!(last.session.decoder.settled_ahead_count(), 0, "rows before the watermark are forgotten");
     let end = last.deliver(9).lose_source().end();
-    assert!(end.settled_ahead.is_empty(), "all of it is behind us: {end:?}");
+    assert!(end.settled_ahead.is_empty(), "the watermark has passed every row: {end:?}");
 }
 
 #[test]
-fn a_stop_waits_for_a_broken_off_transaction_too() {
+fn stop_finishes_partial_transaction_of_previous_session() {
     let mut desk = Desk::new();
     desk.begin(0x2000).rows(1).asked();
     let end = desk.deliver(0).lose_source().end();
@@ -159,16 +159,16 @@ fn a_stop_waits_for_a_broken_off_transaction_too() {
 }
 
 #[test]
-fn a_broken_off_transaction_is_forgotten_on_another_timeline() {
+fn forgets_partial_transaction_on_new_timeline() {
     let mut desk = Desk::new();
     desk.begin(0x2000).rows(2).asked();
     let end = desk.deliver(0).deliver(1).lose_source().end();
     let mut next = desk.next(&end, 2);
-    assert_eq!(next.transaction(0x2000, 2).asked(), publications([2, 3]), "another one may stand at its place");
+    assert_eq!(next.transaction(0x2000, 2).asked(), publications([2, 3]), "it may be a different transaction");
 }
 
 #[test]
-fn a_record_without_room_is_owed_by_the_next_session() {
+fn row_waiting_for_room_counts_as_unsettled() {
     let mut desk = Desk::with(Settings { max_bytes: 1000, ..Settings::default() });
     desk.begin(0x2000).row_of(500).row_of(500).asked();
     let end = desk.lose_source().wait(Duration::from_secs(10)).end();
@@ -177,19 +177,19 @@ fn a_record_without_room_is_owed_by_the_next_session() {
 }
 
 #[test]
-fn a_lost_source_does_not_wait_for_a_store_that_may_be_lost_with_it() {
+fn lost_source_does_not_wait_for_checkpoint_store() {
     let mut desk = Desk::new();
     desk.transaction(0x2000, 1).asked();
     desk.deliver(0).lose_source();
     assert_eq!(desk.next_asked(), Some(Asked::Checkpoint(0x2030)));
     let end = desk.end();
     let mut next = desk.next(&end, 1);
-    assert_eq!(next.transaction(0x2000, 1).asked(), [], "what is in memory is not published again");
+    assert_eq!(next.transaction(0x2000, 1).asked(), [], "the watermark carries over in memory");
     assert_eq!(next.session.counters().skipped_transactions, 1);
 }
 
 #[test]
-fn what_needs_an_operator_takes_the_place_of_a_lost_source() {
+fn fatal_error_overrides_lost_source() {
     let mut desk = Desk::new();
     desk.transaction(0x2000, 1).asked();
     desk.lose_source().fail(0, Class::Configuration);
@@ -197,7 +197,7 @@ fn what_needs_an_operator_takes_the_place_of_a_lost_source() {
 }
 
 #[test]
-fn a_stop_stays_a_stop_when_the_source_goes_away() {
+fn stop_overrides_lost_source() {
     let mut desk = Desk::new();
     desk.begin(0x2000).rows(1).stop().lose_source().asked();
     desk.deliver(0);
@@ -211,7 +211,7 @@ fn a_stop_stays_a_stop_when_the_source_goes_away() {
 }
 
 #[test]
-fn a_session_that_is_to_stop_at_a_position_stops_there() {
+fn stops_at_configured_position() {
     let mut desk = Desk::with(Settings { stop_at: Some(Lsn::new(0x2010)), ..Settings::default() });
     desk.keepalive(0x2000, false).begin(0x2000).rows(1);
     assert!(desk.session.wants_frames());
@@ -223,13 +223,13 @@ fn a_session_that_is_to_stop_at_a_position_stops_there() {
 }
 
 #[test]
-fn a_session_that_starts_where_it_is_to_stop_takes_nothing() {
+fn reads_nothing_when_starting_at_stop_position() {
     let mut desk = Desk { session: Session::new(stopping_at(START), outboxes(), start(), NOW), now: NOW };
     assert!(!desk.session.wants_frames());
     assert_eq!(desk.end().position, Lsn::new(START));
     let beyond = Session::new(stopping_at(START + 1), outboxes(), start(), NOW);
     assert!(beyond.wants_frames());
-    // Part of a transaction from before the stop was published by the last connection.
+    // The previous session published part of a transaction at the stop position.
     let first_owed = Some(Identity { timeline: Timeline(1), commit_lsn: Lsn::new(START), ordinal: 1 });
     let within = Session::new(stopping_at(START), outboxes(), Start { first_owed, ..start() }, NOW);
     assert!(within.wants_frames());
@@ -240,7 +240,7 @@ fn stopping_at(position: u64) -> Settings {
 }
 
 #[test]
-fn an_end_tells_what_a_new_process_would_publish_again() {
+fn end_reports_what_a_restart_would_duplicate() {
     let mut desk = Desk::new();
     desk.transaction(0x2000, 2).asked();
     desk.deliver(0).deliver(1).keepalive(0x2040, false).lose_source();
@@ -255,11 +255,11 @@ fn an_end_tells_what_a_new_process_would_publish_again() {
 
     let mut desk = Desk::new();
     let end = desk.keepalive(0x2000, false).lose_source().end();
-    assert_eq!((end.unsettled, end.unsaved, end.is_within_transaction()), (0, 0, false), "others' log is no event");
+    assert_eq!((end.unsettled, end.unsaved, end.is_within_transaction()), (0, 0, false), "WAL without events");
 }
 
 #[test]
-fn a_process_that_slept_past_the_silence_timeout_publishes_nothing_more_and_has_its_sink_reset() {
+fn long_suspension_stops_publishing_and_requires_sink_reset() {
     let mut desk = Desk::new();
     desk.begin(0x2000).rows(2).asked();
     desk.rows(1);

@@ -1,4 +1,4 @@
-//! What becomes of rows that cannot be delivered, and of their letters, where records, letters and position are committed as one.
+//! Tests exactly-once mode, in which records, dead letters and the checkpoint commit in one Kafka transaction.
 
 use super::*;
 
@@ -14,13 +14,13 @@ fn with_flood_limit(flood_limit: u64) -> Settings {
 }
 
 impl Desk {
-    /// All that it asks for now, by a sink that takes letters.
+    /// Polls the session until it has no more actions, and accepts all DLQ writes. Omits status updates.
     fn asked_and_taken(&mut self) -> Vec<Asked> {
         let mut all = Vec::new();
         while let Some(asked) = self.next_asked() {
             match &asked {
                 Asked::Confirm(_) => continue,
-                // Of a letter. Its row cannot be routed any more, and its record is sent.
+                // The request is for a replay. Its row cannot be routed again, so its stored record is sent.
                 Asked::Describe(0) => {
                     self.session.described(0, &Description::default());
                     continue;
@@ -44,7 +44,7 @@ impl Desk {
         self
     }
 
-    /// The letter that was marked is sent, refused, sent alone, refused, and given back with the next commit.
+    /// Refuses the first replay twice, the second time alone. Checks that it is returned with the next commit.
     #[track_caller]
     fn first_letter_comes_back(&mut self) {
         assert_eq!(self.next_asked(), Some(Asked::Describe(0)));
@@ -68,7 +68,7 @@ fn sent() -> Asked {
 }
 
 #[test]
-fn a_row_that_fails_alone_takes_its_group_with_it_and_is_set_aside_by_the_next_session_without_being_sent() {
+fn next_session_dead_letters_row_that_failed_alone() {
     let mut desk = Desk::with(settings());
     desk.transaction(0x2000, 2).transaction(0x3000, 1).asked();
     let end = desk.deliver(0).fail(1, Class::Row).end();
@@ -76,7 +76,7 @@ fn a_row_that_fails_alone_takes_its_group_with_it_and_is_set_aside_by_the_next_s
     assert_eq!((end.position, end.needs_reset), (Lsn::new(START), true));
 
     let mut second = desk.next(&end, 1);
-    assert_eq!(second.transaction(0x2000, 2).transaction(0x3000, 1).asked(), publications([3]), "a part by itself");
+    assert_eq!(second.transaction(0x2000, 2).transaction(0x3000, 1).asked(), publications([3]), "the first part");
     assert_eq!(second.deliver(3).asked(), publications([4]));
     let end = second.fail(4, Class::Row).end();
     assert!(matches!(end.cause, Cause::Aborted(..)), "{end:?}");
@@ -86,13 +86,13 @@ fn a_row_that_fails_alone_takes_its_group_with_it_and_is_set_aside_by_the_next_s
     assert_eq!(third.transaction(0x2000, 2).asked_and_taken(), [Asked::Publish(6), judged]);
     third.deliver(6).transaction(0x3000, 1);
     let parked = Asked::SetAside(8, dlq::Cause::Parked);
-    assert_eq!(third.asked_and_taken(), [parked, Asked::Commit(0x3030)], "the row behind it is of its key");
+    assert_eq!(third.asked_and_taken(), [parked, Asked::Commit(0x3030)], "the next row has the same key");
     third.commit_succeeds().lose_source();
-    assert_eq!(*third.end().lessons, Bisection::default(), "what is committed teaches nothing any more");
+    assert_eq!(*third.end().lessons, Bisection::default(), "committed suspects are forgotten");
 }
 
 #[test]
-fn of_a_large_transaction_only_the_rows_that_failed_go_alone_and_those_around_them_flow() {
+fn publishes_only_suspects_of_large_transaction_alone() {
     let mut desk = Desk::with(settings());
     assert_eq!(desk.transaction(0x2000, 100).asked(), publications(0..100));
     for ticket in 0..96 {
@@ -102,20 +102,20 @@ fn of_a_large_transaction_only_the_rows_that_failed_go_alone_and_those_around_th
     let end = failures.iter().fold(&mut desk, |desk, (ticket, class)| desk.fail(*ticket, *class)).end();
 
     let mut second = desk.next(&end, 1);
-    assert_eq!(second.transaction(0x2000, 100).asked(), publications(100..196), "the sink had those");
+    assert_eq!(second.transaction(0x2000, 100).asked(), publications(100..196), "the rows that were acknowledged");
     for ticket in 100..196 {
         second.deliver(ticket);
     }
     assert_eq!(second.asked(), publications([196]), "alone");
     assert_eq!(second.deliver(196).asked(), publications([197]), "alone");
-    assert_eq!(second.deliver(197).asked(), publications([198, 199]), "they were innocent");
+    assert_eq!(second.deliver(197).asked(), publications([198, 199]), "withdrawn rows are not suspects");
 }
 
 #[test]
-fn rows_of_a_batch_that_failed_go_in_parts_and_what_lies_before_and_behind_them_flows() {
+fn splits_failed_batch_across_sessions() {
     let mut desk = Desk::with(settings());
     assert_eq!(desk.transaction(0x2000, 12).asked(), publications(0..12));
-    // The one in the midst of them is of another partition.
+    // Row 5, between the failed rows, belongs to another partition.
     for ticket in [0, 1, 2, 5] {
         desk.deliver(ticket);
     }
@@ -125,11 +125,11 @@ fn rows_of_a_batch_that_failed_go_in_parts_and_what_lies_before_and_behind_them_
     let end = desk.end();
 
     let mut second = desk.next(&end, 1);
-    assert_eq!(second.transaction(0x2000, 12).asked(), publications(12..15), "all before it");
+    assert_eq!(second.transaction(0x2000, 12).asked(), publications(12..15), "the rows before the suspects");
     second.deliver(12).deliver(13).deliver(14);
-    assert_eq!(second.asked(), publications([15, 16]), "a third of it");
+    assert_eq!(second.asked(), publications([15, 16]), "the first third of the suspects");
     second.deliver(15).deliver(16);
-    assert_eq!(second.asked(), publications([17]), "of none of them");
+    assert_eq!(second.asked(), publications([17]), "row 5 belongs to no part");
     assert_eq!(second.deliver(17).asked(), publications([18, 19]));
     second.fail(18, Class::Row).fail(19, Class::Row);
     let end = second.end();
@@ -145,7 +145,7 @@ fn rows_of_a_batch_that_failed_go_in_parts_and_what_lies_before_and_behind_them_
 }
 
 #[test]
-fn a_sink_that_was_away_teaches_nothing_so_that_all_of_a_large_transaction_flows_again() {
+fn unreachable_sink_creates_no_suspects() {
     for class in [Class::Sink, Class::Withdrawn] {
         let mut desk = Desk::with(settings());
         desk.transaction(0x2000, 6).asked();
@@ -159,7 +159,7 @@ fn a_sink_that_was_away_teaches_nothing_so_that_all_of_a_large_transaction_flows
 }
 
 #[test]
-fn a_row_that_is_refused_at_once_while_alone_is_set_aside_in_the_open_group() {
+fn dead_letters_refused_row_in_open_transaction() {
     let mut desk = Desk::with(settings());
     desk.transaction(0x2000, 1);
     for _ in 0..2 {
@@ -170,7 +170,7 @@ fn a_row_that_is_refused_at_once_while_alone_is_set_aside_in_the_open_group() {
 }
 
 #[test]
-fn letters_alone_are_committed_where_the_position_has_not_moved() {
+fn commits_replay_without_advancing_position() {
     let mut desk = Desk::at(start_with_a_letter(), settings());
     assert!(desk.session.wants_marked());
     assert_eq!(desk.mark(Request::Replay).asked_and_taken(), publications([0]));
@@ -180,35 +180,35 @@ fn letters_alone_are_committed_where_the_position_has_not_moved() {
     assert_eq!(
         (desk.session.open_dead_letters(), desk.session.parked_keys()),
         (0, 0),
-        "what lies there is known exactly"
+        "the counts are exact without an inventory"
     );
-    assert_eq!(desk.transaction(0x2000, 1).asked_and_taken(), publications([1]), "its key is let go");
+    assert_eq!(desk.transaction(0x2000, 1).asked_and_taken(), publications([1]), "the key is unparked");
 }
 
 #[test]
-fn a_row_behind_the_last_letter_of_its_key_waits_for_it_and_goes_in_the_same_group() {
+fn row_waits_for_last_replay_of_its_key_and_joins_its_transaction() {
     let mut desk = Desk::at(start_with_a_letter(), settings());
     assert_eq!(desk.mark(Request::Replay).asked_and_taken(), publications([0]));
     desk.begin(0x2000).row_of_key(Some("2")).row_of_key(Some("1")).row_of_key(Some("2"));
-    assert_eq!(desk.asked_and_taken(), publications([1]), "the letter is awaited");
+    assert_eq!(desk.asked_and_taken(), publications([1]), "the second row waits for the replay");
     desk.commit(0x2000, 0x2030).deliver(1);
-    assert_eq!(desk.asked_and_taken(), [], "which is with the sink");
+    assert_eq!(desk.asked_and_taken(), [], "the replay is still in flight");
     assert_eq!(desk.deliver(0).asked_and_taken(), [sent(), Asked::Publish(2), Asked::Publish(3)]);
     assert_eq!(desk.deliver(2).deliver(3).asked_and_taken(), [Asked::Commit(0x2030)]);
     assert_eq!(desk.commit_succeeds().session.parked_keys(), 0);
 }
 
 #[test]
-fn letters_that_only_a_commit_brings_to_light_are_waited_for_between_transactions_alone() {
+fn waits_for_uncommitted_dead_letters_only_between_source_transactions() {
     let mut desk = Desk::at(start_with_a_letter(), settings());
     let parked = |ticket| Asked::SetAside(ticket, dlq::Cause::Parked);
     desk.begin(0x2000).rows(1);
     assert_eq!(desk.asked_and_taken(), [parked(0)]);
     assert_eq!(desk.mark(Request::Replay).asked_and_taken(), publications([1]));
     desk.rows(1);
-    assert_eq!(desk.asked_and_taken(), [parked(2)], "it is of the transaction that is in the group");
+    assert_eq!(desk.asked_and_taken(), [parked(2)], "its source transaction is already in the Kafka transaction");
     desk.commit(0x2000, 0x2030).transaction(0x3000, 1);
-    assert_eq!(desk.deliver(1).asked_and_taken(), [sent(), Asked::Commit(0x2030)], "what is held keeps nobody waiting");
+    assert_eq!(desk.deliver(1).asked_and_taken(), [sent(), Asked::Commit(0x2030)], "the waiting row does not delay the commit");
     assert_eq!(desk.commit_succeeds().asked_and_taken(), []);
     desk.session.replay(followers(&[8, 9]));
     assert_eq!(desk.asked_and_taken(), publications([4, 5]));
@@ -219,7 +219,7 @@ fn letters_that_only_a_commit_brings_to_light_are_waited_for_between_transaction
 }
 
 #[test]
-fn a_row_whose_letter_is_there_already_is_not_counted_again_so_that_its_key_is_let_go_with_that_letter() {
+fn does_not_count_existing_dead_letter_twice() {
     let mut desk = Desk::at(start_with_a_letter(), settings());
     desk.transaction(0x2000, 1);
     assert_eq!(desk.next_asked(), Some(Asked::SetAside(0, dlq::Cause::Parked)));
@@ -228,23 +228,23 @@ fn a_row_whose_letter_is_there_already_is_not_counted_again_so_that_its_key_is_l
     assert_eq!((desk.commit_succeeds().session.open_dead_letters(), desk.session.parked_keys()), (1, 1));
     assert_eq!(desk.mark(Request::Drop).asked_and_taken().len(), 2);
     assert_eq!((desk.commit_succeeds().session.open_dead_letters(), desk.session.parked_keys()), (0, 0));
-    assert_eq!(desk.transaction(0x3000, 1).asked_and_taken(), publications([1]), "nothing lies there any more");
+    assert_eq!(desk.transaction(0x3000, 1).asked_and_taken(), publications([1]), "the DLQ is empty");
 }
 
 #[test]
-fn a_letter_that_has_ended_is_not_taken_up_again_from_a_store_that_is_behind() {
+fn ignores_stale_mark_of_closed_dead_letter() {
     for request in [Request::Replay, Request::Drop] {
         let mut desk = Desk::at(start_with_a_letter(), settings());
         desk.mark(request).asked_and_taken();
         desk.deliver(0).asked_and_taken();
         assert_eq!(desk.mark(Request::Replay).asked_and_taken(), [], "before the commit");
         desk.commit_succeeds();
-        assert_eq!(desk.mark(Request::Replay).asked_and_taken(), [], "and after it");
+        assert_eq!(desk.mark(Request::Replay).asked_and_taken(), [], "after the commit");
     }
 }
 
 #[test]
-fn of_letters_that_have_ended_those_are_kept_in_mind_that_a_store_may_tell_of_still() {
+fn remembers_closed_dead_letters_only_while_marks_may_be_stale() {
     let inventory = Inventory { letters: 9, roots: 9, parked: Vec::new(), ..start_with_a_letter().inventory };
     let mut desk = Desk::at(Start { inventory, ..start() }, settings());
     let from = |first: i64, count: i64| {
@@ -253,35 +253,35 @@ fn of_letters_that_have_ended_those_are_kept_in_mind_that_a_store_may_tell_of_st
     };
     for (told, asked, remembered) in [
         (from(1, 4), 5, 4),
-        // It is where it was, and later two steps further.
+        // The store first repeats its marks, and then advances by two.
         (from(1, 2), 0, 4),
         (from(3, 3), 2, 3),
         (from(9, 1), 2, 1),
         (Vec::new(), 0, 0),
     ] {
         desk.session.replay(told);
-        assert_eq!(desk.asked_and_taken().len(), asked, "how they ended, and a commit");
+        assert_eq!(desk.asked_and_taken().len(), asked, "the conclusions and a commit");
         assert_eq!(desk.commit_succeeds().session.dispatcher.dlq.finished_count(), remembered);
     }
 }
 
 #[test]
-fn a_letter_that_came_back_may_be_marked_again_once_that_is_committed() {
+fn returned_replay_can_be_marked_again_after_commit() {
     let mut desk = Desk::at(start_with_a_letter(), settings());
     desk.mark(Request::Replay).first_letter_comes_back();
-    assert_eq!(desk.mark(Request::Replay).asked_and_taken(), [], "the mark is the old one");
+    assert_eq!(desk.mark(Request::Replay).asked_and_taken(), [], "the mark is stale");
     desk.commit_succeeds();
     assert_eq!(desk.mark(Request::Replay).asked_and_taken(), publications([1]));
 }
 
-/// The letter as a store tells of it that is behind: it waits for another one.
+/// Returns the mark as a stale store would, with the dead letter still parked.
 fn marked_as_parked(request: Request) -> Vec<Marked> {
     let parked = |one: Marked| Marked { letter: DeadLetter { cause: dlq::Cause::Parked, ..one.letter }, ..one };
     marked(request).into_iter().map(parked).collect()
 }
 
 #[test]
-fn a_letter_that_came_back_lies_there_for_a_reason_of_its_own_though_a_store_that_is_behind_does_not_know() {
+fn returned_replay_counts_as_root_despite_stale_store() {
     let inventory = Inventory { roots: 0, ..start_with_a_letter().inventory };
     let mut desk = Desk::at(Start { inventory, ..start() }, settings());
     desk.session.replay(marked_as_parked(Request::Replay));
@@ -291,7 +291,7 @@ fn a_letter_that_came_back_lies_there_for_a_reason_of_its_own_though_a_store_tha
         assert_eq!(desk.next_asked(), Some(Asked::Publish(0)));
         desk.refuse(0, refused(Class::Row));
     }
-    assert_eq!(desk.asked_and_taken().len(), 2, "it came back, and that is committed");
+    assert_eq!(desk.asked_and_taken().len(), 2, "a conclusion and a commit");
     assert_eq!(desk.commit_succeeds().session.dispatcher.dlq.totals(), [1, 1, 0]);
     desk.session.replay(marked_as_parked(Request::Drop));
     let dropped = Asked::Conclude(LETTER.0, Conclusion::Dropped);
@@ -300,9 +300,9 @@ fn a_letter_that_came_back_lies_there_for_a_reason_of_its_own_though_a_store_tha
 }
 
 #[test]
-fn a_letter_of_a_transaction_that_is_held_and_comes_again_is_no_part_of_it_and_is_committed() {
+fn commits_replay_whose_source_transaction_is_held() {
     let mut desk = Desk::at(start_with_a_letter(), with_flood_limit(1));
-    // As where a checkpoint was moved back by hand: the letter is of this very transaction.
+    // The dead letter belongs to this same source transaction, as after an operator moved the checkpoint back.
     desk.begin(0x2000).bad_row("2").commit(0x2000, 0x2030);
     assert_eq!(desk.asked_and_taken(), []);
     let identity = Identity { timeline: Timeline(1), commit_lsn: Lsn::new(0x2000), ordinal: 1 };
@@ -313,14 +313,14 @@ fn a_letter_of_a_transaction_that_is_held_and_comes_again_is_no_part_of_it_and_i
     desk.session.replay(marked(Request::Replay).into_iter().map(of_it).collect());
     assert_eq!(desk.asked_and_taken(), publications([1]));
     desk.wait(Duration::from_secs(10));
-    assert_eq!(desk.asked_and_taken(), [], "its answer is awaited, and the group is not given up");
+    assert_eq!(desk.asked_and_taken(), [], "the session waits for the report instead of aborting");
     let asked = desk.deliver(1).asked_and_taken();
     assert!(matches!(&asked[..], [first, ..] if *first == sent()), "{asked:?}");
     assert!(asked.iter().any(|asked| matches!(asked, Asked::Commit(_))), "{asked:?}");
 }
 
 #[test]
-fn a_letter_that_fails_goes_alone_next_time_and_is_returned_after_it_failed_alone() {
+fn retries_failed_replay_alone_and_then_returns_it() {
     let of_another_key = Inventory { parked: Vec::new(), ..start_with_a_letter().inventory };
     let again = |desk: &Desk, end: &End| {
         let mut next = desk.next_with(end, of_another_key.clone());
@@ -333,19 +333,19 @@ fn a_letter_that_fails_goes_alone_next_time_and_is_returned_after_it_failed_alon
     let end = desk.fail(1, Class::Row).end();
 
     let mut second = again(&desk, &end);
-    assert_eq!(second.asked_and_taken(), publications([2]), "what comes before it is awaited");
+    assert_eq!(second.asked_and_taken(), publications([2]), "the replay waits for the earlier row");
     assert_eq!(second.deliver(2).asked_and_taken(), publications([3]));
     let end = second.fail(3, Class::Row).end();
 
     let mut third = again(&second, &end);
     assert_eq!(third.next_asked(), Some(Asked::Publish(4)));
     let returned = Asked::Conclude(LETTER.0, Conclusion::Returned("it failed".to_owned()));
-    assert_eq!(third.asked_and_taken(), [returned], "it is not sent a third time");
+    assert_eq!(third.asked_and_taken(), [returned], "the replay is not published a third time");
     assert_eq!(third.deliver(4).asked_and_taken(), [Asked::Commit(0x2030)]);
 }
 
 #[test]
-fn letters_of_a_key_go_in_a_row_and_where_one_comes_back_none_behind_it_goes() {
+fn pipelines_replays_of_a_key_and_stops_after_a_returned_one() {
     let mut inventory = Inventory { letters: 2, roots: 2, ..start_with_a_letter().inventory };
     inventory.parked[0].letters = 2;
     let both = || {
@@ -357,22 +357,22 @@ fn letters_of_a_key_go_in_a_row_and_where_one_comes_back_none_behind_it_goes() {
     };
     let mut desk = Desk::at(Start { inventory: inventory.clone(), ..start() }, settings());
     desk.session.replay(both());
-    assert_eq!(desk.asked_and_taken(), publications([0, 1]), "the second does not wait for the end of the first");
+    assert_eq!(desk.asked_and_taken(), publications([0, 1]), "the second replay does not wait for the first");
 
     let mut desk = Desk::at(Start { inventory, ..start() }, settings());
     desk.session.replay(both());
     desk.first_letter_comes_back();
     desk.commit_succeeds();
-    assert!(desk.session.wants_marked(), "the second is nobody's any more, and waits");
+    assert!(desk.session.wants_marked(), "the second replay is no longer active");
 }
 
 #[test]
-fn a_row_whose_letter_has_ended_parks_nothing_when_it_comes_again() {
+fn reread_row_with_closed_dead_letter_does_not_park_its_key() {
     let mut desk = Desk::with(settings());
     desk.begin(0x2000).bad_row("1");
     assert!(matches!(desk.next_asked(), Some(Asked::SetAside(0, _))));
     assert_eq!((desk.session.open_dead_letters(), desk.session.parked_keys()), (1, 1));
-    // As where a checkpoint was moved back by hand.
+    // The store already has the dead letter, as after an operator moved the checkpoint back.
     desk.session.dead_lettered(Ticket(0), false);
     assert_eq!((desk.session.open_dead_letters(), desk.session.parked_keys()), (0, 0));
     desk.commit(0x2000, 0x2030);
@@ -380,31 +380,31 @@ fn a_row_whose_letter_has_ended_parks_nothing_when_it_comes_again() {
 }
 
 #[test]
-fn a_commit_waits_until_the_group_says_that_a_letter_in_it_was_sent() {
+fn commit_waits_for_conclusion_of_sent_replay() {
     let mut desk = Desk::at(start_with_a_letter(), settings());
     desk.mark(Request::Replay).asked_and_taken();
     assert_eq!(desk.deliver(0).next_asked(), Some(sent()));
     desk.letter_refused(Refusal::Full);
-    assert_eq!(desk.asked_and_taken(), [], "else it would be sent twice");
+    assert_eq!(desk.asked_and_taken(), [], "a commit now would let the replay be sent twice");
     assert_eq!(desk.wait_for_deadline(), Duration::from_millis(20));
     assert_eq!(desk.asked_and_taken(), [sent(), Asked::Commit(START)]);
 }
 
 #[test]
-fn a_full_sink_is_offered_a_row_to_set_aside_again_after_a_moment() {
+fn retries_dead_letter_after_short_delay_if_sink_is_full() {
     let mut desk = Desk::with(settings());
     desk.begin(0x2000).bad_row("1").commit(0x2000, 0x2030);
     assert!(matches!(desk.next_asked(), Some(Asked::SetAside(0, _))));
     desk.letter_refused(Refusal::Full);
     assert_eq!(desk.asked_and_taken(), []);
-    assert!(desk.session.stall_reason().is_none(), "a full queue is no trouble");
+    assert!(desk.session.stall_reason().is_none(), "a full queue is not a stall");
     assert_eq!(desk.wait_for_deadline(), Duration::from_millis(20));
     let asked = desk.asked_and_taken();
     assert!(matches!(&asked[..], [Asked::SetAside(0, _), Asked::Commit(0x2030)]), "{asked:?}");
 }
 
 #[test]
-fn nothing_is_set_aside_and_no_letter_ends_while_a_commit_is_under_way() {
+fn writes_nothing_to_dlq_during_commit() {
     let mut desk = Desk::at(start_with_a_letter(), Settings { poison: Policy::default(), ..settings() });
     desk.keepalive(0x2000, false).begin(0x2000).rows(1).commit(0x2000, 0x2030);
     assert_eq!(desk.asked_and_taken(), [Asked::SetAside(0, dlq::Cause::Parked), Asked::Commit(0x2030)]);
@@ -419,7 +419,7 @@ fn nothing_is_set_aside_and_no_letter_ends_while_a_commit_is_under_way() {
 }
 
 #[test]
-fn a_sink_that_fails_at_once_has_lost_the_group() {
+fn refusal_with_sink_error_aborts_transaction() {
     let mut desk = Desk::with(settings());
     desk.transaction(0x2000, 2);
     assert_eq!(desk.next_asked(), Some(Asked::Publish(0)));
@@ -437,7 +437,7 @@ fn a_sink_that_fails_at_once_has_lost_the_group() {
 }
 
 #[test]
-fn a_sink_that_takes_nothing_after_a_record_that_failed_is_awaited_until_it_says_which() {
+fn withdrawn_refusal_waits_for_report_of_failed_record() {
     for is_letter in [false, true] {
         let mut desk = Desk::with(settings());
         desk.begin(0x2000).rows(2);
@@ -451,7 +451,7 @@ fn a_sink_that_takes_nothing_after_a_record_that_failed_is_awaited_until_it_says
             assert_eq!(desk.next_asked(), Some(Asked::Publish(1)));
             desk.refuse(1, refused(Class::Withdrawn));
         }
-        assert_eq!(desk.asked_and_taken(), [], "no reset, and no end yet");
+        assert_eq!(desk.asked_and_taken(), [], "the session neither resets the sink nor ends yet");
         let end = desk.fail(0, Class::Row).end();
         assert!(matches!(end.cause, Cause::Aborted(Some(identity), _) if identity.ordinal == 0), "{end:?}");
         assert_eq!(end.lessons.rows().map(|row| row.ordinal).collect::<Vec<_>>(), [0]);
@@ -460,25 +460,25 @@ fn a_sink_that_takes_nothing_after_a_record_that_failed_is_awaited_until_it_says
     desk.begin(0x2000).rows(1);
     assert_eq!(desk.next_asked(), Some(Asked::Publish(0)));
     let end = desk.refuse(0, refused(Class::Withdrawn)).end();
-    assert!(matches!(end.cause, Cause::Aborted(None, _)), "nothing is awaited: {end:?}");
+    assert!(matches!(end.cause, Cause::Aborted(None, _)), "no record is in flight: {end:?}");
 }
 
 #[test]
-fn what_is_held_between_transactions_keeps_no_transaction_open() {
+fn commits_when_row_is_held_between_source_transactions() {
     let mut desk = Desk::with(with_flood_limit(0));
     desk.transaction(0x2000, 1).begin(0x3000).bad_row("1");
     assert_eq!(desk.asked_and_taken(), publications([0]));
-    assert_eq!(desk.deliver(0).asked_and_taken(), [Asked::Commit(0x2030)], "though the group could wait");
+    assert_eq!(desk.deliver(0).asked_and_taken(), [Asked::Commit(0x2030)], "commits before the interval is over");
     assert!(desk.session.stall_reason().is_some_and(|trouble| trouble.reason.contains("walpost dlq list")));
     desk.commit_succeeds();
     for _ in 0..100 {
-        assert_eq!(desk.keepalive(0x3000, false).asked_and_taken(), [], "it holds for as long as it takes");
+        assert_eq!(desk.keepalive(0x3000, false).asked_and_taken(), [], "the hold has no time limit");
         desk.wait_for_deadline();
     }
 }
 
 #[test]
-fn what_is_held_in_the_midst_of_a_transaction_is_given_up_after_a_grace() {
+fn aborts_after_grace_period_when_held_inside_source_transaction() {
     let mut desk = Desk::with(with_flood_limit(0));
     desk.begin(0x2000).rows(1).bad_row("1");
     assert_eq!(desk.asked_and_taken(), publications([0]));
@@ -496,7 +496,7 @@ fn what_is_held_in_the_midst_of_a_transaction_is_given_up_after_a_grace() {
 }
 
 #[test]
-fn a_hold_names_the_letters_that_nobody_can_see_yet() {
+fn stall_reason_mentions_uncommitted_dead_letters() {
     let mut desk = Desk::with(with_flood_limit(1));
     desk.begin(0x2000).bad_row("1").bad_row("2");
     desk.asked_and_taken();
@@ -505,7 +505,7 @@ fn a_hold_names_the_letters_that_nobody_can_see_yet() {
 }
 
 #[test]
-fn a_letter_that_is_marked_may_go_within_the_group_that_is_held_and_be_the_way_out() {
+fn replay_inside_held_transaction_releases_the_hold() {
     let of_another_key = Inventory { parked: Vec::new(), ..start_with_a_letter().inventory };
     let mut desk = Desk::at(Start { inventory: of_another_key, ..start() }, with_flood_limit(1));
     desk.begin(0x2000).rows(1).bad_row("1").commit(0x2000, 0x2030);
@@ -520,7 +520,7 @@ fn a_letter_that_is_marked_may_go_within_the_group_that_is_held_and_be_the_way_o
 }
 
 #[test]
-fn a_closed_route_that_is_refused_at_once_is_waited_for_in_no_open_transaction() {
+fn waits_for_closed_route_without_open_transaction() {
     let mut desk = Desk::with(settings());
     desk.transaction(0x2000, 1).transaction(0x3000, 2);
     assert_eq!(desk.next_asked(), Some(Asked::Publish(0)));
@@ -542,11 +542,11 @@ fn a_closed_route_that_is_refused_at_once_is_waited_for_in_no_open_transaction()
         }
     };
     assert!(matches!(&end.cause, Cause::Aborted(None, failure) if failure.class == Class::Route), "{end:?}");
-    assert_eq!(desk.now.since(refused_at), Duration::from_secs(5), "within one it is given up");
+    assert_eq!(desk.now.since(refused_at), Duration::from_secs(5), "aborts inside a source transaction");
 }
 
 #[test]
-fn a_stop_waits_for_the_commit_of_letters() {
+fn stop_waits_for_commit_of_replay() {
     let mut desk = Desk::at(start_with_a_letter(), settings());
     desk.mark(Request::Replay).asked_and_taken();
     assert_eq!(desk.stop().asked_and_taken(), []);
@@ -556,7 +556,7 @@ fn a_stop_waits_for_the_commit_of_letters() {
 }
 
 #[test]
-fn a_group_that_has_used_up_half_of_its_time_is_told_once_and_before_the_broker_gives_it_up() {
+fn warns_once_at_half_of_transaction_timeout() {
     let timeout = Duration::from_secs(10);
     let grouping = settings().grouping.map(|grouping| TransactionLimits { timeout, ..grouping });
     let mut desk = Desk::with(Settings { grouping, ..settings() });
@@ -568,7 +568,7 @@ fn a_group_that_has_used_up_half_of_its_time_is_told_once_and_before_the_broker_
     let moment = Duration::from_millis(1);
     for (ticket, commit_lsn) in [(0, 0x2000), (1, 0x3000)] {
         assert_eq!(desk.transaction(commit_lsn, 1).asked_and_taken(), publications([ticket]));
-        assert!(desk.session.deadline(desk.now) <= desk.now.after(timeout / 2), "nobody would ask in time");
+        assert!(desk.session.deadline(desk.now) <= desk.now.after(timeout / 2), "the warning would be late");
         assert_eq!(told(&mut desk, timeout / 2 - moment), []);
         assert_eq!(told(&mut desk, moment), old(timeout / 2));
         assert_eq!(told(&mut desk, timeout / 4), []);
@@ -578,7 +578,7 @@ fn a_group_that_has_used_up_half_of_its_time_is_told_once_and_before_the_broker_
 }
 
 #[test]
-fn a_group_of_a_backlog_grows_for_a_tenth_of_its_delay_but_never_into_its_timeout() {
+fn backlog_transaction_grows_for_tenth_of_lag_but_stays_below_timeout() {
     let ms = Duration::from_millis;
     for (interval, timeout, delay_ms, lasts) in [
         (100, 60_000, -5_000, 100),
@@ -594,7 +594,7 @@ fn a_group_of_a_backlog_grows_for_a_tenth_of_its_delay_but_never_into_its_timeou
             ..grouping
         });
         let mut desk = Desk::with(Settings { grouping, ..settings() });
-        // Frames are sent at the time 0.
+        // The frames' server time is 0.
         let commit_time = Timestamp::from_postgres_micros(-delay_ms * 1_000);
         let mut is_added_after = |wait, commit_lsn| {
             desk.wait(ms(wait)).receive(&Message::Begin(Begin {

@@ -1,4 +1,4 @@
-//! What becomes of rows that cannot be delivered, and of their keys, where the letters have a store of their own.
+//! Tests dead-lettering, parking and replays in at-least-once mode, where the DLQ has a separate store.
 
 use super::*;
 use crate::delivery::dispatcher::{REPLAY_SPAN, SPAN};
@@ -11,7 +11,7 @@ fn parked() -> dlq::Cause {
     dlq::Cause::Parked
 }
 
-/// Why a row of [`Desk::bad_row`] is set aside.
+/// Returns whether the action dead-letters this ticket with a row error, as for [`Driver::bad_row`].
 fn is_row_fault(asked: &Asked, ticket: u64) -> bool {
     matches!(asked, Asked::SetAside(number, dlq::Cause::Row(_)) if *number == ticket)
 }
@@ -28,18 +28,18 @@ impl Desk {
 }
 
 #[test]
-fn a_row_of_a_parked_key_is_set_aside_and_the_rows_of_other_keys_go_on() {
+fn parks_rows_of_parked_key_and_publishes_other_keys() {
     let mut desk = Desk::at(start_with_a_letter(), Settings::default());
     desk.begin(0x2000).row_of_key(Some("1")).row_of_key(Some("2")).row_of_key(None).commit(0x2000, 0x2030);
     let expected = [Asked::Publish(1), Asked::Publish(2), Asked::SetAside(0, parked())];
     assert_eq!(desk.asked_besides(START), expected);
     desk.deliver(1).deliver(2);
-    assert_eq!(desk.watermark(), START, "the letter is not durable");
+    assert_eq!(desk.watermark(), START, "the dead letter is not durable yet");
     assert_eq!(desk.set_aside(0).watermark(), 0x2030);
 }
 
 #[test]
-fn a_row_that_fails_alone_is_set_aside_and_those_that_failed_with_it_are_published() {
+fn dead_letters_only_the_row_that_fails_alone() {
     let mut desk = Desk::with(Settings::default());
     desk.begin(0x2000).row_of_key(Some("1")).row_of_key(Some("2")).row_of_key(Some("3")).commit(0x2000, 0x2030);
     assert_eq!(desk.asked_besides(START), publications([0, 1, 2]));
@@ -58,7 +58,7 @@ fn a_row_that_fails_alone_is_set_aside_and_those_that_failed_with_it_are_publish
 }
 
 #[test]
-fn nothing_waits_behind_a_row_without_a_key_or_where_letters_may_be_overtaken() {
+fn parks_nothing_without_key_or_if_overtaking_is_allowed() {
     let mut desk = Desk::with(Settings::default());
     desk.begin(0x2000).row_of_key(None);
     assert_eq!(desk.next_asked(), Some(Asked::Publish(0)));
@@ -73,24 +73,24 @@ fn nothing_waits_behind_a_row_without_a_key_or_where_letters_may_be_overtaken() 
 }
 
 #[test]
-fn a_row_that_is_set_aside_waits_for_those_before_it_and_one_that_is_parked_for_none() {
+fn bad_row_waits_for_earlier_rows_but_parked_row_does_not() {
     let mut desk = Desk::at(start_with_a_letter(), Settings::default());
     desk.begin(0x2000).row_of_key(Some("2")).rows(1).bad_row("3").rows(1);
     assert_eq!(desk.asked_besides(START), [Asked::Publish(0), Asked::SetAside(1, parked())]);
     let asked = desk.set_aside(1).deliver(0).asked_besides(START);
     assert!(is_row_fault(&asked[0], 2), "{asked:?}");
-    assert_eq!(asked[1..], [Asked::SetAside(3, parked())], "in the order of the log");
+    assert_eq!(asked[1..], [Asked::SetAside(3, parked())], "in WAL order");
 }
 
 #[test]
-fn the_flood_limit_counts_what_lies_there_for_a_reason_of_its_own_and_holds_the_next_such_row() {
+fn flood_limit_counts_only_roots_and_holds_next_bad_row() {
     let mut desk = Desk::at(start_with_a_letter(), with_policy(Policy { flood_limit: 1, ..Policy::default() }));
     desk.begin(0x2000).rows(2).bad_row("3").row_of_key(Some("4")).commit(0x2000, 0x2030);
     let expected = [Asked::SetAside(0, parked()), Asked::SetAside(1, parked())];
-    assert_eq!(desk.asked_besides(START), expected, "those that wait for another one do not count");
+    assert_eq!(desk.asked_besides(START), expected, "parked rows do not count");
     assert!(desk.trouble().contains("[dlq_flood_limit]"), "{}", desk.trouble());
     desk.set_aside(0).set_aside(1);
-    assert_eq!(desk.wait(Duration::from_secs(10)).asked_besides(START), [], "for as long as it takes");
+    assert_eq!(desk.wait(Duration::from_secs(10)).asked_besides(START), [], "the hold has no time limit");
 
     desk.session.replay(marked(Request::Drop));
     assert_eq!(desk.asked_besides(START), [Asked::Conclude(LETTER.0, Conclusion::Dropped)]);
@@ -102,14 +102,14 @@ fn the_flood_limit_counts_what_lies_there_for_a_reason_of_its_own_and_holds_the_
 }
 
 #[test]
-fn a_store_that_cannot_tell_what_lies_there_keeps_no_row_from_being_set_aside() {
+fn failing_inventory_does_not_block_dead_lettering() {
     let mut desk = Desk::at(start_with_a_letter(), Settings::default());
     desk.session.replay(marked(Request::Drop));
     assert_eq!(desk.asked_besides(START), [Asked::Conclude(LETTER.0, Conclusion::Dropped)]);
     desk.session.concluded(LETTER);
     assert_eq!(desk.asked_besides(START), [Asked::TakeInventory]);
     for ticket in 0..2 {
-        desk.session.dlq_failed("somebody changed a letter by hand", desk.now);
+        desk.session.dlq_failed("a dead letter was edited by hand", desk.now);
         desk.begin(0x2000 + 0x1000 * ticket).rows(1).commit(0x2000 + 0x1000 * ticket, 0x2030 + 0x1000 * ticket);
         let asked = desk.wait(Duration::from_secs(5)).asked_besides(START);
         assert_eq!(asked[..2], [Asked::SetAside(ticket, parked()), Asked::TakeInventory], "{asked:?}");
@@ -118,16 +118,16 @@ fn a_store_that_cannot_tell_what_lies_there_keeps_no_row_from_being_set_aside() 
 }
 
 #[test]
-fn beyond_the_bytes_that_may_wait_for_a_letter_the_stream_is_held() {
+fn holds_stream_at_parked_bytes_limit() {
     let mut desk = Desk::at(start_with_a_letter(), with_policy(Policy { parked_bytes: 1, ..Policy::default() }));
     desk.begin(0x2000).rows(2).row_of_key(Some("2"));
-    assert_eq!(desk.asked_besides(START), [Asked::SetAside(0, parked())], "one may, however large it is");
+    assert_eq!(desk.asked_besides(START), [Asked::SetAside(0, parked())], "the first row may have any size");
     assert!(desk.trouble().contains("[dlq_parked_limit]"), "{}", desk.trouble());
     assert_eq!(desk.set_aside(0).asked_besides(START), []);
 }
 
 #[test]
-fn a_key_is_let_go_once_an_inventory_knows_no_letter_of_it_and_not_on_a_count_alone() {
+fn unparks_key_only_after_inventory() {
     let mut desk = Desk::at(start_with_a_letter(), Settings::default());
     desk.session.replay(marked(Request::Replay));
     assert_eq!(desk.asked_besides(START), [Asked::Describe(0)]);
@@ -136,13 +136,14 @@ fn a_key_is_let_go_once_an_inventory_knows_no_letter_of_it_and_not_on_a_count_al
     assert_eq!(desk.deliver(0).asked_besides(START), [Asked::Conclude(LETTER.0, Conclusion::Sent)]);
     desk.session.concluded(LETTER);
     assert_eq!(desk.asked_besides(START), [Asked::TakeInventory]);
-    assert_eq!(desk.session.parked_keys(), 1, "it may have letters that nobody counted");
+    assert_eq!(desk.session.parked_keys(), 1, "the key may have uncounted dead letters");
     desk.session.inventoried(Inventory::default());
     assert_eq!(desk.session.parked_keys(), 0);
     assert_eq!(desk.transaction(0x2000, 1).asked_besides(START), publications([1]));
 }
 
-/// All that lies there of the key is under way, as letters 8 and 9 and tickets 3 and 4: it was set aside behind one that was sent.
+/// Returns a session whose parked key is about to be unparked. The root dead letter was sent, and the remaining dead
+/// letters 8 and 9 are in flight as tickets 3 and 4.
 fn leaving() -> Desk {
     let mut desk = Desk::at(start_with_a_letter(), Settings::default());
     assert_eq!(desk.transaction(0x2000, 1).asked_besides(START), [Asked::SetAside(0, parked())]);
@@ -155,7 +156,7 @@ fn leaving() -> Desk {
     };
     routed(&mut desk, &[1]);
     desk.transaction(0x3000, 1);
-    assert_eq!(desk.asked_besides(0x2030), [Asked::SetAside(2, parked())], "it has only failed so far");
+    assert_eq!(desk.asked_besides(0x2030), [Asked::SetAside(2, parked())], "the root may fail again");
     desk.set_aside(2).deliver(1);
     assert_eq!(desk.asked_besides(0x2030), [Asked::Conclude(LETTER.0, Conclusion::Sent)]);
     desk.session.concluded(LETTER);
@@ -165,7 +166,7 @@ fn leaving() -> Desk {
 }
 
 impl Desk {
-    /// What is settled is checkpointed.
+    /// Waits for the next checkpoint, checks its position, and completes it.
     fn checkpoint(&mut self, position: u64) {
         self.wait(Duration::from_secs(1));
         assert_eq!(self.asked_besides(START), [Asked::Checkpoint(position)]);
@@ -174,14 +175,14 @@ impl Desk {
 }
 
 #[test]
-fn the_next_row_of_a_key_whose_letters_all_go_waits_until_it_is_let_go() {
+fn next_row_waits_for_key_that_is_about_to_be_unparked() {
     let mut desk = leaving();
     desk.transaction(0x4000, 1).begin(0x5000).row_of_key(Some("2"));
     let besides = |desk: &mut Desk| {
         let of_row = |asked: &Asked| !matches!(asked, Asked::Confirm(_) | Asked::Checkpoint(_));
         desk.asked().into_iter().filter(of_row).collect::<Vec<_>>()
     };
-    assert_eq!(besides(&mut desk), [], "and the stream with it");
+    assert_eq!(besides(&mut desk), [], "the whole stream waits");
     let ended = [8, 9].map(|id| Asked::Conclude(id, Conclusion::Sent));
     assert_eq!(besides(desk.deliver(3).deliver(4)), ended);
     desk.session.concluded(DeadLetterId(8));
@@ -192,13 +193,13 @@ fn the_next_row_of_a_key_whose_letters_all_go_waits_until_it_is_let_go() {
     assert_eq!(besides(&mut desk), publications([5, 6]));
 }
 
-/// What happens while a row waits for a letter of its key.
+/// A named event that ends a row's wait for its key to be unparked.
 type Event = (&'static str, fn(&mut Desk));
 
 #[test]
-fn a_row_waits_for_no_letter_that_comes_back_nor_for_long_nor_for_a_store_that_failed_nor_where_the_session_ends() {
+fn wait_for_unparking_ends_on_failure_timeout_or_stop() {
     let cases: [Event; 4] = [
-        ("it comes back", |desk| {
+        ("the replay fails", |desk| {
             desk.session.dispatcher.dlq.fail_replay(DeadLetterId(8), "still bad".to_owned());
             let asked = desk.asked();
             assert!(asked.contains(&Asked::Conclude(8, Conclusion::Returned("still bad".to_owned()))), "{asked:?}");
@@ -208,7 +209,7 @@ fn a_row_waits_for_no_letter_that_comes_back_nor_for_long_nor_for_a_store_that_f
             desk.wait(Duration::from_secs(2));
         }),
         ("the store fails", |desk| {
-            desk.session.dlq_failed("it is away", desk.now);
+            desk.session.dlq_failed("the store is down", desk.now);
             desk.wait(Duration::from_secs(1));
         }),
         ("a stop", |desk| {
@@ -227,13 +228,13 @@ fn a_row_waits_for_no_letter_that_comes_back_nor_for_long_nor_for_a_store_that_f
 }
 
 #[test]
-fn a_store_that_failed_is_asked_again_in_order_after_a_wait_and_what_it_answers_late_counts_for_nothing() {
+fn resubmits_commands_in_order_after_store_failure_and_ignores_late_answers() {
     let mut desk = Desk::at(start_with_a_letter(), Settings::default());
     let expected = [Asked::SetAside(0, parked()), Asked::SetAside(1, parked())];
     assert_eq!(desk.transaction(0x2000, 2).asked_besides(START), expected);
-    desk.session.dlq_failed("it is away", desk.now);
-    assert_eq!(desk.asked_besides(START), [], "not at once");
-    assert!(desk.trouble().contains("it is away"), "{}", desk.trouble());
+    desk.session.dlq_failed("the store is down", desk.now);
+    assert_eq!(desk.asked_besides(START), [], "the session backs off first");
+    assert!(desk.trouble().contains("the store is down"), "{}", desk.trouble());
     assert_eq!(desk.set_aside(0).set_aside(1).watermark(), START);
     assert_eq!(desk.wait(Duration::from_secs(1)).asked_besides(START), expected);
     assert_eq!(desk.set_aside(0).set_aside(1).watermark(), 0x2030);
@@ -241,17 +242,17 @@ fn a_store_that_failed_is_asked_again_in_order_after_a_wait_and_what_it_answers_
 }
 
 #[test]
-fn a_row_whose_letter_lay_there_already_is_counted_until_an_inventory_tells() {
+fn counts_existing_dead_letter_twice_until_inventory() {
     let mut desk = Desk::at(start_with_a_letter(), Settings::default());
     desk.transaction(0x2000, 1).asked();
     desk.session.dead_lettered(Ticket(0), false);
-    assert_eq!(desk.session.open_dead_letters(), 2, "too many park for too long, too few break an order");
+    assert_eq!(desk.session.open_dead_letters(), 2, "overcounting is safe, but undercounting breaks order");
     assert!(desk.asked_besides(START).contains(&Asked::TakeInventory));
     desk.session.inventoried(start_with_a_letter().inventory);
     assert_eq!(desk.session.open_dead_letters(), 1);
 }
 
-/// The session begins where rows come again of which the second, and what is behind it, was set aside.
+/// Returns a start from which the dead letter's row is read again. It is the second row of transaction 0/2000.
 fn start_before_the_letter(of_a_log: impl FnOnce(&mut Place)) -> Start {
     let mut start = start_with_a_letter();
     let first = &mut start.inventory.parked[0].first;
@@ -261,7 +262,7 @@ fn start_before_the_letter(of_a_log: impl FnOnce(&mut Place)) -> Start {
 }
 
 #[test]
-fn what_comes_again_from_before_the_first_letter_of_its_key_is_published_and_not_set_aside_behind_it() {
+fn publishes_reread_rows_that_precede_first_dead_letter() {
     let mut desk = Desk::at(start_before_the_letter(|_| {}), Settings::default());
     desk.transaction(0x1800, 1).transaction(0x2000, 3);
     let expected = [Asked::Publish(0), Asked::Publish(1), Asked::SetAside(2, parked()), Asked::SetAside(3, parked())];
@@ -269,14 +270,14 @@ fn what_comes_again_from_before_the_first_letter_of_its_key_is_published_and_not
 }
 
 #[test]
-fn a_row_that_is_later_by_the_clock_waits_for_the_letters_of_another_log_whatever_its_place() {
+fn parks_row_with_later_commit_time_despite_lower_lsn() {
     let of_another_log = |first: &mut Place| first.commit_time = Timestamp::from_postgres_micros(-1);
     let mut desk = Desk::at(start_before_the_letter(of_another_log), Settings::default());
     assert_eq!(desk.transaction(0x1800, 1).asked_besides(START), [Asked::SetAside(0, parked())]);
 }
 
 #[test]
-fn a_row_that_comes_again_and_cannot_be_published_any_more_keeps_those_of_its_key_behind_it() {
+fn reread_row_that_now_fails_parks_later_rows() {
     let mut desk = Desk::at(start_before_the_letter(|_| {}), Settings::default());
     desk.begin(0x1800).row_of_key(Some("1"));
     assert_eq!(desk.next_asked(), Some(Asked::Publish(0)));
@@ -287,7 +288,7 @@ fn a_row_that_comes_again_and_cannot_be_published_any_more_keeps_those_of_its_ke
 }
 
 #[test]
-fn a_letter_of_which_its_store_knows_why_it_cannot_be_sent_comes_back_and_can_be_dropped() {
+fn damaged_dead_letter_is_returned_on_replay_and_can_be_dropped() {
     for (request, expected) in [
         (Request::Replay, Conclusion::Returned("it is damaged".to_owned())),
         (Request::ReplayChanged, Conclusion::Returned("it is damaged".to_owned())),
@@ -298,7 +299,7 @@ fn a_letter_of_which_its_store_knows_why_it_cannot_be_sent_comes_back_and_can_be
             marked(request).into_iter().map(|one| Marked { fetched: Some(Err("it is damaged".to_owned())), ..one });
         desk.session.replay(damaged.collect());
         let concluded = Asked::Conclude(LETTER.0, expected);
-        // Under which key it was counted, one that is given up may not tell any more.
+        // A damaged dead letter may have lost its key, so dropping it requires an inventory.
         let is_dropped = matches!(request, Request::Drop);
         let asked = if is_dropped { vec![concluded, Asked::TakeInventory] } else { vec![concluded] };
         assert_eq!(desk.asked_besides(START), asked);
@@ -306,7 +307,7 @@ fn a_letter_of_which_its_store_knows_why_it_cannot_be_sent_comes_back_and_can_be
 }
 
 #[test]
-fn a_key_is_let_go_when_its_last_letter_was_given_up_and_did_not_tell_its_key_any_more() {
+fn unparks_key_after_dropping_dead_letter_that_lost_its_key() {
     let mut desk = Desk::at(start_with_a_letter(), Settings::default());
     let keyless = |one: Marked| Marked {
         fetched: Some(Err("it is damaged".to_owned())),
@@ -316,14 +317,14 @@ fn a_key_is_let_go_when_its_last_letter_was_given_up_and_did_not_tell_its_key_an
     desk.session.replay(marked(Request::Drop).into_iter().map(keyless).collect());
     assert_eq!(desk.asked_besides(START), [Asked::Conclude(LETTER.0, Conclusion::Dropped), Asked::TakeInventory]);
     desk.session.concluded(LETTER);
-    assert_eq!(desk.session.parked_keys(), 1, "an inventory has to tell");
+    assert_eq!(desk.session.parked_keys(), 1, "only an inventory can unpark the key");
     desk.session.inventoried(Inventory::default());
     assert_eq!(desk.session.parked_keys(), 0);
     assert_eq!(desk.transaction(0x2000, 1).asked_besides(START), publications([0]));
 }
 
 #[test]
-fn behind_a_row_that_is_held_letters_may_fail_as_often_as_they_are_marked() {
+fn replays_can_fail_repeatedly_while_row_is_held() {
     let held = with_policy(Policy { flood_limit: 1, ..Policy::default() });
     let settings = Settings { max_records: 4, ..held };
     let places = settings.max_records * SPAN + REPLAY_SPAN;

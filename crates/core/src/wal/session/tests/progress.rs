@@ -1,9 +1,9 @@
-//! Watermark, checkpoint and confirmation.
+//! Tests the watermark, checkpoints and status updates.
 
 use super::*;
 
 #[test]
-fn the_first_status_update_goes_out_at_once_and_tells_the_start() {
+fn first_status_update_confirms_start_immediately() {
     let now = Moment::default();
     let mut session = Session::new(Settings::default(), outboxes(), start(), now);
     let first = session.poll(now);
@@ -11,7 +11,7 @@ fn the_first_status_update_goes_out_at_once_and_tells_the_start() {
 }
 
 #[test]
-fn a_keepalive_moves_the_watermark_only_while_nothing_is_owed() {
+fn keepalive_moves_watermark_only_if_nothing_is_pending() {
     let mut desk = Desk::new();
     desk.keepalive(0x2000, false);
     assert_eq!(desk.watermark(), 0x2000);
@@ -19,25 +19,25 @@ fn a_keepalive_moves_the_watermark_only_while_nothing_is_owed() {
     assert_eq!(desk.watermark(), 0x2000);
     desk.asked();
     desk.deliver(0);
-    assert_eq!(desk.watermark(), 0x2030, "the keepalive came while the row was owed");
+    assert_eq!(desk.watermark(), 0x2030, "the keepalive arrived while the row was pending");
     desk.keepalive(0x3000, false);
     assert_eq!(desk.watermark(), 0x3000);
 }
 
 #[test]
-fn a_keepalive_within_a_transaction_moves_nothing() {
+fn keepalive_inside_transaction_moves_nothing() {
     let mut desk = Desk::new();
     desk.begin(0x2000).keepalive(0x2000, false);
     assert_eq!((desk.watermark(), desk.session.received().get()), (START, START));
     desk.rows(1).asked();
     desk.deliver(0).keepalive(0x2030, false);
-    assert_eq!(desk.watermark(), START, "its first row is delivered, and more may come");
+    assert_eq!(desk.watermark(), START, "the transaction may have more rows");
     desk.rows(1).commit(0x2000, 0x2030);
     assert_eq!(desk.watermark(), START);
 }
 
 #[test]
-fn a_keepalive_from_before_the_start_moves_nothing_back() {
+fn keepalive_before_start_moves_nothing_back() {
     let mut desk = Desk::new();
     desk.keepalive(0x10, true);
     assert_eq!(desk.asked(), [Asked::Confirm(START)]);
@@ -45,7 +45,7 @@ fn a_keepalive_from_before_the_start_moves_nothing_back() {
 }
 
 #[test]
-fn the_end_of_a_commit_is_checkpointed_and_confirmed_as_it_is() {
+fn checkpoints_and_confirms_exact_commit_end() {
     let mut desk = Desk::new();
     assert_eq!(desk.transaction(0x2000, 1).asked(), publications([0]));
     desk.deliver(0).wait(Duration::from_secs(1));
@@ -55,7 +55,7 @@ fn the_end_of_a_commit_is_checkpointed_and_confirmed_as_it_is() {
 }
 
 #[test]
-fn nothing_is_confirmed_that_the_store_does_not_hold() {
+fn confirms_only_checkpointed_positions() {
     let mut desk = Desk::new();
     desk.transaction(0x2000, 1).asked();
     desk.deliver(0).wait(Duration::from_secs(1)).asked();
@@ -66,11 +66,11 @@ fn nothing_is_confirmed_that_the_store_does_not_hold() {
     desk.session.checkpoint_failed(desk.now);
     assert_eq!(desk.asked(), []);
     desk.wait_for_deadline();
-    assert_eq!(desk.asked(), [Asked::Checkpoint(0x3000)], "it is tried again");
+    assert_eq!(desk.asked(), [Asked::Checkpoint(0x3000)], "the checkpoint is retried");
 }
 
 #[test]
-fn the_waits_between_failing_checkpoints_grow_and_the_server_hears_of_us_all_the_while() {
+fn failing_checkpoints_back_off_while_status_updates_continue() {
     let mut desk = Desk::new();
     desk.transaction(0x2000, 1).asked();
     desk.deliver(0).wait(Duration::from_secs(1));
@@ -88,14 +88,14 @@ fn the_waits_between_failing_checkpoints_grow_and_the_server_hears_of_us_all_the
             }
         }
         assert!(desk.now.since(told_at) <= Duration::from_secs(1));
-        // This server answers, or the session would think it dead.
+        // Without keepalives, the silence timeout would end the session.
         desk.keepalive(0x2030, false).wait_for_deadline();
     }
     assert!((8..16).contains(&tries), "{tries} tries in two minutes");
 }
 
 #[test]
-fn a_transaction_is_settled_only_when_its_last_row_is() {
+fn transaction_settles_with_its_last_pending_row() {
     let mut desk = Desk::new();
     desk.transaction(0x2000, 3).asked();
     desk.deliver(2).deliver(0);
@@ -105,7 +105,7 @@ fn a_transaction_is_settled_only_when_its_last_row_is() {
 }
 
 #[test]
-fn the_watermark_never_steps_over_a_record_that_is_owed() {
+fn watermark_never_passes_pending_record() {
     let mut desk = Desk::new();
     desk.transaction(0x2000, 1).transaction(0x3000, 1).transaction(0x4000, 0).asked();
     desk.deliver(1);
@@ -115,7 +115,7 @@ fn the_watermark_never_steps_over_a_record_that_is_owed() {
 }
 
 #[test]
-fn delivered_rows_of_an_open_transaction_settle_nothing() {
+fn open_transaction_does_not_move_watermark() {
     let mut desk = Desk::new();
     desk.transaction(0x2000, 1).begin(0x3000).rows(2).asked();
     desk.deliver(0).deliver(1).deliver(2);
@@ -125,7 +125,7 @@ fn delivered_rows_of_an_open_transaction_settle_nothing() {
 }
 
 #[test]
-fn many_events_are_checkpointed_before_the_interval_is_over() {
+fn checkpoints_early_after_many_events() {
     let feedback = feedback::Settings { checkpoint_events: 3, ..feedback::Settings::default() };
     let mut desk = Desk::with(Settings { feedback, ..Settings::default() });
     desk.transaction(0x2000, 2).asked();
@@ -137,10 +137,10 @@ fn many_events_are_checkpointed_before_the_interval_is_over() {
 }
 
 #[test]
-fn others_work_moves_the_slot_but_rarely() {
+fn unrelated_wal_advances_slot_with_few_checkpoints() {
     let mut desk = Desk::new();
     let mut checkpoints = 0;
-    // A megabyte every three seconds, and a minute of it.
+    // Writes a megabyte every three seconds for one minute.
     for second in 1..=60 {
         desk.wait(Duration::from_secs(1)).keepalive(START + second * 350_000, false);
         for asked in desk.asked() {
@@ -156,7 +156,7 @@ fn others_work_moves_the_slot_but_rarely() {
 }
 
 #[test]
-fn a_trickle_of_others_work_is_checkpointed_every_few_minutes() {
+fn checkpoints_trickle_of_unrelated_wal_every_few_minutes() {
     let mut desk = Desk::new();
     let mut checkpoints = 0;
     for second in 1..=900 {
@@ -172,7 +172,7 @@ fn a_trickle_of_others_work_is_checkpointed_every_few_minutes() {
 }
 
 #[test]
-fn a_request_for_a_reply_is_answered_at_once() {
+fn answers_reply_request_immediately() {
     let mut desk = Desk::new();
     assert_eq!(desk.asked(), []);
     assert_eq!(desk.keepalive(START, true).asked(), [Asked::Confirm(START)]);
@@ -180,7 +180,7 @@ fn a_request_for_a_reply_is_answered_at_once() {
 }
 
 #[test]
-fn the_server_is_told_on_a_timer_while_the_sink_is_stuck() {
+fn sends_status_updates_while_sink_is_stalled() {
     let mut desk = Desk::with(Settings { max_records: 2, ..Settings::default() });
     desk.begin(0x2000).rows(2).asked();
     assert!(!desk.session.wants_frames());
@@ -191,7 +191,7 @@ fn the_server_is_told_on_a_timer_while_the_sink_is_stuck() {
 }
 
 #[test]
-fn silence_asks_at_half_of_its_time_and_ends_at_the_whole() {
+fn requests_reply_at_half_of_silence_timeout_and_then_ends() {
     let mut desk = Desk::new();
     desk.wait(Duration::from_secs(30) - Duration::from_millis(1));
     assert_eq!(desk.asked(), [Asked::Confirm(START)]);
@@ -204,7 +204,7 @@ fn silence_asks_at_half_of_its_time_and_ends_at_the_whole() {
 }
 
 #[test]
-fn a_sign_of_life_starts_the_silence_anew() {
+fn keepalive_restarts_silence_timeout() {
     let mut desk = Desk::new();
     for _ in 0..5 {
         desk.wait(Duration::from_secs(30));
@@ -215,7 +215,7 @@ fn a_sign_of_life_starts_the_silence_anew() {
 }
 
 #[test]
-fn silence_does_not_count_while_it_is_we_who_do_not_listen() {
+fn silence_timeout_does_not_run_while_reading_is_paused() {
     let mut desk = Desk::with(Settings { max_records: 1, ..Settings::default() });
     desk.begin(0x2000).rows(1).asked();
     for _ in 0..600 {
@@ -227,7 +227,7 @@ fn silence_does_not_count_while_it_is_we_who_do_not_listen() {
 }
 
 #[test]
-fn the_session_says_what_the_store_is_to_hold_at_once_where_the_last_one_could_not() {
+fn checkpoints_unsaved_start_position_immediately() {
     let unsaved = Start { position: Lsn::new(0x2030), ..start() };
     let mut session = Session::new(Settings::default(), outboxes(), unsaved, Moment::default());
     let first = session.poll(Moment::default());

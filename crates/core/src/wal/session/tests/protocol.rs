@@ -1,4 +1,4 @@
-//! What the server sends, and what it must not.
+//! Tests how a session handles valid and invalid messages from the server.
 
 use smallvec::SmallVec;
 
@@ -8,7 +8,7 @@ use crate::protocol::pgoutput::{Delete, LogicalMessage, OldTuple, Origin, Trunca
 use crate::wal::session::decoder::ProtocolError;
 
 #[test]
-fn rows_of_a_table_that_was_an_outbox_and_was_renamed_are_told_and_not_published() {
+fn reports_renamed_outbox_and_skips_its_rows() {
     let mut desk = Desk::new();
     let Message::Relation(mut renamed) = relation(OUTBOX, 0) else { panic!("a relation") };
     let table = outboxes()[OUTBOX].table.clone();
@@ -19,7 +19,7 @@ fn rows_of_a_table_that_was_an_outbox_and_was_renamed_are_told_and_not_published
 }
 
 #[test]
-fn only_inserts_into_outboxes_become_records_and_all_else_is_counted() {
+fn publishes_only_outbox_inserts_and_counts_other_changes() {
     let mut desk = Desk::new();
     let outbox = TABLES[OUTBOX].0;
     let foreign = TABLES[FOREIGN].0;
@@ -37,12 +37,12 @@ fn only_inserts_into_outboxes_become_records_and_all_else_is_counted() {
     assert_eq!((counted.events, counted.other_inserts, counted.other_changes), (0, 1, 3));
     assert_eq!((counted.updates, counted.deletes, counted.truncates, counted.logical_messages), (1, 1, 1, 1));
     let notices = desk.asked();
-    assert_eq!(notices.len(), 2, "an update and a removal are said once: {notices:?}");
-    assert_eq!(desk.watermark(), 0x2030, "nothing of it is owed");
+    assert_eq!(notices.len(), 2, "one notice for updates and one for removals: {notices:?}");
+    assert_eq!(desk.watermark(), 0x2030, "no row is pending");
 }
 
 #[test]
-fn a_message_of_an_unknown_kind_is_said_once_and_skipped() {
+fn skips_unknown_messages_and_reports_them_once() {
     let mut desk = Desk::new();
     for tag in [b'~', b'!'] {
         let data = Bytes::copy_from_slice(&[tag, 1, 2, 3]);
@@ -56,7 +56,7 @@ fn a_message_of_an_unknown_kind_is_said_once_and_skipped() {
 }
 
 #[test]
-fn a_transaction_from_before_the_start_is_skipped_and_one_at_the_start_is_not() {
+fn skips_transaction_before_start_but_not_at_start() {
     let mut desk = Desk::new();
     desk.transaction(START - 0x30, 2);
     assert_eq!((desk.asked(), desk.watermark()), (vec![], START));
@@ -67,7 +67,7 @@ fn a_transaction_from_before_the_start_is_skipped_and_one_at_the_start_is_not() 
 }
 
 #[test]
-fn rows_that_share_an_lsn_have_identities_of_their_own() {
+fn rows_with_same_lsn_have_distinct_identities() {
     let mut desk = Desk::new();
     desk.begin(0x2000).rows(3);
     let mut identities = Vec::new();
@@ -79,7 +79,7 @@ fn rows_that_share_an_lsn_have_identities_of_their_own() {
 }
 
 #[test]
-fn a_table_that_changes_in_the_middle_of_a_transaction_is_read_by_its_new_shape() {
+fn decodes_rows_with_new_shape_inside_transaction() {
     let mut desk = Desk::new();
     desk.begin(0x2000).rows(1).tell_shape(1);
     let payload = Bytes::from_static(b"new shape");
@@ -90,11 +90,11 @@ fn a_table_that_changes_in_the_middle_of_a_transaction_is_read_by_its_new_shape(
     assert!(matches!(second, Some(Action::Publish(_, record)) if record.value == Some(payload)), "{second:?}");
 }
 
-/// What a server does to a session in the middle of the transaction 0/2000.
+/// A protocol violation by the server in the middle of transaction 0/2000.
 type Breach = fn(&mut Desk) -> &mut Desk;
 
 #[test]
-fn a_server_that_breaks_the_protocol_ends_the_session_and_settles_nothing() {
+fn protocol_violation_ends_session_without_advancing_watermark() {
     let (at, next) = (Lsn::new(0x2000), Lsn::new(0x3000));
     let backwards = |commit_lsn, commit_end, behind| ProtocolError::Backwards { commit_lsn, commit_end, behind };
     let breaches: [(Breach, ProtocolError); 7] = [
@@ -125,7 +125,7 @@ fn a_server_that_breaks_the_protocol_ends_the_session_and_settles_nothing() {
 }
 
 #[test]
-fn a_transaction_that_ends_before_what_is_complete_ends_the_session() {
+fn backwards_commit_ends_session() {
     let mut desk = Desk::new();
     desk.transaction(0x4000, 0).transaction(0x3000, 0);
     let (commit_lsn, commit_end, behind) = (Lsn::new(0x3000), Lsn::new(0x3030), Lsn::new(0x4030));
@@ -135,7 +135,7 @@ fn a_transaction_that_ends_before_what_is_complete_ends_the_session() {
 }
 
 #[test]
-fn bytes_that_are_no_message_end_the_session() {
+fn malformed_message_ends_session() {
     let mut desk = Desk::new();
     let (wal_start, wal_end) = (Lsn::INVALID, Lsn::INVALID);
     let data = Bytes::from_static(b"I\0");
@@ -146,14 +146,14 @@ fn bytes_that_are_no_message_end_the_session() {
 }
 
 #[test]
-fn a_frame_that_was_not_wanted_ends_the_session() {
+fn frame_during_pause_ends_session() {
     let mut desk = Desk::with(Settings { max_records: 1, ..Settings::default() });
     desk.begin(0x2000).rows(2).asked();
     assert_eq!(desk.deliver(0).end().cause, Cause::Broken(SessionError::NotReady));
 }
 
 #[test]
-fn a_row_that_cannot_become_a_record_ends_the_session_and_is_named() {
+fn unconvertible_row_ends_session_and_is_named_in_error() {
     let mut desk = Desk::new();
     let mut new = foreign_row(0);
     new.cells.truncate(2);
@@ -165,5 +165,5 @@ fn a_row_that_cannot_become_a_record_ends_the_session_and_is_named() {
     for part in ["cannot publish a row of public.outbox (id 00000000-0000-4000-8000-", "commit 0/2000, insert 2"] {
         assert!(sentence.contains(part), "{sentence}");
     }
-    assert_eq!(end.first_owed.map(|first| first.ordinal), Some(1), "it comes again");
+    assert_eq!(end.first_owed.map(|first| first.ordinal), Some(1), "the next session reads the row again");
 }

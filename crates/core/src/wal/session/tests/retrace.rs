@@ -1,12 +1,13 @@
-//! A stream that begins before the position, because the slot is behind: on the log that was settled, and on another.
+//! Tests the divergence check, which runs when the slot is behind the start position.
 
 use super::*;
 
 const SLOT: u64 = 0x100;
-/// When the last settled transaction committed.
+/// The commit time of the last settled transaction.
 const SETTLED: i64 = 50;
 
-/// A session that was sent transactions from before its position, each with its time and whether it has a row of the outbox.
+/// Returns a session that has received these transactions from before its start position. Each has a commit time and a
+/// flag for whether it has an outbox row.
 fn retraced(transactions: &[(i64, bool)]) -> Desk {
     let commit_time = Some(Timestamp::from_postgres_micros(SETTLED));
     let mut desk = Desk::at(Start { commit_time, retraces_from: Some(Lsn::new(SLOT)), ..start() }, Settings::default());
@@ -17,17 +18,17 @@ fn retraced(transactions: &[(i64, bool)]) -> Desk {
         desk.receive(&Message::Commit(Commit { flags: 0, commit_lsn, end_lsn: Lsn::new(place + 0x30), commit_time }));
     }
     desk.keepalive(START - 1, true);
-    assert_eq!(desk.asked(), [Asked::Confirm(SLOT)], "nothing is published, and the slot stays");
+    assert_eq!(desk.asked(), [Asked::Confirm(SLOT)], "nothing is published, and the slot does not advance");
     desk
 }
 
 #[test]
-fn the_position_is_confirmed_once_the_log_before_it_is_known_to_hold_nothing_that_is_owed() {
+fn confirms_start_position_after_divergence_check_passes() {
     for (what, transactions) in [
-        ("nothing of ours", &[] as &[(i64, bool)]),
-        ("the same log", &[(40, true), (SETTLED, true)]),
+        ("no transactions", &[] as &[(i64, bool)]),
+        ("unchanged WAL", &[(40, true), (SETTLED, true)]),
         ("a clock that was set back", &[(90, true), (SETTLED, false)]),
-        ("another log without rows of an outbox", &[(40, true), (90, false)]),
+        ("diverged WAL without new outbox rows", &[(40, true), (90, false)]),
     ] {
         assert_eq!(retraced(transactions).keepalive(START, false).asked(), [Asked::Confirm(START)], "{what}");
         let asked = retraced(transactions).transaction(START, 1).asked();
@@ -36,7 +37,7 @@ fn the_position_is_confirmed_once_the_log_before_it_is_known_to_hold_nothing_tha
 }
 
 #[test]
-fn rows_before_the_position_that_are_younger_than_it_end_the_session_and_stay_in_the_slot() {
+fn newer_rows_before_start_end_session_without_advancing_slot() {
     let [settled, first] = [SETTLED, 60].map(Timestamp::from_postgres_micros);
     let diverged = Diverged { position: Lsn::new(START), settled, first };
     let reaching: [fn(&mut Desk) -> &mut Desk; 2] = [|desk| desk.keepalive(0x2000, true), |desk| desk.begin(START)];
@@ -45,12 +46,12 @@ fn rows_before_the_position_that_are_younger_than_it_end_the_session_and_stay_in
         let asked = reach(&mut desk).asked_besides(SLOT);
         let [Asked::End(end)] = asked.as_slice() else { panic!("{asked:?}") };
         assert_eq!(end.cause, Cause::Broken(diverged.into()));
-        assert_eq!((end.position.get(), end.commit_time), (START, Some(settled)), "the next one finds the same");
+        assert_eq!((end.position.get(), end.commit_time), (START, Some(settled)), "the next session repeats the check");
     }
 }
 
 #[test]
-fn a_stop_on_the_way_to_the_position_waits_for_the_verdict() {
+fn stop_waits_for_divergence_check() {
     let mut same = retraced(&[(SETTLED, true)]);
     assert_eq!(same.stop().asked_besides(SLOT), []);
     let asked = same.keepalive(START, false).asked();

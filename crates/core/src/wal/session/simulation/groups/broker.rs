@@ -1,6 +1,6 @@
-//! The simulated sink of transactions: what it is given becomes visible at once with a commit, or never.
+//! The simulated transactional sink. Its writes become visible together on commit, or never.
 //!
-//! Letters of rows that are set aside, and how letters ended, are part of it like records, except that nobody reports on them.
+//! Dead letters and conclusions are part of the transaction like records, but get no delivery reports.
 
 use std::collections::VecDeque;
 
@@ -12,28 +12,28 @@ use crate::dlq::{Conclusion, DeadLetter, DeadLetterId};
 use crate::port::{Delivery, Refusal, Ticket};
 use crate::record::Record;
 
-/// See the module's documentation.
+/// A sink with at most one open transaction.
 #[derive(Debug, Default)]
 pub(super) struct Broker {
-    /// Accepted and not yet acknowledged.
+    /// The records that are accepted but not acknowledged yet.
     pub(super) out: VecDeque<(Ticket, Record)>,
-    /// Each with whether its record was the only one on its way.
+    /// The queued delivery reports, each with whether its record failed as the only one in flight.
     pub(super) reports: VecDeque<(Delivery, bool)>,
-    /// Acknowledged, and seen by nobody yet.
+    /// The writes that are acknowledged but not committed yet.
     pub(super) group: Group,
     pub(super) is_broken: bool,
-    /// Topics that are missing, or closed to the relay.
+    /// Whether each topic is missing or denied to the relay.
     pub(super) closed: [bool; TOPICS.len()],
-    /// Once in so many times something goes wrong; never for 0.
+    /// A fault occurs about once in this many steps, or never if 0.
     pub(super) trouble: u64,
 }
 
-/// What becomes visible together.
+/// The writes that one commit makes visible.
 #[derive(Debug, Default)]
 pub(super) struct Group {
     pub(super) records: Vec<Record>,
     pub(super) letters: Vec<DeadLetter>,
-    /// Letters that lay there already, or have ended.
+    /// Dead letters that the store already has, open or closed.
     pub(super) known: Vec<DeadLetter>,
     pub(super) ends: Vec<(DeadLetterId, Conclusion)>,
 }
@@ -45,12 +45,12 @@ impl Group {
 }
 
 impl Broker {
-    /// What was not committed is gone: whoever comes next fences it.
+    /// Fences the previous producer, which discards everything that is not committed.
     pub(super) fn fence(&mut self) {
         *self = Self { closed: self.closed, trouble: self.trouble, ..Self::default() };
     }
 
-    /// Whether a transaction is open.
+    /// Returns whether a transaction is open.
     pub(super) fn is_open(&self) -> bool {
         !self.out.is_empty() || self.group.len() > 0
     }
@@ -104,19 +104,19 @@ impl Broker {
 
     fn take_letter(&mut self, random: &mut Random) -> Result<(), Refusal> {
         if self.is_broken {
-            return Err(Refusal::Failed(Failure::new(Class::Withdrawn, "nothing is taken after a failure")));
+            return Err(Refusal::Failed(Failure::new(Class::Withdrawn, "the transaction has failed")));
         }
         if self.trouble > 0 && random.one_in(8) {
             return Err(Refusal::Full);
         }
         if self.trouble > 0 && random.one_in(self.trouble * 20) {
             self.is_broken = true;
-            return Err(Refusal::Failed(Failure::new(Class::Sink, "the letter is not taken")));
+            return Err(Refusal::Failed(Failure::new(Class::Sink, "cannot write to the DLQ")));
         }
         Ok(())
     }
 
-    /// It takes up what was sent: acknowledges the first, or fails all of it as one batch.
+    /// Acknowledges the first record in flight, or fails all of them as one batch.
     pub(super) fn work(&mut self, facts: &Facts, random: &mut Random) {
         let Some((_, first)) = self.out.front() else { return };
         let fault = |record: &Record| {
@@ -124,7 +124,7 @@ impl Broker {
             let is_closed = self.closed[event.topic];
             if event.is_bad { Some(Class::Row) } else { is_closed.then_some(Class::Route) }
         };
-        // A batch that fails for one of its records blames the others.
+        // One bad record can fail the whole batch.
         let of_others = self.out.iter().find_map(|(_, record)| fault(record)).filter(|_| random.one_in(2));
         let of_none = (self.trouble > 0 && random.one_in(40)).then_some(Class::Sink);
         if let Some(class) = fault(first).or(of_others).or(of_none) {

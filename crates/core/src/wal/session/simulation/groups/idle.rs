@@ -1,4 +1,5 @@
-//! The same where records and position are committed as one: the position of an outbox that is quiet for days goes on by commits of nothing else.
+//! Simulates an outbox that is idle for days in exactly-once mode. The slot must advance through commits that contain
+//! only a checkpoint.
 
 use std::time::Duration;
 
@@ -43,7 +44,7 @@ impl World {
 }
 
 #[test]
-fn a_relay_that_is_idle_for_days_commits_its_position_repeats_nothing_and_ends_no_session() {
+fn idle_relay_commits_checkpoints_without_duplicates_or_reconnects() {
     let grouping = TransactionLimits {
         interval: Duration::from_millis(100),
         max_records: 1_000,
