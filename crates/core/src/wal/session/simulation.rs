@@ -17,25 +17,25 @@
 //!
 //! `WALPOST_SEEDS=n` sets the number of runs, and `WALPOST_SEED=n` replays one run.
 
+mod bisection;
 mod broker;
-mod facts;
-mod groups;
+mod dlq_store;
+mod exactly_once;
 mod idle;
-mod letters;
+mod model;
+mod oracle;
 mod random;
+mod scenario;
 pub(super) mod server;
-mod suspicion;
-mod watch;
-mod weather;
 pub(super) mod world;
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
-use broker::{Faults, LANES};
-use server::Bad;
-use weather::{Tally, Weather};
+use broker::{Faults, PARTITIONS};
+use scenario::{Coverage, Rates};
+use server::BadRates;
 use world::{World, note};
 
 use crate::dlq::OnBadRow;
@@ -47,9 +47,9 @@ const DAY: Duration = Duration::from_secs(86_400);
 /// The number of transactions that a busy writer commits at a time.
 const BUSY_COMMITS: u64 = 4;
 /// The maximum number of marked dead letters that one poll returns after the faults have stopped.
-const MARKED_AT_ONCE: usize = 100;
+const MARKED_LIMIT: usize = 100;
 /// The number of trace lines to show for a failed run.
-const SHOWN: usize = 60;
+const TRACE_LINES: usize = 60;
 
 impl World {
     fn run(&mut self) {
@@ -57,31 +57,31 @@ impl World {
         for _ in 0..STEPS {
             self.step();
         }
-        self.clear_up();
-        self.until_busily("busy keys are unparked", |world| {
-            world.letters.is_empty() && world.session.parked_keys() == 0
+        self.stop_faults();
+        self.until_while_busy("busy keys are unparked", |world| {
+            world.dlq.is_empty() && world.session.parked_keys() == 0
         });
         self.until("everything is delivered and confirmed", |world| {
             let end = world.server.log.last().map_or(0, |transaction| transaction.commit_end);
             world.session.received() >= Lsn::new(end)
                 && world.session.pending().records == 0
-                && world.letters.is_empty()
+                && world.dlq.is_empty()
                 && world.server.confirmed >= end
         });
-        self.facts.check_nothing_is_missing();
+        self.oracle.check_nothing_is_missing();
         self.until("the session counts no parked key and no dead letter", |world| {
             world.session.parked_keys() == 0 && world.session.open_dead_letters() == 0
         });
 
-        self.server.write_others(2 << 20);
+        self.server.write_unrelated(2 << 20);
         note!(self, "other clients wrote WAL up to {:X}", self.server.insert);
         self.until("the slot advances without outbox events", |world| world.server.confirmed == world.server.insert);
 
         self.stop();
-        let sessions = self.tally.sessions;
-        self.until("the session ends", |world| world.tally.sessions > sessions);
+        let sessions = self.coverage.sessions;
+        self.until("the session ends", |world| world.coverage.sessions > sessions);
         assert_eq!(Lsn::new(self.server.confirmed), self.store.position, "the last checkpoint was not confirmed");
-        self.tally.repeats = self.facts.repeats;
+        self.coverage.duplicates = self.oracle.duplicates;
     }
 
     fn step(&mut self) {
@@ -92,7 +92,7 @@ impl World {
             }
             6..11 => {
                 for _ in 0..self.random.between(1, 6) {
-                    self.broker.work(&mut self.facts, &mut self.random);
+                    self.broker.work(&mut self.oracle, &mut self.random);
                 }
             }
             11..15 => {
@@ -104,34 +104,34 @@ impl World {
             18 => self.finish_reset(),
             _ => self.pass_time(Duration::MAX),
         }
-        self.look_after_letters();
-        if self.random.one_in(self.weather.describe) {
+        self.step_dlq();
+        if self.random.one_in(self.rates.describe) {
             self.finish_describing();
         }
         if self.random.one_in(30) {
-            self.describe_unasked();
+            self.describe_unrequested();
         }
-        self.suffer();
+        self.inject_faults();
         if !self.random.one_in(4) {
             self.perform();
         }
     }
 
-    fn look_after_letters(&mut self) {
+    fn step_dlq(&mut self) {
         if self.random.one_in(4) {
-            self.finish_letters();
+            self.finish_dlq_commands();
         }
         if self.random.one_in(4) {
             let limit = self.random.index(4) + 1;
-            self.look_for_marked(limit);
+            self.poll_marked(limit);
         }
-        if self.random.one_in(self.weather.operator)
-            && let Some(what) = self.letters.look_after(&mut self.facts, &mut self.random)
+        if self.random.one_in(self.rates.operator)
+            && let Some(what) = self.dlq.operator_step(&mut self.oracle, &mut self.random)
         {
             note!(self, "{what}");
         }
         if self.random.one_in(400) {
-            self.is_mended = true;
+            self.is_config_fixed = true;
             note!(self, "the configuration is fixed");
         }
     }
@@ -139,26 +139,26 @@ impl World {
     fn write(&mut self) {
         if self.random.one_in(4) {
             let bytes = self.random.pick(&[8, 8192, 2 << 20]);
-            self.server.write_others(bytes);
+            self.server.write_unrelated(bytes);
         } else {
-            let Weather { bad_record: record_in, bad_row: row_in, .. } = self.weather;
-            let is_hopeless_too = self.settings.poison.on_bad_row != OnBadRow::Stop;
-            let bad = Bad { record_in, row_in, is_hopeless_too };
-            self.server.commit(&mut self.random, &mut self.facts, bad);
+            let Rates { bad_record: record_in, bad_row: row_in, .. } = self.rates;
+            let has_unroutable = self.settings.poison.on_bad_row != OnBadRow::Stop;
+            let bad = BadRates { record_in, row_in, has_unroutable };
+            self.server.commit(&mut self.random, &mut self.oracle, bad);
         }
     }
 
     /// Commits more good rows whenever the relay has caught up, so that it never becomes idle.
-    fn write_busily(&mut self) {
+    fn keep_busy(&mut self) {
         let has_read_all = self.stream.as_ref().is_some_and(|stream| stream.has_read_all(&self.server));
         for _ in 0..if has_read_all { BUSY_COMMITS } else { 0 } {
-            self.server.commit(&mut self.random, &mut self.facts, Bad::NONE);
+            self.server.commit(&mut self.random, &mut self.oracle, BadRates::NONE);
         }
     }
 
     fn take_reports(&mut self) {
         for delivery in self.broker.take_reports(&mut self.random) {
-            self.old_reports.push((self.tally.sessions, delivery.clone()));
+            self.old_reports.push((self.coverage.sessions, delivery.clone()));
             self.report(delivery);
         }
     }
@@ -173,29 +173,29 @@ impl World {
 
     /// Advances the clock to the next deadline or part of the way, but by at most `limit`. Offers the session a frame
     /// first, because the network may be slow but is not silent for the whole wait.
-    fn pass_time(&mut self, most: Duration) {
+    fn pass_time(&mut self, limit: Duration) {
         self.perform();
         self.receive(1);
         self.perform();
-        let wait = self.session.deadline(self.now).since(self.now).min(most);
+        let wait = self.session.deadline(self.now).since(self.now).min(limit);
         let wait = if self.random.one_in(2) { wait } else { wait.mul_f64(0.01 * self.random.between(1, 99) as f64) };
         self.now = self.now.after(wait);
         self.perform();
     }
 
     /// Injects random faults into the relay process, its connection and the clocks.
-    fn suffer(&mut self) {
-        let Weather { kill, source_lost, mute, server_crash, stop, jump, clock, .. } = self.weather;
+    fn inject_faults(&mut self) {
+        let Rates { kill, source_lost, server_silent, server_crash, stop, jump, clock, .. } = self.rates;
         if self.random.one_in(kill) {
             self.kill();
         }
         if self.random.one_in(source_lost) {
             self.lose_source();
         }
-        if self.random.one_in(mute)
+        if self.random.one_in(server_silent)
             && let Some(stream) = &mut self.stream
         {
-            stream.is_mute = true;
+            stream.is_silent = true;
             note!(self, "the server stops responding");
         }
         if self.random.one_in(server_crash) {
@@ -210,69 +210,69 @@ impl World {
         }
         if self.random.one_in(clock) {
             let is_back = self.server.set_clock(&mut self.random);
-            self.tally.clock_back += u64::from(is_back);
-            self.tally.clock_forth += u64::from(!is_back);
+            self.coverage.clock_back += u64::from(is_back);
+            self.coverage.clock_forward += u64::from(!is_back);
             note!(self, "the server's clock changed, backwards: {is_back}");
         }
-        self.change_weather();
+        self.toggle_outages();
     }
 
     /// Advances the clock without polling the session, as if its host were suspended.
     fn jump(&mut self) {
         let span = self.random.jump();
         self.now = self.now.after(span);
-        self.watch.jumped(span, &self.settings);
-        self.tally.jumps += 1;
-        self.tally.jumps_of_days += u64::from(span >= DAY);
+        self.model.jumped(span, &self.settings);
+        self.coverage.jumps += 1;
+        self.coverage.day_long_jumps += u64::from(span >= DAY);
         note!(self, "suspended for {span:?}");
     }
 
     /// Starts or ends an outage of each component at random.
-    fn change_weather(&mut self) {
-        let Weather { sink_away, lane_hangs, route_closed, store_away, catalogue_away, .. } = self.weather;
-        if self.random.one_in(if self.broker.is_away { 15 } else { sink_away }) {
-            self.broker.is_away = !self.broker.is_away;
-            note!(self, "the sink is down: {}", self.broker.is_away);
+    fn toggle_outages(&mut self) {
+        let Rates { sink_down, partition_hangs, route_closed, store_down, catalog_down, .. } = self.rates;
+        if self.random.one_in(if self.broker.is_down { 15 } else { sink_down }) {
+            self.broker.is_down = !self.broker.is_down;
+            note!(self, "the sink is down: {}", self.broker.is_down);
         }
-        if self.random.one_in(if self.broker.hanging.is_some() { 25 } else { lane_hangs }) {
-            let lane = self.random.index(LANES);
-            self.broker.hanging = self.broker.hanging.is_none().then_some(lane);
+        if self.random.one_in(if self.broker.hanging.is_some() { 25 } else { partition_hangs }) {
+            let partition = self.random.index(PARTITIONS);
+            self.broker.hanging = self.broker.hanging.is_none().then_some(partition);
             note!(self, "hanging partition: {:?}", self.broker.hanging);
         }
         let topic = self.random.index(self.broker.closed.len());
         if self.random.one_in(if self.broker.closed[topic] { 15 } else { route_closed }) {
             self.broker.closed[topic] = !self.broker.closed[topic];
-            self.facts.were_closed[topic] = true;
+            self.oracle.were_closed[topic] = true;
             note!(self, "topic {topic} is closed: {}", self.broker.closed[topic]);
         }
-        if self.random.one_in(if self.store.is_away { 15 } else { store_away }) {
-            self.store.is_away = !self.store.is_away;
-            note!(self, "the checkpoint store is down: {}", self.store.is_away);
+        if self.random.one_in(if self.store.is_down { 15 } else { store_down }) {
+            self.store.is_down = !self.store.is_down;
+            note!(self, "the checkpoint store is down: {}", self.store.is_down);
         }
-        if self.random.one_in(if self.letters.is_away { 15 } else { self.weather.letters_away }) {
-            self.letters.is_away = !self.letters.is_away;
-            note!(self, "the DLQ store is down: {}", self.letters.is_away);
+        if self.random.one_in(if self.dlq.is_down { 15 } else { self.rates.dlq_down }) {
+            self.dlq.is_down = !self.dlq.is_down;
+            note!(self, "the DLQ store is down: {}", self.dlq.is_down);
         }
-        if self.random.one_in(if self.catalogue.is_away { 15 } else { catalogue_away }) {
-            self.catalogue.is_away = !self.catalogue.is_away;
-            note!(self, "the catalog is down: {}", self.catalogue.is_away);
+        if self.random.one_in(if self.catalog.is_down { 15 } else { catalog_down }) {
+            self.catalog.is_down = !self.catalog.is_down;
+            note!(self, "the catalog is down: {}", self.catalog.is_down);
         }
     }
 
     /// Stops all faults. If the policy dead-letters bad rows, also fixes every bad row that can be fixed.
-    fn clear_up(&mut self) {
+    fn stop_faults(&mut self) {
         note!(self, "the faults stop");
-        self.weather = Weather { chatty: 4, describe: 1, ..Weather::default() };
+        self.rates = Rates { keepalive_rate: 4, describe: 1, ..Rates::default() };
         self.broker.faults = Faults::default();
-        self.broker.is_away = false;
+        self.broker.is_down = false;
         self.broker.hanging = None;
         self.broker.closed = Default::default();
-        self.store.is_away = false;
-        self.catalogue.is_away = false;
-        self.letters.is_away = false;
+        self.store.is_down = false;
+        self.catalog.is_down = false;
+        self.dlq.is_down = false;
         if self.settings.poison.on_bad_row != OnBadRow::Stop {
-            self.facts.events.iter_mut().for_each(|event| event.is_bad = false);
-            self.is_mended = true;
+            self.oracle.events.iter_mut().for_each(|event| event.is_bad = false);
+            self.is_config_fixed = true;
             self.lose_source();
         }
     }
@@ -283,42 +283,43 @@ impl World {
     }
 
     /// Like [`until`](Self::until), but keeps committing events and advances the clock only in small steps.
-    fn until_busily(&mut self, what: &str, condition: impl Fn(&Self) -> bool) {
-        self.until_while(what, Duration::from_millis(100), Self::write_busily, condition);
+    fn until_while_busy(&mut self, what: &str, condition: impl Fn(&Self) -> bool) {
+        self.until_while(what, Duration::from_millis(100), Self::keep_busy, condition);
     }
 
     fn until_while(
         &mut self,
         what: &str,
-        most: Duration,
-        mut happens: impl FnMut(&mut Self),
+        limit: Duration,
+        mut each_round: impl FnMut(&mut Self),
         condition: impl Fn(&Self) -> bool,
     ) {
         for _ in 0..3000 {
             if condition(self) {
                 return;
             }
-            happens(self);
+            each_round(self);
             self.receive(30);
             for _ in 0..8 {
-                self.broker.work(&mut self.facts, &mut self.random);
+                self.broker.work(&mut self.oracle, &mut self.random);
             }
             self.take_reports();
             self.finish_saving();
             self.finish_reset();
             self.finish_describing();
             for _ in 0..8 {
-                self.finish_letters();
+                self.finish_dlq_commands();
             }
-            self.letters.clear_up(&mut self.facts);
-            self.look_for_marked(MARKED_AT_ONCE);
+            self.dlq.resolve_all(&mut self.oracle);
+            self.poll_marked(MARKED_LIMIT);
             self.perform();
             if condition(self) {
                 return;
             }
-            let is_idle = self.stream.as_ref().is_none_or(|stream| stream.has_read_all(&self.server) || stream.is_mute);
+            let is_idle =
+                self.stream.as_ref().is_none_or(|stream| stream.has_read_all(&self.server) || stream.is_silent);
             if is_idle || !self.session.wants_frames() {
-                self.pass_time(most);
+                self.pass_time(limit);
             }
         }
         panic!("gave up waiting until {what}");
@@ -327,24 +328,24 @@ impl World {
 
 /// The panic message and the trace of a failed run.
 #[derive(Debug)]
-struct Broken {
-    promise: String,
-    journal: Vec<String>,
+struct Violation {
+    message: String,
+    trace: Vec<String>,
 }
 
-impl Broken {
-    fn of(panic: &(dyn Any + Send), journal: Option<Vec<String>>) -> Self {
+impl Violation {
+    fn of(panic: &(dyn Any + Send), trace: Option<Vec<String>>) -> Self {
         let text = panic.downcast_ref::<String>().cloned();
-        let promise = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
-        Self { promise: promise.unwrap_or_default(), journal: journal.unwrap_or_default() }
+        let message = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
+        Self { message: message.unwrap_or_default(), trace: trace.unwrap_or_default() }
     }
 }
 
-fn run(seed: u64, journal: Option<Vec<String>>) -> Result<Tally, Broken> {
-    let mut world = World::new(seed, journal);
+fn run(seed: u64, trace: Option<Vec<String>>) -> Result<Coverage, Violation> {
+    let mut world = World::new(seed, trace);
     match catch_unwind(AssertUnwindSafe(|| world.run())) {
-        Ok(()) => Ok(world.tally),
-        Err(panic) => Err(Broken::of(&*panic, world.journal)),
+        Ok(()) => Ok(world.coverage),
+        Err(panic) => Err(Violation::of(&*panic, world.trace)),
     }
 }
 
@@ -359,18 +360,18 @@ fn invariants_hold_for_every_seed() {
         Some(seed) => seed..seed + 1,
         None => 0..number_from_environment("WALPOST_SEEDS").unwrap_or(SEEDS),
     };
-    let mut total = Tally::default();
+    let mut total = Coverage::default();
     let runs = seeds.end - seeds.start;
     for seed in seeds {
         // Runs are deterministic, so only a failed seed is run again with tracing.
         match run(seed, None).or_else(|_| run(seed, Some(Vec::new()))) {
-            Ok(tally) => total.add(tally),
-            Err(Broken { promise, journal }) => {
-                let shown = journal[journal.len().saturating_sub(SHOWN)..].join("\n");
-                panic!("{shown}\n\nseed {seed}: {promise}\nreplay it with WALPOST_SEED={seed}");
+            Ok(coverage) => total.add(coverage),
+            Err(Violation { message, trace }) => {
+                let shown = trace[trace.len().saturating_sub(TRACE_LINES)..].join("\n");
+                panic!("{shown}\n\nseed {seed}: {message}\nreplay it with WALPOST_SEED={seed}");
             }
         }
     }
     println!("{total:?}");
-    assert!(runs < 500 || total.has_seen_all(), "the simulation no longer covers every case: {total:?}");
+    assert!(runs < 500 || total.is_complete(), "the simulation no longer covers every case: {total:?}");
 }

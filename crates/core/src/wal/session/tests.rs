@@ -1,15 +1,15 @@
 //! Tests of specific session behaviours, and the driver that they share. The simulation searches for the cases that
 //! these tests miss.
 
-mod again;
+mod bisection;
+mod dead_letters;
 mod delivery;
-mod describing;
-mod ending;
-mod groups;
-mod letters;
+mod descriptions;
+mod divergence;
+mod exactly_once;
 mod progress;
 mod protocol;
-mod retrace;
+mod shutdown;
 
 use crate::dlq::Request;
 use std::sync::Arc;
@@ -34,20 +34,20 @@ use crate::wal::feedback;
 const OUTBOX: usize = 0;
 const FOREIGN: usize = 2;
 const START: u64 = 0x1000;
-const LETTER: DeadLetterId = DeadLetterId(7);
+const DEAD_LETTER: DeadLetterId = DeadLetterId(7);
 
 /// A session and a manual clock. Its methods pass inputs to the session and poll it.
-struct Desk {
+struct Driver {
     session: Session,
     now: Moment,
 }
 
 /// A summary of an [`Action`] that tests can compare.
 #[derive(Debug, PartialEq, Eq)]
-enum Asked {
+enum Polled {
     Publish(u64),
     Describe(u32),
-    SetAside(u64, dlq::Cause),
+    DeadLetter(u64, dlq::Cause),
     Conclude(i64, Conclusion),
     TakeInventory,
     Reset,
@@ -55,12 +55,12 @@ enum Asked {
     Commit(u64),
     Confirm(u64),
     /// A status update that requests a reply from the server.
-    AskForLife(u64),
+    RequestReply(u64),
     Notice(Notice),
     End(End),
 }
 
-impl Desk {
+impl Driver {
     fn new() -> Self {
         Self::with(Settings { poison: stopping(), ..Settings::default() })
     }
@@ -73,10 +73,10 @@ impl Desk {
     fn at(start: Start, settings: Settings) -> Self {
         let now = Moment::since_origin(Duration::from_secs(100));
         let confirmed = start.retraces_from.unwrap_or(start.checkpointed).get();
-        let mut desk = Self { session: Session::new(settings, outboxes(), start, now), now };
-        desk.tell_shape(0).receive(&relation(FOREIGN, 0));
-        assert!(desk.asked().contains(&Asked::Confirm(confirmed)));
-        desk
+        let mut driver = Self { session: Session::new(settings, outboxes(), start, now), now };
+        driver.send_shape(0).receive(&relation(FOREIGN, 0));
+        assert!(driver.poll_all().contains(&Polled::Confirm(confirmed)));
+        driver
     }
 
     /// Returns the next session of the same process, as after a reconnect.
@@ -107,7 +107,7 @@ impl Desk {
     }
 
     /// Sends a `Relation` message with this shape for the outbox, followed by its description.
-    fn tell_shape(&mut self, shape: u8) -> &mut Self {
+    fn send_shape(&mut self, shape: u8) -> &mut Self {
         self.receive(&relation(OUTBOX, shape)).describe(shape)
     }
 
@@ -183,41 +183,41 @@ impl Desk {
     }
 
     /// Polls the session once.
-    fn next_asked(&mut self) -> Option<Asked> {
+    fn poll(&mut self) -> Option<Polled> {
         Some(match self.session.poll(self.now)? {
-            Action::Publish(ticket, _) => Asked::Publish(ticket.0),
+            Action::Publish(ticket, _) => Polled::Publish(ticket.0),
             Action::Describe(relation, table) => {
                 // The tests' dead letters have an empty row, so their OID is 0.
                 assert!([TABLES[OUTBOX].0, 0].contains(&relation), "{relation}");
                 assert_eq!(table, &outboxes()[OUTBOX].table);
-                Asked::Describe(relation)
+                Polled::Describe(relation)
             }
-            Action::SetAside(ticket, letter) => Asked::SetAside(ticket.0, letter.cause),
-            Action::Conclude(letter, conclusion) => Asked::Conclude(letter.0, conclusion),
-            Action::TakeInventory => Asked::TakeInventory,
-            Action::ResetSink => Asked::Reset,
-            Action::Checkpoint(progress) => Asked::Checkpoint(progress.position.get()),
-            Action::Commit(progress) => Asked::Commit(progress.position.get()),
-            Action::Confirm(StatusUpdate { confirmed, reply_requested: false }) => Asked::Confirm(confirmed.get()),
-            Action::Confirm(StatusUpdate { confirmed, reply_requested: true }) => Asked::AskForLife(confirmed.get()),
-            Action::Notice(notice) => Asked::Notice(notice),
-            Action::End(end) => Asked::End(end),
+            Action::SetAside(ticket, dead_letter) => Polled::DeadLetter(ticket.0, dead_letter.cause),
+            Action::Conclude(id, conclusion) => Polled::Conclude(id.0, conclusion),
+            Action::TakeInventory => Polled::TakeInventory,
+            Action::ResetSink => Polled::Reset,
+            Action::Checkpoint(progress) => Polled::Checkpoint(progress.position.get()),
+            Action::Commit(progress) => Polled::Commit(progress.position.get()),
+            Action::Confirm(StatusUpdate { confirmed, reply_requested: false }) => Polled::Confirm(confirmed.get()),
+            Action::Confirm(StatusUpdate { confirmed, reply_requested: true }) => Polled::RequestReply(confirmed.get()),
+            Action::Notice(notice) => Polled::Notice(notice),
+            Action::End(end) => Polled::End(end),
         })
     }
 
     /// Polls the session until it has no more actions.
-    fn asked(&mut self) -> Vec<Asked> {
-        std::iter::from_fn(|| self.next_asked()).collect()
+    fn poll_all(&mut self) -> Vec<Polled> {
+        std::iter::from_fn(|| self.poll()).collect()
     }
 
     /// Like [`poll_all`](Self::poll_all), but omits plain status updates that confirm `confirmed`.
-    fn asked_besides(&mut self, confirmed: u64) -> Vec<Asked> {
-        self.asked().into_iter().filter(|asked| *asked != Asked::Confirm(confirmed)).collect()
+    fn poll_all_except(&mut self, confirmed: u64) -> Vec<Polled> {
+        self.poll_all().into_iter().filter(|polled| *polled != Polled::Confirm(confirmed)).collect()
     }
 
     fn end(&mut self) -> End {
-        match self.asked().pop() {
-            Some(Asked::End(end)) => end,
+        match self.poll_all().pop() {
+            Some(Polled::End(end)) => end,
             other => panic!("the session has not ended: {other:?}"),
         }
     }
@@ -277,7 +277,7 @@ impl Desk {
 }
 
 /// Returns a start with one open dead letter, which parks the default key of the tests' rows.
-fn start_with_a_letter() -> Start {
+fn start_with_dead_letter() -> Start {
     let first = Place {
         commit_lsn: Lsn::new(0x800),
         ordinal: 0,
@@ -298,23 +298,24 @@ fn marked(request: Request) -> Vec<Marked> {
     let (topic, headers) = (std::sync::Arc::from("order"), Headers::new());
     let (key, value, timestamp_ms, is_dated_by_row, partition) = (None, None, 0, false, None);
     let record = Record { identity, topic, key, value, headers, timestamp_ms, is_dated_by_row, partition };
-    let letter = WalRow::default().to_dead_letter(identity, dlq::Cause::Row("it was bad".to_owned()), Some(record));
+    let dead_letter =
+        WalRow::default().to_dead_letter(identity, dlq::Cause::Row("it was bad".to_owned()), Some(record));
     vec![Marked {
-        id: LETTER,
+        id: DEAD_LETTER,
         request,
-        letter: DeadLetter { parking_key: Some(parking_key()), ..letter },
+        letter: DeadLetter { parking_key: Some(parking_key()), ..dead_letter },
         fetched: None,
     }]
 }
 
 /// Returns replay requests for dead letters that are parked behind [`DEAD_LETTER`].
-fn followers(ids: &[i64]) -> Vec<Marked> {
-    let follower = |id: &i64| {
-        let [Marked { letter, .. }] = <[_; 1]>::try_from(marked(Request::Replay)).unwrap();
-        let letter = DeadLetter { cause: dlq::Cause::Parked, ..letter };
-        Marked { id: DeadLetterId(*id), request: Request::Replay, letter, fetched: None }
+fn parked_replays(ids: &[i64]) -> Vec<Marked> {
+    let parked = |id: &i64| {
+        let [Marked { letter: dead_letter, .. }] = <[_; 1]>::try_from(marked(Request::Replay)).unwrap();
+        let dead_letter = DeadLetter { cause: dlq::Cause::Parked, ..dead_letter };
+        Marked { id: DeadLetterId(*id), request: Request::Replay, letter: dead_letter, fetched: None }
     };
-    ids.iter().map(follower).collect()
+    ids.iter().map(parked).collect()
 }
 
 fn row_cause(reason: &str) -> dlq::Cause {
@@ -330,8 +331,8 @@ fn start() -> Start {
     Start::at(Lsn::new(START), Timeline(1), 1)
 }
 
-fn publications(tickets: impl IntoIterator<Item = u64>) -> Vec<Asked> {
-    tickets.into_iter().map(Asked::Publish).collect()
+fn publications(tickets: impl IntoIterator<Item = u64>) -> Vec<Polled> {
+    tickets.into_iter().map(Polled::Publish).collect()
 }
 
 fn refused(class: Class) -> Refusal {

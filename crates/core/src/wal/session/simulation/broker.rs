@@ -5,23 +5,23 @@
 
 use std::collections::VecDeque;
 
-use super::facts::Facts;
+use super::oracle::Oracle;
 use super::random::Random;
 use super::server::TOPICS;
 use crate::diagnostics::failure::{Class, Failure};
 use crate::port::{Delivery, Refusal, Ticket};
 use crate::record::Record;
 
-const PARTITIONS: usize = 2;
-pub(super) const LANES: usize = TOPICS.len() * PARTITIONS;
+const PARTITIONS_PER_TOPIC: usize = 2;
+pub(super) const PARTITIONS: usize = TOPICS.len() * PARTITIONS_PER_TOPIC;
 
 /// A sink that delivers records at least once.
 #[derive(Debug, Default)]
 pub(super) struct Broker {
-    lanes: [Lane; LANES],
+    partitions: [Partition; PARTITIONS],
     /// Whether each topic is missing or denied to the relay.
     pub(super) closed: [bool; TOPICS.len()],
-    pub(super) is_away: bool,
+    pub(super) is_down: bool,
     /// A partition whose leader does not respond, while the other partitions keep working.
     pub(super) hanging: Option<usize>,
     pub(super) capacity: usize,
@@ -45,7 +45,7 @@ pub(super) struct Faults {
 }
 
 #[derive(Debug, Default)]
-struct Lane {
+struct Partition {
     queue: VecDeque<(Ticket, Record)>,
     reports: VecDeque<Delivery>,
     is_broken: bool,
@@ -66,13 +66,13 @@ enum Phase {
 impl Broker {
     /// Creates a sink with a random capacity and random fault rates.
     pub(super) fn new(random: &mut Random) -> Self {
-        let mut often = |from: u64| if random.one_in(2) { from * random.between(1, 4) } else { 0 };
+        let mut rate = |from: u64| if random.one_in(2) { from * random.between(1, 4) } else { 0 };
         let faults = Faults {
-            batch: often(6),
-            lost_acknowledgement: often(15),
-            full: often(8),
-            configuration: often(100),
-            reset: often(2),
+            batch: rate(6),
+            lost_acknowledgement: rate(15),
+            full: rate(8),
+            configuration: rate(100),
+            reset: rate(2),
         };
         Self { faults, capacity: random.index(8) + 1, ..Self::default() }
     }
@@ -81,15 +81,15 @@ impl Broker {
         &mut self,
         ticket: Ticket,
         record: &Record,
-        facts: &Facts,
+        oracle: &Oracle,
         random: &mut Random,
     ) -> Result<(), Refusal> {
         assert_eq!(self.phase, Phase::Open, "{ticket:?} was published before the sink was reset");
-        let held: usize = self.lanes.iter().map(|lane| lane.queue.len()).sum();
-        if held >= self.capacity || random.one_in(self.faults.full) {
+        let queued: usize = self.partitions.iter().map(|partition| partition.queue.len()).sum();
+        if queued >= self.capacity || random.one_in(self.faults.full) {
             return Err(Refusal::Full);
         }
-        let event = &facts.events[facts.event_of(record)];
+        let event = &oracle.events[oracle.event_of(record)];
         let refuse = |class| Err(Refusal::Failed(Failure::new(class, "refused at once")));
         if event.is_bad && random.one_in(2) {
             return refuse(Class::Row);
@@ -97,46 +97,47 @@ impl Broker {
         if self.closed[event.topic] && random.one_in(2) {
             return refuse(Class::Route);
         }
-        if self.is_away && random.one_in(8) {
+        if self.is_down && random.one_in(8) {
             return refuse(Class::Sink);
         }
-        self.lanes[lane_of(event.topic, event.key)].queue.push_back((ticket, record.clone()));
+        self.partitions[partition_of(event.topic, event.key)].queue.push_back((ticket, record.clone()));
         Ok(())
     }
 
     /// Delivers or fails the next records of a random partition.
-    pub(super) fn work(&mut self, facts: &mut Facts, random: &mut Random) {
-        self.let_arrive(random.index(LANES), facts, random);
-        let busy: Vec<usize> =
-            (0..LANES).filter(|lane| !self.lanes[*lane].queue.is_empty() && self.hanging != Some(*lane)).collect();
+    pub(super) fn work(&mut self, oracle: &mut Oracle, random: &mut Random) {
+        self.deliver_from_wire(random.index(PARTITIONS), oracle, random);
+        let busy: Vec<usize> = (0..PARTITIONS)
+            .filter(|partition| !self.partitions[*partition].queue.is_empty() && self.hanging != Some(*partition))
+            .collect();
         if busy.is_empty() || self.phase != Phase::Open {
             return;
         }
-        let lane = random.pick(&busy);
-        let event = facts.event_of(&self.lanes[lane].queue[0].1);
-        let length = self.lanes[lane].queue.len();
+        let partition = random.pick(&busy);
+        let event = oracle.event_of(&self.partitions[partition].queue[0].1);
+        let length = self.partitions[partition].queue.len();
         let batch = random.index(length) + 1;
-        if self.lanes[lane].is_broken {
+        if self.partitions[partition].is_broken {
             let class = random.pick(&[Class::Withdrawn, Class::Withdrawn, Class::Sink]);
-            self.lanes[lane].give_back(1, class);
-        } else if self.is_away {
+            self.partitions[partition].fail_front(1, class);
+        } else if self.is_down {
             if random.one_in(8) {
-                self.fail(lane, batch, Class::Sink, random);
+                self.fail(partition, batch, Class::Sink, random);
             }
         } else if random.one_in(self.faults.configuration) {
-            self.fail(lane, 1, Class::Configuration, random);
-        } else if let Some(class) = self.fault_in(lane, batch, facts) {
-            self.fail(lane, batch, class, random);
+            self.fail(partition, 1, Class::Configuration, random);
+        } else if let Some(class) = self.batch_failure(partition, batch, oracle) {
+            self.fail(partition, batch, class, random);
         } else if random.one_in(self.faults.batch) {
             // An oversized batch fails although no record in it is bad. That cannot happen to a single record.
-            self.fail(lane, batch, if length > 1 { Class::Row } else { Class::Sink }, random);
+            self.fail(partition, batch, if length > 1 { Class::Row } else { Class::Sink }, random);
         } else if random.one_in(self.faults.lost_acknowledgement) {
-            facts.deliver(lane, &self.lanes[lane].queue[0].1);
-            facts.allow_repeat(event);
-            self.lanes[lane].give_back(1, Class::Sink);
-            self.break_lanes(lane, random);
+            oracle.deliver(partition, &self.partitions[partition].queue[0].1);
+            oracle.allow_duplicate(event);
+            self.partitions[partition].fail_front(1, Class::Sink);
+            self.break_partitions(partition, random);
         } else {
-            self.lanes[lane].deliver(lane, facts);
+            self.partitions[partition].deliver(partition, oracle);
         }
     }
 
@@ -144,7 +145,7 @@ impl Broker {
     pub(super) fn take_reports(&mut self, random: &mut Random) -> Vec<Delivery> {
         let mut reports = Vec::new();
         for _ in 0..random.between(1, 6) {
-            reports.extend(self.lanes[random.index(LANES)].reports.pop_front());
+            reports.extend(self.partitions[random.index(PARTITIONS)].reports.pop_front());
         }
         reports
     }
@@ -159,107 +160,108 @@ impl Broker {
     }
 
     /// Completes a reset, which may fail. Queued records are either delivered at the last moment or withdrawn.
-    pub(super) fn finish_reset(&mut self, facts: &mut Facts, random: &mut Random) -> Result<(), Failure> {
+    pub(super) fn finish_reset(&mut self, oracle: &mut Oracle, random: &mut Random) -> Result<(), Failure> {
         // A reset is more likely to fail while the broker is down.
-        let has_failed = random.one_in(if self.is_away { self.faults.reset.min(2) } else { self.faults.reset });
+        let has_failed = random.one_in(if self.is_down { self.faults.reset.min(2) } else { self.faults.reset });
         let keeps_some = has_failed && random.one_in(2);
-        for lane in 0..LANES {
+        for partition in 0..PARTITIONS {
             if keeps_some && random.one_in(2) {
                 continue;
             }
-            self.deliver_prefix(lane, facts, random);
-            self.leave_on_the_wire(lane, random);
-            let rest = self.lanes[lane].queue.len();
-            self.lanes[lane].give_back(rest, Class::Withdrawn);
+            self.deliver_prefix(partition, oracle, random);
+            self.leave_on_the_wire(partition, random);
+            let rest = self.partitions[partition].queue.len();
+            self.partitions[partition].fail_front(rest, Class::Withdrawn);
         }
         self.phase = if has_failed { Phase::Shut } else { Phase::Open };
         if has_failed {
             return Err(Failure::new(Class::Sink, "cannot create a producer"));
         }
-        for lane in &mut self.lanes {
-            lane.is_broken = false;
+        for partition in &mut self.partitions {
+            partition.is_broken = false;
         }
         Ok(())
     }
 
     /// Simulates the death of the process. All reports are lost, and queued records may or may not arrive.
-    pub(super) fn kill(&mut self, facts: &mut Facts, random: &mut Random) {
-        for lane in 0..LANES {
-            self.deliver_prefix(lane, facts, random);
-            self.leave_on_the_wire(lane, random);
-            let wire = std::mem::take(&mut self.lanes[lane].wire);
-            self.lanes[lane] = Lane { wire, ..Lane::default() };
+    pub(super) fn kill(&mut self, oracle: &mut Oracle, random: &mut Random) {
+        for partition in 0..PARTITIONS {
+            self.deliver_prefix(partition, oracle, random);
+            self.leave_on_the_wire(partition, random);
+            let wire = std::mem::take(&mut self.partitions[partition].wire);
+            self.partitions[partition] = Partition { wire, ..Partition::default() };
         }
         self.phase = Phase::Open;
     }
 
-    fn deliver_prefix(&mut self, lane: usize, facts: &mut Facts, random: &mut Random) {
-        while let Some((_, record)) = self.lanes[lane].queue.front() {
-            let event = &facts.events[facts.event_of(record)];
-            let cannot = self.lanes[lane].is_broken || self.is_away || event.is_bad || self.closed[event.topic];
-            if cannot || random.one_in(3) {
+    fn deliver_prefix(&mut self, partition: usize, oracle: &mut Oracle, random: &mut Random) {
+        while let Some((_, record)) = self.partitions[partition].queue.front() {
+            let event = &oracle.events[oracle.event_of(record)];
+            let is_blocked =
+                self.partitions[partition].is_broken || self.is_down || event.is_bad || self.closed[event.topic];
+            if is_blocked || random.one_in(3) {
                 return;
             }
-            self.lanes[lane].deliver(lane, facts);
+            self.partitions[partition].deliver(partition, oracle);
         }
     }
 
     /// Leaves some of the withdrawn records on the wire, unless the partition is broken.
-    fn leave_on_the_wire(&mut self, lane: usize, random: &mut Random) {
-        let lane = &mut self.lanes[lane];
-        if !lane.is_broken && random.one_in(2) {
-            let count = random.index(lane.queue.len() + 1);
-            lane.wire.extend(lane.queue.iter().take(count).map(|(_, record)| record.clone()));
+    fn leave_on_the_wire(&mut self, partition: usize, random: &mut Random) {
+        let partition = &mut self.partitions[partition];
+        if !partition.is_broken && random.one_in(2) {
+            let count = random.index(partition.queue.len() + 1);
+            partition.wire.extend(partition.queue.iter().take(count).map(|(_, record)| record.clone()));
         }
     }
 
     /// Delivers a record that was left on the wire, loses all such records, or does nothing.
-    fn let_arrive(&mut self, lane: usize, facts: &mut Facts, random: &mut Random) {
-        let Some(record) = self.lanes[lane].wire.front() else { return };
-        let event = &facts.events[facts.event_of(record)];
+    fn deliver_from_wire(&mut self, partition: usize, oracle: &mut Oracle, random: &mut Random) {
+        let Some(record) = self.partitions[partition].wire.front() else { return };
+        let event = &oracle.events[oracle.event_of(record)];
         if event.is_bad || event.is_lost || self.closed[event.topic] || random.one_in(8) {
-            self.lanes[lane].wire.clear();
-        } else if !self.is_away && random.one_in(4) {
-            facts.deliver_late(lane, record);
-            self.lanes[lane].wire.pop_front();
+            self.partitions[partition].wire.clear();
+        } else if !self.is_down && random.one_in(4) {
+            oracle.deliver_late(partition, record);
+            self.partitions[partition].wire.pop_front();
         }
     }
 
     /// Returns the failure class if the first `batch` records include one that the broker always rejects. The whole
     /// batch then fails, including the good records before that one.
-    fn fault_in(&self, lane: usize, batch: usize, facts: &Facts) -> Option<Class> {
-        self.lanes[lane].queue.iter().take(batch).find_map(|(_, record)| {
-            let event = &facts.events[facts.event_of(record)];
+    fn batch_failure(&self, partition: usize, batch: usize, oracle: &Oracle) -> Option<Class> {
+        self.partitions[partition].queue.iter().take(batch).find_map(|(_, record)| {
+            let event = &oracle.events[oracle.event_of(record)];
             let is_closed = self.closed[event.topic];
             if is_closed { Some(Class::Route) } else { event.is_bad.then_some(Class::Row) }
         })
     }
 
     /// Fails the first `batch` records of a partition.
-    fn fail(&mut self, lane: usize, batch: usize, class: Class, random: &mut Random) {
-        self.lanes[lane].give_back(batch, class);
-        self.break_lanes(lane, random);
+    fn fail(&mut self, partition: usize, batch: usize, class: Class, random: &mut Random) {
+        self.partitions[partition].fail_front(batch, class);
+        self.break_partitions(partition, random);
     }
 
-    fn break_lanes(&mut self, lane: usize, random: &mut Random) {
-        self.lanes[lane].is_broken = true;
+    fn break_partitions(&mut self, partition: usize, random: &mut Random) {
+        self.partitions[partition].is_broken = true;
         if random.one_in(2) {
-            for lane in &mut self.lanes {
-                lane.is_broken = true;
+            for partition in &mut self.partitions {
+                partition.is_broken = true;
             }
         }
     }
 }
 
-impl Lane {
-    fn deliver(&mut self, lane: usize, facts: &mut Facts) {
+impl Partition {
+    fn deliver(&mut self, partition: usize, oracle: &mut Oracle) {
         if let Some((ticket, record)) = self.queue.pop_front() {
-            facts.deliver(lane, &record);
+            oracle.deliver(partition, &record);
             self.reports.push_back(Delivery { ticket, outcome: Ok(()) });
         }
     }
 
-    fn give_back(&mut self, count: usize, class: Class) {
+    fn fail_front(&mut self, count: usize, class: Class) {
         for (ticket, _) in self.queue.drain(..count) {
             let failure = Failure::new(class, "not delivered");
             self.reports.push_back(Delivery { ticket, outcome: Err(failure) });
@@ -268,6 +270,6 @@ impl Lane {
 }
 
 /// Returns the partition of a key in a topic.
-fn lane_of(topic: usize, key: Option<&str>) -> usize {
-    topic * PARTITIONS + key.map_or(0, |key| usize::from(key.as_bytes()[0])) % PARTITIONS
+fn partition_of(topic: usize, key: Option<&str>) -> usize {
+    topic * PARTITIONS_PER_TOPIC + key.map_or(0, |key| usize::from(key.as_bytes()[0])) % PARTITIONS_PER_TOPIC
 }

@@ -10,8 +10,8 @@ use std::time::Duration;
 use super::DAY;
 use super::broker::Faults;
 use super::random::Random;
-use super::server::{Bad, Server};
-use super::weather::Weather;
+use super::scenario::Rates;
+use super::server::{BadRates, Server};
 use super::world::World;
 use crate::time::Moment;
 use crate::wal::session::Settings;
@@ -23,11 +23,11 @@ const KEEPALIVE: Duration = Duration::from_secs(30);
 /// The time within which other clients' WAL must be confirmed. It is several times the longest wait for a checkpoint
 /// (`idle_age`), because a keepalive may report only half of the new WAL, and the rest is checkpointed after another
 /// wait.
-const BEHIND: Duration = Duration::from_secs(12 * 300);
+const MAX_CONFIRM_DELAY: Duration = Duration::from_secs(12 * 300);
 
 /// Schedules other clients' writes and the server's unrequested keepalives.
 #[derive(Debug)]
-pub(super) struct Neighbours {
+pub(super) struct Background {
     ends_at: Moment,
     keepalive_at: Moment,
     write_at: Moment,
@@ -36,13 +36,13 @@ pub(super) struct Neighbours {
     writes: u64,
 }
 
-impl Neighbours {
+impl Background {
     pub(super) fn new(now: Moment) -> Self {
         Self { ends_at: now.after(DAY * DAYS), keepalive_at: now, write_at: now, written: VecDeque::new(), writes: 0 }
     }
 
     /// Returns whether the idle period is over.
-    pub(super) fn are_done(&self, now: Moment) -> bool {
+    pub(super) fn is_done(&self, now: Moment) -> bool {
         now >= self.ends_at
     }
 
@@ -67,7 +67,7 @@ impl Neighbours {
         }
         self.write_at = now.after(Duration::from_secs(random.pick(&[1, 60, 600, 7_200])));
         let bytes = random.pick(&[8, 8_192, 4 << 20]);
-        server.write_others(bytes);
+        server.write_unrelated(bytes);
         self.written.push_back((now, server.insert));
         self.writes += 1;
         if random.one_in(40) {
@@ -79,32 +79,32 @@ impl Neighbours {
     /// Checks that every write is confirmed within [`MAX_CONFIRM_DELAY`].
     pub(super) fn check(&mut self, now: Moment, server: &Server) {
         while self.written.pop_front_if(|(_, end)| *end <= server.confirmed).is_some() {}
-        let late = self.written.front().filter(|(since, _)| now.since(*since) > BEHIND);
+        let late = self.written.front().filter(|(since, _)| now.since(*since) > MAX_CONFIRM_DELAY);
         assert_eq!(late, None, "the slot is stuck at {:X} while other clients write", server.confirmed);
     }
 
     /// Checks that the session wrote checkpoints regularly, but at most one per idle interval and one per write.
     pub(super) fn check_checkpoints(&self, checkpoints: u64, settings: &Settings) {
-        let most = (DAY * DAYS).as_secs() / settings.feedback.idle_interval.as_secs() + 1;
+        let limit = (DAY * DAYS).as_secs() / settings.feedback.idle_interval.as_secs() + 1;
         assert!(self.writes > 50 && checkpoints > 50, "{checkpoints} checkpoints for {} writes", self.writes);
-        assert!(checkpoints <= most.min(self.writes + 1), "{checkpoints} checkpoints for {} writes", self.writes);
+        assert!(checkpoints <= limit.min(self.writes + 1), "{checkpoints} checkpoints for {} writes", self.writes);
     }
 }
 
 /// Rates that produce no bad rows.
-pub(super) const GOOD: Bad = Bad { record_in: 0, row_in: 0, is_hopeless_too: false };
+pub(super) const GOOD: BadRates = BadRates { record_in: 0, row_in: 0, has_unroutable: false };
 
 impl World {
     fn idle(&mut self) {
-        let mut neighbours = Neighbours::new(self.now);
+        let mut background = Background::new(self.now);
         let mut checkpoints = 0;
-        while !neighbours.are_done(self.now) {
-            if neighbours.write(self.now, &mut self.server, &mut self.random) && self.random.one_in(3) {
-                self.server.commit_others(&mut self.random, &mut self.facts);
+        while !background.is_done(self.now) {
+            if background.write(self.now, &mut self.server, &mut self.random) && self.random.one_in(3) {
+                self.server.commit_unrelated(&mut self.random, &mut self.oracle);
             }
-            self.weather.chatty = u64::from(neighbours.is_keepalive_due(self.now));
+            self.rates.keepalive_rate = u64::from(background.is_keepalive_due(self.now));
             self.receive(1);
-            self.weather.chatty = 0;
+            self.rates.keepalive_rate = 0;
             // Updates, deletes and truncates of an outbox are not events, but they still cause describe requests.
             for _ in 0..4 {
                 self.receive(100);
@@ -114,39 +114,39 @@ impl World {
             checkpoints += u64::from(self.store.saving.is_some());
             self.finish_saving();
             self.perform();
-            neighbours.check(self.now, &self.server);
-            self.now = self.session.deadline(self.now).min(neighbours.next_at());
+            background.check(self.now, &self.server);
+            self.now = self.session.deadline(self.now).min(background.next_at());
         }
-        neighbours.check_checkpoints(checkpoints, &self.settings);
+        background.check_checkpoints(checkpoints, &self.settings);
     }
 
     fn deliver_some(&mut self) {
         for _ in 0..10 {
-            self.server.commit(&mut self.random, &mut self.facts, GOOD);
+            self.server.commit(&mut self.random, &mut self.oracle, GOOD);
         }
         self.until("everything is delivered and confirmed", |world| {
             let end = world.server.log.last().map_or(0, |transaction| transaction.commit_end);
             world.session.pending().records == 0 && world.server.confirmed >= end
         });
-        self.facts.check_nothing_is_missing();
+        self.oracle.check_nothing_is_missing();
     }
 }
 
 #[test]
 fn idle_relay_advances_slot_without_duplicates_or_reconnects() {
     for seed in 0..SEEDS {
-        let weather = Weather { chatty: 4, describe: 1, ..Weather::default() };
-        let mut world = World::of(Random::new(seed), Settings::default(), weather, None);
+        let rates = Rates { keepalive_rate: 4, describe: 1, ..Rates::default() };
+        let mut world = World::of(Random::new(seed), Settings::default(), rates, None);
         world.broker.faults = Faults::default();
         world.perform();
         world.deliver_some();
         world.idle();
-        world.weather.chatty = 4;
+        world.rates.keepalive_rate = 4;
         world.deliver_some();
-        assert!(world.facts.events.len() > 20, "{}", world.facts.events.len());
-        assert_eq!((world.facts.repeats, world.tally.sessions, world.tally.resets), (0, 0, 0), "seed {seed}");
+        assert!(world.oracle.events.len() > 20, "{}", world.oracle.events.len());
+        assert_eq!((world.oracle.duplicates, world.coverage.sessions, world.coverage.resets), (0, 0, 0), "seed {seed}");
         world.stop();
-        world.until("the session ends", |world| world.tally.sessions > 0);
+        world.until("the session ends", |world| world.coverage.sessions > 0);
         assert_eq!(world.server.confirmed, world.store.position.get(), "the last checkpoint was not confirmed");
     }
 }

@@ -31,8 +31,8 @@ impl Random {
 
     /// Returns the length of a clock jump, from one second to ten days.
     pub(super) fn jump(&mut self) -> Duration {
-        let most = self.pick(&[60, 3_600, 86_400, 864_000]);
-        Duration::from_secs(self.between(1, most))
+        let limit = self.pick(&[60, 3_600, 86_400, 864_000]);
+        Duration::from_secs(self.between(1, limit))
     }
 
     /// Returns an index into a slice of this length.

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
 
-use super::facts::{Event, Facts, Fault};
+use super::oracle::{Defect, Event, Oracle};
 use super::random::Random;
 use crate::position::{Identity, Timeline};
 use crate::protocol::frame::{Frame, Keepalive, StatusUpdate, XLogData};
@@ -90,17 +90,17 @@ enum Change {
 
 /// The rates of bad rows. A value of `n` means one row in `n`, and 0 means never.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Bad {
+pub(super) struct BadRates {
     /// Rows whose records the broker rejects.
     pub(super) record_in: u64,
     /// Rows that cannot be converted to a record.
     pub(super) row_in: u64,
     /// Whether to include unroutable rows, which cannot be fixed.
-    pub(super) is_hopeless_too: bool,
+    pub(super) has_unroutable: bool,
 }
 
-impl Bad {
-    pub(super) const NONE: Self = Self { record_in: 0, row_in: 0, is_hopeless_too: false };
+impl BadRates {
+    pub(super) const NONE: Self = Self { record_in: 0, row_in: 0, has_unroutable: false };
 }
 
 /// The walsender of one connection.
@@ -110,12 +110,12 @@ pub(super) struct Stream {
     /// The number of messages sent of the current transaction, including its BEGIN, or 0 between transactions.
     sent: usize,
     /// The shape of each table in its last `Relation` message on this connection.
-    told: [Option<u8>; TABLES.len()],
+    shapes: [Option<u8>; TABLES.len()],
     /// The position up to which the walsender has read the WAL. Valid only between transactions.
     read: u64,
-    answers: VecDeque<()>,
+    replies: VecDeque<()>,
     /// Whether the connection has stopped delivering frames without closing.
-    pub(super) is_mute: bool,
+    pub(super) is_silent: bool,
 }
 
 impl Server {
@@ -135,17 +135,17 @@ impl Server {
     }
 
     /// Commits a transaction.
-    pub(super) fn commit(&mut self, random: &mut Random, facts: &mut Facts, bad: Bad) {
-        let only_others = random.one_in(4);
-        self.commit_to(random, facts, bad, only_others);
+    pub(super) fn commit(&mut self, random: &mut Random, oracle: &mut Oracle, bad: BadRates) {
+        let is_unrelated = random.one_in(4);
+        self.commit_to(random, oracle, bad, is_unrelated);
     }
 
     /// Commits a transaction that writes to no outbox.
-    pub(super) fn commit_others(&mut self, random: &mut Random, facts: &mut Facts) {
-        self.commit_to(random, facts, Bad { record_in: 0, row_in: 0, is_hopeless_too: false }, true);
+    pub(super) fn commit_unrelated(&mut self, random: &mut Random, oracle: &mut Oracle) {
+        self.commit_to(random, oracle, BadRates { record_in: 0, row_in: 0, has_unroutable: false }, true);
     }
 
-    fn commit_to(&mut self, random: &mut Random, facts: &mut Facts, bad: Bad, only_others: bool) {
+    fn commit_to(&mut self, random: &mut Random, oracle: &mut Oracle, bad: BadRates, is_unrelated: bool) {
         let length: u64 = random.pick(&[0, 0, 1, 1, 1, 2, 3, 5, 8, 30]);
         // A commit record may directly follow the previous one. A COMMIT and the next BEGIN then share an LSN.
         let gap = random.pick(&[0, 0, 8, 64, 4096]) + 8 * length * u64::from(random.one_in(2));
@@ -158,11 +158,11 @@ impl Server {
         let mut ordinal = 0;
         let changes = (0..length)
             .map(|_| match random.below(16) {
-                0..10 if !only_others => {
+                0..10 if !is_unrelated => {
                     ordinal += 1;
-                    let event = self.spread.event(random, facts.events.len(), identity(ordinal - 1), bad);
-                    let shape = if event.fault == Some(Fault::Column) { NARROW } else { shape };
-                    Change::Event { event: facts.commit(event), shape }
+                    let event = self.spread.event(random, oracle.events.len(), identity(ordinal - 1), bad);
+                    let shape = if event.defect == Some(Defect::Column) { NARROW } else { shape };
+                    Change::Event { event: oracle.commit(event), shape }
                 }
                 0..11 => {
                     ordinal += 1;
@@ -193,7 +193,7 @@ impl Server {
     }
 
     /// Writes WAL that is not decoded.
-    pub(super) fn write_others(&mut self, bytes: u64) {
+    pub(super) fn write_unrelated(&mut self, bytes: u64) {
         self.insert += bytes;
     }
 
@@ -203,11 +203,11 @@ impl Server {
         Stream {
             transaction: self.log.partition_point(|transaction| transaction.commit_lsn < start),
             sent: 0,
-            told: [None; TABLES.len()],
+            shapes: [None; TABLES.len()],
             // The walsender reads from the slot's restart position, so its first keepalives may be before `start`.
             read: start - random.pick(&[0, 0, 8, 100_000]),
-            answers: VecDeque::new(),
-            is_mute: false,
+            replies: VecDeque::new(),
+            is_silent: false,
         }
     }
 
@@ -215,22 +215,22 @@ impl Server {
     pub(super) fn next_frame(
         &self,
         stream: &mut Stream,
-        facts: &Facts,
+        oracle: &Oracle,
         random: &mut Random,
-        chatty_in: u64,
+        keepalive_rate: u64,
     ) -> Option<Frame> {
-        if stream.is_mute {
+        if stream.is_silent {
             return None;
         }
         let has_more = stream.transaction < self.log.len();
-        let is_answer = !stream.answers.is_empty() && (!has_more || random.one_in(2));
-        if is_answer || random.one_in(chatty_in) {
-            if is_answer {
-                stream.answers.pop_front();
+        let is_reply = !stream.replies.is_empty() && (!has_more || random.one_in(2));
+        if is_reply || random.one_in(keepalive_rate) {
+            if is_reply {
+                stream.replies.pop_front();
             }
-            return Some(self.keepalive(stream, !is_answer && random.one_in(3), random));
+            return Some(self.keepalive(stream, !is_reply && random.one_in(3), random));
         }
-        has_more.then(|| self.next_message(stream, facts, random))
+        has_more.then(|| self.next_message(stream, oracle, random))
     }
 
     /// Checks and applies a status update from the relay.
@@ -238,32 +238,29 @@ impl Server {
         &mut self,
         status: StatusUpdate,
         stream: Option<&mut Stream>,
-        facts: &Facts,
+        oracle: &Oracle,
         random: &mut Random,
     ) {
         let confirmed = status.confirmed.get();
         assert!(confirmed >= self.confirmed, "the confirmed position went backwards");
         assert!(confirmed <= self.insert, "the confirmed position is past the end of the WAL");
-        self.check_durable(Lsn::new(confirmed), facts);
+        self.check_durable(Lsn::new(confirmed), oracle);
         let Some(stream) = stream else { return };
         self.confirmed = confirmed;
         if random.one_in(3) {
             self.confirmed_on_disk = confirmed;
         }
         if status.reply_requested {
-            stream.answers.push_back(());
+            stream.replies.push_back(());
         }
     }
 
     /// Checks that all events before this position are settled, because the server would not send them again.
-    pub(super) fn check_durable(&mut self, position: Lsn, facts: &Facts) {
+    pub(super) fn check_durable(&mut self, position: Lsn, oracle: &Oracle) {
         while let Some(transaction) = self.log.get(self.checked).filter(|next| next.commit_lsn < position.get()) {
             for change in &transaction.changes {
                 if let Change::Event { event, .. } = change {
-                    assert!(
-                        facts.is_accounted_for(*event),
-                        "position {position} skips unsettled event {event}"
-                    );
+                    assert!(oracle.is_settled(*event), "position {position} skips unsettled event {event}");
                 }
             }
             self.checked += 1;
@@ -284,13 +281,13 @@ impl Server {
     }
 
     /// Fails over to a standby. It may lack the newest transactions, but has all up to `safe`, the relay's position.
-    pub(super) fn promote(&mut self, safe: Lsn, facts: &mut Facts, random: &mut Random) {
+    pub(super) fn promote(&mut self, safe: Lsn, oracle: &mut Oracle, random: &mut Random) {
         self.timeline += 1;
         self.confirmed_on_disk = self.confirmed;
         let reached = self.log.partition_point(|transaction| transaction.commit_end <= safe.get());
         let kept = if random.one_in(2) { reached } else { reached + random.index(self.log.len() - reached + 1) };
         if let Some(first_lost) = self.log.get(kept).map(|transaction| transaction.commit_lsn) {
-            facts.lose_from(Lsn::new(first_lost));
+            oracle.lose_from(Lsn::new(first_lost));
             self.log.truncate(kept);
             self.insert = self.log.last().map_or(0, |transaction| transaction.commit_end).max(safe.get());
             // On the new timeline, a different transaction can commit at the same LSN.
@@ -313,7 +310,7 @@ impl Server {
         Frame::Keepalive(Keepalive { wal_end: Lsn::new(wal_end), server_time, reply_requested })
     }
 
-    fn next_message(&self, stream: &mut Stream, facts: &Facts, random: &mut Random) -> Frame {
+    fn next_message(&self, stream: &mut Stream, oracle: &Oracle, random: &mut Random) -> Frame {
         let transaction = &self.log[stream.transaction];
         let at = stream.sent;
         if at == 0 {
@@ -335,16 +332,16 @@ impl Server {
                 }),
             );
         };
-        if let Some((table, shape)) = change.table(facts)
-            && (stream.told[table] != Some(shape) || random.one_in(12))
+        if let Some((table, shape)) = change.table(oracle)
+            && (stream.shapes[table] != Some(shape) || random.one_in(12))
         {
             // After a cache invalidation, the server repeats a `Relation` message even if the table is unchanged.
-            stream.told[table] = Some(shape);
+            stream.shapes[table] = Some(shape);
             return frame(0, &relation(table, shape));
         }
         stream.sent += 1;
         // The rows of a COPY share an LSN.
-        change.frame(transaction.commit_lsn, facts)
+        change.frame(transaction.commit_lsn, oracle)
     }
 }
 
@@ -352,19 +349,19 @@ impl Stream {
     /// Returns the catalog's description of a table, with the shape of its last `Relation` message, or shape 0.
     pub(super) fn description(&self, relation: u32) -> Description {
         let table = TABLES.iter().position(|table| table.0 == relation).expect("a table of the publication");
-        description(table, self.told[table].unwrap_or(0))
+        description(table, self.shapes[table].unwrap_or(0))
     }
 
     /// Returns whether the stream has no more changes and no requested keepalives to send.
     pub(super) fn has_read_all(&self, server: &Server) -> bool {
-        self.transaction >= server.log.len() && self.answers.is_empty()
+        self.transaction >= server.log.len() && self.replies.is_empty()
     }
 }
 
 impl Change {
-    fn table(self, facts: &Facts) -> Option<(usize, u8)> {
+    fn table(self, oracle: &Oracle) -> Option<(usize, u8)> {
         match self {
-            Self::Event { event, shape } => Some((facts.events[event].table, shape)),
+            Self::Event { event, shape } => Some((oracle.events[event].table, shape)),
             Self::Insert { table, shape }
             | Self::Update { table, shape }
             | Self::Delete { table, shape }
@@ -373,17 +370,17 @@ impl Change {
         }
     }
 
-    fn frame(self, wal: u64, facts: &Facts) -> Frame {
+    fn frame(self, wal: u64, oracle: &Oracle) -> Frame {
         let message = match self {
             Self::Event { event, shape } => {
                 let id = format!("00000000-0000-4000-8000-{event:012x}");
-                let event = &facts.events[event];
+                let event = &oracle.events[event];
                 let payload = if shape == 2 { hexadecimal(&event.payload) } else { event.payload.clone() };
                 let mut new = row(shape, &id, TOPICS[event.topic], event.key.unwrap_or_default(), &payload);
                 let first = usize::from(shape == 1);
                 let nulls = [(event.route().is_none(), first + 1), (event.key.is_none(), first + 2)];
-                for (_, place) in nulls.iter().filter(|(is_null, _)| *is_null) {
-                    new.cells[*place] = Cell::Null;
+                for (_, index) in nulls.iter().filter(|(is_null, _)| *is_null) {
+                    new.cells[*index] = Cell::Null;
                 }
                 return frame(wal, &Message::Insert(Insert { relation: TABLES[event.table].0, new }));
             }
@@ -443,7 +440,7 @@ pub(in crate::wal::session) fn relation(table: usize, shape: u8) -> Message<'sta
 
 /// Returns the catalog's description of a table with this shape.
 pub(in crate::wal::session) fn description(table: usize, shape: u8) -> Description {
-    let Message::Relation(told) = relation(table, shape) else { unreachable!("always a Relation message") };
+    let Message::Relation(message) = relation(table, shape) else { unreachable!("always a Relation message") };
     let column = |column: &Column<'_>| ColumnDescription {
         name: column.name.to_owned(),
         type_id: column.type_id,
@@ -454,7 +451,7 @@ pub(in crate::wal::session) fn description(table: usize, shape: u8) -> Descripti
     let kind = TypeKind::Domain { base: BYTEA, type_modifier: -1, not_null: false, default: None };
     let domain = TypeDescription { id: BYTES, schema: "public".to_owned(), name: "bytes".to_owned(), kind };
     let types = if shape == 2 { vec![domain] } else { Vec::new() };
-    Description { columns: told.columns.iter().map(column).collect(), types }
+    Description { columns: message.columns.iter().map(column).collect(), types }
 }
 
 /// Encodes bytes as `byteaout` does.
@@ -501,17 +498,17 @@ impl Spread {
         }
     }
 
-    fn event(self, random: &mut Random, number: usize, identity: Identity, bad: Bad) -> Event {
+    fn event(self, random: &mut Random, number: usize, identity: Identity, bad: BadRates) -> Event {
         // Some events are larger than the session's whole byte limit.
         let padding = random.pick(&[0, 0, 0, 0, 10, 10, 200, 3000]);
         let payload = Bytes::from(format!("event {number} {}", "x".repeat(padding)));
         let (topic, table) = (random.index(self.topics), random.index(self.tables));
         let key = (!random.one_in(12)).then(|| KEYS[random.index(self.keys)]);
         let is_bad = random.one_in(bad.record_in);
-        let fault = random.one_in(bad.row_in).then(|| if random.one_in(3) { Fault::Route } else { Fault::Column });
-        let fault = fault.filter(|fault| bad.is_hopeless_too || *fault == Fault::Column);
+        let defect = random.one_in(bad.row_in).then(|| if random.one_in(3) { Defect::Route } else { Defect::Column });
+        let defect = defect.filter(|defect| bad.has_unroutable || *defect == Defect::Column);
         let mut event = Event::new(identity, topic, key, payload, table);
-        (event.is_bad, event.was_bad, event.fault) = (is_bad, is_bad, fault);
+        (event.is_bad, event.was_bad, event.defect) = (is_bad, is_bad, defect);
         event
     }
 }

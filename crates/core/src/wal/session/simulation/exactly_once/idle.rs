@@ -3,22 +3,22 @@
 
 use std::time::Duration;
 
-use super::super::idle::{GOOD, Neighbours, SEEDS};
+use super::super::idle::{Background, GOOD, SEEDS};
 use super::super::random::Random;
 use super::World;
 use crate::wal::session::{Settings, TransactionLimits};
 
 impl World {
     fn idle(&mut self) {
-        let mut neighbours = Neighbours::new(self.now);
-        let before = self.tally.commits;
-        while !neighbours.are_done(self.now) {
-            if neighbours.write(self.now, &mut self.server, &mut self.random) && self.random.one_in(3) {
-                self.server.commit_others(&mut self.random, &mut self.facts);
+        let mut background = Background::new(self.now);
+        let before = self.coverage.commits;
+        while !background.is_done(self.now) {
+            if background.write(self.now, &mut self.server, &mut self.random) && self.random.one_in(3) {
+                self.server.commit_unrelated(&mut self.random, &mut self.oracle);
             }
-            self.chatty = u64::from(neighbours.is_keepalive_due(self.now));
+            self.keepalive_rate = u64::from(background.is_keepalive_due(self.now));
             self.receive(1);
-            self.chatty = 0;
+            self.keepalive_rate = 0;
             for _ in 0..4 {
                 self.receive(100);
                 self.perform();
@@ -26,20 +26,20 @@ impl World {
             }
             self.finish_commit();
             self.perform();
-            neighbours.check(self.now, &self.server);
-            self.now = self.session.deadline(self.now).min(neighbours.next_at());
+            background.check(self.now, &self.server);
+            self.now = self.session.deadline(self.now).min(background.next_at());
         }
-        neighbours.check_checkpoints(self.tally.commits - before, &self.settings);
+        background.check_checkpoints(self.coverage.commits - before, &self.settings);
     }
 
     fn deliver_some(&mut self) {
         for _ in 0..10 {
-            self.server.commit(&mut self.random, &mut self.facts, GOOD);
+            self.server.commit(&mut self.random, &mut self.oracle, GOOD);
         }
         self.until("everything is committed and confirmed", |world| {
             world.server.confirmed >= world.server.log.last().map_or(0, |transaction| transaction.commit_end)
         });
-        self.facts.check_nothing_is_missing();
+        self.oracle.check_nothing_is_missing();
     }
 }
 
@@ -57,9 +57,13 @@ fn idle_relay_commits_checkpoints_without_duplicates_or_reconnects() {
         world.perform();
         world.deliver_some();
         world.idle();
-        world.chatty = 6;
+        world.keepalive_rate = 6;
         world.deliver_some();
-        assert!(world.facts.events.len() > 20, "{}", world.facts.events.len());
-        assert_eq!((world.facts.repeats, world.sessions, world.tally.aborted, world.tally.old), (0, 1, 0, 0), "{seed}");
+        assert!(world.oracle.events.len() > 20, "{}", world.oracle.events.len());
+        assert_eq!(
+            (world.oracle.duplicates, world.sessions, world.coverage.aborted, world.coverage.age_warnings),
+            (0, 1, 0, 0),
+            "{seed}"
+        );
     }
 }

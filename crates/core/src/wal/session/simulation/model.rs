@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use super::bisection::BisectionModel;
 use super::server::{OUTBOXES, TABLES};
-use super::suspicion::Suspicion;
 use crate::delivery::dispatcher::{REPLAY_SPAN, SPAN};
 use crate::port::{Delivery, Refusal, Ticket};
 use crate::protocol::frame::Frame;
@@ -15,56 +15,56 @@ use crate::wal::session::{Session, Settings, Start};
 
 /// A model of one session, built from its inputs and actions.
 #[derive(Debug)]
-pub(super) struct Watch {
+pub(super) struct SessionModel {
     /// The positions at which the watermark may stop.
-    rests: BTreeSet<Lsn>,
+    boundaries: BTreeSet<Lsn>,
     /// The confirmed, checkpointed, watermark and received positions at the last check.
     positions: [Lsn; 4],
     /// The records in flight.
-    pub(super) out: BTreeSet<Ticket>,
+    pub(super) in_flight: BTreeSet<Ticket>,
     /// The records that failed or were refused, and must be published again.
-    returned: BTreeSet<Ticket>,
+    to_retry: BTreeSet<Ticket>,
     /// The records that are replays of dead letters.
-    letters: BTreeSet<Ticket>,
+    replays: BTreeSet<Ticket>,
     /// The lowest ticket that may be published for the first time.
     next_new: Ticket,
     newest_event: Option<usize>,
     pub(super) settled: u64,
-    suspicion: Suspicion,
+    bisection: BisectionModel,
     /// Whether the sink was full and has reported no delivery since.
     is_full: bool,
     is_in_transaction: bool,
     /// The outbox that had a `Relation` message and has not been described since.
     pub(super) undescribed: Option<u32>,
-    told_at: Moment,
+    status_sent_at: Moment,
     /// When the session was stopped or lost its source.
     pub(super) ending_since: Option<Moment>,
     pub(super) was_stopped: bool,
     pub(super) has_jumped: bool,
     /// Whether a suspension reached the silence timeout, so that another instance may have taken over the slot.
-    has_overslept: bool,
+    has_slept_past_timeout: bool,
 }
 
-impl Watch {
+impl SessionModel {
     pub(super) fn new(start: &Start, session: &Session, now: Moment) -> Self {
         Self {
-            rests: BTreeSet::from([session.watermark()]),
+            boundaries: BTreeSet::from([session.watermark()]),
             positions: positions(session),
-            out: BTreeSet::new(),
-            returned: BTreeSet::new(),
-            letters: BTreeSet::new(),
+            in_flight: BTreeSet::new(),
+            to_retry: BTreeSet::new(),
+            replays: BTreeSet::new(),
             next_new: start.first_ticket,
             newest_event: None,
             settled: 0,
-            suspicion: Suspicion::default(),
+            bisection: BisectionModel::default(),
             is_full: false,
             is_in_transaction: false,
             undescribed: None,
-            told_at: now,
+            status_sent_at: now,
             ending_since: None,
             was_stopped: false,
             has_jumped: false,
-            has_overslept: false,
+            has_slept_past_timeout: false,
         }
     }
 
@@ -72,16 +72,16 @@ impl Watch {
     pub(super) fn receiving(&mut self, frame: &Frame) {
         match frame {
             Frame::Keepalive(keepalive) if !self.is_in_transaction => {
-                self.rests.insert(keepalive.wal_end);
+                self.boundaries.insert(keepalive.wal_end);
             }
             Frame::Keepalive(_) => {}
             Frame::XLogData(data) => match data.data.first() {
                 Some(b'B') => self.is_in_transaction = true,
                 Some(b'C') => {
                     self.is_in_transaction = false;
-                    self.rests.insert(data.wal_start);
+                    self.boundaries.insert(data.wal_start);
                 }
-                Some(b'R') => self.undescribed = outbox_told(&data.data),
+                Some(b'R') => self.undescribed = outbox_of_relation(&data.data),
                 _ => {}
             },
         }
@@ -102,63 +102,63 @@ impl Watch {
     /// Checks that a published record is the first one to retry, or else the next one in WAL order. Dead-lettered rows
     /// are skipped, and a replay may pass a held row.
     pub(super) fn publishing(&mut self, ticket: Ticket, event: usize, session: &Session) {
-        assert!(!self.has_overslept, "{ticket:?} was published after a long suspension");
+        assert!(!self.has_slept_past_timeout, "{ticket:?} was published after a long suspension");
         let ledger = &session.dispatcher.ledger;
-        let is_letter = ledger.is_replay(ticket);
+        let is_replay = ledger.is_replay(ticket);
         let is_gone = |ticket: &Ticket| ledger.item(*ticket).is_none() || ledger.is_dead_lettering(*ticket);
-        self.returned.retain(|ticket| !is_gone(ticket));
-        if is_letter {
-            self.letters.insert(ticket);
-            self.returned.remove(&ticket);
-        } else if self.returned.remove(&ticket) {
-            let before = self.returned.range(..ticket).find(|ticket| !self.letters.contains(ticket));
+        self.to_retry.retain(|ticket| !is_gone(ticket));
+        if is_replay {
+            self.replays.insert(ticket);
+            self.to_retry.remove(&ticket);
+        } else if self.to_retry.remove(&ticket) {
+            let before = self.to_retry.range(..ticket).find(|ticket| !self.replays.contains(ticket));
             assert_eq!(before, None, "{ticket:?} was retried before an earlier record");
         } else {
-            let before = self.returned.iter().find(|ticket| !self.letters.contains(ticket));
+            let before = self.to_retry.iter().find(|ticket| !self.replays.contains(ticket));
             assert_eq!(before, None, "{ticket:?} was published while others awaited a retry");
-            let is_passed = |number| is_gone(&Ticket(number)) || ledger.is_replay(Ticket(number));
+            let is_skipped = |number| is_gone(&Ticket(number)) || ledger.is_replay(Ticket(number));
             assert!(ticket >= self.next_new, "{ticket:?} was published again without having failed");
-            assert!((self.next_new.0..ticket.0).all(is_passed), "{ticket:?} was published out of order");
+            assert!((self.next_new.0..ticket.0).all(is_skipped), "{ticket:?} was published out of order");
             assert!(self.newest_event < Some(event), "event {event} was published after {:?}", self.newest_event);
             self.newest_event = Some(event);
             self.next_new = Ticket(ticket.0 + 1);
         }
-        self.suspicion.publishing(ticket, is_letter, self.out.len());
-        self.out.insert(ticket);
+        self.bisection.publishing(ticket, is_replay, self.in_flight.len());
+        self.in_flight.insert(ticket);
     }
 
     /// Notes that a row's dead letter is durable.
-    pub(super) fn set_aside(&mut self) {
+    pub(super) fn dead_lettered(&mut self) {
         self.settled += 1;
     }
 
     /// Returns whether the drain timeout has passed, after which the session must not publish.
-    pub(super) fn is_out_of_time(&self, settings: &Settings, now: Moment) -> bool {
+    pub(super) fn is_past_drain_timeout(&self, settings: &Settings, now: Moment) -> bool {
         self.ending_since.is_some_and(|since| now.since(since) >= settings.drain_timeout)
     }
 
     pub(super) fn refused(&mut self, ticket: Ticket, refusal: &Refusal) {
-        self.out.remove(&ticket);
-        self.returned.insert(ticket);
+        self.in_flight.remove(&ticket);
+        self.to_retry.insert(ticket);
         match refusal {
             Refusal::Full => self.is_full = true,
-            Refusal::Failed(failure) => self.suspicion.refused(ticket, failure.class),
+            Refusal::Failed(failure) => self.bisection.refused(ticket, failure.class),
         }
     }
 
     /// Notes a delivery report that the session is about to receive. Returns whether its record is in flight.
     pub(super) fn reporting(&mut self, delivery: &Delivery) -> bool {
         let ticket = delivery.ticket;
-        let out = self.out.len();
-        if !self.out.remove(&ticket) {
+        let in_flight = self.in_flight.len();
+        if !self.in_flight.remove(&ticket) {
             return false;
         }
         self.is_full = false;
         match &delivery.outcome {
-            Ok(()) => self.settled += u64::from(!self.letters.contains(&ticket)),
+            Ok(()) => self.settled += u64::from(!self.replays.contains(&ticket)),
             Err(failure) => {
-                self.returned.insert(ticket);
-                self.suspicion.failed(ticket, self.letters.contains(&ticket), failure.class, out);
+                self.to_retry.insert(ticket);
+                self.bisection.failed(ticket, self.replays.contains(&ticket), failure.class, in_flight);
             }
         }
         true
@@ -167,11 +167,11 @@ impl Watch {
     /// Notes that the session was not polled for `span`.
     pub(super) fn jumped(&mut self, span: Duration, settings: &Settings) {
         self.has_jumped = true;
-        self.has_overslept |= span >= settings.silence_timeout;
+        self.has_slept_past_timeout |= span >= settings.silence_timeout;
     }
 
-    pub(super) fn told(&mut self, now: Moment) {
-        self.told_at = now;
+    pub(super) fn status_sent(&mut self, now: Moment) {
+        self.status_sent_at = now;
     }
 
     /// Checks the invariants that hold at all times.
@@ -181,17 +181,17 @@ impl Watch {
         for (before, after) in self.positions.iter().zip(&now) {
             assert!(before <= after, "a position decreased from {:?} to {now:?}", self.positions);
         }
-        assert!(self.rests.contains(&session.watermark()), "invalid watermark {}", session.watermark());
+        assert!(self.boundaries.contains(&session.watermark()), "invalid watermark {}", session.watermark());
         self.positions = now;
-        let owed = session.pending();
-        assert!(owed.records <= settings.max_records, "{} records are pending", owed.records);
-        assert!(owed.records <= 1 || owed.bytes <= settings.max_bytes, "{} bytes are pending", owed.bytes);
+        let pending = session.pending();
+        assert!(pending.records <= settings.max_records, "{} records are pending", pending.records);
+        assert!(pending.records <= 1 || pending.bytes <= settings.max_bytes, "{} bytes are pending", pending.bytes);
         let unsettled_since = session.dispatcher.ledger.oldest_commit_time();
-        assert!(owed.records > 0 || unsettled_since.is_none(), "the watermark lags although no row is pending");
+        assert!(pending.records > 0 || unsettled_since.is_none(), "the watermark lags although no row is pending");
         let span = session.dispatcher.ledger.span();
         assert!(span <= settings.max_records * SPAN + REPLAY_SPAN, "the ledger has {span} entries");
         assert!(self.undescribed.is_none() || !session.wants_frames(), "frames are accepted before the description");
-        let held = self.unsettled(session) - owed.records as u64;
+        let held = self.unsettled(session) - pending.records as u64;
         assert!(held == 0 || (held == 1 && !session.wants_frames()), "{held} rows are neither pending nor settled");
     }
 
@@ -203,17 +203,17 @@ impl Watch {
     /// Checks the invariants that hold when `poll` returns `None`.
     pub(super) fn check_idle(&self, session: &Session, settings: &Settings, now: Moment) {
         assert!(session.deadline(now) > now, "the deadline has passed, so the driver would spin");
-        let silent_for = now.since(self.told_at);
+        let silent_for = now.since(self.status_sent_at);
         assert!(silent_for <= settings.feedback.status_interval, "no status update was sent for {silent_for:?}");
         let ending_for = self.ending_since.map(|since| now.since(since)).unwrap_or_default();
         assert!(ending_for < settings.drain_timeout, "the session has been ending for {ending_for:?}");
-        self.check_that_nothing_lingers(session);
+        self.check_nothing_waits_needlessly(session);
     }
 
     /// Checks that the session has published every record that it may publish now.
-    fn check_that_nothing_lingers(&self, session: &Session) {
+    fn check_nothing_waits_needlessly(&self, session: &Session) {
         let is_held = session.stall_reason().is_some() || !session.dispatcher.has_more() || !session.is_reading();
-        if is_held || self.is_full || self.suspicion.awaits_reset() {
+        if is_held || self.is_full || self.bisection.awaits_reset() {
             return;
         }
         let ledger = &session.dispatcher.ledger;
@@ -222,13 +222,13 @@ impl Watch {
         if ledger.replays() > 0 {
             return;
         }
-        let is_free = |ticket: Ticket| self.suspicion.may_go(ticket, false, self.out.len());
+        let is_free = |ticket: Ticket| self.bisection.may_publish(ticket, false, self.in_flight.len());
         assert!(!ledger.waiting().all(is_free), "waiting records are not published although nothing blocks them");
     }
 }
 
 /// Returns the OID in a `Relation` message, if the table is an outbox.
-fn outbox_told(message: &[u8]) -> Option<u32> {
+fn outbox_of_relation(message: &[u8]) -> Option<u32> {
     let Ok(Message::Relation(relation)) = Message::parse(message) else { return None };
     TABLES[..OUTBOXES].iter().any(|table| table.0 == relation.id).then_some(relation.id)
 }

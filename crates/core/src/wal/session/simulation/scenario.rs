@@ -9,19 +9,19 @@ use crate::wal::session::Settings;
 
 /// How often each fault or event occurs. A value of `n` means once in `n` opportunities, and 0 means never.
 #[derive(Debug, Default, Clone, Copy)]
-pub(super) struct Weather {
+pub(super) struct Rates {
     pub(super) kill: u64,
     pub(super) source_lost: u64,
-    pub(super) mute: u64,
+    pub(super) server_silent: u64,
     pub(super) server_crash: u64,
     pub(super) promotion: u64,
     pub(super) stop: u64,
-    pub(super) sink_away: u64,
-    pub(super) lane_hangs: u64,
+    pub(super) sink_down: u64,
+    pub(super) partition_hangs: u64,
     pub(super) route_closed: u64,
     pub(super) store_fails: u64,
-    pub(super) store_away: u64,
-    pub(super) catalogue_away: u64,
+    pub(super) store_down: u64,
+    pub(super) catalog_down: u64,
     /// How often the catalog answers a describe request. This is not a fault.
     pub(super) describe: u64,
     pub(super) jump: u64,
@@ -29,19 +29,19 @@ pub(super) struct Weather {
     pub(super) clock: u64,
     pub(super) bad_record: u64,
     pub(super) bad_row: u64,
-    pub(super) letters_fail: u64,
-    pub(super) letters_away: u64,
+    pub(super) dlq_fails: u64,
+    pub(super) dlq_down: u64,
     /// How often an operator acts on a dead letter. This is not a fault.
     pub(super) operator: u64,
     /// How often the server sends an unrequested keepalive. This is not a fault.
-    pub(super) chatty: u64,
+    pub(super) keepalive_rate: u64,
 }
 
 /// Counts the cases that a run covered, so that the test fails if the simulation stops reaching one.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Tally {
+pub(super) struct Coverage {
     pub(super) events: u64,
-    pub(super) repeats: u64,
+    pub(super) duplicates: u64,
     pub(super) sessions: u64,
     pub(super) kills: u64,
     pub(super) resets: u64,
@@ -52,53 +52,53 @@ pub(super) struct Tally {
     pub(super) source_lost: u64,
     pub(super) silent: u64,
     pub(super) bad_rows: u64,
-    pub(super) given_up: u64,
+    pub(super) undrained: u64,
     pub(super) promotions: u64,
     pub(super) failed_checkpoints: u64,
     pub(super) descriptions: u64,
-    pub(super) idle_answers: u64,
-    pub(super) open_questions: u64,
-    pub(super) set_aside: u64,
+    pub(super) unrequested_descriptions: u64,
+    pub(super) unanswered_describes: u64,
+    pub(super) dead_lettered: u64,
     pub(super) parked: u64,
     pub(super) replayed: u64,
     pub(super) returned: u64,
-    pub(super) letters_given_up: u64,
+    pub(super) dropped: u64,
     pub(super) inventories: u64,
     pub(super) held: u64,
-    pub(super) failed_letters: u64,
+    pub(super) dlq_failures: u64,
     /// Suspensions of the relay. The next field counts those that lasted at least a day.
     pub(super) jumps: u64,
-    pub(super) jumps_of_days: u64,
+    pub(super) day_long_jumps: u64,
     /// Times that the server's clock was set forward. The next field counts the times that it was set back.
-    pub(super) clock_forth: u64,
+    pub(super) clock_forward: u64,
     pub(super) clock_back: u64,
 }
 
-impl Weather {
+impl Rates {
     /// Picks random rates. Each fault is off in half of the runs, so that the faults also occur without each other.
     pub(super) fn new(random: &mut Random) -> Self {
-        let mut often = |from: u64| if random.one_in(2) { from * random.between(1, 4) } else { 0 };
+        let mut rate = |from: u64| if random.one_in(2) { from * random.between(1, 4) } else { 0 };
         Self {
-            kill: often(150),
-            source_lost: often(40),
-            mute: often(200),
-            server_crash: often(150),
-            promotion: often(2),
-            stop: often(150),
-            sink_away: often(80),
-            lane_hangs: often(50),
-            route_closed: often(40),
-            store_fails: often(3),
-            store_away: often(100),
-            catalogue_away: often(60),
-            jump: often(200),
-            clock: often(100),
-            bad_record: often(4),
-            bad_row: often(4),
-            letters_fail: often(2),
-            letters_away: often(100),
-            operator: 2 + often(3),
-            chatty: 2 + often(4),
+            kill: rate(150),
+            source_lost: rate(40),
+            server_silent: rate(200),
+            server_crash: rate(150),
+            promotion: rate(2),
+            stop: rate(150),
+            sink_down: rate(80),
+            partition_hangs: rate(50),
+            route_closed: rate(40),
+            store_fails: rate(3),
+            store_down: rate(100),
+            catalog_down: rate(60),
+            jump: rate(200),
+            clock: rate(100),
+            bad_record: rate(4),
+            bad_row: rate(4),
+            dlq_fails: rate(2),
+            dlq_down: rate(100),
+            operator: 2 + rate(3),
+            keepalive_rate: 2 + rate(4),
             describe: random.pick(&[1, 2, 8]),
         }
     }
@@ -135,30 +135,29 @@ pub(super) fn random_settings(random: &mut Random) -> Settings {
     }
 }
 
-impl Tally {
-    pub(super) fn has_seen_all(&self) -> bool {
-        let Self { events, repeats, sessions, kills, resets, stale_reports, .. } = *self;
+impl Coverage {
+    pub(super) fn is_complete(&self) -> bool {
+        let Self { events, duplicates, sessions, kills, resets, stale_reports, .. } = *self;
         let Self { skipped_transactions, skipped_rows, stopped, source_lost, silent, .. } = *self;
-        let Self { bad_rows, given_up, promotions, failed_checkpoints, .. } = *self;
-        let Self { descriptions, idle_answers, open_questions, .. } = *self;
-        let Self { set_aside, parked, replayed, returned, letters_given_up, inventories, held, failed_letters, .. } =
-            *self;
-        let Self { jumps, jumps_of_days, clock_forth, clock_back, .. } = *self;
+        let Self { bad_rows, undrained, promotions, failed_checkpoints, .. } = *self;
+        let Self { descriptions, unrequested_descriptions, unanswered_describes, .. } = *self;
+        let Self { dead_lettered, parked, replayed, returned, dropped, inventories, held, dlq_failures, .. } = *self;
+        let Self { jumps, day_long_jumps, clock_forward, clock_back, .. } = *self;
         let seen = [
-            [events, repeats, sessions, kills, resets],
+            [events, duplicates, sessions, kills, resets],
             [stale_reports, skipped_transactions, skipped_rows, stopped, source_lost],
-            [silent, bad_rows, given_up, promotions, failed_checkpoints],
+            [silent, bad_rows, undrained, promotions, failed_checkpoints],
         ];
-        let described = [descriptions, idle_answers, open_questions];
-        let letters = [set_aside, parked, replayed, returned, letters_given_up, inventories, held, failed_letters];
-        let clocks = [jumps, jumps_of_days, clock_forth, clock_back];
-        seen.as_flattened().iter().chain(&described).chain(&letters).chain(&clocks).all(|count| *count > 0)
+        let described = [descriptions, unrequested_descriptions, unanswered_describes];
+        let dlq = [dead_lettered, parked, replayed, returned, dropped, inventories, held, dlq_failures];
+        let clocks = [jumps, day_long_jumps, clock_forward, clock_back];
+        seen.as_flattened().iter().chain(&described).chain(&dlq).chain(&clocks).all(|count| *count > 0)
     }
 
     pub(super) fn add(&mut self, other: Self) {
         let Self {
             events,
-            repeats,
+            duplicates,
             sessions,
             kills,
             resets,
@@ -169,27 +168,27 @@ impl Tally {
             source_lost,
             silent,
             bad_rows,
-            given_up,
+            undrained,
             promotions,
             failed_checkpoints,
             descriptions,
-            idle_answers,
-            open_questions,
-            set_aside,
+            unrequested_descriptions,
+            unanswered_describes,
+            dead_lettered,
             parked,
             replayed,
             returned,
-            letters_given_up,
+            dropped,
             inventories,
             held,
-            failed_letters,
+            dlq_failures,
             jumps,
-            jumps_of_days,
-            clock_forth,
+            day_long_jumps,
+            clock_forward,
             clock_back,
         } = other;
         self.events += events;
-        self.repeats += repeats;
+        self.duplicates += duplicates;
         self.sessions += sessions;
         self.kills += kills;
         self.resets += resets;
@@ -200,23 +199,23 @@ impl Tally {
         self.source_lost += source_lost;
         self.silent += silent;
         self.bad_rows += bad_rows;
-        self.given_up += given_up;
+        self.undrained += undrained;
         self.promotions += promotions;
         self.failed_checkpoints += failed_checkpoints;
         self.descriptions += descriptions;
-        self.idle_answers += idle_answers;
-        self.open_questions += open_questions;
-        self.set_aside += set_aside;
+        self.unrequested_descriptions += unrequested_descriptions;
+        self.unanswered_describes += unanswered_describes;
+        self.dead_lettered += dead_lettered;
         self.parked += parked;
         self.replayed += replayed;
         self.returned += returned;
-        self.letters_given_up += letters_given_up;
+        self.dropped += dropped;
         self.inventories += inventories;
         self.held += held;
-        self.failed_letters += failed_letters;
+        self.dlq_failures += dlq_failures;
         self.jumps += jumps;
-        self.jumps_of_days += jumps_of_days;
-        self.clock_forth += clock_forth;
+        self.day_long_jumps += day_long_jumps;
+        self.clock_forward += clock_forward;
         self.clock_back += clock_back;
     }
 }

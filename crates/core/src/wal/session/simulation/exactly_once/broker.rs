@@ -4,7 +4,7 @@
 
 use std::collections::VecDeque;
 
-use super::super::facts::Facts;
+use super::super::oracle::Oracle;
 use super::super::random::Random;
 use super::super::server::TOPICS;
 use crate::diagnostics::failure::{Class, Failure};
@@ -16,100 +16,105 @@ use crate::record::Record;
 #[derive(Debug, Default)]
 pub(super) struct Broker {
     /// The records that are accepted but not acknowledged yet.
-    pub(super) out: VecDeque<(Ticket, Record)>,
+    pub(super) in_flight: VecDeque<(Ticket, Record)>,
     /// The queued delivery reports, each with whether its record failed as the only one in flight.
     pub(super) reports: VecDeque<(Delivery, bool)>,
     /// The writes that are acknowledged but not committed yet.
-    pub(super) group: Group,
+    pub(super) transaction: Transaction,
     pub(super) is_broken: bool,
     /// Whether each topic is missing or denied to the relay.
     pub(super) closed: [bool; TOPICS.len()],
     /// A fault occurs about once in this many steps, or never if 0.
-    pub(super) trouble: u64,
+    pub(super) fault_rate: u64,
 }
 
 /// The writes that one commit makes visible.
 #[derive(Debug, Default)]
-pub(super) struct Group {
+pub(super) struct Transaction {
     pub(super) records: Vec<Record>,
-    pub(super) letters: Vec<DeadLetter>,
+    pub(super) dead_letters: Vec<DeadLetter>,
     /// Dead letters that the store already has, open or closed.
     pub(super) known: Vec<DeadLetter>,
-    pub(super) ends: Vec<(DeadLetterId, Conclusion)>,
+    pub(super) conclusions: Vec<(DeadLetterId, Conclusion)>,
 }
 
-impl Group {
+impl Transaction {
     pub(super) fn len(&self) -> usize {
-        self.records.len() + self.letters.len() + self.known.len() + self.ends.len()
+        self.records.len() + self.dead_letters.len() + self.known.len() + self.conclusions.len()
     }
 }
 
 impl Broker {
     /// Fences the previous producer, which discards everything that is not committed.
     pub(super) fn fence(&mut self) {
-        *self = Self { closed: self.closed, trouble: self.trouble, ..Self::default() };
+        *self = Self { closed: self.closed, fault_rate: self.fault_rate, ..Self::default() };
     }
 
     /// Returns whether a transaction is open.
     pub(super) fn is_open(&self) -> bool {
-        !self.out.is_empty() || self.group.len() > 0
+        !self.in_flight.is_empty() || self.transaction.len() > 0
     }
 
     pub(super) fn publish(
         &mut self,
         ticket: Ticket,
         record: &Record,
-        facts: &Facts,
+        oracle: &Oracle,
         random: &mut Random,
     ) -> Result<(), Refusal> {
-        let event = &facts.events[facts.event_of(record)];
+        let event = &oracle.events[oracle.event_of(record)];
         let refuse = |class| Err(Refusal::Failed(Failure::new(class, "refused at once")));
-        if self.trouble > 0 && random.one_in(20) {
+        if self.fault_rate > 0 && random.one_in(20) {
             return Err(Refusal::Full);
         }
         if self.is_broken {
             return refuse(Class::Withdrawn);
         }
-        if event.is_bad && self.trouble > 0 && random.one_in(3) {
+        if event.is_bad && self.fault_rate > 0 && random.one_in(3) {
             return refuse(Class::Row);
         }
         if self.closed[event.topic] && random.one_in(2) {
             return refuse(Class::Route);
         }
-        if self.trouble > 0 && random.one_in(self.trouble * 20) {
+        if self.fault_rate > 0 && random.one_in(self.fault_rate * 20) {
             self.is_broken = true;
             return refuse(Class::Sink);
         }
-        self.out.push_back((ticket, record.clone()));
+        self.in_flight.push_back((ticket, record.clone()));
         Ok(())
     }
 
-    pub(super) fn set_aside(&mut self, letter: DeadLetter, is_new: bool, random: &mut Random) -> Result<bool, Refusal> {
-        self.take_letter(random)?;
-        let group = &mut self.group;
-        if is_new { &mut group.letters } else { &mut group.known }.push(letter);
+    pub(super) fn dead_letter(
+        &mut self,
+        dead_letter: DeadLetter,
+        is_new: bool,
+        random: &mut Random,
+    ) -> Result<bool, Refusal> {
+        self.accept_dlq_write(random)?;
+        let transaction = &mut self.transaction;
+        if is_new { &mut transaction.dead_letters } else { &mut transaction.known }.push(dead_letter);
         Ok(is_new)
     }
 
     pub(super) fn conclude(
         &mut self,
-        letter: DeadLetterId,
+        id: DeadLetterId,
         conclusion: Conclusion,
         random: &mut Random,
     ) -> Result<(), Refusal> {
-        self.take_letter(random)?;
-        self.group.ends.push((letter, conclusion));
+        self.accept_dlq_write(random)?;
+        self.transaction.conclusions.push((id, conclusion));
         Ok(())
     }
 
-    fn take_letter(&mut self, random: &mut Random) -> Result<(), Refusal> {
+    fn accept_dlq_write(&mut self, random: &mut Random) -> Result<(), Refusal> {
         if self.is_broken {
             return Err(Refusal::Failed(Failure::new(Class::Withdrawn, "the transaction has failed")));
         }
-        if self.trouble > 0 && random.one_in(8) {
+        if self.fault_rate > 0 && random.one_in(8) {
             return Err(Refusal::Full);
         }
-        if self.trouble > 0 && random.one_in(self.trouble * 20) {
+        if self.fault_rate > 0 && random.one_in(self.fault_rate * 20) {
             self.is_broken = true;
             return Err(Refusal::Failed(Failure::new(Class::Sink, "cannot write to the DLQ")));
         }
@@ -117,25 +122,26 @@ impl Broker {
     }
 
     /// Acknowledges the first record in flight, or fails all of them as one batch.
-    pub(super) fn work(&mut self, facts: &Facts, random: &mut Random) {
-        let Some((_, first)) = self.out.front() else { return };
-        let fault = |record: &Record| {
-            let event = &facts.events[facts.event_of(record)];
+    pub(super) fn work(&mut self, oracle: &Oracle, random: &mut Random) {
+        let Some((_, first)) = self.in_flight.front() else { return };
+        let failure_class = |record: &Record| {
+            let event = &oracle.events[oracle.event_of(record)];
             let is_closed = self.closed[event.topic];
             if event.is_bad { Some(Class::Row) } else { is_closed.then_some(Class::Route) }
         };
         // One bad record can fail the whole batch.
-        let of_others = self.out.iter().find_map(|(_, record)| fault(record)).filter(|_| random.one_in(2));
-        let of_none = (self.trouble > 0 && random.one_in(40)).then_some(Class::Sink);
-        if let Some(class) = fault(first).or(of_others).or(of_none) {
+        let batch_failure =
+            self.in_flight.iter().find_map(|(_, record)| failure_class(record)).filter(|_| random.one_in(2));
+        let sink_failure = (self.fault_rate > 0 && random.one_in(40)).then_some(Class::Sink);
+        if let Some(class) = failure_class(first).or(batch_failure).or(sink_failure) {
             self.is_broken = true;
-            let was_alone = self.out.len() == 1;
-            for (ticket, _) in self.out.drain(..) {
+            let was_alone = self.in_flight.len() == 1;
+            for (ticket, _) in self.in_flight.drain(..) {
                 let outcome = Err(Failure::new(class, "it failed"));
                 self.reports.push_back((Delivery { ticket, outcome }, was_alone));
             }
-        } else if let Some((ticket, record)) = self.out.pop_front() {
-            self.group.records.push(record);
+        } else if let Some((ticket, record)) = self.in_flight.pop_front() {
+            self.transaction.records.push(record);
             self.reports.push_back((Delivery { ticket, outcome: Ok(()) }, false));
         }
     }

@@ -13,15 +13,15 @@ use crate::time::Moment;
 
 /// The delivery failures of each row and replay.
 #[derive(Debug, Default)]
-pub(super) struct Blame {
-    failed: BTreeMap<Sent, Failed>,
+pub(super) struct FailureHistory {
+    failed: BTreeMap<Published, Failed>,
 }
 
 /// The origin of a published record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Sent {
+pub(super) enum Published {
     Row(Identity),
-    Letter(DeadLetterId),
+    Replay(DeadLetterId),
 }
 
 #[derive(Debug)]
@@ -33,30 +33,39 @@ struct Failed {
 
 /// How often a row may fail with others in flight: first with up to a dozen rows, and then with a third as many each
 /// time. A later part may also include rows that were dead-lettered during the first attempt.
-const AMONG_OTHERS: u32 = 4;
+const MAX_FAILURES_WITH_OTHERS: u32 = 4;
 
-impl Blame {
+impl FailureHistory {
     /// Notes a failure that aborted the transaction, and checks that the record has not failed too often or too soon.
-    pub(super) fn failed(&mut self, sent: Sent, was_alone: bool, was_judged: bool, patience: Duration, now: Moment) {
-        if let Some(failed) = self.failed.get(&sent).filter(|_| was_judged && matches!(sent, Sent::Row(_))) {
-            assert!(now.since(failed.last_at) >= patience, "{sent:?} was rejected and then retried too soon");
+    pub(super) fn failed(
+        &mut self,
+        published: Published,
+        was_alone: bool,
+        was_rejected: bool,
+        max_backoff: Duration,
+        now: Moment,
+    ) {
+        if let Some(failed) =
+            self.failed.get(&published).filter(|_| was_rejected && matches!(published, Published::Row(_)))
+        {
+            assert!(now.since(failed.last_at) >= max_backoff, "{published:?} was rejected and then retried too soon");
         }
-        let failed = self.failed.entry(sent).or_insert(Failed { first_at: now, last_at: now, times: 0 });
+        let failed = self.failed.entry(published).or_insert(Failed { first_at: now, last_at: now, times: 0 });
         failed.last_at = now;
-        let among_others = if let Sent::Row(_) = sent { AMONG_OTHERS } else { 1 };
-        assert!(was_alone || failed.times < among_others, "{sent:?} failed too often with other records");
+        let max_with_others = if let Published::Row(_) = published { MAX_FAILURES_WITH_OTHERS } else { 1 };
+        assert!(was_alone || failed.times < max_with_others, "{published:?} failed too often with other records");
         failed.times += 1;
-        let waits = match sent {
-            Sent::Row(_) => now.since(failed.first_at).as_millis() / patience.as_millis(),
-            Sent::Letter(_) => 0,
+        let waits = match published {
+            Published::Row(_) => now.since(failed.first_at).as_millis() / max_backoff.as_millis(),
+            Published::Replay(_) => 0,
         };
-        let is_known = u128::from(failed.times) > u128::from(among_others) + 1 + waits;
-        assert!(!is_known, "{sent:?} failed {} times and is still being published", failed.times);
+        let is_too_often = u128::from(failed.times) > u128::from(max_with_others) + 1 + waits;
+        assert!(!is_too_often, "{published:?} failed {} times and is still being published", failed.times);
     }
 
     /// Notes that a failed replay was committed as returned. If it is marked again, it may fail again, but only alone.
-    pub(super) fn returned(&mut self, letter: DeadLetterId) {
-        if let Some(failed) = self.failed.get_mut(&Sent::Letter(letter)) {
+    pub(super) fn returned(&mut self, id: DeadLetterId) {
+        if let Some(failed) = self.failed.get_mut(&Published::Replay(id)) {
             failed.times = 1;
         }
     }

@@ -8,24 +8,24 @@
 //! together with a bad one. Each session fences the previous one, which discards any uncommitted data. The DLQ store
 //! may return stale marks.
 
-mod blame;
 mod broker;
+mod failures;
 mod idle;
 
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
-use blame::{Blame, Sent};
-use broker::{Broker, Group};
+use broker::{Broker, Transaction};
+use failures::{FailureHistory, Published};
 
-use super::facts::Facts;
-use super::letters::{LetterStore, event_of};
+use super::dlq_store::{DlqStore, event_of};
+use super::oracle::Oracle;
 use super::random::Random;
-use super::server::{Bad, Server, Stream};
-use super::weather::random_settings;
+use super::scenario::random_settings;
+use super::server::{BadRates, Server, Stream};
 use super::world::{configured, describe, note};
-use super::{BUSY_COMMITS, Broken, DAY, MARKED_AT_ONCE, SHOWN, number_from_environment};
+use super::{BUSY_COMMITS, DAY, MARKED_LIMIT, TRACE_LINES, Violation, number_from_environment};
 use crate::delivery::ledger::Origin;
 use crate::diagnostics::failure::{Class, Failure};
 use crate::dlq::{Conclusion, DeadLetterId, OnBadRow, OnClosedRoute, Policy};
@@ -40,28 +40,28 @@ use crate::wal::session::{
 const STEPS: u64 = 250;
 const SEEDS: u64 = 2000;
 /// All events go to one partition, so the oracle checks WAL order across all of them.
-const LANE: usize = 0;
+const PARTITION: usize = 0;
 
 /// Counts the cases that a run covered.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-struct Tally {
+struct Coverage {
     commits: u64,
     idle_commits: u64,
-    large_groups: u64,
-    unknown: u64,
+    large_commits: u64,
+    applied_but_failed: u64,
     aborted: u64,
     bad_rows: u64,
     kills: u64,
-    old: u64,
-    set_aside: u64,
+    age_warnings: u64,
+    dead_lettered: u64,
     parked: u64,
     replayed: u64,
     returned: u64,
     dropped: u64,
     /// Commits that did not advance the checkpoint, and so contained only DLQ changes.
-    letter_commits: u64,
+    dlq_only_commits: u64,
     /// Kafka transactions that were aborted because a row was held.
-    held_groups: u64,
+    aborted_holds: u64,
     /// Times that a row was held while no Kafka transaction was open.
     held_between: u64,
     /// Marks that the store returned for dead letters that were already sent or dropped.
@@ -70,45 +70,55 @@ struct Tally {
     /// Times that an operator moved the checkpoint back.
     moved_back: u64,
     /// Dead-lettered rows that the store already had.
-    known_letters: u64,
+    known_dead_letters: u64,
     /// Suspensions of the relay. The next field counts those that lasted at least a day.
     jumps: u64,
-    jumps_of_days: u64,
+    day_long_jumps: u64,
     /// Times that the server's clock was set forward. The next field counts the times that it was set back.
-    clock_forth: u64,
+    clock_forward: u64,
     clock_back: u64,
 }
 
-impl Tally {
+impl Coverage {
     fn counts(&mut self) -> [&mut u64; 24] {
-        let Self { commits, idle_commits, large_groups, unknown, aborted, bad_rows, kills, old, .. } = self;
-        let Self { set_aside, parked, replayed, returned, dropped, letter_commits, .. } = self;
-        let Self { held_groups, held_between, stale_marks, promotions, moved_back, known_letters, .. } = self;
-        let Self { jumps, jumps_of_days, clock_forth, clock_back, .. } = self;
-        [
+        let Self {
             commits,
             idle_commits,
-            large_groups,
-            unknown,
+            large_commits,
+            applied_but_failed,
             aborted,
             bad_rows,
             kills,
-            old,
-            set_aside,
+            age_warnings,
+            ..
+        } = self;
+        let Self { dead_lettered, parked, replayed, returned, dropped, dlq_only_commits, .. } = self;
+        let Self { aborted_holds, held_between, stale_marks, promotions, moved_back, known_dead_letters, .. } = self;
+        let Self { jumps, day_long_jumps, clock_forward, clock_back, .. } = self;
+        [
+            commits,
+            idle_commits,
+            large_commits,
+            applied_but_failed,
+            aborted,
+            bad_rows,
+            kills,
+            age_warnings,
+            dead_lettered,
             parked,
             replayed,
             returned,
             dropped,
-            letter_commits,
-            held_groups,
+            dlq_only_commits,
+            aborted_holds,
             held_between,
             stale_marks,
             promotions,
             moved_back,
-            known_letters,
+            known_dead_letters,
             jumps,
-            jumps_of_days,
-            clock_forth,
+            day_long_jumps,
+            clock_forward,
             clock_back,
         ]
     }
@@ -124,13 +134,13 @@ impl Tally {
 struct World {
     random: Random,
     now: Moment,
-    facts: Facts,
+    oracle: Oracle,
     server: Server,
     broker: Broker,
     settings: Settings,
     session: Session,
     stream: Option<Stream>,
-    asked: Option<u32>,
+    requested: Option<u32>,
     /// The position of the last committed checkpoint.
     stored: Lsn,
     /// The highest position that any checkpoint has had.
@@ -139,35 +149,35 @@ struct World {
     /// The source transactions that have a row in the open Kafka transaction. Replays do not count, even if their
     /// source transaction is being read again.
     begun: BTreeSet<Lsn>,
-    letters: LetterStore,
+    dlq: DlqStore,
     /// An older copy of the DLQ store, from which marks are read.
-    behind: LetterStore,
+    stale_dlq: DlqStore,
     /// Whether the configuration accepts rows that lack a column. Takes effect with the next session.
-    is_mended: bool,
-    lessons: Bisection,
+    is_config_fixed: bool,
+    bisection: Bisection,
     /// The delivery failures since the process started.
-    blame: Blame,
+    failures: FailureHistory,
     next_ticket: Ticket,
     /// When the session was asked to stop.
     stopped_at: Option<Moment>,
     /// Whether the relay was suspended during this session.
     has_jumped: bool,
     /// Whether a suspension reached the silence timeout, so that another instance may have taken over the slot.
-    has_overslept: bool,
+    has_slept_past_timeout: bool,
     /// The server sends an unrequested keepalive once in this many frames, or never if 0.
-    chatty: u64,
+    keepalive_rate: u64,
     /// Whether the session has learned that the open Kafka transaction failed.
-    is_lost: bool,
+    has_transaction_failed: bool,
     /// When delivery became blocked in the middle of a source transaction.
     held_since: Option<Moment>,
     sessions: u64,
-    tally: Tally,
+    coverage: Coverage,
     /// The steps of the run. Recorded only when a failed seed is run again.
-    journal: Option<Vec<String>>,
+    trace: Option<Vec<String>>,
 }
 
 impl World {
-    fn new(seed: u64, journal: Option<Vec<String>>) -> Self {
+    fn new(seed: u64, trace: Option<Vec<String>>) -> Self {
         let mut random = Random::new(seed);
         let grouping = TransactionLimits {
             interval: Duration::from_millis(random.pick(&[0, 20, 500])),
@@ -176,49 +186,49 @@ impl World {
             timeout: Duration::from_secs(random.pick(&[1, 60])),
         };
         let settings = Settings { grouping: Some(grouping), ..random_settings(&mut random) };
-        let trouble = random.pick(&[0, 10, 40, 200]);
-        Self::of(random, settings, trouble, journal)
+        let fault_rate = random.pick(&[0, 10, 40, 200]);
+        Self::of(random, settings, fault_rate, trace)
     }
 
     /// Creates a world that injects a fault once in `fault_rate` steps, or never if 0.
-    fn of(mut random: Random, settings: Settings, trouble: u64, journal: Option<Vec<String>>) -> Self {
+    fn of(mut random: Random, settings: Settings, fault_rate: u64, trace: Option<Vec<String>>) -> Self {
         let server = Server::new(&mut random);
         let now = Moment::since_origin(Duration::from_secs(1));
         let stored = Lsn::new(server.insert);
         let seed = random.next();
-        let mut facts = Facts::default();
-        facts.is_parking = settings.poison.is_parking();
+        let mut oracle = Oracle::default();
+        oracle.is_parking = settings.poison.is_parking();
         let session = Session::new(settings.clone(), configured(false), start(&server, stored, seed), now);
         let stream = Some(server.stream(stored, &mut random));
         Self {
-            broker: Broker { trouble, ..Broker::default() },
+            broker: Broker { fault_rate, ..Broker::default() },
             random,
             now,
-            facts,
+            oracle,
             server,
             settings,
             session,
             stream,
-            asked: None,
+            requested: None,
             stored,
             reached: stored,
             committing: None,
             begun: BTreeSet::new(),
-            letters: LetterStore::default(),
-            behind: LetterStore::default(),
-            is_mended: false,
-            lessons: Bisection::default(),
-            blame: Blame::default(),
+            dlq: DlqStore::default(),
+            stale_dlq: DlqStore::default(),
+            is_config_fixed: false,
+            bisection: Bisection::default(),
+            failures: FailureHistory::default(),
             next_ticket: Ticket(0),
             stopped_at: None,
             has_jumped: false,
-            has_overslept: false,
-            chatty: 6,
-            is_lost: false,
+            has_slept_past_timeout: false,
+            keepalive_rate: 6,
+            has_transaction_failed: false,
             held_since: None,
             sessions: 1,
-            tally: Tally::default(),
-            journal,
+            coverage: Coverage::default(),
+            trace,
         }
     }
 
@@ -227,16 +237,16 @@ impl World {
         for _ in 0..STEPS {
             self.step();
         }
-        self.clear_up();
-        self.until_while("busy keys are unparked", Self::write_busily, |world| {
-            world.letters.is_empty() && world.session.parked_keys() == 0
+        self.stop_faults();
+        self.until_while("busy keys are unparked", Self::keep_busy, |world| {
+            world.dlq.is_empty() && world.session.parked_keys() == 0
         });
         self.until("everything is committed and confirmed", |world| {
             let end = world.server.log.last().map_or(0, |transaction| transaction.commit_end);
-            world.server.confirmed >= end && world.letters.is_empty()
+            world.server.confirmed >= end && world.dlq.is_empty()
         });
-        self.facts.check_nothing_is_missing();
-        self.server.write_others(2 << 20);
+        self.oracle.check_nothing_is_missing();
+        self.server.write_unrelated(2 << 20);
         self.until("the slot advances without outbox events", |world| world.server.confirmed == world.server.insert);
         self.stop();
         let sessions = self.sessions;
@@ -249,7 +259,7 @@ impl World {
                 let count = self.random.between(1, 12);
                 self.receive(count);
             }
-            6..11 => self.broker.work(&self.facts, &mut self.random),
+            6..11 => self.broker.work(&self.oracle, &mut self.random),
             11..14 => self.report(),
             14..17 => self.write(),
             17 => self.finish_commit(),
@@ -258,13 +268,13 @@ impl World {
         self.describe();
         if self.random.one_in(4) {
             let limit = self.random.index(4) + 1;
-            self.look_for_marked(limit);
+            self.poll_marked(limit);
         }
         if self.random.one_in(6) {
-            self.letters.look_after(&mut self.facts, &mut self.random);
+            self.dlq.operator_step(&mut self.oracle, &mut self.random);
         }
-        if self.random.one_in(self.broker.trouble) {
-            self.suffer();
+        if self.random.one_in(self.broker.fault_rate) {
+            self.inject_faults();
         }
         if !self.random.one_in(4) {
             self.perform();
@@ -274,43 +284,43 @@ impl World {
     fn write(&mut self) {
         if self.random.one_in(4) {
             let bytes = self.random.pick(&[8, 8192, 2 << 20]);
-            self.server.write_others(bytes);
+            self.server.write_unrelated(bytes);
         } else {
-            let often = if self.broker.trouble > 0 { 25 } else { 0 };
-            let is_hopeless_too = self.settings.poison.on_bad_row != OnBadRow::Stop;
-            let bad = Bad { record_in: often, row_in: often, is_hopeless_too };
-            self.server.commit(&mut self.random, &mut self.facts, bad);
+            let rate = if self.broker.fault_rate > 0 { 25 } else { 0 };
+            let has_unroutable = self.settings.poison.on_bad_row != OnBadRow::Stop;
+            let bad = BadRates { record_in: rate, row_in: rate, has_unroutable };
+            self.server.commit(&mut self.random, &mut self.oracle, bad);
         }
     }
 
     /// Commits more good rows whenever the relay has caught up, so that it never becomes idle.
-    fn write_busily(&mut self) {
+    fn keep_busy(&mut self) {
         let has_read_all = self.stream.as_ref().is_some_and(|stream| stream.has_read_all(&self.server));
         for _ in 0..if has_read_all { BUSY_COMMITS } else { 0 } {
-            self.server.commit(&mut self.random, &mut self.facts, Bad::NONE);
+            self.server.commit(&mut self.random, &mut self.oracle, BadRates::NONE);
         }
     }
 
-    fn suffer(&mut self) {
+    fn inject_faults(&mut self) {
         match self.random.below(12) {
             8 => self.promote(),
             9 => self.jump(),
             10 => self.set_clock(),
             0 => {
-                self.tally.kills += 1;
+                self.coverage.kills += 1;
                 self.next_ticket = Ticket(0);
-                self.lessons = Bisection::default();
-                self.blame = Blame::default();
+                self.bisection = Bisection::default();
+                self.failures = FailureHistory::default();
                 if self.random.one_in(3) {
                     self.move_back();
                 }
                 self.begin();
             }
-            1 => self.is_mended |= self.random.one_in(4),
+            1 => self.is_config_fixed |= self.random.one_in(4),
             5..8 => {
                 let topic = self.random.index(self.broker.closed.len());
                 self.broker.closed[topic] = !self.broker.closed[topic];
-                self.facts.were_closed[topic] = true;
+                self.oracle.were_closed[topic] = true;
             }
             2 | 3 => self.lose_source(),
             4 => {
@@ -326,16 +336,16 @@ impl World {
         let span = self.random.jump();
         self.now = self.now.after(span);
         self.has_jumped = true;
-        self.has_overslept |= span >= self.settings.silence_timeout;
-        self.tally.jumps += 1;
-        self.tally.jumps_of_days += u64::from(span >= DAY);
+        self.has_slept_past_timeout |= span >= self.settings.silence_timeout;
+        self.coverage.jumps += 1;
+        self.coverage.day_long_jumps += u64::from(span >= DAY);
         note!(self, "suspended for {span:?}");
     }
 
     fn set_clock(&mut self) {
         let is_back = self.server.set_clock(&mut self.random);
-        self.tally.clock_back += u64::from(is_back);
-        self.tally.clock_forth += u64::from(!is_back);
+        self.coverage.clock_back += u64::from(is_back);
+        self.coverage.clock_forward += u64::from(!is_back);
         note!(self, "the server's clock changed, backwards: {is_back}");
     }
 
@@ -347,9 +357,9 @@ impl World {
         self.server.fall_behind(&mut self.random);
         let position = Lsn::new(self.server.confirmed);
         note!(self, "checkpoint moved back from {} to {position}", self.stored);
-        self.tally.moved_back += u64::from(position < self.stored);
+        self.coverage.moved_back += u64::from(position < self.stored);
         self.stored = position;
-        self.facts.come_again_from(position, |event| self.letters.open_of(event));
+        self.oracle.rewind_to(position, |event| self.dlq.open_of(event));
     }
 
     fn stop(&mut self) {
@@ -367,10 +377,10 @@ impl World {
     /// write different rows at the same LSNs.
     fn promote(&mut self) {
         if self.committing.is_none() {
-            self.tally.promotions += 1;
+            self.coverage.promotions += 1;
             // The session is replaced without ending, so what it learned about suspects is lost.
-            self.blame = Blame::default();
-            self.server.promote(self.reached, &mut self.facts, &mut self.random);
+            self.failures = FailureHistory::default();
+            self.server.promote(self.reached, &mut self.oracle, &mut self.random);
             note!(self, "promoted: timeline {}", self.server.timeline);
             self.begin();
         }
@@ -385,28 +395,28 @@ impl World {
             self.apply(progress);
         }
         let counters = self.session.counters();
-        self.tally.set_aside += counters.set_aside;
-        self.tally.parked += counters.parked;
-        self.tally.replayed += counters.replayed;
-        self.tally.returned += counters.returned;
-        self.tally.dropped += counters.given_up;
+        self.coverage.dead_lettered += counters.set_aside;
+        self.coverage.parked += counters.parked;
+        self.coverage.replayed += counters.replayed;
+        self.coverage.returned += counters.returned;
+        self.coverage.dropped += counters.given_up;
         self.broker.fence();
         self.begun.clear();
-        self.asked = None;
+        self.requested = None;
         self.held_since = None;
         self.stopped_at = None;
-        (self.has_jumped, self.has_overslept) = (false, false);
-        self.is_lost = false;
+        (self.has_jumped, self.has_slept_past_timeout) = (false, false);
+        self.has_transaction_failed = false;
         self.sessions += 1;
-        self.behind = self.letters.clone();
+        self.stale_dlq = self.dlq.clone();
         let start = Start {
-            lessons: self.lessons.clone(),
-            inventory: self.letters.inventory(),
+            lessons: self.bisection.clone(),
+            inventory: self.dlq.inventory(),
             first_ticket: self.next_ticket,
             ..start(&self.server, self.stored, self.random.next())
         };
         note!(self, "connected: {start:?}");
-        self.session = Session::new(self.settings.clone(), configured(self.is_mended), start, self.now);
+        self.session = Session::new(self.settings.clone(), configured(self.is_config_fixed), start, self.now);
         self.stream = Some(self.server.stream(self.stored, &mut self.random));
     }
 
@@ -414,21 +424,24 @@ impl World {
         for _ in 0..10_000 {
             match self.session.poll(self.now) {
                 None => {
-                    assert!(self.session.deadline(self.now) > self.now, "the deadline has passed, so the driver would spin");
+                    assert!(
+                        self.session.deadline(self.now) > self.now,
+                        "the deadline has passed, so the driver would spin"
+                    );
                     return self.check_hold();
                 }
                 Some(Action::Notice(Notice::GroupOld(age, timeout))) => {
                     assert!(age >= timeout / 2);
-                    self.tally.old += 1;
+                    self.coverage.age_warnings += 1;
                 }
                 Some(Action::Notice(_)) => {}
                 Some(Action::Publish(ticket, record)) => {
                     assert!(self.committing.is_none(), "a record was published during a commit");
-                    assert!(!self.is_lost, "a record was published into a failed transaction");
-                    assert!(!self.has_overslept, "a record was published after a long suspension");
-                    let is_whole = self.stream.is_some() || self.stopped_at.is_some();
-                    assert!(is_whole, "a record was published after the source was lost");
-                    let outcome = self.broker.publish(ticket, record, &self.facts, &mut self.random);
+                    assert!(!self.has_transaction_failed, "a record was published into a failed transaction");
+                    assert!(!self.has_slept_past_timeout, "a record was published after a long suspension");
+                    let can_complete = self.stream.is_some() || self.stopped_at.is_some();
+                    assert!(can_complete, "a record was published after the source was lost");
+                    let outcome = self.broker.publish(ticket, record, &self.oracle, &mut self.random);
                     note!(self, "publish {ticket:?}: {outcome:?}");
                     let begun = record.identity.commit_lsn;
                     if let Err(refusal) = outcome {
@@ -437,31 +450,31 @@ impl World {
                         self.begun.insert(begun);
                     }
                 }
-                Some(Action::Describe(relation, _)) => self.asked = Some(relation),
-                Some(Action::SetAside(ticket, letter)) => {
+                Some(Action::Describe(relation, _)) => self.requested = Some(relation),
+                Some(Action::SetAside(ticket, dead_letter)) => {
                     assert!(self.committing.is_none(), "a row was dead-lettered during a commit");
-                    assert!(!self.is_lost, "a row was dead-lettered in a failed transaction");
-                    let is_whole = self.stream.is_some() || self.stopped_at.is_some();
-                    assert!(is_whole, "a row was dead-lettered after the source was lost");
-                    note!(self, "dead-letter {ticket:?}, event {}: {:?}", event_of(&letter), letter.cause);
-                    let is_new = !self.letters.has(letter.identity);
-                    self.tally.known_letters += u64::from(!is_new);
-                    let begun = letter.identity.commit_lsn;
-                    match self.broker.set_aside(*letter, is_new, &mut self.random) {
+                    assert!(!self.has_transaction_failed, "a row was dead-lettered in a failed transaction");
+                    let can_complete = self.stream.is_some() || self.stopped_at.is_some();
+                    assert!(can_complete, "a row was dead-lettered after the source was lost");
+                    note!(self, "dead-letter {ticket:?}, event {}: {:?}", event_of(&dead_letter), dead_letter.cause);
+                    let is_new = !self.dlq.has(dead_letter.identity);
+                    self.coverage.known_dead_letters += u64::from(!is_new);
+                    let begun = dead_letter.identity.commit_lsn;
+                    match self.broker.dead_letter(*dead_letter, is_new, &mut self.random) {
                         Ok(is_new) => {
                             self.begun.insert(begun);
                             self.session.dead_lettered(ticket, is_new);
                         }
-                        Err(refusal) => self.refuse_letter(refusal),
+                        Err(refusal) => self.refuse_dlq_write(refusal),
                     }
                 }
-                Some(Action::Conclude(letter, conclusion)) => {
+                Some(Action::Conclude(id, conclusion)) => {
                     assert!(self.committing.is_none(), "a dead letter was concluded during a commit");
-                    assert!(!self.is_lost, "a dead letter was concluded in a failed transaction");
-                    note!(self, "conclude {letter:?}: {conclusion:?}");
-                    match self.broker.conclude(letter, conclusion, &mut self.random) {
-                        Ok(()) => self.session.concluded(letter),
-                        Err(refusal) => self.refuse_letter(refusal),
+                    assert!(!self.has_transaction_failed, "a dead letter was concluded in a failed transaction");
+                    note!(self, "conclude {id:?}: {conclusion:?}");
+                    match self.broker.conclude(id, conclusion, &mut self.random) {
+                        Ok(()) => self.session.concluded(id),
+                        Err(refusal) => self.refuse_dlq_write(refusal),
                     }
                 }
                 Some(Action::TakeInventory) => panic!("exactly-once mode needs no inventory"),
@@ -470,7 +483,7 @@ impl World {
                 Some(Action::Commit(progress)) => self.commit(progress),
                 Some(Action::Confirm(status)) => {
                     assert!(status.confirmed <= self.stored, "an uncommitted position was confirmed");
-                    self.server.confirm(status, self.stream.as_mut(), &self.facts, &mut self.random);
+                    self.server.confirm(status, self.stream.as_mut(), &self.oracle, &mut self.random);
                 }
                 Some(Action::End(end)) => return self.on_end(&end),
             }
@@ -478,61 +491,62 @@ impl World {
         panic!("the session never stops returning actions");
     }
 
-    fn refuse_letter(&mut self, refusal: Refusal) {
-        self.is_lost |= refusal != Refusal::Full;
+    fn refuse_dlq_write(&mut self, refusal: Refusal) {
+        self.has_transaction_failed |= refusal != Refusal::Full;
         self.session.dlq_write_refused(refusal, self.now);
     }
 
     fn commit(&mut self, progress: Progress) {
-        let Broker { out, reports, group, is_broken, .. } = &self.broker;
-        assert!(out.is_empty() && reports.is_empty(), "a commit includes unacknowledged records");
+        let Broker { in_flight, reports, transaction, is_broken, .. } = &self.broker;
+        assert!(in_flight.is_empty() && reports.is_empty(), "a commit includes unacknowledged records");
         assert!(!is_broken, "a failed transaction was committed");
         assert!(self.committing.is_none(), "a commit started during another commit");
-        assert!(progress.position > self.stored || group.len() > 0, "a commit is empty and makes no progress");
-        note!(self, "commit {} with {} records", progress.position, group.len());
-        self.tally.commits += 1;
-        self.tally.idle_commits += u64::from(group.len() == 0);
-        self.tally.large_groups += u64::from(group.len() > 5);
-        self.tally.letter_commits += u64::from(progress.position == self.stored);
+        assert!(progress.position > self.stored || transaction.len() > 0, "a commit is empty and makes no progress");
+        note!(self, "commit {} with {} records", progress.position, transaction.len());
+        self.coverage.commits += 1;
+        self.coverage.idle_commits += u64::from(transaction.len() == 0);
+        self.coverage.large_commits += u64::from(transaction.len() > 5);
+        self.coverage.dlq_only_commits += u64::from(progress.position == self.stored);
         self.committing = Some(progress);
     }
 
     /// Makes the whole transaction visible. Drops are applied first, because a dropped event no longer blocks its key.
     fn apply(&mut self, progress: Progress) {
-        let Group { records, letters, ends, known: _ } = std::mem::take(&mut self.broker.group);
-        let (dropped, others): (Vec<_>, Vec<_>) = ends.into_iter().partition(|(_, end)| *end == Conclusion::Dropped);
+        let Transaction { records, dead_letters, conclusions, known: _ } = std::mem::take(&mut self.broker.transaction);
+        let (dropped, others): (Vec<_>, Vec<_>) =
+            conclusions.into_iter().partition(|(_, conclusion)| *conclusion == Conclusion::Dropped);
         self.conclude(dropped);
         for record in records {
             // This panics on a duplicate or an out-of-order event.
-            self.facts.deliver(LANE, &record);
+            self.oracle.deliver(PARTITION, &record);
         }
-        for letter in letters {
-            assert!(self.letters.set_aside(letter, &mut self.facts), "a row was dead-lettered twice");
+        for dead_letter in dead_letters {
+            assert!(self.dlq.dead_letter(dead_letter, &mut self.oracle), "a row was dead-lettered twice");
         }
         self.conclude(others);
-        self.letters.check_exactly_once(&self.facts);
-        self.letters.check(&self.settings.poison);
+        self.dlq.check_exactly_once(&self.oracle);
+        self.dlq.check(&self.settings.poison);
         self.stored = progress.position;
         self.reached = self.reached.max(self.stored);
-        self.server.check_durable(progress.position, &self.facts);
+        self.server.check_durable(progress.position, &self.oracle);
     }
 
-    fn conclude(&mut self, ends: Vec<(DeadLetterId, Conclusion)>) {
-        for (id, conclusion) in ends {
-            assert!(self.letters.is_open(id), "{id:?} was concluded twice");
-            self.letters.conclude(id, &conclusion, &mut self.facts);
+    fn conclude(&mut self, conclusions: Vec<(DeadLetterId, Conclusion)>) {
+        for (id, conclusion) in conclusions {
+            assert!(self.dlq.is_open(id), "{id:?} was concluded twice");
+            self.dlq.conclude(id, &conclusion, &mut self.oracle);
             if let Conclusion::Returned(_) = conclusion {
-                self.blame.returned(id);
+                self.failures.returned(id);
             }
         }
     }
 
     fn finish_commit(&mut self) {
         let Some(progress) = self.committing.take() else { return };
-        let has_failed = self.broker.trouble > 0 && self.random.one_in(4);
+        let has_failed = self.broker.fault_rate > 0 && self.random.one_in(4);
         if !has_failed || self.random.one_in(2) {
             self.apply(progress);
-            self.tally.unknown += u64::from(has_failed);
+            self.coverage.applied_but_failed += u64::from(has_failed);
         }
         note!(self, "commit {} failed: {has_failed}", progress.position);
         let failure = Failure::new(Class::Sink, "no answer");
@@ -545,10 +559,10 @@ impl World {
 
     /// Checks that the session's DLQ counts equal the stored dead letters plus those that it has yet to write.
     fn check_counts(&self) {
-        let inventory = self.letters.inventory();
-        let on_their_way = self.session.dispatcher.ledger.dead_lettering().count();
-        assert_eq!(self.session.open_dead_letters(), inventory.letters + on_their_way as u64, "open dead letters");
-        if on_their_way == 0 {
+        let inventory = self.dlq.inventory();
+        let unwritten = self.session.dispatcher.ledger.dead_lettering().count();
+        assert_eq!(self.session.open_dead_letters(), inventory.letters + unwritten as u64, "open dead letters");
+        if unwritten == 0 {
             assert_eq!(self.session.parked_keys(), inventory.parked.len(), "parked keys");
             let [_, roots, parked_bytes] = self.session.dispatcher.dlq.totals();
             assert_eq!((roots, parked_bytes), (inventory.roots, inventory.parked_bytes), "roots and parked bytes");
@@ -559,12 +573,12 @@ impl World {
     /// between source transactions, and abort after a grace period if it is inside one.
     fn check_hold(&mut self) {
         let dispatcher = &self.session.dispatcher;
-        let is_held_up = dispatcher.blocker().is_some() && self.broker.is_open() && self.committing.is_none();
-        let Some(held) = dispatcher.ledger.first_waiting().filter(|_| is_held_up) else {
-            self.tally.held_between += u64::from(dispatcher.blocker().is_some());
+        let is_blocked = dispatcher.blocker().is_some() && self.broker.is_open() && self.committing.is_none();
+        let Some(held) = dispatcher.ledger.first_waiting().filter(|_| is_blocked) else {
+            self.coverage.held_between += u64::from(dispatcher.blocker().is_some());
             return self.held_since = None;
         };
-        let Broker { out, reports, .. } = &self.broker;
+        let Broker { in_flight, reports, .. } = &self.broker;
         if self.begun.contains(&held.commit_lsn) {
             let since = *self.held_since.get_or_insert(self.now);
             let timeout = self.settings.grouping.as_ref().unwrap().timeout;
@@ -573,37 +587,39 @@ impl World {
         } else {
             let waits_for_room =
                 dispatcher.dlq.has_unsaved_conclusions() || dispatcher.ledger.dead_lettering().next().is_some();
-            let is_moving =
-                !out.is_empty() || !reports.is_empty() || dispatcher.ledger.has_waiting_replays() || waits_for_room;
+            let is_moving = !in_flight.is_empty()
+                || !reports.is_empty()
+                || dispatcher.ledger.has_waiting_replays()
+                || waits_for_room;
             assert!(is_moving, "the transaction stays open although it has no row of the blocked source transaction");
             self.held_since = None;
         }
     }
 
     /// Polls the DLQ store for marks, which may be stale.
-    fn look_for_marked(&mut self, limit: usize) {
+    fn poll_marked(&mut self, limit: usize) {
         if !self.session.wants_marked() {
             return;
         }
         // A `read_committed` consumer sees nothing after an open transaction's first write to the DLQ topic.
-        let Group { letters, known, ends, records: _ } = &self.broker.group;
-        let is_hidden = !(letters.is_empty() && known.is_empty() && ends.is_empty());
+        let Transaction { dead_letters, known, conclusions, records: _ } = &self.broker.transaction;
+        let is_hidden = !(dead_letters.is_empty() && known.is_empty() && conclusions.is_empty());
         if !is_hidden && self.random.one_in(2) {
-            self.behind = self.letters.clone();
+            self.stale_dlq = self.dlq.clone();
         }
-        let marked = self.behind.marked(limit, !self.settings.poison.is_parking());
-        let is_stale = |id| !self.letters.is_open(id);
-        self.tally.stale_marks += marked.iter().filter(|marked| is_stale(marked.id)).count() as u64;
+        let marked = self.stale_dlq.marked(limit, !self.settings.poison.is_parking());
+        let is_stale = |id| !self.dlq.is_open(id);
+        self.coverage.stale_marks += marked.iter().filter(|marked| is_stale(marked.id)).count() as u64;
         note!(self, "marked: {:?}", marked.iter().map(|marked| (marked.id, marked.request)).collect::<Vec<_>>());
         self.session.replay(marked);
     }
 
     /// Stops all faults, and raises the DLQ limits above what one transaction can reach. A bad row stays bad until it
     /// is dead-lettered or stops the relay.
-    fn clear_up(&mut self) {
-        self.broker.trouble = 0;
+    fn stop_faults(&mut self) {
+        self.broker.fault_rate = 0;
         self.broker.closed = Default::default();
-        self.is_mended = true;
+        self.is_config_fixed = true;
         self.settings.poison = Policy { flood_limit: 1000, parked_bytes: 1 << 20, ..self.settings.poison.clone() };
         self.lose_source();
     }
@@ -611,33 +627,34 @@ impl World {
     fn report(&mut self) {
         while let Some((report, was_alone)) = self.broker.reports.pop_front() {
             note!(self, "report {report:?}");
-            self.blame(&report, was_alone);
-            self.is_lost |= report.outcome.is_err();
+            self.record_failure(&report, was_alone);
+            self.has_transaction_failed |= report.outcome.is_err();
             self.session.delivery_reported(report, self.now);
         }
     }
 
     /// Adds a failed delivery to the history. Ignores a row with a closed route if the policy is to wait for the route.
-    fn blame(&mut self, report: &Delivery, was_alone: bool) {
+    fn record_failure(&mut self, report: &Delivery, was_alone: bool) {
         let ledger = &self.session.dispatcher.ledger;
         let item = ledger.item(report.ticket).filter(|_| ledger.is_in_flight(report.ticket));
         let (Some(item), Err(failure)) = (item, &report.outcome) else { return };
         let is_waited_for = self.settings.poison.on_closed_route == OnClosedRoute::Hold;
-        let sent = match (failure.class, &item.origin) {
-            (Class::Row | Class::Route, Origin::Letter(letter)) => Sent::Letter(*letter),
+        let published = match (failure.class, &item.origin) {
+            (Class::Row | Class::Route, Origin::Letter(id)) => Published::Replay(*id),
             (Class::Route, Origin::Log(_)) if is_waited_for => return,
-            (Class::Row | Class::Route, Origin::Log(_)) => Sent::Row(item.identity),
+            (Class::Row | Class::Route, Origin::Log(_)) => Published::Row(item.identity),
             _ => return,
         };
-        let patience = self.settings.retry_ceiling.max(self.settings.retry_initial);
-        let was_judged = self.session.dispatcher.bisection.rejection(item.identity).is_some();
-        self.blame.failed(sent, was_alone, was_judged, patience, self.now);
+        let max_backoff = self.settings.retry_ceiling.max(self.settings.retry_initial);
+        let was_rejected = self.session.dispatcher.bisection.rejection(item.identity).is_some();
+        self.failures.failed(published, was_alone, was_rejected, max_backoff, self.now);
     }
 
     fn receive(&mut self, count: u64) {
         for _ in 0..count {
             let Some(stream) = self.stream.as_mut().filter(|_| self.session.wants_frames()) else { return };
-            let Some(frame) = self.server.next_frame(stream, &self.facts, &mut self.random, self.chatty) else {
+            let Some(frame) = self.server.next_frame(stream, &self.oracle, &mut self.random, self.keepalive_rate)
+            else {
                 return;
             };
             note!(self, "receive {}", describe(&frame));
@@ -646,7 +663,7 @@ impl World {
     }
 
     fn describe(&mut self) {
-        if let (Some(stream), Some(relation)) = (&self.stream, self.asked.take()) {
+        if let (Some(stream), Some(relation)) = (&self.stream, self.requested.take()) {
             self.session.described(relation, &stream.description(relation));
         }
     }
@@ -665,34 +682,34 @@ impl World {
         self.next_ticket = end.next_ticket;
         assert_eq!(end.position, self.session.checkpointed_position(), "the next session must start at the checkpoint");
         assert_eq!(end.first_owed, None, "a source transaction was committed in part");
-        let Broker { out, group, is_broken, .. } = &self.broker;
-        let is_clean = out.is_empty() && group.len() == 0 && !is_broken;
+        let Broker { in_flight, transaction, is_broken, .. } = &self.broker;
+        let is_clean = in_flight.is_empty() && transaction.len() == 0 && !is_broken;
         assert!(is_clean || end.needs_reset, "uncommitted data would leak into the next transaction");
         assert!(end.lessons.rows().all(|row| row.commit_lsn >= end.position), "a committed row is still a suspect");
-        self.lessons.clone_from(&end.lessons);
+        self.bisection.clone_from(&end.lessons);
         let stops = self.settings.poison.on_bad_row == OnBadRow::Stop;
         match &end.cause {
             Cause::Stopped => {
                 let is_late = self.now.since(self.stopped_at.unwrap_or_default()) >= self.settings.drain_timeout;
-                let has_left = self.broker.is_open() && self.stream.is_some() && !is_late && !self.has_jumped;
-                assert!(!has_left, "a stop did not commit although it could have");
+                let could_commit = self.broker.is_open() && self.stream.is_some() && !is_late && !self.has_jumped;
+                assert!(!could_commit, "a stop did not commit although it could have");
             }
             Cause::SourceLost | Cause::Silent => {}
-            Cause::Broken(SessionError::Row { .. }) if stops => self.is_mended = true,
+            Cause::Broken(SessionError::Row { .. }) if stops => self.is_config_fixed = true,
             Cause::Broken(error) => panic!("cannot apply a frame: {error}"),
             Cause::Aborted(_, failure) => {
-                self.tally.aborted += 1;
-                self.tally.held_groups += u64::from(failure.reason.contains("walpost dlq list"));
+                self.coverage.aborted += 1;
+                self.coverage.aborted_holds += u64::from(failure.reason.contains("walpost dlq list"));
             }
             Cause::Undeliverable(identity, _) => {
                 assert!(stops, "the policy was to dead-letter {identity:?}");
                 // The operator reconfigures the broker to accept the row.
                 let place = (identity.commit_lsn, identity.ordinal);
-                let mut events = self.facts.events.iter_mut();
+                let mut events = self.oracle.events.iter_mut();
                 let event = events.find(|event| event.place() == place && !event.is_lost).unwrap();
                 assert!(event.is_bad, "a good row was treated as bad: {identity:?}");
                 event.is_bad = false;
-                self.tally.bad_rows += 1;
+                self.coverage.bad_rows += 1;
             }
         }
         self.begin();
@@ -703,21 +720,21 @@ impl World {
     }
 
     /// Runs the simulation until the condition holds, and calls `each_round` at the start of each round.
-    fn until_while(&mut self, what: &str, mut happens: impl FnMut(&mut Self), condition: impl Fn(&Self) -> bool) {
+    fn until_while(&mut self, what: &str, mut each_round: impl FnMut(&mut Self), condition: impl Fn(&Self) -> bool) {
         for _ in 0..3000 {
             if condition(self) {
                 return;
             }
-            happens(self);
+            each_round(self);
             self.receive(30);
             for _ in 0..8 {
-                self.broker.work(&self.facts, &mut self.random);
+                self.broker.work(&self.oracle, &mut self.random);
             }
             self.report();
             self.finish_commit();
             self.describe();
-            self.letters.clear_up(&mut self.facts);
-            self.look_for_marked(MARKED_AT_ONCE);
+            self.dlq.resolve_all(&mut self.oracle);
+            self.poll_marked(MARKED_LIMIT);
             self.perform();
             if condition(self) {
                 return;
@@ -736,11 +753,11 @@ fn start(server: &Server, position: Lsn, seed: u64) -> Start {
     Start::at(position, Timeline(server.timeline), seed)
 }
 
-fn run(seed: u64, journal: Option<Vec<String>>) -> Result<Tally, Broken> {
-    let mut world = World::new(seed, journal);
+fn run(seed: u64, trace: Option<Vec<String>>) -> Result<Coverage, Violation> {
+    let mut world = World::new(seed, trace);
     match catch_unwind(AssertUnwindSafe(|| world.run())) {
-        Ok(()) => Ok(world.tally),
-        Err(panic) => Err(Broken::of(&*panic, world.journal)),
+        Ok(()) => Ok(world.coverage),
+        Err(panic) => Err(Violation::of(&*panic, world.trace)),
     }
 }
 
@@ -751,14 +768,14 @@ fn delivers_each_event_exactly_once_for_every_seed() {
         None => 0..number_from_environment("WALPOST_SEEDS").unwrap_or(SEEDS),
     };
     let runs = seeds.end - seeds.start;
-    let mut seen = Tally::default();
+    let mut seen = Coverage::default();
     for seed in seeds {
         // Runs are deterministic, so only a failed seed is run again with tracing.
         match run(seed, None).or_else(|_| run(seed, Some(Vec::new()))) {
-            Ok(tally) => seen.add(tally),
-            Err(Broken { promise, journal }) => {
-                let shown = journal[journal.len().saturating_sub(SHOWN)..].join("\n");
-                panic!("{shown}\n\nseed {seed}: {promise}\nreplay it with WALPOST_SEED={seed}");
+            Ok(coverage) => seen.add(coverage),
+            Err(Violation { message, trace }) => {
+                let shown = trace[trace.len().saturating_sub(TRACE_LINES)..].join("\n");
+                panic!("{shown}\n\nseed {seed}: {message}\nreplay it with WALPOST_SEED={seed}");
             }
         }
     }

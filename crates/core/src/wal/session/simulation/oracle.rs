@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::broker::LANES;
+use super::broker::PARTITIONS;
 use super::server::TOPICS;
 use crate::position::{Identity, Timeline};
 use crate::protocol::lsn::Lsn;
@@ -14,17 +14,17 @@ use crate::record::Record;
 
 /// The committed events in WAL order, and the delivery state of each.
 #[derive(Debug, Default)]
-pub(super) struct Facts {
+pub(super) struct Oracle {
     pub(super) events: Vec<Event>,
     /// For each partition, the last event that was delivered for the first time.
-    newest: [Option<usize>; LANES],
+    newest: [Option<usize>; PARTITIONS],
     /// The events of each key, in WAL order.
     of_key: BTreeMap<Key, Vec<usize>>,
     /// Whether keys are parked, so that no event may overtake a dead letter of its key.
     pub(super) is_parking: bool,
     /// Whether each topic was ever missing or denied to the relay.
     pub(super) were_closed: [bool; TOPICS.len()],
-    pub(super) repeats: u64,
+    pub(super) duplicates: u64,
     delivered: u64,
 }
 
@@ -40,44 +40,44 @@ pub(super) struct Event {
     pub(super) payload: Bytes,
     pub(super) table: usize,
     /// Why the row cannot be converted to a record, if it cannot.
-    pub(super) fault: Option<Fault>,
+    pub(super) defect: Option<Defect>,
     /// Whether the broker always rejects the record.
     pub(super) is_bad: bool,
     /// Whether the broker rejected the record at first, even if that has since been fixed.
     pub(super) was_bad: bool,
     /// Whether the event was ever dead-lettered.
-    pub(super) is_set_aside: bool,
+    pub(super) is_dead_lettered: bool,
     /// Whether a session ended while dead-lettering the event. It may then be delivered after later events of other
     /// keys.
     pub(super) is_delayed: bool,
     /// Whether an operator dropped the event's dead letter.
-    pub(super) is_given_up: bool,
+    pub(super) is_dropped: bool,
     /// Whether a session received a request to drop the dead letter. The session acts as if it were already dropped.
-    pub(super) is_being_given_up: bool,
+    pub(super) is_being_dropped: bool,
     /// Whether a failover lost the event's transaction, so that the new primary does not have it.
     pub(super) is_lost: bool,
     /// Whether an operator moved the checkpoint back to before the event.
-    pub(super) has_come_again: bool,
+    pub(super) is_reread: bool,
     first: Option<Record>,
     /// The sequence number of the event's latest delivery, counted over all records.
     last: u64,
     /// Whether one duplicate is allowed, because the relay was killed, an acknowledgement was lost, or a session ended
     /// with pending rows.
-    may_repeat: bool,
+    may_duplicate: bool,
     /// The number of further duplicates that replays of the event's dead letters may cause.
     replays: u32,
 }
 
 /// Why a row cannot be converted to a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fault {
+pub(super) enum Defect {
     /// A required column is missing. Fixing the configuration makes the row valid.
     Column,
     /// The row routes to no topic.
     Route,
 }
 
-impl Facts {
+impl Oracle {
     pub(super) fn commit(&mut self, event: Event) -> usize {
         let number = self.events.len();
         if let Some(key) = event.ordered_by() {
@@ -98,7 +98,7 @@ impl Facts {
     }
 
     /// Makes a record visible to consumers, and checks its content, its order and whether it may be a duplicate.
-    pub(super) fn deliver(&mut self, lane: usize, record: &Record) {
+    pub(super) fn deliver(&mut self, partition: usize, record: &Record) {
         let number = self.event_of(record);
         self.delivered += 1;
         let event = &mut self.events[number];
@@ -108,60 +108,60 @@ impl Facts {
             None => {
                 event.check_first(number, record);
                 event.first = Some(record.clone());
-                if !event.is_set_aside && !event.is_delayed {
-                    let newest = self.newest[lane].replace(number);
-                    assert!(newest < Some(number), "event {number} arrived after {newest:?} on partition {lane}");
+                if !event.is_dead_lettered && !event.is_delayed {
+                    let newest = self.newest[partition].replace(number);
+                    assert!(newest < Some(number), "event {number} arrived after {newest:?} on partition {partition}");
                 }
-                if self.is_parking && !event.is_given_up && !event.is_being_given_up {
-                    self.check_all_before_it_of_its_key_came(number);
+                if self.is_parking && !event.is_dropped && !event.is_being_dropped {
+                    self.check_key_order(number);
                 }
             }
             Some(first) => {
-                let may_repeat = event.may_repeat || event.replays > 0;
-                assert!(may_repeat, "event {number} was duplicated without a crash or a lost acknowledgement");
+                let may_duplicate = event.may_duplicate || event.replays > 0;
+                assert!(may_duplicate, "event {number} was duplicated without a crash or a lost acknowledgement");
                 let same_timeline = Record {
                     identity: Identity { timeline: first.identity.timeline, ..record.identity },
                     ..record.clone()
                 };
                 assert_eq!(*first, same_timeline, "the duplicate of event {number} differs from the original");
-                match event.may_repeat {
-                    true => event.may_repeat = false,
+                match event.may_duplicate {
+                    true => event.may_duplicate = false,
                     false => event.replays -= 1,
                 }
-                self.repeats += 1;
+                self.duplicates += 1;
             }
         }
     }
 
     /// Checks that an event overtakes no earlier event of its key, including dead-lettered ones.
-    fn check_all_before_it_of_its_key_came(&self, number: usize) {
+    fn check_key_order(&self, number: usize) {
         let of_key = self.events[number].ordered_by().and_then(|key| self.of_key.get(&key));
         let is_missing = |other: &&usize| {
             let event = &self.events[**other];
-            event.first.is_none() && !event.is_given_up && !event.is_being_given_up && !event.is_lost
+            event.first.is_none() && !event.is_dropped && !event.is_being_dropped && !event.is_lost
         };
         let overtaken = of_key.into_iter().flatten().take_while(|other| **other < number).find(is_missing);
         assert_eq!(overtaken, None, "event {number} overtook an earlier event of its key");
     }
 
     /// Delivers a record that the relay has already withdrawn.
-    pub(super) fn deliver_late(&mut self, lane: usize, record: &Record) {
+    pub(super) fn deliver_late(&mut self, partition: usize, record: &Record) {
         let event = self.event_of(record);
-        let may_repeat = self.events[event].may_repeat;
-        self.allow_repeat(event);
+        let may_duplicate = self.events[event].may_duplicate;
+        self.allow_duplicate(event);
         let is_first = !self.is_delivered(event);
         let last = self.events[event].last;
-        self.deliver(lane, record);
+        self.deliver(partition, record);
         // A late duplicate is outside the relay's control, so it does not count for the order of deliveries.
         if !is_first {
             self.events[event].last = last;
         }
-        self.events[event].may_repeat = may_repeat || is_first;
+        self.events[event].may_duplicate = may_duplicate || is_first;
     }
 
     /// Returns whether an event was delivered or dead-lettered.
-    pub(super) fn is_accounted_for(&self, event: usize) -> bool {
-        self.is_delivered(event) || self.events[event].is_set_aside
+    pub(super) fn is_settled(&self, event: usize) -> bool {
+        self.is_delivered(event) || self.events[event].is_dead_lettered
     }
 
     pub(super) fn is_delivered(&self, event: usize) -> bool {
@@ -169,8 +169,8 @@ impl Facts {
     }
 
     /// Allows one duplicate of an event whose acknowledgement may never reach the relay.
-    pub(super) fn allow_repeat(&mut self, event: usize) {
-        self.events[event].may_repeat = true;
+    pub(super) fn allow_duplicate(&mut self, event: usize) {
+        self.events[event].may_duplicate = true;
     }
 
     /// Notes that a session ended before the row's dead letter was acknowledged.
@@ -187,35 +187,35 @@ impl Facts {
     }
 
     /// Allows one duplicate of every event at or after this position.
-    pub(super) fn allow_repeats_from(&mut self, commit_lsn: Lsn, ordinal: u64) {
+    pub(super) fn allow_duplicates_from(&mut self, commit_lsn: Lsn, ordinal: u64) {
         for event in &mut self.events {
             let is_before = (event.identity.commit_lsn, event.identity.ordinal) < (commit_lsn, ordinal);
             if !is_before && !event.is_lost {
-                event.may_repeat = true;
+                event.may_duplicate = true;
             }
         }
     }
 
     /// Forbids duplicates of these events, because the process keeps running and knows that they are settled.
-    pub(super) fn forbid_repeats_of(&mut self, settled: &[Identity]) {
+    pub(super) fn forbid_duplicates_of(&mut self, settled: &[Identity]) {
         let settled: BTreeSet<_> = settled.iter().map(|identity| (identity.commit_lsn, identity.ordinal)).collect();
         for event in &mut self.events {
-            event.may_repeat &= event.is_lost || !settled.contains(&event.place());
+            event.may_duplicate &= event.is_lost || !settled.contains(&event.place());
         }
     }
 
     /// Notes that the relay reads the WAL again from `position`. Each later event may be duplicated once for the
     /// rewind, and once for each of its open dead letters. An event can have several, because a row has a different
     /// identity on each timeline.
-    pub(super) fn come_again_from(&mut self, position: Lsn, letters_of: impl Fn(usize) -> u32) {
-        self.allow_repeats_from(position, 0);
-        let come_again = self.events.iter_mut().enumerate().filter(|(_, event)| event.identity.commit_lsn >= position);
-        for (number, event) in come_again {
-            event.has_come_again = true;
+    pub(super) fn rewind_to(&mut self, position: Lsn, open_dead_letters_of: impl Fn(usize) -> u32) {
+        self.allow_duplicates_from(position, 0);
+        let reread = self.events.iter_mut().enumerate().filter(|(_, event)| event.identity.commit_lsn >= position);
+        for (number, event) in reread {
+            event.is_reread = true;
             // The replay of a lost event gets no allowance. For an undelivered event, the first delivery is not a
             // duplicate.
-            let letters = if event.is_lost { 0 } else { letters_of(number) };
-            event.replays = letters.saturating_sub(u32::from(event.first.is_none()));
+            let open_count = if event.is_lost { 0 } else { open_dead_letters_of(number) };
+            event.replays = open_count.saturating_sub(u32::from(event.first.is_none()));
         }
     }
 
@@ -228,10 +228,10 @@ impl Facts {
 
     pub(super) fn check_nothing_is_missing(&self) {
         for (number, event) in self.events.iter().enumerate() {
-            let is_known = event.first.is_some() || event.is_given_up;
+            let is_known = event.first.is_some() || event.is_dropped;
             assert!(event.is_lost || is_known, "event {number} ({}) was lost", event.identity.commit_lsn);
         }
-        self.check_what_is_read_last();
+        self.check_last_record_per_key();
     }
 
     /// Checks that a consumer that keeps the last record of each key ends up with the newest event. If an event is
@@ -239,15 +239,15 @@ impl Facts {
     ///
     /// Dead-lettered events are exempt. A session may replay one before it has read the WAL up to that row again, so
     /// earlier rows can arrive after it.
-    fn check_what_is_read_last(&self) {
-        let is_of_the_log = |number: &&usize| {
+    fn check_last_record_per_key(&self) {
+        let is_from_wal = |number: &&usize| {
             let event = &self.events[**number];
-            event.first.is_some() && !event.is_set_aside && !event.is_lost
+            event.first.is_some() && !event.is_dead_lettered && !event.is_lost
         };
         for of_key in self.of_key.values().filter(|_| self.is_parking) {
-            let read: Vec<usize> = of_key.iter().filter(is_of_the_log).copied().collect();
-            let behind = read.windows(2).find(|pair| self.events[pair[0]].last > self.events[pair[1]].last);
-            assert_eq!(behind, None, "an event was last delivered after a later event of its key");
+            let read: Vec<usize> = of_key.iter().filter(is_from_wal).copied().collect();
+            let reordered = read.windows(2).find(|pair| self.events[pair[0]].last > self.events[pair[1]].last);
+            assert_eq!(reordered, None, "an event was last delivered after a later event of its key");
         }
     }
 }
@@ -266,25 +266,25 @@ impl Event {
             key,
             payload,
             table,
-            fault: None,
+            defect: None,
             is_bad: false,
             was_bad: false,
-            is_set_aside: false,
+            is_dead_lettered: false,
             is_delayed: false,
-            is_given_up: false,
-            is_being_given_up: false,
+            is_dropped: false,
+            is_being_dropped: false,
             is_lost: false,
-            has_come_again: false,
+            is_reread: false,
             first: None,
             last: 0,
-            may_repeat: false,
+            may_duplicate: false,
             replays: 0,
         }
     }
 
     /// Returns the scope in which the event stays in order. Rows without a key or a route have none here.
     fn ordered_by(&self) -> Option<Key> {
-        let key = self.key.filter(|_| self.fault != Some(Fault::Route))?;
+        let key = self.key.filter(|_| self.defect != Some(Defect::Route))?;
         Some((self.table, self.topic, key))
     }
 
@@ -294,14 +294,14 @@ impl Event {
 
     /// Returns the value of the routing column.
     pub(super) fn route(&self) -> Option<&'static str> {
-        (self.fault != Some(Fault::Route)).then_some(TOPICS[self.topic])
+        (self.defect != Some(Defect::Route)).then_some(TOPICS[self.topic])
     }
 
     /// Checks the first record of an event. The record has the timeline of the session's server, which may be later
     /// than the timeline of the commit.
     fn check_first(&self, number: usize, record: &Record) {
         let Identity { timeline: Timeline(timeline), commit_lsn, ordinal } = record.identity;
-        assert!(!self.is_lost || self.is_set_aside, "event {number} was delivered after a failover lost it");
+        assert!(!self.is_lost || self.is_dead_lettered, "event {number} was delivered after a failover lost it");
         assert!(timeline >= self.identity.timeline.0, "event {number} has an older timeline than its commit");
         assert_eq!(
             (commit_lsn, ordinal),
