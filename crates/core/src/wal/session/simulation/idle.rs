@@ -1,8 +1,8 @@
-//! A relay beside an outbox that is quiet for days, while others write: nothing that is counted from the last event, the last checkpoint or the
-//! last frame may come to an end by itself.
+//! Simulates an outbox that is idle for days while other clients write WAL. The slot must keep advancing, and no timer
+//! that runs from the last event, checkpoint or frame may end the session.
 //!
-//! Nothing goes wrong here but the server's clock, which is set now and then. Time goes from deadline to deadline, and the server says something
-//! where a real one does: when it was asked, and at half of `wal_sender_timeout`.
+//! The only faults are occasional changes of the server's clock. Time advances from one deadline to the next. The
+//! server sends keepalives when a real one does: on request, and after half of `wal_sender_timeout`.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -10,47 +10,48 @@ use std::time::Duration;
 use super::DAY;
 use super::broker::Faults;
 use super::random::Random;
-use super::server::{Bad, Server};
-use super::weather::Weather;
+use super::scenario::Rates;
+use super::server::{BadRates, Server};
 use super::world::World;
 use crate::time::Moment;
 use crate::wal::session::Settings;
 
 pub(super) const SEEDS: u64 = 3;
 const DAYS: u32 = 4;
-/// Half of the server's `wal_sender_timeout`: so long it says nothing by itself.
+/// The interval between unrequested keepalives, which is half of the server's `wal_sender_timeout`.
 const KEEPALIVE: Duration = Duration::from_secs(30);
-/// What others have written is confirmed after so long: several times the longest wait for a checkpoint (`idle_age`), for a keepalive may tell of half
-/// of it, and the rest is worth a checkpoint only after another wait.
-const BEHIND: Duration = Duration::from_secs(12 * 300);
+/// The time within which other clients' WAL must be confirmed. It is several times the longest wait for a checkpoint
+/// (`idle_age`), because a keepalive may report only half of the new WAL, and the rest is checkpointed after another
+/// wait.
+const MAX_CONFIRM_DELAY: Duration = Duration::from_secs(12 * 300);
 
-/// What others write, and when the server speaks by itself.
+/// Schedules other clients' writes and the server's unrequested keepalives.
 #[derive(Debug)]
-pub(super) struct Neighbours {
+pub(super) struct Background {
     ends_at: Moment,
     keepalive_at: Moment,
     write_at: Moment,
-    /// What they have written and nobody has confirmed, by its time.
+    /// The time and end position of each write that is not confirmed yet.
     written: VecDeque<(Moment, u64)>,
     writes: u64,
 }
 
-impl Neighbours {
+impl Background {
     pub(super) fn new(now: Moment) -> Self {
         Self { ends_at: now.after(DAY * DAYS), keepalive_at: now, write_at: now, written: VecDeque::new(), writes: 0 }
     }
 
-    /// Whether the days are over.
-    pub(super) fn are_done(&self, now: Moment) -> bool {
+    /// Returns whether the idle period is over.
+    pub(super) fn is_done(&self, now: Moment) -> bool {
         now >= self.ends_at
     }
 
-    /// When something happens next, if the relay does nothing before.
+    /// Returns the time of the next keepalive or write.
     pub(super) fn next_at(&self) -> Moment {
         self.keepalive_at.min(self.write_at)
     }
 
-    /// Whether the server says by itself that it lives.
+    /// Returns whether a keepalive is due, and if so schedules the next one.
     pub(super) fn is_keepalive_due(&mut self, now: Moment) -> bool {
         let is_due = now >= self.keepalive_at;
         if is_due {
@@ -59,14 +60,14 @@ impl Neighbours {
         is_due
     }
 
-    /// Others write, much or little, into tables that are no outboxes or are not decoded at all. Whether they did.
+    /// Writes a random amount of WAL that is not decoded, if a write is due. Returns whether it wrote.
     pub(super) fn write(&mut self, now: Moment, server: &mut Server, random: &mut Random) -> bool {
         if now < self.write_at {
             return false;
         }
         self.write_at = now.after(Duration::from_secs(random.pick(&[1, 60, 600, 7_200])));
         let bytes = random.pick(&[8, 8_192, 4 << 20]);
-        server.write_others(bytes);
+        server.write_unrelated(bytes);
         self.written.push_back((now, server.insert));
         self.writes += 1;
         if random.one_in(40) {
@@ -75,36 +76,36 @@ impl Neighbours {
         true
     }
 
-    /// The slot goes on: what was written a while ago is confirmed.
+    /// Checks that every write is confirmed within [`MAX_CONFIRM_DELAY`].
     pub(super) fn check(&mut self, now: Moment, server: &Server) {
         while self.written.pop_front_if(|(_, end)| *end <= server.confirmed).is_some() {}
-        let late = self.written.front().filter(|(since, _)| now.since(*since) > BEHIND);
-        assert_eq!(late, None, "the slot stays at {:X} while others write", server.confirmed);
+        let late = self.written.front().filter(|(since, _)| now.since(*since) > MAX_CONFIRM_DELAY);
+        assert_eq!(late, None, "the slot is stuck at {:X} while other clients write", server.confirmed);
     }
 
-    /// How many checkpoints there may be at most, where one is worth a wait of so long; and that they were worth one.
+    /// Checks that the session wrote checkpoints regularly, but at most one per idle interval and one per write.
     pub(super) fn check_checkpoints(&self, checkpoints: u64, settings: &Settings) {
-        let most = (DAY * DAYS).as_secs() / settings.feedback.idle_interval.as_secs() + 1;
-        assert!(self.writes > 50 && checkpoints > 50, "{checkpoints} checkpoints of {} writes", self.writes);
-        assert!(checkpoints <= most.min(self.writes + 1), "{checkpoints} checkpoints of {} writes", self.writes);
+        let limit = (DAY * DAYS).as_secs() / settings.feedback.idle_interval.as_secs() + 1;
+        assert!(self.writes > 50 && checkpoints > 50, "{checkpoints} checkpoints for {} writes", self.writes);
+        assert!(checkpoints <= limit.min(self.writes + 1), "{checkpoints} checkpoints for {} writes", self.writes);
     }
 }
 
-/// Nothing that they write is bad.
-pub(super) const GOOD: Bad = Bad { record_in: 0, row_in: 0, is_hopeless_too: false };
+/// Rates that produce no bad rows.
+pub(super) const GOOD: BadRates = BadRates { record_in: 0, row_in: 0, has_unroutable: false };
 
 impl World {
     fn idle(&mut self) {
-        let mut neighbours = Neighbours::new(self.now);
+        let mut background = Background::new(self.now);
         let mut checkpoints = 0;
-        while !neighbours.are_done(self.now) {
-            if neighbours.write(self.now, &mut self.server, &mut self.random) && self.random.one_in(3) {
-                self.server.commit_others(&mut self.random, &mut self.facts);
+        while !background.is_done(self.now) {
+            if background.write(self.now, &mut self.server, &mut self.random) && self.random.one_in(3) {
+                self.server.commit_unrelated(&mut self.random, &mut self.oracle);
             }
-            self.weather.chatty = u64::from(neighbours.is_keepalive_due(self.now));
+            self.rates.keepalive_rate = u64::from(background.is_keepalive_due(self.now));
             self.receive(1);
-            self.weather.chatty = 0;
-            // Others write to the outboxes too, what is no event: their shapes are asked about.
+            self.rates.keepalive_rate = 0;
+            // Updates, deletes and truncates of an outbox are not events, but they still cause describe requests.
             for _ in 0..4 {
                 self.receive(100);
                 self.perform();
@@ -113,39 +114,39 @@ impl World {
             checkpoints += u64::from(self.store.saving.is_some());
             self.finish_saving();
             self.perform();
-            neighbours.check(self.now, &self.server);
-            self.now = self.session.deadline(self.now).min(neighbours.next_at());
+            background.check(self.now, &self.server);
+            self.now = self.session.deadline(self.now).min(background.next_at());
         }
-        neighbours.check_checkpoints(checkpoints, &self.settings);
+        background.check_checkpoints(checkpoints, &self.settings);
     }
 
     fn deliver_some(&mut self) {
         for _ in 0..10 {
-            self.server.commit(&mut self.random, &mut self.facts, GOOD);
+            self.server.commit(&mut self.random, &mut self.oracle, GOOD);
         }
         self.until("everything is delivered and confirmed", |world| {
             let end = world.server.log.last().map_or(0, |transaction| transaction.commit_end);
             world.session.pending().records == 0 && world.server.confirmed >= end
         });
-        self.facts.check_nothing_is_missing();
+        self.oracle.check_nothing_is_missing();
     }
 }
 
 #[test]
-fn a_relay_that_is_idle_for_days_has_its_slot_go_on_repeats_nothing_and_ends_no_session() {
+fn idle_relay_advances_slot_without_duplicates_or_reconnects() {
     for seed in 0..SEEDS {
-        let weather = Weather { chatty: 4, describe: 1, ..Weather::default() };
-        let mut world = World::of(Random::new(seed), Settings::default(), weather, None);
+        let rates = Rates { keepalive_rate: 4, describe: 1, ..Rates::default() };
+        let mut world = World::of(Random::new(seed), Settings::default(), rates, None);
         world.broker.faults = Faults::default();
         world.perform();
         world.deliver_some();
         world.idle();
-        world.weather.chatty = 4;
+        world.rates.keepalive_rate = 4;
         world.deliver_some();
-        assert!(world.facts.events.len() > 20, "{}", world.facts.events.len());
-        assert_eq!((world.facts.repeats, world.tally.sessions, world.tally.resets), (0, 0, 0), "seed {seed}");
+        assert!(world.oracle.events.len() > 20, "{}", world.oracle.events.len());
+        assert_eq!((world.oracle.duplicates, world.coverage.sessions, world.coverage.resets), (0, 0, 0), "seed {seed}");
         world.stop();
-        world.until("the session ends", |world| world.tally.sessions > 0);
-        assert_eq!(world.server.confirmed, world.store.position.get(), "the last confirmation");
+        world.until("the session ends", |world| world.coverage.sessions > 0);
+        assert_eq!(world.server.confirmed, world.store.position.get(), "the last checkpoint was not confirmed");
     }
 }

@@ -1,11 +1,11 @@
-//! The simulated PostgreSQL: a log of random transactions, a slot, and a walsender that follows the log.
+//! The simulated PostgreSQL server: a WAL of random transactions, a replication slot and a walsender.
 
 use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
 
-use super::facts::{Event, Facts, Fault};
+use super::oracle::{Defect, Event, Oracle};
 use super::random::Random;
 use crate::position::{Identity, Timeline};
 use crate::protocol::frame::{Frame, Keepalive, StatusUpdate, XLogData};
@@ -30,34 +30,35 @@ const KEYS: [&str; 5] = ["1", "2", "3", "4", "5"];
 const UUID: u32 = 2950;
 const TEXT: u32 = 25;
 const BYTEA: u32 = 17;
-/// A domain over `bytea`, as only its description tells.
+/// A domain over `bytea`. Only the table's description reveals its base type.
 const BYTES: u32 = 20_001;
-/// Shapes of a table: as it is in the documentation, with another column in front, with a payload in [`BYTES`].
+/// The column layouts to pick from. Shape 0 is the documented outbox table, shape 1 has an extra first column, and
+/// shape 2 has a payload of type [`BYTES`].
 const SHAPES: [u8; 8] = [0, 0, 0, 0, 1, 1, 2, 2];
 /// A shape without the column `type`.
 const NARROW: u8 = 3;
 
-/// See the module's documentation.
+/// A server with one replication slot.
 #[derive(Debug)]
 pub(super) struct Server {
     pub(super) log: Vec<Transaction>,
-    /// Where the next record of the log goes.
+    /// The WAL insert position.
     pub(super) insert: u64,
     pub(super) timeline: u32,
     /// The slot's `confirmed_flush_lsn`.
     pub(super) confirmed: u64,
-    /// The same, as a crash of the server would leave it.
+    /// The value of `confirmed` that survives a server crash.
     confirmed_on_disk: u64,
-    /// Up to here the events of whole transactions were seen delivered.
+    /// The number of transactions whose events have been checked to be settled.
     checked: usize,
-    /// The first transaction after a failover takes the place of this one.
+    /// The commit LSN of a transaction lost in a failover, which the next transaction reuses.
     replaces: Option<u64>,
-    /// How far its clock is ahead of what it was at first, in microseconds. Somebody sets it, and nobody says so.
+    /// The offset of the server's clock in microseconds. It changes without notice to the relay.
     clock: i64,
     spread: Spread,
 }
 
-/// Over how many tables, topics and keys the rows are spread. Where they are few, rows of a key meet.
+/// The number of tables, topics and keys that rows are spread over. With fewer, rows share a key more often.
 #[derive(Debug, Clone, Copy)]
 struct Spread {
     tables: usize,
@@ -87,34 +88,34 @@ enum Change {
     Unknown,
 }
 
-/// How often rows are bad: once in so many; never for 0.
+/// The rates of bad rows. A value of `n` means one row in `n`, and 0 means never.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Bad {
-    /// The broker takes their records by no means.
+pub(super) struct BadRates {
+    /// Rows whose records the broker rejects.
     pub(super) record_in: u64,
-    /// No record can be made of them.
+    /// Rows that cannot be converted to a record.
     pub(super) row_in: u64,
-    /// Some of them are beyond help.
-    pub(super) is_hopeless_too: bool,
+    /// Whether to include unroutable rows, which cannot be fixed.
+    pub(super) has_unroutable: bool,
 }
 
-impl Bad {
-    pub(super) const NONE: Self = Self { record_in: 0, row_in: 0, is_hopeless_too: false };
+impl BadRates {
+    pub(super) const NONE: Self = Self { record_in: 0, row_in: 0, has_unroutable: false };
 }
 
 /// The walsender of one connection.
 #[derive(Debug)]
 pub(super) struct Stream {
     transaction: usize,
-    /// How much of the transaction was sent, its BEGIN and COMMIT counted; 0 outside of any.
+    /// The number of messages sent of the current transaction, including its BEGIN, or 0 between transactions.
     sent: usize,
-    /// The shape of each table as this connection was told it.
-    told: [Option<u8>; TABLES.len()],
-    /// How far the server has read, as long as no transaction is open.
+    /// The shape of each table in its last `Relation` message on this connection.
+    shapes: [Option<u8>; TABLES.len()],
+    /// The position up to which the walsender has read the WAL. Valid only between transactions.
     read: u64,
-    answers: VecDeque<()>,
-    /// Nothing arrives any more, and nobody says so.
-    pub(super) is_mute: bool,
+    replies: VecDeque<()>,
+    /// Whether the connection has stopped delivering frames without closing.
+    pub(super) is_silent: bool,
 }
 
 impl Server {
@@ -134,19 +135,19 @@ impl Server {
     }
 
     /// Commits a transaction.
-    pub(super) fn commit(&mut self, random: &mut Random, facts: &mut Facts, bad: Bad) {
-        let only_others = random.one_in(4);
-        self.commit_to(random, facts, bad, only_others);
+    pub(super) fn commit(&mut self, random: &mut Random, oracle: &mut Oracle, bad: BadRates) {
+        let is_unrelated = random.one_in(4);
+        self.commit_to(random, oracle, bad, is_unrelated);
     }
 
     /// Commits a transaction that writes to no outbox.
-    pub(super) fn commit_others(&mut self, random: &mut Random, facts: &mut Facts) {
-        self.commit_to(random, facts, Bad { record_in: 0, row_in: 0, is_hopeless_too: false }, true);
+    pub(super) fn commit_unrelated(&mut self, random: &mut Random, oracle: &mut Oracle) {
+        self.commit_to(random, oracle, BadRates { record_in: 0, row_in: 0, has_unroutable: false }, true);
     }
 
-    fn commit_to(&mut self, random: &mut Random, facts: &mut Facts, bad: Bad, only_others: bool) {
+    fn commit_to(&mut self, random: &mut Random, oracle: &mut Oracle, bad: BadRates, is_unrelated: bool) {
         let length: u64 = random.pick(&[0, 0, 1, 1, 1, 2, 3, 5, 8, 30]);
-        // A commit record may follow the one before at once: then a COMMIT and the next BEGIN share an LSN.
+        // A commit record may directly follow the previous one. A COMMIT and the next BEGIN then share an LSN.
         let gap = random.pick(&[0, 0, 8, 64, 4096]) + 8 * length * u64::from(random.one_in(2));
         let replaced = self.replaces.take().filter(|first| *first >= self.insert);
         let commit_lsn = replaced.unwrap_or(self.insert + gap);
@@ -157,11 +158,11 @@ impl Server {
         let mut ordinal = 0;
         let changes = (0..length)
             .map(|_| match random.below(16) {
-                0..10 if !only_others => {
+                0..10 if !is_unrelated => {
                     ordinal += 1;
-                    let event = self.spread.event(random, facts.events.len(), identity(ordinal - 1), bad);
-                    let shape = if event.fault == Some(Fault::Column) { NARROW } else { shape };
-                    Change::Event { event: facts.commit(event), shape }
+                    let event = self.spread.event(random, oracle.events.len(), identity(ordinal - 1), bad);
+                    let shape = if event.defect == Some(Defect::Column) { NARROW } else { shape };
+                    Change::Event { event: oracle.commit(event), shape }
                 }
                 0..11 => {
                     ordinal += 1;
@@ -179,102 +180,99 @@ impl Server {
         self.insert = commit_end;
     }
 
-    /// Somebody sets the server's clock, forwards or back. Whether back.
+    /// Sets the server's clock forward or back. Returns whether it was set back.
     pub(super) fn set_clock(&mut self, random: &mut Random) -> bool {
         let (span, is_back) = (i64::try_from(random.jump().as_micros()).unwrap(), random.one_in(2));
         self.clock += if is_back { -span } else { span };
         is_back
     }
 
-    /// What the server's clock says when its log is here.
+    /// Returns the server's time at a WAL position.
     fn time_at(&self, wal: u64) -> Timestamp {
         Timestamp::from_postgres_micros(i64::try_from(wal).unwrap() * 10 + self.clock)
     }
 
-    /// Writes log that nobody decodes.
-    pub(super) fn write_others(&mut self, bytes: u64) {
+    /// Writes WAL that is not decoded.
+    pub(super) fn write_unrelated(&mut self, bytes: u64) {
         self.insert += bytes;
     }
 
-    /// Starts to stream to a relay that asks for `start`.
+    /// Starts streaming to a relay that requests `start`.
     pub(super) fn stream(&self, start: Lsn, random: &mut Random) -> Stream {
         let start = start.get().max(self.confirmed);
         Stream {
             transaction: self.log.partition_point(|transaction| transaction.commit_lsn < start),
             sent: 0,
-            told: [None; TABLES.len()],
-            // It reads from the slot's restart position on, and says so.
+            shapes: [None; TABLES.len()],
+            // The walsender reads from the slot's restart position, so its first keepalives may be before `start`.
             read: start - random.pick(&[0, 0, 8, 100_000]),
-            answers: VecDeque::new(),
-            is_mute: false,
+            replies: VecDeque::new(),
+            is_silent: false,
         }
     }
 
-    /// What arrives next on a connection, if anything does.
+    /// Returns the next frame of a connection, if there is one.
     pub(super) fn next_frame(
         &self,
         stream: &mut Stream,
-        facts: &Facts,
+        oracle: &Oracle,
         random: &mut Random,
-        chatty_in: u64,
+        keepalive_rate: u64,
     ) -> Option<Frame> {
-        if stream.is_mute {
+        if stream.is_silent {
             return None;
         }
         let has_more = stream.transaction < self.log.len();
-        let is_answer = !stream.answers.is_empty() && (!has_more || random.one_in(2));
-        if is_answer || random.one_in(chatty_in) {
-            if is_answer {
-                stream.answers.pop_front();
+        let is_reply = !stream.replies.is_empty() && (!has_more || random.one_in(2));
+        if is_reply || random.one_in(keepalive_rate) {
+            if is_reply {
+                stream.replies.pop_front();
             }
-            return Some(self.keepalive(stream, !is_answer && random.one_in(3), random));
+            return Some(self.keepalive(stream, !is_reply && random.one_in(3), random));
         }
-        has_more.then(|| self.next_message(stream, facts, random))
+        has_more.then(|| self.next_message(stream, oracle, random))
     }
 
-    /// The relay confirms a position.
+    /// Checks and applies a status update from the relay.
     pub(super) fn confirm(
         &mut self,
         status: StatusUpdate,
         stream: Option<&mut Stream>,
-        facts: &Facts,
+        oracle: &Oracle,
         random: &mut Random,
     ) {
         let confirmed = status.confirmed.get();
-        assert!(confirmed >= self.confirmed, "the server was told less than before");
-        assert!(confirmed <= self.insert, "a position was confirmed that the log has not reached");
-        self.check_durable(Lsn::new(confirmed), facts);
+        assert!(confirmed >= self.confirmed, "the confirmed position went backwards");
+        assert!(confirmed <= self.insert, "the confirmed position is past the end of the WAL");
+        self.check_durable(Lsn::new(confirmed), oracle);
         let Some(stream) = stream else { return };
         self.confirmed = confirmed;
         if random.one_in(3) {
             self.confirmed_on_disk = confirmed;
         }
         if status.reply_requested {
-            stream.answers.push_back(());
+            stream.replies.push_back(());
         }
     }
 
-    /// Every event of a transaction that the server would not send again from this position is with the consumers.
-    pub(super) fn check_durable(&mut self, position: Lsn, facts: &Facts) {
+    /// Checks that all events before this position are settled, because the server would not send them again.
+    pub(super) fn check_durable(&mut self, position: Lsn, oracle: &Oracle) {
         while let Some(transaction) = self.log.get(self.checked).filter(|next| next.commit_lsn < position.get()) {
             for change in &transaction.changes {
                 if let Change::Event { event, .. } = change {
-                    assert!(
-                        facts.is_accounted_for(*event),
-                        "position {position} leaves event {event} behind, which nobody has"
-                    );
+                    assert!(oracle.is_settled(*event), "position {position} skips unsettled event {event}");
                 }
             }
             self.checked += 1;
         }
     }
 
-    /// Recovery: the log is whole, the slot may have forgotten what it was told last.
+    /// Simulates crash recovery. The WAL survives, but the slot may lose its latest confirmations.
     pub(super) fn crash(&mut self) {
         self.confirmed = self.confirmed_on_disk;
     }
 
-    /// The slot is one that has stayed behind, by a few transactions.
+    /// Moves the slot back by a few transactions.
     pub(super) fn fall_behind(&mut self, random: &mut Random) {
         let ends = self.log.iter().map(|transaction| transaction.commit_end);
         let confirmed = ends.rev().skip_while(|end| *end > self.confirmed).nth(random.index(5));
@@ -282,22 +280,23 @@ impl Server {
         self.confirmed_on_disk = self.confirmed;
     }
 
-    /// A standby takes over. It may lack the newest transactions, but none from before `safe`, where the relay is.
-    pub(super) fn promote(&mut self, safe: Lsn, facts: &mut Facts, random: &mut Random) {
+    /// Fails over to a standby. It may lack the newest transactions, but has all up to `safe`, the relay's position.
+    pub(super) fn promote(&mut self, safe: Lsn, oracle: &mut Oracle, random: &mut Random) {
         self.timeline += 1;
         self.confirmed_on_disk = self.confirmed;
         let reached = self.log.partition_point(|transaction| transaction.commit_end <= safe.get());
         let kept = if random.one_in(2) { reached } else { reached + random.index(self.log.len() - reached + 1) };
         if let Some(first_lost) = self.log.get(kept).map(|transaction| transaction.commit_lsn) {
-            facts.lose_from(Lsn::new(first_lost));
+            oracle.lose_from(Lsn::new(first_lost));
             self.log.truncate(kept);
             self.insert = self.log.last().map_or(0, |transaction| transaction.commit_end).max(safe.get());
-            // On the new timeline another transaction can commit at the very same LSN.
+            // On the new timeline, a different transaction can commit at the same LSN.
             self.replaces = random.one_in(2).then_some(first_lost);
         }
     }
 
-    /// A sign of life. Outside of a transaction everything before its WAL end was sent; within one that is said by nobody.
+    /// Returns a keepalive. Between transactions, everything before its WAL end has been sent. Inside a transaction,
+    /// there is no such guarantee.
     fn keepalive(&self, stream: &mut Stream, reply_requested: bool, random: &mut Random) -> Frame {
         let next = self.log.get(stream.transaction).map_or(self.insert, |transaction| transaction.commit_lsn);
         let wal_end = if stream.sent > 0 {
@@ -311,7 +310,7 @@ impl Server {
         Frame::Keepalive(Keepalive { wal_end: Lsn::new(wal_end), server_time, reply_requested })
     }
 
-    fn next_message(&self, stream: &mut Stream, facts: &Facts, random: &mut Random) -> Frame {
+    fn next_message(&self, stream: &mut Stream, oracle: &Oracle, random: &mut Random) -> Frame {
         let transaction = &self.log[stream.transaction];
         let at = stream.sent;
         if at == 0 {
@@ -333,36 +332,36 @@ impl Server {
                 }),
             );
         };
-        if let Some((table, shape)) = change.table(facts)
-            && (stream.told[table] != Some(shape) || random.one_in(12))
+        if let Some((table, shape)) = change.table(oracle)
+            && (stream.shapes[table] != Some(shape) || random.one_in(12))
         {
-            // After an invalidation the server tells a shape again that it has told before.
-            stream.told[table] = Some(shape);
+            // After a cache invalidation, the server repeats a `Relation` message even if the table is unchanged.
+            stream.shapes[table] = Some(shape);
             return frame(0, &relation(table, shape));
         }
         stream.sent += 1;
         // The rows of a COPY share an LSN.
-        change.frame(transaction.commit_lsn, facts)
+        change.frame(transaction.commit_lsn, oracle)
     }
 }
 
 impl Stream {
-    /// What the catalogue says of a table of this connection: in the shape that was told last, where one was.
+    /// Returns the catalog's description of a table, with the shape of its last `Relation` message, or shape 0.
     pub(super) fn description(&self, relation: u32) -> Description {
         let table = TABLES.iter().position(|table| table.0 == relation).expect("a table of the publication");
-        description(table, self.told[table].unwrap_or(0))
+        description(table, self.shapes[table].unwrap_or(0))
     }
 
-    /// Whether a frame could arrive only if somebody asked for it or wrote to the log.
+    /// Returns whether the stream has no more changes and no requested keepalives to send.
     pub(super) fn has_read_all(&self, server: &Server) -> bool {
-        self.transaction >= server.log.len() && self.answers.is_empty()
+        self.transaction >= server.log.len() && self.replies.is_empty()
     }
 }
 
 impl Change {
-    fn table(self, facts: &Facts) -> Option<(usize, u8)> {
+    fn table(self, oracle: &Oracle) -> Option<(usize, u8)> {
         match self {
-            Self::Event { event, shape } => Some((facts.events[event].table, shape)),
+            Self::Event { event, shape } => Some((oracle.events[event].table, shape)),
             Self::Insert { table, shape }
             | Self::Update { table, shape }
             | Self::Delete { table, shape }
@@ -371,17 +370,17 @@ impl Change {
         }
     }
 
-    fn frame(self, wal: u64, facts: &Facts) -> Frame {
+    fn frame(self, wal: u64, oracle: &Oracle) -> Frame {
         let message = match self {
             Self::Event { event, shape } => {
                 let id = format!("00000000-0000-4000-8000-{event:012x}");
-                let event = &facts.events[event];
+                let event = &oracle.events[event];
                 let payload = if shape == 2 { hexadecimal(&event.payload) } else { event.payload.clone() };
                 let mut new = row(shape, &id, TOPICS[event.topic], event.key.unwrap_or_default(), &payload);
                 let first = usize::from(shape == 1);
                 let nulls = [(event.route().is_none(), first + 1), (event.key.is_none(), first + 2)];
-                for (_, place) in nulls.iter().filter(|(is_null, _)| *is_null) {
-                    new.cells[*place] = Cell::Null;
+                for (_, index) in nulls.iter().filter(|(is_null, _)| *is_null) {
+                    new.cells[*index] = Cell::Null;
                 }
                 return frame(wal, &Message::Insert(Insert { relation: TABLES[event.table].0, new }));
             }
@@ -423,7 +422,7 @@ pub(in crate::wal::session) fn frame(wal: u64, message: &Message<'_>) -> Frame {
     Frame::XLogData(XLogData { wal_start: wal, wal_end: wal, server_time: Timestamp::default(), data: data.freeze() })
 }
 
-/// See [`SHAPES`]. They change as after ALTER TABLE in a copy of the table.
+/// Returns the `Relation` message of a table with one of the [`SHAPES`]. A change of shape simulates ALTER TABLE.
 pub(in crate::wal::session) fn relation(table: usize, shape: u8) -> Message<'static> {
     let (id, namespace, name) = TABLES[table];
     let column = |name, type_id| Column { flags: 0, name, type_id, type_modifier: -1 };
@@ -439,9 +438,9 @@ pub(in crate::wal::session) fn relation(table: usize, shape: u8) -> Message<'sta
     Message::Relation(Relation { id, namespace, name, replica_identity: b'd', columns })
 }
 
-/// What the catalogue says of a table of this shape.
+/// Returns the catalog's description of a table with this shape.
 pub(in crate::wal::session) fn description(table: usize, shape: u8) -> Description {
-    let Message::Relation(told) = relation(table, shape) else { unreachable!("it is one") };
+    let Message::Relation(message) = relation(table, shape) else { unreachable!("always a Relation message") };
     let column = |column: &Column<'_>| ColumnDescription {
         name: column.name.to_owned(),
         type_id: column.type_id,
@@ -452,10 +451,10 @@ pub(in crate::wal::session) fn description(table: usize, shape: u8) -> Descripti
     let kind = TypeKind::Domain { base: BYTEA, type_modifier: -1, not_null: false, default: None };
     let domain = TypeDescription { id: BYTES, schema: "public".to_owned(), name: "bytes".to_owned(), kind };
     let types = if shape == 2 { vec![domain] } else { Vec::new() };
-    Description { columns: told.columns.iter().map(column).collect(), types }
+    Description { columns: message.columns.iter().map(column).collect(), types }
 }
 
-/// As `byteaout` writes it.
+/// Encodes bytes as `byteaout` does.
 fn hexadecimal(bytes: &[u8]) -> Bytes {
     let digits =
         bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]).map(|digit| b"0123456789abcdef"[usize::from(digit)]);
@@ -487,7 +486,7 @@ pub(in crate::wal::session) fn foreign_row(shape: u8) -> Tuple<'static> {
 }
 
 impl Spread {
-    /// Two runs of three have a spread of their own, mostly a narrow one.
+    /// Picks a spread. One run in three uses all tables, topics and keys, and the others mostly use few.
     fn new(random: &mut Random) -> Self {
         if random.one_in(3) {
             return Self { tables: OUTBOXES, topics: TOPICS.len(), keys: KEYS.len() };
@@ -499,17 +498,17 @@ impl Spread {
         }
     }
 
-    fn event(self, random: &mut Random, number: usize, identity: Identity, bad: Bad) -> Event {
-        // Now and then one larger than the whole budget.
+    fn event(self, random: &mut Random, number: usize, identity: Identity, bad: BadRates) -> Event {
+        // Some events are larger than the session's whole byte limit.
         let padding = random.pick(&[0, 0, 0, 0, 10, 10, 200, 3000]);
         let payload = Bytes::from(format!("event {number} {}", "x".repeat(padding)));
         let (topic, table) = (random.index(self.topics), random.index(self.tables));
         let key = (!random.one_in(12)).then(|| KEYS[random.index(self.keys)]);
         let is_bad = random.one_in(bad.record_in);
-        let fault = random.one_in(bad.row_in).then(|| if random.one_in(3) { Fault::Route } else { Fault::Column });
-        let fault = fault.filter(|fault| bad.is_hopeless_too || *fault == Fault::Column);
+        let defect = random.one_in(bad.row_in).then(|| if random.one_in(3) { Defect::Route } else { Defect::Column });
+        let defect = defect.filter(|defect| bad.has_unroutable || *defect == Defect::Column);
         let mut event = Event::new(identity, topic, key, payload, table);
-        (event.is_bad, event.was_bad, event.fault) = (is_bad, is_bad, fault);
+        (event.is_bad, event.was_bad, event.defect) = (is_bad, is_bad, defect);
         event
     }
 }

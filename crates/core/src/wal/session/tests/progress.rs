@@ -1,9 +1,9 @@
-//! Watermark, checkpoint and confirmation.
+//! Tests the watermark, checkpoints and status updates.
 
 use super::*;
 
 #[test]
-fn the_first_status_update_goes_out_at_once_and_tells_the_start() {
+fn first_status_update_confirms_start_immediately() {
     let now = Moment::default();
     let mut session = Session::new(Settings::default(), outboxes(), start(), now);
     let first = session.poll(now);
@@ -11,160 +11,160 @@ fn the_first_status_update_goes_out_at_once_and_tells_the_start() {
 }
 
 #[test]
-fn a_keepalive_moves_the_watermark_only_while_nothing_is_owed() {
-    let mut desk = Desk::new();
-    desk.keepalive(0x2000, false);
-    assert_eq!(desk.watermark(), 0x2000);
-    desk.transaction(0x2000, 1).keepalive(0x3000, false);
-    assert_eq!(desk.watermark(), 0x2000);
-    desk.asked();
-    desk.deliver(0);
-    assert_eq!(desk.watermark(), 0x2030, "the keepalive came while the row was owed");
-    desk.keepalive(0x3000, false);
-    assert_eq!(desk.watermark(), 0x3000);
+fn keepalive_moves_watermark_only_if_nothing_is_pending() {
+    let mut driver = Driver::new();
+    driver.keepalive(0x2000, false);
+    assert_eq!(driver.watermark(), 0x2000);
+    driver.transaction(0x2000, 1).keepalive(0x3000, false);
+    assert_eq!(driver.watermark(), 0x2000);
+    driver.poll_all();
+    driver.deliver(0);
+    assert_eq!(driver.watermark(), 0x2030, "the keepalive arrived while the row was pending");
+    driver.keepalive(0x3000, false);
+    assert_eq!(driver.watermark(), 0x3000);
 }
 
 #[test]
-fn a_keepalive_within_a_transaction_moves_nothing() {
-    let mut desk = Desk::new();
-    desk.begin(0x2000).keepalive(0x2000, false);
-    assert_eq!((desk.watermark(), desk.session.received().get()), (START, START));
-    desk.rows(1).asked();
-    desk.deliver(0).keepalive(0x2030, false);
-    assert_eq!(desk.watermark(), START, "its first row is delivered, and more may come");
-    desk.rows(1).commit(0x2000, 0x2030);
-    assert_eq!(desk.watermark(), START);
+fn keepalive_inside_transaction_moves_nothing() {
+    let mut driver = Driver::new();
+    driver.begin(0x2000).keepalive(0x2000, false);
+    assert_eq!((driver.watermark(), driver.session.received().get()), (START, START));
+    driver.rows(1).poll_all();
+    driver.deliver(0).keepalive(0x2030, false);
+    assert_eq!(driver.watermark(), START, "the transaction may have more rows");
+    driver.rows(1).commit(0x2000, 0x2030);
+    assert_eq!(driver.watermark(), START);
 }
 
 #[test]
-fn a_keepalive_from_before_the_start_moves_nothing_back() {
-    let mut desk = Desk::new();
-    desk.keepalive(0x10, true);
-    assert_eq!(desk.asked(), [Asked::Confirm(START)]);
-    assert_eq!((desk.watermark(), desk.session.received().get()), (START, START));
+fn keepalive_before_start_moves_nothing_back() {
+    let mut driver = Driver::new();
+    driver.keepalive(0x10, true);
+    assert_eq!(driver.poll_all(), [Polled::Confirm(START)]);
+    assert_eq!((driver.watermark(), driver.session.received().get()), (START, START));
 }
 
 #[test]
-fn the_end_of_a_commit_is_checkpointed_and_confirmed_as_it_is() {
-    let mut desk = Desk::new();
-    assert_eq!(desk.transaction(0x2000, 1).asked(), publications([0]));
-    desk.deliver(0).wait(Duration::from_secs(1));
-    assert_eq!(desk.asked(), [Asked::Checkpoint(0x2030), Asked::Confirm(START)]);
-    desk.checkpoint_succeeds();
-    assert_eq!(desk.asked(), [Asked::Confirm(0x2030)]);
+fn checkpoints_and_confirms_exact_commit_end() {
+    let mut driver = Driver::new();
+    assert_eq!(driver.transaction(0x2000, 1).poll_all(), publications([0]));
+    driver.deliver(0).wait(Duration::from_secs(1));
+    assert_eq!(driver.poll_all(), [Polled::Checkpoint(0x2030), Polled::Confirm(START)]);
+    driver.checkpoint_succeeds();
+    assert_eq!(driver.poll_all(), [Polled::Confirm(0x2030)]);
 }
 
 #[test]
-fn nothing_is_confirmed_that_the_store_does_not_hold() {
-    let mut desk = Desk::new();
-    desk.transaction(0x2000, 1).asked();
-    desk.deliver(0).wait(Duration::from_secs(1)).asked();
+fn confirms_only_checkpointed_positions() {
+    let mut driver = Driver::new();
+    driver.transaction(0x2000, 1).poll_all();
+    driver.deliver(0).wait(Duration::from_secs(1)).poll_all();
     for _ in 0..30 {
-        desk.wait(Duration::from_secs(1)).keepalive(0x3000, true);
-        assert_eq!(desk.asked(), [Asked::Confirm(START)]);
+        driver.wait(Duration::from_secs(1)).keepalive(0x3000, true);
+        assert_eq!(driver.poll_all(), [Polled::Confirm(START)]);
     }
-    desk.session.checkpoint_failed(desk.now);
-    assert_eq!(desk.asked(), []);
-    desk.wait_for_deadline();
-    assert_eq!(desk.asked(), [Asked::Checkpoint(0x3000)], "it is tried again");
+    driver.session.checkpoint_failed(driver.now);
+    assert_eq!(driver.poll_all(), []);
+    driver.wait_for_deadline();
+    assert_eq!(driver.poll_all(), [Polled::Checkpoint(0x3000)], "the checkpoint is retried");
 }
 
 #[test]
-fn the_waits_between_failing_checkpoints_grow_and_the_server_hears_of_us_all_the_while() {
-    let mut desk = Desk::new();
-    desk.transaction(0x2000, 1).asked();
-    desk.deliver(0).wait(Duration::from_secs(1));
+fn failing_checkpoints_back_off_while_status_updates_continue() {
+    let mut driver = Driver::new();
+    driver.transaction(0x2000, 1).poll_all();
+    driver.deliver(0).wait(Duration::from_secs(1));
     let mut tries = 0;
-    let mut told_at = desk.now;
-    let stop_at = desk.now.after(Duration::from_secs(120));
-    while desk.now < stop_at {
-        for asked in desk.asked() {
-            match asked {
-                Asked::Checkpoint(_) => {
+    let mut status_sent_at = driver.now;
+    let stop_at = driver.now.after(Duration::from_secs(120));
+    while driver.now < stop_at {
+        for polled in driver.poll_all() {
+            match polled {
+                Polled::Checkpoint(_) => {
                     tries += 1;
-                    desk.session.checkpoint_failed(desk.now);
+                    driver.session.checkpoint_failed(driver.now);
                 }
-                _ => told_at = desk.now,
+                _ => status_sent_at = driver.now,
             }
         }
-        assert!(desk.now.since(told_at) <= Duration::from_secs(1));
-        // This server answers, or the session would think it dead.
-        desk.keepalive(0x2030, false).wait_for_deadline();
+        assert!(driver.now.since(status_sent_at) <= Duration::from_secs(1));
+        // Without keepalives, the silence timeout would end the session.
+        driver.keepalive(0x2030, false).wait_for_deadline();
     }
     assert!((8..16).contains(&tries), "{tries} tries in two minutes");
 }
 
 #[test]
-fn a_transaction_is_settled_only_when_its_last_row_is() {
-    let mut desk = Desk::new();
-    desk.transaction(0x2000, 3).asked();
-    desk.deliver(2).deliver(0);
-    assert_eq!(desk.watermark(), START);
-    desk.deliver(1);
-    assert_eq!(desk.watermark(), 0x2030);
+fn transaction_settles_with_its_last_pending_row() {
+    let mut driver = Driver::new();
+    driver.transaction(0x2000, 3).poll_all();
+    driver.deliver(2).deliver(0);
+    assert_eq!(driver.watermark(), START);
+    driver.deliver(1);
+    assert_eq!(driver.watermark(), 0x2030);
 }
 
 #[test]
-fn the_watermark_never_steps_over_a_record_that_is_owed() {
-    let mut desk = Desk::new();
-    desk.transaction(0x2000, 1).transaction(0x3000, 1).transaction(0x4000, 0).asked();
-    desk.deliver(1);
-    assert_eq!(desk.watermark(), START);
-    desk.deliver(0);
-    assert_eq!(desk.watermark(), 0x4030);
+fn watermark_never_passes_pending_record() {
+    let mut driver = Driver::new();
+    driver.transaction(0x2000, 1).transaction(0x3000, 1).transaction(0x4000, 0).poll_all();
+    driver.deliver(1);
+    assert_eq!(driver.watermark(), START);
+    driver.deliver(0);
+    assert_eq!(driver.watermark(), 0x4030);
 }
 
 #[test]
-fn delivered_rows_of_an_open_transaction_settle_nothing() {
-    let mut desk = Desk::new();
-    desk.transaction(0x2000, 1).begin(0x3000).rows(2).asked();
-    desk.deliver(0).deliver(1).deliver(2);
-    assert_eq!(desk.watermark(), 0x2030);
-    desk.wait(Duration::from_secs(1));
-    assert_eq!(desk.asked_besides(START), [Asked::Checkpoint(0x2030)]);
+fn open_transaction_does_not_move_watermark() {
+    let mut driver = Driver::new();
+    driver.transaction(0x2000, 1).begin(0x3000).rows(2).poll_all();
+    driver.deliver(0).deliver(1).deliver(2);
+    assert_eq!(driver.watermark(), 0x2030);
+    driver.wait(Duration::from_secs(1));
+    assert_eq!(driver.poll_all_except(START), [Polled::Checkpoint(0x2030)]);
 }
 
 #[test]
-fn many_events_are_checkpointed_before_the_interval_is_over() {
+fn checkpoints_early_after_many_events() {
     let feedback = feedback::Settings { checkpoint_events: 3, ..feedback::Settings::default() };
-    let mut desk = Desk::with(Settings { feedback, ..Settings::default() });
-    desk.transaction(0x2000, 2).asked();
-    desk.deliver(0).deliver(1);
-    assert_eq!(desk.asked(), []);
-    desk.transaction(0x3000, 1).asked();
-    desk.deliver(2);
-    assert_eq!(desk.asked(), [Asked::Checkpoint(0x3030)]);
+    let mut driver = Driver::with(Settings { feedback, ..Settings::default() });
+    driver.transaction(0x2000, 2).poll_all();
+    driver.deliver(0).deliver(1);
+    assert_eq!(driver.poll_all(), []);
+    driver.transaction(0x3000, 1).poll_all();
+    driver.deliver(2);
+    assert_eq!(driver.poll_all(), [Polled::Checkpoint(0x3030)]);
 }
 
 #[test]
-fn others_work_moves_the_slot_but_rarely() {
-    let mut desk = Desk::new();
+fn unrelated_wal_advances_slot_with_few_checkpoints() {
+    let mut driver = Driver::new();
     let mut checkpoints = 0;
-    // A megabyte every three seconds, and a minute of it.
+    // Writes a megabyte every three seconds for one minute.
     for second in 1..=60 {
-        desk.wait(Duration::from_secs(1)).keepalive(START + second * 350_000, false);
-        for asked in desk.asked() {
-            if matches!(asked, Asked::Checkpoint(_)) {
+        driver.wait(Duration::from_secs(1)).keepalive(START + second * 350_000, false);
+        for polled in driver.poll_all() {
+            if matches!(polled, Polled::Checkpoint(_)) {
                 checkpoints += 1;
-                desk.checkpoint_succeeds();
+                driver.checkpoint_succeeds();
             }
         }
     }
     assert!((4..=6).contains(&checkpoints), "{checkpoints} in a minute");
-    desk.asked();
-    assert!(desk.session.confirmed().get() > START + 40 * 350_000);
+    driver.poll_all();
+    assert!(driver.session.confirmed().get() > START + 40 * 350_000);
 }
 
 #[test]
-fn a_trickle_of_others_work_is_checkpointed_every_few_minutes() {
-    let mut desk = Desk::new();
+fn checkpoints_trickle_of_unrelated_wal_every_few_minutes() {
+    let mut driver = Driver::new();
     let mut checkpoints = 0;
     for second in 1..=900 {
-        desk.wait(Duration::from_secs(1)).keepalive(START + second * 8, false);
-        for asked in desk.asked() {
-            if matches!(asked, Asked::Checkpoint(_)) {
+        driver.wait(Duration::from_secs(1)).keepalive(START + second * 8, false);
+        for polled in driver.poll_all() {
+            if matches!(polled, Polled::Checkpoint(_)) {
                 checkpoints += 1;
-                desk.checkpoint_succeeds();
+                driver.checkpoint_succeeds();
             }
         }
     }
@@ -172,62 +172,62 @@ fn a_trickle_of_others_work_is_checkpointed_every_few_minutes() {
 }
 
 #[test]
-fn a_request_for_a_reply_is_answered_at_once() {
-    let mut desk = Desk::new();
-    assert_eq!(desk.asked(), []);
-    assert_eq!(desk.keepalive(START, true).asked(), [Asked::Confirm(START)]);
-    assert_eq!(desk.keepalive(START, false).asked(), []);
+fn answers_reply_request_immediately() {
+    let mut driver = Driver::new();
+    assert_eq!(driver.poll_all(), []);
+    assert_eq!(driver.keepalive(START, true).poll_all(), [Polled::Confirm(START)]);
+    assert_eq!(driver.keepalive(START, false).poll_all(), []);
 }
 
 #[test]
-fn the_server_is_told_on_a_timer_while_the_sink_is_stuck() {
-    let mut desk = Desk::with(Settings { max_records: 2, ..Settings::default() });
-    desk.begin(0x2000).rows(2).asked();
-    assert!(!desk.session.wants_frames());
+fn sends_status_updates_while_sink_is_stalled() {
+    let mut driver = Driver::with(Settings { max_records: 2, ..Settings::default() });
+    driver.begin(0x2000).rows(2).poll_all();
+    assert!(!driver.session.wants_frames());
     for _ in 0..100 {
-        desk.wait(Duration::from_secs(1));
-        assert_eq!(desk.asked(), [Asked::Confirm(START)]);
+        driver.wait(Duration::from_secs(1));
+        assert_eq!(driver.poll_all(), [Polled::Confirm(START)]);
     }
 }
 
 #[test]
-fn silence_asks_at_half_of_its_time_and_ends_at_the_whole() {
-    let mut desk = Desk::new();
-    desk.wait(Duration::from_secs(30) - Duration::from_millis(1));
-    assert_eq!(desk.asked(), [Asked::Confirm(START)]);
-    desk.wait(Duration::from_millis(1));
-    assert_eq!(desk.asked(), [Asked::AskForLife(START)]);
-    desk.wait(Duration::from_millis(29_999));
-    assert_eq!(desk.asked(), [Asked::Confirm(START)]);
-    desk.wait(Duration::from_millis(1));
-    assert_eq!(desk.end().cause, Cause::Silent);
+fn requests_reply_at_half_of_silence_timeout_and_then_ends() {
+    let mut driver = Driver::new();
+    driver.wait(Duration::from_secs(30) - Duration::from_millis(1));
+    assert_eq!(driver.poll_all(), [Polled::Confirm(START)]);
+    driver.wait(Duration::from_millis(1));
+    assert_eq!(driver.poll_all(), [Polled::RequestReply(START)]);
+    driver.wait(Duration::from_millis(29_999));
+    assert_eq!(driver.poll_all(), [Polled::Confirm(START)]);
+    driver.wait(Duration::from_millis(1));
+    assert_eq!(driver.end().cause, Cause::Silent);
 }
 
 #[test]
-fn a_sign_of_life_starts_the_silence_anew() {
-    let mut desk = Desk::new();
+fn keepalive_restarts_silence_timeout() {
+    let mut driver = Driver::new();
     for _ in 0..5 {
-        desk.wait(Duration::from_secs(30));
-        assert_eq!(desk.asked(), [Asked::AskForLife(START)]);
-        desk.wait(Duration::from_secs(29)).keepalive(START, false);
-        assert_eq!(desk.asked(), [Asked::Confirm(START)]);
+        driver.wait(Duration::from_secs(30));
+        assert_eq!(driver.poll_all(), [Polled::RequestReply(START)]);
+        driver.wait(Duration::from_secs(29)).keepalive(START, false);
+        assert_eq!(driver.poll_all(), [Polled::Confirm(START)]);
     }
 }
 
 #[test]
-fn silence_does_not_count_while_it_is_we_who_do_not_listen() {
-    let mut desk = Desk::with(Settings { max_records: 1, ..Settings::default() });
-    desk.begin(0x2000).rows(1).asked();
+fn silence_timeout_does_not_run_while_reading_is_paused() {
+    let mut driver = Driver::with(Settings { max_records: 1, ..Settings::default() });
+    driver.begin(0x2000).rows(1).poll_all();
     for _ in 0..600 {
-        desk.wait(Duration::from_secs(1));
-        assert_eq!(desk.asked(), [Asked::Confirm(START)]);
+        driver.wait(Duration::from_secs(1));
+        assert_eq!(driver.poll_all(), [Polled::Confirm(START)]);
     }
-    desk.deliver(0).wait(Duration::from_secs(1));
-    assert_eq!(desk.asked(), [Asked::Confirm(START)]);
+    driver.deliver(0).wait(Duration::from_secs(1));
+    assert_eq!(driver.poll_all(), [Polled::Confirm(START)]);
 }
 
 #[test]
-fn the_session_says_what_the_store_is_to_hold_at_once_where_the_last_one_could_not() {
+fn checkpoints_unsaved_start_position_immediately() {
     let unsaved = Start { position: Lsn::new(0x2030), ..start() };
     let mut session = Session::new(Settings::default(), outboxes(), unsaved, Moment::default());
     let first = session.poll(Moment::default());
