@@ -42,5 +42,6 @@ mod shards;
 mod slot;
 mod takeover;
 mod telemetry;
+mod tutorial;
 mod values;
 mod wording;

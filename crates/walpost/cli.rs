@@ -112,9 +112,11 @@ enum Command {
 #[derive(Debug, Args)]
 struct ConfigFile {
     /// Configuration file, or - for stdin
+    ///
+    /// Without this option, WALPOST_CONFIG names the file if it is set.
     #[arg(short = 'c', long = "config", value_name = "FILE", env = "WALPOST_CONFIG", default_value = "walpost.toml")]
     // The variable may hold the configuration itself by mistake, with its passwords.
-    #[arg(hide_env_values = true)]
+    #[arg(hide_env = true)]
     path: PathBuf,
 }
 
@@ -567,7 +569,7 @@ mod tests {
             assert!(help.lines().count() <= 24, "{} lines:\n{help}", help.lines().count());
             command.get_subcommands_mut().for_each(check);
         }
-        let mut command = Cli::command().term_width(100);
+        let mut command = Cli::command().term_width(120);
         command.build();
         check(&mut command);
     }

@@ -9,7 +9,8 @@
 //! | [`DeadLetters`] | stores rows that cannot be published (the DLQ) |
 //! | [`Describe`] | reads table definitions from the system catalogs |
 //!
-//! No trait depends on a specific broker or client library. To support another broker, implement [`Sink`].
+//! No trait depends on a specific broker or client library. Another broker needs a [`Sink`], and also its settings,
+//! checks and backend selection in the binary; see `docs/architecture.md`.
 
 use std::future::Future;
 

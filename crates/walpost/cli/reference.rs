@@ -60,7 +60,7 @@ fn write_command(page: &mut String, path: &str, command: &Command) -> fmt::Resul
     }
 }
 
-/// Returns the help of an argument on one line, with its allowed values, default and environment variable.
+/// Returns the help of an argument on one line, with its allowed values and default.
 fn describe(argument: &Arg) -> String {
     let help = argument.get_long_help().or(argument.get_help()).map(ToString::to_string).unwrap_or_default();
     let mut parts: Vec<String> = help.split("\n\n").map(|part| part.trim_end_matches('.').to_owned()).collect();
@@ -69,6 +69,5 @@ fn describe(argument: &Arg) -> String {
         parts.extend((!values.is_empty()).then(|| format!("Values: {}", values.join(", "))));
         parts.extend(argument.get_default_values().iter().map(|value| format!("Default: `{}`", value.display())));
     }
-    parts.extend(argument.get_env().map(|name| format!("Environment variable: `{}`", name.display())));
     parts.join(". ")
 }

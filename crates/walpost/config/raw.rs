@@ -184,7 +184,7 @@ section! {
         /// The client that reads the replication stream. Ordinary SQL connections are not affected.
         ///
         /// - `native`: walpost's own client.
-        /// - `library`: the `pgwire-replication` crate, kept for one release as a fallback if `native` fails. It is
+        /// - `library`: the `pgwire-replication` crate, a supported alternative for the case that `native` fails. It is
         ///   slower, supports neither MD5 passwords nor `channel_binding`, and needs each row to arrive within
         ///   `wal_sender_timeout_ms`.
         engine: Engine = Engine::Native, "\"native\"" | "\"library\"";

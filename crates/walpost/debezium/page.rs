@@ -12,8 +12,9 @@ const INTRODUCTION: &str = "\
 
 <!-- Generated: `walpost config debezium > docs/debezium.md`. A test fails when it is stale. -->
 
-For every valid row, walpost publishes the same topic, key, value and headers, byte for byte, as Debezium's PostgreSQL
-connector with the Outbox Event Router. This page lists the deliberate differences, and how walpost supports each
+walpost publishes the same topic, key, value and headers as Debezium's PostgreSQL connector with the Outbox Event
+Router, except in the cases that [Record format and differences](compatibility.md) describes.
+This page lists the deliberate differences, and how walpost supports each
 Debezium option.
 
 `walpost import debezium` uses the same tables to convert a connector's configuration into a walpost.toml.

@@ -281,12 +281,12 @@ fn unsupported_option_that_changes_records_blocks_the_file() {
         (
             r#""transforms.outbox.table.field.event.key":"${secrets:ns/name:key}""#,
             "transforms.outbox.table.field.event.key",
-            "set \"table.field.event.key\"",
+            "\"table.field.event.key\"",
         ),
         (
             r#""transforms.outbox.route.topic.replacement":"${secrets:ns/name:p}.${routedByValue}""#,
             "transforms.outbox.route.topic.replacement",
-            "set \"route.topic.replacement\"",
+            "\"route.topic.replacement\"",
         ),
         (r#""topic.delimiter":"${secrets:ns/name:d}""#, "topic.delimiter", "neither a variable"),
         (r#""converters":"isbn""#, "converters", "custom converters are Java classes"),

@@ -180,7 +180,7 @@ fn inaccessible_topic_exits_at_startup_and_retries_after_streaming() {
         ] {
             let (decided, message) = decided(ending);
             assert_eq!(decided, decision, "{message}");
-            assert!(message.contains("topic c ") && message.contains(remedy), "{message}");
+            assert!(message.contains(" topic c") && message.contains(remedy), "{message}");
         }
     }
 }
