@@ -1,22 +1,22 @@
-//! A checkpoint in a file: what becomes of a relay whose file, or whose file's folder, is not what it was.
+//! How the relay handles a checkpoint file that is damaged, or whose directory is missing.
 
 use std::fs;
 use std::path::PathBuf;
 
 use walpost_testkit::checker::Repeats;
 
-use crate::telemetry::wait_until_ready;
 use crate::rig::{LIMIT, Rig, eventually};
+use crate::telemetry::wait_until_ready;
 
-/// The code of a checkpoint store that refuses, or that holds what cannot be used.
+/// The exit code for a checkpoint store that rejects a request or holds unusable data.
 const REFUSED: i32 = 11;
 
-/// A relay with its checkpoint in a file, and the path of that.
+/// Sets up a relay with a checkpoint file, and also returns the file's path.
 fn with_a_file(label: &str) -> (Rig, PathBuf) {
     let mut rig = Rig::with_tables(label, &["public.outbox"]);
-    let folder = rig.walpost.folder().join("state");
-    fs::create_dir(&folder).unwrap();
-    let path = folder.join("checkpoint");
+    let directory = rig.walpost.folder().join("state");
+    fs::create_dir(&directory).unwrap();
+    let path = directory.join("checkpoint");
     rig.configure(|config| {
         config.set("checkpoint", "store", r#""file""#).set("checkpoint", "path", &format!("{path:?}"))
     });
@@ -25,7 +25,7 @@ fn with_a_file(label: &str) -> (Rig, PathBuf) {
 }
 
 #[test]
-fn a_start_on_a_checkpoint_file_that_cannot_be_used_ends_with_a_code_of_its_own_and_says_what_to_do() {
+fn unusable_file_exits_with_11_and_hint() {
     let (rig, path) = with_a_file("unusable");
     rig.insert("key", 0, 10);
     let relay = rig.start_streaming();
@@ -39,10 +39,10 @@ fn a_start_on_a_checkpoint_file_that_cannot_be_used_ends_with_a_code_of_its_own_
         (b"{\"checksum\": \"\", \"checkpoint\": {}}", &["[checkpoint_damaged]", "walpost checkpoint adopt-slot"]),
         (newer.as_bytes(), &["[checkpoint_format_newer] … 2"]),
     ];
-    for (content, words) in cases {
+    for (content, patterns) in cases {
         fs::write(&path, content).unwrap();
         for command in [&["run"][..], &["init"], &["checkpoint", "show"]] {
-            rig.call(command).assert_said(REFUSED, words);
+            rig.call(command).assert_said(REFUSED, patterns);
         }
     }
     fs::remove_file(&path).unwrap();
@@ -64,13 +64,13 @@ fn a_start_on_a_checkpoint_file_that_cannot_be_used_ends_with_a_code_of_its_own_
 }
 
 #[test]
-fn a_relay_whose_checkpoints_folder_goes_away_publishes_on_and_connects_again_until_it_is_back() {
+fn relay_keeps_publishing_and_reconnecting_while_directory_is_missing() {
     let (rig, path) = with_a_file("gone");
     let relay = rig.start_streaming();
-    // It has claimed the checkpoint then.
+    // A ready relay has claimed the checkpoint.
     wait_until_ready(&relay);
-    let away = rig.walpost.folder().join("away");
-    fs::rename(path.parent().unwrap(), &away).unwrap();
+    let moved = rig.walpost.folder().join("away");
+    fs::rename(path.parent().unwrap(), &moved).unwrap();
     rig.insert("key", 0, 10);
     rig.assert_delivered(Repeats::Forbidden);
     relay.wait_for_log("[checkpoint_file_failed]", LIMIT).unwrap();
@@ -78,7 +78,7 @@ fn a_relay_whose_checkpoints_folder_goes_away_publishes_on_and_connects_again_un
     rig.sql(&format!("SELECT pg_terminate_backend({holder})"));
     relay.wait_for_log("[reconnecting]", LIMIT).unwrap();
     rig.insert("key", 10, 10);
-    fs::rename(&away, path.parent().unwrap()).unwrap();
+    fs::rename(&moved, path.parent().unwrap()).unwrap();
     eventually("the relay to stream again", || rig.walsender().is_some_and(|pid| pid != holder));
     rig.assert_delivered(Repeats::Forbidden);
     relay.stop(LIMIT).unwrap().assert_success();

@@ -1,4 +1,4 @@
-//! The checkpoint as a row of the source database, where two write it.
+//! Competing writes to the checkpoint row in the source database.
 
 use walpost_core::port::Checkpoints;
 use walpost_core::position::{Checkpoint, Epoch, SettledRows, SystemIdentifier, Timeline};
@@ -31,7 +31,7 @@ fn checkpoint(position: u64, settled: Option<u64>) -> Checkpoint {
 }
 
 #[test]
-fn a_claim_leaves_in_the_row_what_it_says_it_leaves_whatever_was_written_since_the_row_was_read() {
+fn claim_matches_core_model_for_any_stored_checkpoint() {
     let database = shared_postgres().fresh_database("claimed").unwrap();
     database.psql(TABLE).unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();

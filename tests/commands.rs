@@ -1,4 +1,4 @@
-//! What an operator does with the relay: prepare a database, look for faults, look after the checkpoint, start and stop.
+//! Everyday operator tasks: `init`, `check`, `checkpoint`, and starting and stopping the relay.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::process::{Child, Stdio};
 
 use walpost_testkit::checker::Repeats;
-use walpost_testkit::relay::{Ended, toml_string};
+use walpost_testkit::relay::{Ended, Says, toml_string};
 use walpost_testkit::servers::{
     Postgres, Signal, Stop, dependent, shared_kafka, shared_postgres, spawn_dependent, wait_until,
 };
@@ -16,8 +16,8 @@ use crate::dead_letters::{insert_large, wait_for_open};
 use crate::rig::{LIMIT, Rig, WALPOST, eventually};
 use crate::wording;
 
-/// Everything that `init` could have made, in one text.
-fn traces(rig: &Rig) -> String {
+/// Returns the names of all objects that `init` could have created, as one string.
+fn created_objects(rig: &Rig) -> String {
     let name = rig.database.name();
     rig.value(&format!(
         "SELECT concat_ws(' ', \
@@ -28,7 +28,7 @@ fn traces(rig: &Rig) -> String {
     ))
 }
 
-/// The tables of our publication.
+/// Returns the tables in the relay's publication.
 fn published(rig: &Rig) -> Vec<String> {
     let name = rig.database.name();
     rig.sql(&format!("SELECT tablename FROM pg_publication_tables WHERE pubname = '{name}' ORDER BY 1")).concat()
@@ -43,48 +43,55 @@ fn publish_and_stop(rig: &Rig, from: i64) {
 }
 
 #[test]
-fn a_dry_run_shows_the_sql_and_changes_nothing() {
-    let rig = Rig::empty("dry");
-    let mut rig = rig;
+fn init_dry_run_prints_sql_and_changes_nothing() {
+    let mut rig = Rig::empty("dry");
     rig.add_table("public.outbox", "events", &[]);
-    let before = traces(&rig);
+    let before = created_objects(&rig);
     let ended = rig.call(&["init", "--with-outbox", "--dry-run"]);
     let statements = ["CREATE TABLE", "CREATE PUBLICATION", "walpost.checkpoint", "pg_create_logical_replication_slot"];
     ended.assert_said(0, &statements);
     ended.assert_said(0, &[wording::INIT_DRY_RUN]);
-    assert_eq!(traces(&rig), before);
-    // What is shown is what is run: by hand it does the same.
+    assert_eq!(created_objects(&rig), before);
+    // Running the printed script by hand has the same effect as `init`.
     rig.sql(&ended.output);
     let ended = rig.call(&["init"]);
     ended.assert_said(0, &[wording::INIT_NOTHING_TO_DO, wording::INIT_FIRST_CHECKPOINT]);
 }
 
 #[test]
-fn init_shows_what_it_runs_and_does_nothing_the_second_time() {
+fn init_prints_summary_and_is_idempotent() {
     let rig = Rig::with_tables("twice", &["public.outbox"]);
-    let first = rig.call(&["init"]);
     let name = rig.database.name();
     let publication = format!("CREATE PUBLICATION \"{name}\" FOR TABLE \"public\".\"outbox\"");
-    first.assert_said(0, &[&publication, "publish = 'insert'", wording::INIT_FIRST_CHECKPOINT, "walpost run"]);
-    let (made, checkpoint) = (traces(&rig), rig.value("SELECT position FROM walpost.checkpoint"));
+    let statements = [&publication, "publish = 'insert'", "pg_create_logical_replication_slot"];
+    rig.call(&["init", "--dry-run"]).assert_said(0, &statements);
+    let first = rig.call(&["init"]);
+    first.assert_said(0, &[wording::INIT_FIRST_CHECKPOINT, "walpost run"]);
+    assert!(!first.output.says(wording::INIT_NOTHING_TO_DO), "{}", first.output);
+    for sql in ["CREATE", "pg_create_logical_replication_slot"] {
+        assert!(!first.output.contains(sql), "only a dry run should print SQL:\n{}", first.output);
+    }
+    let (objects, checkpoint) = (created_objects(&rig), rig.value("SELECT position FROM walpost.checkpoint"));
     rig.insert("key", 0, 10);
     let second = rig.call(&["init"]);
     second.assert_said(0, &[wording::INIT_NOTHING_TO_DO, wording::INIT_CHECKPOINT_KEPT]);
     assert!(!second.output.contains("CREATE"), "{}", second.output);
-    assert_eq!((traces(&rig), rig.value("SELECT position FROM walpost.checkpoint")), (made, checkpoint));
+    assert_eq!((created_objects(&rig), rig.value("SELECT position FROM walpost.checkpoint")), (objects, checkpoint));
     publish_and_stop(&rig, 10);
 }
 
 #[test]
-fn init_adds_an_outbox_to_a_publication_that_a_relay_reads_and_counts_nothing_twice() {
+fn init_adds_outbox_while_relay_runs_without_duplicates() {
     let mut rig = Rig::ready("added", &["public.outbox"]);
     let relay = rig.start_streaming();
     rig.add_outbox("public.added", &[]);
     rig.workload().create().unwrap();
-    // Also while the relay still runs, which is when an outbox is usually added.
-    let ended = rig.call(&["init"]);
+    // Operators usually add an outbox while the relay is running.
     let alter = format!("ALTER PUBLICATION \"{}\" ADD TABLE \"public\".\"added\"", rig.database.name());
-    ended.assert_said(0, &[&alter, wording::INIT_CHECKPOINT_KEPT]);
+    rig.call(&["init", "--dry-run"]).assert_said(0, &[&alter]);
+    let ended = rig.call(&["init"]);
+    ended.assert_said(0, &[wording::INIT_CHECKPOINT_KEPT]);
+    assert!(!ended.output.contains("ALTER PUBLICATION"), "only a dry run should print SQL:\n{}", ended.output);
     assert_eq!(published(&rig), ["added", "outbox"]);
     relay.stop(LIMIT).unwrap().assert_success();
     let relay = rig.start_streaming();
@@ -94,18 +101,18 @@ fn init_adds_an_outbox_to_a_publication_that_a_relay_reads_and_counts_nothing_tw
 }
 
 #[test]
-fn a_publication_for_all_tables_is_refused_and_nothing_is_made() {
+fn init_refuses_publication_for_all_tables() {
     let rig = Rig::with_tables("all", &["public.outbox"]);
     let name = rig.database.name();
     rig.sql(&format!("CREATE PUBLICATION {name} FOR ALL TABLES"));
-    let before = traces(&rig);
+    let before = created_objects(&rig);
     rig.call(&["init"]).assert_said(4, &["FOR ALL TABLES", &format!("DROP PUBLICATION \"{name}\"")]);
-    assert_eq!(traces(&rig), before);
+    assert_eq!(created_objects(&rig), before);
     rig.call(&["check"]).assert_said(5, &["FOR ALL TABLES"]);
 }
 
 #[test]
-fn rows_from_before_the_slot_are_counted_named_and_not_published() {
+fn init_reports_rows_older_than_slot_and_relay_skips_them() {
     let rig = Rig::with_tables("before", &["public.outbox"]);
     rig.insert("old", 0, 3);
     rig.call(&["init"]).assert_said(0, &["[rows_before_slot] … 3 … public.outbox"]);
@@ -114,7 +121,7 @@ fn rows_from_before_the_slot_are_counted_named_and_not_published() {
 }
 
 #[test]
-fn the_reference_table_is_made_under_a_quoted_name_of_mixed_case_and_published() {
+fn init_creates_and_publishes_outbox_with_quoted_name() {
     let mut rig = Rig::empty("mixed");
     rig.sql(r#"CREATE SCHEMA "Order Desk""#);
     let table = r#""Order Desk"."Out""Box""#;
@@ -122,7 +129,10 @@ fn the_reference_table_is_made_under_a_quoted_name_of_mixed_case_and_published()
     for arguments in [&["init"] as &[_], &["init", "--dry-run"]] {
         let refused = rig.call(arguments);
         refused.assert_said(4, &["error: … [outbox_table_missing]", "walpost init --with-outbox"]);
-        assert_eq!(refused.output, "", "SQL that does not run is not shown");
+        assert_eq!(refused.output, "", "a refused plan should not be printed");
+        let has_line = |label, text| refused.log.lines().any(|line| line.starts_with(label) && line.contains(text));
+        let has_layout = has_line("error: ", "[outbox_table_missing]") && has_line("hint: ", "--with-outbox");
+        assert!(has_layout, "expected the error and the hint on separate lines:\n{}", refused.log);
     }
     rig.call(&["init", "--with-outbox"]).assert_said(0, &[table, wording::INIT_FIRST_CHECKPOINT]);
     let relay = rig.start_streaming();
@@ -137,7 +147,7 @@ fn the_reference_table_is_made_under_a_quoted_name_of_mixed_case_and_published()
 }
 
 #[test]
-fn a_role_whose_transactions_are_read_only_by_default_prepares_the_database_and_publishes_and_sets_rows_aside() {
+fn works_for_role_with_read_only_default() {
     let mut rig = Rig::with_tables("readonly", &["public.outbox"]);
     let role = format!("{}_role", rig.database.name());
     rig.sql(&format!(
@@ -163,53 +173,53 @@ fn a_role_whose_transactions_are_read_only_by_default_prepares_the_database_and_
 }
 
 #[test]
-fn init_on_a_server_without_room_for_a_slot_names_the_setting_and_the_slots_and_makes_nothing() {
+fn init_reports_exhausted_slots_and_creates_nothing() {
     let postgres = Postgres::builder().setting("max_replication_slots", "2").start().unwrap();
     let rig = Rig::with_tables_on(postgres.endpoint(), shared_kafka(), "noroom", &["public.outbox"]);
     rig.sql(
         "SELECT pg_create_physical_replication_slot('standby'); \
          SELECT pg_create_logical_replication_slot('forgotten', 'pgoutput')",
     );
-    let before = traces(&rig);
-    let words = ["[slots_exhausted] … 2", "forgotten … standby", "max_replication_slots"];
-    rig.call(&["init"]).assert_said(4, &words);
-    rig.call(&["check"]).assert_said(5, &words);
-    assert_eq!(traces(&rig), before);
+    let before = created_objects(&rig);
+    let patterns = ["[slots_exhausted] … 2", "forgotten … standby", "max_replication_slots"];
+    rig.call(&["init"]).assert_said(4, &patterns);
+    rig.call(&["check"]).assert_said(5, &patterns);
+    assert_eq!(created_objects(&rig), before);
     rig.sql("SELECT pg_drop_replication_slot('forgotten')");
     rig.init();
     rig.call(&["init"]).assert_said(0, &[wording::INIT_NOTHING_TO_DO]);
 }
 
 #[test]
-fn before_a_first_start_status_says_how_to_prepare_the_database_and_speaks_of_no_gap() {
+fn status_before_init_suggests_init_instead_of_repair() {
     let mut rig = Rig::empty("unprepared");
     rig.add_table("public.outbox", "events", &[]);
-    let asked = |words: &[&str]| {
+    let assert_status = |patterns: &[&str]| {
         let ended = rig.call(&["status"]);
-        ended.assert_said(10, words);
+        ended.assert_said(10, patterns);
         assert!(!ended.output.contains("repair") && !ended.output.contains("--fill"), "{}", ended.output);
     };
-    asked(&["[outbox_table_missing] … public.outbox", "walpost init --with-outbox"]);
+    assert_status(&["[outbox_table_missing] … public.outbox", "walpost init --with-outbox"]);
     rig.call(&["init", "--dry-run", "--with-outbox"]).assert_success();
     rig.sql(
         "CREATE TABLE outbox (id uuid PRIMARY KEY, aggregatetype text, aggregateid text, type text, payload jsonb)",
     );
-    asked(&["[publication_missing] … walpost init"]);
+    assert_status(&["[publication_missing] … walpost init"]);
     rig.sql(&format!("CREATE PUBLICATION {}", rig.database.name()));
-    asked(&["[outbox_not_published] … public.outbox", "walpost init"]);
+    assert_status(&["[outbox_not_published] … public.outbox", "walpost init"]);
 }
 
 #[test]
-fn a_schema_that_is_missing_is_named_and_nothing_is_made() {
+fn init_reports_missing_schema_and_creates_nothing() {
     let mut rig = Rig::empty("schema");
     rig.add_table(r#""Nowhere".outbox"#, "events", &[]);
-    let before = traces(&rig);
+    let before = created_objects(&rig);
     rig.call(&["init", "--with-outbox"]).assert_said(4, &["CREATE SCHEMA \"Nowhere\""]);
-    assert_eq!(traces(&rig), before);
+    assert_eq!(created_objects(&rig), before);
 }
 
-/// The role of an operator who trusts the relay with no more than it needs.
-fn humble(rig: &mut Rig) -> String {
+/// Makes the relay connect as a new role that has only `LOGIN` and `REPLICATION`, and returns its name.
+fn use_minimal_role(rig: &mut Rig) -> String {
     let role = format!("{}_role", rig.database.name());
     rig.sql(&format!("CREATE ROLE {role} LOGIN REPLICATION"));
     let url = rig.database.endpoint().url_for(&role, None, rig.database.name());
@@ -218,9 +228,9 @@ fn humble(rig: &mut Rig) -> String {
 }
 
 #[test]
-fn a_role_that_may_only_log_in_replicate_and_write_our_own_tables_can_run() {
+fn runs_with_minimal_privileges() {
     let mut rig = Rig::ready("humble", &["public.outbox"]);
-    let role = humble(&mut rig);
+    let role = use_minimal_role(&mut rig);
     rig.call(&["run"]).assert_said(4, &["permission denied", "walpost check"]);
     rig.call(&["check"]).assert_said(
         5,
@@ -235,13 +245,13 @@ fn a_role_that_may_only_log_in_replicate_and_write_our_own_tables_can_run() {
 }
 
 #[test]
-fn a_role_that_lacks_the_rights_for_init_is_told_all_of_them_and_nothing_is_made() {
+fn init_lists_all_missing_privileges_and_creates_nothing() {
     let mut rig = Rig::with_tables("rights", &["public.outbox"]);
-    let role = humble(&mut rig);
+    let role = use_minimal_role(&mut rig);
     rig.sql(&format!("ALTER ROLE {role} NOREPLICATION"));
-    let before = traces(&rig);
+    let before = created_objects(&rig);
     let replicate = format!("ALTER ROLE \"{role}\" REPLICATION");
-    let words = [
+    let patterns = [
         "error: … [role_lacks_create]",
         "GRANT CREATE",
         "[role_not_table_owner] … public.outbox",
@@ -249,13 +259,13 @@ fn a_role_that_lacks_the_rights_for_init_is_told_all_of_them_and_nothing_is_made
         &replicate,
     ];
     let refused = rig.call(&["init"]);
-    refused.assert_said(4, &words);
-    assert_eq!(refused.output, "", "SQL that does not run is not shown");
-    // Whose role has the rights can run it.
+    refused.assert_said(4, &patterns);
+    assert_eq!(refused.output, "", "a refused plan should not be printed");
+    // The dry run still prints the SQL, so that a privileged role can run it.
     let shown = rig.call(&["init", "--dry-run"]);
-    shown.assert_said(4, &words);
+    shown.assert_said(4, &patterns);
     assert!(shown.output.contains("CREATE PUBLICATION"), "{}", shown.output);
-    assert_eq!(traces(&rig), before);
+    assert_eq!(created_objects(&rig), before);
     let name = rig.database.name();
     rig.sql(&format!("{replicate}; GRANT CREATE ON DATABASE {name} TO {role}; ALTER TABLE outbox OWNER TO {role}"));
     rig.init();
@@ -263,7 +273,7 @@ fn a_role_that_lacks_the_rights_for_init_is_told_all_of_them_and_nothing_is_made
 }
 
 #[test]
-fn check_names_columns_whose_types_cannot_play_their_roles() {
+fn check_reports_unusable_column_types() {
     let rig = Rig::ready("types", &["public.outbox"]);
     rig.sql("CREATE DOMAIN label AS text; ALTER TABLE outbox ALTER type TYPE label, ALTER aggregateid TYPE label");
     rig.call(&["check"]).assert_said(0, &[wording::CHECK_PASSED]);
@@ -272,20 +282,20 @@ fn check_names_columns_whose_types_cannot_play_their_roles() {
 }
 
 #[test]
-fn a_table_that_no_row_could_be_published_of_is_refused_at_the_start_and_not_while_the_stream_goes_on() {
+fn schema_mismatch_exits_with_4_at_startup_and_7_while_streaming() {
     let mut rig = Rig::ready("misfit", &["public.outbox"]);
     rig.stop_at_bad_rows();
     rig.add_table("public.second", "second", &[("table.fields.additional.placement", "kind:header,n:partition")]);
     rig.sql("CREATE TABLE second (id int, aggregatetype text, aggregateid text, payload text, n numeric)");
     rig.call(&["init"]).assert_said(4, &[r#"column "kind""#, r#"column "n""#]);
     rig.sql(&format!("ALTER PUBLICATION {} ADD TABLE second", rig.database.name()));
-    let words = [
+    let patterns = [
         "[column_missing] … \"kind\" … table.fields.additional.placement",
         r#"[column_type_unusable] … "n" … public.second"#,
         "public.second",
         "[outbox_unroutable] … 2",
     ];
-    rig.call(&["run"]).assert_said(4, &words);
+    rig.call(&["run"]).assert_said(4, &patterns);
     rig.sql("ALTER TABLE second ADD kind text, ALTER n TYPE int USING 1");
     let relay = rig.start_streaming();
     rig.sql("ALTER TABLE second DROP kind");
@@ -294,7 +304,7 @@ fn a_table_that_no_row_could_be_published_of_is_refused_at_the_start_and_not_whi
 }
 
 #[test]
-fn check_names_the_slot_and_the_publication_that_are_near_those_that_do_not_exist() {
+fn check_suggests_similar_slot_and_publication_names() {
     let mut rig = Rig::ready("nearby", &["public.outbox"]);
     let name = rig.database.name().to_owned();
     let typed = format!("{name}s");
@@ -307,31 +317,36 @@ fn check_names_the_slot_and_the_publication_that_are_near_those_that_do_not_exis
 }
 
 #[test]
-fn check_tells_all_findings_at_once_the_worst_first() {
+fn check_reports_all_findings_by_severity() {
     let mut rig = Rig::with_tables("faults", &["public.outbox"]);
     let name = rig.database.name().to_owned();
     rig.sql(&format!("CREATE PUBLICATION {name} FOR TABLE outbox WITH (publish = 'update, delete')"));
     rig.sql("ALTER TABLE outbox DROP COLUMN aggregateid; CREATE VIEW shown AS SELECT 1 AS id");
-    let role = humble(&mut rig);
+    let role = use_minimal_role(&mut rig);
     rig.sql(&format!("ALTER ROLE {role} NOREPLICATION"));
     rig.add_table("public.absent", "absent", &[]);
     rig.add_table("public.shown", "shown", &[]);
     rig.configure(|config| config.set("sink.kafka", "bootstrap.servers", r#""127.0.0.1:1""#));
-    let before = traces(&rig);
+    let before = created_objects(&rig);
     let ended = rig.call(&["check"]);
     let repair = format!("ALTER PUBLICATION \"{name}\" SET (publish = 'insert, update, delete')");
-    let right = format!("ALTER ROLE \"{role}\" REPLICATION");
-    let words = ["public.absent", "public.shown", "aggregateid", &repair, &right, "127.0.0.1:1", "check failed"];
-    ended.assert_said(5, &words);
-    let severities: Vec<&str> =
-        ended.output.lines().filter_map(|line| line.split_once(": ")).map(|(head, _)| head).collect();
+    let replicate = format!("ALTER ROLE \"{role}\" REPLICATION");
+    let patterns = ["public.absent", "public.shown", "aggregateid", &repair, &replicate, "127.0.0.1:1", "check failed"];
+    ended.assert_said(5, &patterns);
+    let severities: Vec<&str> = ended
+        .output
+        .lines()
+        .filter_map(|line| line.split_once(": "))
+        .map(|(label, _)| label)
+        .filter(|label| !["cause", "hint", "check failed"].contains(label))
+        .collect();
     let rank = |severity: &&str| ["error", "warning", "note"].iter().position(|known| known == severity);
     assert!(severities.is_sorted_by_key(rank), "{}", ended.output);
-    assert_eq!(traces(&rig), before);
+    assert_eq!(created_objects(&rig), before);
 }
 
 #[test]
-fn what_the_broker_says_is_told_also_where_postgresql_cannot_be_asked() {
+fn check_tests_kafka_when_postgres_is_unreachable() {
     let mut rig = Rig::ready("unasked", &["public.outbox"]);
     rig.reach_by_port(1);
     rig.configure(|config| config.set("sink.kafka", "bootstrap.servers", r#""127.0.0.1:1""#));
@@ -339,8 +354,8 @@ fn what_the_broker_says_is_told_also_where_postgresql_cannot_be_asked() {
         .assert_said(5, &["[postgres_unreachable] … source.url … refused", "[kafka_unreachable] … bootstrap.servers"]);
 }
 
-/// The relay keeps its checkpoint there from now on.
-fn keep_in(rig: &mut Rig, store: &str) {
+/// Switches the relay to this checkpoint store.
+fn use_store(rig: &mut Rig, store: &str) {
     let path = toml_string(&rig.walpost.folder().join("checkpoint").display().to_string());
     rig.configure(|config| match store {
         "file" => config.set("checkpoint", "store", r#""file""#).set("checkpoint", "path", &path),
@@ -348,7 +363,7 @@ fn keep_in(rig: &mut Rig, store: &str) {
     });
 }
 
-/// The position that `checkpoint show` tells.
+/// Returns the position that `checkpoint show` prints.
 #[track_caller]
 fn shown(rig: &Rig) -> String {
     let ended = rig.call(&["checkpoint", "show"]);
@@ -358,7 +373,7 @@ fn shown(rig: &Rig) -> String {
 }
 
 #[test]
-fn a_checkpoint_moves_to_a_file_and_back_and_each_relay_resumes_where_the_last_stopped() {
+fn relay_resumes_after_checkpoint_is_copied_between_stores() {
     let mut rig = Rig::ready("copied", &["public.outbox"]);
     publish_and_stop(&rig, 0);
     let position = shown(&rig);
@@ -366,21 +381,21 @@ fn a_checkpoint_moves_to_a_file_and_back_and_each_relay_resumes_where_the_last_s
     rig.call(&["checkpoint", "show"]).assert_said(0, &[&format!(" {year}-"), "Z (", "1970)"]);
     let file = format!("file:{}", rig.walpost.folder().join("checkpoint").display());
     rig.call(&["checkpoint", "copy", "--to", &file]).assert_said(0, &[&position, wording::CHECKPOINT_COPIED]);
-    keep_in(&mut rig, "file");
+    use_store(&mut rig, "file");
     assert_eq!(shown(&rig), position);
     rig.insert("key", 10, 10);
     publish_and_stop(&rig, 20);
     let position = shown(&rig);
     rig.call(&["checkpoint", "copy", "--to", "postgres"]).assert_said(0, &[&position]);
-    keep_in(&mut rig, "postgres");
+    use_store(&mut rig, "postgres");
     assert_eq!(shown(&rig), position);
     publish_and_stop(&rig, 30);
 }
 
 #[test]
-fn a_relay_with_nothing_but_the_slot_resumes_where_the_last_stopped() {
+fn relay_resumes_with_slot_store() {
     let mut rig = Rig::with_tables("slotonly", &["public.outbox"]);
-    keep_in(&mut rig, "slot");
+    use_store(&mut rig, "slot");
     rig.init();
     assert_eq!(rig.value("SELECT to_regclass('walpost.checkpoint') IS NULL"), "t");
     publish_and_stop(&rig, 0);
@@ -393,17 +408,17 @@ fn a_relay_with_nothing_but_the_slot_resumes_where_the_last_stopped() {
 }
 
 #[test]
-fn a_relay_that_runs_is_fenced_when_its_checkpoint_is_replaced_and_goes_on_from_there() {
+fn running_relay_is_fenced_by_adopt_slot_and_resumes() {
     let rig = Rig::ready("fenced", &["public.outbox"]);
     let relay = rig.start_streaming();
     rig.insert("key", 0, 10);
     rig.assert_delivered(Repeats::Forbidden);
-    // Else the slot is confirmed beyond what was adopted, and the relay refuses to go on from there.
-    // The commit time is set once the checkpoint covers the one transaction above.
-    let is_at_rest = "commit_time IS NOT NULL \
+    // Wait until the relay is idle. Otherwise it confirms the slot beyond the adopted position and then refuses to
+    // resume. The commit time is set once the checkpoint covers the transaction above.
+    let is_idle = "commit_time IS NOT NULL \
                       AND (SELECT confirmed_flush_lsn FROM pg_replication_slots WHERE slot_name = slot) = position";
-    eventually("the slot to stand at the checkpoint", || {
-        rig.value(&format!("SELECT {is_at_rest} FROM walpost.checkpoint")) == "t"
+    eventually("the slot to reach the checkpoint", || {
+        rig.value(&format!("SELECT {is_idle} FROM walpost.checkpoint")) == "t"
     });
     rig.call(&["checkpoint", "adopt-slot"])
         .assert_said(0, &[wording::CHECKPOINT_ADOPTED, wording::CHECKPOINT_RELAY_RESTARTS]);
@@ -414,7 +429,7 @@ fn a_relay_that_runs_is_fenced_when_its_checkpoint_is_replaced_and_goes_on_from_
 }
 
 #[test]
-fn show_tells_what_is_there_what_is_missing_and_what_helps() {
+fn checkpoint_commands_report_missing_slot_and_checkpoint() {
     let rig = Rig::with_tables("shown", &["public.outbox"]);
     rig.call(&["checkpoint", "show"]).assert_said(0, &["checkpoint: none", "[slot_missing]", "walpost init"]);
     rig.init();
@@ -430,12 +445,12 @@ fn show_tells_what_is_there_what_is_missing_and_what_helps() {
 }
 
 #[test]
-fn a_relay_that_may_create_needs_no_init_and_makes_no_outbox() {
+fn creating_relay_needs_no_init_and_creates_no_outbox() {
     let mut rig = Rig::with_tables("create", &["public.outbox"]);
     rig.configure(|config| config.set("source", "create", "true"));
     rig.insert("old", 0, 2);
     let relay = rig.start_streaming();
-    relay.wait_for_log("2 rows that stand in public.outbox from before the slot", LIMIT).unwrap();
+    relay.wait_for_log("[rows_before_slot] … 2 rows … public.outbox", LIMIT).unwrap();
     rig.sql("DELETE FROM outbox");
     rig.insert("key", 0, 10);
     rig.assert_delivered(Repeats::Forbidden);
@@ -446,7 +461,7 @@ fn a_relay_that_may_create_needs_no_init_and_makes_no_outbox() {
 }
 
 #[test]
-fn a_relay_that_may_create_waits_for_a_server_that_is_away() {
+fn creating_relay_waits_for_unreachable_server() {
     let mut postgres = Postgres::start().unwrap();
     let mut rig = Rig::with_tables_on(postgres.endpoint(), shared_kafka(), "away", &["public.outbox"]);
     rig.configure(|config| config.set("source", "create", "true"));
@@ -461,19 +476,19 @@ fn a_relay_that_may_create_waits_for_a_server_that_is_away() {
 }
 
 #[test]
-fn a_relay_runs_until_a_position_and_publishes_everything_before_it() {
+fn run_until_publishes_all_earlier_rows() {
     let rig = Rig::ready("until", &["public.outbox"]);
     rig.workload().transactions(50).run(LIMIT).unwrap();
     let here = rig.value("SELECT pg_current_wal_flush_lsn()");
     rig.call(&["run", "--until", &here]).assert_success();
     rig.assert_delivered(Repeats::Forbidden);
-    // There is nothing to do, also not a second time.
+    // A second run has nothing to publish and also succeeds.
     rig.call(&["run", "--until", &here]).assert_success();
     rig.call(&["run", "--until", "nowhere"]).assert_said(2, &["nowhere"]);
 }
 
 #[test]
-fn a_relay_ends_in_order_on_ctrl_c_too() {
+fn sigint_stops_relay_cleanly() {
     let rig = Rig::ready("interrupted", &["public.outbox"]);
     let relay = rig.start_streaming();
     rig.insert("key", 0, 10);
@@ -484,7 +499,7 @@ fn a_relay_ends_in_order_on_ctrl_c_too() {
 }
 
 #[test]
-fn a_relay_whose_terminal_is_closed_ends_in_order_unless_it_was_started_to_outlive_that() {
+fn sighup_stops_relay_cleanly_unless_ignored() {
     let mut rig = Rig::ready("hungup", &["public.outbox"]);
     let relay = rig.start_streaming();
     rig.insert("key", 0, 10);
@@ -494,10 +509,10 @@ fn a_relay_whose_terminal_is_closed_ends_in_order_unless_it_was_started_to_outli
     let _ = relay.signal(Signal::Hangup);
     relay.wait(LIMIT).unwrap().assert_said(0, &["SIGHUP", "stopped"]);
 
-    let outliving = rig.walpost.folder().join("nohup");
-    fs::write(&outliving, format!("#!/bin/sh\ntrap '' HUP\nexec {} \"$@\"\n", *WALPOST)).unwrap();
-    fs::set_permissions(&outliving, PermissionsExt::from_mode(0o755)).unwrap();
-    rig.walpost.set_program(&outliving);
+    let wrapper = rig.walpost.folder().join("nohup");
+    fs::write(&wrapper, format!("#!/bin/sh\ntrap '' HUP\nexec {} \"$@\"\n", *WALPOST)).unwrap();
+    fs::set_permissions(&wrapper, PermissionsExt::from_mode(0o755)).unwrap();
+    rig.walpost.set_program(&wrapper);
     let relay = rig.start_streaming();
     relay.signal(Signal::Hangup).unwrap();
     rig.insert("key", 10, 10);
@@ -507,56 +522,56 @@ fn a_relay_whose_terminal_is_closed_ends_in_order_unless_it_was_started_to_outli
     assert!(!ended.log.contains("SIGHUP"), "{}", ended.log);
 }
 
-/// A command with an output of our own, which dies with us.
-struct Spoken {
+/// A command whose standard output the test controls. It is killed when dropped.
+struct Redirected {
     child: Child,
     log: PathBuf,
 }
 
-impl Spoken {
+impl Redirected {
     fn start(rig: &Rig, arguments: &[&str], output: impl Into<Stdio>) -> Self {
         let log = rig.walpost.folder().join("log");
         let mut command = dependent(&*WALPOST);
         command.args(arguments).arg("-c").arg(rig.walpost.folder().join("walpost.toml"));
-        // A file, for nobody reads a pipe while its end is waited for.
+        // Log to a file, because nothing would drain a pipe while the test waits for the exit.
         command.stdout(output).stderr(File::create(&log).unwrap());
         Self { child: spawn_dependent(command).unwrap(), log }
     }
 
-    /// How it ended, and what it logged.
+    /// Waits for the command to exit, and returns its exit code and log.
     #[track_caller]
-    fn ending(mut self) -> (Option<i32>, String) {
+    fn wait(mut self) -> (Option<i32>, String) {
         let mut status = None;
-        let ended = wait_until("its end", LIMIT, || {
+        let ended = wait_until("the command to exit", LIMIT, || {
             status = self.child.try_wait().unwrap();
             status.is_some()
         });
         let log = fs::read_to_string(&self.log).unwrap();
-        assert!(ended.is_ok(), "it does not end:\n{log}");
+        assert!(ended.is_ok(), "the command did not exit:\n{log}");
         (status.and_then(|status| status.code()), log)
     }
 }
 
-impl Drop for Spoken {
+impl Drop for Redirected {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
 #[test]
-fn a_relay_whose_reader_goes_away_ends_with_8_and_the_next_publishes_what_nobody_read() {
+fn closed_stdout_exits_with_8_and_next_run_publishes_unread_rows() {
     let mut rig = Rig::ready("unread", &["public.outbox"]);
     rig.configure(|config| config.stdout());
     let (reader, writer) = std::io::pipe().unwrap();
-    let relay = Spoken::start(&rig, &["run"], writer);
+    let relay = Redirected::start(&rig, &["run"], writer);
     rig.insert("key", 0, 1);
     let mut reader = BufReader::new(reader);
     reader.read_line(&mut String::new()).unwrap();
     drop(reader);
     rig.insert("key", 1, 1);
-    let (code, log) = relay.ending();
+    let (code, log) = relay.wait();
     assert_eq!(code, Some(8), "{log}");
     assert!(log.contains("[output_"), "{log}");
     let relay = rig.start_streaming();
@@ -566,14 +581,14 @@ fn a_relay_whose_reader_goes_away_ends_with_8_and_the_next_publishes_what_nobody
 }
 
 #[test]
-fn a_reader_that_goes_away_keeps_no_command_from_its_work() {
+fn closed_stdout_does_not_interrupt_commands() {
     let rig = Rig::with_tables("closed", &["public.outbox"]);
     for arguments in
         [&["init", "--dry-run"] as &[_], &["init"], &["check"], &["checkpoint", "show"], &["checkpoint", "adopt-slot"]]
     {
         let (reader, writer) = std::io::pipe().unwrap();
         drop(reader);
-        let (code, log) = Spoken::start(&rig, arguments, writer).ending();
+        let (code, log) = Redirected::start(&rig, arguments, writer).wait();
         assert_eq!((code, log.contains("panicked")), (Some(0), false), "{arguments:?}: {log}");
     }
     publish_and_stop(&rig, 0);

@@ -1,4 +1,5 @@
-//! Who reads the replication stream. All other tests stand on our own loop; here is what concerns it alone, and the library's.
+//! The two replication engines. All other tests use the native engine, so these cover its internals and the library
+//! engine.
 
 mod scripted;
 
@@ -11,13 +12,13 @@ use walpost_testkit::checker::Repeats;
 use walpost_testkit::servers::shared_kafka;
 
 use crate::rig::{LIMIT, Rig};
-use crate::security::{guarded_postgres, reach};
+use crate::security::{guarded_postgres, set_source_url};
 
 #[test]
-fn either_engine_goes_on_where_the_other_stopped_over_tls_and_through_a_lost_connection() {
+fn engines_resume_from_each_other_over_tls_and_reconnect() {
     let mut rig = Rig::ready_on(guarded_postgres().endpoint(), shared_kafka(), "engines", &["public.outbox"]);
     let url = format!("{}?sslmode=require", rig.database.url());
-    reach(&mut rig, &url);
+    set_source_url(&mut rig, &url);
     for (round, engine) in (0..).zip(["native", "library", "native"]) {
         rig.configure(|config| config.set("source", "engine", &format!("{engine:?}")));
         let relay = rig.start_streaming();
@@ -25,7 +26,11 @@ fn either_engine_goes_on_where_the_other_stopped_over_tls_and_through_a_lost_con
         rig.wait_until_sent();
         let walsender = rig.walsender().unwrap();
         let command = rig.value(&format!("SELECT query FROM pg_stat_activity WHERE pid = {walsender}"));
-        assert_eq!(command.contains("SLOT \""), engine == "native", "only ours quotes the slot: {command}");
+        assert_eq!(
+            command.contains("SLOT \""),
+            engine == "native",
+            "only the native engine quotes the slot name: {command}"
+        );
         rig.sql(&format!("SELECT pg_terminate_backend({walsender})"));
         rig.insert("key", round * 4_000 + 2_000, 2_000);
         rig.assert_delivered(Repeats::Forbidden);
@@ -35,12 +40,12 @@ fn either_engine_goes_on_where_the_other_stopped_over_tls_and_through_a_lost_con
 }
 
 #[test]
-fn a_stream_that_ends_in_the_midst_of_a_large_transaction_has_its_last_confirmation_taken() {
+fn last_confirmation_arrives_when_stream_ends_inside_large_transaction() {
     let rig = Rig::ready("midst", &["public.outbox"]);
     let start: Lsn = rig.slot("confirmed_flush_lsn").parse().unwrap();
     rig.insert("small", 0, 1);
     let between: Lsn = rig.value("SELECT pg_current_wal_flush_lsn()").parse().unwrap();
-    // 2 GB on the wire, and little in the log.
+    // The rows take 2 GB on the wire, but little space in the WAL.
     rig.sql(
         "CREATE TABLE one AS SELECT to_jsonb(repeat('x', 100000)) AS payload; \
          INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, seq) \
@@ -48,7 +53,7 @@ fn a_stream_that_ends_in_the_midst_of_a_large_transaction_has_its_last_confirmat
     );
     let (name, connection) =
         (rig.database.name(), ConnectionSettings::from_url(&rig.database.url(), |_| None).unwrap());
-    // By itself the walsender reads only after half of the timeout.
+    // While it is busy sending, the walsender reads replies only after half of this timeout.
     let settings = StreamSettings::new(SlotName::new(name).unwrap(), vec![name.to_owned()], start, start)
         .with_wal_sender_timeout(10 * LIMIT);
     scripted::run(async {

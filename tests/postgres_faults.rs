@@ -1,12 +1,12 @@
-//! Everything that may befall PostgreSQL under a running relay, and what its operator sees of it: the log, `/readyz`, `walpost status`, a figure that
-//! moves; afterwards it is ready again, and nothing that was committed is lost.
+//! Injects PostgreSQL faults under a running relay. Each fault must show in the log, `/readyz`, `walpost status` and
+//! the metrics. Afterwards the relay must be ready again, with no committed row lost.
 //!
-//! Here are the faults that pass by themselves, once the server is back. Those that end the relay with a sentence are in the modules below.
+//! This file covers transient faults. The submodules mostly cover faults that make the relay exit.
 
-mod beside;
 mod publications;
 mod roles;
 mod slots;
+mod sql_session;
 mod undecodable;
 mod watched;
 
@@ -18,46 +18,46 @@ use walpost_testkit::checker::Repeats;
 use walpost_testkit::proxy::{Cut, Direction, Proxy};
 use walpost_testkit::servers::{Identity, Postgres, Signal, Stop, shared_kafka};
 use walpost_testkit::workload::Running;
-use watched::{Sight, Watched};
+use watched::{Symptom, Watched};
 
 use crate::rig::{LIMIT, Rig, eventually};
 
-/// A fault that passes.
+/// A transient fault.
 struct Fault {
     name: &'static str,
-    strike: fn(&mut Stage),
-    /// What is seen while it lasts.
-    sight: Sight,
-    /// What the log says of it.
+    inject: fn(&mut Scenario),
+    /// What the relay reports while the fault lasts.
+    symptom: Symptom,
+    /// A pattern that the log must match.
     log: &'static str,
-    /// Under which cause `walpost_reconnects_total` counts it.
+    /// The `cause` label under which `walpost_reconnects_total` counts the fault.
     cause: &'static str,
-    heal: fn(&mut Stage),
+    restore: fn(&mut Scenario),
 }
 
-/// A server of its own, a relay that streams from it, and writers.
-struct Stage {
+/// A dedicated server, a relay that streams from it, and writers.
+struct Scenario {
     watched: Watched,
-    /// Sessions that take what the relay needs.
+    /// Sessions that occupy the server's walsenders.
     others: Vec<Child>,
-    /// The network by which the relay reaches the server.
+    /// The proxy between the relay and the server.
     network: Proxy,
     postgres: Postgres,
     /// Dropped after the server, because the writers of a failed test cannot stop while the server is frozen.
     running: Running,
 }
 
-impl Stage {
+impl Scenario {
     fn sql(&self, script: &str) {
         self.postgres.psql("postgres", script).unwrap();
     }
 
-    /// Lets nobody in whom the server can refuse.
-    fn close(&self) {
+    /// Rejects new connections, except those of superusers.
+    fn block_connections(&self) {
         self.sql(&format!("ALTER DATABASE {} CONNECTION LIMIT 0", self.watched.rig.database.name()));
     }
 
-    fn open(&mut self) {
+    fn unblock_connections(&mut self) {
         self.sql(&format!("ALTER DATABASE {} CONNECTION LIMIT -1", self.watched.rig.database.name()));
     }
 
@@ -72,7 +72,7 @@ impl Stage {
         walsender.signal(signal).unwrap();
     }
 
-    /// Ends the sessions of the relay of this kind.
+    /// Terminates the relay's sessions that have this `backend_type`.
     fn terminate(&self, kind: &str) {
         self.sql(&format!(
             "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE backend_type = '{kind}' AND usename = 'relay'"
@@ -88,8 +88,8 @@ impl Stage {
         });
     }
 
-    /// What hangs in it is never heard of again.
-    fn mend_network(&mut self) {
+    /// Restores the network and discards any data that is stuck in it.
+    fn restore_network(&mut self) {
         self.network.cut(Cut::Reset);
         self.network.pass();
     }
@@ -102,18 +102,18 @@ impl Stage {
         self.postgres.start_again().unwrap();
     }
 
-    /// Kills the server and starts it again, but not to the end: it reads this file before it replays its log, and of a pipe the opening
-    /// alone waits for somebody who writes.
-    fn start_postgres_in_vain(&mut self) {
+    /// Kills the server and restarts it so that it hangs during startup. The server reads `replorigin_checkpoint`
+    /// before it replays WAL, so this replaces that file with a FIFO, which blocks until a writer opens it.
+    fn hang_postgres_at_startup(&mut self) {
         self.postgres.kill9().unwrap();
         let file = self.origins();
-        std::fs::rename(&file, self.origins_aside()).unwrap();
+        std::fs::rename(&file, self.origins_backup()).unwrap();
         assert!(Command::new("mkfifo").arg("--mode=666").arg(&file).status().unwrap().success());
         self.postgres.begin_to_start().unwrap();
     }
 
     fn let_postgres_start(&mut self) {
-        std::fs::write(self.origins(), std::fs::read(self.origins_aside()).unwrap()).unwrap();
+        std::fs::write(self.origins(), std::fs::read(self.origins_backup()).unwrap()).unwrap();
         self.postgres.wait_until_ready().unwrap();
     }
 
@@ -121,31 +121,31 @@ impl Stage {
         self.postgres.data().join("pg_logical/replorigin_checkpoint")
     }
 
-    fn origins_aside(&self) -> PathBuf {
+    fn origins_backup(&self) -> PathBuf {
         self.postgres.data().with_file_name("replorigin_checkpoint")
     }
 
-    /// Takes all walsenders that there may be.
-    fn take_walsenders(&mut self) {
-        self.close();
+    /// Occupies every walsender that `max_wal_senders` allows.
+    fn occupy_walsenders(&mut self) {
+        self.block_connections();
         self.terminate_all();
         let database = self.watched.rig.database.name();
         let port = self.postgres.endpoint().port();
-        let most: usize = self.postgres.endpoint().value("postgres", "SHOW max_wal_senders").unwrap().parse().unwrap();
-        for _ in 0..most {
+        let limit: usize = self.postgres.endpoint().value("postgres", "SHOW max_wal_senders").unwrap().parse().unwrap();
+        for _ in 0..limit {
             let mut psql = Command::new("psql");
             psql.arg(format!("host=127.0.0.1 port={port} user=postgres dbname={database} replication=database"));
             psql.args(["--no-psqlrc", "--command=SELECT pg_sleep(600)"]);
             self.others.push(psql.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
         }
         let taken = "SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'walsender'";
-        eventually("all walsenders to be taken", || {
-            self.postgres.endpoint().value("postgres", taken).unwrap() == most.to_string()
+        eventually("all walsenders to be in use", || {
+            self.postgres.endpoint().value("postgres", taken).unwrap() == limit.to_string()
         });
-        self.open();
+        self.unblock_connections();
     }
 
-    fn give_walsenders_back(&mut self) {
+    fn release_walsenders(&mut self) {
         self.sql("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE backend_type = 'walsender' AND usename = 'postgres'");
         for mut other in self.others.drain(..) {
             let _ = other.kill();
@@ -154,207 +154,207 @@ impl Stage {
     }
 }
 
-const DOWN: Sight = Sight { state: "reconnecting", reason: "[reconnecting]" };
-const REFUSED: Sight = Sight { state: "reconnecting", reason: "Connection refused" };
+const DOWN: Symptom = Symptom { state: "reconnecting", reason: "[reconnecting]" };
+const REFUSED: Symptom = Symptom { state: "reconnecting", reason: "Connection refused" };
 /// The reason names the connect timeout.
-const HANGS: Sight = Sight { state: "reconnecting", reason: "[reconnecting] … 2s" };
+const HANGS: Symptom = Symptom { state: "reconnecting", reason: "[reconnecting] … 2s" };
 const SILENT: &str = "[postgres_silent]";
 
-/// Those that end a server's process and not the server are struck while the door is closed, so that the relay cannot be back before anybody
-/// has looked.
+/// A fault that terminates a single backend also blocks new connections, so that the relay cannot reconnect before the
+/// test has seen the outage.
 const FAULTS: &[Fault] = &[
     Fault {
         name: "the walsender is terminated",
-        strike: |stage| {
-            stage.close();
-            stage.terminate("walsender");
+        inject: |scenario| {
+            scenario.block_connections();
+            scenario.terminate("walsender");
         },
-        sight: DOWN,
+        symptom: DOWN,
         log: "[reconnecting]",
         cause: "source_lost",
-        heal: Stage::open,
+        restore: Scenario::unblock_connections,
     },
     Fault {
-        name: "the other sessions are terminated, and there is no room for new ones",
-        strike: |stage| {
-            stage.close();
-            stage.terminate("client backend");
+        name: "the SQL sessions are terminated, and the connection limit is reached",
+        inject: |scenario| {
+            scenario.block_connections();
+            scenario.terminate("client backend");
         },
-        sight: Sight { state: "reconnecting", reason: "too many connections" },
+        symptom: Symptom { state: "reconnecting", reason: "too many connections" },
         log: "[postgres_session_lost]",
         cause: "postgres",
-        heal: Stage::open,
+        restore: Scenario::unblock_connections,
     },
     Fault {
-        name: "the database takes no connections",
-        strike: |stage| {
-            stage.allow_connections(false);
-            stage.terminate("walsender");
+        name: "the database does not accept connections",
+        inject: |scenario| {
+            scenario.allow_connections(false);
+            scenario.terminate("walsender");
         },
-        sight: Sight { state: "reconnecting", reason: "is not currently accepting connections" },
+        symptom: Symptom { state: "reconnecting", reason: "is not currently accepting connections" },
         log: "is not currently accepting connections",
         cause: "postgres",
-        heal: |stage| stage.allow_connections(true),
+        restore: |scenario| scenario.allow_connections(true),
     },
     Fault {
-        name: "all walsenders are taken",
-        strike: Stage::take_walsenders,
-        sight: Sight { state: "reconnecting", reason: "max_wal_senders" },
+        name: "all walsenders are in use",
+        inject: Scenario::occupy_walsenders,
+        symptom: Symptom { state: "reconnecting", reason: "max_wal_senders" },
         log: "max_wal_senders",
         cause: "postgres",
-        heal: Stage::give_walsenders_back,
+        restore: Scenario::release_walsenders,
     },
     Fault {
-        name: "the walsender is killed, upon which the server ends all sessions and recovers",
-        strike: |stage| {
-            stage.close();
-            stage.signal_walsender(Signal::Kill);
+        name: "the walsender is killed, so the server terminates all sessions and runs crash recovery",
+        inject: |scenario| {
+            scenario.block_connections();
+            scenario.signal_walsender(Signal::Kill);
         },
-        sight: DOWN,
+        symptom: DOWN,
         log: "[reconnecting]",
         cause: "source_lost",
-        heal: |stage| {
-            eventually("the server to have recovered", || stage.postgres.psql("postgres", "SELECT 1").is_ok());
-            stage.open();
+        restore: |scenario| {
+            eventually("the server to have recovered", || scenario.postgres.psql("postgres", "SELECT 1").is_ok());
+            scenario.unblock_connections();
         },
     },
     Fault {
-        name: "the walsender hangs, and keeps the slot",
-        strike: |stage| stage.signal_walsender(Signal::Stop),
-        sight: Sight { state: "reconnecting", reason: "[slot_held_by_own_connection]" },
+        name: "the walsender hangs and keeps the slot",
+        inject: |scenario| scenario.signal_walsender(Signal::Stop),
+        symptom: Symptom { state: "reconnecting", reason: "[slot_held_by_own_connection]" },
         log: SILENT,
         cause: "lingering",
-        heal: |stage| stage.signal_walsender(Signal::Continue),
+        restore: |scenario| scenario.signal_walsender(Signal::Continue),
     },
     Fault {
         name: "the postmaster hangs",
-        strike: |stage| {
-            stage.close();
-            stage.terminate("walsender");
-            stage.postgres.identity().unwrap().signal(Signal::Stop).unwrap();
+        inject: |scenario| {
+            scenario.block_connections();
+            scenario.terminate("walsender");
+            scenario.postgres.identity().unwrap().signal(Signal::Stop).unwrap();
         },
-        sight: HANGS,
+        symptom: HANGS,
         log: "[postgres_unreachable] … 2s",
         cause: "postgres",
-        heal: |stage| {
-            stage.postgres.identity().unwrap().signal(Signal::Continue).unwrap();
-            stage.open();
+        restore: |scenario| {
+            scenario.postgres.identity().unwrap().signal(Signal::Continue).unwrap();
+            scenario.unblock_connections();
         },
     },
     Fault {
-        name: "all of the server hangs",
-        strike: |stage| stage.postgres.sigstop().unwrap(),
-        sight: HANGS,
+        name: "the whole server hangs",
+        inject: |scenario| scenario.postgres.sigstop().unwrap(),
+        symptom: HANGS,
         log: SILENT,
         cause: "source_silent",
-        heal: |stage| stage.postgres.sigcont().unwrap(),
+        restore: |scenario| scenario.postgres.sigcont().unwrap(),
     },
     Fault {
         name: "the postmaster is killed",
-        strike: |stage| stage.postgres.kill9_postmaster().unwrap(),
-        sight: REFUSED,
+        inject: |scenario| scenario.postgres.kill9_postmaster().unwrap(),
+        symptom: REFUSED,
         log: "[reconnecting]",
         cause: "postgres",
-        heal: Stage::start_postgres,
+        restore: Scenario::start_postgres,
     },
     Fault {
-        name: "the server is stopped fast",
-        strike: |stage| stage.stop_postgres(Stop::Fast),
-        sight: REFUSED,
+        name: "the server shuts down in fast mode",
+        inject: |scenario| scenario.stop_postgres(Stop::Fast),
+        symptom: REFUSED,
         log: "[postgres_session_lost]",
         cause: "postgres",
-        heal: Stage::start_postgres,
+        restore: Scenario::start_postgres,
     },
     Fault {
-        name: "the server is stopped at once",
-        strike: |stage| stage.stop_postgres(Stop::Immediate),
-        sight: REFUSED,
+        name: "the server shuts down in immediate mode",
+        inject: |scenario| scenario.stop_postgres(Stop::Immediate),
+        symptom: REFUSED,
         log: "[reconnecting]",
         cause: "postgres",
-        heal: Stage::start_postgres,
+        restore: Scenario::start_postgres,
     },
     Fault {
-        name: "all of the server is killed",
-        strike: |stage| stage.postgres.kill9().unwrap(),
-        sight: REFUSED,
+        name: "the whole server is killed",
+        inject: |scenario| scenario.postgres.kill9().unwrap(),
+        symptom: REFUSED,
         log: "[reconnecting]",
         cause: "postgres",
-        heal: Stage::start_postgres,
+        restore: Scenario::start_postgres,
     },
     Fault {
-        name: "the server starts up, and does not come to the end of it",
-        strike: Stage::start_postgres_in_vain,
-        sight: Sight { state: "reconnecting", reason: "the database system is starting up" },
+        name: "the server hangs during startup",
+        inject: Scenario::hang_postgres_at_startup,
+        symptom: Symptom { state: "reconnecting", reason: "the database system is starting up" },
         log: "the database system is starting up [SQLSTATE 57P03]",
         cause: "postgres",
-        heal: Stage::let_postgres_start,
+        restore: Scenario::let_postgres_start,
     },
     Fault {
         name: "only a standby answers, until it is promoted",
-        strike: |stage| {
-            stage.stop_postgres(Stop::Fast);
-            std::fs::write(stage.postgres.data().join("standby.signal"), "").unwrap();
-            stage.postgres.start_again().unwrap();
+        inject: |scenario| {
+            scenario.stop_postgres(Stop::Fast);
+            std::fs::write(scenario.postgres.data().join("standby.signal"), "").unwrap();
+            scenario.postgres.start_again().unwrap();
         },
-        sight: Sight { state: "reconnecting", reason: "[server_is_standby]" },
+        symptom: Symptom { state: "reconnecting", reason: "[server_is_standby]" },
         log: "[server_is_standby]",
         cause: "no_primary",
-        heal: |stage| stage.sql("SELECT pg_promote()"),
+        restore: |scenario| scenario.sql("SELECT pg_promote()"),
     },
 ];
 
-/// For a relay that reaches the server by the network that fails.
+/// Faults of the proxy between the relay and the server.
 const NETWORK_FAULTS: &[Fault] = &[
     Fault {
-        name: "the network is cut within a row, and refuses",
-        strike: |stage| {
-            stage.network.refuse();
-            stage.network.cut_after(Direction::ToClient, 301, Cut::Reset);
-            eventually("the cut", || !stage.network.is_cut_pending());
-            stage.network.cut(Cut::Reset);
+        name: "the connection is reset in the middle of a row, and new ones are refused",
+        inject: |scenario| {
+            scenario.network.refuse();
+            scenario.network.cut_after(Direction::ToClient, 301, Cut::Reset);
+            eventually("the cut", || !scenario.network.is_cut_pending());
+            scenario.network.cut(Cut::Reset);
         },
-        sight: DOWN,
+        symptom: DOWN,
         log: "[reconnecting]",
         cause: "source_lost",
-        heal: Stage::mend_network,
+        restore: Scenario::restore_network,
     },
     Fault {
-        name: "the network falls silent",
-        strike: |stage| stage.network.stall(),
-        sight: HANGS,
+        name: "the network stalls",
+        inject: |scenario| scenario.network.stall(),
+        symptom: HANGS,
         log: SILENT,
         cause: "source_silent",
-        heal: Stage::mend_network,
+        restore: Scenario::restore_network,
     },
     Fault {
-        name: "the network is half-open, and the server believes that the relay is gone",
-        strike: |stage| stage.network.half_open(),
-        sight: HANGS,
+        name: "the connection is half-open: only the server sees it close",
+        inject: |scenario| scenario.network.half_open(),
+        symptom: HANGS,
         log: SILENT,
         cause: "source_silent",
-        heal: Stage::mend_network,
+        restore: Scenario::restore_network,
     },
 ];
 
 #[test]
 #[ignore = "slow: waits out a series of outages"]
-fn every_outage_of_postgresql_is_seen_while_it_lasts_and_costs_no_row_and_no_repeat() {
-    assert_seen_and_harmless("outages", FAULTS, false);
+fn server_outages_are_reported_and_cause_no_loss_or_duplicates() {
+    assert_reported_and_harmless("outages", FAULTS, false);
 }
 
 #[test]
 #[ignore = "slow: waits out a series of outages"]
-fn every_outage_of_the_network_to_postgresql_is_seen_while_it_lasts_and_costs_no_row_and_no_repeat() {
-    assert_seen_and_harmless("partings", NETWORK_FAULTS, true);
+fn network_outages_are_reported_and_cause_no_loss_or_duplicates() {
+    assert_reported_and_harmless("partings", NETWORK_FAULTS, true);
 }
 
 #[track_caller]
-fn assert_seen_and_harmless(label: &str, faults: &[Fault], is_by_network: bool) {
+fn assert_reported_and_harmless(label: &str, faults: &[Fault], uses_proxy: bool) {
     let postgres = Postgres::builder().setting("max_wal_senders", "3").start().unwrap();
     let mut rig = Rig::ready_on(postgres.endpoint(), shared_kafka(), label, &["public.outbox"]);
     let network = Proxy::to_port(postgres.endpoint().port()).unwrap();
     roles::act_as(&mut rig, "relay", None);
-    if is_by_network {
+    if uses_proxy {
         let url = format!("postgres://relay@{}/{}", network.address(), rig.database.name());
         rig.configure(|config| config.set("source", "url", &format!("{url:?}")));
     }
@@ -363,21 +363,21 @@ fn assert_seen_and_harmless(label: &str, faults: &[Fault], is_by_network: bool) 
     });
     let watched = Watched::start(rig);
     let running = watched.rig.workload().writers(2).pause(Duration::from_millis(10)).start();
-    let mut stage = Stage { watched, running, others: Vec::new(), network, postgres };
+    let mut scenario = Scenario { watched, running, others: Vec::new(), network, postgres };
     for fault in faults {
         eprintln!("{}", fault.name);
-        stage.running.wait_for_more_rows(20, LIMIT).unwrap();
-        let (lines, counted) = (stage.watched.relay.log_lines(), stage.watched.reconnects(fault.cause));
-        (fault.strike)(&mut stage);
-        stage.watched.assert_unready(&fault.sight);
-        (fault.heal)(&mut stage);
-        stage.watched.wait_until_well();
-        stage.watched.relay.wait_for_log_since(lines, fault.log, LIMIT).unwrap();
-        let counts = stage.watched.reconnects(fault.cause);
-        assert!(counts > counted, "{}: {counts} of {}", fault.name, fault.cause);
-        stage.running.wait_for_more_rows(20, LIMIT).unwrap();
+        scenario.running.wait_for_more_rows(20, LIMIT).unwrap();
+        let (lines, before) = (scenario.watched.relay.log_lines(), scenario.watched.reconnects(fault.cause));
+        (fault.inject)(&mut scenario);
+        scenario.watched.assert_unready(&fault.symptom);
+        (fault.restore)(&mut scenario);
+        scenario.watched.wait_until_healthy();
+        scenario.watched.relay.wait_for_log_since(lines, fault.log, LIMIT).unwrap();
+        let after = scenario.watched.reconnects(fault.cause);
+        assert!(after > before, "{}: {after} reconnects with cause {}", fault.name, fault.cause);
+        scenario.running.wait_for_more_rows(20, LIMIT).unwrap();
     }
-    let Stage { watched, running, .. } = stage;
+    let Scenario { watched, running, .. } = scenario;
     let _ = running.stop();
     watched.rig.assert_delivered(Repeats::Forbidden);
     watched.relay.stop(LIMIT).unwrap().assert_success();

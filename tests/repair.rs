@@ -1,11 +1,11 @@
-//! What an operator does when the slot is in trouble: `walpost repair` shows the state and the ways out, and each way does what it said.
+//! `walpost repair` reports the state of the slot and the recovery options, and each option does what the report says.
 
 mod bytes;
-mod lettered;
+mod completeness;
+mod dead_letters;
 mod order;
 mod standby;
 mod transactional;
-mod whole;
 
 use std::path::PathBuf;
 
@@ -16,13 +16,13 @@ use walpost_testkit::servers::{Postgres, PostgresBuilder, Signal, Stop, shared_k
 use crate::rig::{LIMIT, Rig, eventually};
 use crate::wording;
 
-/// A server that keeps the times of commits.
+/// Returns a builder for a server that tracks commit timestamps.
 fn tracking() -> PostgresBuilder {
     Postgres::builder().setting("track_commit_timestamp", "on")
 }
 
-/// A relay on a server of its own that has published ten rows and stopped.
-fn rested_on(postgres: &Postgres, label: &str) -> Rig {
+/// Sets up a relay on this server that has published ten rows and stopped.
+fn stopped_on(postgres: &Postgres, label: &str) -> Rig {
     let rig = Rig::ready_on(postgres.endpoint(), shared_kafka(), label, &["public.outbox"]);
     publish_and_stop(&rig, rig.start_streaming(), 0);
     rig
@@ -38,71 +38,71 @@ fn drop_slot(rig: &Rig) {
     rig.sql(&format!("SELECT pg_drop_replication_slot('{}')", rig.database.name()));
 }
 
-/// Everything arrives, and the stream goes on.
+/// Restarts the relay, and asserts that all old and new rows arrive.
 #[track_caller]
-fn assert_whole(rig: &Rig) {
+fn assert_complete(rig: &Rig) {
     let relay = rig.start_streaming();
     rig.insert("after", 0, 10);
     rig.assert_delivered(Repeats::Allowed);
     relay.stop(LIMIT).unwrap().assert_success();
 }
 
-/// Every row that was committed since the first stop came once; what came before may be repeated.
+/// Asserts that only records with this key were duplicated.
 #[track_caller]
-fn assert_repeats_only(rig: &Rig, key: &str) {
+fn assert_duplicates_only(rig: &Rig, key: &str) {
     let mut consumer = rig.consumer();
     let records = consumer.read_to_end(LIMIT).unwrap();
-    for (place, record) in records.iter().enumerate() {
-        let is_repeat = records[..place].iter().any(|earlier| earlier.id() == record.id());
-        assert!(!is_repeat || record.key_text() == key, "{record} was repeated");
+    for (index, record) in records.iter().enumerate() {
+        let is_duplicate = records[..index].iter().any(|earlier| earlier.id() == record.id());
+        assert!(!is_duplicate || record.key_text() == key, "{record} was duplicated");
     }
 }
 
 #[test]
-fn where_nothing_is_wrong_repair_says_so_and_ends_with_0() {
+fn healthy_slot_needs_no_repair() {
     let rig = Rig::ready("well", &["public.outbox"]);
     let ended = rig.call(&["repair"]);
     ended.assert_said(0, &["state: … resume … 0"]);
     assert!(!ended.output.says(wording::REPAIR_OPTIONS), "{}", ended.output);
-    let shown = rig.call(&["repair", "--json"]);
-    let shown: serde_json::Value = serde_json::from_str(&shown.output).unwrap();
-    assert_eq!((shown["state"].as_str(), shown["exit"].as_u64()), (Some("resume"), Some(0)));
-    assert!(shown["ways"].as_array().unwrap().is_empty());
-    // What would be filled has to be said, for nothing is missing.
+    let report = rig.call(&["repair", "--json"]);
+    let report: serde_json::Value = serde_json::from_str(&report.output).unwrap();
+    assert_eq!((report["state"].as_str(), report["exit"].as_u64()), (Some("resume"), Some(0)));
+    assert!(report["ways"].as_array().unwrap().is_empty());
+    // There is no gap, so a fill needs an explicit start time.
     rig.call(&["repair", "--fill"]).assert_said(4, &["[fill_no_gap]", "--since TIME"]);
 }
 
 #[test]
-fn a_dropped_slot_is_filled_from_the_table_and_only_rows_of_the_margin_are_repeated() {
+fn fill_after_dropped_slot_duplicates_only_rows_in_margin() {
     let postgres = tracking().start().unwrap();
-    let rig = rested_on(&postgres, "fill_dropped");
+    let rig = stopped_on(&postgres, "fill_dropped");
     drop_slot(&rig);
     for seq in 0..20 {
         rig.insert("lost", seq, 1);
     }
-    let shown = rig.call(&["repair"]);
-    shown.assert_said(
+    let report = rig.call(&["repair"]);
+    report.assert_said(
         21,
         &["slot-missing", "gap:", "30 … public.outbox", "repair --fill", wording::REPAIR_LOSES, "[slot_missing]"],
     );
     let preview = rig.call(&["repair", "--fill"]);
     preview.assert_said(0, &["30 rows", "first id", wording::REPAIR_PREVIEW]);
-    assert_eq!(rig.value("SELECT count(*) FROM pg_replication_slots"), "0", "a preview changes nothing");
+    assert_eq!(rig.value("SELECT count(*) FROM pg_replication_slots"), "0", "the dry run created a slot");
     rig.call(&["repair", "--fill", "--yes"]).assert_said(0, &[&wording::published(30), "walpost run"]);
-    assert_whole(&rig);
-    assert_repeats_only(&rig, "key");
+    assert_complete(&rig);
+    assert_duplicates_only(&rig, "key");
     rig.call(&["repair"]).assert_said(0, &["resume"]);
 }
 
 #[test]
-fn a_way_that_is_not_possible_says_why_and_changes_nothing() {
+fn blocked_option_gives_reason_and_changes_nothing() {
     let rig = Rig::ready("reasons", &["public.outbox"]);
     publish_and_stop(&rig, rig.start_streaming(), 0);
     drop_slot(&rig);
-    // The shared server does not keep the times of commits.
-    let words = ["[fill_time_column_needed]", "--by COLUMN"];
-    rig.call(&["repair"]).assert_said(21, &words);
-    rig.call(&["repair", "--fill", "--yes"]).assert_said(4, &words);
+    // The shared server does not track commit timestamps.
+    let patterns = ["[fill_time_column_needed]", "--by COLUMN"];
+    rig.call(&["repair"]).assert_said(21, &patterns);
+    rig.call(&["repair", "--fill", "--yes"]).assert_said(4, &patterns);
     rig.call(&["repair", "--fill", "--by", "nothing"]).assert_said(4, &["[fill_time_column_invalid] … \"nothing\""]);
     rig.call(&["repair", "--adopt-slot", "--yes"]).assert_said(4, &["[slot_missing]"]);
     rig.call(&["repair", "--recreate", "--yes"]).assert_said(2, &["--accept-gap"]);
@@ -111,7 +111,7 @@ fn a_way_that_is_not_possible_says_why_and_changes_nothing() {
 }
 
 #[test]
-fn by_a_column_the_gap_is_filled_where_the_server_does_not_keep_the_times_of_commits() {
+fn fills_by_column_without_commit_timestamps() {
     let rig = Rig::with_tables("by_column", &["public.outbox"]);
     rig.sql("ALTER TABLE outbox ADD made timestamptz NOT NULL DEFAULT clock_timestamp()");
     rig.init();
@@ -120,7 +120,7 @@ fn by_a_column_the_gap_is_filled_where_the_server_does_not_keep_the_times_of_com
     for seq in 0..5 {
         rig.insert("lost", seq, 1);
     }
-    // A repeat would bear the column's time, where the stream gave it the commit's.
+    // A duplicate would have the column's time as its timestamp, unlike the streamed record, so use no margin.
     let preview = rig.call(&["repair", "--fill", "--by", "made", "--margin", "0s"]);
     preview.assert_said(
         0,
@@ -135,9 +135,9 @@ fn by_a_column_the_gap_is_filled_where_the_server_does_not_keep_the_times_of_com
 }
 
 #[test]
-fn where_rows_are_deleted_the_gap_is_filled_only_by_somebody_who_knows_better() {
+fn fill_after_deletes_requires_rows_are_kept() {
     let postgres = tracking().start().unwrap();
-    let rig = rested_on(&postgres, "kept");
+    let rig = stopped_on(&postgres, "kept");
     drop_slot(&rig);
     rig.insert("lost", 0, 10);
     rig.sql("INSERT INTO outbox SELECT gen_random_uuid(), 'order', 'gone', 'Changed', '{}', 0; DELETE FROM outbox WHERE aggregateid = 'gone'");
@@ -147,20 +147,20 @@ fn where_rows_are_deleted_the_gap_is_filled_only_by_somebody_who_knows_better() 
     rig.call(&["repair", "--fill", "--yes"])
         .assert_said(4, &["[fill_rows_deleted] … public.outbox", "--rows-are-kept"]);
     rig.call(&["repair", "--fill", "--rows-are-kept", "--yes"]).assert_said(0, &[&wording::published(20)]);
-    assert_whole(&rig);
+    assert_complete(&rig);
 }
 
 #[test]
-fn a_slot_that_was_lost_for_its_log_is_filled() {
+fn fills_gap_of_invalidated_slot() {
     let server = tracking()
         .setting("max_slot_wal_keep_size", "1MB")
         .setting("max_wal_size", "32MB")
         .setting("min_wal_size", "32MB");
     let postgres = server.start().unwrap();
-    let rig = rested_on(&postgres, "fill_lost");
+    let rig = stopped_on(&postgres, "fill_lost");
     rig.insert("lost", 0, 10);
     rig.sql("CREATE TABLE other (number int)");
-    eventually("the server to give the slot up", || {
+    eventually("the server to invalidate the slot", || {
         rig.sql("INSERT INTO other SELECT generate_series(1, 1000); SELECT pg_switch_wal()");
         rig.sql("CHECKPOINT");
         rig.slot("wal_status") == "lost"
@@ -168,13 +168,13 @@ fn a_slot_that_was_lost_for_its_log_is_filled() {
     rig.call(&["repair"]).assert_said(23, &["slot-lost", "repair --fill", "[slot_lost]"]);
     rig.call(&["init"]).assert_said(4, &["walpost repair"]);
     rig.call(&["repair", "--fill", "--yes"]).assert_said(0, &[&wording::published(20)]);
-    assert_whole(&rig);
+    assert_complete(&rig);
 }
 
 #[test]
-fn a_slot_that_was_moved_by_hand_is_filled_or_adopted() {
+fn manually_advanced_slot_can_be_filled_or_adopted() {
     let postgres = tracking().start().unwrap();
-    let rig = rested_on(&postgres, "fill_moved");
+    let rig = stopped_on(&postgres, "fill_moved");
     let name = rig.database.name();
     rig.insert("lost", 0, 10);
     rig.sql(&format!("SELECT pg_replication_slot_advance('{name}', pg_current_wal_flush_lsn())"));
@@ -182,11 +182,11 @@ fn a_slot_that_was_moved_by_hand_is_filled_or_adopted() {
     rig.call(&["repair", "--adopt-slot"]).assert_said(0, &[wording::REPAIR_LOSES, wording::REPAIR_PREVIEW]);
     rig.call(&["repair"]).assert_said(24, &["slot-ahead"]);
     rig.call(&["repair", "--fill", "--yes"]).assert_said(0, &[&wording::published(20)]);
-    assert_whole(&rig);
+    assert_complete(&rig);
 }
 
 #[test]
-fn a_slot_made_anew_with_the_gap_accepted_begins_behind_it() {
+fn recreate_with_accept_gap_resumes_after_gap() {
     let rig = Rig::ready("accepted", &["public.outbox"]);
     publish_and_stop(&rig, rig.start_streaming(), 0);
     drop_slot(&rig);
@@ -199,17 +199,17 @@ fn a_slot_made_anew_with_the_gap_accepted_begins_behind_it() {
 }
 
 #[test]
-fn a_slot_that_a_relay_reads_is_left_alone_and_the_process_is_named() {
+fn refuses_busy_slot_and_names_its_process() {
     let rig = Rig::ready("held", &["public.outbox"]);
     let relay = rig.start_streaming();
     let holder = format!("process {}", rig.walsender().unwrap());
     rig.call(&["repair"]).assert_said(22, &["slot-busy", &holder]);
-    for way in [
+    for option in [
         &["repair", "--fill", "--since", "2026-01-01T00:00:00Z", "--yes"] as &[_],
         &["repair", "--adopt-slot", "--yes"],
         &["repair", "--recreate", "--accept-gap", "--yes"],
     ] {
-        rig.call(way).assert_said(22, &[&holder, "[slot_busy]"]);
+        rig.call(option).assert_said(22, &[&holder, "[slot_busy]"]);
     }
     rig.insert("key", 0, 10);
     rig.assert_delivered(Repeats::Forbidden);
@@ -217,19 +217,19 @@ fn a_slot_that_a_relay_reads_is_left_alone_and_the_process_is_named() {
 }
 
 #[test]
-fn a_fill_that_is_killed_is_refused_by_the_relay_and_filled_again_since_the_same_time() {
+fn killed_fill_blocks_relay_and_restarts_from_same_time() {
     let postgres = tracking().start().unwrap();
-    let rig = rested_on(&postgres, "killed");
+    let rig = stopped_on(&postgres, "killed");
     drop_slot(&rig);
     rig.insert("lost", 0, 2000);
-    // A topic that does not exist: what is routed to it is waited for.
+    // The topic does not exist, so the fill waits at this row.
     rig.sql("INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, seq) VALUES (gen_random_uuid(), 'nowhere', 'key', 'Made', '{}', 0)");
     let filling = rig.walpost.begin(&["repair", "--fill", "--yes"]).unwrap();
     filling.wait_for_log("nowhere", LIMIT).unwrap();
     let second = rig.call(&["repair", "--fill", "--since", "2026-01-01T00:00:00Z", "--yes"]);
     second.assert_said(22, &["[repair_in_progress]"]);
     filling.kill9().unwrap();
-    eventually("the server to notice", || {
+    eventually("the server to release the advisory lock", || {
         rig.value("SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'") == "0"
     });
     rig.start().wait(LIMIT).unwrap().assert_said(24, &["[slot_ahead]", "walpost repair"]);
@@ -237,13 +237,13 @@ fn a_fill_that_is_killed_is_refused_by_the_relay_and_filled_again_since_the_same
     rig.call(&["repair"]).assert_said(24, &["slot-ahead", "2010 rows … public.outbox"]);
     let filled = rig.call(&["repair", "--fill", "--rows-are-kept", "--yes"]);
     filled.assert_said(0, &[&wording::published(2010)]);
-    assert_whole(&rig);
+    assert_complete(&rig);
 }
 
 #[test]
-fn a_fill_that_is_told_to_stop_says_how_far_it_came_and_leaves_the_checkpoint_where_it_was() {
+fn interrupted_fill_keeps_checkpoint() {
     let postgres = tracking().start().unwrap();
-    let mut rig = rested_on(&postgres, "told");
+    let mut rig = stopped_on(&postgres, "told");
     rig.configure(|config| config.set("stop", "timeout_ms", "500"));
     drop_slot(&rig);
     rig.insert("lost", 0, 10);
@@ -261,13 +261,13 @@ fn a_fill_that_is_told_to_stop_says_how_far_it_came_and_leaves_the_checkpoint_wh
 
 #[test]
 #[ignore = "slow: writes many megabytes"]
-fn a_gap_of_many_rows_is_filled_within_bounded_memory() {
+fn large_fill_uses_bounded_memory() {
     let postgres = tracking().start().unwrap();
-    let mut rig = rested_on(&postgres, "many");
+    let mut rig = stopped_on(&postgres, "many");
     drop_slot(&rig);
     rig.sql("INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, seq) SELECT gen_random_uuid(), 'order', 'many-' || n % 100, 'Changed', jsonb_build_object('filling', repeat('x', 1000), 'n', n), n FROM generate_series(1, 200000) AS n");
     rig.configure(|config| config.stdout().set("sink", "type", r#""null""#));
-    // What no relay needs to hold at once: 200 MB.
+    // The gap has 200 MB of payloads, which the fill must not hold at once.
     let filling = rig.walpost.begin(&["repair", "--fill", "--yes"]).unwrap();
     let mut peak = 0;
     eventually("the fill to end", || {
@@ -279,9 +279,9 @@ fn a_gap_of_many_rows_is_filled_within_bounded_memory() {
 }
 
 #[test]
-fn a_bad_row_of_the_gap_is_set_aside_where_bad_rows_are_and_once_for_all_fills() {
+fn repeated_fills_dead_letter_bad_row_once() {
     let postgres = tracking().start().unwrap();
-    let rig = rested_on(&postgres, "aside");
+    let rig = stopped_on(&postgres, "aside");
     drop_slot(&rig);
     rig.insert("lost", 0, 5);
     rig.sql("INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, seq) VALUES (gen_random_uuid(), 'no topic', 'bad', 'Made', '{}', 3)");
@@ -291,13 +291,13 @@ fn a_bad_row_of_the_gap_is_set_aside_where_bad_rows_are_and_once_for_all_fills()
         assert_eq!(rig.value("SELECT count(*) FROM walpost.dead_letter"), "1");
     }
     rig.sql("DELETE FROM outbox WHERE aggregatetype = 'no topic'");
-    assert_whole(&rig);
+    assert_complete(&rig);
 }
 
 #[test]
-fn a_bad_row_ends_the_fill_unless_it_is_passed_over() {
+fn bad_row_stops_fill_unless_skipped() {
     let postgres = tracking().start().unwrap();
-    let mut rig = rested_on(&postgres, "bad");
+    let mut rig = stopped_on(&postgres, "bad");
     rig.configure(|config| config.set("dead_letter", "on_bad_row", r#""stop""#));
     drop_slot(&rig);
     rig.insert("lost", 0, 5);
@@ -307,10 +307,10 @@ fn a_bad_row_ends_the_fill_unless_it_is_passed_over() {
     let filled = rig.call(&["repair", "--fill", "--skip-bad", "--yes"]);
     filled.assert_said(0, &["20 … published … 1", "[topic_name_invalid]"]);
     rig.sql("DELETE FROM outbox WHERE aggregatetype = 'no topic'");
-    assert_whole(&rig);
+    assert_complete(&rig);
 }
 
-/// A checkpoint in a file outlives the server's data.
+/// Sets up a relay with a checkpoint file, which survives a restore of the server.
 fn with_a_file(postgres: &Postgres, label: &str) -> Rig {
     let mut rig = Rig::with_tables_on(postgres.endpoint(), shared_kafka(), label, &["public.outbox"]);
     let path: PathBuf = rig.walpost.folder().join("checkpoint");
@@ -322,14 +322,14 @@ fn with_a_file(postgres: &Postgres, label: &str) -> Rig {
 }
 
 #[test]
-fn on_a_server_restored_from_an_older_copy_the_slot_is_adopted_and_nothing_of_it_is_lost() {
+fn adopting_slot_on_restored_server_loses_nothing() {
     let mut postgres = tracking().start().unwrap();
     let mut rig = with_a_file(&postgres, "older");
     publish_and_stop(&rig, rig.start_streaming(), 0);
     postgres.stop(Stop::Fast, LIMIT).unwrap();
     let backup = tracking().copy_of(&postgres).start().unwrap();
     postgres.start_again().unwrap();
-    // Enough log that the copy cannot have written as much by itself.
+    // Write more WAL than the restored copy can write on its own.
     rig.sql("CREATE TABLE other AS SELECT md5(random()::text) FROM generate_series(1, 100000)");
     publish_and_stop(&rig, rig.start_streaming(), 10);
     rig.reach_by_port(backup.endpoint().port());
@@ -345,7 +345,7 @@ fn on_a_server_restored_from_an_older_copy_the_slot_is_adopted_and_nothing_of_it
 }
 
 #[test]
-fn on_a_server_restored_from_an_older_copy_without_the_slot_the_gap_is_filled_since_the_restore() {
+fn restored_server_without_slot_is_filled_since_restore() {
     let mut postgres = tracking().start().unwrap();
     let mut rig = with_a_file(&postgres, "copied");
     publish_and_stop(&rig, rig.start_streaming(), 0);
@@ -380,7 +380,7 @@ fn on_a_server_restored_from_an_older_copy_without_the_slot_the_gap_is_filled_si
 }
 
 #[test]
-fn a_checkpoint_file_that_a_relay_holds_keeps_repair_away() {
+fn refuses_checkpoint_file_locked_by_relay() {
     let postgres = tracking().start().unwrap();
     let rig = with_a_file(&postgres, "locked");
     let relay = rig.start_streaming();

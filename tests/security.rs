@@ -1,8 +1,8 @@
-//! Who is let in, by whom, over what kind of line; and that no secret is told on the way.
+//! Authentication and TLS for PostgreSQL and Kafka. No secret may appear in any output.
 
+mod leaks;
 mod libpq;
 mod rotation;
-mod told;
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -16,19 +16,21 @@ use walpost_testkit::servers::{Authentication, Certificates, Kafka, Postgres, Sc
 
 use crate::rig::{LIMIT, Rig, eventually};
 
-/// What must be written another way in a URL, in SQL, in a password file, or before it is hashed (RFC 4013).
+/// Has characters that need escaping in a URL, in SQL and in a password file, and some that SASLprep (RFC 4013)
+/// normalizes.
 pub(crate) const PASSWORD: &str = r#"pearl /?#@:%& "'\ öª€"#;
-/// A part of it that no encoding changes, and that nothing else says.
-const TELLTALE: &str = "pearl";
+/// A part of the password that no encoding changes and that appears nowhere else.
+const SECRET_MARKER: &str = "pearl";
 
-/// What every log has to be kept from, at the level that says most.
-const EVERYTHING: &str = r#""trace,tokio_postgres=trace,rustls=trace,pgwire_replication=trace,librdkafka=trace""#;
+/// The most verbose log filter, under which secrets must still not be logged.
+const VERBOSE_LOG: &str = r#""trace,tokio_postgres=trace,rustls=trace,pgwire_replication=trace,librdkafka=trace""#;
 
-/// The role that has to show a certificate, and the one that comes by the socket.
+/// The roles that log in with a client certificate and over the Unix socket.
 const CERTIFIED: &str = "certified";
 const BY_SOCKET: &str = "by_socket";
 
-/// Offers TLS, asks for passwords, and listens on an address that its certificate does not name.
+/// Returns a shared server that offers TLS and requires passwords. It also listens on an address that is not in its
+/// certificate.
 pub(crate) fn guarded_postgres() -> &'static Postgres {
     static SERVER: OnceLock<Postgres> = OnceLock::new();
     SERVER.get_or_init(|| {
@@ -53,7 +55,7 @@ fn create_role(name: &str) -> String {
     format!("CREATE ROLE {name} LOGIN REPLICATION PASSWORD '{}'", PASSWORD.replace('\'', "''"))
 }
 
-/// Nothing but what the guide to grants says, for one role.
+/// Returns the documented grants for a role.
 fn grants(role: &str) -> String {
     format!(
         "GRANT USAGE ON SCHEMA walpost TO {role}; \
@@ -61,61 +63,62 @@ fn grants(role: &str) -> String {
     )
 }
 
-/// A relay on the guarded server that writes to its standard output, and the name of a role of its own, which has
-/// [`PASSWORD`] and no more rights than it needs.
+/// Sets up a relay on the guarded server with the stdout sink. Also returns a new role with [`PASSWORD`] and minimal
+/// privileges.
 pub(crate) fn guarded(label: &str) -> (Rig, String) {
     let mut rig = Rig::ready_on(guarded_postgres().endpoint(), shared_kafka(), label, &["public.outbox"]);
     let role = format!("{}_role", rig.database.name());
     rig.sql(&format!("{}; {}; {}", create_role(&role), grants(&role), grants(BY_SOCKET)));
-    rig.configure(|config| config.stdout().set("log", "level", EVERYTHING));
+    rig.configure(|config| config.stdout().set("log", "level", VERBOSE_LOG));
     (rig, role)
 }
 
-pub(crate) fn reach(rig: &mut Rig, url: &str) {
+pub(crate) fn set_source_url(rig: &mut Rig, url: &str) {
     rig.configure(|config| config.set("source", "url", &toml_string(url)));
 }
 
-/// A URL without a password.
+/// Returns a URL without a password.
 fn address(rig: &Rig, role: &str, host: &str) -> String {
     let port = rig.database.endpoint().port();
     format!("postgres://{role}@{host}:{port}/{}", rig.database.name())
 }
 
-/// Has the relay publish what is committed by now, and end.
+/// Runs the relay up to the current WAL position.
 #[track_caller]
 fn run_to_here(rig: &Rig) -> Ended {
     let here = rig.value("SELECT pg_current_wal_flush_lsn()");
     rig.call(&["run", "--until", &here])
 }
 
-/// The relay has to come in and publish a row.
+/// Asserts that the relay logs in and publishes a row.
 #[track_caller]
-fn assert_let_in(rig: &Rig) {
+fn assert_connects(rig: &Rig) {
     rig.insert("key", 0, 1);
     let ended = run_to_here(rig);
     ended.assert_success();
     assert_eq!(ended.records().unwrap().len(), 1, "{}", ended.log);
-    assert_discreet(&ended);
+    assert_no_secret(&ended);
 }
 
 #[track_caller]
-fn assert_discreet(ended: &Ended) {
+fn assert_no_secret(ended: &Ended) {
     let Ended { output, log, .. } = ended;
-    assert!(!log.contains(TELLTALE) && !output.contains(TELLTALE), "a secret was told:\n{output}\n{log}");
+    assert!(!log.contains(SECRET_MARKER) && !output.contains(SECRET_MARKER), "a secret leaked:\n{output}\n{log}");
 }
 
-/// Every command that talks to PostgreSQL has to end with these words and code 4, and `check`, to which it is a finding, with 5.
+/// Asserts that `run`, `init` and `checkpoint show` exit with code 4, that `check` exits with code 5, and that each
+/// matches the patterns.
 #[track_caller]
-fn assert_refused(rig: &Rig, words: &[&str]) {
+fn assert_refused(rig: &Rig, patterns: &[&str]) {
     for (arguments, code) in [(&["run"] as &[_], 4), (&["init"], 4), (&["checkpoint", "show"], 4), (&["check"], 5)] {
         let ended = rig.call(arguments);
-        ended.assert_said(code, words);
-        assert_discreet(&ended);
+        ended.assert_said(code, patterns);
+        assert_no_secret(&ended);
     }
 }
 
-/// Whether `psql`, and so libpq, gets in.
-fn libpq_gets_in(url: &str) -> bool {
+/// Returns whether `psql`, and therefore libpq, can connect.
+fn libpq_connects(url: &str) -> bool {
     let mut psql = Command::new("psql");
     psql.args(["--no-psqlrc", "--no-password", "--command=SELECT 1", "--dbname", url]);
     psql.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default()).env("HOME", "/nonexistent");
@@ -123,7 +126,7 @@ fn libpq_gets_in(url: &str) -> bool {
 }
 
 #[test]
-fn every_sslmode_lets_in_and_refuses_whom_libpq_does() {
+fn every_sslmode_matches_libpq() {
     let (mut rig, _) = guarded("sslmode");
     let scratch = Scratch::new("authority").unwrap();
     let wrong = Certificates::make(scratch.path()).unwrap().authority;
@@ -140,8 +143,8 @@ fn every_sslmode_lets_in_and_refuses_whom_libpq_does() {
                 };
                 let root = root.map(|path| format!("&sslrootcert={}", path.display())).unwrap_or_default();
                 let url = format!("{}?sslmode={mode}{root}", address(&rig, "postgres:superuser", host));
-                assert_eq!(libpq_gets_in(&url), is_expected, "libpq: {url}");
-                reach(&mut rig, &url);
+                assert_eq!(libpq_connects(&url), is_expected, "libpq: {url}");
+                set_source_url(&mut rig, &url);
                 let ended = run_to_here(&rig);
                 if is_expected {
                     ended.assert_success();
@@ -154,18 +157,18 @@ fn every_sslmode_lets_in_and_refuses_whom_libpq_does() {
 }
 
 #[test]
-fn a_server_without_tls_is_refused_where_tls_is_asked_for() {
+fn refuses_server_without_tls_if_tls_is_required() {
     let mut rig = Rig::ready("plain", &["public.outbox"]);
     let url = rig.database.url();
     for (mode, code) in [("disable", 0), ("prefer", 0), ("require", 4), ("verify-ca", 4), ("verify-full", 4)] {
         let url = format!("{url}?sslmode={mode}");
-        assert_eq!(libpq_gets_in(&url), code == 0, "{url}");
-        reach(&mut rig, &url);
+        assert_eq!(libpq_connects(&url), code == 0, "{url}");
+        set_source_url(&mut rig, &url);
         run_to_here(&rig).assert_said(code, if code == 0 { &[] } else { &["TLS", "[postgres_tls_failed] … sslmode"] });
     }
 }
 
-/// Whether each of the relay's sessions is encrypted.
+/// Returns whether each of the relay's sessions is encrypted.
 fn encryption(rig: &Rig) -> Vec<String> {
     let rows = rig.sql(&format!(
         "SELECT ssl FROM pg_stat_ssl JOIN pg_stat_activity USING (pid) WHERE application_name = '{}'",
@@ -175,61 +178,61 @@ fn encryption(rig: &Rig) -> Vec<String> {
 }
 
 #[test]
-fn all_sessions_are_encrypted_or_none_is_as_the_mode_says() {
+fn sslmode_applies_to_all_sessions() {
     let (mut rig, role) = guarded("encrypted");
     for (mode, is_encrypted) in [("prefer", "t"), ("require", "t"), ("disable", "f")] {
         let url = rig.database.endpoint().url_for(&role, Some(PASSWORD), rig.database.name());
-        reach(&mut rig, &format!("{url}?sslmode={mode}"));
+        set_source_url(&mut rig, &format!("{url}?sslmode={mode}"));
         let relay = rig.start_streaming();
-        eventually("both of its sessions", || encryption(&rig).len() >= 2);
+        eventually("both sessions of the relay", || encryption(&rig).len() >= 2);
         assert!(encryption(&rig).iter().all(|ssl| ssl == is_encrypted), "{mode}");
         relay.stop(LIMIT).unwrap().assert_success();
     }
 }
 
 #[test]
-fn a_password_comes_by_the_url_a_file_or_libpqs_variables_and_is_never_told() {
+fn reads_password_from_url_passfile_or_password_file() {
     let (mut rig, role) = guarded("password");
     let bare = address(&rig, &role, "127.0.0.1");
-    let folder = rig.walpost.folder().to_owned();
+    let directory = rig.walpost.folder().to_owned();
     let private = |name: &str, text: &str| {
-        let path = folder.join(name);
+        let path = directory.join(name);
         fs::write(&path, text).unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
         path.to_str().unwrap().to_owned()
     };
 
     let url = rig.database.endpoint().url_for(&role, Some(PASSWORD), rig.database.name());
-    reach(&mut rig, &url);
-    assert_let_in(&rig);
+    set_source_url(&mut rig, &url);
+    assert_connects(&rig);
 
-    reach(&mut rig, &bare);
+    set_source_url(&mut rig, &bare);
     assert_refused(&rig, &["password", "source.password_file", "PGPASSWORD"]);
 
     let escaped = PASSWORD.replace('\\', r"\\").replace(':', r"\:");
     rig.walpost.set_variable("PGPASSFILE", &private("passfile", &format!("*:*:*:{role}:{escaped}\n")));
-    assert_let_in(&rig);
+    assert_connects(&rig);
 
     rig.walpost.set_variable("PGPASSFILE", &private("empty", ""));
     let file = private("password", &format!("{PASSWORD}\n"));
     rig.configure(|config| config.set("source", "password_file", &toml_string(&file)));
-    assert_let_in(&rig);
+    assert_connects(&rig);
 
     fs::write(&file, "").unwrap();
     rig.call(&["run"]).assert_said(3, &["source.password_file"]);
 }
 
 #[test]
-fn libpqs_variable_gives_the_password_that_the_url_leaves_out() {
+fn reads_password_from_pgpassword() {
     let (mut rig, role) = guarded("variable");
     let bare = address(&rig, &role, "127.0.0.1");
-    reach(&mut rig, &bare);
+    set_source_url(&mut rig, &bare);
     rig.walpost.set_variable("PGPASSWORD", PASSWORD);
-    assert_let_in(&rig);
+    assert_connects(&rig);
 }
 
 #[test]
-fn every_kind_of_password_and_channel_binding_lets_in_and_refuses_whom_libpq_does() {
+fn password_methods_and_channel_binding_match_libpq() {
     let (mut rig, by_scram) = guarded("binding");
     for role in ["by_md5", "by_password"] {
         rig.sql(&format!("SET password_encryption = md5; {}; {}", create_role(role), grants(role)));
@@ -245,10 +248,10 @@ fn every_kind_of_password_and_channel_binding_lets_in_and_refuses_whom_libpq_doe
     ] {
         let url = rig.database.endpoint().url_for(role, Some(PASSWORD), rig.database.name());
         let url = format!("{url}?sslmode={mode}&channel_binding={binding}");
-        assert_eq!(libpq_gets_in(&url), is_expected, "libpq: {url}");
-        reach(&mut rig, &url);
+        assert_eq!(libpq_connects(&url), is_expected, "libpq: {url}");
+        set_source_url(&mut rig, &url);
         if is_expected {
-            assert_let_in(&rig);
+            assert_connects(&rig);
         } else {
             assert_refused(&rig, &["channel_binding=require", "scram-sha-256 … pg_hba.conf"]);
         }
@@ -256,32 +259,32 @@ fn every_kind_of_password_and_channel_binding_lets_in_and_refuses_whom_libpq_doe
 }
 
 #[test]
-fn a_wrong_password_ends_with_4_and_a_remedy_and_is_not_told() {
+fn wrong_password_exits_with_4_and_is_not_printed() {
     let (mut rig, role) = guarded("wrong");
     let url = rig.database.endpoint().url_for(&role, Some("pearls before swine"), rig.database.name());
-    reach(&mut rig, &url);
+    set_source_url(&mut rig, &url);
     assert_refused(&rig, &["password authentication failed", "[login_failed] … source.url"]);
 }
 
 #[test]
-fn a_role_that_may_not_replicate_is_refused_with_the_statement_that_helps() {
+fn role_without_replication_is_refused_and_check_prints_fix() {
     let (mut rig, role) = guarded("norepl");
     rig.sql(&format!("ALTER ROLE {role} NOREPLICATION"));
     let url = rig.database.endpoint().url_for(&role, Some(PASSWORD), rig.database.name());
-    reach(&mut rig, &url);
+    set_source_url(&mut rig, &url);
     rig.call(&["run"]).assert_said(4, &["walpost check"]);
     rig.call(&["check"]).assert_said(5, &[&format!("ALTER ROLE \"{role}\" REPLICATION")]);
 }
 
 #[test]
-fn a_client_certificate_is_shown_where_the_server_asks_for_one() {
+fn presents_client_certificate() {
     let (mut rig, _) = guarded("certificate");
     let ours = guarded_postgres().certificates().unwrap();
     let scratch = Scratch::new("strangers").unwrap();
-    let strangers = Certificates::make(scratch.path()).unwrap();
+    let untrusted = Certificates::make(scratch.path()).unwrap();
     let good = ours.client(CERTIFIED).unwrap();
     let renamed = ours.client("somebody").unwrap();
-    let forged = strangers.client(CERTIFIED).unwrap();
+    let forged = untrusted.client(CERTIFIED).unwrap();
     let url = format!("{}?sslmode=verify-full", address(&rig, CERTIFIED, "127.0.0.1"));
     let with = |certificate: &Path, key: &Path| {
         let (root, certificate, key) = (ours.authority.display(), certificate.display(), key.display());
@@ -289,37 +292,37 @@ fn a_client_certificate_is_shown_where_the_server_asks_for_one() {
     };
 
     let url = with(&good.certificate, &good.key);
-    assert!(libpq_gets_in(&url));
-    reach(&mut rig, &url);
-    assert_let_in(&rig);
+    assert!(libpq_connects(&url));
+    set_source_url(&mut rig, &url);
+    assert_connects(&rig);
 
     let bare = format!("{}?sslmode=require", address(&rig, CERTIFIED, "127.0.0.1"));
-    for (url, words) in [
+    for (url, patterns) in [
         (bare, &["certificate"] as &[_]),
         (with(&renamed.certificate, &renamed.key), &["certified", "source.url"]),
         (with(&forged.certificate, &forged.key), &["sslmode … sslrootcert … sslcert … sslkey"]),
         (with(&good.certificate, &renamed.key), &["[tls_key_mismatch]"]),
         (with(&good.key, &good.certificate), &["[tls_certificate_unreadable]", "client-certified.key"]),
     ] {
-        assert!(!libpq_gets_in(&url), "{url}");
-        reach(&mut rig, &url);
-        assert_refused(&rig, words);
+        assert!(!libpq_connects(&url), "{url}");
+        set_source_url(&mut rig, &url);
+        assert_refused(&rig, patterns);
     }
 }
 
 #[test]
-fn a_socket_is_a_way_in_whatever_is_said_about_tls() {
+fn connects_over_unix_socket_regardless_of_sslmode() {
     let (mut rig, _) = guarded("socket");
     let (server, name) = (rig.database.endpoint(), rig.database.name());
-    let (folder, port) = (rig.value("SHOW unix_socket_directories"), server.port());
+    let (directory, port) = (rig.value("SHOW unix_socket_directories"), server.port());
     let by_address = server.url_for(BY_SOCKET, Some(PASSWORD), name);
     let (credentials, _) = by_address.rsplit_once('@').unwrap();
-    let as_host = format!("{credentials}@{}:{port}/{name}", folder.replace('/', "%2F"));
-    let as_parameter = format!("{credentials}@/{name}?host={folder}&port={port}");
+    let as_host = format!("{credentials}@{}:{port}/{name}", directory.replace('/', "%2F"));
+    let as_parameter = format!("{credentials}@/{name}?host={directory}&port={port}");
     for url in [format!("{as_host}?sslmode=verify-full"), as_host, as_parameter] {
-        assert!(libpq_gets_in(&url), "{url}");
-        reach(&mut rig, &url);
-        assert_let_in(&rig);
+        assert!(libpq_connects(&url), "{url}");
+        set_source_url(&mut rig, &url);
+        assert_connects(&rig);
     }
 }
 
@@ -327,7 +330,7 @@ fn a_socket_is_a_way_in_whatever_is_said_about_tls() {
 fn neither_secrets_nor_payloads_are_logged_at_any_level() {
     let (mut rig, role) = guarded("discreet");
     let url = rig.database.endpoint().url_for(&role, Some(PASSWORD), rig.database.name());
-    reach(&mut rig, &url);
+    set_source_url(&mut rig, &url);
     for format in [r#""text""#, r#""json""#] {
         rig.configure(|config| config.set("log", "format", format));
         let relay = rig.start_streaming();
@@ -336,24 +339,24 @@ fn neither_secrets_nor_payloads_are_logged_at_any_level() {
              VALUES (gen_random_uuid(), 'order', 'ruby', 'Changed', '{\"stone\": \"opal\"}')",
         );
         relay.wait_for_output(1, LIMIT).unwrap();
-        // Trouble is when most is said.
+        // The relay logs the most when something fails.
         rig.sql(&format!("SELECT pg_terminate_backend({})", rig.walsender().unwrap()));
         relay.wait_for_log("[reconnecting]", LIMIT).unwrap();
         let ended = relay.stop(LIMIT).unwrap();
         ended.assert_success();
         assert!(ended.output.contains("opal") && ended.output.contains("ruby"), "{}", ended.output);
-        assert!(!ended.log.contains("opal") && !ended.log.contains("ruby"), "a payload was told:\n{}", ended.log);
-        assert_discreet(&ended);
+        assert!(!ended.log.contains("opal") && !ended.log.contains("ruby"), "a payload leaked:\n{}", ended.log);
+        assert_no_secret(&ended);
     }
-    let faulty = url.replace(rig.database.name(), "x?sslmod=require&password=pearl%zz");
-    reach(&mut rig, &faulty);
+    let invalid = url.replace(rig.database.name(), "x?sslmod=require&password=pearl%zz");
+    set_source_url(&mut rig, &invalid);
     let ended = rig.call(&["config", "check"]);
     ended.assert_said(3, &["source.url"]);
-    assert_discreet(&ended);
+    assert_no_secret(&ended);
 }
 
-/// Offers SASL over TLS to one user, who may do everything, and to those that a test makes, who may do what they are allowed to. Whoever comes by
-/// SCRAM-SHA-512 has to show the password again every few seconds.
+/// Returns a shared broker that offers SASL over TLS. It has one superuser, and ACLs restrict the users that tests
+/// create. SCRAM-SHA-512 clients must reauthenticate every three seconds.
 pub(crate) fn guarded_kafka() -> &'static Kafka {
     static BROKER: OnceLock<Kafka> = OnceLock::new();
     BROKER.get_or_init(|| {
@@ -367,15 +370,15 @@ pub(crate) fn guarded_kafka() -> &'static Kafka {
     })
 }
 
-/// A relay that comes to the guarded broker by SASL over TLS.
+/// Sets up a relay that connects to the guarded broker with SASL over TLS.
 fn by_sasl(label: &str, mechanism: &str, password: &str) -> Rig {
     let mut rig = Rig::ready_on(shared_postgres(), guarded_kafka().endpoint(), label, &["public.outbox"]);
     log_in(&mut rig, "walpost", mechanism, password);
-    rig.configure(|config| config.set("sink.kafka", "debug", r#""all""#).set("log", "level", EVERYTHING));
+    rig.configure(|config| config.set("sink.kafka", "debug", r#""all""#).set("log", "level", VERBOSE_LOG));
     rig
 }
 
-/// Has the relay come to the guarded broker by SASL over TLS.
+/// Configures the relay to connect to the guarded broker with SASL over TLS.
 pub(crate) fn log_in(rig: &mut Rig, user: &str, mechanism: &str, password: &str) {
     let kafka = guarded_kafka();
     let authority = kafka.certificates().unwrap().authority.display().to_string();
@@ -393,7 +396,7 @@ pub(crate) fn log_in(rig: &mut Rig, user: &str, mechanism: &str, password: &str)
 }
 
 #[test]
-fn events_arrive_by_sasl_over_tls_with_either_kind_of_scram() {
+fn events_arrive_by_sasl_over_tls() {
     for (label, mechanism) in [("scram256", "SCRAM-SHA-256"), ("scram512", "SCRAM-SHA-512")] {
         let rig = by_sasl(label, mechanism, "pearl-of-kafka");
         let relay = rig.start_streaming();
@@ -402,41 +405,41 @@ fn events_arrive_by_sasl_over_tls_with_either_kind_of_scram() {
         rig.call(&["check"]).assert_said(0, &["[kafka_reachable]"]);
         let ended = relay.stop(LIMIT).unwrap();
         ended.assert_success();
-        assert_discreet(&ended);
+        assert_no_secret(&ended);
     }
 }
 
-/// The broker does not let the relay in, and it has to say so and end, with rows to publish or without.
+/// Asserts that the relay reports the broker's rejection and exits, with or without rows to publish.
 #[track_caller]
-fn assert_kept_out(rig: &Rig, words: &[&str]) {
+fn assert_broker_rejects(rig: &Rig, patterns: &[&str]) {
     for rows in [0, 10] {
         rig.insert("key", 0, rows);
         let ended = rig.start().wait(LIMIT).unwrap();
-        ended.assert_said(6, words);
-        assert_discreet(&ended);
+        ended.assert_said(6, patterns);
+        assert_no_secret(&ended);
     }
     let ended = rig.call(&["check"]);
-    ended.assert_said(5, words);
-    assert_discreet(&ended);
+    ended.assert_said(5, patterns);
+    assert_no_secret(&ended);
 }
 
 #[test]
-fn a_wrong_password_for_kafka_ends_with_6_and_a_sentence_and_is_not_told() {
+fn wrong_kafka_password_exits_with_6_and_is_not_printed() {
     let rig = by_sasl("kafka_password", "SCRAM-SHA-512", "pearls before swine");
-    assert_kept_out(&rig, &["[kafka_login_failed]", "security.protocol … sasl.* … ssl.*"]);
+    assert_broker_rejects(&rig, &["[kafka_login_failed]", "security.protocol … sasl.* … ssl.*"]);
 }
 
 #[test]
-fn a_broker_with_a_certificate_of_another_authority_ends_with_6() {
+fn untrusted_broker_certificate_exits_with_6() {
     let mut rig = by_sasl("kafka_authority", "SCRAM-SHA-256", "pearl-of-kafka");
     let scratch = Scratch::new("authority").unwrap();
     let wrong = Certificates::make(scratch.path()).unwrap().authority.display().to_string();
     rig.configure(|config| config.set("sink.kafka", "ssl.ca.location", &toml_string(&wrong)));
-    assert_kept_out(&rig, &["[kafka_login_failed]", "certificate", "ssl.*"]);
+    assert_broker_rejects(&rig, &["[kafka_login_failed]", "certificate", "ssl.*"]);
 }
 
 #[test]
-fn a_broker_that_wants_tls_and_gets_none_is_named_and_waited_for() {
+fn plaintext_connection_to_tls_broker_is_reported_and_retried() {
     let mut rig = by_sasl("kafka_plain", "SCRAM-SHA-256", "pearl-of-kafka");
     rig.configure(|config| config.set("sink.kafka", "security.protocol", r#""SASL_PLAINTEXT""#));
     let relay = rig.start();
@@ -444,5 +447,5 @@ fn a_broker_that_wants_tls_and_gets_none_is_named_and_waited_for() {
     assert!(relay.is_running());
     let ended = relay.stop(LIMIT).unwrap();
     ended.assert_success();
-    assert_discreet(&ended);
+    assert_no_secret(&ended);
 }

@@ -1,4 +1,5 @@
-//! `init`, `check` and `run` name every way in which an outbox row could miss the stream, and `init` checks first.
+//! `init`, `check` and `run` report every way in which an outbox row could miss the stream. `init` checks before it
+//! changes anything.
 
 mod bypasses;
 mod waits;
@@ -9,7 +10,7 @@ use crate::rig::Rig;
 
 const COLUMNS: &str = "id int, aggregatetype text, aggregateid text, payload text";
 
-/// An empty database and a relay that prints the rows of `public.outbox`.
+/// Sets up an empty database and a relay that prints the rows of `public.outbox`.
 fn printing(label: &str) -> Rig {
     let mut rig = Rig::empty(label);
     rig.configure(|config| config.stdout().outbox("public.outbox", &[]));

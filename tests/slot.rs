@@ -1,4 +1,5 @@
-//! The slot: it moves while the outbox is quiet, and a start compares it with server and checkpoint before a byte is read.
+//! The slot advances while the outbox is idle, and the relay compares it with the server and the checkpoint before
+//! streaming.
 
 mod kinds;
 
@@ -6,18 +7,18 @@ use walpost_testkit::checker::{Repeats, Truth};
 use walpost_testkit::relay::Relay;
 use walpost_testkit::servers::{Postgres, Stop, shared_kafka};
 
-use crate::telemetry::wait_until_ready;
 use crate::rig::{LIMIT, Rig, eventually};
+use crate::telemetry::wait_until_ready;
 use crate::wording;
 
 #[test]
-fn confirmed_and_restart_position_both_pass_64_mb_of_other_tables_log_and_a_kill_leaves_no_refusal() {
+fn idle_slot_advances_past_other_tables_wal_and_survives_kill() {
     let mut rig = Rig::ready("quiet", &["public.outbox"]);
     rig.configure(|config| config.set("checkpoint", "idle_interval_ms", "200"));
     let relay = rig.start_streaming();
     rig.insert("key", 0, 1);
     rig.sql("CREATE TABLE other (filling text)");
-    // Random, so that nothing compresses it.
+    // Random data does not compress.
     let two_megabytes = "INSERT INTO other SELECT string_agg(md5(random()::text), '') FROM generate_series(1, 65000) AS row GROUP BY row / 60";
     let begin = rig.value("SELECT pg_current_wal_insert_lsn()");
     let written = format!("SELECT pg_current_wal_insert_lsn() - '{begin}' > 64 * 1024 * 1024");
@@ -25,8 +26,8 @@ fn confirmed_and_restart_position_both_pass_64_mb_of_other_tables_log_and_a_kill
         rig.sql(two_megabytes);
     }
     let target = rig.value("SELECT pg_current_wal_insert_lsn()");
-    // Others go on writing, and the server goes on noting which transactions run: it needs such a note to let go of log.
-    eventually("the slot to let go of others' log", || {
+    // Keep writing, because `restart_lsn` advances only at a running-transactions record, which `CHECKPOINT` writes.
+    eventually("the slot to release the other table's WAL", || {
         rig.sql(&format!("{two_megabytes}; CHECKPOINT"));
         rig.slot(&format!("confirmed_flush_lsn >= '{target}' AND restart_lsn >= '{target}'")) == "t"
     });
@@ -38,7 +39,7 @@ fn confirmed_and_restart_position_both_pass_64_mb_of_other_tables_log_and_a_kill
 }
 
 #[test]
-fn a_second_relay_waits_for_the_slot_names_who_holds_it_and_takes_over() {
+fn second_relay_names_slot_holder_and_takes_over() {
     let rig = Rig::ready("busy", &["public.outbox"]);
     let first = rig.start_streaming();
     let holder = rig.walsender().unwrap();
@@ -55,8 +56,8 @@ fn a_second_relay_waits_for_the_slot_names_who_holds_it_and_takes_over() {
     second.stop(LIMIT).unwrap().assert_success();
 }
 
-/// A relay that has published and stopped.
-fn rested(label: &str) -> Rig {
+/// Sets up a relay that has published ten rows and stopped.
+fn stopped(label: &str) -> Rig {
     let rig = Rig::ready(label, &["public.outbox"]);
     let relay = rig.start_streaming();
     rig.insert("key", 0, 10);
@@ -65,16 +66,16 @@ fn rested(label: &str) -> Rig {
     rig
 }
 
-/// The start has to be refused with this code and these words.
+/// Asserts that the relay refuses to start, with this exit code and these patterns.
 #[track_caller]
-fn assert_refused(rig: &Rig, code: i32, words: &[&str]) {
-    rig.start().wait(LIMIT).unwrap().assert_said(code, words);
+fn assert_refused(rig: &Rig, code: i32, patterns: &[&str]) {
+    rig.start().wait(LIMIT).unwrap().assert_said(code, patterns);
 }
 
 #[test]
-fn without_slot_and_checkpoint_a_start_is_refused_until_init_has_run_and_init_may_run_twice() {
+fn refuses_to_start_before_init_and_init_is_idempotent() {
     let rig = Rig::with_tables("fresh", &["public.outbox"]);
-    // Without even a table for the checkpoint.
+    // Not even the checkpoint table exists yet.
     assert_refused(&rig, 20, &["[not_initialized]", "walpost init"]);
     rig.init();
     rig.sql(&format!("SELECT pg_drop_replication_slot('{}')", rig.database.name()));
@@ -88,8 +89,8 @@ fn without_slot_and_checkpoint_a_start_is_refused_until_init_has_run_and_init_ma
 }
 
 #[test]
-fn a_missing_slot_is_refused_until_the_gap_is_accepted() {
-    let rig = rested("gone");
+fn refuses_missing_slot_until_gap_is_accepted() {
+    let rig = stopped("gone");
     let name = rig.database.name();
     rig.sql(&format!("SELECT pg_drop_replication_slot('{name}')"));
     rig.insert("lost", 0, 10);
@@ -100,8 +101,8 @@ fn a_missing_slot_is_refused_until_the_gap_is_accepted() {
 }
 
 #[test]
-fn a_slot_that_somebody_moved_ahead_is_refused_until_it_is_adopted() {
-    let rig = rested("ahead");
+fn refuses_advanced_slot_until_adopted() {
+    let rig = stopped("ahead");
     let name = rig.database.name();
     rig.insert("lost", 0, 10);
     rig.sql(&format!("SELECT pg_replication_slot_advance('{name}', pg_current_wal_flush_lsn())"));
@@ -112,8 +113,8 @@ fn a_slot_that_somebody_moved_ahead_is_refused_until_it_is_adopted() {
 }
 
 #[test]
-fn a_slot_that_was_dropped_and_made_anew_is_refused() {
-    let rig = rested("anew");
+fn refuses_recreated_slot() {
+    let rig = stopped("anew");
     let name = rig.database.name();
     rig.sql(&format!("SELECT pg_drop_replication_slot('{name}')"));
     rig.insert("lost", 0, 10);
@@ -121,8 +122,8 @@ fn a_slot_that_was_dropped_and_made_anew_is_refused() {
     assert_refused(&rig, 24, &[name, "[slot_ahead]", "walpost checkpoint adopt-slot"]);
 }
 
-/// A server that keeps next to no log for a slot.
-fn short_of_log() -> Postgres {
+/// Starts a server that retains almost no WAL for a slot.
+fn with_low_wal_limit() -> Postgres {
     Postgres::builder()
         .setting("max_slot_wal_keep_size", "1MB")
         .setting("max_wal_size", "32MB")
@@ -131,10 +132,10 @@ fn short_of_log() -> Postgres {
         .unwrap()
 }
 
-/// Writes until the server gives the slot up.
-fn fill_the_log(rig: &Rig) {
+/// Writes WAL until the server invalidates the slot.
+fn invalidate_slot(rig: &Rig) {
     rig.sql("CREATE TABLE other (number int)");
-    eventually("the server to give the slot up", || {
+    eventually("the server to invalidate the slot", || {
         rig.sql("INSERT INTO other SELECT generate_series(1, 1000); SELECT pg_switch_wal()");
         rig.sql("CHECKPOINT");
         rig.slot("wal_status") == "lost"
@@ -142,42 +143,42 @@ fn fill_the_log(rig: &Rig) {
 }
 
 #[test]
-fn a_slot_that_the_server_gave_up_is_refused_with_the_reason() {
-    let postgres = short_of_log();
+fn refuses_invalidated_slot_with_reason() {
+    let postgres = with_low_wal_limit();
     let rig = Rig::ready_on(postgres.endpoint(), shared_kafka(), "lost", &["public.outbox"]);
     let name = rig.database.name();
-    fill_the_log(&rig);
+    invalidate_slot(&rig);
     assert_refused(&rig, 23, &[name, "max_slot_wal_keep_size", "walpost checkpoint forget"]);
 }
 
 #[test]
-fn a_slot_that_is_lost_under_a_relay_ends_it_with_the_reason() {
-    let postgres = short_of_log();
+fn exits_with_reason_when_slot_is_invalidated() {
+    let postgres = with_low_wal_limit();
     let rig = Rig::ready_on(postgres.endpoint(), shared_kafka(), "taken", &["public.outbox"]);
     let name = rig.database.name();
     let relay = rig.start_streaming();
-    // No such topic: the row is held, and with it the slot.
+    // The topic does not exist, so the row is held and the slot cannot advance.
     rig.sql(
         "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, seq) VALUES (gen_random_uuid(), 'nowhere', '1', 'Made', '{}', 0)",
     );
     relay.wait_for_log("nowhere", LIMIT).unwrap();
-    fill_the_log(&rig);
+    invalidate_slot(&rig);
     relay.wait(LIMIT).unwrap().assert_said(23, &[name, "max_slot_wal_keep_size"]);
 }
 
 #[test]
-fn the_two_commands_in_the_sentence_of_a_bad_row_go_on_behind_its_transaction() {
+fn suggested_commands_skip_transaction_of_bad_row() {
     let mut rig = Rig::ready("skipped", &["public.outbox"]);
     rig.stop_at_bad_rows();
     let relay = rig.start();
     rig.insert("key", 0, 3);
-    // One transaction each. The first names no legal topic, the others stand right behind it.
+    // Three transactions. The first has an invalid topic name, and the others follow it immediately.
     rig.sql("INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, seq) VALUES (gen_random_uuid(), 'no topic', 'key', 'Made', '{}', 3)");
     rig.insert("key", 4, 1);
     rig.insert("key", 5, 2);
     let ended = relay.wait(LIMIT).unwrap();
     ended.assert_said(7, &["[topic_name_invalid]", "[row_unpublishable] … insert 1"]);
-    let advice = ended.log.split_once("SELECT ").expect("a way to go on").1;
+    let advice = ended.log.split_once("SELECT ").expect("a hint with SQL").1;
     let (statement, rest) = advice.split_once(')').expect("a statement");
     let command = rest.split_once("walpost ").expect("a command").1;
     let command: Vec<&str> = command.split_whitespace().take(2).collect();
@@ -190,12 +191,12 @@ fn the_two_commands_in_the_sentence_of_a_bad_row_go_on_behind_its_transaction() 
 }
 
 #[test]
-fn a_standby_is_refused_and_once_it_is_promoted_the_relay_goes_on_there() {
+fn refuses_standby_and_resumes_after_promotion() {
     let mut primary = Postgres::start().unwrap();
     let mut rig = Rig::ready_on(primary.endpoint(), shared_kafka(), "promoted", &["public.outbox"]);
     let relay = rig.start_streaming();
     publish_and_stop(&rig, relay, 0);
-    // Committed and not published before the primary is gone.
+    // These rows are committed but not published when the primary stops.
     rig.insert("key", 10, 10);
     primary.stop(Stop::Fast, LIMIT).unwrap();
     let mut standby = Postgres::builder().copy_of(&primary).start().unwrap();
@@ -214,7 +215,7 @@ fn a_standby_is_refused_and_once_it_is_promoted_the_relay_goes_on_there() {
     assert_eq!(truth.len(), 20);
     rig.verdict(&rig.with_partitions(truth)).assert_clean(Repeats::Forbidden);
     relay.stop(LIMIT).unwrap().assert_success();
-    // As it may be where another server was promoted, or this one before it had all that was published.
+    // Simulate the promotion of another server, and a promotion before this server had received all published rows.
     for (found, code) in [("timeline = 3", 31), ("timeline = 1, position = pg_current_wal_flush_lsn()", 32)] {
         standby.endpoint().psql(name, &format!("UPDATE walpost.checkpoint SET {found}")).unwrap();
         assert_refused(&rig, code, &["timeline", "walpost repair"]);
@@ -227,8 +228,8 @@ fn a_standby_is_refused_and_once_it_is_promoted_the_relay_goes_on_there() {
 }
 
 #[test]
-fn a_slot_without_a_checkpoint_starts_with_a_warning_and_loses_nothing() {
-    let rig = rested("handed");
+fn slot_without_checkpoint_starts_with_warning_and_loses_nothing() {
+    let rig = stopped("handed");
     rig.insert("key", 10, 10);
     rig.call(&["checkpoint", "forget"]).assert_success();
     let relay = rig.start_streaming();
@@ -240,7 +241,7 @@ fn a_slot_without_a_checkpoint_starts_with_a_warning_and_loses_nothing() {
     relay.stop(LIMIT).unwrap().assert_success();
 }
 
-/// A relay with its checkpoint in a file beside its configuration, on a PostgreSQL of its own.
+/// Sets up a relay on this server with a checkpoint file next to its configuration.
 fn with_a_file(postgres: &Postgres, label: &str) -> Rig {
     let mut rig = Rig::with_tables_on(postgres.endpoint(), shared_kafka(), label, &["public.outbox"]);
     let path = rig.walpost.folder().join("checkpoint");
@@ -258,14 +259,14 @@ fn publish_and_stop(rig: &Rig, relay: Relay, from: i64) {
 }
 
 #[test]
-fn a_server_restored_from_older_data_is_refused() {
+fn refuses_server_restored_from_older_data() {
     let mut postgres = Postgres::start().unwrap();
     let mut rig = with_a_file(&postgres, "restored");
     publish_and_stop(&rig, rig.start_streaming(), 0);
     postgres.stop(Stop::Fast, LIMIT).unwrap();
     let backup = Postgres::builder().copy_of(&postgres).start().unwrap();
     postgres.start_again().unwrap();
-    // Enough log that the copy cannot have written as much by itself.
+    // Write more WAL than the restored copy can write on its own.
     rig.sql("CREATE TABLE other AS SELECT md5(random()::text) FROM generate_series(1, 100000)");
     publish_and_stop(&rig, rig.start_streaming(), 10);
     rig.reach_by_port(backup.endpoint().port());
@@ -275,7 +276,7 @@ fn a_server_restored_from_older_data_is_refused() {
 }
 
 #[test]
-fn a_checkpoint_of_another_system_is_refused() {
+fn refuses_checkpoint_of_another_cluster() {
     let postgres = Postgres::start().unwrap();
     let mut rig = with_a_file(&postgres, "moved");
     publish_and_stop(&rig, rig.start_streaming(), 0);

@@ -1,6 +1,7 @@
-//! A second instance stands by and takes over: how it shows, how long it takes, and what a first one does that wakes up too late.
+//! A second instance stands by and takes over: what it reports, how long the takeover takes, and what the first
+//! instance does if it wakes up afterwards.
 //!
-//! On one machine the server notices at once that a killed process is gone. What governs the time elsewhere is in `docs/guarantees.md`.
+//! These tests run on one machine, where the server notices a killed process immediately.
 
 use std::time::{Duration, Instant};
 
@@ -12,16 +13,16 @@ use walpost_testkit::relay::{Relay, Says, toml_string};
 use walpost_testkit::servers::{shared_kafka, shared_postgres};
 
 use crate::exactly_once;
-use crate::telemetry::{value, wait_for_value, wait_until_ready, wait_until_unready};
 use crate::rig::{LIMIT, Rig, breakable_kafka, eventually};
+use crate::telemetry::{value, wait_for_value, wait_until_ready, wait_until_unready};
 
-/// What is promised, on a machine that is in order.
-const PROMISE: Duration = Duration::from_secs(5);
-/// How often it has to be kept, and in how many tries. A busy machine can spoil several tries.
-const KEPT: usize = 2;
-const TRIES: i64 = 8;
+/// The target takeover time on a machine that is not overloaded.
+const TARGET: Duration = Duration::from_secs(5);
+/// How many takeovers must meet the target, and out of how many attempts. A busy machine can spoil several attempts.
+const REQUIRED_SUCCESSES: usize = 2;
+const ATTEMPTS: i64 = 8;
 
-/// A first instance that streams, and a second that waits for it and says so.
+/// Starts one instance that streams, and a second that reports that it is standing by.
 #[track_caller]
 fn pair(rig: &Rig) -> (Relay, Relay) {
     let first = rig.start_streaming();
@@ -36,34 +37,32 @@ fn pair(rig: &Rig) -> (Relay, Relay) {
     (first, second)
 }
 
-/// Lets the second take over from a killed first, and measures that, until the promise was kept as often as it has to be.
+/// Measures takeovers until enough of them meet the target. Returns the last instance that took over.
 #[track_caller]
 fn assert_takes_over(rig: &Rig, label: &str) -> Relay {
     let mut consumer = rig.consumer();
     let mut times = Vec::new();
-    for try_number in 0..TRIES {
-        let (second, took) = take_over(rig, &mut consumer, try_number);
+    for attempt in 0..ATTEMPTS {
+        let (second, took) = take_over(rig, &mut consumer, attempt);
         times.push(took);
-        println!(
-            "{label}: {took:?} from the kill to the first event that was committed after it; {PROMISE:?} are promised"
-        );
-        if times.iter().filter(|took| **took < PROMISE).count() == KEPT {
+        println!("{label}: {took:?} from the kill to the first event committed after it (target: {TARGET:?})");
+        if times.iter().filter(|took| **took < TARGET).count() == REQUIRED_SUCCESSES {
             return second;
         }
         second.stop(LIMIT).unwrap().assert_success();
     }
-    panic!("{label}: fewer than {KEPT} of {times:?} are within the {PROMISE:?} that are promised");
+    panic!("{label}: fewer than {REQUIRED_SUCCESSES} of {times:?} meet the target of {TARGET:?}");
 }
 
-/// From the kill of the first to the arrival of an event that was committed after it.
+/// Returns the second instance, and the time from killing the first until a newly committed event arrives.
 #[track_caller]
-fn take_over(rig: &Rig, consumer: &mut Consumer, try_number: i64) -> (Relay, Duration) {
+fn take_over(rig: &Rig, consumer: &mut Consumer, attempt: i64) -> (Relay, Duration) {
     let (first, second) = pair(rig);
-    rig.insert("before", try_number * 10, 10);
+    rig.insert("before", attempt * 10, 10);
     consumer.read_ids(&rig.committed(), LIMIT).unwrap();
     let killed = Instant::now();
     first.kill9().unwrap();
-    rig.insert("after", try_number, 1);
+    rig.insert("after", attempt, 1);
     consumer.read_ids(&rig.committed(), LIMIT).unwrap();
     let took = killed.elapsed();
     wait_until_ready(&second);
@@ -72,7 +71,7 @@ fn take_over(rig: &Rig, consumer: &mut Consumer, try_number: i64) -> (Relay, Dur
 }
 
 #[test]
-fn a_second_instance_takes_over_from_a_killed_one_with_the_checkpoint_in_the_database() {
+fn takes_over_with_checkpoint_table() {
     let rig = Rig::ready("over_postgres", &["public.outbox"]);
     let second = assert_takes_over(&rig, "postgres");
     rig.assert_delivered(Repeats::Allowed);
@@ -80,7 +79,7 @@ fn a_second_instance_takes_over_from_a_killed_one_with_the_checkpoint_in_the_dat
 }
 
 #[test]
-fn a_second_instance_takes_over_from_a_killed_one_with_the_checkpoint_in_a_file_of_the_same_machine() {
+fn takes_over_with_shared_checkpoint_file() {
     let mut rig = Rig::with_tables("over_file", &["public.outbox"]);
     let path = rig.walpost.folder().join("checkpoint").display().to_string();
     rig.configure(|config| {
@@ -93,7 +92,7 @@ fn a_second_instance_takes_over_from_a_killed_one_with_the_checkpoint_in_a_file_
 }
 
 #[test]
-fn a_second_instance_takes_over_from_a_killed_one_with_the_checkpoint_in_kafka_and_nothing_is_seen_twice() {
+fn takes_over_exactly_once_with_checkpoint_topic() {
     let rig = exactly_once::rig(shared_kafka(), "over_kafka");
     let second = assert_takes_over(&rig, "kafka");
     second.stop(LIMIT).unwrap().assert_success();
@@ -101,8 +100,8 @@ fn a_second_instance_takes_over_from_a_killed_one_with_the_checkpoint_in_kafka_a
 }
 
 #[test]
-fn an_instance_that_wakes_after_its_deadline_takes_back_what_it_had_queued() {
-    /// Records of one request. Five of them may be on the wire.
+fn instance_that_wakes_after_deadline_purges_its_queue() {
+    /// The number of records in a request. Up to five requests can be in flight.
     const BATCH: usize = 10;
     const ROWS: i64 = 2_000;
     let kafka = breakable_kafka();
@@ -117,15 +116,15 @@ fn an_instance_that_wakes_after_its_deadline_takes_back_what_it_had_queued() {
     let start = rig.value("SELECT pg_current_wal_lsn()");
     rig.insert("before", 0, 10);
     rig.assert_delivered(Repeats::Forbidden);
-    // What is not checkpointed comes again, whoever goes on.
-    eventually("a checkpoint behind them", || rig.slot(&format!("confirmed_flush_lsn > '{start}'")) == "t");
+    // Any instance would resend the rows that are not checkpointed.
+    eventually("a checkpoint after the rows", || rig.slot(&format!("confirmed_flush_lsn > '{start}'")) == "t");
     network.stall();
     let since = rig.value("SELECT clock_timestamp()");
     rig.insert("stalled", 0, ROWS);
     rig.wait_until_sent();
-    eventually("the first to have it all", || value(&first, "walpost_owed_records", &[]) >= 1_000.0);
+    eventually("the first instance to queue the rows", || value(&first, "walpost_owed_records", &[]) >= 1_000.0);
     first.sigstop().unwrap();
-    // The second goes to the broker past the network that keeps what the first had sent.
+    // The second instance bypasses the proxy, which still holds the first instance's requests.
     rig.configure(|config| config.kafka(&direct));
     let second = rig.start();
     second.wait_for_log("[streaming]", LIMIT).unwrap();
@@ -136,18 +135,18 @@ fn an_instance_that_wakes_after_its_deadline_takes_back_what_it_had_queued() {
     first.wait_for_log_since(lines, "[standing_by]", LIMIT).unwrap();
     network.pass();
     let is_saved = format!("SELECT (commit_time > '{since}') IS TRUE FROM walpost.checkpoint");
-    eventually("the second's checkpoint", || rig.value(&is_saved) == "t");
+    eventually("the second instance's checkpoint", || rig.value(&is_saved) == "t");
     second.kill9().unwrap();
     wait_until_ready(&first);
     rig.insert("after", 0, 10);
     let verdict = rig.assert_delivered(Repeats::Allowed);
-    // What was on the wire when it was frozen.
-    assert!(verdict.repeated.count() <= 5 * BATCH, "it sent what it should have taken back: {verdict}");
+    // Only the records that were in flight during the freeze may be duplicated.
+    assert!(verdict.repeated.count() <= 5 * BATCH, "the first instance did not purge its queue: {verdict}");
     first.stop(LIMIT).unwrap().assert_success();
 }
 
 #[test]
-fn what_an_instance_had_open_in_a_transaction_when_another_took_over_is_never_seen_and_it_says_so() {
+fn open_transaction_of_fenced_instance_stays_invisible() {
     const ROWS: i64 = 300;
     let kafka = breakable_kafka();
     let network = kafka.network();
@@ -155,7 +154,7 @@ fn what_an_instance_had_open_in_a_transaction_when_another_took_over_is_never_se
     let endpoint = kafka.endpoint().clone();
     let mut rig = exactly_once::rig(&endpoint, "woken_fenced");
     rig.give_up_sleepers();
-    // Ten rows a request, and nothing that makes them smaller: the transaction takes its time on a slow network.
+    // Small, uncompressed requests make the transaction last long on a slow network.
     rig.configure(|config| {
         config.set("sink.kafka", "batch.num.messages", r#""10""#).set("sink.kafka", "compression.type", r#""none""#)
     });
@@ -164,7 +163,7 @@ fn what_an_instance_had_open_in_a_transaction_when_another_took_over_is_never_se
     rig.insert("before", 0, 10);
     let mut consumer = rig.consumer();
     consumer.read_ids(&rig.committed(), LIMIT).unwrap();
-    eventually("the group to be committed", || network.asked().to_string().contains("EndTxn"));
+    eventually("the Kafka transaction to commit", || network.asked().to_string().contains("EndTxn"));
     let (before, sent) = (network.asked(), network.bytes(Direction::ToServer));
     network.slow(4_000);
     rig.sql(&format!(
@@ -172,14 +171,14 @@ fn what_an_instance_had_open_in_a_transaction_when_another_took_over_is_never_se
          SELECT gen_random_uuid(), 'order', 'open', 'Changed', jsonb_build_object('filling', repeat('x', 1000)), seq \
          FROM generate_series(1, {ROWS}) AS seq"
     ));
-    // The broker has written some of it, and its answers do not come back any more: the transaction is open.
-    eventually("a Produce request to be under way", || network.bytes(Direction::ToServer) > sent + 1_000);
+    // The broker writes some records, but its responses are withheld, so the transaction stays open.
+    eventually("a Produce request to be in flight", || network.bytes(Direction::ToServer) > sent + 1_000);
     network.mute();
-    eventually("rows to be with the broker", || network.kept_back().to_string().contains("Produce"));
+    eventually("records to reach the broker", || network.kept_back().to_string().contains("Produce"));
     first.sigstop().unwrap();
     let asked = network.asked().since(&before).to_string();
-    assert!(!asked.contains("EndTxn"), "the transaction was ended before it could be left open: {asked}");
-    // The second goes to the broker past the network.
+    assert!(!asked.contains("EndTxn"), "the transaction ended too early: {asked}");
+    // The second instance bypasses the proxy.
     rig.configure(|config| config.kafka(endpoint.bootstrap()));
     let second = rig.start();
     second.wait_for_log("[streaming]", LIMIT).unwrap();
@@ -193,7 +192,7 @@ fn what_an_instance_had_open_in_a_transaction_when_another_took_over_is_never_se
     wait_until_unready(&first, "standing_by", &format!("process {holder}"));
     rig.insert("after", 0, 10);
     consumer.read_ids(&rig.committed(), LIMIT).unwrap();
-    // It knows of nobody who published what it had open.
+    // The first instance cannot know that the second has published its pending rows.
     let ended = first.stop(LIMIT).unwrap();
     ended.assert_said(9, &[&format!("[stop_incomplete] … {ROWS}")]);
     second.stop(LIMIT).unwrap().assert_success();
@@ -201,7 +200,7 @@ fn what_an_instance_had_open_in_a_transaction_when_another_took_over_is_never_se
 }
 
 #[test]
-fn a_relay_that_is_fenced_by_one_without_the_slot_counts_it_and_goes_on_exactly_once() {
+fn relay_fenced_by_foreign_producer_counts_it_and_resumes_exactly_once() {
     let rig = exactly_once::rig(shared_kafka(), "usurped");
     let relay = rig.start_streaming();
     let id = format!("walpost-{}", rig.database.name());

@@ -1,6 +1,7 @@
-//! Our read loop against a walsender that is scripted: every place at which bytes can stop, and what no server should say.
+//! Tests the native engine against a scripted walsender, with input that is cut at every byte or violates the protocol.
 //!
-//! Both ends are on one thread, and a part of a frame ends a wait for frames, so a cut lies where the test puts it.
+//! Both ends run on one thread, and `next_frames` also returns after a partial frame, so the test controls where each
+//! read ends.
 
 use std::time::{Duration, SystemTime};
 
@@ -17,7 +18,7 @@ use walpost_testkit::walsender::{
 
 use crate::rig::LIMIT;
 
-/// A deadline that is meant to pass.
+/// A timeout that is meant to expire.
 const SOON: Duration = Duration::from_millis(100);
 const ACKNOWLEDGED: u64 = 7;
 
@@ -26,14 +27,14 @@ pub(super) fn run(test: impl Future<Output = ()>) {
     runtime.block_on(async { timeout(LIMIT, test).await.unwrap() });
 }
 
-/// No ping comes within a test.
+/// Returns settings whose timeout is so long that no ping is sent during a test.
 fn settings() -> StreamSettings {
     let publications = vec!["plain".to_owned(), r#"My,"'\"#.to_owned()];
     StreamSettings::new(SlotName::new("1st").unwrap(), publications, Lsn::new(0x1_0000_00AB), Lsn::new(ACKNOWLEDGED))
         .with_wal_sender_timeout(10 * LIMIT)
 }
 
-/// What comes of connecting, with these parameters in the URL, to a server that follows the script.
+/// Connects with these URL parameters to a server that follows the script.
 async fn connect(
     parameters: &str,
     limit: Duration,
@@ -51,7 +52,7 @@ async fn connect(
     tokio::join!(Stream::connect(&connection, &connection.endpoints()[0], settings), serve)
 }
 
-/// The same of a server that answers the startup message with these bytes.
+/// Connects to a server that answers the startup message with these bytes.
 async fn answered(parameters: &str, settings: &StreamSettings, answer: &[u8]) -> (Result<Stream, Error>, Walsender) {
     connect(parameters, LIMIT, settings, async |server| {
         server.greet().await.unwrap();
@@ -60,15 +61,19 @@ async fn answered(parameters: &str, settings: &StreamSettings, answer: &[u8]) ->
     .await
 }
 
-/// A stream whose command and first status are read.
+/// Returns a stream whose `START_REPLICATION` command and first status update the server has read.
 async fn streaming(settings: &StreamSettings) -> (Stream, Walsender) {
     let (stream, mut server) = answered("", settings, &welcome()).await;
     assert_eq!(server.receive().await.unwrap().0, b'Q');
-    assert_eq!(server.status().await.unwrap().unwrap().flushed, ACKNOWLEDGED, "not the start, which may be ahead");
+    assert_eq!(
+        server.status().await.unwrap().unwrap().flushed,
+        ACKNOWLEDGED,
+        "must not confirm the start position, which may be ahead"
+    );
     (stream.unwrap(), server)
 }
 
-/// The frames as they were on the wire.
+/// Encodes the frames as they were on the wire.
 fn as_sent(frames: &[Frame]) -> Vec<u8> {
     let sent = |frame: &Frame| match frame {
         Frame::XLogData(frame) => xlog_data(frame.wal_start.get(), &frame.data),
@@ -91,7 +96,7 @@ fn confirm(stream: &mut Stream, position: u64, reply_requested: bool) {
 }
 
 #[test]
-fn slot_and_publications_are_quoted_and_frames_that_come_with_the_consent_are_not_lost() {
+fn quotes_names_and_keeps_frames_sent_with_copy_both_response() {
     run(async {
         let (stream, mut server) = answered("", &settings(), &[welcome(), keepalive(9)].concat()).await;
         let command = r#"START_REPLICATION SLOT "1st" LOGICAL 1/AB (proto_version '1', publication_names '"plain","My,""''\"', messages 'true')"#;
@@ -103,19 +108,19 @@ fn slot_and_publications_are_quoted_and_frames_that_come_with_the_consent_are_no
 }
 
 #[test]
-fn frames_come_whole_and_in_order_between_whichever_two_bytes_they_are_cut() {
+fn reassembles_frames_split_at_any_two_bytes() {
     run(async {
         let (mut stream, mut server) = streaming(&settings()).await;
         let (first, second, third) = (xlog_data(1, b"d\0\0\0\x04"), keepalive(2), xlog_data(3, b""));
-        let asides = [message(b'N', b"Mx\0\0"), message(b'S', b"a\0b\0")].concat();
-        let (sent, expected) = ([&first[..], &asides, &second, &third].concat(), [first, second, third].concat());
+        let notices = [message(b'N', b"Mx\0\0"), message(b'S', b"a\0b\0")].concat();
+        let (sent, expected) = ([&first[..], &notices, &second, &third].concat(), [first, second, third].concat());
         for (one, other) in (1..sent.len()).flat_map(|other| (1..other).map(move |one| (one, other))) {
             let mut frames = Vec::new();
             for part in [&sent[..one], &sent[one..other], &sent[other..]] {
                 tokio::select! {
                     biased;
-                    came = stream.next_frames(&mut frames) => panic!("nothing was sent, and {came:?} came"),
-                    // The wait for frames is dropped, as the driver does whenever something else happens.
+                    received = stream.next_frames(&mut frames) => panic!("received {received:?} before anything was sent"),
+                    // This cancels `next_frames`, as the driver does whenever another event occurs.
                     sent = server.send(part) => sent.unwrap(),
                 }
                 stream.next_frames(&mut frames).await.unwrap();
@@ -126,7 +131,7 @@ fn frames_come_whole_and_in_order_between_whichever_two_bytes_they_are_cut() {
 }
 
 #[test]
-fn a_flood_comes_in_batches_and_its_tail_with_them() {
+fn reads_backlog_in_batches_up_to_last_frame() {
     run(async {
         let (mut stream, mut server) = streaming(&settings()).await;
         let sent: Vec<u8> = (0..50_000).flat_map(|position| xlog_data(position, &[7; 300])).collect();
@@ -142,9 +147,9 @@ fn a_flood_comes_in_batches_and_its_tail_with_them() {
     });
 }
 
-/// Whether any of these bytes, sent again and again, is left in the socket for a while. What is read at once never is: the runtime looks at
-/// sockets before timers.
-async fn is_left_to_gather(tries: usize, bytes: impl Fn() -> Vec<u8>) -> bool {
+/// Sends the bytes repeatedly, and returns whether the stream ever delays a read. An immediate read cannot time out,
+/// because the runtime polls sockets before timers.
+async fn delays_read(tries: usize, bytes: impl Fn() -> Vec<u8>) -> bool {
     let (mut stream, mut server) = streaming(&settings()).await;
     for _ in 0..tries {
         server.send(&bytes()).await.unwrap();
@@ -156,7 +161,7 @@ async fn is_left_to_gather(tries: usize, bytes: impl Fn() -> Vec<u8>) -> bool {
 }
 
 #[test]
-fn a_backlog_and_the_keepalives_of_other_tables_are_left_to_gather() {
+fn delays_reads_for_backlog_and_keepalives() {
     let old_transaction = || {
         let since_2000 = SystemTime::UNIX_EPOCH.elapsed().unwrap() - Duration::from_secs(946_684_800);
         let now = u64::try_from(since_2000.as_micros()).unwrap();
@@ -165,13 +170,13 @@ fn a_backlog_and_the_keepalives_of_other_tables_are_left_to_gather() {
         [sent_at(now - 1_000, &[&b"B"[..], &[0; 20]].concat()), sent_at(now, b"I")].concat()
     };
     run(async {
-        assert!(is_left_to_gather(1_000, old_transaction).await);
-        assert!(is_left_to_gather(1_000, || keepalive(1)).await);
+        assert!(delays_read(1_000, old_transaction).await);
+        assert!(delays_read(1_000, || keepalive(1)).await);
     });
 }
 
 #[test]
-fn a_connection_that_ends_at_any_byte_gives_its_whole_frames_and_is_tried_again() {
+fn disconnect_at_any_byte_yields_complete_frames_and_transient_error() {
     run(async {
         let (welcome, frame) = (welcome(), xlog_data(1, b"row"));
         let sent = [welcome.clone(), frame.repeat(2)].concat();
@@ -194,11 +199,11 @@ fn a_connection_that_ends_at_any_byte_gives_its_whole_frames_and_is_tried_again(
 }
 
 #[test]
-fn what_ends_a_stream_is_told_behind_the_frames_before_it_and_nothing_after_it_is_taken() {
+fn reports_stream_error_after_earlier_frames_and_ignores_later_ones() {
     run(async {
-        let refusal = message(b'E', b"SFATAL\0C57P01\0Mgone\0Dwhy\0Hwait\0\0");
-        for (end, class, words) in [
-            (refusal, Class::ShuttingDown, "gone (why) [SQLSTATE 57P01]; hint: wait"),
+        let fatal = message(b'E', b"SFATAL\0C57P01\0Mgone\0Dwhy\0Hwait\0\0");
+        for (end, class, pattern) in [
+            (fatal, Class::ShuttingDown, "gone (why) [SQLSTATE 57P01]; hint: wait"),
             (message(b'C', b"COPY 0\0"), Class::Transient, "[postgres_stream_ended]"),
             (message(b'c', b""), Class::Transient, "[postgres_stream_ended]"),
             (message(b'Z', b"I"), Class::Unforeseen, "[postgres_protocol_error] … 'Z'"),
@@ -211,13 +216,13 @@ fn what_ends_a_stream_is_told_behind_the_frames_before_it_and_nothing_after_it_i
             server.send(&[keepalive(1), end, keepalive(2)].concat()).await.unwrap();
             let (frames, error) = read_to_end(&mut stream).await;
             assert_eq!((frames, error.class()), (keepalive(1), class), "{error}");
-            assert!(error.to_string().says(words), "{error}");
+            assert!(error.to_string().says(pattern), "{error}");
         }
     });
 }
 
 #[test]
-fn the_server_is_told_while_a_frame_is_half_here_and_never_of_less_than_before() {
+fn confirms_during_partial_frame_and_never_moves_backwards() {
     run(async {
         let (mut stream, mut server) = streaming(&settings()).await;
         server.send(&xlog_data(1, &[0; 100])[..50]).await.unwrap();
@@ -231,7 +236,7 @@ fn the_server_is_told_while_a_frame_is_half_here_and_never_of_less_than_before()
 }
 
 #[test]
-fn a_stream_that_nobody_reads_pings_until_it_is_dropped() {
+fn unread_stream_pings_until_dropped() {
     run(async {
         let (stream, mut server) = streaming(&settings().with_wal_sender_timeout(SOON)).await;
         for _ in 0..3 {
@@ -243,7 +248,7 @@ fn a_stream_that_nobody_reads_pings_until_it_is_dropped() {
 }
 
 #[test]
-fn an_end_is_in_order_only_once_the_server_has_answered_behind_the_last_status() {
+fn finish_succeeds_only_if_server_answers_after_last_status() {
     run(async {
         for is_answered in [true, false] {
             let (mut stream, mut server) = streaming(&settings()).await;
@@ -264,22 +269,22 @@ fn an_end_is_in_order_only_once_the_server_has_answered_behind_the_last_status()
 }
 
 #[test]
-fn a_server_that_freezes_at_any_step_of_the_start_meets_the_deadline() {
+fn connect_times_out_if_server_freezes_at_any_step() {
     run(async {
         let welcome = welcome();
         let scram = authentication(10, b"SCRAM-SHA-256\0\0");
-        let in_the_clear =
-            [&[][..], &scram, &welcome[..9], &welcome[..welcome.len() - 1]].map(|said| [b"N", said].concat());
-        for said in [Vec::new(), b"S".to_vec()].iter().chain(&in_the_clear) {
+        let plaintext =
+            [&[][..], &scram, &welcome[..9], &welcome[..welcome.len() - 1]].map(|reply| [b"N", reply].concat());
+        for reply in [Vec::new(), b"S".to_vec()].iter().chain(&plaintext) {
             let (stream, _server) =
-                connect("", SOON, &settings(), async |server| server.send(said).await.unwrap()).await;
-            assert!(matches!(stream, Err(Error::Deadline { .. })), "{said:?}: {stream:?}");
+                connect("", SOON, &settings(), async |server| server.send(reply).await.unwrap()).await;
+            assert!(matches!(stream, Err(Error::Deadline { .. })), "{reply:?}: {stream:?}");
         }
     });
 }
 
 #[test]
-fn a_server_that_will_not_bind_the_channel_learns_nothing_of_the_password() {
+fn sends_no_password_without_required_channel_binding() {
     run(async {
         let scram = authentication(10, b"SCRAM-SHA-256-PLUS\0SCRAM-SHA-256\0\0");
         for request in [welcome(), authentication(3, b""), authentication(5, b"salt"), scram] {
@@ -291,14 +296,14 @@ fn a_server_that_will_not_bind_the_channel_learns_nothing_of_the_password() {
 }
 
 #[test]
-fn a_server_that_skips_its_proof_or_its_encryption_is_not_believed() {
+fn rejects_server_that_skips_scram_proof_or_tls() {
     run(async {
         let unproved = [authentication(10, b"SCRAM-SHA-256\0\0"), welcome()].concat();
         let (stream, _server) = answered("", &settings(), &unproved).await;
         assert!(matches!(stream, Err(Error::Protocol { .. })), "{stream:?}");
         for answer in [b"N", b"S"] {
-            let said = [answer, &welcome()[..]].concat();
-            let script = async |server: &mut Walsender| server.send(&said).await.unwrap();
+            let reply = [answer, &welcome()[..]].concat();
+            let script = async |server: &mut Walsender| server.send(&reply).await.unwrap();
             let (stream, _server) = connect("sslmode=require", LIMIT, &settings(), script).await;
             assert!(matches!(stream, Err(Error::Tls { .. })), "{stream:?}");
         }

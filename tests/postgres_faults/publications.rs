@@ -1,23 +1,24 @@
-//! Publications and tables change under a running relay. The server sends nothing of what is not published, so what the relay cannot see in the stream it looks for
-//! in the catalogue.
+//! Publications and tables change under a running relay. The server sends nothing for an unpublished table, so the
+//! relay must detect these changes in the catalog.
 
 use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::Says;
 
-use super::slots::{behind_its_back, dated, fill_and_go_on};
+use super::slots::{fill_and_resume, while_relay_is_frozen, with_time_column};
 use super::watched::{Watched, findings};
-use crate::telemetry::{value, wait_for_value, wait_until_ready};
 use crate::rig::{LIMIT, Rig, eventually};
+use crate::telemetry::{value, wait_for_value, wait_until_ready};
 use crate::wording;
 
-/// Whether the server ends the stream at a publication that was not there when a row was committed. 18 passes over the row.
-fn minds_a_missing_publication(watched: &Watched) -> bool {
+/// Returns whether the stream fails at a row that was committed while the publication was missing. PostgreSQL 18 skips
+/// the row instead.
+fn fails_on_missing_publication(watched: &Watched) -> bool {
     watched.rig.value("SELECT current_setting('server_version_num')::int < 180000") == "t"
 }
 
 #[test]
 #[ignore = "slow: restarts the relay or a server many times"]
-fn an_outbox_that_is_taken_out_renamed_or_dropped_ends_the_relay_and_its_rows_are_filled_in_once_it_is_back() {
+fn exits_when_outbox_is_unpublished_renamed_or_dropped_and_fill_recovers() {
     let put_back = "walpost init";
     let gone = "[outbox_table_missing]";
     let cases = [
@@ -43,33 +44,33 @@ fn an_outbox_that_is_taken_out_renamed_or_dropped_ends_the_relay_and_its_rows_ar
         ),
     ];
     std::thread::scope(|scope| {
-        for (label, strike, heal, remedy) in cases {
+        for (label, change, undo, remedy) in cases {
             scope.spawn(move || {
-                let Watched { rig, relay } = Watched::start(dated(label));
+                let Watched { rig, relay } = Watched::start(with_time_column(label));
                 rig.insert("key", 0, 10);
-                rig.sql(&strike.replace('$', rig.database.name()));
+                rig.sql(&change.replace('$', rig.database.name()));
                 let code = if remedy == gone { gone } else { "[outbox_not_published]" };
-                let words = ["outbox public.outbox", code, remedy];
-                relay.wait(LIMIT).unwrap().assert_said(4, &words);
+                let patterns = ["outbox public.outbox", code, remedy];
+                relay.wait(LIMIT).unwrap().assert_said(4, &patterns);
                 let findings = findings(&rig);
-                assert!(words.iter().all(|word| findings.says(word)), "{findings}");
-                rig.sql(&heal.replace('$', rig.database.name()));
+                assert!(patterns.iter().all(|pattern| findings.says(pattern)), "{findings}");
+                rig.sql(&undo.replace('$', rig.database.name()));
                 rig.insert("lost", 0, 10);
                 rig.init();
-                fill_and_go_on(&rig);
+                fill_and_resume(&rig);
             });
         }
     });
 }
 
-/// Whether the server has row filters and publications of whole schemas.
+/// Returns whether the server supports row filters and `TABLES IN SCHEMA`.
 pub(super) fn has_filters_and_schemas(rig: &Rig) -> bool {
     rig.value("SELECT current_setting('server_version_num')::int >= 150000") == "t"
 }
 
-/// An outbox that is published with its schema.
+/// Sets up an outbox that is published through its schema.
 fn in_schema(label: &str) -> Rig {
-    let rig = dated(label);
+    let rig = with_time_column(label);
     if has_filters_and_schemas(&rig) {
         let name = rig.database.name();
         rig.sql(&format!(
@@ -79,7 +80,7 @@ fn in_schema(label: &str) -> Rig {
     rig
 }
 
-/// An outbox whose rows lie in a partition.
+/// Sets up a partitioned outbox.
 fn partitioned(label: &str) -> Rig {
     let mut rig = Rig::empty(label);
     rig.sql(
@@ -92,64 +93,64 @@ fn partitioned(label: &str) -> Rig {
     rig
 }
 
-/// How an outbox is taken out of its publication, and put back.
-struct Moment {
+/// A way to remove an outbox from its publication and to restore it.
+struct Interruption {
     label: &'static str,
     rig: fn(&str) -> Rig,
-    strike: &'static str,
-    heal: &'static str,
+    change: &'static str,
+    undo: &'static str,
     needs_15: bool,
 }
 
-const MOMENTS: [Moment; 6] = [
-    Moment {
+const INTERRUPTIONS: [Interruption; 6] = [
+    Interruption {
         label: "put_back",
-        rig: dated,
-        strike: "ALTER PUBLICATION $ DROP TABLE outbox",
-        heal: "ALTER PUBLICATION $ ADD TABLE outbox",
+        rig: with_time_column,
+        change: "ALTER PUBLICATION $ DROP TABLE outbox",
+        undo: "ALTER PUBLICATION $ ADD TABLE outbox",
         needs_15: false,
     },
-    Moment {
+    Interruption {
         label: "replaced",
-        rig: dated,
-        strike: "CREATE TABLE fresh (LIKE outbox INCLUDING ALL); INSERT INTO fresh SELECT * FROM outbox; DROP TABLE outbox; ALTER TABLE fresh RENAME TO outbox",
-        heal: "ALTER PUBLICATION $ ADD TABLE outbox",
+        rig: with_time_column,
+        change: "CREATE TABLE fresh (LIKE outbox INCLUDING ALL); INSERT INTO fresh SELECT * FROM outbox; DROP TABLE outbox; ALTER TABLE fresh RENAME TO outbox",
+        undo: "ALTER PUBLICATION $ ADD TABLE outbox",
         needs_15: false,
     },
-    Moment {
+    Interruption {
         label: "muted",
-        rig: dated,
-        strike: "ALTER PUBLICATION $ SET (publish = 'update')",
-        heal: "ALTER PUBLICATION $ SET (publish = 'insert')",
+        rig: with_time_column,
+        change: "ALTER PUBLICATION $ SET (publish = 'update')",
+        undo: "ALTER PUBLICATION $ SET (publish = 'insert')",
         needs_15: false,
     },
-    Moment {
+    Interruption {
         label: "by_leaf",
         rig: partitioned,
-        strike: "ALTER PUBLICATION $ SET (publish_via_partition_root = false)",
-        heal: "ALTER PUBLICATION $ SET (publish_via_partition_root = true)",
+        change: "ALTER PUBLICATION $ SET (publish_via_partition_root = false)",
+        undo: "ALTER PUBLICATION $ SET (publish_via_partition_root = true)",
         needs_15: false,
     },
-    Moment {
+    Interruption {
         label: "in_schema",
         rig: in_schema,
-        strike: "ALTER PUBLICATION $ DROP TABLES IN SCHEMA public",
-        heal: "ALTER PUBLICATION $ ADD TABLES IN SCHEMA public",
+        change: "ALTER PUBLICATION $ DROP TABLES IN SCHEMA public",
+        undo: "ALTER PUBLICATION $ ADD TABLES IN SCHEMA public",
         needs_15: true,
     },
-    Moment {
+    Interruption {
         label: "filtered",
-        rig: dated,
-        strike: "ALTER PUBLICATION $ SET TABLE outbox WHERE (seq < 0)",
-        heal: "ALTER PUBLICATION $ SET TABLE outbox",
+        rig: with_time_column,
+        change: "ALTER PUBLICATION $ SET TABLE outbox WHERE (seq < 0)",
+        undo: "ALTER PUBLICATION $ SET TABLE outbox",
         needs_15: true,
     },
 ];
 
 #[test]
-fn an_outbox_that_was_out_of_its_publication_for_a_moment_is_told_and_its_rows_are_filled_in() {
+fn reports_briefly_unpublished_outbox_and_fill_recovers() {
     std::thread::scope(|scope| {
-        for Moment { label, rig, strike, heal, needs_15 } in MOMENTS {
+        for Interruption { label, rig, change, undo, needs_15 } in INTERRUPTIONS {
             scope.spawn(move || {
                 let rig = rig(label);
                 if needs_15 && !has_filters_and_schemas(&rig) {
@@ -159,30 +160,30 @@ fn an_outbox_that_was_out_of_its_publication_for_a_moment_is_told_and_its_rows_a
                 rig.insert("key", 0, 10);
                 rig.assert_delivered(Repeats::Forbidden);
                 assert_eq!(value(&relay, "walpost_publication_breaks_total", &[]), 0.0);
-                // So that no look of the relay falls in between.
+                // Freeze the relay, so that it cannot poll the catalog between the two changes.
                 relay.sigstop().unwrap();
-                rig.sql(&strike.replace('$', rig.database.name()));
+                rig.sql(&change.replace('$', rig.database.name()));
                 rig.insert("lost", 0, 10);
-                rig.sql(&heal.replace('$', rig.database.name()));
+                rig.sql(&undo.replace('$', rig.database.name()));
                 relay.sigcont().unwrap();
-                let told = relay.wait_for_log("[publication_interrupted]", LIMIT).unwrap();
-                let words = ["ERROR", "table=public.outbox", "walpost repair --fill --since TIME"];
-                assert!(words.iter().all(|word| told.says(word)), "{told}");
+                let line = relay.wait_for_log("[publication_interrupted]", LIMIT).unwrap();
+                let patterns = ["ERROR", "table=public.outbox", "walpost repair --fill --since TIME"];
+                assert!(patterns.iter().all(|pattern| line.says(pattern)), "{line}");
                 wait_for_value(&relay, "walpost_publication_breaks_total", &[], 1.0);
                 wait_until_ready(&relay);
                 relay.stop(LIMIT).unwrap().assert_success();
-                fill_and_go_on(&rig);
+                fill_and_resume(&rig);
             });
         }
     });
 }
 
 #[test]
-fn what_is_done_to_a_publication_and_passes_over_nothing_is_no_alarm() {
-    let watched = Watched::start(dated("harmless"));
+fn harmless_publication_changes_do_not_count_as_breaks() {
+    let watched = Watched::start(with_time_column("harmless"));
     let Watched { rig, relay } = &watched;
     let name = rig.database.name();
-    // What writes the catalogue anew, or something else into it, is no news.
+    // Neither adding another table nor rewriting the catalog is reported.
     rig.sql(&format!("CREATE TABLE other (id int); ALTER PUBLICATION {name} ADD TABLE other"));
     rig.sql("VACUUM FREEZE pg_publication");
     rig.sql("VACUUM FULL pg_publication");
@@ -190,22 +191,22 @@ fn what_is_done_to_a_publication_and_passes_over_nothing_is_no_alarm() {
     let walsender = rig.walsender();
     rig.sql(&format!("SELECT pg_terminate_backend({})", walsender.unwrap()));
     eventually("another walsender", || rig.walsender().is_some_and(|pid| Some(pid) != walsender));
-    watched.wait_until_well();
+    watched.wait_until_healthy();
     assert!(!relay.log().says("[publication_altered]"), "{}", relay.log());
-    // What is seen to be other than it was is told.
+    // A change to the publication's settings is logged as a warning.
     rig.sql(&format!("ALTER PUBLICATION {name} SET (publish = 'insert, update')"));
-    let told = relay.wait_for_log("[publication_altered]", LIMIT).unwrap();
-    assert!(told.contains("WARN") && told.contains("table=public.outbox"), "{told}");
+    let line = relay.wait_for_log("[publication_altered]", LIMIT).unwrap();
+    assert!(line.contains("WARN") && line.contains("table=public.outbox"), "{line}");
     rig.insert("key", 0, 10);
     rig.assert_delivered(Repeats::Forbidden);
     assert_eq!(value(relay, "walpost_publication_breaks_total", &[]), 0.0, "{}", relay.log());
     if has_filters_and_schemas(rig) {
         rig.sql(&format!("ALTER PUBLICATION {name} SET TABLE outbox WHERE (seq >= 0)"));
         let altered = || relay.log().count_lines("[publication_altered]");
-        eventually("the filter to be told", || altered() == 2);
+        eventually("the filter to be logged", || altered() == 2);
         rig.insert("key", 10, 10);
         rig.assert_delivered(Repeats::Forbidden);
-        watched.wait_until_well();
+        watched.wait_until_healthy();
         rig.call(&["status"])
             .assert_said(0, &["note:", "[publication_row_filter] … (seq >= 0)", wording::STATUS_HEALTHY]);
         rig.call(&["check"]).assert_said(0, &["note: … public.outbox", "[publication_row_filter] … (seq >= 0)"]);
@@ -216,7 +217,7 @@ fn what_is_done_to_a_publication_and_passes_over_nothing_is_no_alarm() {
 
 #[test]
 #[ignore = "slow: restarts the relay or a server many times"]
-fn an_outbox_that_was_out_of_its_publication_while_no_relay_ran_is_told_at_the_start() {
+fn warns_at_startup_if_outbox_was_unpublished_during_downtime() {
     let cases = [
         (
             "unseen",
@@ -232,34 +233,35 @@ fn an_outbox_that_was_out_of_its_publication_while_no_relay_ran_is_told_at_the_s
         ),
     ];
     std::thread::scope(|scope| {
-        for (label, strike, heal, sentence) in cases {
-            scope.spawn(move || is_told_at_the_start(label, strike, heal, sentence));
+        for (label, change, undo, code) in cases {
+            scope.spawn(move || assert_warns_at_startup(label, change, undo, code));
         }
     });
 }
 
-fn is_told_at_the_start(label: &str, strike: &str, heal: &str, sentence: &str) {
-    let Watched { rig, relay } = Watched::start(dated(label));
+fn assert_warns_at_startup(label: &str, change: &str, undo: &str, code: &str) {
+    let Watched { rig, relay } = Watched::start(with_time_column(label));
     rig.insert("key", 0, 10);
     rig.assert_delivered(Repeats::Forbidden);
     relay.stop(LIMIT).unwrap().assert_success();
     let name = rig.database.name();
-    rig.sql(&strike.replace('$', name));
+    rig.sql(&change.replace('$', name));
     rig.insert("lost", 0, 10);
-    rig.sql(&heal.replace('$', name));
+    rig.sql(&undo.replace('$', name));
     let relay = rig.start();
-    let told = relay.wait_for_log(sentence, LIMIT).unwrap();
-    assert!(told.contains("WARN") && told.contains("table=public.outbox"), "{told}");
+    let line = relay.wait_for_log(code, LIMIT).unwrap();
+    assert!(line.contains("WARN") && line.contains("table=public.outbox"), "{line}");
     relay.stop(LIMIT).unwrap().assert_success();
-    fill_and_go_on(&rig);
-    // Once the log from before is let go of there is nothing to tell. The server needs a note of which transactions run for that.
+    fill_and_resume(&rig);
+    // The warning stops once the slot has released the older WAL. That needs a running-transactions record, which
+    // `CHECKPOINT` writes.
     let relay = rig.start_streaming();
     let is_younger = format!(
         "SELECT least(age(p.xmin), age(r.xmin)) > age(s.catalog_xmin) FROM pg_publication p JOIN pg_publication_rel r ON prpubid = p.oid, \
          pg_replication_slots s WHERE pubname = '{name}' AND slot_name = '{name}'"
     );
     let mut seq = 0;
-    eventually("the slot to let go of the log from before", || {
+    eventually("the slot to release the older WAL", || {
         rig.insert("later", seq, 1);
         seq += 1;
         rig.sql("CHECKPOINT");
@@ -272,8 +274,8 @@ fn is_told_at_the_start(label: &str, strike: &str, heal: &str, sentence: &str) {
 }
 
 #[test]
-fn a_publication_that_is_dropped_ends_the_relay_and_is_made_again_together_with_the_slot() {
-    let Watched { rig, relay } = Watched::start(dated("dropped"));
+fn exits_when_publication_is_dropped_and_fill_recovers() {
+    let Watched { rig, relay } = Watched::start(with_time_column("dropped"));
     rig.insert("key", 0, 10);
     rig.assert_delivered(Repeats::Forbidden);
     let name = rig.database.name();
@@ -283,42 +285,42 @@ fn a_publication_that_is_dropped_ends_the_relay_and_is_made_again_together_with_
     let create = format!(
         "CREATE PUBLICATION \"{name}\" FOR TABLE \"public\".\"outbox\" WITH (publish = 'insert', publish_via_partition_root = true)"
     );
-    let words = [create.as_str(), "walpost repair --fill --since TIME"];
-    rig.call(&["run"]).assert_said(4, &words);
-    rig.call(&["init"]).assert_said(4, &words);
-    rig.call(&["check"]).assert_said(5, &words);
-    rig.call(&["repair"]).assert_said(4, &words);
+    let patterns = [create.as_str(), "walpost repair --fill --since TIME"];
+    rig.call(&["run"]).assert_said(4, &patterns);
+    rig.call(&["init"]).assert_said(4, &patterns);
+    rig.call(&["check"]).assert_said(5, &patterns);
+    rig.call(&["repair"]).assert_said(4, &patterns);
     let findings = findings(&rig);
-    assert!(words.iter().all(|word| findings.says(word)), "{findings}");
+    assert!(patterns.iter().all(|pattern| findings.says(pattern)), "{findings}");
     rig.sql(&create);
-    fill_and_go_on(&rig);
+    fill_and_resume(&rig);
 }
 
 #[test]
-fn a_publication_that_is_dropped_and_made_anew_is_told_and_its_rows_are_filled_in() {
-    let watched = Watched::start(dated("anew"));
-    let minds = minds_a_missing_publication(&watched);
+fn reports_recreated_publication_and_fill_recovers() {
+    let watched = Watched::start(with_time_column("anew"));
+    let stream_fails = fails_on_missing_publication(&watched);
     let Watched { rig, relay } = watched;
     rig.insert("key", 0, 10);
     rig.assert_delivered(Repeats::Forbidden);
     let name = rig.database.name();
-    behind_its_back(&rig, &relay, || {
+    while_relay_is_frozen(&rig, &relay, || {
         rig.sql(&format!("DROP PUBLICATION {name}"));
         rig.insert("lost", 0, 10);
         rig.sql(&format!("CREATE PUBLICATION {name} FOR TABLE outbox WITH (publish = 'insert')"));
     });
     relay.wait_for_log("[publication_interrupted]", LIMIT).unwrap();
-    if minds {
+    if stream_fails {
         relay.wait(LIMIT).unwrap().assert_said(4, &["42704", "walpost repair --fill --since TIME"]);
     } else {
         wait_for_value(&relay, "walpost_publication_breaks_total", &[], 1.0);
         relay.stop(LIMIT).unwrap().assert_success();
     }
-    fill_and_go_on(&rig);
+    fill_and_resume(&rig);
 }
 
 #[test]
-fn partitions_that_come_and_go_are_no_news() {
+fn attaching_and_detaching_partitions_does_not_count_as_break() {
     let mut rig = Rig::empty("parts");
     rig.sql(
         "CREATE TABLE outbox (id uuid, aggregatetype text NOT NULL, aggregateid text NOT NULL, type text NOT NULL, payload jsonb, \
@@ -338,11 +340,11 @@ fn partitions_that_come_and_go_are_no_news() {
     rig.assert_delivered(Repeats::Forbidden);
     rig.sql("ALTER TABLE outbox DETACH PARTITION outbox_1; CREATE TABLE outbox_3 PARTITION OF outbox FOR VALUES FROM (20) TO (30)");
     rig.insert("key", 20, 10);
-    // Whoever connects looks whether all is published as it was.
+    // The relay checks the publications whenever it connects.
     let walsender = rig.walsender();
     rig.sql(&format!("SELECT pg_terminate_backend({})", walsender.unwrap()));
     eventually("another walsender", || rig.walsender().is_some_and(|pid| Some(pid) != walsender));
-    watched.wait_until_well();
+    watched.wait_until_healthy();
     assert_eq!(value(relay, "walpost_publication_breaks_total", &[]), 0.0, "{}", relay.log());
     rig.sql("ALTER TABLE outbox ATTACH PARTITION outbox_1 FOR VALUES FROM (0) TO (10)");
     rig.assert_delivered(Repeats::Forbidden);
@@ -350,7 +352,7 @@ fn partitions_that_come_and_go_are_no_news() {
 }
 
 #[test]
-fn rows_that_an_outbox_got_under_another_name_or_in_another_schema_are_its_rows() {
+fn publishes_rows_inserted_while_outbox_had_another_name_or_schema() {
     let rig = Rig::ready("once_called", &["public.outbox"]);
     let insert = |table: &str, seq: i64| {
         rig.sql(&format!("INSERT INTO {table} SELECT gen_random_uuid(), 'order', 'key', 'Changed', '{{}}', {seq}"));

@@ -1,5 +1,6 @@
-//! The role loses what it needs, or the line of `pg_hba.conf` that lets it in, while the stream goes on. The server asks only when somebody connects,
-//! so the next connection fails. The relay retries a failed login, and exits if the role lacks a privilege.
+//! The role loses a privilege, its password or its `pg_hba.conf` entry while the relay streams. The server checks these
+//! only at login, so the next connection fails. The relay retries a failed login, and exits if the role lacks a
+//! privilege.
 
 use walpost_postgres::ConnectionSettings;
 use walpost_postgres::client::sql;
@@ -8,11 +9,11 @@ use walpost_testkit::relay::{Says, toml_string};
 use walpost_testkit::servers::{PostgresEndpoint, shared_kafka, shared_postgres};
 
 use super::watched::{Watched, findings};
-use crate::telemetry::wait_until_ready;
 use crate::rig::{LIMIT, Rig, eventually};
-use crate::security::{PASSWORD, guarded, guarded_postgres, reach};
+use crate::security::{PASSWORD, guarded, guarded_postgres, set_source_url};
+use crate::telemetry::wait_until_ready;
 
-/// Has the relay come as a role with no more than it needs.
+/// Makes the relay connect as a new role with minimal privileges.
 pub(super) fn act_as(rig: &mut Rig, role: &str, password: Option<&str>) {
     rig.sql(&format!(
         "CREATE ROLE {role} LOGIN REPLICATION; GRANT USAGE ON SCHEMA walpost TO {role}; \
@@ -22,50 +23,50 @@ pub(super) fn act_as(rig: &mut Rig, role: &str, password: Option<&str>) {
     rig.configure(|config| config.set("source", "url", &toml_string(&url)));
 }
 
-/// What is taken from a role.
-struct Loss {
+/// A way to revoke a role's access and to restore it.
+struct Revocation {
     label: &'static str,
-    take: fn(&Rig, &str),
-    give: fn(&Rig, &str),
+    revoke: fn(&Rig, &str),
+    restore: fn(&Rig, &str),
     /// Whether the relay retries instead of exiting.
     is_retried: bool,
-    /// Parts of the error message.
-    words: &'static [&'static str],
-    /// What `walpost status` finds then.
+    /// Patterns that the log must match.
+    patterns: &'static [&'static str],
+    /// A pattern that the findings of `walpost status` must match.
     finding: &'static str,
 }
 
-const LOSSES: &[Loss] = &[
-    Loss {
+const REVOCATIONS: &[Revocation] = &[
+    Revocation {
         label: "replication",
         is_retried: false,
-        take: |rig, role| alter(rig, role, "NOREPLICATION"),
-        give: |rig, role| alter(rig, role, "REPLICATION"),
-        words: &["42501", "walpost check names it"],
-        finding: "may not replicate; run ALTER ROLE",
+        revoke: |rig, role| alter(rig, role, "NOREPLICATION"),
+        restore: |rig, role| alter(rig, role, "REPLICATION"),
+        patterns: &["42501 … walpost check"],
+        finding: "[role_lacks_replication] … ALTER ROLE",
     },
-    Loss {
+    Revocation {
         label: "login",
         is_retried: true,
-        take: |rig, role| alter(rig, role, "NOLOGIN"),
-        give: |rig, role| alter(rig, role, "LOGIN"),
-        words: &["is not permitted to log in", "[login_failed] … source.url"],
+        revoke: |rig, role| alter(rig, role, "NOLOGIN"),
+        restore: |rig, role| alter(rig, role, "LOGIN"),
+        patterns: &["is not permitted to log in", "[login_failed] … source.url"],
         finding: "is not permitted to log in",
     },
-    Loss {
+    Revocation {
         label: "password",
         is_retried: true,
-        take: |rig, role| alter(rig, role, "PASSWORD 'pearls before swine'"),
-        give: |rig, role| alter(rig, role, &format!("PASSWORD '{}'", PASSWORD.replace('\'', "''"))),
-        words: &["password authentication failed", "[login_failed] … source.url"],
+        revoke: |rig, role| alter(rig, role, "PASSWORD 'pearls before swine'"),
+        restore: |rig, role| alter(rig, role, &format!("PASSWORD '{}'", PASSWORD.replace('\'', "''"))),
+        patterns: &["password authentication failed", "[login_failed] … source.url"],
         finding: "password authentication failed",
     },
-    Loss {
+    Revocation {
         label: "admission",
         is_retried: true,
-        take: |rig, role| change_admission(rig, role, true),
-        give: |rig, role| change_admission(rig, role, false),
-        words: &["pg_hba.conf rejects connection", "[login_failed] … source.url … pg_hba.conf"],
+        revoke: |rig, role| set_hba_rejection(rig, role, true),
+        restore: |rig, role| set_hba_rejection(rig, role, false),
+        patterns: &["pg_hba.conf rejects connection", "[login_failed] … source.url … pg_hba.conf"],
         finding: "pg_hba.conf rejects connection",
     },
 ];
@@ -74,68 +75,68 @@ fn alter(rig: &Rig, role: &str, attribute: &str) {
     rig.sql(&format!("ALTER ROLE {role} {attribute}"));
 }
 
-/// Puts a line into `pg_hba.conf` that lets this role in no more, or takes it away, and waits until the server goes by it.
-fn change_admission(rig: &Rig, role: &str, is_barred: bool) {
+/// Adds or removes a `pg_hba.conf` line that rejects this role, and waits until the change takes effect.
+fn set_hba_rejection(rig: &Rig, role: &str, is_rejected: bool) {
     let path = guarded_postgres().data().join("pg_hba.conf");
     let (line, lines) = (format!("host all {role} 127.0.0.1/32 reject\n"), std::fs::read_to_string(&path).unwrap());
-    let lines = if is_barred { line + &lines } else { lines.replace(&line, "") };
+    let lines = if is_rejected { line + &lines } else { lines.replace(&line, "") };
     std::fs::write(&path, lines).unwrap();
     rig.sql("SELECT pg_reload_conf()");
     let database = rig.database.name();
     let url = rig.database.endpoint().url_for(role, Some(PASSWORD), database);
     let role = PostgresEndpoint::at(&url).unwrap();
-    eventually("the server to go by the line", || role.psql(database, "SELECT 1").is_err() == is_barred);
+    eventually("the server to reload pg_hba.conf", || role.psql(database, "SELECT 1").is_err() == is_rejected);
 }
 
 #[test]
-fn a_role_that_loses_what_it_needs_streams_on_until_it_connects_anew_which_is_refused_with_a_sentence() {
+fn revoked_access_fails_at_the_next_connection() {
     std::thread::scope(|scope| {
-        for loss in LOSSES {
-            scope.spawn(|| lose(loss));
+        for revocation in REVOCATIONS {
+            scope.spawn(|| revoke_and_restore(revocation));
         }
     });
 }
 
 #[track_caller]
-fn lose(loss: &Loss) {
-    let (mut rig, role) = guarded(loss.label);
+fn revoke_and_restore(revocation: &Revocation) {
+    let (mut rig, role) = guarded(revocation.label);
     let url = rig.database.endpoint().url_for(&role, Some(PASSWORD), rig.database.name());
-    reach(&mut rig, &url);
+    set_source_url(&mut rig, &url);
     rig.configure(|config| config.kafka(shared_kafka().bootstrap()));
     let Watched { rig, relay } = Watched::start(rig);
     rig.insert("key", 0, 10);
     rig.assert_delivered(Repeats::Forbidden);
-    (loss.take)(&rig, &role);
+    (revocation.revoke)(&rig, &role);
     rig.insert("key", 10, 10);
     rig.assert_delivered(Repeats::Forbidden);
-    // The relay itself learns of it with its next connection; whoever asks, at once.
-    let foreseen = findings(&rig);
-    assert!(foreseen.says(loss.finding), "{foreseen}");
+    // `walpost status` detects the problem immediately, and the relay only at its next connection.
+    let early_findings = findings(&rig);
+    assert!(early_findings.says(revocation.finding), "{early_findings}");
     wait_until_ready(&relay);
     let walsender = rig.walsender().unwrap();
     rig.sql(&format!("SELECT pg_terminate_backend({walsender})"));
-    let retrying = if loss.is_retried {
+    let retrying = if revocation.is_retried {
         relay.wait_for_log("[login_failed]", LIMIT).unwrap();
-        for word in loss.words {
-            relay.wait_for_log(word, LIMIT).unwrap();
+        for pattern in revocation.patterns {
+            relay.wait_for_log(pattern, LIMIT).unwrap();
         }
         Some(relay)
     } else {
-        relay.wait(LIMIT).unwrap().assert_said(4, loss.words);
+        relay.wait(LIMIT).unwrap().assert_said(4, revocation.patterns);
         None
     };
     let findings = findings(&rig);
-    assert!(findings.says(loss.finding), "{findings}");
+    assert!(findings.says(revocation.finding), "{findings}");
     rig.insert("key", 20, 10);
-    (loss.give)(&rig, &role);
+    (revocation.restore)(&rig, &role);
     let relay = retrying.unwrap_or_else(|| rig.start());
     rig.assert_delivered(Repeats::Forbidden);
-    eventually("status to find nothing", || rig.call(&["status"]).code() == Some(0));
+    eventually("status to report no problems", || rig.call(&["status"]).code() == Some(0));
     relay.stop(LIMIT).unwrap().assert_success();
 }
 
 #[tokio::test]
-async fn no_session_of_ours_takes_the_timeouts_that_a_database_has_for_idle_ones() {
+async fn sql_sessions_override_idle_timeouts() {
     let database = shared_postgres().fresh_database("idle").unwrap();
     let connection = ConnectionSettings::from_url(&database.url(), |_| None).unwrap();
     for timeout in ["idle_session_timeout", "idle_in_transaction_session_timeout"] {

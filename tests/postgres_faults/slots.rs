@@ -1,5 +1,5 @@
-//! The slot is taken away, moved or made anew, or the server is set back to older data, under a running relay. Each ends it with a code of its own, and what was committed
-//! meanwhile comes from the table.
+//! The slot is dropped, advanced or recreated under a running relay, or the server is restored from older data. Each
+//! case has its own exit code, and a repair recovers the rows that were committed in the meantime.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -8,33 +8,33 @@ use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::{Ended, Relay, Says};
 use walpost_testkit::servers::{Postgres, Stop, shared_kafka, shared_postgres};
 
-use super::watched::{Sight, Watched, findings};
-use crate::telemetry::{value, wait_until_ready, wait_until_unready};
+use super::watched::{Symptom, Watched, findings};
 use crate::rig::{LIMIT, Rig, eventually};
+use crate::telemetry::{value, wait_until_ready, wait_until_unready};
 use crate::wording;
 
-/// A relay on an outbox that tells when its rows were made.
-pub(super) fn dated(label: &str) -> Rig {
+/// Sets up an outbox whose column `made` holds the insert time.
+pub(super) fn with_time_column(label: &str) -> Rig {
     let rig = Rig::with_tables_on(shared_postgres(), shared_kafka(), label, &["public.outbox"]);
     rig.sql("ALTER TABLE outbox ADD made timestamptz NOT NULL DEFAULT clock_timestamp()");
     rig.init();
     rig
 }
 
-/// Does something while the relay is frozen and its walsender gone, and lets the relay go on. What it has published is checkpointed before, so that no
-/// fill repeats it.
-pub(super) fn behind_its_back(rig: &Rig, relay: &Relay, deed: impl FnOnce()) {
+/// Freezes the relay, terminates its walsender, runs `action`, and resumes the relay. Waits for a checkpoint first, so
+/// that a later fill duplicates nothing.
+pub(super) fn while_relay_is_frozen(rig: &Rig, relay: &Relay, action: impl FnOnce()) {
     let is_checkpointed = "SELECT (commit_time >= (SELECT max(made) FROM outbox)) IS TRUE FROM walpost.checkpoint";
-    eventually("a checkpoint behind the rows", || rig.value(is_checkpointed) == "t");
+    eventually("a checkpoint after the rows", || rig.value(is_checkpointed) == "t");
     relay.sigstop().unwrap();
     let walsender = rig.walsender().unwrap();
     rig.sql(&format!("SELECT pg_terminate_backend({walsender})"));
     eventually("the slot to be free", || rig.walsender().is_none());
-    deed();
+    action();
     relay.sigcont().unwrap();
 }
 
-/// Publishes from the table what was committed after the rows of the key `key`.
+/// Fills the gap that starts after the last row with the key `key`.
 #[track_caller]
 pub(super) fn fill(rig: &Rig) -> Ended {
     let after = "max(made) FILTER (WHERE aggregateid = 'key') + interval '1 microsecond'";
@@ -44,19 +44,19 @@ pub(super) fn fill(rig: &Rig) -> Ended {
     rig.call(&["repair", "--fill", "--by", "made", "--since", &since, "--margin", "0s", "--rows-are-kept", "--yes"])
 }
 
-/// The same, and goes on: nothing is lost, and nothing comes twice.
+/// Fills the gap, restarts the relay, and asserts that no row is lost or duplicated.
 #[track_caller]
-pub(super) fn fill_and_go_on(rig: &Rig) {
+pub(super) fn fill_and_resume(rig: &Rig) {
     fill(rig).assert_said(0, &["rows published", "walpost run"]);
     let relay = rig.start();
     rig.insert("after", 0, 10);
     rig.assert_delivered(Repeats::Forbidden);
-    eventually("status to find nothing", || rig.call(&["status"]).code() == Some(0));
+    eventually("status to report no problems", || rig.call(&["status"]).code() == Some(0));
     relay.stop(LIMIT).unwrap().assert_success();
 }
 
 #[test]
-fn a_slot_that_is_dropped_made_anew_or_moved_under_a_relay_ends_it_and_the_gap_is_filled() {
+fn exits_when_slot_is_dropped_recreated_or_advanced_and_fill_recovers() {
     let drop = "SELECT pg_drop_replication_slot('$')";
     let create = "SELECT pg_create_logical_replication_slot('$', 'pgoutput')";
     let cases = [
@@ -70,19 +70,19 @@ fn a_slot_that_is_dropped_made_anew_or_moved_under_a_relay_ends_it_and_the_gap_i
         ),
     ];
     std::thread::scope(|scope| {
-        for (label, deed, code, words) in &cases {
+        for (label, action, code, patterns) in &cases {
             scope.spawn(move || {
-                let Watched { rig, relay } = Watched::start(dated(label));
+                let Watched { rig, relay } = Watched::start(with_time_column(label));
                 rig.insert("key", 0, 10);
                 rig.assert_delivered(Repeats::Forbidden);
-                behind_its_back(&rig, &relay, || {
+                while_relay_is_frozen(&rig, &relay, || {
                     rig.insert("lost", 0, 10);
-                    rig.sql(&deed.replace('$', rig.database.name()));
+                    rig.sql(&action.replace('$', rig.database.name()));
                 });
-                relay.wait(LIMIT).unwrap().assert_said(*code, words);
+                relay.wait(LIMIT).unwrap().assert_said(*code, patterns);
                 let findings = findings(&rig);
-                assert!(words.iter().all(|word| findings.says(word)), "{findings}");
-                fill_and_go_on(&rig);
+                assert!(patterns.iter().all(|pattern| findings.says(pattern)), "{findings}");
+                fill_and_resume(&rig);
             });
         }
     });
@@ -90,20 +90,20 @@ fn a_slot_that_is_dropped_made_anew_or_moved_under_a_relay_ends_it_and_the_gap_i
 
 #[test]
 #[ignore = "slow: writes many megabytes"]
-fn a_slot_that_is_about_to_be_lost_is_seen_before_it_is_and_its_loss_ends_the_relay() {
-    // Only the checkpoint that the test asks for takes log away.
+fn warns_before_slot_is_invalidated_and_exits_afterwards() {
+    // The server removes WAL only at the explicit `CHECKPOINT` below.
     let postgres = Postgres::builder().setting("max_slot_wal_keep_size", "32MB").start().unwrap();
     let Watched { rig, relay } =
         Watched::start(Rig::ready_on(postgres.endpoint(), shared_kafka(), "near", &["public.outbox"]));
-    // No such topic: the row is held, and with it the slot.
+    // The topic does not exist, so the row is held and the slot cannot advance.
     rig.sql("INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, seq) VALUES (gen_random_uuid(), 'nowhere', '1', 'Made', '{}', 0)");
     wait_until_unready(&relay, "holding", "nowhere");
-    eventually("room", || value(&relay, "walpost_slot_safe_bytes", &[]) > 0.0);
+    eventually("headroom in the slot", || value(&relay, "walpost_slot_safe_bytes", &[]) > 0.0);
     rig.sql("CREATE TABLE other (number int)");
     for number in 0..5 {
         rig.sql(&format!("INSERT INTO other VALUES ({number}); SELECT pg_switch_wal()"));
     }
-    eventually("a slot without room", || {
+    eventually("the slot to exceed its WAL limit", || {
         value(&relay, "walpost_slot_wal_status", &[("status", "unreserved")]) == 1.0
             && value(&relay, "walpost_slot_safe_bytes", &[]) <= 0.0
     });
@@ -115,7 +115,7 @@ fn a_slot_that_is_about_to_be_lost_is_seen_before_it_is_and_its_loss_ends_the_re
 }
 
 #[test]
-fn where_there_is_no_room_for_a_slot_commands_say_so_and_a_relay_that_may_create_waits_for_it() {
+fn commands_report_exhausted_slots_and_creating_relay_waits() {
     let postgres = Postgres::builder().setting("max_replication_slots", "1").start().unwrap();
     postgres.psql("postgres", "SELECT pg_create_physical_replication_slot('other')").unwrap();
     let mut rig = Rig::with_tables_on(postgres.endpoint(), shared_kafka(), "room", &["public.outbox"]);
@@ -132,7 +132,7 @@ fn where_there_is_no_room_for_a_slot_commands_say_so_and_a_relay_that_may_create
     relay.stop(LIMIT).unwrap().assert_success();
 }
 
-/// Copies the server's data as they are now.
+/// Copies the server's data directory.
 fn copy_of_data(postgres: &mut Postgres) -> PathBuf {
     postgres.stop(Stop::Fast, LIMIT).unwrap();
     let copy = postgres.data().with_extension("older");
@@ -141,14 +141,14 @@ fn copy_of_data(postgres: &mut Postgres) -> PathBuf {
     copy
 }
 
-/// Starts a server that is stopped on such a copy.
-fn set_back(postgres: &mut Postgres, older: &Path) {
+/// Starts a stopped server from such a copy.
+fn restore(postgres: &mut Postgres, older: &Path) {
     std::fs::remove_dir_all(postgres.data()).unwrap();
     std::fs::rename(older, postgres.data()).unwrap();
     postgres.start_again().unwrap();
 }
 
-/// A relay on the server that has published.
+/// Starts a relay and lets it publish ten rows.
 fn published(postgres: &Postgres, label: &str, has_file: bool) -> Watched {
     let mut rig = Rig::with_tables_on(postgres.endpoint(), shared_kafka(), label, &["public.outbox"]);
     if has_file {
@@ -166,22 +166,21 @@ fn published(postgres: &Postgres, label: &str, has_file: bool) -> Watched {
 
 #[test]
 #[ignore = "slow: restarts the relay or a server many times"]
-fn a_server_that_is_set_back_to_older_data_is_refused_by_a_file_and_gone_on_from_by_a_row_and_all_that_it_has_arrives()
-{
+fn restored_server_is_refused_with_file_checkpoint_and_resumes_with_table_checkpoint() {
     let mut postgres = Postgres::start().unwrap();
-    // The one checkpoint is set back with the server, the other is not.
+    // The checkpoint table is restored with the server, but the checkpoint file is not.
     let relays = [published(&postgres, "by_row", false), published(&postgres, "by_file", true)];
     let older = copy_of_data(&mut postgres);
     for watched in &relays {
-        watched.wait_until_well();
-        // Enough log that the copy cannot have written as much by itself.
+        watched.wait_until_healthy();
+        // Write more WAL than the restored copy can write on its own.
         watched.rig.sql("CREATE TABLE other AS SELECT md5(random()::text) FROM generate_series(1, 50000)");
         watched.rig.insert("vanished", 0, 10);
         watched.rig.assert_delivered(Repeats::Forbidden);
     }
     postgres.stop(Stop::Fast, LIMIT).unwrap();
-    relays[0].assert_unready(&Sight { state: "reconnecting", reason: "Connection refused" });
-    set_back(&mut postgres, &older);
+    relays[0].assert_unready(&Symptom { state: "reconnecting", reason: "Connection refused" });
+    restore(&mut postgres, &older);
     let [by_row, Watched { rig, relay }] = relays;
     relay.wait(LIMIT).unwrap().assert_said(30, &["[position_beyond_wal]", "walpost repair"]);
     let findings = findings(&rig);
@@ -199,7 +198,7 @@ fn a_server_that_is_set_back_to_older_data_is_refused_by_a_file_and_gone_on_from
 
 #[test]
 #[ignore = "slow: restarts the relay or a server many times"]
-fn a_server_that_was_set_back_and_has_written_past_the_checkpoint_is_refused_each_time_and_all_that_it_has_arrives() {
+fn restored_server_that_wrote_past_checkpoint_is_refused_until_slot_is_adopted() {
     let mut postgres = Postgres::start().unwrap();
     let mut by_topic = Rig::with_tables_on(postgres.endpoint(), shared_kafka(), "past_topic", &["public.outbox"]);
     let name = format!("{:?}", by_topic.database.name());
@@ -217,13 +216,13 @@ fn a_server_that_was_set_back_and_has_written_past_the_checkpoint_is_refused_eac
     });
     let written = rigs[0].value("SELECT pg_current_wal_lsn()");
     postgres.stop(Stop::Fast, LIMIT).unwrap();
-    set_back(&mut postgres, &older);
+    restore(&mut postgres, &older);
     rigs.iter().for_each(|rig| rig.insert("restored", 0, 10));
     rigs[0].sql("CREATE TABLE other AS SELECT md5(random()::text) FROM generate_series(1, 200000)");
     assert_eq!(rigs[0].value(&format!("SELECT pg_current_wal_flush_lsn() > '{written}'")), "t");
     for rig in rigs {
         rig.insert("restored", 10, 10);
-        // As a supervisor does that starts it again whatever it ended with.
+        // A process supervisor restarts the relay regardless of its exit code.
         for _ in 0..2 {
             rig.call(&["run"]).assert_said(30, &["[wal_diverged]", "walpost repair --adopt-slot --yes"]);
         }

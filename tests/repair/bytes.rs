@@ -1,20 +1,21 @@
-//! What is filled is what the stream would have told: the same records, of all rows, in their order; or nothing.
+//! A fill publishes the same records as the stream would have, in the same order. If it cannot read every row, it
+//! publishes nothing.
 
 use walpost_testkit::consumer::Received;
 use walpost_testkit::relay::toml_string;
 use walpost_testkit::servers::{Postgres, Stop, shared_kafka};
 
-use super::{assert_whole, drop_slot, rested_on, tracking};
+use super::{assert_complete, drop_slot, stopped_on, tracking};
 use crate::rig::{LIMIT, Rig};
 use crate::wording;
 
-/// What a test compares of a record: everything but where it stands in its topic.
+/// Returns the fields of a record that the tests compare: all except its partition and offset.
 fn content(record: &Received) -> String {
     let Received { topic, key, value, headers, timestamp_ms, .. } = record;
     format!("{topic} {key:?} {value:?} {headers:?} {timestamp_ms:?}")
 }
 
-/// Columns of every kind of type, each with a value that is easily written otherwise.
+/// Columns of every kind of type, each with a value that has several possible text forms.
 const TYPES: &[(&str, &str)] = &[
     ("bool", "true"),
     ("int2", "-32768"),
@@ -71,15 +72,15 @@ const TYPES: &[(&str, &str)] = &[
 ];
 
 #[test]
-fn a_row_that_is_filled_is_the_record_that_the_stream_made_of_it_whatever_its_types() {
+fn filled_records_equal_streamed_records_for_every_type() {
     let postgres = tracking().start().unwrap();
     let mut rig = Rig::empty_on(postgres.endpoint(), shared_kafka(), "bytes");
-    let named = TYPES.iter().enumerate().map(|(place, _)| format!("c{place}:header"));
+    let named = TYPES.iter().enumerate().map(|(index, _)| format!("c{index}:header"));
     let placement = named.collect::<Vec<_>>().join(",");
     let router = [("table.fields.additional.placement", placement.as_str())];
     let table = r#""Odd Schema"."Out""Box""#;
     rig.add_table(table, "events", &router);
-    let columns: Vec<String> = TYPES.iter().enumerate().map(|(place, (kind, _))| format!("c{place} {kind}")).collect();
+    let columns: Vec<String> = TYPES.iter().enumerate().map(|(index, (kind, _))| format!("c{index} {kind}")).collect();
     rig.sql(&format!(
         r#"CREATE SCHEMA "Odd Schema"; CREATE TYPE mood AS ENUM ('so so'); CREATE DOMAIN padded AS char(4);
            CREATE TYPE pair AS (a bool, b text);
@@ -91,12 +92,12 @@ fn a_row_that_is_filled_is_the_record_that_the_stream_made_of_it_whatever_its_ty
     rig.init();
     let relay = rig.start_streaming();
     let values: Vec<&str> = TYPES.iter().map(|(_, value)| *value).collect();
-    // Settings that a session of somebody else's has change nothing.
+    // The writer's session settings must not affect the record.
     let insert = |id: u32, values: &str| {
         rig.sql(&format!(
             "SET TimeZone = 'Asia/Kolkata'; INSERT INTO {table} (id, aggregatetype, aggregateid, type, payload, {}) VALUES \
              ('00000000-0000-0000-0000-{id:012}', 'order', 'key', 'Made', '{{\"a\": {id}}}', {values})",
-            (0..TYPES.len()).map(|place| format!("c{place}")).collect::<Vec<_>>().join(", ")
+            (0..TYPES.len()).map(|index| format!("c{index}")).collect::<Vec<_>>().join(", ")
         ));
     };
     insert(1, &values.join(", "));
@@ -105,7 +106,7 @@ fn a_row_that_is_filled_is_the_record_that_the_stream_made_of_it_whatever_its_ty
     consumer.read_count(2, LIMIT).unwrap();
     relay.stop(LIMIT).unwrap().assert_success();
     drop_slot(&rig);
-    // As the database is by default for everybody.
+    // The database's default settings must not affect the fill either.
     rig.sql(&format!(
         "ALTER DATABASE {0} SET DateStyle = 'German'; ALTER DATABASE {0} SET IntervalStyle = 'iso_8601'; \
          ALTER DATABASE {0} SET bytea_output = 'escape'; ALTER DATABASE {0} SET extra_float_digits = 0",
@@ -113,21 +114,21 @@ fn a_row_that_is_filled_is_the_record_that_the_stream_made_of_it_whatever_its_ty
     ));
     rig.call(&["repair", "--fill", "--yes"]).assert_said(0, &[&wording::published(2)]);
     let records = consumer.read_count(4, LIMIT).unwrap();
-    for place in 0..2 {
-        assert_eq!(content(&records[place]), content(&records[place + 2]));
+    for index in 0..2 {
+        assert_eq!(content(&records[index]), content(&records[index + 2]));
     }
     assert_eq!(records[0].headers.len(), TYPES.len() + 1);
 }
 
 #[test]
-fn several_outboxes_are_filled_in_one_order_and_partitions_under_their_root() {
+fn fill_merges_outboxes_in_order_and_reads_partitions_through_root() {
     let postgres = tracking().start().unwrap();
     let mut rig = Rig::empty_on(postgres.endpoint(), shared_kafka(), "merged");
     let topic = rig.add_table("public.whole", "events", &[]);
     let replacement = [("route.topic.replacement", topic.as_str())];
     rig.configure(|config| config.outbox("public.parted", &replacement));
     let columns = "(id uuid DEFAULT gen_random_uuid(), aggregatetype text DEFAULT 'order', aggregateid text DEFAULT 'key', type text DEFAULT 'Made', payload text, n int)";
-    // Publications have conditions from 15 on.
+    // Row filters need PostgreSQL 15.
     let version: i32 = rig.value("SHOW server_version_num").parse().unwrap();
     let condition = if version >= 150_000 { "WHERE (n <> 13)" } else { "" };
     rig.sql(&format!(
@@ -138,7 +139,7 @@ fn several_outboxes_are_filled_in_one_order_and_partitions_under_their_root() {
     ));
     rig.init();
     drop_slot(&rig);
-    // Statements of one transaction go to and fro between the tables, with a savepoint rolled back among them.
+    // One transaction alternates between the tables, and rolls back to a savepoint in the middle.
     let mut script = String::from("BEGIN;");
     for n in 0..20 {
         let table = ["whole", "parted"][n % 2];
@@ -165,9 +166,9 @@ fn several_outboxes_are_filled_in_one_order_and_partitions_under_their_root() {
 }
 
 #[test]
-fn rows_that_the_role_may_not_see_keep_the_gap_from_being_filled() {
+fn refuses_fill_if_role_cannot_see_all_rows() {
     let postgres = tracking().start().unwrap();
-    let mut rig = rested_on(&postgres, "unseen");
+    let mut rig = stopped_on(&postgres, "unseen");
     drop_slot(&rig);
     rig.sql(
         "CREATE ROLE humble LOGIN REPLICATION; GRANT USAGE ON SCHEMA walpost TO humble;
@@ -183,13 +184,13 @@ fn rows_that_the_role_may_not_see_keep_the_gap_from_being_filled() {
     rig.sql("ALTER TABLE outbox DISABLE ROW LEVEL SECURITY");
     rig.insert("lost", 0, 10);
     rig.call(&["repair", "--fill", "--yes"]).assert_said(0, &[&wording::published(20)]);
-    assert_whole(&rig);
+    assert_complete(&rig);
 }
 
 #[test]
-fn times_of_commits_that_were_not_kept_for_the_whole_gap_are_not_relied_on() {
+fn refuses_fill_if_commit_timestamps_do_not_cover_gap() {
     let mut postgres = Postgres::start().unwrap();
-    let rig = rested_on(&postgres, "late");
+    let rig = stopped_on(&postgres, "late");
     drop_slot(&rig);
     rig.insert("lost", 0, 10);
     rig.sql("ALTER SYSTEM SET track_commit_timestamp = on");

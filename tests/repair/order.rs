@@ -10,7 +10,7 @@ const CREATED_AT: &str = ", created_at timestamptz DEFAULT now()";
 const CONFIGURED: &[(&str, &str)] = &[("table.field.event.timestamp", "created_at")];
 const INSERT: &str = "INSERT INTO outbox (aggregatetype, aggregateid, payload) VALUES";
 
-/// A relay that has published one row and then lost its slot.
+/// Sets up a relay that has published one row and then lost its slot.
 fn without_slot(postgres: &PostgresEndpoint, label: &str, columns: &str, router: &[(&str, &str)]) -> Rig {
     let mut rig = Rig::empty_on(postgres, shared_kafka(), label);
     rig.sql(&format!(
@@ -76,7 +76,7 @@ fn updated_rows_keep_their_order_or_the_fill_is_refused() {
 }
 
 #[test]
-fn a_role_without_select_is_offered_the_fill_first_with_everything_it_needs() {
+fn offers_fill_first_with_its_requirements_to_role_without_select() {
     let mut rig = without_slot(shared_postgres(), "grant", CREATED_AT, &[]);
     let role = format!("{}_role", rig.database.name());
     rig.sql(&format!(
@@ -86,17 +86,17 @@ fn a_role_without_select_is_offered_the_fill_first_with_everything_it_needs() {
     let url = shared_postgres().url_for(&role, None, rig.database.name());
     rig.configure(|config| config.set("source", "url", &toml_string(&url)));
     let grant = format!("GRANT SELECT ON public.outbox TO \"{role}\"");
-    let shown = rig.call(&["repair"]);
+    let report = rig.call(&["repair"]);
     let expected = ["repair --fill", &grant, "--by COLUMN", "repair --recreate"];
-    shown.assert_said(21, &expected);
-    assert!(expected.map(|text| shown.output.find(text)).is_sorted(), "{}", shown.output);
+    report.assert_said(21, &expected);
+    assert!(expected.map(|text| report.output.find(text)).is_sorted(), "{}", report.output);
     rig.sql(&grant);
     insert_and_update(&rig, false);
     assert_eq!(filled(&rig, &["--by", "created_at"]), ["Created", "Cancelled"]);
 }
 
 #[test]
-fn a_fill_by_the_timestamp_column_is_refused_if_it_would_leave_out_a_row_of_the_gap() {
+fn refuses_fill_by_timestamp_column_that_would_omit_rows() {
     let postgres = tracking().start().unwrap();
     let rig = without_slot(postgres.endpoint(), "backdated", CREATED_AT, CONFIGURED);
     insert_and_update(&rig, false);
@@ -107,7 +107,7 @@ fn a_fill_by_the_timestamp_column_is_refused_if_it_would_leave_out_a_row_of_the_
 }
 
 #[test]
-fn a_commit_order_that_contradicts_the_timestamps_is_reported_without_any_update() {
+fn reports_commit_order_that_contradicts_timestamps() {
     let postgres = tracking().start().unwrap();
     let rig = without_slot(postgres.endpoint(), "contradiction", CREATED_AT, CONFIGURED);
     rig.sql(&format!("{INSERT} ('order', '7', 'Created')"));

@@ -1,21 +1,23 @@
-//! The slot on standbys: carried over where PostgreSQL can, made whole from the tables where it cannot.
+//! Failover to a standby. A failover slot survives it where PostgreSQL supports one, and a fill closes the gap
+//! otherwise.
 
 use walpost_testkit::checker::{Repeats, Truth};
 use walpost_testkit::relay::Relay;
 use walpost_testkit::servers::{Postgres, Stop, postgres_of, shared_kafka};
 
 use super::{publish_and_stop, tracking};
-use crate::telemetry::{assert_told, value, wait_until_ready};
 use crate::rig::{LIMIT, Rig, eventually};
+use crate::telemetry::{assert_told, value, wait_until_ready};
 use crate::wording;
 
-/// Rows that are committed and not published, and then the primary is gone for good. The relay waits for a primary, or is killed.
+/// Commits rows that the relay has not published, kills the primary, and promotes the standby. Returns the relay if
+/// `waits` is set, and kills it otherwise.
 #[track_caller]
 fn lose_primary(rig: &Rig, relay: Relay, primary: &mut Postgres, standby: &Postgres, waits: bool) -> Option<Relay> {
     relay.sigstop().unwrap();
     rig.insert("unpublished", 0, 10);
     let written = rig.value("SELECT pg_current_wal_flush_lsn()");
-    eventually("the standby to have everything", || {
+    eventually("the standby to catch up", || {
         let replayed = format!("SELECT pg_last_wal_replay_lsn() >= '{written}'");
         standby.endpoint().value("postgres", &replayed).unwrap() == "t"
     });
@@ -32,9 +34,9 @@ fn lose_primary(rig: &Rig, relay: Relay, primary: &mut Postgres, standby: &Postg
     relay
 }
 
-/// All that the promoted server has arrives by this relay.
+/// Asserts that this relay delivers every row on the promoted server.
 #[track_caller]
-fn assert_whole_on(rig: &Rig, relay: Relay, standby: &Postgres) {
+fn assert_complete_on(rig: &Rig, relay: Relay, standby: &Postgres) {
     let name = rig.database.name().to_owned();
     let insert = "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, seq) SELECT gen_random_uuid(), 'order', 'after', 'Changed', jsonb_build_object('seq', seq), seq FROM generate_series(0, 9) AS seq";
     standby.psql(&name, insert).unwrap();
@@ -44,7 +46,7 @@ fn assert_whole_on(rig: &Rig, relay: Relay, standby: &Postgres) {
     relay.stop(LIMIT).unwrap().assert_success();
 }
 
-/// A primary and the standby that follows it; the relay streams from the primary.
+/// Starts a primary, its standby, and a relay that streams from the primary.
 fn with_a_standby(version: Option<u32>, label: &str) -> (Postgres, Postgres, Rig, Relay) {
     let server = || match version {
         Some(version) => tracking().programs(&postgres_of(version).unwrap()),
@@ -53,14 +55,14 @@ fn with_a_standby(version: Option<u32>, label: &str) -> (Postgres, Postgres, Rig
     let mut primary = server().start().unwrap();
     primary.psql("postgres", "SELECT pg_create_physical_replication_slot('standby', true)").unwrap();
     let mut rig = Rig::with_tables_on(primary.endpoint(), shared_kafka(), label, &["public.outbox"]);
-    let carries = version.is_some_and(|version| version >= 17);
-    if carries {
+    let uses_failover_slot = version.is_some_and(|version| version >= 17);
+    if uses_failover_slot {
         rig.configure(|config| config.set("source", "failover", "true"));
     }
     rig.init();
     primary.stop(Stop::Fast, LIMIT).unwrap();
     let mut standby = server().standby_of(&primary, rig.database.name()).setting("hot_standby_feedback", "on");
-    if carries {
+    if uses_failover_slot {
         standby = standby.setting("sync_replication_slots", "on");
     }
     let standby = standby.start().unwrap();
@@ -75,13 +77,13 @@ fn with_a_standby(version: Option<u32>, label: &str) -> (Postgres, Postgres, Rig
 }
 
 #[track_caller]
-fn assert_a_failover_slot_carries_over(version: u32, waits: bool) {
+fn assert_failover_slot_survives(version: u32, waits: bool) {
     let (mut primary, standby, rig, relay) = with_a_standby(Some(version), "carried");
     let name = rig.database.name().to_owned();
     rig.call(&["check"]).assert_said(0, &["synchronized_standby_slots", "[standbys_not_synchronized]"]);
     rig.sql("ALTER SYSTEM SET synchronized_standby_slots = 'standby'");
     rig.sql("SELECT pg_reload_conf()");
-    eventually("check to be content", || !rig.call(&["check"]).output.contains("synchronized_standby_slots"));
+    eventually("check to stop warning", || !rig.call(&["check"]).output.contains("synchronized_standby_slots"));
     let mut seq = 10;
     eventually("the slot to be on the standby", || {
         rig.insert("key", seq, 1);
@@ -102,39 +104,39 @@ fn assert_a_failover_slot_carries_over(version: u32, waits: bool) {
     if waits {
         assert!(value(&relay, "walpost_reconnects_total", &[("cause", "no_primary")]) >= 1.0);
     }
-    assert_whole_on(&rig, relay, &standby);
+    assert_complete_on(&rig, relay, &standby);
 }
 
 #[test]
 #[ignore = "slow: needs another PostgreSQL version"]
-fn on_17_a_failover_slot_is_carried_over_and_a_relay_that_waits_goes_on_where_the_standby_was_promoted() {
-    assert_a_failover_slot_carries_over(17, true);
+fn waiting_relay_resumes_from_failover_slot_on_17() {
+    assert_failover_slot_survives(17, true);
 }
 
 #[test]
 #[ignore = "slow: needs another PostgreSQL version"]
-fn on_18_a_failover_slot_is_carried_over_and_the_relay_goes_on_where_the_standby_was_promoted() {
-    assert_a_failover_slot_carries_over(18, false);
+fn restarted_relay_resumes_from_failover_slot_on_18() {
+    assert_failover_slot_survives(18, false);
 }
 
 #[test]
 #[ignore = "slow: needs another PostgreSQL version"]
-fn on_a_standby_that_was_promoted_without_the_slot_the_gap_is_filled() {
+fn fills_gap_on_standby_promoted_without_slot() {
     let (mut primary, standby, rig, relay) = with_a_standby(None, "without");
-    eventually("the standby to have the row of the checkpoint", || {
+    eventually("the checkpoint to reach the standby", || {
         let settled = "SELECT count(*) FROM walpost.checkpoint WHERE commit_time IS NOT NULL";
         standby.endpoint().value(rig.database.name(), settled).unwrap() == "1"
     });
     let relay = lose_primary(&rig, relay, &mut primary, &standby, true);
-    relay.expect("it waits").wait(LIMIT).unwrap().assert_said(21, &["walpost repair"]);
+    relay.expect("the relay should still be running").wait(LIMIT).unwrap().assert_said(21, &["walpost repair"]);
     rig.call(&["repair"]).assert_said(21, &["slot-missing", "20 rows … public.outbox"]);
-    // A promoted server has no statistics of its former life, and all rows lie within the margin.
+    // Promotion resets the statistics, and all rows are within the margin, so the fill cannot rule out deletes.
     rig.call(&["repair", "--fill", "--yes"]).assert_said(4, &["[fill_rows_maybe_deleted]", "--rows-are-kept"]);
     rig.call(&["repair", "--fill", "--rows-are-kept", "--yes"]).assert_said(0, &[&wording::published(20)]);
-    assert_whole_on(&rig, rig.start(), &standby);
+    assert_complete_on(&rig, rig.start(), &standby);
 }
 
-/// A server that waits for the slot of a standby, which stays where it is.
+/// Starts a server whose `synchronized_standby_slots` names a slot that does not advance.
 fn lagging(label: &str) -> (Postgres, Rig) {
     let postgres = Postgres::builder()
         .programs(&postgres_of(17).unwrap())
@@ -150,7 +152,7 @@ fn lagging(label: &str) -> (Postgres, Rig) {
 
 #[test]
 #[ignore = "slow: needs another PostgreSQL version"]
-fn a_row_that_is_set_aside_stays_in_the_slot_until_the_standbys_have_its_letter() {
+fn dead_lettered_row_is_confirmed_only_after_standbys_have_its_entry() {
     let (_postgres, rig) = lagging("letter_lags");
     let catch_up =
         || rig.value("SELECT end_lsn FROM pg_replication_slot_advance('standby', pg_current_wal_flush_lsn())");
@@ -162,7 +164,7 @@ fn a_row_that_is_set_aside_stays_in_the_slot_until_the_standbys_have_its_letter(
     let relay = rig.start_streaming();
     assert_told(&rig, &relay, "holding", "[standby_lagging]");
     assert!(!is_confirmed());
-    // Once: it lags behind whatever is written after.
+    // Catch up only once, so that the standby lags behind all later writes.
     catch_up();
     eventually("the row to be confirmed", is_confirmed);
     assert_eq!(rig.value("SELECT count(*) FROM walpost.dead_letter"), "1");
@@ -171,13 +173,13 @@ fn a_row_that_is_set_aside_stays_in_the_slot_until_the_standbys_have_its_letter(
 
 #[test]
 #[ignore = "slow: needs another PostgreSQL version"]
-fn while_a_standby_that_is_waited_for_lags_the_relay_is_not_ready_and_says_why() {
+fn lagging_synchronized_standby_makes_relay_unready() {
     let (_postgres, rig) = lagging("lagging");
     let relay = rig.start_streaming();
     rig.insert("key", 0, 10);
     assert_told(&rig, &relay, "streaming", "synchronized_standby_slots");
     assert!(value(&relay, "walpost_behind_seconds", &[]) >= 2.0);
-    // The standby is given up.
+    // Stop waiting for the standby.
     rig.sql("ALTER SYSTEM SET synchronized_standby_slots = ''");
     rig.sql("SELECT pg_reload_conf()");
     rig.assert_delivered(Repeats::Forbidden);
@@ -186,14 +188,14 @@ fn while_a_standby_that_is_waited_for_lags_the_relay_is_not_ready_and_says_why()
 }
 
 #[test]
-fn where_slots_cannot_be_carried_over_init_and_check_say_so() {
+fn init_and_check_report_unavailable_failover_slot() {
     let mut rig = Rig::ready("no_failover", &["public.outbox"]);
     rig.configure(|config| config.set("source", "failover", "true"));
     let version: i32 = rig.value("SHOW server_version_num").parse().unwrap();
     if version < 170_000 {
-        let words = ["[failover_slots_unsupported]", "source.failover = false", "walpost repair"];
-        rig.call(&["init"]).assert_said(4, &words);
-        rig.call(&["check"]).assert_said(5, &words);
+        let patterns = ["[failover_slots_unsupported]", "source.failover = false", "walpost repair"];
+        rig.call(&["init"]).assert_said(4, &patterns);
+        rig.call(&["check"]).assert_said(5, &patterns);
     } else {
         rig.call(&["check"]).assert_said(5, &["[slot_failover_off]", "walpost init"]);
     }
@@ -201,7 +203,7 @@ fn where_slots_cannot_be_carried_over_init_and_check_say_so() {
 
 #[test]
 #[ignore = "slow: needs another PostgreSQL version"]
-fn init_makes_a_slot_that_is_there_one_that_is_carried_over() {
+fn init_turns_existing_slot_into_failover_slot() {
     let postgres = Postgres::builder().programs(&postgres_of(17).unwrap()).start().unwrap();
     let mut rig = Rig::ready_on(postgres.endpoint(), shared_kafka(), "altered", &["public.outbox"]);
     assert_eq!(rig.slot("failover"), "f");

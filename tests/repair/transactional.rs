@@ -1,10 +1,11 @@
-//! A gap is filled where records and checkpoint are committed in transactions of Kafka. The fill itself goes without.
+//! Fills a gap for an exactly-once relay. The fill itself does not use Kafka transactions.
 
 use super::*;
 use crate::exactly_once::seen;
 
-/// A relay that commits its checkpoints together with the events, on a server of its own; it has published ten rows and stopped.
-fn rested(postgres: &Postgres, label: &str) -> Rig {
+/// Sets up a relay that has published ten rows and stopped. It commits its checkpoints in the same Kafka transactions
+/// as the events.
+fn stopped_on(postgres: &Postgres, label: &str) -> Rig {
     let mut rig = Rig::with_tables_on(postgres.endpoint(), shared_kafka(), label, &["public.outbox"]);
     let topic = format!("checkpoint-{}", rig.database.name());
     rig.configure(|config| {
@@ -20,9 +21,9 @@ fn rested(postgres: &Postgres, label: &str) -> Rig {
 }
 
 #[test]
-fn a_gap_is_filled_without_transactions_and_the_relay_goes_on_exactly_once() {
+fn relay_resumes_exactly_once_after_fill() {
     let postgres = tracking().start().unwrap();
-    let rig = rested(&postgres, "fill_once");
+    let rig = stopped_on(&postgres, "fill_once");
     drop_slot(&rig);
     rig.insert("lost", 0, 20);
     rig.call(&["repair"]).assert_said(21, &["slot-missing", "repair --fill"]);
@@ -30,7 +31,7 @@ fn a_gap_is_filled_without_transactions_and_the_relay_goes_on_exactly_once() {
     let filled = rig.value("SELECT confirmed_flush_lsn FROM pg_replication_slots WHERE database = current_database()");
     rig.call(&["checkpoint", "show"]).assert_said(0, &[&format!("checkpoint: {filled}"), "topic checkpoint-"]);
 
-    // It is killed in the middle: what it had not committed is seen by nobody.
+    // Kill the relay midway. Its uncommitted records must stay invisible.
     let relay = rig.start_streaming();
     rig.insert("after", 0, 200);
     rig.consumer().read_count(40, LIMIT).unwrap();
@@ -41,11 +42,8 @@ fn a_gap_is_filled_without_transactions_and_the_relay_goes_on_exactly_once() {
     relay.stop(LIMIT).unwrap().assert_success();
     let records = seen(&rig, shared_kafka());
     walpost_testkit::checker::check(&rig.truth(), &records).assert_clean(Repeats::Allowed);
-    for (place, record) in records.iter().enumerate() {
-        let is_repeat = records[..place].iter().any(|earlier| earlier.id() == record.id());
-        assert!(
-            !is_repeat || record.key_text() == "key",
-            "{record} is there twice, and lies not within the margin of the fill"
-        );
+    for (index, record) in records.iter().enumerate() {
+        let is_duplicate = records[..index].iter().any(|earlier| earlier.id() == record.id());
+        assert!(!is_duplicate || record.key_text() == "key", "{record} is a duplicate from outside the fill's margin");
     }
 }

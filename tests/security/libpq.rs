@@ -7,10 +7,10 @@ use std::process::Command;
 
 use walpost_testkit::servers::{Authentication, Postgres, shared_kafka};
 
-use super::{reach, run_to_here};
+use super::{run_to_here, set_source_url};
 use crate::rig::{Rig, eventually};
 
-/// Makes the certificates in the directory of the server's own. All server certificates share the server's key.
+/// Creates the certificates next to the server's own. All server certificates share the server's key.
 const MAKE_CERTIFICATES: &str = r"
     set -e
     new='-newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes'
@@ -134,7 +134,7 @@ impl Matrix {
                 let output = psql.output().unwrap();
                 assert_eq!(output.status.success(), matches!(expected, Both), "psql with {case}: {output:?}");
             }
-            reach(&mut self.rig, &connection);
+            set_source_url(&mut self.rig, &connection);
             let ended = run_to_here(&self.rig);
             let code = if matches!(expected, Neither | Walpost(false)) { 4 } else { 0 };
             assert_eq!(ended.code(), Some(code), "{case}: {}", ended.log);
@@ -146,7 +146,7 @@ impl Matrix {
 }
 
 #[test]
-fn server_certificates_are_accepted_and_refused_as_by_psql() {
+fn server_certificate_checks_match_psql() {
     let mut matrix = Matrix::start("certificates");
     let full = "sslmode=verify-full sslrootcert=@ca.crt";
     let by_address = "sslmode=verify-full sslrootcert=@ca.crt host=127.0.0.1";
@@ -201,12 +201,12 @@ fn libpq_files_variables_and_fallbacks_work_as_in_psql() {
 }
 
 #[test]
-fn a_renewed_client_certificate_is_used_without_a_restart() {
+fn uses_renewed_client_certificate_without_restart() {
     let mut matrix = Matrix::start("renewal");
     let (certificate, key) = (matrix.directory.join("client.crt"), matrix.directory.join("client.key"));
     let parameters = format!("user=by_certificate sslcert={} sslkey={}", certificate.display(), key.display());
     let connection = matrix.connection_string(&parameters);
-    reach(&mut matrix.rig, &connection);
+    set_source_url(&mut matrix.rig, &connection);
     let relay = matrix.rig.start_streaming();
     let renewed = matrix.server.certificates().unwrap().client("by_certificate").unwrap();
     let replace = |from: &Path, to: &Path| {

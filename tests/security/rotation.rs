@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 
 use walpost_testkit::relay::{Relay, toml_string};
 
-use super::{address, assert_discreet, guarded, reach};
+use super::{address, assert_no_secret, guarded, set_source_url};
 use crate::rig::{LIMIT, Rig};
 
 /// Cuts the stream while the credentials are wrong, calls `repair`, and expects the same process to publish again.
@@ -19,11 +19,11 @@ pub(super) fn assert_recovers(rig: &Rig, relay: Relay, repair: impl FnOnce()) {
     relay.wait_for_output(1, LIMIT).unwrap();
     let ended = relay.stop(LIMIT).unwrap();
     ended.assert_success();
-    assert_discreet(&ended);
+    assert_no_secret(&ended);
 }
 
 #[test]
-fn a_rotated_password_is_used_without_a_restart() {
+fn uses_rotated_password_without_restart() {
     for source in ["password_file", "password_command", "url", "passfile", "library"] {
         let (mut rig, role) = guarded(&format!("new_{source}"));
         let path = rig.walpost.folder().join("secret").display().to_string();
@@ -34,7 +34,7 @@ fn a_rotated_password_is_used_without_a_restart() {
         };
         let login = if source == "url" { format!("{role}:${{file:{path}}}") } else { role.clone() };
         let url = address(&rig, &login, "127.0.0.1");
-        reach(&mut rig, &url);
+        set_source_url(&mut rig, &url);
         let command = toml_string(&format!("cat {path}"));
         match source {
             "password_file" => rig.configure(|config| config.set("source", source, &toml_string(&path))),
@@ -54,17 +54,17 @@ fn a_rotated_password_is_used_without_a_restart() {
 }
 
 #[test]
-fn a_password_command_that_fails_at_startup_exits_with_4() {
+fn failing_password_command_at_startup_exits_with_4() {
     let (mut rig, role) = guarded("command");
     let url = address(&rig, &role, "127.0.0.1");
-    reach(&mut rig, &url);
+    set_source_url(&mut rig, &url);
     rig.configure(|config| config.set("source", "password_command", "\"echo pearl; echo expired >&2; exit 77\""));
     let ended = rig.call(&["run"]);
     ended.assert_said(4, &["source.password_command", "77", "expired"]);
-    assert_discreet(&ended);
+    assert_no_secret(&ended);
 
-    reach(&mut rig, &format!("host=127.0.0.1 user={role} password=pearl"));
+    set_source_url(&mut rig, &format!("host=127.0.0.1 user={role} password=pearl"));
     let ended = rig.call(&["config", "check"]);
     ended.assert_said(3, &["source.password_command", "source.url"]);
-    assert_discreet(&ended);
+    assert_no_secret(&ended);
 }

@@ -5,8 +5,8 @@ use walpost_testkit::relay::{Relay, toml_string};
 use walpost_testkit::servers::{Postgres, Stop, shared_kafka};
 
 use super::use_plain_role;
-use crate::telemetry::{readiness, value, wait_until_ready, wait_until_unready};
 use crate::rig::{LIMIT, Rig, eventually, let_pass};
+use crate::telemetry::{readiness, value, wait_until_ready, wait_until_unready};
 
 fn set_standby_names(rig: &Rig, names: &str) {
     rig.sql(&format!("ALTER SYSTEM SET synchronous_standby_names = '{names}'; SELECT pg_reload_conf()"));
@@ -103,12 +103,12 @@ fn with_a_real_standby(is_plain: bool) {
     let_pass(std::time::Duration::from_secs(2));
     assert_eq!(rig.walsender(), walsender, "{}", relay.log());
 
-    // The standby goes away, and the relay would take its place.
+    // The standby stops, so the relay would take its place.
     standby.stop(Stop::Fast, LIMIT).unwrap();
     wait_until_paused(&rig, &relay);
     set_standby_names(&rig, "*");
     standby.start_again().unwrap();
-    eventually("the relay to stream behind the standby", || readiness(&relay).0);
+    eventually("the relay to resume after the standby has connected", || readiness(&relay).0);
     rig.insert("key", 30, 10);
     rig.assert_delivered(Repeats::Forbidden);
 
@@ -133,7 +133,7 @@ fn relay_gives_way_to_a_standby_with_pg_read_all_stats() {
 }
 
 #[test]
-fn the_pause_is_reported_while_the_sink_is_blocked() {
+fn reports_pause_while_sink_is_blocked() {
     let postgres = Postgres::start().unwrap();
     let mut rig = Rig::ready_on(postgres.endpoint(), shared_kafka(), "blocked", &["public.outbox"]);
     // The session outlasts the test, so only a report before its end can be seen.
@@ -148,7 +148,7 @@ fn the_pause_is_reported_while_the_sink_is_blocked() {
 }
 
 #[test]
-fn init_says_that_its_commit_waits_for_a_standby() {
+fn init_reports_commit_waiting_for_standby() {
     let postgres = Postgres::start().unwrap();
     let rig = Rig::with_tables_on(postgres.endpoint(), shared_kafka(), "init_waits", &["public.outbox"]);
     let reset = ResetOnDrop(&rig);

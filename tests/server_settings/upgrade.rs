@@ -22,7 +22,7 @@ fn pg_upgrade(old: &Postgres, new: &Postgres) {
 
 #[test]
 #[ignore = "slow: runs pg_upgrade"]
-fn documented_upgrade_steps_lose_and_repeat_nothing() {
+fn documented_upgrade_steps_cause_no_loss_or_duplicates() {
     let (mut old, mut new) = (Postgres::start().unwrap(), Postgres::start().unwrap());
     let mut rig = Rig::ready_on(old.endpoint(), shared_kafka(), "upgrade", &["public.outbox"]);
     let name = rig.database.name().to_owned();

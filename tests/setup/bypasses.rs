@@ -45,7 +45,7 @@ fn every_command_refuses_an_outbox_that_certainly_loses_rows() {
 }
 
 #[test]
-fn a_running_relay_logs_partition_changes_and_stops_at_an_unlogged_partition() {
+fn relay_logs_partition_changes_and_exits_on_unlogged_partition() {
     let rig = partitioned("changing");
     let relay = rig.start_streaming();
     rig.sql("ALTER TABLE middle DETACH PARTITION leaf; CREATE UNLOGGED TABLE fast PARTITION OF outbox DEFAULT");
@@ -83,7 +83,7 @@ fn every_command_warns_of_rules_and_triggers_that_may_divert_rows() {
 }
 
 #[test]
-fn a_partition_is_refused_as_an_outbox_if_another_publication_publishes_its_parent() {
+fn refuses_partition_whose_parent_is_in_another_publication() {
     let mut rig = printing("shadowed");
     rig.sql(&format!(
         "CREATE TABLE parent ({COLUMNS}) PARTITION BY LIST (id); CREATE TABLE outbox PARTITION OF parent DEFAULT;

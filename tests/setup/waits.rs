@@ -3,7 +3,7 @@
 use super::{COLUMNS, printing};
 use crate::rig::{LIMIT, Rig, eventually, while_locked};
 
-/// A prepared relay whose configuration has gained the partitioned table `public.second`.
+/// Sets up a relay, then adds the partitioned table `public.second` to its configuration.
 fn with_new_outbox(label: &str) -> Rig {
     let mut rig = printing(label);
     rig.sql(&format!(
@@ -42,7 +42,7 @@ fn between_two_inserts<T>(rig: &Rig, table: &str, work: impl FnOnce(&str) -> T) 
 }
 
 #[test]
-fn init_waits_for_an_open_writer_without_blocking_others_and_publishes_no_part_of_its_transaction() {
+fn init_waits_for_open_writer_and_publishes_no_partial_transaction() {
     let rig = with_new_outbox("inflight");
     let init = between_two_inserts(&rig, "second", |pid| {
         let init = rig.walpost.begin(&["init"]).unwrap();
@@ -51,14 +51,16 @@ fn init_waits_for_an_open_writer_without_blocking_others_and_publishes_no_part_o
         assert!(init.is_running());
         init
     });
-    init.wait(LIMIT).unwrap().assert_said(0, &["public.second", "holds 3", "walpost repair --fill"]);
+    init.wait(LIMIT)
+        .unwrap()
+        .assert_said(0, &["[rows_before_publication] … public.second … 3", "walpost repair --fill"]);
     rig.sql("INSERT INTO second VALUES (4, 'order', 'after', 'late')");
     let relay = rig.start();
     assert_eq!(relay.wait_for_output(1, LIMIT).unwrap()[0].key_text(), "after");
 }
 
 #[test]
-fn a_relay_that_creates_waits_for_an_open_writer_of_a_partition() {
+fn creating_relay_waits_for_open_writer_of_partition() {
     let mut rig = with_new_outbox("creating");
     rig.configure(|config| config.set("source", "create", "true"));
     let relay = between_two_inserts(&rig, "part", |pid| {
@@ -73,7 +75,7 @@ fn a_relay_that_creates_waits_for_an_open_writer_of_a_partition() {
 }
 
 #[test]
-fn the_dry_run_for_an_added_table_is_a_script_that_takes_the_lock() {
+fn dry_run_for_added_table_prints_script_with_lock() {
     let rig = with_new_outbox("script");
     let script = rig.call(&["init", "--dry-run"]);
     script.assert_said(0, &["LOCK TABLE \"public\".\"second\" IN SHARE MODE"]);
@@ -92,7 +94,7 @@ fn init_warns_that_a_running_relay_skips_the_added_table() {
 }
 
 #[test]
-fn a_start_that_waits_for_a_lock_names_the_table_and_the_holder() {
+fn blocked_start_names_locked_table_and_holder() {
     let rig = printing("blocked");
     rig.call(&["init", "--with-outbox"]).assert_success();
     let relay = while_locked(&rig.database, "LOCK TABLE outbox", || {

@@ -1,65 +1,70 @@
-//! A slot of the name that is not the relay's: of another kind, plugin or database, or not finished yet. Each has a code and a way out of its own.
+//! A slot has the configured name but the wrong type, plugin or database, or is still being created. Each case has its
+//! own exit code and hint.
 
 use walpost_testkit::checker::Repeats;
 use walpost_testkit::servers::{Postgres, shared_kafka};
 
 use super::assert_refused;
-use crate::telemetry::{wait_until_ready, wait_until_unready};
 use crate::rig::{LIMIT, Rig, eventually, while_locked};
+use crate::telemetry::{wait_until_ready, wait_until_unready};
 
-/// What ends a start with this code has to be said by `walpost status` too.
+/// Asserts that the relay refuses to start, and that `walpost status` reports the same problem.
 #[track_caller]
-fn assert_told(rig: &Rig, code: i32, words: &[&str]) {
-    assert_refused(rig, code, words);
-    rig.call(&["status"]).assert_said(10, words);
+fn assert_reported(rig: &Rig, code: i32, patterns: &[&str]) {
+    assert_refused(rig, code, patterns);
+    rig.call(&["status"]).assert_said(10, patterns);
 }
 
 #[test]
-fn a_slot_of_another_kind_or_database_is_refused_with_what_to_do() {
+fn refuses_slot_of_wrong_type_plugin_or_database() {
     let rig = Rig::ready("kind", &["public.outbox"]);
     let name = rig.database.name();
     let drop = format!("SELECT pg_drop_replication_slot('{name}')");
-    let another = "source.slot";
+    let slot_key = "source.slot";
     rig.sql(&format!("{drop}; SELECT pg_create_logical_replication_slot('{name}', 'test_decoding')"));
-    assert_told(&rig, 28, &[name, "[slot_wrong_plugin] … test_decoding … pgoutput", another, &drop, "walpost init"]);
+    assert_reported(
+        &rig,
+        28,
+        &[name, "[slot_wrong_plugin] … test_decoding … pgoutput", slot_key, &drop, "walpost init"],
+    );
     rig.sql(&format!("{drop}; SELECT pg_create_physical_replication_slot('{name}')"));
-    assert_told(&rig, 26, &[name, "[slot_physical]", another, &drop, "walpost init"]);
+    assert_reported(&rig, 26, &[name, "[slot_physical]", slot_key, &drop, "walpost init"]);
     rig.sql(&drop);
-    let passing = format!("SELECT pg_create_logical_replication_slot('{name}', 'pgoutput', true)");
-    while_locked(&rig.database, &passing, || {
-        assert_told(&rig, 27, &[name, "[slot_temporary]", another, "walpost init"]);
+    let temporary = format!("SELECT pg_create_logical_replication_slot('{name}', 'pgoutput', true)");
+    while_locked(&rig.database, &temporary, || {
+        assert_reported(&rig, 27, &[name, "[slot_temporary]", slot_key, "walpost init"]);
     });
     let create = format!("SELECT pg_create_logical_replication_slot('{name}', 'pgoutput')");
     let elsewhere = rig.database.endpoint().fresh_database("elsewhere").unwrap();
     elsewhere.psql(&create).unwrap();
-    let correct = ["source.url", another];
-    assert_told(&rig, 29, &[&[name, "[slot_wrong_database]", elsewhere.name()], &correct[..]].concat());
+    let correct = ["source.url", slot_key];
+    assert_reported(&rig, 29, &[&[name, "[slot_wrong_database]", elsewhere.name()], &correct[..]].concat());
 }
 
 #[test]
-fn a_slot_that_another_session_is_just_creating_is_waited_for_and_said_to_be() {
-    // Of its own: the making of any slot waits for whatever is open.
+fn waits_for_slot_that_is_being_created() {
+    // Use a dedicated server, because creating any slot waits for all open transactions.
     let postgres = Postgres::start().unwrap();
     let rig = Rig::ready_on(postgres.endpoint(), shared_kafka(), "unborn", &["public.outbox"]);
     let name = rig.database.name();
     rig.sql(&format!("SELECT pg_drop_replication_slot('{name}')"));
-    // That of another slot would be refused.
+    // The relay would refuse the checkpoint of the previous slot.
     rig.call(&["checkpoint", "forget"]).assert_success();
     let create = format!("SELECT pg_create_logical_replication_slot('{name}', 'pgoutput')");
     let relay = std::thread::scope(|scope| {
         while_locked(&rig.database, "CREATE TABLE older ()", || {
             scope.spawn(|| rig.sql(&create));
-            let unborn = format!(
+            let being_created = format!(
                 "SELECT count(*) FROM pg_replication_slots WHERE slot_name = '{name}' AND active AND confirmed_flush_lsn IS NULL"
             );
-            eventually("the slot to be in creation", || rig.value(&unborn) == "1");
+            eventually("the slot's creation to start", || rig.value(&being_created) == "1");
             let relay = rig.start();
-            let words = ["[slot_being_created]"];
-            relay.wait_for_log(words[0], LIMIT).unwrap();
-            wait_until_unready(&relay, "standing_by", words[0]);
-            rig.call(&["status"]).assert_said(10, &words);
-            rig.call(&["repair"]).assert_said(22, &words);
-            rig.call(&["repair", "--recreate", "--accept-gap", "--yes"]).assert_said(22, &words);
+            let patterns = ["[slot_being_created]"];
+            relay.wait_for_log(patterns[0], LIMIT).unwrap();
+            wait_until_unready(&relay, "standing_by", patterns[0]);
+            rig.call(&["status"]).assert_said(10, &patterns);
+            rig.call(&["repair"]).assert_said(22, &patterns);
+            rig.call(&["repair", "--recreate", "--accept-gap", "--yes"]).assert_said(22, &patterns);
             assert!(relay.is_running());
             relay
         })

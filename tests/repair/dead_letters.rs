@@ -1,4 +1,4 @@
-//! Rows of a gap of which dead letters tell are for an operator to decide on, who does so by `walpost dlq`: no fill publishes them.
+//! A fill skips the rows of open and dropped dead letters, because the operator handles those with `walpost dlq`.
 
 use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::toml_string;
@@ -8,13 +8,13 @@ use super::{drop_slot, tracking};
 use crate::dead_letters::{insert_large, open, stop, wait_for_open};
 use crate::rig::{LIMIT, Rig, eventually};
 
-/// How often events of a key were published.
+/// Returns the number of published records with this key.
 fn published(rig: &Rig, key: &str) -> usize {
     let mut consumer = rig.consumer();
     consumer.read_to_end(LIMIT).unwrap().iter().filter(|record| record.key_text() == key).count()
 }
 
-fn lettered_rows_are_passed_over(label: &str, store: &str, keep: &str) {
+fn assert_fill_skips_dead_letters(label: &str, store: &str, keep: &str) {
     let postgres = tracking().start().unwrap();
     let mut rig = Rig::with_tables_on(postgres.endpoint(), shared_kafka(), label, &["public.outbox"]);
     let topic = toml_string(&format!("letters-{}", rig.database.name()));
@@ -42,10 +42,10 @@ fn lettered_rows_are_passed_over(label: &str, store: &str, keep: &str) {
 
     drop_slot(&rig);
     rig.insert("lost", 0, 5);
-    // A row is known by its key, whatever it is by now.
+    // The fill identifies a row by its primary key, even if other columns have changed.
     rig.sql("UPDATE outbox SET type = 'Other' WHERE aggregateid = 'dropped'");
-    let shown = rig.call(&["repair", "--fill"]);
-    shown.assert_said(0, &["[fill_skips_dead_letters] … 3"]);
+    let preview = rig.call(&["repair", "--fill"]);
+    preview.assert_said(0, &["[fill_skips_dead_letters] … 3"]);
     for arguments in
         [&["repair", "--fill", "--yes"][..], &["repair", "--fill", "--since", "2020-01-01T00:00:00Z", "--yes"]]
     {
@@ -56,10 +56,10 @@ fn lettered_rows_are_passed_over(label: &str, store: &str, keep: &str) {
     }
     assert_eq!((published(&rig, "sent"), published(&rig, "lost")), (3, 10));
 
-    // What is open is sent by its operator, once.
+    // A replay publishes each open dead letter once.
     let relay = rig.start_streaming();
     rig.call(&["dlq", "replay", "--key", "open", "--yes"]).assert_success();
-    eventually("the open letters to be sent", || published(&rig, "open") == 2);
+    eventually("the open dead letters to be replayed", || published(&rig, "open") == 2);
     wait_for_open(&rig, 0);
     rig.sql("DELETE FROM outbox WHERE aggregateid = 'dropped'");
     rig.assert_delivered(Repeats::Allowed);
@@ -68,18 +68,18 @@ fn lettered_rows_are_passed_over(label: &str, store: &str, keep: &str) {
 }
 
 #[test]
-fn rows_of_letters_in_the_table_that_are_open_or_were_dropped_are_not_filled() {
-    lettered_rows_are_passed_over("fill_table", "postgres", "row");
+fn fill_skips_dead_letters_in_table() {
+    assert_fill_skips_dead_letters("fill_table", "postgres", "row");
 }
 
 #[test]
 #[ignore = "slow: repeats a default test with another store"]
-fn rows_of_letters_in_a_topic_that_are_open_or_were_dropped_are_not_filled() {
-    lettered_rows_are_passed_over("fill_topic", "kafka", "row");
+fn fill_skips_dead_letters_in_topic() {
+    assert_fill_skips_dead_letters("fill_topic", "kafka", "row");
 }
 
 #[test]
 #[ignore = "slow: repeats a default test with another store"]
-fn rows_to_which_open_or_dropped_letters_keep_references_are_not_filled() {
-    lettered_rows_are_passed_over("fill_refs", "kafka", "reference");
+fn fill_skips_dead_letters_stored_as_references() {
+    assert_fill_skips_dead_letters("fill_refs", "kafka", "reference");
 }

@@ -1,10 +1,11 @@
-//! A fill that ends with 0 has published all that was owed, and in the order of its key: whatever time it is told, and whatever happens on its way.
+//! A fill that exits with 0 has published every pending row in per-key order, regardless of its start time and of
+//! earlier interruptions.
 
 use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::Relay;
 use walpost_testkit::servers::{Postgres, shared_kafka};
 
-use super::{assert_whole, drop_slot, rested_on, tracking};
+use super::{assert_complete, drop_slot, stopped_on, tracking};
 use crate::dead_letters::{insert_large, open, stop, wait_for_open};
 use crate::rig::{LIMIT, PARTITIONS, Rig};
 use crate::wording;
@@ -18,15 +19,15 @@ fn insert_routed(rig: &Rig, route: &str, key: &str) {
 }
 
 #[test]
-fn a_fill_since_a_time_that_the_relay_has_not_reached_publishes_what_the_slot_kept_too() {
+fn fill_with_late_start_time_includes_backlog_of_slot() {
     let postgres = tracking().start().unwrap();
-    let rig = rested_on(&postgres, "backlog");
+    let rig = stopped_on(&postgres, "backlog");
     rig.insert("backlog", 0, 10);
     let since = now(&rig);
     rig.insert("backlog", 10, 10);
     let filled = rig.call(&["repair", "--fill", "--since", &since, "--yes"]);
     filled.assert_said(0, &["[fill_older_rows]", &wording::published(30)]);
-    assert_whole(&rig);
+    assert_complete(&rig);
     drop_slot(&rig);
     rig.call(&["repair", "--margin", "2h"]).assert_said(21, &["walpost repair --fill --margin 7200s"]);
     rig.call(&["checkpoint", "forget"]).assert_success();
@@ -35,12 +36,12 @@ fn a_fill_since_a_time_that_the_relay_has_not_reached_publishes_what_the_slot_ke
 }
 
 #[test]
-fn a_fill_whose_reading_is_broken_off_says_so_and_leaves_the_checkpoint_where_it_was() {
+fn fill_keeps_checkpoint_when_copy_is_terminated() {
     let postgres = tracking().start().unwrap();
-    let mut rig = rested_on(&postgres, "cut_off");
+    let mut rig = stopped_on(&postgres, "cut_off");
     rig.configure(|config| config.set("limits", "in_flight_records", "100"));
     drop_slot(&rig);
-    // Behind a row that waits for its topic, more than sockets hold.
+    // The first row waits for its topic, and more data follows than the socket buffers can hold.
     insert_routed(&rig, "late", "key");
     rig.sql(
         "INSERT INTO outbox SELECT gen_random_uuid(), 'order', 'lost', 'Made', to_jsonb(repeat('x', 20000)), n \
@@ -57,9 +58,9 @@ fn a_fill_whose_reading_is_broken_off_says_so_and_leaves_the_checkpoint_where_it
 }
 
 #[test]
-fn a_fill_that_is_held_at_the_flood_limit_says_so_and_goes_on_once_a_letter_is_dropped() {
+fn fill_held_at_flood_limit_resumes_after_drop() {
     let postgres = tracking().start().unwrap();
-    let mut rig = rested_on(&postgres, "flooded");
+    let mut rig = stopped_on(&postgres, "flooded");
     rig.configure(|config| config.set("dead_letter", "flood_limit", "1").set("http", "stalled_after_ms", "2000"));
     drop_slot(&rig);
     insert_routed(&rig, "no topic", "first");
@@ -72,13 +73,13 @@ fn a_fill_that_is_held_at_the_flood_limit_says_so_and_goes_on_once_a_letter_is_d
     filling.wait(LIMIT).unwrap().assert_success();
     assert_eq!(open(&rig, &["--key", "second"]).len(), 1);
     rig.sql("DELETE FROM outbox WHERE aggregatetype = 'no topic'");
-    assert_whole(&rig);
+    assert_complete(&rig);
 }
 
 #[test]
-fn a_fill_that_loses_its_server_while_it_is_held_ends_and_the_next_takes_no_row_for_the_letter_of_another() {
+fn held_fill_exits_on_lost_session_and_rerun_matches_dead_letters_correctly() {
     let postgres = tracking().start().unwrap();
-    let mut rig = rested_on(&postgres, "shifted");
+    let mut rig = stopped_on(&postgres, "shifted");
     rig.configure(|config| config.set("dead_letter", "flood_limit", "2").set("stop", "timeout_ms", "500"));
     drop_slot(&rig);
     rig.sql(
@@ -88,7 +89,7 @@ fn a_fill_that_loses_its_server_while_it_is_held_ends_and_the_next_takes_no_row_
     wait_for_open(&rig, 2);
     rig.sql("SELECT pg_terminate_backend(pid) FROM pg_locks WHERE locktype = 'advisory'");
     filling.wait(LIMIT).unwrap().assert_said(12, &[wording::FILL_CHECKPOINT_KEPT]);
-    // The others of its transaction move up.
+    // This shifts the ordinals of the other rows in the transaction.
     rig.sql("DELETE FROM outbox WHERE aggregateid = '1'");
     rig.configure(|config| config.unset("dead_letter", "flood_limit"));
     let again = ["repair", "--fill", "--rows-are-kept", "--yes"];
@@ -101,8 +102,9 @@ fn a_fill_that_loses_its_server_while_it_is_held_ends_and_the_next_takes_no_row_
 
 const BY_COLUMN: [&str; 6] = ["repair", "--fill", "--by", "made", "--rows-are-kept", "--yes"];
 
-/// A relay that takes small records only, and has published row 0 of a table whose column `made` is so far ahead of the clock.
-fn dated(postgres: &Postgres, label: &str, ahead: &str) -> (Rig, Relay) {
+/// Starts a relay that accepts only small records, and publishes row 0. The column `made` holds the insert time plus
+/// `ahead`.
+fn with_time_column(postgres: &Postgres, label: &str, ahead: &str) -> (Rig, Relay) {
     let mut rig = Rig::with_tables_on(postgres.endpoint(), shared_kafka(), label, &["public.outbox"]);
     rig.sql(&format!("ALTER TABLE outbox ADD made timestamptz NOT NULL DEFAULT now() + '{ahead}'"));
     rig.configure(|config| config.set("sink.kafka", "message.max.bytes", r#""5000""#));
@@ -113,9 +115,9 @@ fn dated(postgres: &Postgres, label: &str, ahead: &str) -> (Rig, Relay) {
     (rig, relay)
 }
 
-/// Of a key, row 0 is published, 1 is a letter, and 2 lies in the gap.
-fn assert_keeps_the_order_around_a_letter(postgres: &Postgres, label: &str, ahead: &str, options: &[&str]) {
-    let (mut rig, relay) = dated(postgres, label, ahead);
+/// Uses one key, whose row 0 is published, row 1 is a dead letter, and row 2 is in the gap.
+fn assert_keeps_order_around_dead_letter(postgres: &Postgres, label: &str, ahead: &str, options: &[&str]) {
+    let (mut rig, relay) = with_time_column(postgres, label, ahead);
     insert_large(&rig, "a", 1, 9_000);
     wait_for_open(&rig, 1);
     stop(relay);
@@ -134,7 +136,7 @@ fn replay_all(rig: &mut Rig) {
     stop(relay);
 }
 
-/// The numbers of all records.
+/// Returns the sequence numbers of all published records.
 fn arrived(rig: &Rig) -> Vec<i64> {
     let seq = |text: String| serde_json::from_str::<serde_json::Value>(&text).unwrap()["seq"].as_i64().unwrap();
     let mut consumer = rig.consumer();
@@ -142,18 +144,18 @@ fn arrived(rig: &Rig) -> Vec<i64> {
 }
 
 #[test]
-fn a_fill_repeats_in_front_of_a_letter_what_was_in_front_of_it_and_parks_what_is_behind() {
+fn fill_republishes_rows_before_dead_letter_and_parks_later_rows() {
     let postgres = tracking().start().unwrap();
-    assert_keeps_the_order_around_a_letter(&postgres, "around_commit", "0", &[]);
-    assert_keeps_the_order_around_a_letter(&postgres, "around_column", "0", &["--by", "made", "--skip-bad"]);
-    assert_keeps_the_order_around_a_letter(&postgres, "around_ahead", "1 hour", &["--by", "made"]);
+    assert_keeps_order_around_dead_letter(&postgres, "around_commit", "0", &[]);
+    assert_keeps_order_around_dead_letter(&postgres, "around_column", "0", &["--by", "made", "--skip-bad"]);
+    assert_keeps_order_around_dead_letter(&postgres, "around_ahead", "1 hour", &["--by", "made"]);
 }
 
 #[test]
-fn the_letter_of_a_fill_keeps_its_place_before_rows_of_the_log_and_in_the_next_fill_whatever_its_column_says() {
+fn dead_letter_from_fill_keeps_its_order_in_stream_and_next_fill() {
     let postgres = Postgres::start().unwrap();
     for (label, ahead) in [("filled_now", "0"), ("filled_ahead", "1 hour")] {
-        let (mut rig, relay) = dated(&postgres, label, ahead);
+        let (mut rig, relay) = with_time_column(&postgres, label, ahead);
         stop(relay);
         drop_slot(&rig);
         insert_large(&rig, "a", 1, 9_000);
@@ -166,7 +168,7 @@ fn the_letter_of_a_fill_keeps_its_place_before_rows_of_the_log_and_in_the_next_f
         wait_for_open(&rig, 2);
         stop(relay);
         drop_slot(&rig);
-        // As of a transaction that began between the two letters.
+        // Simulate a transaction that began between the two dead letters.
         rig.insert("a", 3, 1);
         rig.sql("UPDATE outbox SET made = (SELECT made FROM outbox WHERE aggregateid = 'between') WHERE seq = 3");
         rig.call(&BY_COLUMN).assert_success();
@@ -176,9 +178,9 @@ fn the_letter_of_a_fill_keeps_its_place_before_rows_of_the_log_and_in_the_next_f
 }
 
 #[test]
-fn a_column_that_tells_of_a_time_to_come_hides_no_row_from_the_next_fill() {
+fn future_timestamp_hides_no_row_from_next_fill() {
     let postgres = Postgres::start().unwrap();
-    let (rig, relay) = dated(&postgres, "to_come", "1 hour");
+    let (rig, relay) = with_time_column(&postgres, "to_come", "1 hour");
     stop(relay);
     drop_slot(&rig);
     rig.call(&BY_COLUMN).assert_success();
@@ -186,13 +188,13 @@ fn a_column_that_tells_of_a_time_to_come_hides_no_row_from_the_next_fill() {
     rig.insert("a", 1, 1);
     drop_slot(&rig);
     rig.call(&BY_COLUMN).assert_success();
-    assert_eq!(arrived(&rig), [0, 0, 1, 0], "in the order of their times");
+    assert_eq!(arrived(&rig), [0, 0, 1, 0], "expected timestamp order");
 }
 
 #[test]
-fn a_fill_that_was_broken_off_is_taken_up_as_far_back_as_its_margin_reached() {
+fn rerun_of_failed_fill_starts_at_original_margin() {
     let postgres = Postgres::start().unwrap();
-    let (mut rig, relay) = dated(&postgres, "margin", "-1 hour");
+    let (mut rig, relay) = with_time_column(&postgres, "margin", "-1 hour");
     stop(relay);
     drop_slot(&rig);
     insert_large(&rig, "a", 1, 9_000);
@@ -204,9 +206,9 @@ fn a_fill_that_was_broken_off_is_taken_up_as_far_back_as_its_margin_reached() {
 }
 
 #[test]
-fn rows_that_cannot_be_counted_are_not_said_to_be_none() {
+fn uncountable_rows_are_reported_as_unknown() {
     let postgres = Postgres::start().unwrap();
-    let (rig, relay) = dated(&postgres, "uncounted", "0");
+    let (rig, relay) = with_time_column(&postgres, "uncounted", "0");
     stop(relay);
     drop_slot(&rig);
     rig.insert("a", 1, 5);

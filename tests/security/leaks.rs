@@ -1,29 +1,31 @@
-//! What is told of secrets and of what rows hold: by the relay at the level that says most, and by every command. A secret by none; a payload where one asks
-//! for it, by `walpost dlq show`; a key there and where letters are listed by it.
+//! Checks the most verbose log and the output of every command for leaks. Secrets never appear, payloads appear only in
+//! `walpost dlq show`, and keys appear only in the `walpost dlq` commands.
 
 use walpost_testkit::relay::{Config, Ended, Relay, Walpost, toml_string};
 
-use super::{EVERYTHING, PASSWORD, TELLTALE, create_role, grants, guarded_kafka, guarded_postgres, log_in, reach};
+use super::{
+    PASSWORD, SECRET_MARKER, VERBOSE_LOG, create_role, grants, guarded_kafka, guarded_postgres, log_in, set_source_url,
+};
 use crate::rig::{LIMIT, Rig, WALPOST, eventually};
 
-/// Words of the rows' payloads and of their key, which nothing else says.
+/// Markers in the payload and the key of each row, which appear nowhere else.
 const PAYLOAD: &str = "opal";
 const KEY: &str = "ruby";
 
-/// Fails where one of these words was said.
+/// Fails if the text contains any of the markers.
 #[track_caller]
-fn assert_untold(what: &str, said: &str, words: &[&str]) {
-    let told = words.iter().find_map(|word| said.lines().find(|line| line.contains(word)));
-    assert!(told.is_none(), "{what} told: {}", told.unwrap_or_default());
+fn assert_absent(what: &str, text: &str, markers: &[&str]) {
+    let leak = markers.iter().find_map(|marker| text.lines().find(|line| line.contains(marker)));
+    assert!(leak.is_none(), "{what} leaked: {}", leak.unwrap_or_default());
 }
 
-/// The same of all that a command said.
+/// Fails if a command's output or log contains any of the markers.
 #[track_caller]
-fn assert_silent(what: &str, ended: &Ended, words: &[&str]) {
-    assert_untold(what, &format!("{}\n{}", ended.output, ended.log), words);
+fn assert_not_printed(what: &str, ended: &Ended, markers: &[&str]) {
+    assert_absent(what, &format!("{}\n{}", ended.output, ended.log), markers);
 }
 
-/// A relay that comes to both servers with a password, and the URL of its database.
+/// Sets up a relay that logs in to both servers with a password. Also returns its database URL.
 fn with_passwords(label: &str) -> (Rig, String) {
     let mut rig = Rig::ready_on(guarded_postgres().endpoint(), guarded_kafka().endpoint(), label, &["public.outbox"]);
     let role = format!("{}_role", rig.database.name());
@@ -33,23 +35,24 @@ fn with_passwords(label: &str) -> (Rig, String) {
         grants(&role)
     ));
     let url = rig.database.endpoint().url_for(&role, Some(PASSWORD), rig.database.name());
-    reach(&mut rig, &url);
+    set_source_url(&mut rig, &url);
     log_in(&mut rig, "walpost", "SCRAM-SHA-512", "pearl-of-kafka");
-    rig.configure(|config| config.set("sink.kafka", "debug", r#""all""#).set("log", "level", EVERYTHING));
+    rig.configure(|config| config.set("sink.kafka", "debug", r#""all""#).set("log", "level", VERBOSE_LOG));
     (rig, url)
 }
 
-/// Inserts a row with so much filling.
-fn insert(rig: &Rig, seq: u32, filling: u32) {
+/// Inserts a row with `padding` MD5 hashes in its payload.
+fn insert(rig: &Rig, seq: u32, padding: u32) {
     rig.sql(&format!(
         "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, seq) SELECT gen_random_uuid(), 'order', '{KEY}', 'Changed', \
-         jsonb_build_object('stone', '{PAYLOAD}', 'filling', (SELECT string_agg(md5(random()::text), '') FROM generate_series(1, {filling}))), {seq}"
+         jsonb_build_object('stone', '{PAYLOAD}', 'filling', (SELECT string_agg(md5(random()::text), '') FROM generate_series(1, {padding}))), {seq}"
     ));
 }
 
-/// One row is published, one is too large for its topic, and one waits behind it; the connection is lost, and the letter is not taken at first.
-fn live_through(rig: &Rig, relay: &Relay, is_in_topic: bool) {
-    let letters = || rig.call(&["dlq", "list", "--json"]).output.lines().count();
+/// Exercises the error paths: one row is published, one is too large for its topic, and one is parked behind it. The
+/// DLQ table rejects the first write, and the connection is lost once.
+fn exercise_error_paths(rig: &Rig, relay: &Relay, is_in_topic: bool) {
+    let dead_letters = || rig.call(&["dlq", "list", "--json"]).output.lines().count();
     rig.limit_records(100_000);
     insert(rig, 0, 1);
     rig.consumer().read_ids(&rig.committed(), LIMIT).unwrap();
@@ -62,17 +65,17 @@ fn live_through(rig: &Rig, relay: &Relay, is_in_topic: bool) {
         relay.wait_for_log("violates check constraint", LIMIT).unwrap();
         rig.sql("ALTER TABLE walpost.dead_letter DROP CONSTRAINT never");
     }
-    eventually("the letters", || letters() == 2);
+    eventually("the dead letters", || dead_letters() == 2);
     rig.sql(&format!("SELECT pg_terminate_backend({})", rig.walsender().unwrap()));
     relay.wait_for_log("[reconnecting]", LIMIT).unwrap();
     rig.call(&["dlq", "replay", "--all", "--yes"]).assert_success();
-    // Tried again, and too large still.
-    eventually("the letter to have come back", || {
+    // The replay fails, because the row is still too large.
+    eventually("the replay to fail", || {
         rig.call(&["dlq", "list", "--json", "--cause", "row"]).output.contains("\"attempts\":2")
     });
 }
 
-/// Every command that does not show letters.
+/// The commands that show no dead letters.
 const COMMANDS: &[&[&str]] = &[
     &["config", "check"],
     &["check"],
@@ -85,85 +88,85 @@ const COMMANDS: &[&[&str]] = &[
     &["repair", "--json"],
 ];
 
-/// Those that say more where nobody reads the slot.
-const OF_AN_IDLE_SLOT: &[&[&str]] = &[
+/// The commands that print more when the slot is inactive.
+const IDLE_SLOT_COMMANDS: &[&[&str]] = &[
     &["status"],
     &["repair", "--json"],
     &["repair", "--adopt-slot"],
     &["repair", "--fill", "--by", "made", "--since", "2026-01-01T00:00:00Z"],
 ];
 
-/// Those that list letters, by keys.
-const LISTS: &[&[&str]] =
+/// The commands that list dead letters with their keys.
+const LIST_COMMANDS: &[&[&str]] =
     &[&["dlq", "list"], &["dlq", "list", "--json"], &["dlq", "replay", "--all"], &["dlq", "drop", "--key", KEY]];
 
 #[track_caller]
-fn assert_discreet_all_along(label: &str, is_in_topic: bool) {
+fn assert_nothing_leaks(label: &str, is_in_topic: bool) {
     let (mut rig, url) = with_passwords(label);
     if is_in_topic {
         rig.keep_all_in_kafka();
         let by_owner = rig.database.url();
-        reach(&mut rig, &by_owner);
+        set_source_url(&mut rig, &by_owner);
         rig.call(&["checkpoint", "adopt-slot"]).assert_success();
         rig.init();
-        reach(&mut rig, &url);
+        set_source_url(&mut rig, &url);
     }
     let relay = rig.start_streaming();
-    live_through(&rig, &relay, is_in_topic);
+    exercise_error_paths(&rig, &relay, is_in_topic);
     for path in ["/metrics", "/readyz", "/livez"] {
         let answer = relay.get(path, LIMIT).unwrap();
-        assert_untold(path, &answer.body, &[TELLTALE, PAYLOAD, KEY]);
+        assert_absent(path, &answer.body, &[SECRET_MARKER, PAYLOAD, KEY]);
     }
     for command in COMMANDS {
-        assert_silent(&command.join(" "), &rig.call(command), &[TELLTALE, PAYLOAD, KEY]);
+        assert_not_printed(&command.join(" "), &rig.call(command), &[SECRET_MARKER, PAYLOAD, KEY]);
     }
-    for command in LISTS {
+    for command in LIST_COMMANDS {
         let ended = rig.call(command);
         ended.assert_said(0, &[KEY]);
-        assert_silent(&command.join(" "), &ended, &[TELLTALE, PAYLOAD]);
+        assert_not_printed(&command.join(" "), &ended, &[SECRET_MARKER, PAYLOAD]);
     }
     let ended = relay.stop(LIMIT).unwrap();
     ended.assert_success();
     assert!(ended.log.contains("DEBUG walpost"), "{}", ended.log);
-    assert_silent("run", &ended, &[TELLTALE, PAYLOAD, KEY]);
-    for command in OF_AN_IDLE_SLOT {
-        assert_silent(&command.join(" "), &rig.call(command), &[TELLTALE, PAYLOAD, KEY]);
+    assert_not_printed("run", &ended, &[SECRET_MARKER, PAYLOAD, KEY]);
+    for command in IDLE_SLOT_COMMANDS {
+        assert_not_printed(&command.join(" "), &rig.call(command), &[SECRET_MARKER, PAYLOAD, KEY]);
     }
     let listed = rig.call(&["dlq", "list", "--json", "--cause", "row"]).output;
     let id = listed.split("\"id\":").nth(1).and_then(|rest| rest.split(',').next()).unwrap().to_owned();
     let ended = rig.call(&["dlq", "show", &id]);
     ended.assert_said(0, &[KEY, PAYLOAD]);
-    assert_silent("dlq show", &ended, &[TELLTALE]);
+    assert_not_printed("dlq show", &ended, &[SECRET_MARKER]);
 }
 
 #[test]
-fn with_letters_in_the_table_no_secret_is_told_no_payload_but_by_dlq_show_and_no_key_but_with_its_letters() {
-    assert_discreet_all_along("told", false);
+fn nothing_leaks_with_dlq_table() {
+    assert_nothing_leaks("told", false);
 }
 
 #[test]
 #[ignore = "slow: repeats a default test with another store"]
-fn with_letters_in_a_topic_no_secret_is_told_no_payload_but_by_dlq_show_and_no_key_but_with_its_letters() {
-    assert_discreet_all_along("told_by_topic", true);
+fn nothing_leaks_with_dlq_topic() {
+    assert_nothing_leaks("told_by_topic", true);
 }
 
 #[test]
-fn a_password_that_is_wrong_is_told_by_no_command() {
+fn wrong_password_is_never_printed() {
     let (mut rig, url) = with_passwords("mistaken");
     log_in(&mut rig, "walpost", "SCRAM-SHA-512", "pearls before swine");
     for command in COMMANDS.iter().chain(&[&["run"][..], &["dlq", "list"]]) {
-        assert_silent(&command.join(" "), &rig.call(command), &[TELLTALE, "swine"]);
+        assert_not_printed(&command.join(" "), &rig.call(command), &[SECRET_MARKER, "swine"]);
     }
     let wrong = url.replace("pearl", "pearlless");
     assert_ne!(wrong, url);
-    reach(&mut rig, &wrong);
+    set_source_url(&mut rig, &wrong);
     for command in COMMANDS.iter().chain(&[&["run"][..], &["dlq", "list"]]) {
-        assert_silent(&command.join(" "), &rig.call(command), &[TELLTALE, "swine"]);
+        assert_not_printed(&command.join(" "), &rig.call(command), &[SECRET_MARKER, "swine"]);
     }
 }
 
 #[test]
-fn a_configuration_that_cannot_be_read_is_refused_without_the_secrets_in_it() {
+fn invalid_configuration_is_rejected_without_printing_secrets() {
     let walpost = Walpost::new(&*WALPOST, &Config::default()).unwrap();
     let url = "postgres://u:pearl@127.0.0.1:1/app";
     let good = format!("url = {}", toml_string(url));
@@ -189,7 +192,7 @@ fn a_configuration_that_cannot_be_read_is_refused_without_the_secrets_in_it() {
         for command in [&["config", "check"][..], &["run"], &["status"]] {
             let ended = walpost.call(command).unwrap();
             assert_eq!(ended.code(), Some(3), "{text}\n{}", ended.log);
-            assert_silent(&text, &ended, &[TELLTALE]);
+            assert_not_printed(&text, &ended, &[SECRET_MARKER]);
         }
     }
 }
