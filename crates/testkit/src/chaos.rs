@@ -1,23 +1,28 @@
-//! A run of writers, faults and a relay under supervision, and the verdict on what arrived.
+//! The chaos test: injects faults into a supervised relay under load, then checks what reached Kafka.
 //!
-//! Six writers commit and roll back small and large transactions into three outbox tables, without a pause; the rows stay in the tables, so
-//! that afterwards the truth lies in the database, whatever a writer was answered. A reader takes all partitions from their beginning. One
-//! [`Fault`] after another is done to the relay, to its servers or to the network between, as a seed draws them. At the end all is
-//! healed, the writers stop, the relay drains and is stopped in order, and every row is held against every record.
+//! Six writers continuously commit and roll back small and large transactions in three outbox tables. The rows stay in
+//! the tables, so the database shows what was committed even if a writer never got a response. A consumer reads all
+//! partitions from the beginning. A seeded schedule injects one [`Fault`] at a time into the relay, its servers or the
+//! network between them. At the end, all faults are healed, the writers stop, and the relay drains and shuts down
+//! cleanly. The checker then compares the rows with the records.
 //!
-//! **The verdict** counts rows that were lost, records that nobody committed (rolled back, or rolled back to a savepoint), records out of
-//! their key's order, records that differ from their row in any byte, and good rows that were set aside for a reason of their own. None of these
-//! may be.
+//! **The run fails** on any of these:
+//! - a lost row
+//! - a record whose row was rolled back, with its transaction or to a savepoint
+//! - a record that is out of order for its key
+//! - a record that differs from its row in any byte
+//! - a valid row that was dead-lettered as failed, not merely parked
 //!
-//! **Repeats** are held against the promise (`docs/guarantees.md`): what was published and not yet checkpointed when the relay
-//! crashed may come again, identical in every byte, and what it gave up in doubt; nothing else. See [`Window`] for how that is
-//! told, and [`Repeats::Forbidden`] for a relay that promises none at all.
+//! **Duplicates** are checked against `docs/guarantees.md`. The relay may resend only records that it had published but
+//! not checkpointed before a crash, or that it abandoned while their delivery was in doubt. A duplicate must be
+//! byte-identical to the original. [`Window`] describes the check, and [`Repeats::Forbidden`] allows no duplicates at
+//! all.
 //!
 //! **A fault that misses**, because no rows were in flight or it had no effect, is injected again. If it misses
-//! [`ATTEMPTS`] times, the run is inconclusive: it does not pass, but the relay is not at fault.
+//! [`ATTEMPTS`] times, the run is inconclusive: it does not pass, but it has not found a bug in the relay.
 //!
-//! It does not say why something went wrong. It prints the seed, which replays the schedule and what the writers ask for; the moment at
-//! which each fault meets each process is the machine's.
+//! A run reports what went wrong, but not why. It prints its seed, which reproduces the schedule and the writers'
+//! requests. The exact moment at which a fault hits a process depends on the machine.
 
 mod disk;
 mod doubt;
@@ -56,13 +61,15 @@ use crate::workload::{Misfit, Outbox, Running};
 /// How many times a fault is injected before the run gives up on making it hit.
 pub const ATTEMPTS: usize = 4;
 
-/// So many rows must be under way before a fault is let loose.
+/// The number of rows that must be pending before a fault is injected.
 const OWED: i64 = 3;
 
-/// Longer than a relay may take to come to what was committed after a fault: behind a bad row it sends row after row, which a busy machine makes slow.
+/// How long the relay may take to reach the rows committed after a fault. After a bad row it sends records one at a
+/// time, which is slow on a busy machine.
 const RECOVERY: Duration = Duration::from_secs(240);
-/// How far behind a relay is that keeps up, in milliseconds, and how long it is waited for.
+/// The largest lag at which the relay counts as keeping up.
 const BEHIND: i64 = 2_000;
+/// How long to wait for the relay to keep up before injecting the next fault.
 const KEPT_UP: Duration = Duration::from_secs(60);
 
 /// Where the relay keeps its checkpoint.
@@ -76,25 +83,25 @@ pub enum Store {
     Kafka,
 }
 
-/// What a run is to be.
+/// The settings of a run.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The relay's program.
+    /// The path of the `walpost` binary.
     pub program: PathBuf,
-    /// Whose schedule, and whose writers.
+    /// The seed for the schedule and the writers.
     pub seed: u64,
     /// Where the relay keeps its checkpoint.
     pub store: Store,
-    /// Whether records may come again at all.
+    /// Whether duplicates are allowed at all.
     pub repeats: Repeats,
-    /// How long a writer waits between two transactions; [`PAUSE`] where a relay is to have all that it can take.
+    /// How long a writer waits between transactions. Use [`PAUSE`] to saturate the relay.
     pub pause: Duration,
 }
 
-/// How long a writer waits between two transactions where a relay is to have all that it can take.
+/// The pause between a writer's transactions that saturates the relay.
 pub const PAUSE: Duration = Duration::from_millis(4);
 
-/// The faults that a run with this store can have on this machine.
+/// Returns the faults that can be injected with this store on this machine.
 #[must_use]
 pub fn faults_of(store: Store) -> Vec<Fault> {
     let has_disk = store == Store::File && has_disk();
@@ -107,11 +114,11 @@ fn has_disk() -> bool {
     Scratch::new("disk").is_ok_and(|scratch| disk::Disk::is_to_be_had(scratch.path()))
 }
 
-/// Runs these steps one after the other, as many as begin within `limit`, telling what happens.
+/// Runs the steps in order, starts no new step after `limit`, and reports progress to `on_progress`.
 ///
 /// # Errors
 ///
-/// When the run itself could not go on; what it showed is in the [`Outcome`].
+/// Fails if the harness cannot continue. Violations by the relay are reported in the [`Outcome`] instead.
 pub fn run(
     options: &Options,
     steps: impl Iterator<Item = Step>,
@@ -119,7 +126,7 @@ pub fn run(
     tell: impl Fn(&str),
 ) -> Result<Outcome, Error> {
     let mut run = Run::begin(options)?;
-    tell(&format!("seed {}: six writers, three outboxes, the checkpoint in {:?}", options.seed, options.store));
+    tell(&format!("seed {}: six writers, three outboxes, checkpoint store {:?}", options.seed, options.store));
     let since = Instant::now();
     let mut acts = Vec::new();
     'steps: for step in steps.take_while(|_| since.elapsed() < limit) {
@@ -137,11 +144,11 @@ pub fn run(
             }
         }
     }
-    tell("healed; the writers stop and the relay drains");
+    tell("all faults healed; stopping the writers and draining the relay");
     run.finish(options, acts)
 }
 
-/// A run under way. The order of the fields is that of their ends.
+/// A run in progress. The fields are declared in the order in which they must be dropped.
 struct Run {
     writers: Running,
     operator: Operator,
@@ -150,28 +157,29 @@ struct Run {
     reader: Reader,
     weather: Arc<Weather>,
     violations: Vec<String>,
-    /// What the relay may repeat because it was frozen.
+    /// Duplicate windows opened by freezing the relay.
     sleeps: Vec<Window>,
     stage: Stage,
 }
 
-/// How far things have come.
+/// A snapshot of the run's progress.
 #[derive(Clone, Copy, Debug)]
 struct Facts {
     /// Rows that are known to be committed.
     committed: u64,
-    /// Rows of which a record was read, without those that are letters sent again: these come whatever becomes of the log.
+    /// Rows whose record was read. Replayed dead letters do not count, because they arrive even while the WAL stream is
+    /// stalled.
     delivered: usize,
-    /// Rows of which a record was read, and rows that were set aside.
+    /// Rows whose record was read, plus rows that were dead-lettered.
     accounted: usize,
-    /// Transactions that a fault tore.
+    /// Transactions that a fault interrupted.
     torn: u64,
-    /// Transactions under way.
+    /// Transactions in progress.
     open: i64,
 }
 
 impl Facts {
-    /// Rows that are committed, were not read yet, and were not set aside.
+    /// Returns the number of committed rows that were neither read nor dead-lettered.
     fn owed(self) -> i64 {
         signed(self.committed) - i64::try_from(self.accounted).unwrap_or(i64::MAX)
     }
@@ -205,7 +213,7 @@ impl Run {
         Facts { committed: report.committed_rows, delivered, accounted, torn, open }
     }
 
-    /// Of so many committed rows those that were neither read yet nor set aside.
+    /// Returns how many of `committed` rows were neither read nor dead-lettered, after a fresh poll of the DLQ.
     fn owed_of(&self, committed: u64) -> i64 {
         self.watch.catch_up();
         Facts { committed, ..self.facts() }.owed()
@@ -215,11 +223,12 @@ impl Run {
         self.stage.postgres.endpoint().psql("chaos", script).map(drop).map_err(Error::from)
     }
 
-    /// Waits until rows are committed and delivered and some are on their way, and says how many: the moment for a fault.
+    /// Waits for the right moment to inject a fault: rows are being delivered, and some are pending. Returns the number
+    /// of pending rows.
     fn aim(&self) -> Result<i64, Error> {
         let before = self.facts();
         let mut owed = 0;
-        wait_until("rows on their way", LIMIT, || {
+        wait_until("pending rows", LIMIT, || {
             let now = self.facts();
             owed = now.owed();
             now.delivered > before.delivered && owed >= OWED
@@ -227,13 +236,14 @@ impl Run {
         Ok(owed)
     }
 
-    /// Waits a while until the relay is not far behind: of one that sends row after row for the sake of a bad one, a fault shows little.
+    /// Waits a limited time for the relay's lag to drop. A fault tests little while the relay is sending records one at
+    /// a time to isolate a bad row.
     fn keep_up(&self) {
-        // A machine may be so slow that it never does.
+        // On a slow machine the lag may never drop, so a timeout is not an error.
         let _ = wait_until("the relay to keep up", KEPT_UP, || self.reader.census().latest_ms() > now_ms() - BEHIND);
     }
 
-    /// One step: the fault, its heal, and the recovery from it.
+    /// Injects one fault, heals it, and waits for the relay to recover.
     fn play(&mut self, step: Step) -> Result<Act, Error> {
         let_pass(step.pause);
         self.keep_up();
@@ -243,18 +253,23 @@ impl Run {
         let (healed_ms, delivered) = (now_ms(), self.facts().delivered);
         let since = Instant::now();
         let first = wait_until("a new row", LIMIT, || self.facts().delivered > delivered);
-        // The time of a commit is that of its answer's beginning, so one of this very millisecond may be older.
+        // A commit's timestamp is taken before the commit returns, so a row from this same millisecond may predate the
+        // heal.
         let caught_up =
-            wait_until("the rows committed since", RECOVERY, || self.reader.census().latest_ms() > healed_ms);
+            wait_until("a row committed after the fault", RECOVERY, || self.reader.census().latest_ms() > healed_ms);
         let caught_up = caught_up.ok().map(|_| since.elapsed());
         if caught_up.is_none() {
             self.violations.push(format!(
-                "no recovery from {}; the relay's log:\n{}",
+                "the relay did not recover from {}; the relay's log:\n{}",
                 step.fault,
                 self.supervisor.log()
             ));
         } else if wait_until("a checkpoint", LIMIT, || self.supervisor.checkpoint_ms() > healed_ms).is_err() {
-            self.violations.push(format!("no checkpoint after {}:\n{}", step.fault, self.supervisor.log()));
+            self.violations.push(format!(
+                "the relay wrote no checkpoint after {}:\n{}",
+                step.fault,
+                self.supervisor.log()
+            ));
         }
         self.weather.turn();
         let is_hit = blow.is_done && blow.owed > 0;
@@ -279,16 +294,21 @@ impl Run {
         let writers = writers.stop();
         operator.retire();
         let total = count_rows(&stage)?;
-        // What does not come is reported as lost.
-        let _ = wait_until("all rows to be delivered or set aside", 2 * LIMIT, || reader.census().accounted() >= total);
+        // A timeout is not an error here, because the checker reports missing rows as lost.
+        let _ =
+            wait_until("all rows to be delivered or dead-lettered", 2 * LIMIT, || reader.census().accounted() >= total);
         let tidy = operator.tidy_up();
         violations.extend(tidy.err().map(|error| format!("{error}; the relay's log:\n{}", supervisor.log())));
         drop(watch);
         supervisor.hold();
         let deaths = supervisor.deaths().len();
-        let last = supervisor.stop("the end of the run")?;
+        let last = supervisor.stop("the final stop")?;
         if last.code != Some(0) {
-            violations.push(format!("the last stop ended with {:?}; the log:\n{}", last.code, tail(&last.log)));
+            violations.push(format!(
+                "the relay exited with {:?} at the final stop; its log:\n{}",
+                last.code,
+                tail(&last.log)
+            ));
         }
         reader.read_to_end(LIMIT)?;
         let (starts, peak_memory) = (supervisor.starts(), supervisor.peak());
@@ -303,7 +323,7 @@ impl Run {
         let others = unexcused.len();
         unexcused.retain(|repeat| !letters.excuse(repeat, &mut windows));
         let repeated_letters = others - unexcused.len();
-        // Nothing excuses a row that is there twice over where none may come again.
+        // When duplicates are forbidden, no window allows a row to be both a record and a dead letter.
         let excuses = if options.repeats == Repeats::Allowed { &*windows } else { &[] };
         let verdict = audited(census.audit(PARTITIONS).with_letters(letters, excuses), &stage)?;
         let misfits = count_misfits(&stage)?;
@@ -329,17 +349,17 @@ impl Run {
     }
 }
 
-/// What is wrong with an end of the relay, if anything is.
+/// Describes the violation if the relay exited on its own, or with a non-zero code.
 fn violation(death: &Death) -> Option<String> {
     let (Death { cause, code, .. }, log) = (death, tail(&death.log));
     match (cause, code) {
         (Some(_), None | Some(0)) => None,
-        (Some(cause), Some(code)) => Some(format!("{cause}: the relay ended with {code}; its log:\n{log}")),
-        (None, code) => Some(format!("the relay ended by itself, with {code:?}; its log:\n{log}")),
+        (Some(cause), Some(code)) => Some(format!("{cause}: the relay exited with code {code}; its log:\n{log}")),
+        (None, code) => Some(format!("the relay exited unexpectedly with {code:?}; its log:\n{log}")),
     }
 }
 
-/// What the relay may repeat, for its crashes and for these other reasons.
+/// Returns one duplicate window for each crash, together with `others`, in time order.
 fn windows_of(died: &[Death], others: Vec<Window>) -> Vec<Window> {
     let crashes = died.iter().filter(|death| death.code != Some(0)).map(window);
     let mut windows: Vec<Window> = crashes.chain(others).collect();
@@ -348,12 +368,12 @@ fn windows_of(died: &[Death], others: Vec<Window>) -> Vec<Window> {
 }
 
 fn window(death: &Death) -> Window {
-    let cause = death.cause.clone().unwrap_or_else(|| "an end by itself".to_owned());
+    let cause = death.cause.clone().unwrap_or_else(|| "an unexpected exit".to_owned());
     let most = (!death.is_store_away).then_some(MOST_REPEATS);
     Window { cause, checkpoint_ms: death.checkpoint_ms, crash_ms: death.at_ms, until_ms: None, most, count: 0 }
 }
 
-/// Holds every committed row against the records and letters.
+/// Compares every committed row with the records and the dead letters.
 fn audited(mut audit: Audit, stage: &Stage) -> Result<Verdict, Error> {
     for history in stage.outboxes.iter().map(Outbox::history) {
         for_each_row(&stage.url(), &history, |row| audit.take(row))?;
@@ -368,7 +388,7 @@ fn count_rows(stage: &Stage) -> Result<usize, Error> {
     Ok(count.parse().unwrap_or(0))
 }
 
-/// How many misfits were committed, by their kind.
+/// Counts the committed bad rows of each kind.
 fn count_misfits(stage: &Stage) -> Result<Vec<(Misfit, usize)>, Error> {
     let queries: Vec<String> = stage.outboxes.iter().map(Outbox::misfits).collect();
     let rows = stage.postgres.endpoint().psql("chaos", &queries.join(" UNION ALL "))?;

@@ -1,12 +1,11 @@
-//! Compares what was committed with what arrived.
+//! Compares the committed rows with the records that arrived.
 //!
-//! The truth is read from the database when everything is over, so a commit whose answer was lost counts exactly if it
-//! happened. Rows are told apart by their `id`, which every record carries as a header, and the order of a key by a
-//! sequence that its writers take under a row lock held to the commit: the order of that sequence is the order of the
-//! commits.
+//! The expected rows are read from the database at the end, so a commit whose response was lost counts if and only if
+//! it happened. Rows are identified by their `id`, which every record carries as a header. Writers number the rows of
+//! each key while holding a row lock until commit, so the sequence numbers give the commit order.
 //!
-//! The checker judges and never waits, and it trusts nobody: its own tests drop, double, swap and alter records and expect
-//! each to be reported.
+//! The checker only compares and never waits. Its own tests drop, duplicate, swap and alter records, and expect it to
+//! report each change.
 
 mod census;
 mod letters;
@@ -25,19 +24,19 @@ pub use windows::{SKEW_MS, Window, excuse};
 
 use crate::consumer::{Received, text};
 
-/// How many cases of a fault are described.
+/// How many examples are kept for each kind of problem.
 const EXAMPLES: usize = 5;
 
-/// Whether a record may come more than once.
+/// Whether duplicate records are allowed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Repeats {
-    /// As after a crash: the same record again.
+    /// Identical duplicates are allowed, as after a crash.
     Allowed,
-    /// As after an orderly stop.
+    /// No duplicates are allowed, as after a clean shutdown.
     Forbidden,
 }
 
-/// The cases of one kind: all counted, some described.
+/// The occurrences of one kind of problem: a full count and a few examples.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cases {
     count: usize,
@@ -45,19 +44,19 @@ pub struct Cases {
 }
 
 impl Cases {
-    /// How many there are.
+    /// Returns the number of occurrences.
     #[must_use]
     pub fn count(&self) -> usize {
         self.count
     }
 
-    /// Whether there is none.
+    /// Returns whether there are no occurrences.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    /// The first few, in words.
+    /// Returns descriptions of the first few occurrences.
     #[must_use]
     pub fn examples(&self) -> &[String] {
         &self.examples
@@ -77,47 +76,49 @@ impl Cases {
     }
 }
 
-/// What the comparison found.
+/// The result of a comparison.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Verdict {
-    /// The rows that were committed.
+    /// The number of committed rows.
     pub committed: usize,
-    /// The records that were read.
+    /// The number of records read.
     pub received: usize,
-    /// What lies, or lay, with the dead letters.
+    /// The number of dead letters in each state.
     pub letters: LetterCounts,
-    /// Rows of which no record came, and that do not lie with the dead letters.
+    /// Rows that have no record, and no open or dropped dead letter.
     pub lost: Cases,
-    /// Records that came again.
+    /// Duplicate records.
     pub repeated: Cases,
-    /// First deliveries behind a later one of the same topic and key, or ahead of an older letter of it.
+    /// First deliveries that came after a later row of the same topic and key, or overtook an older dead letter of that
+    /// key.
     pub out_of_order: Cases,
-    /// Rows that are a record and a letter.
+    /// Rows that were both delivered and dead-lettered.
     pub double: Cases,
-    /// Good rows that were set aside for a reason of their own.
+    /// Valid rows that were dead-lettered as failed, not merely parked.
     pub blamed: Cases,
-    /// Records and letters of rows that are not in the table: rolled back, or never written.
+    /// Records and dead letters whose row is not in the table, because it was rolled back or never written.
     pub phantom: Cases,
-    /// Records that differ from their row, from their first delivery, or from the partition of their key.
+    /// Records that differ from their row or from their first delivery, or that are on the wrong partition for their
+    /// key.
     pub altered: Cases,
 }
 
 impl Verdict {
-    /// Whether everything that was committed arrived, once and in order, or as often as `repeats` allows.
+    /// Returns whether every committed row arrived intact and in order, with duplicates only if `repeats` allows them.
     #[must_use]
     pub fn is_clean(&self, repeats: Repeats) -> bool {
         let faults = [&self.lost, &self.out_of_order, &self.double, &self.blamed, &self.phantom, &self.altered];
         faults.iter().all(|cases| cases.is_empty()) && (repeats == Repeats::Allowed || self.repeated.is_empty())
     }
 
-    /// Fails the test unless it is clean.
+    /// Asserts that the result is [clean](Self::is_clean).
     ///
     /// # Panics
     ///
-    /// With the whole verdict when it is not.
+    /// Panics with the full report if it is not.
     #[track_caller]
     pub fn assert_clean(&self, repeats: Repeats) {
-        assert!(self.is_clean(repeats), "with repeats {repeats:?}:\n{self}");
+        assert!(self.is_clean(repeats), "the delivery check failed (duplicates: {repeats:?}):\n{self}");
     }
 }
 
@@ -126,10 +127,10 @@ impl fmt::Display for Verdict {
         write!(f, "{} rows committed, {} records received", self.committed, self.received)?;
         let kinds = [
             ("lost", &self.lost),
-            ("repeated", &self.repeated),
+            ("duplicates", &self.repeated),
             ("out of order", &self.out_of_order),
-            ("record and letter", &self.double),
-            ("good rows blamed", &self.blamed),
+            ("delivered and dead-lettered", &self.double),
+            ("valid rows failed", &self.blamed),
             ("phantom", &self.phantom),
             ("altered", &self.altered),
         ];
@@ -143,7 +144,7 @@ impl fmt::Display for Verdict {
     }
 }
 
-/// Compares what was committed with what arrived. The records of a partition have to come in its order.
+/// Compares the committed rows with the records that arrived. The records of each partition must be in offset order.
 #[must_use]
 pub fn check(truth: &Truth, received: &[Received]) -> Verdict {
     let mut check = Check { truth, first: HashMap::new(), keys: HashMap::new(), verdict: Verdict::default() };
@@ -151,12 +152,12 @@ pub fn check(truth: &Truth, received: &[Received]) -> Verdict {
     check.finish(received.len())
 }
 
-/// A comparison under way.
+/// A comparison in progress.
 struct Check<'a> {
     truth: &'a Truth,
     /// The first delivery of each row, by its id.
     first: HashMap<&'a str, &'a Received>,
-    /// How far each key of a topic has come.
+    /// The progress of each topic and key.
     keys: HashMap<(&'a str, &'a [u8]), KeyState<'a>>,
     verdict: Verdict,
 }
@@ -183,7 +184,9 @@ impl<'a> Check<'a> {
         self.verdict.repeated.add(|| format!("{record}, first {first}"));
         let differences = differences_of_repeat(record, first);
         if !differences.is_empty() {
-            self.verdict.altered.add(|| format!("{record} repeats {first}, but differs in {}", differences.join(", ")));
+            self.verdict
+                .altered
+                .add(|| format!("{record} duplicates {first}, but differs in {}", differences.join(", ")));
         }
     }
 
@@ -205,7 +208,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Notes how far a key has come; `false` if it has changed its partition.
+    /// Checks the record's order within its key. Returns `false` if the key has moved to another partition.
     fn follow(&mut self, record: &'a Received, key: &'a [u8], expected: &'a Expected) -> bool {
         let start = KeyState { partition: record.partition, latest: expected };
         let state = self.keys.entry((&record.topic, key)).or_insert(start);
@@ -245,7 +248,7 @@ fn differences_of_row(record: &Received, expected: &Expected) -> Vec<&'static st
 fn differences_of_repeat(record: &Received, first: &Received) -> Vec<&'static str> {
     names_of([
         (record.topic != first.topic, "topic"),
-        // Without a key any partition will do.
+        // A record without a key may go to any partition.
         (record.partition != first.partition && record.key.is_some(), "partition"),
         (record.key != first.key, "key"),
         (record.value != first.value, "value"),

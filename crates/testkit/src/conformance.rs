@@ -1,8 +1,9 @@
-//! Records what a real Debezium publishes, case by case, for walpost to be measured by.
+//! Records what a real Debezium publishes for each test case, as the reference for walpost's output.
 //!
-//! A case is a line of JSON: an outbox with its statements, the options of the router and of the connector, and the
-//! converters. It is run by Debezium itself into a real Kafka, and what arrived is written into the case. Nothing here knows
-//! what walpost would make of it, and nothing is corrected: where Debezium's task dies, its last words are the record.
+//! A case is one line of JSON that holds an outbox table, its SQL statements, the router and connector options, and the
+//! converters. Debezium runs the case against a real Kafka broker, and the records that arrive are written back into
+//! the case. This module knows nothing about walpost's behaviour and corrects nothing. If Debezium's task fails, its
+//! error is recorded as the result.
 
 mod case;
 mod outcome;
@@ -19,33 +20,33 @@ use stage::Stage;
 
 use crate::{consumer, servers};
 
-/// How many connectors run at a time: more than there are cores, for most of the time they wait.
+/// How many connectors run concurrently. This exceeds the number of CPUs, because connectors mostly wait.
 const AT_A_TIME: usize = 8;
 
-/// Why a case could not be recorded.
+/// An error that prevents recording a case.
 #[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The case is not as its format wants it.
+    /// The case lacks a required part.
     #[error("the case has no {0}")]
     Incomplete(&'static str),
-    /// A server could not be had or handled.
+    /// A server could not be installed, started or controlled.
     #[error("{}", with_cause(.0))]
     Server(#[from] servers::Error),
     /// The topics could not be read.
     #[error(transparent)]
     Consumer(#[from] consumer::Error),
-    /// PostgreSQL refused a statement.
-    #[error("PostgreSQL would not run `{statement}`: {}", reason(.source))]
+    /// PostgreSQL rejected a statement.
+    #[error("cannot run `{statement}`: {}", reason(.source))]
     Statement {
         /// The statement.
         statement: String,
-        /// The refusal.
+        /// The error from PostgreSQL.
         source: tokio_postgres::Error,
     },
 }
 
-/// As it reads: it ends on somebody's terminal.
+/// Same as `Display`, because the error is printed to the terminal.
 impl fmt::Debug for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
@@ -61,21 +62,21 @@ fn reason(error: &tokio_postgres::Error) -> String {
     error.as_db_error().map_or_else(|| error.to_string(), ToString::to_string)
 }
 
-/// A case that was run, and what came of it.
+/// A case that was run, with its result.
 pub struct Recorded {
-    /// Its place among the cases.
+    /// The case's index in the input.
     pub number: usize,
-    /// The case as it was given.
+    /// The unmodified case.
     pub case: Case,
-    /// What Debezium did.
+    /// What Debezium published, or why the case could not be run.
     pub outcome: Result<Outcome, Error>,
 }
 
-/// Runs all cases, several at a time, and tells of each as it is done.
+/// Runs all cases, several at a time, and calls `done` as each one finishes.
 ///
 /// # Errors
 ///
-/// When the servers cannot be had. What happens to one case is in its [`Recorded`].
+/// Fails if the servers cannot be started. An error in a single case is reported in its [`Recorded`] instead.
 pub fn record(cases: Vec<Case>, mut done: impl FnMut(Recorded)) -> Result<(), Error> {
     let stage = Stage::set()?;
     let queue: Mutex<VecDeque<(usize, Case)>> = Mutex::new(cases.into_iter().enumerate().collect());
@@ -101,7 +102,7 @@ pub fn record(cases: Vec<Case>, mut done: impl FnMut(Recorded)) -> Result<(), Er
     Ok(())
 }
 
-/// The text with every `from` in it replaced, in all strings and keys of a value.
+/// Returns a copy of `value` with `from` replaced by `to` in all strings and keys.
 fn replaced(value: &Value, from: &str, to: &str) -> Value {
     match value {
         Value::String(text) => Value::String(text.replace(from, to)),
@@ -121,13 +122,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_recorded_case_can_be_read_and_says_what_debezium_did() {
+    fn recorded_cases_parse_and_have_debezium_records() {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/conformance/recorded.jsonl");
         let text = fs::read_to_string(path).unwrap();
         let mut names = BTreeSet::new();
         for line in text.lines() {
             let case = Case::parse(line).unwrap();
-            assert!(names.insert(case.name().to_owned()), "{} is there twice", case.name());
+            assert!(names.insert(case.name().to_owned()), "{} appears twice", case.name());
             let records = case.part("debezium_records").and_then(Value::as_array);
             assert!(records.is_some(), "{} has no records", case.name());
         }

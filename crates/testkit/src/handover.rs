@@ -1,10 +1,11 @@
-//! A handover from a real Debezium to walpost, in the middle of the traffic, and what it lost and repeated.
+//! Tests a handover from a real Debezium to walpost under load, and counts lost and duplicate records.
 //!
-//! Applications commit outbox rows without a pause. Debezium publishes them; it is stopped, or killed; walpost takes its slot and
-//! its publication over, and goes on. Afterwards every committed row must have arrived, in order, and how many came twice is
-//! held against what may: what Debezium had published without confirming it, read from the slot itself in between.
+//! Writers commit outbox rows continuously. Debezium publishes them until it is stopped or killed. walpost then takes
+//! over its slot and publication. At the end, every committed row must have arrived in order. The only duplicates
+//! allowed are records that Debezium had published but not confirmed, which the test reads from the slot before walpost
+//! starts.
 //!
-//! Whose record came when is not judged: Debezium's timestamps are its clock's, so timestamps are left out of the comparison.
+//! Timestamps are not compared, because Debezium takes them from its own clock.
 
 mod debezium;
 
@@ -23,51 +24,51 @@ use crate::relay::{Config, Relay, Walpost};
 use crate::servers::{Database, Kafka, Postgres, wait_until};
 use crate::workload::{Outbox, Running, Workload};
 
-/// Longer than anything may take on a busy machine that is in order.
+/// A timeout that no step reaches on a healthy machine, even a busy one.
 const LIMIT: Duration = Duration::from_secs(120);
-/// Rows that each of the two has to do with, at least.
+/// The minimum number of rows that Debezium and walpost each handle.
 const ROWS: usize = 1_500;
-/// Partitions of each topic.
+/// The number of partitions in each topic.
 const PARTITIONS: i32 = 3;
 
-/// How Debezium ends.
+/// How Debezium is shut down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// By SIGTERM: it flushes its offsets.
+    /// With SIGTERM, so it flushes its offsets.
     Stopped,
-    /// By SIGKILL.
+    /// With SIGKILL.
     Killed,
 }
 
-/// From where walpost goes on.
+/// The position from which walpost resumes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Way {
-    /// The slot's confirmed position, without any import: the configuration is written by hand.
+    /// The slot's confirmed position, with a manually written configuration and no import.
     ByHand,
-    /// The slot's confirmed position, by `walpost import debezium --checkpoint`.
+    /// The slot's confirmed position, through `walpost import debezium --checkpoint`.
     Checkpoint,
-    /// Debezium's own offsets, by `walpost import debezium --offsets`.
+    /// Debezium's own offsets, through `walpost import debezium --offsets`.
     Offsets,
 }
 
-/// What an act showed.
+/// The result of one handover.
 #[derive(Debug)]
 pub struct Act {
-    /// How Debezium ended.
+    /// How Debezium was shut down.
     pub end: End,
-    /// From where walpost went on.
+    /// The position from which walpost resumed.
     pub way: Way,
-    /// Records that Debezium had published.
+    /// The number of records that Debezium had published.
     pub published: usize,
-    /// Those of them that the slot would still send again.
+    /// The number of those records that the slot would send again.
     pub unconfirmed: usize,
-    /// What the checker found.
+    /// The checker's result.
     pub verdict: Verdict,
 }
 
 impl Act {
-    /// How many records may have come twice. A Debezium that was stopped has flushed what it published; one that was killed had
-    /// published more than its offsets say.
+    /// Returns the number of duplicates allowed. After a clean stop, Debezium's offsets cover everything that it
+    /// published. After a kill, they do not.
     #[must_use]
     pub fn allowed(&self) -> usize {
         match (self.way, self.end) {
@@ -76,7 +77,7 @@ impl Act {
         }
     }
 
-    /// Whether nothing was lost or altered, and no more came twice than may.
+    /// Returns whether no row was lost, reordered or altered, and the duplicates are within the limit.
     #[must_use]
     pub fn is_good(&self) -> bool {
         self.verdict.is_clean(Repeats::Allowed) && self.verdict.repeated.count() <= self.allowed()
@@ -87,40 +88,40 @@ impl fmt::Display for Act {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { end, way, published, unconfirmed, verdict } = self;
         let word = if self.is_good() { "GOOD" } else { "BAD" };
-        writeln!(f, "{word}: Debezium {end:?}, walpost from {way:?}")?;
-        writeln!(f, "  {} rows were committed, {} of them lost", verdict.committed, verdict.lost.count())?;
-        writeln!(f, "  {published} were published by Debezium, {unconfirmed} of them not confirmed")?;
-        write!(f, "  {} came twice, where {} may", verdict.repeated.count(), self.allowed())?;
-        // That records come twice is no fault in itself, and needs no examples.
+        writeln!(f, "{word}: Debezium {end:?}, walpost resumed from {way:?}")?;
+        writeln!(f, "  {} rows committed, {} lost", verdict.committed, verdict.lost.count())?;
+        writeln!(f, "  {published} published by Debezium, {unconfirmed} of them unconfirmed")?;
+        write!(f, "  {} duplicates, at most {} allowed", verdict.repeated.count(), self.allowed())?;
+        // Duplicates alone are not an error, so they need no examples.
         if verdict.is_clean(Repeats::Allowed) { Ok(()) } else { write!(f, "\n{verdict}") }
     }
 }
 
-/// The servers that all acts share.
+/// The servers that all handovers share.
 pub struct Stage {
     postgres: Postgres,
     kafka: Kafka,
 }
 
 impl Stage {
-    /// Starts them.
+    /// Starts PostgreSQL and Kafka.
     ///
     /// # Errors
     ///
-    /// When they cannot be had.
+    /// Fails if a server cannot be started.
     pub fn set() -> Result<Self, Error> {
         Ok(Self { postgres: Postgres::start()?, kafka: Kafka::start()? })
     }
 
-    /// Plays one act with the program at this path, telling what happens.
+    /// Runs one handover with the `walpost` binary at this path, and reports progress to `on_progress`.
     ///
     /// # Errors
     ///
-    /// When something did not come about at all; what came about wrongly is in the [`Act`].
+    /// Fails if a step cannot be completed. Incorrect deliveries are reported in the [`Act`] instead.
     pub fn play(&self, walpost: &Path, end: End, way: Way, tell: impl Fn(&str)) -> Result<Act, Error> {
         let scene = Scene::new(self)?;
         let mut predecessor = Predecessor::start(self, &scene)?;
-        tell("Debezium reads the slot; four writers begin");
+        tell("Debezium is reading the slot; starting four writers");
         let writers = scene.workload.start();
         predecessor.publish(&mut scene.consumer()?, ROWS)?;
         let prepared = scene.prepare(walpost, way, &predecessor)?;
@@ -128,7 +129,7 @@ impl Stage {
         scene.wait_until_slot_is_free()?;
         let (published, unconfirmed) = scene.look_between()?;
         tell(&format!(
-            "Debezium was {end:?}; it had published {}, of which the slot would send {} again",
+            "Debezium was {end:?}; it had published {} records, of which the slot would send {} again",
             published.len(),
             published.intersection(&unconfirmed).count()
         ));
@@ -140,7 +141,7 @@ impl Stage {
     }
 }
 
-/// What one act is about.
+/// The database, outbox and workload of one handover.
 struct Scene {
     database: Database,
     outbox: Outbox,
@@ -155,14 +156,14 @@ impl Scene {
         for topic in outbox.topics() {
             stage.kafka.endpoint().create_topic(&topic, PARTITIONS)?;
         }
-        // The writers also emit logical messages, which Debezium publishes past the router.
+        // The writers also emit logical decoding messages, which Debezium publishes without routing them.
         stage.kafka.endpoint().create_topic(&format!("{}.message", database.name()), 1)?;
         let workload = Workload::new(&database.url(), std::slice::from_ref(&outbox)).pause(Duration::from_millis(20));
         workload.create()?;
         Ok(Self { database, outbox, workload, bootstrap: stage.kafka.bootstrap().to_owned() })
     }
 
-    /// Slot, publication and the prefix of the topics are all named after the database.
+    /// Returns the database name, which is also the slot name, the publication name and the topic prefix.
     fn name(&self) -> &str {
         self.database.name()
     }
@@ -175,15 +176,15 @@ impl Scene {
     fn wait_until_slot_is(&self, active: &str) -> Result<(), Error> {
         let query = format!("SELECT active FROM pg_replication_slots WHERE slot_name = '{}'", self.name());
         let is_so = || self.database.value(&query).is_ok_and(|found| found == active);
-        wait_until("the slot to change hands", LIMIT, is_so).map(drop).map_err(Error::from)
+        wait_until("the slot to be acquired or released", LIMIT, is_so).map(drop).map_err(Error::from)
     }
 
     fn wait_until_slot_is_free(&self) -> Result<(), Error> {
         self.wait_until_slot_is("f")
     }
 
-    /// The ids of what has been published, and of what the slot would send to whoever comes next. The id is the first column of
-    /// an `Insert` message: 13 bytes stand before its text.
+    /// Returns the ids of the published rows, and the ids of the rows that the slot would send to its next client. The
+    /// id is the first column of an `Insert` message, and its text starts after 13 bytes.
     fn look_between(&self) -> Result<(BTreeSet<String>, BTreeSet<String>), Error> {
         let mut consumer = self.consumer()?;
         let published = consumer.read_to_end(LIMIT)?.iter().filter_map(Received::id).map(str::to_owned).collect();
@@ -196,7 +197,8 @@ impl Scene {
         Ok((published, waiting.into_iter().flatten().collect()))
     }
 
-    /// What an operator does while Debezium still runs: a configuration, and the tables of walpost.
+    /// Performs the operator's steps while Debezium is still running: writes the configuration and creates walpost's
+    /// tables.
     fn prepare(&self, program: &Path, way: Way, before: &Predecessor) -> Result<Walpost, Error> {
         let by_hand = Config::new(&self.database.url(), self.name())
             .outbox(self.outbox.table(), &[("route.topic.replacement", &self.outbox.route())])
@@ -209,10 +211,11 @@ impl Scene {
         Ok(walpost)
     }
 
-    /// What he does when it has ended.
+    /// Performs the operator's steps after Debezium has exited, and starts the relay.
     fn take_over(&self, program: &Path, way: Way, before: &Predecessor, walpost: &Walpost) -> Result<Relay, Error> {
         match way {
-            // Not before: the first checkpoint is the slot's position, and that was Debezium's to move.
+            // `init` cannot run earlier, because it checkpoints the slot's position, which Debezium was still
+            // advancing.
             Way::ByHand => succeed(walpost, "init")?,
             Way::Checkpoint => drop(before.imported(program, &["--checkpoint"])?),
             Way::Offsets => drop(before.imported(program, &["--offsets", &before.offsets()])?),
@@ -224,7 +227,7 @@ impl Scene {
         Ok(relay)
     }
 
-    /// Lets the writers go on for a while, then compares all that they committed with all that arrived.
+    /// Lets the writers run for a while longer, then compares the committed rows with the records.
     fn finish(&self, writers: Running, relay: Relay) -> Result<Verdict, Error> {
         writers.wait_for_more_rows(u64::try_from(ROWS).unwrap_or(u64::MAX), LIMIT)?;
         let _ = writers.stop();
@@ -234,11 +237,11 @@ impl Scene {
         }
         let ids = truth.rows().map(|row| row.id.clone()).collect();
         let mut consumer = self.consumer()?;
-        // What is lost does not come, and the verdict says so.
+        // A timeout is not an error here, because the checker reports missing rows as lost.
         let _ = consumer.read_ids(&ids, LIMIT);
         let ended = relay.stop(LIMIT)?;
         if ended.code() != Some(0) {
-            return Err(no_successor(format_args!("it ended with {}", ended.status), &ended.log));
+            return Err(no_successor(format_args!("it did not stop cleanly ({})", ended.status), &ended.log));
         }
         let mut received = consumer.read_to_end(LIMIT)?.to_vec();
         for record in &mut received {
@@ -248,7 +251,7 @@ impl Scene {
     }
 }
 
-/// walpost did not take over, or did not end well.
+/// Returns the error for a relay that did not take over or did not stop cleanly.
 fn no_successor(reason: impl fmt::Display, log: &str) -> Error {
-    Error::Undone(format!("walpost did not do its part: {reason}; its log:\n{log}"))
+    Error::Undone(format!("walpost failed: {reason}; its log:\n{log}"))
 }

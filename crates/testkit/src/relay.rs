@@ -1,7 +1,7 @@
-//! The relay under test, as an operator sees it: a configuration file, a process, its log, its signals.
+//! Runs the relay under test as an operator would: through its configuration file, its log and signals.
 //!
-//! The binary is the real one, and nothing is known of its inside. A started relay is killed when it is dropped, and by the
-//! kernel when the thread that started it ends, so that no failed test leaves one behind.
+//! Tests run the real binary as a black box. A relay is killed when its handle is dropped, and the kernel kills it when
+//! the thread that started it exits, so a failed test never leaves a process running.
 
 mod config;
 mod http;
@@ -22,40 +22,40 @@ pub use process::{Ended, Relay};
 
 use crate::servers::{self, Scratch};
 
-/// How long a command that ends by itself may take.
+/// The timeout for a command that exits on its own.
 const COMMAND_LIMIT: Duration = Duration::from_secs(60);
 
-/// Why a relay did not do as the test wants.
+/// An error from running or observing a relay.
 #[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The operating system refused something.
+    /// An I/O operation failed.
     #[error("cannot {doing}: {source}")]
     Io {
-        /// What was being done.
+        /// The operation that failed.
         doing: String,
-        /// The refusal.
+        /// The underlying error.
         source: io::Error,
     },
-    /// A server or process could not be handled.
+    /// A server or process could not be controlled.
     #[error(transparent)]
     Server(#[from] servers::Error),
-    /// A condition did not come true in time.
-    #[error("waited {limit:?} in vain for {waiting_for}; the relay's log:\n{log}")]
+    /// A condition was not met in time.
+    #[error("timed out after {limit:?} waiting for {waiting_for}; the relay's log:\n{log}")]
     TimedOut {
         /// The condition.
         waiting_for: String,
-        /// How long it was waited for.
+        /// The timeout.
         limit: Duration,
-        /// The end of the relay's log.
+        /// The tail of the relay's log.
         log: String,
     },
-    /// The relay ended before the condition came true.
-    #[error("the relay ended while it was waited for {waiting_for}; its log:\n{log}")]
+    /// The relay exited before the condition was met.
+    #[error("the relay exited while the test was waiting for {waiting_for}; its log:\n{log}")]
     EndedEarly {
         /// The condition.
         waiting_for: String,
-        /// The end of the relay's log.
+        /// The tail of the relay's log.
         log: String,
     },
 }
@@ -66,28 +66,28 @@ impl Error {
     }
 }
 
-/// As it reads: it ends in the message of a failed test.
+/// Same as `Display`, because `unwrap` prints the error when a test fails.
 impl fmt::Debug for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }
 }
 
-/// The program with a configuration file of its own in a temporary folder.
+/// The `walpost` binary, with its own configuration file in a temporary directory.
 #[derive(Debug)]
 pub struct Walpost {
     program: PathBuf,
-    /// Stays as long as a process that was started in it.
+    /// Shared with each process started in it, so that the directory outlives them.
     folder: Arc<Scratch>,
     variables: Vec<(String, String)>,
 }
 
 impl Walpost {
-    /// The program at this path, with this configuration.
+    /// Writes the configuration for the binary at this path.
     ///
     /// # Errors
     ///
-    /// When the file cannot be written.
+    /// Fails if the file cannot be written.
     pub fn new(program: impl Into<PathBuf>, config: &Config) -> Result<Self, Error> {
         let walpost =
             Self { program: program.into(), folder: Arc::new(Scratch::new("walpost")?), variables: Vec::new() };
@@ -95,58 +95,58 @@ impl Walpost {
         Ok(walpost)
     }
 
-    /// Writes another configuration, for what is started from now on.
+    /// Replaces the configuration for processes that start from now on.
     ///
     /// # Errors
     ///
-    /// When the file cannot be written.
+    /// Fails if the file cannot be written.
     pub fn configure(&self, config: &Config) -> Result<(), Error> {
         self.configure_as(&config.to_string())
     }
 
-    /// Writes a configuration in its own words.
+    /// Replaces the configuration with raw TOML.
     ///
     /// # Errors
     ///
-    /// When the file cannot be written.
+    /// Fails if the file cannot be written.
     pub fn configure_as(&self, text: &str) -> Result<(), Error> {
-        // Relays of many tests run beside each other.
+        // Default to an ephemeral port, because many tests run relays concurrently.
         let text = if text.contains("[http]") {
             text.to_owned()
         } else {
             format!("{text}\n[http]\nlisten = \"127.0.0.1:0\"\n")
         };
-        fs::write(self.file(), text).map_err(Error::io("write the configuration of the relay"))
+        fs::write(self.file(), text).map_err(Error::io("write the relay's configuration"))
     }
 
-    /// Sets a variable of the environment, for what is started from now on. Nothing of the caller's own `PG*` and `WALPOST*`
-    /// variables is handed down.
+    /// Sets an environment variable for processes that start from now on. They do not inherit the caller's `PG*` and
+    /// `WALPOST*` variables.
     pub fn set_variable(&mut self, name: &str, value: &str) {
         self.variables.push((name.to_owned(), value.to_owned()));
     }
 
-    /// Runs another program from now on, such as one that becomes the first.
+    /// Runs another program from now on, such as a wrapper that executes `walpost`.
     pub fn set_program(&mut self, program: impl Into<PathBuf>) {
         self.program = program.into();
     }
 
-    /// The program.
+    /// Returns the path of the program.
     #[must_use]
     pub fn program(&self) -> &Path {
         &self.program
     }
 
-    /// Where the configuration lies; there is room for other files beside it.
+    /// Returns the directory of the configuration file. Tests may put other files in it.
     #[must_use]
     pub fn folder(&self) -> &Path {
         self.folder.path()
     }
 
-    /// Runs a command that ends by itself, such as `init`, with our configuration.
+    /// Runs a command that exits on its own, such as `init`, with this configuration.
     ///
     /// # Errors
     ///
-    /// When it cannot be started, or has not ended after a minute.
+    /// Fails if the command cannot be started, or is still running after a minute.
     pub fn call(&self, arguments: &[&str]) -> Result<Ended, Error> {
         self.begin(arguments)?.wait(COMMAND_LIMIT)
     }
@@ -155,23 +155,24 @@ impl Walpost {
     ///
     /// # Errors
     ///
-    /// When it cannot be started.
+    /// Fails if the process cannot be started.
     pub fn start(&self) -> Result<Relay, Error> {
         self.begin(&["run"])
     }
 
-    /// Starts a command with our configuration.
+    /// Starts a command with this configuration, without waiting for it.
     ///
     /// # Errors
     ///
-    /// When it cannot be started.
+    /// Fails if the process cannot be started.
     pub fn begin(&self, arguments: &[&str]) -> Result<Relay, Error> {
-        // The kernel ends it with the thread that starts it; `setpriv` becomes the program, so the number is the same.
+        // `--pdeathsig` makes the kernel kill the process when this thread exits. `setpriv` executes the program in
+        // place, so the PID stays the same.
         let mut command = Command::new("setpriv");
         command.args(["--pdeathsig=KILL", "--"]).arg(&self.program).args(arguments).arg("-c").arg(self.file());
         for (name, _) in std::env::vars_os() {
             if name.to_str().is_some_and(|name| name.starts_with("PG") || name.starts_with("WALPOST")) {
-                // Nothing of the caller's own servers.
+                // These could point the relay at the developer's own servers.
                 command.env_remove(name);
             }
         }

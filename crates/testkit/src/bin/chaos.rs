@@ -1,4 +1,5 @@
-//! `chaos WALPOST [OPTION…]`: what `cargo xtask chaos` runs, apart from xtask for its clients.
+//! `chaos WALPOST [OPTION…]`: the program behind `cargo xtask chaos`. It is a separate binary so that xtask does not
+//! depend on the Kafka and PostgreSQL clients.
 
 use std::io::Write as _;
 use std::path::PathBuf;
@@ -8,7 +9,8 @@ use std::time::Duration;
 use walpost_testkit::chaos::{Error, Fault, Options, PAUSE, Schedule, Store, faults_of, run};
 use walpost_testkit::checker::Repeats;
 
-const USAGE: &str = "usage: chaos WALPOST [--minutes N] [--seed S] [--faults A,B] [--store postgres|file | --exactly-once] [--pause-ms N] [--list]";
+const USAGE: &str = "usage: chaos WALPOST [--minutes N] [--seed S] [--faults A,B] \
+                     [--store postgres|file | --exactly-once] [--pause-ms N] [--list]";
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -26,7 +28,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// What the command line asks for.
+/// The parsed command line.
 struct Wanted {
     program: PathBuf,
     minutes: u64,
@@ -38,6 +40,7 @@ struct Wanted {
     is_list: bool,
 }
 
+/// Runs the command and returns whether it passed.
 fn play(arguments: &[String]) -> Result<bool, Error> {
     let wanted = parse(arguments).map_err(Error::Options)?;
     if wanted.is_list {
@@ -51,7 +54,7 @@ fn play(arguments: &[String]) -> Result<bool, Error> {
         wanted.faults.iter().copied().partition(|fault| possible.contains(fault));
     if let Some(fault) = impossible.first() {
         return Err(Error::Options(format!(
-            "{fault} needs --store file, and the right to mount where it is about the disk"
+            "{fault} needs --store file; disk faults also need permission to mount a file system"
         )));
     }
     let faults = if faults.is_empty() { possible } else { faults };
@@ -62,13 +65,14 @@ fn play(arguments: &[String]) -> Result<bool, Error> {
         let path = std::env::temp_dir().join(format!("walpost-chaos-{seed}.log"));
         match std::fs::write(&path, outcome.logs.join("\n\n")) {
             Ok(()) => say(&format!("The relay's log is in {}", path.display())),
-            Err(error) => say(&format!("The relay's log cannot be kept in {}: {error}", path.display())),
+            Err(error) => say(&format!("Cannot save the relay's log to {}: {error}", path.display())),
         }
     }
     Ok(outcome.is_good())
 }
 
-/// Both in turn, unless the faults say which.
+/// Chooses the default checkpoint store. Without `--faults`, even seeds use a file and odd seeds use PostgreSQL. With
+/// `--faults`, a file is used only if one of the faults needs it.
 fn store_for(seed: u64, faults: &[Fault]) -> Store {
     let needs_file = faults.iter().any(|fault| fault.needs_file());
     if needs_file || (faults.is_empty() && seed.is_multiple_of(2)) { Store::File } else { Store::Postgres }
@@ -82,7 +86,7 @@ fn parse(arguments: &[String]) -> Result<Wanted, String> {
         Wanted { program, minutes: 3, seed: None, faults, store: None, repeats, pause: PAUSE, is_list: false };
     while let Some(word) = words.next() {
         let mut value = || words.next().ok_or(format!("{word} needs a value"));
-        let number = |text: &str| text.parse().map_err(|_| format!("{word}: {text:?} is no number"));
+        let number = |text: &str| text.parse().map_err(|_| format!("{word}: {text:?} is not a number"));
         match word {
             "--minutes" => wanted.minutes = number(value()?)?,
             "--seed" => wanted.seed = Some(number(value()?)?),
@@ -91,11 +95,11 @@ fn parse(arguments: &[String]) -> Result<Wanted, String> {
             "--exactly-once" => wanted.repeats = Repeats::Forbidden,
             "--pause-ms" => wanted.pause = Duration::from_millis(number(value()?)?),
             "--list" => wanted.is_list = true,
-            unknown => return Err(format!("there is no option {unknown}; {USAGE}")),
+            unknown => return Err(format!("unknown option {unknown}; {USAGE}")),
         }
     }
     if wanted.repeats == Repeats::Forbidden && wanted.store.replace(Store::Kafka).is_some() {
-        return Err("--exactly-once keeps the checkpoint in Kafka, and goes without --store".to_owned());
+        return Err("--exactly-once stores the checkpoint in Kafka; remove --store".to_owned());
     }
     Ok(wanted)
 }
@@ -104,11 +108,11 @@ fn store(text: &str) -> Result<Store, String> {
     match text {
         "postgres" => Ok(Store::Postgres),
         "file" => Ok(Store::File),
-        other => Err(format!("--store: {other:?} is neither postgres nor file")),
+        other => Err(format!("--store must be postgres or file, not {other:?}")),
     }
 }
 
 fn say(text: &str) {
-    // Whoever has stopped reading is no reason to stop.
+    // Keep running if stdout is closed.
     let _ = writeln!(std::io::stdout(), "{text}");
 }

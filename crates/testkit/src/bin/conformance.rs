@@ -1,4 +1,5 @@
-//! `conformance record CASES OUT`: what `cargo xtask conformance` runs, apart from xtask for its clients.
+//! `conformance record CASES OUT`: the program behind `cargo xtask conformance`. It is a separate binary so that xtask
+//! does not depend on the Kafka and PostgreSQL clients.
 
 use std::fs;
 use std::io::Write as _;
@@ -37,7 +38,7 @@ fn run(input: &str, output: &str) -> Result<(), String> {
     tally.verdict()
 }
 
-/// What came of the cases so far.
+/// The results of the cases that have finished so far.
 #[derive(Default)]
 struct Tally {
     lines: Vec<Option<String>>,
@@ -64,10 +65,10 @@ impl Tally {
             "new"
         } else if outcome.is_in(&case) {
             self.same += 1;
-            "the same as before"
+            "unchanged"
         } else {
             self.changed.push(name.clone());
-            if case.part("loose").is_some() { "another than before, as it may be" } else { "ANOTHER than before" }
+            if case.part("loose").is_some() { "changed (allowed for this case)" } else { "CHANGED" }
         };
         say(&format!("{name}: {said}"));
         outcome.put_into(&mut case);
@@ -78,12 +79,12 @@ impl Tally {
 
     fn verdict(&self) -> Result<(), String> {
         let Self { new, same, changed, failed, .. } = self;
-        say(&format!("{new} new, {same} the same as before, {} changed: {}", changed.len(), changed.join(", ")));
+        say(&format!("{new} new, {same} unchanged, {} changed: {}", changed.len(), changed.join(", ")));
         if failed.is_empty() { Ok(()) } else { Err(format!("not recorded: {}", failed.join(", "))) }
     }
 }
 
 fn say(text: &str) {
-    // Whoever has stopped reading is no reason to stop recording.
+    // Keep recording if stdout is closed.
     let _ = writeln!(std::io::stdout(), "{text}");
 }

@@ -1,4 +1,5 @@
-//! `handover WALPOST [--by-hand]`: what `cargo xtask handover` runs, apart from xtask for its clients.
+//! `handover WALPOST [--by-hand]`: the program behind `cargo xtask handover`. It is a separate binary so that xtask
+//! does not depend on the Kafka and PostgreSQL clients.
 
 use std::io::Write as _;
 use std::path::Path;
@@ -33,7 +34,7 @@ fn play(walpost: &Path, ways: &[Way]) -> Result<Vec<Act>, Error> {
     let mut acts = Vec::new();
     for &way in ways {
         for end in [End::Stopped, End::Killed] {
-            say(&format!("==> Debezium will be {end:?}, and walpost goes on from {way:?}"));
+            say(&format!("==> Debezium will be {end:?}, and walpost resumes from {way:?}"));
             let act = stage.play(walpost, end, way, |event| say(&format!("    {event}")))?;
             say(&act.to_string());
             acts.push(act);
@@ -43,6 +44,6 @@ fn play(walpost: &Path, ways: &[Way]) -> Result<Vec<Act>, Error> {
 }
 
 fn say(text: &str) {
-    // Whoever has stopped reading is no reason to stop.
+    // Keep running if stdout is closed.
     let _ = writeln!(std::io::stdout(), "{text}");
 }

@@ -1,5 +1,7 @@
-//! A small file system for the checkpoint, which can be filled and made read-only. Only a superuser can mount one; it is gone with the
-//! mount namespace that `cargo xtask chaos` runs in, or when it is dropped.
+//! A small file system for the checkpoint file, which can be filled or made read-only.
+//!
+//! Mounting it requires root. It is unmounted on drop, and also disappears with the mount namespace that
+//! `cargo xtask chaos` runs in.
 
 use std::fs;
 use std::io::Write as _;
@@ -8,49 +10,50 @@ use std::process::{Command, Stdio};
 
 use super::Error;
 
-/// Enough for a checkpoint and its lock.
+/// Enough space for a checkpoint and its lock file.
 const SIZE: &str = "size=64k";
 
-/// A mounted file system. Dropped, it is taken away.
+/// A mounted tmpfs, which is unmounted on drop.
 pub(super) struct Disk {
     folder: PathBuf,
 }
 
 impl Disk {
-    /// Whether one can be mounted here: tried on a folder that is there for that.
+    /// Returns whether this process can mount a file system, by trying it on a scratch directory.
     pub(super) fn is_to_be_had(folder: &Path) -> bool {
         Self::mount(folder).is_ok()
     }
 
-    /// Mounts it over an empty folder.
+    /// Mounts a tmpfs on an empty directory.
     pub(super) fn mount(folder: &Path) -> Result<Self, Error> {
         call("mount", &["-t", "tmpfs", "-o", SIZE, "walpost-chaos"], folder)?;
         Ok(Self { folder: folder.to_owned() })
     }
 
-    /// Fills it to the last page.
+    /// Fills the file system completely.
     pub(super) fn fill(&self) -> Result<(), Error> {
         let file = fs::OpenOptions::new().create(true).append(true).open(self.filling());
-        let mut file = file.map_err(Error::io("fill the disk of the checkpoint"))?;
-        // It ends with the refusal that is wanted.
+        let mut file = file.map_err(Error::io("fill the checkpoint disk"))?;
+        // The write that fails because the disk is full ends the loop.
         while file.write_all(&[0; 512]).is_ok() {}
         Ok(())
     }
 
-    /// Makes room again.
+    /// Frees the space that [`Disk::fill`] used.
     pub(super) fn empty(&self) -> Result<(), Error> {
-        fs::remove_file(self.filling()).map_err(Error::io("empty the disk of the checkpoint"))
+        fs::remove_file(self.filling()).map_err(Error::io("empty the checkpoint disk"))
     }
 
-    /// Lets nobody write any more by the folder's path, not even whoever has a file of it open.
+    /// Makes all writes through the directory's path fail, even for a process that has a file open in it.
     pub(super) fn make_read_only(&self) -> Result<(), Error> {
-        // A mount of its own over the first, on which nobody has a file open: else the kernel refuses.
+        // The kernel refuses to remount read-only while a file is open for writing, so remount a new bind mount
+        // instead.
         let folder = self.folder.display().to_string();
         call("mount", &["--bind", &folder], &self.folder)?;
         call("mount", &["-o", "remount,bind,ro"], &self.folder)
     }
 
-    /// Lets everybody write again.
+    /// Undoes [`Disk::make_read_only`].
     pub(super) fn make_writable(&self) -> Result<(), Error> {
         call("umount", &[], &self.folder)
     }
@@ -62,13 +65,13 @@ impl Disk {
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        // Also the read-only one, if it is there; files that are open keep it no longer visible.
+        // The loop also removes the read-only bind mount, if any. A lazy unmount succeeds even while files are open.
         while call("umount", &["--lazy"], &self.folder).is_ok() {}
     }
 }
 
 fn call(program: &str, arguments: &[&str], folder: &Path) -> Result<(), Error> {
-    let doing = || format!("{program} the disk of the checkpoint");
+    let doing = || format!("run {program} on the checkpoint disk");
     let mut command = Command::new(program);
     command.args(arguments).arg(folder).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     let status = command.status().map_err(Error::io(doing()))?;

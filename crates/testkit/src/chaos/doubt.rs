@@ -1,17 +1,18 @@
 //! The duplicates that the delivery guarantee allows without a crash.
 //!
-//! A refused batch ends its producer, and the next producer resends every unacknowledged record, although the broker
-//! may have written it. The proxy observes both conditions on the wire, so the relay's log plays no part.
+//! When the broker refuses a batch, the relay replaces its producer. The new producer resends every unacknowledged
+//! record, although the broker may have written it. The proxy observes both the refusal and the unacknowledged records
+//! on the wire, so this check does not rely on the relay's log.
 
 use super::Act;
 use crate::checker::Window;
 use crate::proxy::Abandoned;
 
-/// One window for each producer that ended with unacknowledged records.
+/// Returns one window for each producer that was replaced while it had unacknowledged records.
 pub(super) fn windows(acts: &[Act], abandoned: &[Abandoned]) -> Vec<Window> {
     let window = |&Abandoned { at_ms, records }: &Abandoned| Window {
         cause: "a refused batch".to_owned(),
-        // No record from before a checkpoint is unacknowledged.
+        // Every record before a checkpoint has been acknowledged.
         checkpoint_ms: acts.iter().rfind(|act| act.struck_ms <= at_ms).map_or(0, |act| act.checkpoint_ms),
         crash_ms: at_ms,
         // The relay has caught up once it has recovered from a later fault.
@@ -45,7 +46,7 @@ mod tests {
     }
 
     #[test]
-    fn a_window_spans_from_the_previous_checkpoint_to_the_next_recovery_and_holds_the_unacknowledged_records() {
+    fn window_spans_previous_checkpoint_to_next_recovery() {
         let abandoned = [5, 19, 25].map(|at_ms| Abandoned { at_ms, records: 490 });
         let windows = windows(&[act(10), act(20)], &abandoned);
         let spans: Vec<_> = windows.iter().map(|window| (window.checkpoint_ms, window.until_ms)).collect();

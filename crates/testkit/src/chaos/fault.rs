@@ -1,4 +1,4 @@
-//! What can be done to a run, by name.
+//! The faults that a run can inject, with their names and descriptions.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,17 +6,17 @@ use std::str::FromStr;
 /// Defines the faults, their names and their descriptions from one list.
 macro_rules! faults {
     ($( $name:ident = $text:literal, $what:literal; )+) => {
-        /// One fault.
+        /// A failure that a run can inject.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Fault {
             $( #[doc = $what] $name, )+
         }
 
         impl Fault {
-            /// All of them.
+            /// Every fault.
             pub const ALL: &'static [Self] = &[$( Self::$name, )+];
 
-            /// Its name on the command line.
+            /// Returns the fault's name on the command line.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self {
@@ -24,7 +24,7 @@ macro_rules! faults {
                 }
             }
 
-            /// What is done.
+            /// Returns a one-line description of the fault.
             #[must_use]
             pub const fn what(self) -> &'static str {
                 match self {
@@ -36,52 +36,57 @@ macro_rules! faults {
 }
 
 faults! {
-    RelayKill = "relay-kill", "kill -9 of the relay while it owes rows";
-    RelayFreeze = "relay-freeze", "SIGSTOP and SIGCONT of the relay";
-    RelayStop = "relay-stop", "SIGTERM of the relay, which has to end with 0 and repeats nothing";
-    BrokerKill = "broker-kill", "kill -9 of the broker, and a start on the same log";
-    BrokerFreeze = "broker-freeze", "SIGSTOP and SIGCONT of the broker";
-    BrokerRestart = "broker-restart", "an orderly stop of the broker, and a start on the same log";
-    WalsenderKill = "walsender-kill", "kill -9 of the walsender, upon which PostgreSQL ends all sessions and recovers";
-    WalsenderFreeze = "walsender-freeze", "SIGSTOP and SIGCONT of the walsender, which holds the slot all the time";
-    WalsenderTerminate = "walsender-terminate", "pg_terminate_backend of the walsender";
-    SessionsTerminate = "sessions-terminate", "pg_terminate_backend of every session of the database";
-    PostmasterKill = "postmaster-kill", "kill -9 of the postmaster alone, and a start once its orphans are gone";
-    PostmasterFreeze = "postmaster-freeze", "SIGSTOP of the postmaster and the end of the walsender: nobody can connect; SIGCONT";
-    PostgresKill = "postgres-kill", "kill -9 of all of PostgreSQL, and a start";
-    PostgresFreeze = "postgres-freeze", "SIGSTOP and SIGCONT of all of PostgreSQL";
-    PostgresImmediate = "postgres-immediate", "an immediate stop of PostgreSQL, and a start";
-    PostgresFast = "postgres-fast", "a fast stop of PostgreSQL, and a start";
-    SourceCut = "source-cut", "the connection that carries the nth byte from or to PostgreSQL ends behind it";
-    SourceStall = "source-stall", "connections to PostgreSQL stay open and carry nothing";
-    SourceSlow = "source-slow", "connections to PostgreSQL carry little";
-    SourceHalfOpen = "source-half-open", "PostgreSQL's side of each connection is gone, and the relay is not told";
-    SourceRefuse = "source-refuse", "connections to PostgreSQL are cut and new ones refused";
-    BrokerCut = "broker-cut", "the connection that carries the nth byte from or to the broker ends behind it";
-    BrokerStall = "broker-stall", "connections to the broker stay open and carry nothing";
-    BrokerSlow = "broker-slow", "connections to the broker carry little";
-    BrokerHalfOpen = "broker-half-open", "the broker's side of each connection is gone, and the relay is not told";
-    BrokerRefuse = "broker-refuse", "connections to the broker are cut and new ones refused";
-    AcksLost = "acks-lost", "the broker takes records and its acknowledgements are lost";
-    AcksLostRelayKill = "acks-lost+relay-kill", "kill -9 of the relay that has not heard of what the broker took";
-    BrokerFreezeRelayKill = "broker-freeze+relay-kill", "kill -9 of the relay while the broker is frozen";
-    PostgresKillRelayKill = "postgres-kill+relay-kill", "kill -9 of both; the relay starts before PostgreSQL";
-    CheckpointFull = "checkpoint-full", "the disk of the checkpoint file is full";
-    CheckpointFullRelayKill = "checkpoint-full+relay-kill", "kill -9 of the relay while the disk of its checkpoint file is full, and a start before there is room";
-    CheckpointReadOnly = "checkpoint-read-only", "the disk of the checkpoint file is read-only";
-    CheckpointCorrupt = "checkpoint-corrupt", "kill -9 of the relay; a byte of the checkpoint file is changed, which the start has to refuse";
-    CheckpointTruncated = "checkpoint-truncated", "kill -9 of the relay; the checkpoint file is cut short, which the start has to refuse";
-    CheckpointForeign = "checkpoint-foreign", "kill -9 of the relay; the checkpoint file is another system's, which the start has to refuse";
+    RelayKill = "relay-kill", "kill -9 the relay while rows are pending";
+    RelayFreeze = "relay-freeze", "SIGSTOP the relay, then SIGCONT";
+    RelayStop = "relay-stop", "SIGTERM the relay; it must exit with code 0 and send no duplicates";
+    BrokerKill = "broker-kill", "kill -9 the broker, then restart it with its data";
+    BrokerFreeze = "broker-freeze", "SIGSTOP the broker, then SIGCONT";
+    BrokerRestart = "broker-restart", "stop the broker cleanly, then restart it with its data";
+    WalsenderKill = "walsender-kill", "kill -9 the walsender, so PostgreSQL ends all sessions and runs crash recovery";
+    WalsenderFreeze = "walsender-freeze", "SIGSTOP the walsender, then SIGCONT; it holds the slot throughout";
+    WalsenderTerminate = "walsender-terminate", "call pg_terminate_backend on the walsender";
+    SessionsTerminate = "sessions-terminate", "call pg_terminate_backend on every session of the database";
+    PostmasterKill = "postmaster-kill", "kill -9 only the postmaster, then restart it once its children have exited";
+    PostmasterFreeze = "postmaster-freeze",
+        "SIGSTOP the postmaster so that no client can connect, terminate the walsender, then SIGCONT";
+    PostgresKill = "postgres-kill", "kill -9 all PostgreSQL processes, then restart PostgreSQL";
+    PostgresFreeze = "postgres-freeze", "SIGSTOP all PostgreSQL processes, then SIGCONT";
+    PostgresImmediate = "postgres-immediate", "shut PostgreSQL down in immediate mode, then restart it";
+    PostgresFast = "postgres-fast", "shut PostgreSQL down in fast mode, then restart it";
+    SourceCut = "source-cut", "cut a connection to PostgreSQL after a random number of bytes";
+    SourceStall = "source-stall", "keep connections to PostgreSQL open, but forward no data";
+    SourceSlow = "source-slow", "throttle connections to PostgreSQL";
+    SourceHalfOpen = "source-half-open", "close PostgreSQL's side of each connection without notifying the relay";
+    SourceRefuse = "source-refuse", "cut connections to PostgreSQL and refuse new ones";
+    BrokerCut = "broker-cut", "cut a connection to the broker after a random number of bytes";
+    BrokerStall = "broker-stall", "keep connections to the broker open, but forward no data";
+    BrokerSlow = "broker-slow", "throttle connections to the broker";
+    BrokerHalfOpen = "broker-half-open", "close the broker's side of each connection without notifying the relay";
+    BrokerRefuse = "broker-refuse", "cut connections to the broker and refuse new ones";
+    AcksLost = "acks-lost", "let the broker write records, but drop its acknowledgements";
+    AcksLostRelayKill = "acks-lost+relay-kill", "drop the broker's acknowledgements, then kill -9 the relay";
+    BrokerFreezeRelayKill = "broker-freeze+relay-kill", "kill -9 the relay while the broker is frozen";
+    PostgresKillRelayKill = "postgres-kill+relay-kill", "kill -9 PostgreSQL and the relay; restart the relay first";
+    CheckpointFull = "checkpoint-full", "fill the disk that holds the checkpoint file";
+    CheckpointFullRelayKill = "checkpoint-full+relay-kill",
+        "fill the checkpoint disk, then kill -9 the relay and restart it while the disk is still full";
+    CheckpointReadOnly = "checkpoint-read-only", "make the disk that holds the checkpoint file read-only";
+    CheckpointCorrupt = "checkpoint-corrupt",
+        "kill -9 the relay and change one byte of the checkpoint file; the relay must refuse to start";
+    CheckpointTruncated = "checkpoint-truncated",
+        "kill -9 the relay and truncate the checkpoint file; the relay must refuse to start";
+    CheckpointForeign = "checkpoint-foreign",
+        "kill -9 the relay and swap in another cluster's checkpoint file; the relay must refuse to start";
 }
 
 impl Fault {
-    /// Whether it is about the checkpoint's file.
+    /// Returns whether the fault targets the checkpoint file.
     #[must_use]
     pub fn needs_file(self) -> bool {
         self.name().starts_with("checkpoint-")
     }
 
-    /// Whether it needs a file system of its own, which only a superuser can mount.
+    /// Returns whether the fault needs a separate file system, which only root can mount.
     #[must_use]
     pub fn needs_disk(self) -> bool {
         matches!(self, Self::CheckpointFull | Self::CheckpointFullRelayKill | Self::CheckpointReadOnly)
@@ -99,7 +104,7 @@ impl FromStr for Fault {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let found = Self::ALL.iter().copied().find(|fault| fault.name() == text);
-        found.ok_or_else(|| format!("there is no fault {text:?}: --list names them"))
+        found.ok_or_else(|| format!("unknown fault {text:?}; use --list to see all faults"))
     }
 }
 
@@ -108,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_fault_is_found_by_its_name_and_no_other() {
+    fn parses_exact_fault_names_only() {
         for fault in Fault::ALL {
             assert_eq!(fault.name().parse(), Ok(*fault));
         }

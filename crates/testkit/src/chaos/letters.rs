@@ -1,8 +1,8 @@
-//! The dead letters of a run: which rows were set aside, read past the relay all the time, and what became of each, as `walpost dlq` tells
-//! it at the end.
+//! Tracks the dead letters of a run.
 //!
-//! While the run lasts it is enough to know that a row is a letter, for then it is not owed any more. Where the letter stands is
-//! asked once, by the command that an operator has, so that table and topic are judged by one form and the command itself as well.
+//! During the run, a watcher polls the DLQ store directly. It only needs to know that a row was dead-lettered, because
+//! the row is then no longer pending. The state of each entry is read once at the end, with `walpost dlq list`. That
+//! checks the table store and the topic store in one format, and tests the command too.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -23,26 +23,26 @@ use crate::relay::Walpost;
 use crate::servers::wait_until;
 use crate::workload::connection::connect;
 
-/// Between two looks.
+/// The time between polls of the store.
 const LOOK: Duration = Duration::from_millis(200);
-/// So many letters are looked at again: those of a session that is being ended may come late.
+/// How many entries each poll reads again, because entries from a terminating session may commit late.
 const OVERLAP: i64 = 1_000;
-/// Letters that lie there by now, from a number on.
+/// Selects the dead letters after a given id.
 const QUERY: &str =
     "SELECT id, coalesce(event_id, '') FROM walpost.dead_letter WHERE id > $1::bigint ORDER BY id LIMIT 50000";
-/// How long a store that is in order may take to be looked at.
+/// How long [`DlqWatcher::catch_up`] waits for a healthy store.
 const FRESH: Duration = Duration::from_secs(2);
 
-/// Where the letters are kept.
+/// Where the dead letters are stored.
 #[derive(Clone, Debug)]
 pub(super) enum Place {
-    /// In the table of the database behind this URL.
+    /// In the DLQ table of the database at this URL.
     Table(String),
-    /// On these brokers, in the only partition of this topic.
+    /// In a topic with one partition, given as bootstrap servers and topic name.
     Topic(String, String),
 }
 
-/// Looks for letters, and tells the census.
+/// A thread that polls the DLQ store and reports dead-lettered rows to the census.
 pub(super) struct Watch {
     looks: Arc<AtomicU64>,
     is_ending: Arc<AtomicBool>,
@@ -68,11 +68,11 @@ impl Watch {
         Ok(Self { looks, is_ending, thread: Some(thread) })
     }
 
-    /// Waits until all is known that the store has now, unless it does not answer.
+    /// Waits until the census knows every entry that the store holds now. Gives up if the store does not respond.
     pub(super) fn catch_up(&self) {
         let before = self.looks.load(Ordering::Relaxed);
-        // The look that is under way may be older.
-        let _ = wait_until("two looks at the letters", FRESH, || self.looks.load(Ordering::Relaxed) >= before + 2);
+        // Wait for two polls, because the current one may have started before this call.
+        let _ = wait_until("two polls of the DLQ", FRESH, || self.looks.load(Ordering::Relaxed) >= before + 2);
     }
 }
 
@@ -80,14 +80,14 @@ impl Drop for Watch {
     fn drop(&mut self) {
         self.is_ending.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
-            // One that panicked is reported by its own message.
+            // If the thread panicked, it has already printed its message.
             let _ = thread.join();
         }
     }
 }
 
-/// A reader of the store.
-#[allow(clippy::large_enum_variant, reason = "a run has one of them")]
+/// A client for the DLQ store.
+#[allow(clippy::large_enum_variant, reason = "a run has only one instance")]
 enum Store {
     Table { url: String, runtime: Runtime, client: Option<Client>, latest: i64 },
     Topic { reader: consumer::Client },
@@ -98,16 +98,22 @@ impl Store {
         Ok(match place {
             Place::Table(url) => {
                 let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-                Self::Table { url, runtime: runtime.map_err(Error::io("make a runtime"))?, client: None, latest: 0 }
+                Self::Table {
+                    url,
+                    runtime: runtime.map_err(Error::io("create a Tokio runtime"))?,
+                    client: None,
+                    latest: 0,
+                }
             }
             Place::Topic(bootstrap, topic) => {
                 let reader = reader_of(&bootstrap, &topic);
-                Self::Topic { reader: reader.ok_or_else(|| Error::Options(format!("{topic} cannot be read")))? }
+                Self::Topic { reader: reader.ok_or_else(|| Error::Options(format!("cannot read topic {topic}")))? }
             }
         })
     }
 
-    /// The ids of rows that were set aside since the last look, and of some before; none where that cannot be told now.
+    /// Returns the ids of the rows dead-lettered since the last poll, and possibly some earlier ones. Returns `None` if
+    /// the store cannot be read now.
     fn new_letters(&mut self) -> Option<Vec<String>> {
         match self {
             Self::Table { url, runtime, client, latest } => {
@@ -141,7 +147,7 @@ impl Store {
     }
 }
 
-/// The id in a letter, or in a part of one; it stands before all that is long.
+/// Extracts the event id from a DLQ document, which may be incomplete. The id precedes all large fields.
 fn event_id(document: &[u8]) -> Option<String> {
     const NAME: &[u8] = b"\"event_id\":";
     const WITHIN: usize = 1 << 16;
@@ -152,7 +158,7 @@ fn event_id(document: &[u8]) -> Option<String> {
     String::from_utf8(quoted.nth(1)?.to_vec()).ok()
 }
 
-/// All letters, as `walpost dlq` tells them.
+/// Returns all dead letters, as `walpost dlq list` reports them.
 pub(super) fn all_letters(walpost: &Walpost) -> Result<Letters, Error> {
     let ended = walpost.call(&[
         "dlq",
@@ -168,8 +174,9 @@ pub(super) fn all_letters(walpost: &Walpost) -> Result<Letters, Error> {
     }
     let mut letters = Letters::default();
     for line in ended.output.lines() {
-        let told: Value = serde_json::from_str(line)
-            .map_err(|error| Error::Options(format!("`walpost dlq list --json` said {line:?}: {error}")))?;
+        let told: Value = serde_json::from_str(line).map_err(|error| {
+            Error::Options(format!("cannot parse {line:?} from `walpost dlq list --json`: {error}"))
+        })?;
         let text = |name: &str| told.get(name).and_then(Value::as_str);
         let state = match text("state") {
             Some("sent") => LetterState::Sent,
@@ -179,7 +186,7 @@ pub(super) fn all_letters(walpost: &Walpost) -> Result<Letters, Error> {
         let letter = Letter {
             state,
             is_parked: text("cause") == Some("parked"),
-            // What goes by itself may have done so ever since.
+            // An automatic replay has no `marked_at`. It may have happened at any time since the entry was stored.
             marked_ms: text("marked_at").or(text("marked_by").and(text("first_at"))).and_then(unix_ms),
         };
         letters.add(text("event_id").unwrap_or_default(), letter, text("reason").unwrap_or_default());
@@ -192,7 +199,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_id_of_a_row_is_found_in_a_part_of_its_letter() {
+    fn finds_event_id_in_incomplete_document() {
         let id = "00000000-0000-4000-8000-000000000001";
         let document =
             format!(r#"{{"relay":"a","event_id":"{id}","cause":"row","reason":"it is {}"#, "too large ".repeat(9));

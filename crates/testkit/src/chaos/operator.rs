@@ -1,9 +1,10 @@
-//! Somebody who looks after the dead letters while all else happens: lists them, mends what can be mended, and has letters sent again or dropped,
-//! by the commands that there are.
+//! A simulated operator who manages the DLQ with `walpost dlq` during the run. It lists dead letters, fixes the causes
+//! that can be fixed, and replays or drops entries.
 //!
-//! It knows of the faults as little as an operator does. A command that fails has to say so, by its exit code and a sentence; whether it took
-//! effect all the same is not asked of it, nor guessed: the store is read when all is over. Only that no command fails in calm weather is
-//! looked at here, and that what went well says what it marked.
+//! Like a real operator, it does not know which fault is active. A command that fails must report that with an exit
+//! code and an error message. The operator does not guess whether a failed command took effect, because the checker
+//! reads the store at the end. This module also checks that no command fails while the system is healthy, and that a
+//! successful command reports what it marked.
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -21,27 +22,27 @@ use crate::servers::{KafkaEndpoint, tail, wait_until};
 use crate::workload::NARROW_TOPIC;
 use crate::workload::random::Random;
 
-/// What a topic takes that was widened, in bytes: more than a producer gives.
+/// The raised `max.message.bytes` of a topic, which exceeds the producer's own limit.
 const WIDE_TOPIC: u32 = 2_000_000;
-/// The shortest and the longest pause between two deeds, in milliseconds.
+/// The range of the pause between two actions, in milliseconds.
 const PAUSE: std::ops::Range<u32> = 300..1_500;
-/// So many letters may lie there for a reason of their own before some are given up, which keeps clear of the flood limit.
+/// With more failed entries than this, the operator drops some to stay below the flood limit.
 const MANY: usize = 40;
-/// How many times a key is asked for whose queue grows while it is sent.
+/// How many times to replay a key whose queue keeps growing during the replay.
 const PERSISTENCE: u32 = 4;
-/// How often it is looked what the relay has done.
+/// The time between checks of the relay's progress.
 const LOOK: Duration = Duration::from_millis(500);
-/// More letters than there are.
+/// A `--limit` that exceeds the number of dead letters.
 const EVERYTHING: &str = "2000000000";
-/// What the broker says of rows that are too large.
+/// Part of librdkafka's error text for an oversized record, which the relay quotes in the dead letter's reason.
 const TOO_LARGE: &str = "too large";
 
-/// What the operator sees of the weather: odd while a fault lasts or is recovered from.
+/// A counter that is odd from the start of a fault until the relay has recovered from it.
 #[derive(Debug, Default)]
 pub(super) struct Weather(AtomicU64);
 
 impl Weather {
-    /// A fault begins, or has been recovered from.
+    /// Records that a fault has started, or that the relay has recovered from one.
     pub(super) fn turn(&self) {
         self.0.fetch_add(1, Ordering::SeqCst);
     }
@@ -51,28 +52,28 @@ impl Weather {
     }
 }
 
-/// What the operator did. What came of it is in the letters.
+/// Counts of the operator's commands. Their effects show in the DLQ.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Deeds {
     /// Commands that were run.
     pub commands: u32,
-    /// Those that failed, and said so, while something was wrong.
+    /// Commands that failed. A failure is acceptable only during a fault, and with an error message.
     pub failed: u32,
-    /// Times that letters were marked to be sent again.
+    /// Commands that marked entries for replay.
     pub replays: u32,
-    /// Times that letters were marked to be dropped.
+    /// Commands that marked entries to be dropped.
     pub drops: u32,
-    /// Times that marks were taken back.
+    /// Commands that removed marks.
     pub unmarks: u32,
-    /// What must not be.
+    /// Descriptions of commands that misbehaved.
     pub violations: Vec<String>,
 }
 
-/// What is done next. Each comes once before any comes again.
+/// An action of the operator. Each action runs once before any action runs again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Deed {
-    Widen,
-    Narrow,
+    RaiseSizeLimit,
+    LowerSizeLimit,
     ReplayOne,
     ReplayKey,
     ReplayAll,
@@ -83,8 +84,8 @@ enum Deed {
 }
 
 const DEEDS: [Deed; 9] = [
-    Deed::Widen,
-    Deed::Narrow,
+    Deed::RaiseSizeLimit,
+    Deed::LowerSizeLimit,
     Deed::ReplayOne,
     Deed::ReplayKey,
     Deed::ReplayAll,
@@ -94,7 +95,7 @@ const DEEDS: [Deed; 9] = [
     Deed::Unmark,
 ];
 
-/// What a letter is chosen by.
+/// The fields of a DLQ entry that the operator decides on.
 #[derive(Clone, Debug)]
 struct Told {
     id: String,
@@ -103,19 +104,20 @@ struct Told {
     key: Option<String>,
     reason: String,
     is_marked: bool,
-    /// It lies there only because of its key, and nobody said anything of it.
+    /// Whether the entry is parked and nobody has marked or unmarked it, so that the relay replays it automatically.
     may_follow: bool,
+    /// Whether the entry would still fail after the topic's size limit is raised.
     is_hopeless: bool,
 }
 
-/// An operator at work. Dropped, they stop after what they are at.
+/// A running operator. On drop, it finishes its current action and stops.
 pub(super) struct Operator {
     desk: Arc<Desk>,
     is_ending: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
-/// What the operator works with.
+/// The state that the operator's thread shares with its handle.
 struct Desk {
     walpost: Arc<Walpost>,
     kafka: KafkaEndpoint,
@@ -125,7 +127,7 @@ struct Desk {
 }
 
 impl Operator {
-    /// Sits down before these topics, which are narrow.
+    /// Starts the operator. The topics must have the low size limit, [`NARROW_TOPIC`].
     pub(super) fn start(
         walpost: Arc<Walpost>,
         bootstrap: &str,
@@ -141,17 +143,20 @@ impl Operator {
         Self { desk, is_ending, thread: Some(thread) }
     }
 
-    /// Does nothing more by chance.
+    /// Stops the random actions.
     pub(super) fn retire(&mut self) {
         self.is_ending.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
-            // One that panicked is reported by its own message.
+            // If the thread panicked, it has already printed its message.
             let _ = thread.join();
         }
     }
 
-    /// Mends what can be mended and has that sent again; then gives up the rest. What waited behind it has to go by itself, unless a mark of it was taken
-    /// back: that is sent then. What asks for no topic at all stays where it is.
+    /// Cleans up the DLQ at the end of the run.
+    ///
+    /// Raises the size limit, replays the oversized rows, and drops the other failed entries. The relay must then
+    /// replay the parked entries automatically, except those that were unmarked, which a final replay sends. Entries
+    /// whose route is NULL stay in the DLQ.
     pub(super) fn tidy_up(&self) -> Result<(), Error> {
         self.desk.widen(WIDE_TOPIC)?;
         self.desk.mark(&["replay", "--reason", TOO_LARGE]);
@@ -167,12 +172,13 @@ impl Operator {
         self.settle()
     }
 
-    /// Waits until the relay has done what it was asked for, and can do no more: what is marked stands behind something that is not.
+    /// Waits until the relay has processed every mark that it can. Any remaining marked entry is then behind an
+    /// unmarked one.
     fn settle(&self) -> Result<(), Error> {
         let mut left = usize::MAX;
         loop {
             let (mut is_done, before) = (false, left);
-            wait_until("letters to be sent or dropped", LIMIT, || {
+            wait_until("dead letters to be replayed or dropped", LIMIT, || {
                 let_pass(LOOK);
                 let Some(open) = self.desk.list(&["--limit", EVERYTHING]) else { return false };
                 (is_done, left) = (is_settled(&open), open.len());
@@ -195,7 +201,7 @@ impl Drop for Operator {
     }
 }
 
-/// Whether nothing is left that could go: it is marked, or waits for nothing that is there.
+/// Returns whether the relay has nothing left to process: no key's first entry is marked or due for automatic replay.
 fn is_settled(open: &[Told]) -> bool {
     let mut queues = HashSet::new();
     open.iter().all(|letter| {
@@ -227,9 +233,9 @@ impl Desk {
 
     fn perform(&self, deed: Deed, random: &mut Random, is_ending: &AtomicBool) {
         match deed {
-            // Nobody gets an answer of a broker that is away; they try again later.
-            Deed::Widen => drop(self.widen(WIDE_TOPIC).map(|()| self.mark(&["replay", "--reason", TOO_LARGE]))),
-            Deed::Narrow => drop(self.widen(NARROW_TOPIC)),
+            // This fails while the broker is unreachable. A later round tries again.
+            Deed::RaiseSizeLimit => drop(self.widen(WIDE_TOPIC).map(|()| self.mark(&["replay", "--reason", TOO_LARGE]))),
+            Deed::LowerSizeLimit => drop(self.widen(NARROW_TOPIC)),
             Deed::ReplayAll => self.mark(&["replay", "--all"]),
             Deed::DropReason => self.mark(&["drop", "--reason", "topic_name_invalid"]),
             Deed::Unmark => self.mark(&["unmark", "--all"]),
@@ -261,8 +267,8 @@ impl Desk {
         }
     }
 
-    /// Has a key sent until nothing of it lies there, for what is committed meanwhile lies down behind it; or until something bad is
-    /// in front.
+    /// Replays a key until it has no entries left, or until it has a failed entry. One replay may not be enough,
+    /// because rows committed in the meantime are parked behind the key's entries.
     fn clear(&self, key: &[&str], is_ending: &AtomicBool) {
         for _ in 0..PERSISTENCE {
             let bad = self.list(&[&["--state", "waiting", "--cause", "row,route"], key].concat());
@@ -282,23 +288,23 @@ impl Desk {
         self.topics.iter().try_for_each(configure).map_err(Error::from)
     }
 
-    /// What a list shows; none where there was no answer.
+    /// Runs `walpost dlq list` and returns the entries, or `None` if the command failed or its output is invalid.
     fn list(&self, options: &[&str]) -> Option<Vec<Told>> {
         let output = self.call(&[&["list", "--json"], options].concat())?;
         let told: Option<Vec<Told>> = output.lines().map(told).collect();
         if told.is_none() {
-            self.deeds().violations.push(format!("`walpost dlq list --json` said what cannot be read:\n{output}"));
+            self.deeds().violations.push(format!("cannot parse the output of `walpost dlq list --json`:\n{output}"));
         }
         told
     }
 
-    /// Marks letters, and notes whether it did.
+    /// Runs a command that marks entries, and counts it if it changed any mark.
     fn mark(&self, arguments: &[&str]) {
         let Some(output) = self.call(&[arguments, &["--yes"]].concat()) else { return };
         let mut deeds = self.deeds();
         let is_marked = is_marked(&output).unwrap_or_else(|| {
             let said =
-                format!("`walpost dlq {}` ended well and did not say what it did:\n{output}", arguments.join(" "));
+                format!("`walpost dlq {}` succeeded without reporting what it did:\n{output}", arguments.join(" "));
             deeds.violations.push(said);
             false
         });
@@ -309,7 +315,7 @@ impl Desk {
         }
     }
 
-    /// Runs `walpost dlq`, and gives its output; none where it failed.
+    /// Runs `walpost dlq` and returns its output, or `None` if it failed.
     fn call(&self, arguments: &[&str]) -> Option<String> {
         let before = self.weather.now();
         let ended = self.walpost.call(&[&["dlq"], arguments].concat());
@@ -321,29 +327,29 @@ impl Desk {
             Ok(ended) => {
                 let said = ended.log.trim();
                 let is_sentence = said.contains(' ') && !said.contains("panicked") && ended.code().is_some();
-                (is_calm || !is_sentence).then(|| format!("ended with {}, and said: {}", ended.status, tail(said)))
+                (is_calm || !is_sentence).then(|| format!("{}, stderr: {}", ended.status, tail(said)))
             }
             Err(error) => Some(error.to_string()),
         };
         deeds.failed += 1;
-        let weather = if is_calm { "while all was well" } else { "while something was wrong" };
+        let weather = if is_calm { "failed while no fault was active" } else { "failed during a fault" };
         deeds.violations.extend(wrong.map(|wrong| format!("`walpost dlq {}` {weather}: {wrong}", arguments.join(" "))));
         None
     }
 }
 
-/// Whether a successful command changed any mark, or `None` if it printed nothing. It changes none when the relay has
-/// already processed the selected dead letters.
+/// Returns whether a successful command changed any mark, or `None` if it printed nothing. A command changes no mark if
+/// the relay has already processed the selected dead letters.
 fn is_marked(output: &str) -> Option<bool> {
     (!output.is_empty()).then(|| !["[dlq_no_match]", "[dlq_unchanged]"].iter().any(|code| output.contains(code)))
 }
 
-/// A letter of a line of `walpost dlq list --json`.
+/// Parses one line of `walpost dlq list --json`.
 fn told(line: &str) -> Option<Told> {
     let told: Value = serde_json::from_str(line).ok()?;
     let text = |name: &str| told.get(name)?.as_str().map(str::to_owned);
     let reason = text("reason").unwrap_or_default();
-    // What was tried again and again is too large for more than its topic.
+    // A row that has failed many times exceeds more than just the topic's limit.
     let is_hopeless = !reason.to_lowercase().contains(TOO_LARGE) || told.get("attempts")?.as_i64()? > 3;
     let (id, outbox) = (told.get("id")?.as_i64()?.to_string(), text("outbox")?);
     let is_marked = matches!(text("state")?.as_str(), "replay" | "drop");
@@ -356,7 +362,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_letter_is_told_by_its_line_and_is_hopeless_where_no_wider_topic_helps() {
+    fn parses_entry_and_detects_unfixable_failures() {
         let line = |reason: &str, attempts: i64| {
             format!(
                 r#"{{"id": 7, "state": "waiting", "outbox": "o", "key": "key-1", "reason": {reason:?}, "attempts": {attempts}}}"#
@@ -375,10 +381,10 @@ mod tests {
     }
 
     #[test]
-    fn what_a_command_did_is_known_by_its_answer_and_that_there_was_nothing_to_do_is_one() {
+    fn detects_whether_command_changed_marks() {
         for (output, expected) in [
-            ("3 letters are marked\na relay that runs sends them within seconds\n", Some(true)),
-            ("1 letter is not marked any more\n", Some(true)),
+            ("3 dead letters marked for replay\na running relay sends them in order within seconds\n", Some(true)),
+            ("1 dead letter unmarked\n", Some(true)),
             ("[dlq_no_match] text\n", Some(false)),
             ("[dlq_unchanged] text\n", Some(false)),
             ("", None),
@@ -388,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_left_to_do_where_whatever_is_marked_stands_behind_what_is_not() {
+    fn idle_when_every_marked_entry_is_behind_an_unmarked_one() {
         let letter = |key: &str, state: &str| {
             let key = if key.is_empty() { "null".to_owned() } else { format!("{key:?}") };
             let line = r#"{"id": 7, "state": "STATE", "outbox": "o", "route": "r", "key": KEY, "attempts": 1}"#;

@@ -1,4 +1,4 @@
-//! What a run showed.
+//! The results of a run, and their report.
 
 use std::fmt;
 use std::time::Duration;
@@ -8,33 +8,33 @@ use super::{Deeds, Step};
 use crate::checker::{Repeat, Repeats, Verdict, Window};
 use crate::workload::{Misfit, Report};
 
-/// One fault, and what came of it.
+/// One injection of a fault, and its result.
 #[derive(Clone, Debug)]
 pub struct Act {
-    /// Which fault, and when.
+    /// The scheduled step.
     pub step: Step,
-    /// When it began, in milliseconds since 1970.
+    /// When the fault started, in milliseconds since the Unix epoch.
     pub struck_ms: i64,
-    /// When the commit was made that the checkpoint stood at then.
+    /// The commit time of the checkpoint when the fault started.
     pub checkpoint_ms: i64,
-    /// When it was undone.
+    /// When the fault was healed.
     pub healed_ms: i64,
-    /// When a checkpoint was seen behind all that was committed until then.
+    /// When the checkpoint was seen to cover everything committed before the heal.
     pub settled_ms: i64,
-    /// Whether it did what it is for while events were on their way.
+    /// Whether the fault had its intended effect while events were in flight.
     pub is_hit: bool,
-    /// By which facts.
+    /// The evidence for `is_hit`.
     pub facts: String,
-    /// Rows that were committed and not delivered while it lasted.
+    /// The number of rows that were committed but not delivered during the fault.
     pub owed: i64,
-    /// From the heal to the first delivery of a row that had not been delivered before; none where none came.
+    /// The time from the heal to the first delivery of a new row, or `None` if none arrived.
     pub first_delivery: Option<Duration>,
-    /// From the heal to the first delivery of a row that was committed after it.
+    /// The time from the heal to the first delivery of a row committed after the heal.
     pub caught_up: Option<Duration>,
 }
 
 impl Act {
-    /// Whether it hit and was recovered from.
+    /// Returns whether the fault hit and the relay recovered.
     #[must_use]
     pub fn is_good(&self) -> bool {
         self.is_hit && self.caught_up.is_some()
@@ -52,62 +52,62 @@ impl fmt::Display for Act {
         let (first, caught_up) = (time(self.first_delivery), time(self.caught_up));
         write!(
             f,
-            "{number:>4}  {fault:<26} {word}, {} rows owed; new rows after {first}, caught up after {caught_up}; {}",
+            "{number:>4}  {fault:<26} {word}, {} rows pending; new rows after {first}, caught up after {caught_up}; {}",
             self.owed, self.facts
         )
     }
 }
 
-/// What a run showed.
+/// The results of a run.
 #[derive(Debug)]
 pub struct Outcome {
-    /// The seed of schedule and writers.
+    /// The seed for the schedule and the writers.
     pub seed: u64,
-    /// Whether records may come again at all.
+    /// Whether duplicates are allowed at all.
     pub repeats_allowed: Repeats,
-    /// All faults in their order.
+    /// Every injection, in order.
     pub acts: Vec<Act>,
-    /// What the writers did.
+    /// The writers' transaction and row counts.
     pub writers: Report,
-    /// The rows that could not be delivered, by their kind.
+    /// The number of committed bad rows of each kind.
     pub misfits: Vec<(Misfit, usize)>,
-    /// What the operator did.
+    /// The operator's command counts.
     pub deeds: Deeds,
-    /// What was lost, out of order, altered, or published and never committed.
+    /// The checker's result: rows that were lost, reordered, altered, or published without being committed.
     pub verdict: Verdict,
-    /// The records that came again.
+    /// The number of duplicates.
     pub repeats: usize,
-    /// Those of them that were letters on their way when the relay crashed.
+    /// The number of duplicates that were dead letters being replayed when the relay crashed.
     pub repeated_letters: usize,
-    /// Those of them that no crash excuses.
+    /// The duplicates that no window allows.
     pub unexcused: Vec<Repeat>,
-    /// The crashes, with what came again after each.
+    /// The duplicate windows, each with its count of duplicates.
     pub windows: Vec<Window>,
-    /// What else went wrong: a process that ended by itself, a stop that did not end well.
+    /// Other violations, such as an unexpected exit or a failed shutdown.
     pub violations: Vec<String>,
-    /// How often the relay was started.
+    /// How many times the relay was started.
     pub starts: u32,
-    /// The most memory that any of its processes held, in bytes.
+    /// The highest memory use of any relay process, in bytes.
     pub peak_memory: u64,
-    /// The logs of all its processes.
+    /// The log of each relay process.
     pub logs: Vec<String>,
 }
 
 impl Outcome {
-    /// Whether all is as promised, and every fault hit.
+    /// Returns whether the relay kept every guarantee and the run was conclusive.
     #[must_use]
     pub fn is_good(&self) -> bool {
         self.is_correct() && self.is_conclusive()
     }
 
-    /// Whether the run tested what it was meant to: every fault hit in one of its attempts, and dead letters were
-    /// both replayed and dropped.
+    /// Returns whether the run tested what it was meant to: every fault hit in one of its attempts, and dead letters
+    /// were both replayed and dropped.
     fn is_conclusive(&self) -> bool {
         let has_hit = |step: &Step| self.acts.iter().any(|act| act.step.number == step.number && act.is_hit);
         !self.acts.is_empty() && self.acts.iter().all(|act| has_hit(&act.step)) && self.has_looked_after_letters()
     }
 
-    /// Whether the relay kept every guarantee.
+    /// Returns whether the relay kept every guarantee.
     fn is_correct(&self) -> bool {
         self.verdict.is_clean(Repeats::Allowed)
             && self.unexcused.is_empty()
@@ -118,20 +118,20 @@ impl Outcome {
             && self.violations.is_empty()
     }
 
-    /// Whether the relay's memory was looked at, and stayed within what its configuration bounds it to.
+    /// Returns whether the relay's memory use was measured and stayed within the bound that its configuration implies.
     #[must_use]
     pub fn is_small(&self) -> bool {
         (1..=MOST_MEMORY).contains(&self.peak_memory)
     }
 
-    /// Whether there were letters, and some of them were sent and some dropped: else nothing is said of any.
+    /// Returns whether some dead letters were replayed and some were dropped. Otherwise the run did not test the DLQ.
     #[must_use]
     pub fn has_looked_after_letters(&self) -> bool {
         let letters = self.verdict.letters;
         letters.sent > 0 && letters.dropped > 0
     }
 
-    /// The repeats that no crash excuses, by the last fault before them.
+    /// Groups the unexplained duplicates by the last fault before them.
     fn unexcused_by_act(&self) -> Vec<(&Act, Vec<Repeat>)> {
         let end_of = |index: usize| self.acts.get(index + 1).map_or(i64::MAX, |next| next.struck_ms);
         let repeats_of = |(index, act): (usize, &Act)| {
@@ -142,7 +142,7 @@ impl Outcome {
         all.filter(|(_, repeats)| !repeats.is_empty()).collect()
     }
 
-    /// Each fault once, with how often it came and the longest time to catch up.
+    /// Returns for each fault its name, its number of injections and hits, and the longest time to catch up.
     fn by_fault(&self) -> Vec<(&'static str, usize, usize, Option<Duration>)> {
         let mut faults: Vec<(&'static str, usize, usize, Option<Duration>)> = Vec::new();
         for act in &self.acts {
@@ -167,12 +167,12 @@ impl Outcome {
         let kinds: Vec<String> = self.misfits.iter().map(|(kind, count)| format!("{count} {kind}")).collect();
         writeln!(f, "bad rows: {bad}: {}", kinds.join(", "))?;
         let idle = if self.has_looked_after_letters() { "" } else { ": NONE SENT, OR NONE DROPPED" };
-        writeln!(f, "letters: {}{idle}", self.verdict.letters)?;
+        writeln!(f, "dead letters: {}{idle}", self.verdict.letters)?;
         let Deeds { commands, failed, replays, drops, unmarks, .. } = &self.deeds;
         writeln!(
             f,
-            "operator: {commands} commands, {failed} of them failed in the midst of a fault; {replays} replays, {drops} drops, {unmarks} \
-             unmarks"
+            "operator: {commands} commands, {failed} failed during a fault; {replays} replays, {drops} drops, \
+             {unmarks} unmarks"
         )
     }
 }
@@ -193,17 +193,17 @@ impl fmt::Display for Outcome {
         let Report { transactions, in_doubt, failed, rolled_back_rows, .. } = self.writers;
         writeln!(
             f,
-            "writers: {transactions} transactions ended, {rolled_back_rows} rows rolled back; {failed} transactions torn, \
-             {in_doubt} torn in their commit"
+            "writers: {transactions} transactions finished, {rolled_back_rows} rows rolled back; {failed} transactions \
+             interrupted, {in_doubt} interrupted during commit"
         )?;
         self.write_letters(f)?;
         let [peak, most] = [self.peak_memory, MOST_MEMORY].map(|bytes| bytes >> 20);
-        let large = if self.is_small() { String::new() } else { format!(": NOT WITHIN ITS {most} MiB") };
-        writeln!(f, "relay: {} starts, at most {peak} MiB{large}", self.starts)?;
+        let large = if self.is_small() { String::new() } else { format!(": NOT WITHIN THE LIMIT OF {most} MiB") };
+        writeln!(f, "relay: {} starts, peak memory {peak} MiB{large}", self.starts)?;
         let crashes = self.windows.len();
         writeln!(
             f,
-            "repeats: {} after {crashes} crashes, sleeps and refusals in doubt, {} of them letters, {} unexcused",
+            "duplicates: {} after {crashes} crashes, freezes and refused batches ({} dead letters, {} unexplained)",
             self.repeats,
             self.repeated_letters,
             self.unexcused.len()
@@ -214,7 +214,8 @@ impl fmt::Display for Outcome {
             let Act { step, struck_ms, healed_ms, .. } = act;
             writeln!(
                 f,
-                "  {} after {} {} ({struck_ms} to {healed_ms}): committed from {committed_ms} to {last}, read from {read_ms} on",
+                "  {} after step {} {} ({struck_ms} to {healed_ms}): committed from {committed_ms} to {last}, first \
+                 read at {read_ms}",
                 repeats.len(),
                 step.number,
                 step.fault
@@ -222,7 +223,7 @@ impl fmt::Display for Outcome {
         }
         for window in self.windows.iter().filter(|window| window.excess() > 0) {
             let Window { cause, count, most, .. } = window;
-            writeln!(f, "  {count} after {cause}, where {} may", most.unwrap_or(0))?;
+            writeln!(f, "  {count} after {cause}, at most {} allowed", most.unwrap_or(0))?;
         }
         for violation in &self.violations {
             writeln!(f, "VIOLATION: {violation}")?;
@@ -241,9 +242,9 @@ impl Outcome {
         let kinds = [
             ("lost", &self.verdict.lost),
             ("out of order", &self.verdict.out_of_order),
-            ("record and letter", &self.verdict.double),
-            ("good rows blamed", &self.verdict.blamed),
-            ("published though not committed", &self.verdict.phantom),
+            ("delivered and dead-lettered", &self.verdict.double),
+            ("valid rows failed", &self.verdict.blamed),
+            ("published but not committed", &self.verdict.phantom),
             ("altered", &self.verdict.altered),
         ];
         for (name, cases) in kinds {
@@ -328,26 +329,26 @@ mod tests {
     }
 
     #[test]
-    fn whatever_is_wrong_makes_a_run_bad_and_is_said() {
+    fn each_problem_fails_the_run_and_is_reported() {
         type Wrong = (&'static str, fn(&mut Outcome));
         let cases: [Wrong; 13] = [
             ("MISSED", |outcome| outcome.acts[0].is_hit = false),
             ("never", |outcome| outcome.acts[0].caught_up = None),
             ("faults: 0", |outcome| outcome.acts.clear()),
             ("NONE SENT, OR NONE DROPPED", |outcome| outcome.verdict.letters.sent = 0),
-            ("1 dropped, 1 lie there: NONE", |outcome| {
+            ("1 dropped, 1 open: NONE", |outcome| {
                 outcome.verdict.letters = LetterCounts { open: 1, sent: 0, dropped: 1, parked: 0 }
             }),
-            ("1 after 1 relay-kill", |outcome| {
+            ("1 after step 1 relay-kill", |outcome| {
                 outcome.unexcused.push(Repeat { id: [0; 2], committed_ms: 5, read_ms: 15, first_read_ms: 6 });
             }),
-            ("2 after relay-kill, where 1 may", |outcome| outcome.windows[0].most = Some(1)),
+            ("2 after relay-kill, at most 1 allowed", |outcome| outcome.windows[0].most = Some(1)),
             ("VIOLATION: it ended", |outcome| outcome.violations.push("it ended".to_owned())),
-            ("repeats: 2 after", |outcome| outcome.repeats_allowed = Repeats::Forbidden),
+            ("duplicates: 2 after", |outcome| outcome.repeats_allowed = Repeats::Forbidden),
             ("lost: 1", |outcome| outcome.verdict = lost_row()),
-            ("good rows blamed: 1", |outcome| outcome.verdict.blamed = blamed_row()),
-            ("at most 400 MiB: NOT WITHIN ITS", |outcome| outcome.peak_memory = 400 << 20),
-            ("at most 0 MiB: NOT WITHIN ITS", |outcome| outcome.peak_memory = 0),
+            ("valid rows failed: 1", |outcome| outcome.verdict.blamed = blamed_row()),
+            ("peak memory 400 MiB: NOT WITHIN THE LIMIT", |outcome| outcome.peak_memory = 400 << 20),
+            ("peak memory 0 MiB: NOT WITHIN THE LIMIT", |outcome| outcome.peak_memory = 0),
         ];
         assert!(good().is_good() && good().to_string().starts_with("GOOD: seed 3"));
         for (said, make_wrong) in cases {
@@ -361,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn a_miss_is_harmless_if_a_later_attempt_of_the_same_step_hits() {
+    fn miss_is_harmless_if_a_retry_of_the_step_hits() {
         let mut outcome = good();
         outcome.acts.insert(0, Act { is_hit: false, ..outcome.acts[0].clone() });
         assert!(outcome.is_good(), "{outcome}");

@@ -1,4 +1,4 @@
-//! What the checkpoint says, read past the relay: what a crash may repeat is what comes after it.
+//! Reads the checkpoint directly from its store. After a crash, the relay may resend only events after the checkpoint.
 
 use std::fs;
 use std::path::PathBuf;
@@ -13,23 +13,23 @@ use super::Error;
 use crate::consumer;
 use crate::workload::connection::connect;
 
-/// A server that does not answer for so long is away.
+/// A server that does not respond within this time counts as unreachable.
 pub(super) const LIMIT: Duration = Duration::from_secs(1);
 
-/// The one row of the relay.
+/// Selects the commit time from the only row of the checkpoint table.
 const QUERY: &str = "SELECT (extract(epoch FROM commit_time) * 1000)::bigint FROM walpost.checkpoint";
 
-/// Milliseconds between 1970 and 2000, where PostgreSQL's time begins.
+/// The PostgreSQL epoch (2000-01-01) in milliseconds since the Unix epoch.
 const POSTGRES_EPOCH_MS: i64 = 946_684_800_000;
 
 /// Where the relay keeps its checkpoint.
 #[derive(Clone, Debug)]
 pub(super) enum Place {
-    /// In the database behind this URL.
+    /// In the database at this URL.
     Postgres(String),
     /// In this file.
     File(PathBuf),
-    /// On these brokers, in the only partition of this topic.
+    /// In a topic with one partition, given as bootstrap servers and topic name.
     Kafka(String, String),
 }
 
@@ -38,8 +38,9 @@ pub(super) struct Probe {
     place: Place,
     runtime: Runtime,
     client: Option<Client>,
-    /// Of the store in Kafka, and what it has read.
+    /// The consumer of the checkpoint topic, if the store is Kafka.
     reader: Option<consumer::Client>,
+    /// The commit time of the newest checkpoint that the consumer has read.
     newest: Option<i64>,
 }
 
@@ -48,14 +49,15 @@ impl Probe {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         Ok(Self {
             place,
-            runtime: runtime.map_err(Error::io("make a runtime"))?,
+            runtime: runtime.map_err(Error::io("create a Tokio runtime"))?,
             client: None,
             reader: None,
             newest: None,
         })
     }
 
-    /// When the last commit before the checkpoint was made, in milliseconds since 1970; none where that cannot be told now.
+    /// Returns the time of the last commit before the checkpoint, in milliseconds since the Unix epoch. Returns `None`
+    /// if the store cannot be read now.
     pub(super) fn commit_ms(&mut self) -> Option<i64> {
         match &self.place {
             Place::File(path) => {
@@ -97,6 +99,7 @@ fn commit_ms(checkpoint: &serde_json::Value) -> Option<i64> {
     Some(checkpoint.get("commit_time_postgres_micros")?.as_i64()? / 1_000 + POSTGRES_EPOCH_MS)
 }
 
+/// Creates a `read_committed` consumer at the beginning of partition 0 of the topic.
 pub(super) fn reader_of(bootstrap: &str, topic: &str) -> Option<consumer::Client> {
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", bootstrap).set("group.id", "walpost-testkit").set("enable.auto.commit", "false");

@@ -1,4 +1,4 @@
-//! Reads all partitions from their beginning, as fast as they grow, and counts.
+//! Consumes all partitions from the beginning and counts each record in the census as it arrives.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,24 +13,25 @@ use crate::clock::now_ms;
 use crate::consumer::{self, Client, Consumer, Peek};
 use crate::servers::wait_until;
 
-/// A partition that stands still for so long is asked for anew: after a restart of the broker a client may wait for ever.
+/// The consumer seeks again on a partition that has made no progress for this long, because a client can hang forever
+/// after a broker restart.
 const STILL: Duration = Duration::from_secs(15);
 
-/// A reader at work.
+/// A running consumer of the outbox topics.
 pub(super) struct Reader {
     census: Arc<Mutex<Census>>,
     is_ending: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
-    /// Asks how far there is to read.
+    /// Queries end offsets with `read_committed`.
     questions: Client,
-    /// Asks how far there is to read for those who do not mind what is committed.
+    /// Queries end offsets with `read_uncommitted`, which includes open Kafka transactions.
     unsettled: Client,
     peek: Peek,
     partitions: Vec<(String, i32)>,
 }
 
 impl Reader {
-    /// Reads these topics, each of so many partitions.
+    /// Starts reading the topics, each of which has `partitions` partitions.
     pub(super) fn start(bootstrap: &str, topics: &[String], partitions: i32) -> Result<Self, Error> {
         let names: Vec<&str> = topics.iter().map(String::as_str).collect();
         let mut consumer = Consumer::of_topics(bootstrap, &names)?;
@@ -47,7 +48,7 @@ impl Reader {
                 let standing = progress.standing(&census);
                 drop(census);
                 for (topic, partition, position) in standing {
-                    // Whoever cannot be asked now is asked later.
+                    // If this fails, the next check tries again.
                     let _ = consumer.read_on_from(&topic, partition, position);
                 }
             }
@@ -55,7 +56,7 @@ impl Reader {
         let asking = |isolation: &str| {
             let client =
                 Client::new(ClientConfig::new().set("bootstrap.servers", bootstrap).set("isolation.level", isolation));
-            client.map_err(|source| consumer::Error::Kafka { doing: "make a consumer".to_owned(), source })
+            client.map_err(|source| consumer::Error::Kafka { doing: "create a consumer".to_owned(), source })
         };
         let (questions, unsettled) = (asking("read_committed")?, asking("read_uncommitted")?);
         let peek = Peek::new(bootstrap)?;
@@ -66,12 +67,12 @@ impl Reader {
         self.census.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The census, for whoever else has something to tell it.
+    /// Returns the census for another thread to update.
     pub(super) fn shared_census(&self) -> Arc<Mutex<Census>> {
         Arc::clone(&self.census)
     }
 
-    /// Waits until all is counted that the broker has now.
+    /// Waits until every record that the broker holds now has been counted.
     pub(super) fn read_to_end(&self, limit: Duration) -> Result<(), Error> {
         for (topic, partition) in &self.partitions {
             let mut end = None;
@@ -86,13 +87,13 @@ impl Reader {
         Ok(())
     }
 
-    /// How many records the broker has taken, committed or not, with the marks of transactions.
+    /// Returns the number of records that the broker has written, including uncommitted ones and transaction markers.
     pub(super) fn taken(&self) -> i64 {
         let end = |(topic, partition): &(String, i32)| self.unsettled.end_of(topic, *partition).unwrap_or(0);
         self.partitions.iter().map(end).sum()
     }
 
-    /// Ends, and gives what it counted.
+    /// Stops reading and returns the census.
     pub(super) fn finish(mut self) -> Census {
         self.end();
         std::mem::take(&mut self.census())
@@ -101,13 +102,13 @@ impl Reader {
     fn end(&mut self) {
         self.is_ending.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
-            // One that panicked is reported by its own message.
+            // If the thread panicked, it has already printed its message.
             let _ = thread.join();
         }
     }
 }
 
-/// How far each partition had come at the last look.
+/// The position of each partition at the last check.
 struct Progress {
     positions: Vec<(String, i32, i64)>,
     looked_at: Instant,
@@ -119,7 +120,8 @@ impl Progress {
         Self { positions, looked_at: Instant::now() }
     }
 
-    /// The partitions that have not gone on since the last look, if it is time for another, with where they stand.
+    /// Returns the partitions that have not advanced since the last check, with their positions. Returns none if the
+    /// next check is not due yet.
     fn standing(&mut self, census: &Census) -> Vec<(String, i32, i64)> {
         if self.looked_at.elapsed() < STILL {
             return Vec::new();

@@ -1,45 +1,45 @@
-//! Which fault comes when: drawn from a seed, and the same for the same seed, whatever happens.
+//! The order and timing of faults. The schedule depends only on the seed, never on what happens during the run.
 
 use std::time::Duration;
 
 use super::Fault;
 use crate::workload::random::Random;
 
-/// One fault of a run.
+/// One scheduled fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Step {
-    /// Its number in the run, from 1.
+    /// The step's number in the run, starting at 1.
     pub number: u32,
-    /// Which.
+    /// The fault to inject.
     pub fault: Fault,
-    /// How long after the step before.
+    /// The delay after the previous step.
     pub pause: Duration,
-    /// How long it lasts, where it lasts.
+    /// The duration of the fault, if it is not instantaneous.
     pub lasts: Duration,
-    /// A number for whatever else is to be drawn.
+    /// A random number for any other choice that the fault makes.
     pub dice: u32,
 }
 
-/// An endless row of steps. Each fault comes once before any comes again.
+/// An endless sequence of steps. Each fault occurs once before any fault occurs again.
 #[derive(Clone, Debug)]
 pub struct Schedule {
     random: Random,
     faults: Vec<Fault>,
-    /// What is still to come of this round.
+    /// The faults that remain in the current round.
     round: Vec<Fault>,
     number: u32,
     longest: Duration,
 }
 
 impl Schedule {
-    /// The schedule of a seed.
+    /// Creates the schedule for a seed.
     #[must_use]
     pub fn of_seed(seed: u64, faults: &[Fault]) -> Self {
         let random = Random::of_writer(seed, u32::MAX);
         Self { random, faults: faults.to_vec(), round: Vec::new(), number: 0, longest: Duration::from_secs(6) }
     }
 
-    /// No fault lasts longer.
+    /// Sets the maximum duration of a fault.
     #[must_use]
     pub fn longest(mut self, longest: Duration) -> Self {
         self.longest = longest;
@@ -73,14 +73,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_has_one_schedule_and_another_seed_another() {
+    fn seed_determines_the_schedule() {
         let steps = |seed| Schedule::of_seed(seed, Fault::ALL).take(100).collect::<Vec<_>>();
         assert_eq!(steps(1), steps(1));
         assert_ne!(steps(1), steps(2));
     }
 
     #[test]
-    fn each_fault_comes_once_before_any_comes_again() {
+    fn each_fault_occurs_once_per_round() {
         let count = Fault::ALL.len();
         let first: Vec<_> = Schedule::of_seed(3, Fault::ALL).take(count).map(|step| step.fault).collect();
         assert!(Fault::ALL.iter().all(|fault| first.contains(fault)));
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn no_fault_lasts_longer_than_it_may() {
+    fn durations_stay_within_bounds() {
         let longest = Duration::from_millis(900);
         let mut steps = Schedule::of_seed(1, Fault::ALL).longest(longest).take(200);
         assert!(steps.all(|step| step.lasts < longest && step.lasts >= Duration::from_millis(600)));

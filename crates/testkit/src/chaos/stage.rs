@@ -1,4 +1,4 @@
-//! The servers of a run, the proxies before them, and the relay's configuration.
+//! The servers of a run, the proxies in front of them, and the relay's configuration.
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -15,39 +15,44 @@ use crate::relay::{Config, Walpost, toml_string};
 use crate::servers::{Kafka, Postgres, wait_until};
 use crate::workload::{NARROW_TOPIC, Outbox, Workload};
 
-/// Partitions of each topic.
+/// The number of partitions in each topic.
 pub(super) const PARTITIONS: i32 = 3;
-/// Records that may be in flight.
+/// The relay's `limits.in_flight_records`.
 pub(super) const IN_FLIGHT: usize = 2_000;
-/// A stream that is silent for so long is given up, and a relay that slept so long knows of nothing.
+/// The relay's `source.wal_sender_timeout_ms`. The relay drops a stream that is silent for this long, and discards its
+/// in-flight records after being frozen for this long.
 pub(super) const SILENCE: Duration = Duration::from_secs(3);
-/// Events between two checkpoints.
+/// The number of events between two checkpoints.
 const EVENTS: usize = 2_000;
-/// Rows of the largest transaction.
+/// The number of rows in the largest transaction.
 const LARGEST_TRANSACTION: u32 = 3_000;
-/// Bytes of the largest payload, below what a broker takes by default.
+/// The size of the largest payload in bytes, which is below a broker's default limit.
 const LARGEST_PAYLOAD: u32 = 300_000;
-/// One row in so many cannot be delivered.
+/// One row in this many is undeliverable.
 const MISFITS: u32 = 1_500;
-/// Letters that may lie there for a reason of their own: more than an operator lets lie there, and than come while there is no operator.
+/// The relay's `dead_letter.flood_limit`. It exceeds the number of failed entries that the operator tolerates, and the
+/// number that accumulate while the operator is not running.
 const FLOOD_LIMIT: u32 = 400;
-/// Frames of the log that the relay holds ahead of the session, with the engine that holds most.
+/// The number of WAL frames that the relay reads ahead of the session, for the engine that buffers the most.
 const READ_AHEAD: u64 = 64 + 4;
-/// The most memory that a process of the relay may hold: what a debug build, its libraries and their allocators take while nothing is in
-/// flight, with room; what may be in flight by default (`limits.in_flight_bytes`), once as rows, once as records and once as what librdkafka sends; and what
-/// is read ahead, were every row of it one of the largest.
+/// The upper bound on the memory of a relay process. It is the sum of:
+/// - the idle footprint of a debug build with its libraries and their allocators, plus a margin
+/// - three times the default `limits.in_flight_bytes`: as rows, as records and in librdkafka's send buffers
+/// - the read-ahead, assuming that every row has the largest payload
 pub(super) const MOST_MEMORY: u64 = (64 << 20) + 3 * (16 << 20) + READ_AHEAD * LARGEST_PAYLOAD as u64;
-/// Name of database, slot, publication and relay alike.
+/// The name of the database, the slot, the publication and the relay.
 const NAME: &str = "chaos";
-/// The topic of the checkpoint, where the store is Kafka, and that of the dead letters.
+/// The checkpoint topic, if the store is Kafka.
 const CHECKPOINTS: &str = "chaos-checkpoints";
+/// The DLQ topic, if the store is Kafka.
 const LETTERS: &str = "chaos-dead-letters";
 
-/// How many records may come again after a crash: those since the last checkpoint, those that gathered while it was being written,
-/// those in flight, and those of a transaction that had not ended, in the midst of which no checkpoint lies.
+/// The maximum number of duplicates after a crash. It is the sum of the events since the last checkpoint, the events
+/// sent while that checkpoint was being written, the records in flight, and one unfinished transaction, because a
+/// checkpoint never falls inside a transaction.
 pub(super) const MOST_REPEATS: usize = 2 * EVENTS + IN_FLIGHT + LARGEST_TRANSACTION as usize;
 
-/// See the module's documentation. The order of the fields is that of their ends.
+/// The environment of a run. The fields are declared in the order in which they must be dropped.
 pub(super) struct Stage {
     pub(super) walpost: Arc<Walpost>,
     pub(super) source: Proxy,
@@ -60,7 +65,7 @@ pub(super) struct Stage {
 }
 
 impl Stage {
-    /// Starts everything but the relay and the writers.
+    /// Starts everything except the relay and the writers.
     pub(super) fn set(program: &Path, store: Store, has_disk: bool) -> Result<Self, Error> {
         let broker = Proxy::to_port(0).map_err(Error::io("listen for the relay's connections to the broker"))?;
         broker.listen_to_kafka();
@@ -80,7 +85,7 @@ impl Stage {
         }
         let walpost = Walpost::new(program, &Config::default())?;
         let folder = walpost.folder().join("checkpoint");
-        fs::create_dir(&folder).map_err(Error::io("make a folder for the checkpoint"))?;
+        fs::create_dir(&folder).map_err(Error::io("create the checkpoint directory"))?;
         let disk = has_disk.then(|| Disk::mount(&folder)).transpose()?;
         let stage = Self { walpost: Arc::new(walpost), source, broker, disk, outboxes, kafka, postgres, store };
         stage.workload(0, PAUSE).create()?;
@@ -89,7 +94,8 @@ impl Stage {
         Ok(stage)
     }
 
-    /// Writers: small and large transactions, hot and cold keys, small and large rows, savepoints and rollbacks.
+    /// Returns the workload: small and large transactions, hot and cold keys, small and large rows, savepoints and
+    /// rollbacks.
     pub(super) fn workload(&self, seed: u64, pause: Duration) -> Workload {
         Workload::new(&self.url(), &self.outboxes)
             .writers(6)
@@ -100,12 +106,12 @@ impl Stage {
             .seed(seed)
     }
 
-    /// The database, past the proxy.
+    /// Returns the URL of the database that bypasses the proxy.
     pub(super) fn url(&self) -> String {
         self.postgres.url(NAME)
     }
 
-    /// The checkpoint's file, where the store is one.
+    /// Returns the path of the checkpoint file, which is used only with the file store.
     pub(super) fn checkpoint(&self) -> PathBuf {
         self.walpost.folder().join("checkpoint").join("position")
     }
@@ -118,7 +124,7 @@ impl Stage {
         })
     }
 
-    /// Where the dead letters are kept.
+    /// Returns where the dead letters are stored.
     pub(super) fn letters(&self) -> letters::Place {
         match self.store {
             Store::Postgres | Store::File => letters::Place::Table(self.url()),
@@ -130,13 +136,13 @@ impl Stage {
         self.outboxes.iter().flat_map(Outbox::topics).collect()
     }
 
-    /// The process that reads the slot.
+    /// Returns the PID of the walsender that holds the slot.
     pub(super) fn walsender(&self) -> Option<u32> {
         let query = "SELECT active_pid FROM pg_replication_slots WHERE active";
         self.postgres.endpoint().value(NAME, query).ok().and_then(|pid| pid.parse().ok())
     }
 
-    /// Waits until another process reads the slot.
+    /// Waits until a walsender other than `other_than` holds the slot, and returns its PID.
     pub(super) fn wait_for_walsender(&self, other_than: Option<u32>, limit: Duration) -> Result<u32, Error> {
         let mut found = None;
         wait_until("a new walsender", limit, || {
@@ -146,7 +152,7 @@ impl Stage {
         found.ok_or_else(|| Error::Undone("there is no walsender".to_owned()))
     }
 
-    /// A checkpoint that is ours in everything but the system that it belongs to.
+    /// Returns a checkpoint that matches this relay's configuration but belongs to another PostgreSQL cluster.
     pub(super) fn foreign_checkpoint(&self) -> Result<Vec<u8>, Error> {
         let other = Postgres::start()?;
         other.psql("postgres", &format!("CREATE DATABASE {NAME}"))?;
@@ -155,12 +161,12 @@ impl Stage {
         let walpost = Walpost::new(self.walpost.program(), &self.config(&other.url(NAME), &file))?;
         succeed(&walpost, "init")?;
         let checkpoint = fs::read(&file).map_err(Error::io("read a foreign checkpoint"))?;
-        // The next time it is another system, and this one is gone.
+        // The next call creates a new cluster, and its `init` must not find this checkpoint.
         fs::remove_file(&file).map_err(Error::io("remove a foreign checkpoint"))?;
         Ok(checkpoint)
     }
 
-    /// Lets everything pass, run and be written again.
+    /// Restores both proxies, and resumes or restarts both servers.
     pub(super) fn heal(&mut self) -> Result<(), Error> {
         self.source.pass();
         self.broker.pass();
@@ -175,7 +181,8 @@ impl Stage {
         format!("postgres://postgres@127.0.0.1:{port}/{NAME}")
     }
 
-    /// Timeouts that are shorter than the longest faults, so that both ways of going on are taken.
+    /// Returns the relay's configuration. Its timeouts are shorter than the longest faults, so the relay waits out some
+    /// faults and reconnects after others.
     fn config(&self, url: &str, checkpoint: &Path) -> Config {
         let mut config = Config::new(url, NAME)
             .kafka(&format!("127.0.0.1:{}", self.broker.port()))

@@ -1,8 +1,8 @@
-//! What each fault does, and by which facts it is known to have hit.
+//! Injects each fault and collects evidence that it hit.
 //!
-//! A fault hits if it did what it is for (the process has another number, the connection that carried bytes is gone, nothing was
-//! delivered meanwhile) while events were on their way: rows that were committed and had not been read from their topic yet, or transactions
-//! that the fault tore.
+//! A fault hits if it has its intended effect while events are in flight. The effect may be a new PID, a closed
+//! connection or a pause in deliveries. Events are in flight if rows are committed but not yet read from their topic,
+//! or if the fault interrupts transactions.
 
 mod checkpoint;
 mod network;
@@ -13,19 +13,19 @@ use std::time::Duration;
 use super::{Error, Fault, Run, Step, Store};
 use crate::clock::{let_pass, now_ms};
 
-/// Longer than anything may take on a busy machine that is in order.
+/// A timeout that no step reaches on a healthy machine, even a busy one.
 pub(super) const LIMIT: Duration = Duration::from_secs(90);
-/// What was under way when a fault began has come to its end after this.
+/// How long deliveries that were in flight at the start of a fault may take to arrive.
 const STILL: Duration = Duration::from_millis(400);
 
-/// What a fault did.
+/// The observed effect of a fault.
 #[derive(Clone, Debug)]
 pub(super) struct Blow {
-    /// Whether it did what it is for.
+    /// Whether the fault had its intended effect.
     pub(super) is_done: bool,
-    /// By which facts.
+    /// The observations that show it.
     pub(super) facts: String,
-    /// The rows that were committed and not delivered while it lasted.
+    /// The number of rows that were committed but not delivered during the fault.
     pub(super) owed: i64,
 }
 
@@ -35,7 +35,7 @@ impl Blow {
     }
 }
 
-/// Does it, and undoes it.
+/// Injects the step's fault and heals it.
 pub(super) fn strike(run: &mut Run, step: &Step) -> Result<Blow, Error> {
     match step.fault {
         Fault::RelayKill => processes::kill_relay(run),
@@ -69,26 +69,28 @@ pub(super) fn strike(run: &mut Run, step: &Step) -> Result<Blow, Error> {
     }
 }
 
-/// What a fault stops.
+/// The deliveries that a fault stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stops {
-    /// The log: what was committed before may be on its way for long, one row at a time behind a bad one.
+    /// Only the WAL stream stops. Earlier commits may keep arriving for a long time, because the relay sends records
+    /// one at a time after a bad row.
     Log,
-    /// Every delivery.
+    /// All deliveries stop.
     Everything,
 }
 
-/// What was committed and delivered while nothing of it should have been delivered.
+/// Row counts for a period in which a fault should have stopped deliveries.
 struct Standstill {
     committed: u64,
     delivered: usize,
     owed: i64,
 }
 
-/// Lets a fault last, and counts what came that it should have stopped.
+/// Waits for the duration of a fault, and counts the deliveries that the fault should have stopped.
 fn stand_still(run: &Run, lasts: Duration, stops: Stops) -> Standstill {
     let before = run.facts();
-    // A group is seen once it is committed, and the fault lasts so much longer.
+    // The records of a Kafka transaction become visible only when it commits, so allow them more time. This lengthens
+    // the fault.
     let still = if run.stage.store == Store::Kafka { 3 * STILL } else { STILL.min(lasts) };
     let_pass(still);
     run.reader.census().count_since(now_ms());

@@ -1,7 +1,8 @@
-//! Keeps the relay running, as systemd would with `Restart=on-failure`, and remembers how each of its processes ended.
+//! Keeps the relay running, like systemd with `Restart=on-failure`, and records how each process exited.
 //!
-//! Between the end of one and the start of the next it reads the checkpoint, from which follows what may come twice. A process
-//! that ended by itself is started again too, and told of: in a run nothing happens to the relay that may end it.
+//! Between an exit and the next start, the supervisor reads the checkpoint, which determines the duplicates that are
+//! allowed. It also restarts a process that exited on its own. The run reports such an exit as a violation, because no
+//! injected fault justifies it.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,29 +15,29 @@ use crate::clock::now_ms;
 use crate::relay::{Ended, Relay, Walpost};
 use crate::servers::{Patience, Signal, tail, wait_until};
 
-/// Between an end and the next start; systemd's `RestartSec`.
+/// The delay between an exit and the next start, like systemd's `RestartSec`.
 const RESTART: Duration = Duration::from_millis(100);
-/// Between two looks at the checkpoint.
+/// The time between reads of the checkpoint.
 const LOOK: Duration = Duration::from_millis(300);
-/// Longer than a relay may take to be up, or an end to be noticed.
+/// The timeout for the relay to start, or for its exit to be noticed.
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// How a process of the relay ended.
+/// How a relay process exited.
 #[derive(Clone, Debug)]
 pub(super) struct Death {
     pub(super) at_ms: i64,
-    /// What ended it; none where it ended by itself.
+    /// The reason for which the harness ended the process, or `None` if it exited on its own.
     pub(super) cause: Option<String>,
     pub(super) code: Option<i32>,
-    /// When the commit was made that the checkpoint stood at.
+    /// The commit time of the checkpoint at the exit.
     pub(super) checkpoint_ms: i64,
-    /// Whether the store of the checkpoints was away before.
+    /// Whether the checkpoint store was unwritable before the exit.
     pub(super) is_store_away: bool,
-    /// Its log.
+    /// The process's log.
     pub(super) log: String,
 }
 
-/// A relay under supervision. Dropped, it is killed.
+/// A supervised relay, which is killed on drop.
 pub(super) struct Supervisor {
     shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,
@@ -51,9 +52,9 @@ struct Shared {
 #[derive(Default)]
 struct State {
     relay: Option<Relay>,
-    /// It is not to be started now.
+    /// Whether restarts are suspended.
     is_held: bool,
-    /// What is about to end it.
+    /// The reason for the signal that was just sent.
     cause: Option<String>,
     is_store_away: bool,
     starts: u32,
@@ -69,19 +70,19 @@ impl Supervisor {
         let state = Mutex::new(State { checkpoint_ms: now_ms(), ..State::default() });
         let shared = Arc::new(Shared { walpost, state, is_ending: AtomicBool::new(false) });
         let theirs = Arc::clone(&shared);
-        // The kernel kills a relay with the thread that started it.
+        // Start the relay from a long-lived thread, because the kernel kills it when that thread exits.
         let thread = thread::spawn(move || theirs.keep(probe));
         Self { shared, thread: Some(thread) }
     }
 
-    /// The process that runs.
+    /// Returns the PID of the current process.
     pub(super) fn pid(&self) -> Option<u32> {
         self.shared.state().relay.as_ref().map(Relay::pid)
     }
 
-    /// Waits until there is a process.
+    /// Waits until a process has been started.
     pub(super) fn wait_until_running(&self) -> Result<(), Error> {
-        wait_until("the relay to be started", LIMIT, || self.pid().is_some()).map(drop).map_err(Error::from)
+        wait_until("the relay to start", LIMIT, || self.pid().is_some()).map(drop).map_err(Error::from)
     }
 
     pub(super) fn signal(&self, signal: Signal) -> Result<(), Error> {
@@ -89,12 +90,12 @@ impl Supervisor {
         state.relay.as_ref().map_or(Ok(()), |relay| relay.signal(signal)).map_err(Error::from)
     }
 
-    /// Kills the process and waits until that is known.
+    /// Kills the process and waits until its exit is recorded.
     pub(super) fn kill(&self, cause: &str) -> Result<Death, Error> {
         self.end(Signal::Kill, cause)
     }
 
-    /// Asks the process to stop and waits until it has.
+    /// Sends SIGTERM and waits until the exit is recorded.
     pub(super) fn stop(&self, cause: &str) -> Result<Death, Error> {
         self.end(Signal::Terminate, cause)
     }
@@ -110,14 +111,14 @@ impl Supervisor {
             state.deaths.len()
         };
         let mut death = None;
-        wait_until("the end of the relay", LIMIT, || {
+        wait_until("the relay to exit", LIMIT, || {
             death = self.shared.state().deaths.get(deaths).cloned();
             death.is_some()
         })?;
-        death.ok_or_else(|| Error::Undone("the end of the relay was not noted".to_owned()))
+        death.ok_or_else(|| Error::Undone("the relay's exit was not recorded".to_owned()))
     }
 
-    /// Does not start it again until told to.
+    /// Suspends restarts until [`Supervisor::release`] is called.
     pub(super) fn hold(&self) {
         self.shared.state().is_held = true;
     }
@@ -126,12 +127,12 @@ impl Supervisor {
         self.shared.state().is_held = false;
     }
 
-    /// Notes whether the store of the checkpoints can be written.
+    /// Records whether the checkpoint store is unwritable.
     pub(super) fn set_store_away(&self, is_away: bool) {
         self.shared.state().is_store_away = is_away;
     }
 
-    /// When the commit was made that the checkpoint stands at, as was last seen.
+    /// Returns the commit time of the newest checkpoint seen.
     pub(super) fn checkpoint_ms(&self) -> i64 {
         self.shared.state().checkpoint_ms
     }
@@ -140,7 +141,7 @@ impl Supervisor {
         self.shared.state().starts
     }
 
-    /// The most memory that any of its processes held, in bytes.
+    /// Returns the highest memory use of any process, in bytes.
     pub(super) fn peak(&self) -> u64 {
         self.shared.state().peak
     }
@@ -149,12 +150,12 @@ impl Supervisor {
         self.shared.state().deaths.clone()
     }
 
-    /// Why it cannot be started, if that is so.
+    /// Returns the last error from starting the relay, if any.
     pub(super) fn trouble(&self) -> Option<String> {
         self.shared.state().trouble.clone()
     }
 
-    /// The end of the log of the process that runs.
+    /// Returns the tail of the current process's log.
     pub(super) fn log(&self) -> String {
         self.shared.state().relay.as_ref().map(|relay| tail(&relay.log())).unwrap_or_default()
     }
@@ -164,7 +165,7 @@ impl Drop for Supervisor {
     fn drop(&mut self) {
         self.shared.is_ending.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
-            // One that panicked is reported by its own message.
+            // If the thread panicked, it has already printed its message.
             let _ = thread.join();
         }
     }
@@ -179,8 +180,8 @@ impl Shared {
         let mut looked = Instant::now();
         while !self.is_ending.load(Ordering::Relaxed) {
             let patience = Patience::of(LIMIT);
-            // The pause before the next look; its limit is far.
-            let _ = patience.pause("the next look at the relay");
+            // This only sleeps for one poll interval. The timeout is new in each iteration, so it never expires.
+            let _ = patience.pause("the next check of the relay");
             match self.take_ended() {
                 Some(relay) => self.on_end(relay, &mut probe),
                 None if looked.elapsed() >= LOOK => {
@@ -225,7 +226,7 @@ impl Shared {
     fn on_end(&self, relay: Relay, probe: &mut Probe) {
         let at_ms = now_ms();
         let ended = relay.wait(LIMIT).ok();
-        // What cannot be read now was seen a moment ago, which makes the window wider.
+        // If the store cannot be read now, the previous value stays, which only widens the window.
         self.look(probe);
         let mut state = self.state();
         let log = ended.as_ref().map(|ended| ended.log.clone()).unwrap_or_default();
@@ -254,7 +255,7 @@ mod tests {
     use crate::relay::Config;
     use crate::servers::Scratch;
 
-    /// A relay that does as the script says, and a checkpoint of the year 2000.
+    /// Supervises a shell script in place of the relay, with a checkpoint from the year 2000.
     fn supervised(script: &str) -> (Supervisor, Scratch) {
         let scratch = Scratch::new("supervisor").unwrap();
         let (program, checkpoint) = (scratch.path().join("program"), scratch.path().join("checkpoint"));
@@ -268,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn what_ends_is_started_again_and_its_end_is_noted_with_its_cause() {
+    fn restarts_after_kill_and_records_the_cause() {
         let (supervisor, _scratch) = supervised("exec sleep 600");
         let first = supervisor.pid();
         let death = supervisor.kill("a kill").unwrap();
@@ -279,15 +280,15 @@ mod tests {
     }
 
     #[test]
-    fn what_ends_by_itself_has_no_cause() {
+    fn unexpected_exit_has_no_cause() {
         let (supervisor, _scratch) = supervised("echo trouble >&2; exit 7");
-        wait_until("an end", LIMIT, || !supervisor.deaths().is_empty()).unwrap();
+        wait_until("an exit", LIMIT, || !supervisor.deaths().is_empty()).unwrap();
         let death = supervisor.deaths().remove(0);
         assert_eq!((death.cause, death.code, death.log.as_str()), (None, Some(7), "trouble"));
     }
 
     #[test]
-    fn what_is_held_stays_down_until_it_is_released() {
+    fn hold_suspends_restarts_until_release() {
         let (supervisor, _scratch) = supervised("exec sleep 600");
         supervisor.hold();
         supervisor.kill("a kill").unwrap();
@@ -299,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn the_checkpoint_is_read_from_its_file() {
+    fn reads_checkpoint_from_file() {
         let (_supervisor, scratch) = supervised("exec sleep 600");
         let place = Place::File(scratch.path().join("checkpoint"));
         assert_eq!(Probe::new(place).unwrap().commit_ms(), Some(946_684_804_000));

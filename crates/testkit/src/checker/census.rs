@@ -1,14 +1,15 @@
-//! The checker for runs that no memory holds: millions of rows, each counted in a few words.
+//! A checker for runs whose records do not fit in memory, such as those with millions of rows.
 //!
-//! Records are counted as they are read: of each row the census keeps a digest of its first record (topic, key, value, headers,
-//! timestamp) and where that stood, about a hundred bytes with the map's room, and of each repeat when its row was committed. The truth is
-//! read afterwards, as a stream in the order of its keys and commits, and held against that. A digest has 64 bits and is no proof against
-//! a forger: two records that differ pass for equal once in 2^64.
+//! The census counts records as they are read. For each row it keeps the position of the first record and a digest of
+//! its topic, key, value, headers and timestamp. That takes about 100 bytes, including map overhead. For each duplicate
+//! it keeps the row's commit time. At the end, the committed rows are streamed in key and commit order and compared
+//! with the census. The digest has 64 bits and is not cryptographic, so two different records compare equal with
+//! probability 2^-64.
 //!
-//! **Order**: of the rows of one topic and key, in the order of their commits, the first records must stand on one partition at
-//! rising offsets. What was set aside is held against both ([`Letters`]).
+//! **Order**: for each topic and key, the first records must be on one partition, and their offsets must rise in commit
+//! order. Dead letters are checked against both the rows and the records (see [`Letters`]).
 //!
-//! **Repeats** are told apart by [`Windows`]: the promise is not that there are none.
+//! **Duplicates** are not errors in themselves. Each one must fall within a [`Window`].
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -17,22 +18,24 @@ use super::letters::{Letter, LetterState, Letters, contradiction};
 use super::{Cases, Expected, Verdict, Window, partition_of};
 use crate::consumer::{Header, Received};
 
-/// What has arrived.
+/// A compact summary of the records that have arrived.
 #[derive(Debug, Default)]
 pub struct Census {
     seen: HashMap<[u64; 2], Seen>,
-    /// Rows that were set aside and did not arrive.
+    /// Rows that were dead-lettered and have not arrived.
     aside: HashSet<[u64; 2]>,
-    /// Rows that arrived after they were set aside.
+    /// The number of rows that arrived after being dead-lettered.
     replayed: usize,
+    /// Every topic and partition seen so far.
     places: Vec<(String, i32)>,
-    /// The offset behind the last record of each place.
+    /// The offset after the last record of each partition.
     ends: Vec<i64>,
     repeats: Vec<Repeat>,
     received: usize,
     latest_ms: i64,
-    /// A time of a commit, and how many rows have arrived that were committed after it.
+    /// A commit time, and the number of rows committed after it that have arrived.
     since: (i64, usize),
+    /// Records without a valid `id` header.
     nameless: Cases,
     altered: Cases,
 }
@@ -43,26 +46,26 @@ struct Seen {
     digest: u64,
     offset: i64,
     read_ms: i64,
-    /// Topic and partition, by their number in the census.
+    /// The index of the record's topic and partition in the census.
     place: u16,
     is_expected: bool,
 }
 
-/// A record that came again.
+/// A duplicate record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Repeat {
-    /// The row.
+    /// The row's UUID.
     pub id: [u64; 2],
-    /// The record's time: that of the commit of its row, in milliseconds since 1970.
+    /// The record's timestamp, which is the row's commit time, in milliseconds since the Unix epoch.
     pub committed_ms: i64,
-    /// When it was read, by the same clock.
+    /// When the duplicate was read, on the same clock.
     pub read_ms: i64,
-    /// When the first record of its row was read.
+    /// When the row's first record was read.
     pub first_read_ms: i64,
 }
 
 impl Census {
-    /// Counts a record that was read now. The records of a partition have to come in its order.
+    /// Counts a record that was read at `now_ms`. The records of each partition must be in offset order.
     pub fn count(&mut self, record: &Received, now_ms: i64) {
         self.received += 1;
         let place = self.place(record);
@@ -86,68 +89,68 @@ impl Census {
         self.repeats.push(Repeat { id, committed_ms, read_ms: now_ms, first_read_ms: first.read_ms });
     }
 
-    /// How many records were read.
+    /// Returns the number of records read.
     #[must_use]
     pub fn received(&self) -> usize {
         self.received
     }
 
-    /// How many rows have arrived.
+    /// Returns the number of distinct rows that have arrived.
     #[must_use]
     pub fn rows(&self) -> usize {
         self.seen.len()
     }
 
-    /// Notes that the row of this id was set aside.
+    /// Records that the row with this id was dead-lettered.
     pub fn set_aside(&mut self, event_id: &str) {
         if let Some(id) = parse_uuid(event_id).filter(|id| !self.seen.contains_key(id)) {
             self.aside.insert(id);
         }
     }
 
-    /// How many rows have arrived straight from the log, as far as it is known which were set aside before.
+    /// Returns the number of rows that arrived directly from the WAL, which excludes known replays of dead letters.
     #[must_use]
     pub fn streamed(&self) -> usize {
         self.seen.len() - self.replayed
     }
 
-    /// How many rows have arrived or were set aside.
+    /// Returns the number of rows that have arrived or were dead-lettered.
     #[must_use]
     pub fn accounted(&self) -> usize {
         self.seen.len() + self.aside.len()
     }
 
-    /// When the newest row that has arrived was committed, in milliseconds since 1970.
+    /// Returns the commit time of the newest row that has arrived, in milliseconds since the Unix epoch.
     #[must_use]
     pub fn latest_ms(&self) -> i64 {
         self.latest_ms
     }
 
-    /// From now on counts the rows that arrive and were committed after this time, in milliseconds since 1970.
+    /// Starts counting the arriving rows that were committed after `ms`, in milliseconds since the Unix epoch.
     pub fn count_since(&mut self, ms: i64) {
         self.since = (ms, 0);
     }
 
-    /// How many of those have arrived.
+    /// Returns the count that [`Census::count_since`] started.
     #[must_use]
     pub fn since(&self) -> usize {
         self.since.1
     }
 
-    /// All repeats, in the order in which they were read.
+    /// Returns all duplicates, in the order in which they were read.
     #[must_use]
     pub fn repeats(&self) -> &[Repeat] {
         &self.repeats
     }
 
-    /// The offset behind the last record that was counted of a partition.
+    /// Returns the offset after the last counted record of a partition.
     #[must_use]
     pub fn position(&self, topic: &str, partition: i32) -> i64 {
         let found = self.places.iter().position(|(name, number)| name == topic && *number == partition);
         found.and_then(|index| self.ends.get(index)).copied().unwrap_or(0)
     }
 
-    /// Begins the comparison with what was committed.
+    /// Starts the comparison with the committed rows.
     #[must_use]
     pub fn audit(self, partitions: i32) -> Audit {
         let (letters, windows) = (Letters::default(), Vec::new());
@@ -174,7 +177,8 @@ impl Census {
     }
 }
 
-/// A comparison under way: first all rows, by topic, key and sequence; then [`Audit::finish`].
+/// A comparison in progress. Pass all rows to [`Audit::take`], ordered by topic, key and sequence, and then call
+/// [`Audit::finish`].
 #[derive(Debug)]
 pub struct Audit {
     census: Census,
@@ -185,20 +189,20 @@ pub struct Audit {
     windows: Vec<Window>,
 }
 
-/// The row before, of whatever key.
+/// The progress of the key that the previous row belongs to.
 #[derive(Debug)]
 struct Previous {
     topic: String,
     key: Option<Vec<u8>>,
     sequence: Option<i64>,
-    /// The latest first record of the key so far.
+    /// The highest offset among the key's first records so far.
     offset: i64,
-    /// The first row of the key that lies with the dead letters.
+    /// The sequence number of the key's first open dead letter.
     letter: Option<i64>,
 }
 
 impl Audit {
-    /// What was set aside too, and the crashes that excuse a row that is there twice over.
+    /// Adds the dead letters, and the windows in which a row may be both delivered and dead-lettered.
     #[must_use]
     pub fn with_letters(mut self, letters: Letters, windows: &[Window]) -> Self {
         self.verdict.letters = letters.counts();
@@ -206,7 +210,7 @@ impl Audit {
         self
     }
 
-    /// Compares a row that was committed.
+    /// Checks one committed row.
     pub fn take(&mut self, row: &Expected) {
         self.verdict.committed += 1;
         let id = parse_uuid(&row.id).unwrap_or_default();
@@ -218,23 +222,25 @@ impl Audit {
         seen.is_expected = true;
         let seen = *seen;
         if seen.digest != digest(&row.topic, row.key.as_deref(), row.value.as_deref(), &row.headers, row.timestamp_ms) {
-            self.verdict.altered.add(|| format!("{} is not what {row} has to become", self.census.describe(&seen)));
+            self.verdict.altered.add(|| format!("{} does not match {row}", self.census.describe(&seen)));
         }
         self.place(row, seen);
         if let Some(contradiction) = contradiction(row, letter, &self.windows) {
             self.verdict.double.add(|| format!("{}: {contradiction}", self.census.describe(&seen)));
         }
-        // One that was dropped and came again stands where nobody promised anything.
+        // A row that was dropped from the DLQ and still arrived has no ordering guarantee.
         if letter.is_none_or(|letter| letter.state != LetterState::Dropped) {
             self.follow(row, seen);
         }
     }
 
-    /// No record came of it.
+    /// Handles a row that has no record.
     fn on_missing(&mut self, row: &Expected, letter: Option<Letter>) {
         match letter.map(|letter| letter.state) {
             None => self.verdict.lost.add(|| row.to_string()),
-            Some(LetterState::Sent) => self.verdict.lost.add(|| format!("{row}, whose letter is said to be sent")),
+            Some(LetterState::Sent) => {
+                self.verdict.lost.add(|| format!("{row}, although its dead letter is reported as sent"))
+            }
             Some(LetterState::Dropped) => {}
             Some(LetterState::Open) => {
                 let previous = self.previous_of(row, -1);
@@ -243,13 +249,13 @@ impl Audit {
         }
     }
 
-    /// A key belongs on the partition that Kafka's own clients would choose.
+    /// Checks that a keyed record is on the partition that Kafka's own clients would choose.
     fn place(&mut self, row: &Expected, seen: Seen) {
         let Some(key) = &row.key else { return };
         let (wanted, place) = (partition_of(key, self.partitions), self.census.places.get(usize::from(seen.place)));
         if place.is_none_or(|(_, partition)| *partition != wanted) {
             let place = self.census.describe(&seen);
-            self.verdict.altered.add(|| format!("{place} should stand on partition {wanted}"));
+            self.verdict.altered.add(|| format!("{place} should be on partition {wanted}"));
         }
     }
 
@@ -265,15 +271,17 @@ impl Audit {
         }
         if is_behind {
             let place = self.census.describe(&seen);
-            self.verdict.out_of_order.add(|| format!("{place}, {row}, came before the row of sequence {earlier}"));
+            self.verdict.out_of_order.add(|| format!("{place}, {row}, came before the row with sequence {earlier}"));
         }
         if let Some(letter) = letter {
             let place = self.census.describe(&seen);
-            self.verdict.out_of_order.add(|| format!("{place}, {row}, came ahead of the letter of sequence {letter}"));
+            self.verdict
+                .out_of_order
+                .add(|| format!("{place}, {row}, overtook the dead letter with sequence {letter}"));
         }
     }
 
-    /// What is known of the row's key; of a new one, that it has come so far.
+    /// Returns the progress of the row's key. A new key starts at `offset`.
     fn previous_of(&mut self, row: &Expected, offset: i64) -> &mut Previous {
         let is_same = |previous: &Previous| previous.topic == row.topic && previous.key == row.key;
         if !self.previous.as_ref().is_some_and(is_same) {
@@ -288,7 +296,8 @@ impl Audit {
         })
     }
 
-    /// What was found, and the repeats that nothing excuses among those that came.
+    /// Finishes the comparison and returns its result. Duplicates are checked separately, with
+    /// [`excuse`](super::excuse).
     #[must_use]
     pub fn finish(mut self) -> Verdict {
         let Census { nameless, altered, .. } = &self.census;
@@ -316,7 +325,7 @@ fn digest(topic: &str, key: Option<&[u8]>, value: Option<&[u8]>, headers: &[Head
     hasher.finish()
 }
 
-/// The 128 bits of a UUID's text.
+/// Parses a UUID into its high and low 64 bits.
 pub(super) fn parse_uuid(text: &str) -> Option<[u64; 2]> {
     let digits: String = text.chars().filter(|character| *character != '-').collect();
     let number = (digits.len() == 32).then(|| u128::from_str_radix(&digits, 16).ok())??;

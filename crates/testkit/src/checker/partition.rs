@@ -1,20 +1,21 @@
-//! The partition that Kafka's own clients choose for a key, written down a second time so that no client is asked to vouch for
-//! itself.
+//! An independent implementation of Kafka's default partitioner, so that the checker does not rely on the client that
+//! it checks.
 
-/// The partition of a key among `count` (at least 1).
+/// Returns the partition of a key in a topic with `count` partitions, which must be at least 1.
 ///
-/// It is `BuiltInPartitioner.partitionForKey` of Kafka's Java client: murmur2 with the sign taken off, modulo the count.
+/// This matches `BuiltInPartitioner.partitionForKey` in Kafka's Java client: murmur2 with the sign bit cleared, modulo
+/// the count.
 #[must_use]
 pub fn partition_of(key: &[u8], count: i32) -> i32 {
     let positive = (murmur2(key) & 0x7fff_ffff).cast_signed();
     positive.checked_rem(count).unwrap_or(0)
 }
 
-/// MurmurHash2 of 32 bits with Kafka's seed.
+/// Computes the 32-bit MurmurHash2 with Kafka's seed.
 fn murmur2(data: &[u8]) -> u32 {
     const SEED: u32 = 0x9747_b28c;
     const MULTIPLIER: u32 = 0x5bd1_e995;
-    // Only keys beyond 4 GiB, which no broker takes, would lose bits.
+    // Only a key over 4 GiB would overflow, and no broker accepts one.
     let length = u32::try_from(data.len()).unwrap_or(u32::MAX);
     let (words, rest) = data.as_chunks::<4>();
     let mut hash = words.iter().fold(SEED ^ length, |hash, word| {
@@ -35,8 +36,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_hash_is_the_one_that_kafka_publishes_for_its_clients() {
-        // The vectors of Kafka's own UtilsTest.testMurmur2.
+    fn murmur2_matches_kafka_test_vectors() {
+        // From `UtilsTest.testMurmur2` in Kafka.
         let vectors: [(&str, i32); 6] = [
             ("21", -973_932_308),
             ("foobar", -790_332_482),
@@ -51,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_is_one_that_the_topic_has() {
+    fn partition_is_in_range() {
         for key in 0..1_000_u32 {
             assert!((0..7).contains(&partition_of(&key.to_be_bytes(), 7)));
         }

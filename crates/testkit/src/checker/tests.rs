@@ -41,7 +41,7 @@ fn records() -> Vec<Received> {
     (0..40).map(record).collect()
 }
 
-/// The counts of lost, repeated, out of order, phantom, altered.
+/// Returns the number of lost, duplicate, out-of-order, phantom and altered records.
 fn counts(records: &[Received]) -> [usize; 5] {
     counts_against(&truth(), records)
 }
@@ -52,14 +52,14 @@ fn counts_against(truth: &Truth, records: &[Received]) -> [usize; 5] {
 }
 
 #[test]
-fn a_run_in_which_nothing_went_wrong_is_clean() {
+fn complete_delivery_is_clean() {
     let verdict = check(&truth(), &records());
     assert_eq!((verdict.committed, verdict.received), (40, 40));
     verdict.assert_clean(Repeats::Forbidden);
 }
 
 #[test]
-fn a_dropped_record_is_lost() {
+fn missing_record_is_lost() {
     let mut records = records();
     records.remove(17);
     assert_eq!(counts(&records), [1, 0, 0, 0, 0]);
@@ -67,12 +67,12 @@ fn a_dropped_record_is_lost() {
 }
 
 #[test]
-fn a_run_of_which_nothing_came_lost_everything() {
+fn no_records_means_all_rows_lost() {
     assert_eq!(counts(&[]), [40, 0, 0, 0, 0]);
 }
 
 #[test]
-fn a_doubled_record_is_a_repeat_and_clean_only_where_repeats_are_allowed() {
+fn duplicate_is_clean_only_if_allowed() {
     let mut records = records();
     records.push(record(12));
     assert_eq!(counts(&records), [0, 1, 0, 0, 0]);
@@ -82,7 +82,7 @@ fn a_doubled_record_is_a_repeat_and_clean_only_where_repeats_are_allowed() {
 }
 
 #[test]
-fn two_swapped_records_of_a_key_are_out_of_order_and_two_of_different_keys_are_not() {
+fn swap_is_out_of_order_only_within_a_key() {
     let mut records = records();
     records.swap(8, 12);
     assert_eq!(counts(&records), [0, 0, 1, 0, 0]);
@@ -92,14 +92,14 @@ fn two_swapped_records_of_a_key_are_out_of_order_and_two_of_different_keys_are_n
 }
 
 #[test]
-fn a_stretch_that_is_repeated_as_a_whole_is_in_order() {
+fn resent_range_is_in_order() {
     let mut records = records();
     records.splice(20..20, (10..20).map(record));
     assert_eq!(counts(&records), [0, 10, 0, 0, 0]);
 }
 
 #[test]
-fn a_first_delivery_behind_a_repeat_of_its_predecessor_is_in_order_and_one_behind_its_successor_is_not() {
+fn order_depends_on_first_deliveries_only() {
     let mut records: Vec<_> = [0, 4, 0, 4, 8].map(record).into();
     let mut truth = Truth::new();
     [0, 4, 8].into_iter().for_each(|number| truth.add(row(number)).unwrap());
@@ -109,7 +109,7 @@ fn a_first_delivery_behind_a_repeat_of_its_predecessor_is_in_order_and_one_behin
 }
 
 #[test]
-fn an_altered_record_is_reported_with_what_differs() {
+fn altered_record_report_names_the_difference() {
     type Alteration = (&'static str, fn(&mut Received));
     let alterations: [Alteration; 8] = [
         ("value", |record| record.value = Some(b"{}".into())),
@@ -132,7 +132,7 @@ fn an_altered_record_is_reported_with_what_differs() {
 }
 
 #[test]
-fn a_repeat_that_differs_from_its_first_delivery_is_altered() {
+fn differing_duplicate_is_altered() {
     type Alteration = (&'static str, fn(&mut Received));
     let alterations: [Alteration; 5] = [
         ("timestamp", |record| record.timestamp_ms = Some(7)),
@@ -153,7 +153,7 @@ fn a_repeat_that_differs_from_its_first_delivery_is_altered() {
 }
 
 #[test]
-fn a_key_that_changes_its_partition_is_altered_even_where_the_count_of_partitions_is_not_known() {
+fn detects_partition_change_without_partition_count() {
     let mut truth = Truth::new();
     (0..40).for_each(|number| truth.add(row(number)).unwrap());
     let mut records = records();
@@ -162,7 +162,7 @@ fn a_key_that_changes_its_partition_is_altered_even_where_the_count_of_partition
 }
 
 #[test]
-fn without_a_key_neither_partition_nor_order_is_promised() {
+fn keyless_records_may_have_any_partition_and_order() {
     let mut truth = Truth::new().with_partitions(TOPIC, PARTITIONS);
     let keyless = |number| Expected { key: None, ..row(number) };
     (0..3).for_each(|number| truth.add(keyless(number)).unwrap());
@@ -172,7 +172,7 @@ fn without_a_key_neither_partition_nor_order_is_promised() {
 }
 
 #[test]
-fn the_commit_time_is_compared_where_it_is_known() {
+fn compares_timestamp_if_known() {
     let mut truth = Truth::new();
     truth.add(Expected { timestamp_ms: Some(1_000), ..row(0) }).unwrap();
     truth.add(Expected { timestamp_ms: Some(1_000), ..row(1) }).unwrap();
@@ -180,7 +180,7 @@ fn the_commit_time_is_compared_where_it_is_known() {
 }
 
 #[test]
-fn a_record_of_no_committed_row_is_a_phantom() {
+fn record_without_committed_row_is_phantom() {
     let mut rolled_back = record(41);
     let mut without_id = record(3);
     without_id.headers.remove(0);
@@ -193,7 +193,7 @@ fn a_record_of_no_committed_row_is_a_phantom() {
 }
 
 #[test]
-fn many_cases_are_all_counted_and_few_described() {
+fn counts_all_cases_but_limits_examples() {
     let verdict = check(&truth(), &[]);
     assert_eq!(verdict.lost.examples().len(), EXAMPLES);
     assert!(verdict.to_string().contains("lost: 40"), "{verdict}");
@@ -201,12 +201,12 @@ fn many_cases_are_all_counted_and_few_described() {
 
 #[test]
 #[should_panic(expected = "lost: 1")]
-fn a_verdict_that_is_not_clean_fails_the_test_with_its_words() {
+fn assert_clean_panics_with_the_report() {
     check(&truth(), &records()[1..]).assert_clean(Repeats::Allowed);
 }
 
 #[test]
-fn two_rows_of_one_id_are_refused() {
+fn rejects_duplicate_row_id() {
     let mut truth = truth();
     assert!(matches!(truth.add(row(5)), Err(ReadError::DoubleId(id)) if id == "id-5"));
 }

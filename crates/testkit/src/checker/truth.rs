@@ -1,4 +1,4 @@
-//! What must arrive: the rows that the database holds afterwards.
+//! The expected records, derived from the rows that the database holds at the end of a test.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::workload::connection::{block_on, connect};
 /// The record that a committed row must become.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Expected {
-    /// The text of the row's `id`, which the header `id` carries.
+    /// The row's `id` as text, which the `id` header carries.
     pub id: String,
     /// The topic.
     pub topic: String,
@@ -19,29 +19,29 @@ pub struct Expected {
     pub key: Option<Vec<u8>>,
     /// The value; `None` is a tombstone.
     pub value: Option<Vec<u8>>,
-    /// All headers, in their order.
+    /// All headers, in order.
     pub headers: Vec<Header>,
-    /// Where it stands among the rows of its key, if that is known.
+    /// The row's position among the rows of its key, if known.
     pub sequence: Option<i64>,
-    /// The record's time in milliseconds since 1970, if that is known.
+    /// The record's timestamp in milliseconds since the Unix epoch, if known.
     pub timestamp_ms: Option<i64>,
-    /// Whether something is wrong with the row, so that no record may come of it; none where its table does not tell.
+    /// Whether the row was deliberately made undeliverable, or `None` if its table does not record that.
     pub is_misfit: Option<bool>,
 }
 
-/// Why the truth could not be read.
+/// An error from reading the committed rows.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReadError {
-    /// PostgreSQL refused.
+    /// The connection or the query failed.
     #[error("cannot read the committed rows")]
     Postgres(#[from] tokio_postgres::Error),
-    /// Two rows have one id, so records cannot be told apart.
+    /// Two rows have the same id, so their records cannot be distinguished.
     #[error("two committed rows have the id {0}")]
     DoubleId(String),
 }
 
-/// What must arrive.
+/// The set of records that must arrive.
 #[derive(Clone, Debug, Default)]
 pub struct Truth {
     rows: BTreeMap<String, Expected>,
@@ -49,31 +49,33 @@ pub struct Truth {
 }
 
 impl Truth {
-    /// Nothing yet.
+    /// Creates an empty set.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// What a query finds. Its columns, by name: `id`, `topic` and `key` of type text, `value` of type bytea, `seq` of type bigint;
-    /// if there are such, `timestamp_ms` of type bigint, `is_misfit` of type boolean, and `header.NAME` of type text for the header `NAME`, which follow the
-    /// header `id` in the order of their columns.
+    /// Reads the expected records with a query.
+    ///
+    /// The query must return the columns `id`, `topic` and `key` (text), `value` (bytea) and `seq` (bigint). It may
+    /// also return `timestamp_ms` (bigint), `is_misfit` (boolean), and `header.NAME` (text) for each header `NAME`.
+    /// Those headers follow the `id` header in column order.
     ///
     /// # Errors
     ///
-    /// [`ReadError::Postgres`] when the server cannot be reached, refuses the query or a column is missing or of another type,
-    /// [`ReadError::DoubleId`].
+    /// Returns [`ReadError::Postgres`] if the server is unreachable or rejects the query, or if a column is missing or
+    /// has the wrong type. Returns [`ReadError::DoubleId`] if two rows have the same id.
     pub fn read(url: &str, query: &str) -> Result<Self, ReadError> {
         let mut truth = Self::new();
         truth.extend(url, query)?;
         Ok(truth)
     }
 
-    /// Adds what another query finds; see [`Truth::read`].
+    /// Adds the rows of another query, which has the columns described in [`Truth::read`].
     ///
     /// # Errors
     ///
-    /// As there.
+    /// The same as for [`Truth::read`].
     pub fn extend(&mut self, url: &str, query: &str) -> Result<(), ReadError> {
         let rows = block_on(async {
             let client = connect(url).await?;
@@ -86,7 +88,7 @@ impl Truth {
     ///
     /// # Errors
     ///
-    /// [`ReadError::DoubleId`].
+    /// Returns [`ReadError::DoubleId`] if the set already has a row with this id.
     pub fn add(&mut self, row: Expected) -> Result<(), ReadError> {
         match self.rows.insert(row.id.clone(), row) {
             None => Ok(()),
@@ -94,26 +96,27 @@ impl Truth {
         }
     }
 
-    /// Says how many partitions a topic has, so that each key is expected on the one that Kafka's own clients would choose.
+    /// Sets a topic's partition count, so that each key is expected on the partition that Kafka's own clients would
+    /// choose.
     #[must_use]
     pub fn with_partitions(mut self, topic: &str, count: i32) -> Self {
         self.partitions.insert(topic.to_owned(), count);
         self
     }
 
-    /// How many rows there are.
+    /// Returns the number of rows.
     #[must_use]
     pub fn len(&self) -> usize {
         self.rows.len()
     }
 
-    /// Whether there is none.
+    /// Returns whether there are no rows.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }
 
-    /// The rows, by their ids.
+    /// Returns the rows, ordered by id.
     pub fn rows(&self) -> impl Iterator<Item = &Expected> {
         self.rows.values()
     }
@@ -127,11 +130,12 @@ impl Truth {
     }
 }
 
-/// Hands over what a query finds, row by row and in its order, however much that is. Its columns are those of [`Truth::read`].
+/// Streams the rows of a query to `take` in order, through a cursor, so the result may have any size. The query has the
+/// columns described in [`Truth::read`].
 ///
 /// # Errors
 ///
-/// [`ReadError::Postgres`], as there.
+/// Returns [`ReadError::Postgres`] in the same cases as [`Truth::read`].
 pub fn for_each_row(url: &str, query: &str, mut take: impl FnMut(&Expected)) -> Result<(), ReadError> {
     block_on(async {
         let client = connect(url).await?;

@@ -1,58 +1,59 @@
-//! Which repeats are promised to be possible, and which are not.
+//! Decides which duplicates the delivery guarantee allows.
 //!
-//! What the relay published and had not yet checkpointed when it crashed comes again, and nothing else does: not after an orderly
-//! stop, not after a lost connection, not after a broker that was away. So each crash opens a *window* over the times of commits: from
-//! the commit that the checkpoint stood at when the relay died, to that death. A repeat is excused if a crash before it has a window
-//! that holds the commit of its row.
+//! After a crash, the relay resends what it had published but not checkpointed. A clean shutdown, a lost connection or
+//! a broker outage must cause no duplicates. Each crash therefore opens a *window* of commit times, from the
+//! checkpoint's commit time to the crash. A duplicate is allowed if its row's commit is in the window of an earlier
+//! crash.
 //!
-//! A relay that was frozen for longer than `source.wal_sender_timeout_ms` may not know what happened meanwhile, another instance at its slot
-//! included. It drops what is in flight before it does anything else, and sends that again unless somebody else has: a window
-//! of as many records as may be in flight, up to the moment at which it froze.
+//! A relay that was frozen for longer than `source.wal_sender_timeout_ms` cannot know what happened in the meantime.
+//! Another instance may even have used its slot. The relay first discards its in-flight records, and then resends them
+//! unless another instance has. This window ends when the relay froze, and allows as many duplicates as there can be
+//! records in flight.
 //!
-//! A refused batch ends its producer, and the next producer resends the records that were unacknowledged. Such a
-//! window allows exactly as many duplicates as the proxy saw unacknowledged records.
+//! When the broker refuses a batch, the relay replaces its producer and resends the unacknowledged records. This window
+//! allows exactly as many duplicates as the proxy saw unacknowledged records.
 //!
-//! Times of commits are not quite in the order of the log (a backend takes the time before it takes its place), so a window
-//! begins [`SKEW_MS`] early.
+//! Commit times are not strictly in WAL order, because a backend takes the timestamp before it reserves its WAL
+//! position. Each window therefore starts [`SKEW_MS`] early.
 //!
-//! A window is also bounded in number, where the store of the checkpoints could be written: by what may pass between two
-//! checkpoints, and what may be in flight.
+//! If the checkpoint store was writable, a crash's window also limits the number of duplicates, to the events between
+//! two checkpoints plus the records in flight.
 
 use super::census::Repeat;
 
-/// How far two times of commits may be out of the order of their commits.
+/// How far two commit times may be out of commit order, in milliseconds.
 pub const SKEW_MS: i64 = 1_000;
 
-/// What a crash excuses, or a sleep, or a refusal while records are in doubt.
+/// The duplicates that one crash, freeze or refused batch allows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Window {
-    /// What happened to the relay.
+    /// The event that opened the window.
     pub cause: String,
-    /// When the commit that the checkpoint stood at was made, in milliseconds since 1970.
+    /// The commit time of the checkpoint at that moment, in milliseconds since the Unix epoch.
     pub checkpoint_ms: i64,
-    /// When it died, fell asleep, or was refused.
+    /// When the relay crashed or froze, or when the broker refused the batch.
     pub crash_ms: i64,
-    /// By when all that it excuses was read, where that is known.
+    /// The time by which all of the window's duplicates must have been read, if known.
     pub until_ms: Option<i64>,
-    /// How many records may come again; `None` where nobody can tell, as the store of the checkpoints was away.
+    /// The maximum number of duplicates, or `None` if there is no bound because the checkpoint store was unwritable.
     pub most: Option<usize>,
-    /// How many came again.
+    /// The number of duplicates counted in this window.
     pub count: usize,
 }
 
 impl Window {
-    /// How many more came again than may.
+    /// Returns the number of duplicates above the maximum.
     #[must_use]
     pub fn excess(&self) -> usize {
         self.most.map_or(0, |most| self.count.saturating_sub(most))
     }
 
-    /// Whether what was committed then comes again after the crash.
+    /// Returns whether a row committed at this time may be resent.
     pub(super) fn holds(&self, committed_ms: i64) -> bool {
         (self.checkpoint_ms - SKEW_MS..=self.crash_ms).contains(&committed_ms)
     }
 
-    /// Whether a repeat came at a time at which it may be of this.
+    /// Returns whether the duplicate was read at a time when this window could have caused it.
     pub(super) fn is_followed_by(&self, repeat: &Repeat) -> bool {
         (self.crash_ms..=self.until_ms.unwrap_or(i64::MAX)).contains(&repeat.read_ms)
     }
@@ -71,7 +72,7 @@ pub(super) fn charge(windows: &mut [Window], matches: impl Fn(&Window) -> bool) 
     window.map(|window| window.count += 1).is_some()
 }
 
-/// Counts each duplicate in a window that excuses it, and returns the duplicates that no window excuses.
+/// Counts each duplicate in a window that allows it, and returns the duplicates that no window allows.
 #[must_use]
 pub fn excuse(repeats: &[Repeat], windows: &mut [Window]) -> Vec<Repeat> {
     repeats.iter().filter(|repeat| !charge(windows, |window| window.excuses(repeat))).copied().collect()
@@ -86,13 +87,13 @@ mod tests {
     }
 
     #[test]
-    fn a_repeat_is_excused_by_a_crash_before_it_whose_checkpoint_did_not_cover_it() {
+    fn allows_duplicate_only_inside_an_earlier_crash_window() {
         let cases = [
             ("within the window", 50_000, 61_000, true),
             ("covered by the checkpoint", 38_000, 61_000, false),
             ("committed after the crash", 60_001, 61_000, false),
-            ("repeated before the crash", 50_000, 59_000, false),
-            ("repeated when it was all over", 50_000, 70_001, false),
+            ("read before the crash", 50_000, 59_000, false),
+            ("read after the window closed", 50_000, 70_001, false),
         ];
         for (name, committed_ms, read_ms, is_excused) in cases {
             let mut windows = [Window { until_ms: Some(70_000), ..window(40_000, 60_000) }];
@@ -104,12 +105,12 @@ mod tests {
     }
 
     #[test]
-    fn without_a_crash_no_repeat_is_excused() {
+    fn allows_no_duplicate_without_a_crash() {
         assert_eq!(excuse(&[Repeat { id: [0; 2], committed_ms: 1, read_ms: 2, first_read_ms: 1 }], &mut []).len(), 1);
     }
 
     #[test]
-    fn duplicates_beyond_the_room_of_all_matching_windows_are_an_excess() {
+    fn counts_excess_when_all_matching_windows_are_full() {
         let mut windows = [window(40_000, 60_000), window(40_000, 70_000), window(69_000, 80_000)];
         let repeat = Repeat { id: [0; 2], committed_ms: 50_000, read_ms: 90_000, first_read_ms: 50_000 };
         assert!(excuse(&[repeat; 3], &mut windows).is_empty());

@@ -1,10 +1,10 @@
-//! A case, as its line says it.
+//! A conformance case and its JSON line format.
 
 use serde_json::{Map, Value};
 
 use super::{Error, replaced};
 
-/// What every case's connector is told besides its own options.
+/// The connector options that all cases share.
 const ALWAYS: &[(&str, &str)] = &[
     ("connector.class", "io.debezium.connector.postgresql.PostgresConnector"),
     ("tasks.max", "1"),
@@ -20,7 +20,7 @@ const ALWAYS: &[(&str, &str)] = &[
     ("transforms.outbox.type", "io.debezium.transforms.outbox.EventRouter"),
 ];
 
-/// The order in which the parts of a case are written.
+/// The order in which a case's fields are written.
 const ORDER: &[&str] = &[
     "name",
     "router",
@@ -41,18 +41,18 @@ const ORDER: &[&str] = &[
     "loose",
 ];
 
-/// One case.
+/// One conformance case.
 #[derive(Clone, Debug)]
 pub struct Case {
     line: Map<String, Value>,
 }
 
 impl Case {
-    /// Reads a line.
+    /// Parses a case from a line of JSON.
     ///
     /// # Errors
     ///
-    /// [`Error::Incomplete`] when it is no object with a name, a table and statements.
+    /// Returns [`Error::Incomplete`] if the line is not a JSON object or lacks a required field.
     pub fn parse(line: &str) -> Result<Self, Error> {
         let Ok(Value::Object(line)) = serde_json::from_str(line) else { return Err(Error::Incomplete("JSON object")) };
         for part in ["name", "table", "publication", "key_converter", "value_converter", "ddl", "dml"] {
@@ -63,19 +63,19 @@ impl Case {
         Ok(Self { line })
     }
 
-    /// Its name.
+    /// Returns the case's name.
     #[must_use]
     pub fn name(&self) -> &str {
         self.text("name")
     }
 
-    /// What its line holds under this name.
+    /// Returns the field with this name.
     #[must_use]
     pub fn part(&self, name: &str) -> Option<&Value> {
         self.line.get(name)
     }
 
-    /// Puts a part into its line, or takes it away.
+    /// Sets a field, or removes it if `value` is `None`.
     pub fn set_part(&mut self, name: &str, value: Option<Value>) {
         match value {
             Some(value) => self.line.insert(name.to_owned(), value),
@@ -83,7 +83,7 @@ impl Case {
         };
     }
 
-    /// The line, with its parts in the usual order.
+    /// Returns the case as a line of JSON, with its fields in the standard order.
     #[must_use]
     pub fn to_line(&self) -> String {
         let known = ORDER.iter().filter_map(|&name| Some((name, self.line.get(name)?)));
@@ -94,7 +94,7 @@ impl Case {
         format!("{{{}}}", members.join(", "))
     }
 
-    /// The same with a prefix for `{p}`.
+    /// Returns a copy with `{p}` replaced by `prefix`.
     pub(super) fn under(&self, prefix: &str) -> Self {
         let line = self.line.iter().map(|(name, value)| (name.clone(), replaced(value, "{p}", prefix)));
         Self { line: line.collect() }
@@ -105,7 +105,7 @@ impl Case {
         statements.filter_map(Value::as_str).map(str::to_owned).collect()
     }
 
-    /// The statement that makes the publication.
+    /// Returns the `CREATE PUBLICATION` statement.
     pub(super) fn publication(&self, name: &str) -> String {
         let tables = match self.text("publication_for") {
             "" => format!("FOR TABLE {}", self.text("table")),
@@ -120,12 +120,12 @@ impl Case {
         self.line.get("partitions")?.as_i64()?.try_into().ok()
     }
 
-    /// Whether the timestamp of its records is the row's doing, and not that of the clock.
+    /// Returns whether record timestamps come from a column of the row instead of the clock.
     pub(super) fn has_timestamp(&self) -> bool {
         self.line.get("router").is_some_and(|router| router.get("table.field.event.timestamp").is_some())
     }
 
-    /// Whether its converters take any record, not only those of the outbox.
+    /// Returns whether the converters accept any record, including one that does not come from the outbox.
     pub(super) fn takes_any_record(&self) -> bool {
         let is_easy = |part| {
             let class = self.text(part).split_whitespace().next().unwrap_or_default();
@@ -134,7 +134,8 @@ impl Case {
         is_easy("key_converter") && is_easy("value_converter")
     }
 
-    /// The connector's options but for the connection; a later one wins.
+    /// Returns the connector's options, except those for the database connection. A later option overrides an earlier
+    /// one.
     pub(super) fn options(&self, prefix: &str) -> Vec<(String, String)> {
         let always = ALWAYS.iter().map(|&(key, value)| (key.to_owned(), value.replace("{p}", prefix)));
         let mut options: Vec<(String, String)> = always.collect();
@@ -157,7 +158,7 @@ impl Case {
     }
 }
 
-/// `JsonConverter schemas.enable=false` as options of a connector.
+/// Converts a specification such as `JsonConverter schemas.enable=false` to connector options.
 fn converter_options(kind: &str, words: &str) -> Vec<(String, String)> {
     let mut words = words.split_whitespace();
     let Some(class) = words.next() else { return Vec::new() };
@@ -183,7 +184,7 @@ mod tests {
         "ddl":["create table outbox()"],"dml":["insert into outbox default values"]}"#;
 
     #[test]
-    fn a_case_becomes_the_options_of_a_connector() {
+    fn builds_connector_options() {
         let options = Case::parse(LINE).unwrap().under("c1").options("c1");
         let last = |key: &str| options.iter().rfind(|(found, _)| found == key).map(|(_, value)| value.as_str());
         assert_eq!(last("topic.prefix"), Some("c1"));
@@ -195,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_publication_is_of_the_table_unless_it_says_otherwise() {
+    fn publication_defaults_to_the_table() {
         let mut case = Case::parse(LINE).unwrap().under("c1");
         assert_eq!(case.publication("p"), "CREATE PUBLICATION p FOR TABLE c1.outbox WITH (publish='insert')");
         case.set_part("publication_for", Some("all tables".into()));
@@ -205,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_keeps_its_order_and_what_it_holds_besides() {
+    fn line_keeps_field_order_and_unknown_fields() {
         let mut case = Case::parse(LINE).unwrap();
         case.set_part("zzz", Some(1.into()));
         case.set_part("debezium_died", Some("so".into()));
@@ -216,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn what_lacks_a_part_is_no_case() {
+    fn rejects_incomplete_case() {
         assert!(matches!(Case::parse("[]"), Err(Error::Incomplete("JSON object"))));
         assert!(matches!(Case::parse(r#"{"name":"n"}"#), Err(Error::Incomplete("table"))));
     }

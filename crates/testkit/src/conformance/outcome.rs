@@ -1,11 +1,11 @@
-//! What Debezium made of a case, in the case's own words.
+//! Debezium's result for a case, in the format of the case file.
 
 use serde_json::{Map, Value, json};
 
 use super::{Case, replaced};
 use crate::consumer::{Header, Received};
 
-/// The records that arrived, and how the task ended if it did.
+/// The records that arrived, and the task's error if it failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outcome {
     records: Vec<Value>,
@@ -13,7 +13,7 @@ pub struct Outcome {
 }
 
 impl Outcome {
-    /// Of records in any order, and the trace of a task that died; `prefix` becomes `{p}` again.
+    /// Builds the outcome from records in any order and the stack trace of a failed task. Replaces `prefix` with `{p}`.
     pub(super) fn new(case: &Case, mut records: Vec<Received>, trace: Option<&str>, prefix: &str) -> Self {
         records.sort_by(|a, b| place(a).cmp(&place(b)));
         let described = records.iter().map(|record| describe(record, case.has_timestamp()));
@@ -21,26 +21,27 @@ impl Outcome {
         Self { records, died: trace.map(|trace| last_cause(trace).replace(prefix, "{p}")) }
     }
 
-    /// Whether the case's line says the same.
+    /// Returns whether the case already holds this outcome.
     #[must_use]
     pub fn is_in(&self, case: &Case) -> bool {
         let died = case.part("debezium_died").and_then(Value::as_str);
         let mut records = case.part("debezium_records").and_then(Value::as_array).cloned().unwrap_or_default();
-        // Older lines have records without a key wherever they happened to go.
+        // In older lines, keyless records are in whichever position their partition gave them.
         records.sort_by_key(|record| record.get("partition") == Some(&Value::Null));
         let mut ours = self.records.clone();
         ours.sort_by_key(|record| record.get("partition") == Some(&Value::Null));
         records == ours && died == self.died.as_deref()
     }
 
-    /// Writes it into the case.
+    /// Writes the outcome into the case.
     pub fn put_into(&self, case: &mut Case) {
         case.set_part("debezium_records", Some(json!(self.records)));
         case.set_part("debezium_died", self.died.as_deref().map(Value::from));
     }
 }
 
-/// By topic, partition and offset; what has no key comes last, in the order of its headers, for its partition is any.
+/// Orders records by topic, partition and offset. Keyless records come last in their topic, ordered by their headers,
+/// because their partition is arbitrary.
 type Place<'a> = (&'a str, bool, i32, Option<&'a [Header]>, i64);
 
 fn place(record: &Received) -> Place<'_> {
@@ -48,11 +49,11 @@ fn place(record: &Received) -> Place<'_> {
     if key.is_some() { (topic, false, *partition, None, *offset) } else { (topic, true, 0, Some(headers), *offset) }
 }
 
-/// A record as a case names it.
+/// Converts a record to the JSON form that cases use.
 fn describe(record: &Received, has_timestamp: bool) -> Value {
     let mut described = Map::new();
     described.insert("topic".to_owned(), json!(record.topic));
-    // Without a key it is the client's choice of the moment.
+    // The client chooses an arbitrary partition for a keyless record.
     let partition = record.key.as_ref().map(|_| record.partition);
     described.insert("partition".to_owned(), json!(partition));
     described.insert("key".to_owned(), bytes(record.key.as_deref()));
@@ -70,7 +71,7 @@ fn bytes(bytes: Option<&[u8]>) -> Value {
     std::str::from_utf8(bytes).map_or_else(|_| json!({ "base64": base64(bytes) }), Value::from)
 }
 
-/// Base64 with padding, by the alphabet of RFC 4648.
+/// Encodes bytes as padded Base64 with the standard alphabet of RFC 4648.
 fn base64(bytes: &[u8]) -> String {
     const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let mut text = String::new();
@@ -85,7 +86,7 @@ fn base64(bytes: &[u8]) -> String {
     text
 }
 
-/// The innermost cause in a trace of Java's: its name and message.
+/// Returns the class name and message of the innermost cause in a Java stack trace.
 fn last_cause(trace: &str) -> String {
     let (_, cause) = trace.rsplit_once("Caused by: ").unwrap_or(("", trace));
     let end = cause.find("\n\tat ").or_else(|| cause.find("\n\t...")).unwrap_or(cause.len());
@@ -97,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_a_trace_the_innermost_cause_counts() {
+    fn extracts_innermost_cause_from_trace() {
         let trace = "a.B: outer\n\tat x\nCaused by: c.D: inner\nsecond line\n\tat y\n\t... 5 more\n";
         assert_eq!(last_cause(trace), "c.D: inner\nsecond line");
         assert_eq!(last_cause("a.B: alone\n\tat x\n"), "a.B: alone");
@@ -105,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_text_is_base64() {
+    fn encodes_non_utf8_bytes_as_base64() {
         for (given, text) in [(&b""[..], ""), (b"f", "Zg=="), (b"fo", "Zm8="), (b"foo", "Zm9v"), (b"foob", "Zm9vYg==")]
         {
             assert_eq!(base64(given), text);
@@ -116,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_without_a_key_comes_last_and_by_its_headers() {
+    fn sorts_keyless_records_last_by_headers() {
         let record = |key: Option<&[u8]>, partition, id: &str| Received {
             topic: "t".to_owned(),
             partition,
@@ -135,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_is_described_as_the_cases_do() {
+    fn describes_record_in_case_format() {
         let record = Received {
             topic: "c1.order".to_owned(),
             partition: 2,

@@ -1,4 +1,4 @@
-//! The servers that cases are run on, and the steps of one case.
+//! The servers that run the cases, and the steps of running one case.
 
 use std::time::{Duration, Instant};
 
@@ -7,25 +7,25 @@ use crate::consumer::{Consumer, Received};
 use crate::servers::{Database, Debezium, Kafka, Postgres, Task, wait_until};
 use crate::workload::connection::{block_on, connect};
 
-/// From a connector's start to its walsender, and from a row to its record, on a busy machine.
+/// The timeout for a connector to start streaming, and for a row to become a record, on a busy machine.
 const LIMIT: Duration = Duration::from_secs(90);
-/// After which a connector that says it runs, and publishes nothing, counts as stuck.
+/// A running connector that publishes nothing for this long counts as stuck.
 const STUCK: Duration = Duration::from_secs(40);
-/// How long nothing must have come, where no marker can tell that all has.
+/// If a case cannot use a marker, it is complete once no record has arrived for this long.
 const SILENCE: Duration = Duration::from_secs(4);
-/// Between two questions about a task: each costs a process or a connection.
+/// The time between checks of a task, each of which costs a process or a connection.
 const LOOK: Duration = Duration::from_millis(400);
-/// The prefix of the logical message behind all rows: the router lets it pass, into a topic of its own.
+/// The prefix of the logical decoding message that follows all rows. The router passes it through to a separate topic.
 const MARKER: &str = "walpost-marker";
 
-/// A PostgreSQL, a Kafka that makes topics of three partitions by itself, and a Connect.
+/// PostgreSQL, Kafka Connect, and a broker that auto-creates topics with three partitions.
 pub(super) struct Stage {
     debezium: Debezium,
     kafka: Kafka,
     postgres: Postgres,
 }
 
-/// What is known of a case while it runs.
+/// The state of a running case.
 struct Run<'a> {
     stage: &'a Stage,
     case: Case,
@@ -40,16 +40,16 @@ impl Stage {
         let kafka = Kafka::builder()
             .property("auto.create.topics.enable", "true")
             .property("num.partitions", "3")
-            // The time of a record is that of its row where the case says so, and may be long past.
+            // Disable retention, because a case may take record timestamps from rows, and those can be very old.
             .property("log.retention.ms", "-1")
             .start()?;
         let debezium = Debezium::builder(kafka.bootstrap()).property("offset.flush.interval.ms", "1000").start()?;
         Ok(Self { debezium, kafka, postgres })
     }
 
-    /// Runs a case under a prefix that its number makes.
+    /// Runs a case under a prefix derived from its number.
     pub(super) fn run(&self, number: usize, case: &Case) -> Result<Outcome, Error> {
-        // Always of the same width, so that none is the beginning of another.
+        // The fixed width ensures that no prefix starts with another.
         let prefix = format!("rec{number:05}");
         let database = self.postgres.endpoint().fresh_database("conformance")?;
         let consumer = Consumer::of_prefix(self.kafka.bootstrap(), &prefix)?;
@@ -67,7 +67,7 @@ impl Run<'_> {
         let watched = self.watch();
         self.stage.debezium.connectors().remove(&self.prefix)?;
         let trace = watched?;
-        // What was sent before the task died has arrived by now: its producer was closed.
+        // The task's producer is closed, so everything that it sent has arrived.
         let records = self.consumer.read_to_end(LIMIT)?.iter().filter(|record| !is_marker(record)).cloned().collect();
         Ok(Outcome::new(&self.case, records, trace.as_deref(), &self.prefix))
     }
@@ -84,7 +84,7 @@ impl Run<'_> {
         self.execute(&statements)
     }
 
-    /// Starts the connector and waits until it reads the slot; the error is Connect's, or the task's trace.
+    /// Creates the connector. Returns Connect's error message if that fails.
     fn start(&self) -> Result<(), String> {
         let endpoint = self.stage.postgres.endpoint();
         let mut options = self.case.options(&self.prefix);
@@ -101,7 +101,7 @@ impl Run<'_> {
         connectors.put(&self.prefix, &options).map_err(|refused| refused.to_string())
     }
 
-    /// Runs the rows and waits until all of them have arrived, or the task has died: then this is its trace.
+    /// Runs the case's DML and waits until all records have arrived. Returns the stack trace if the task fails.
     fn watch(&mut self) -> Result<Option<String>, Error> {
         if let Some(trace) = self.wait_until_streaming()? {
             return Ok(Some(trace));
@@ -111,7 +111,7 @@ impl Run<'_> {
             let end = self.database.value("SELECT pg_current_wal_lsn()")?;
             return self.wait_for_silence(&end);
         }
-        // What the broker has refused ends a task only when it comes with the next record: hence a second marker.
+        // A broker error fails the task only when it sends the next record, so a second marker is needed.
         for markers in 1..=2 {
             self.execute(&[format!("SELECT pg_logical_emit_message(true, '{MARKER}', '')")])?;
             let trace = self.wait_for_markers(markers)?;
@@ -137,17 +137,18 @@ impl Run<'_> {
         Ok(trace)
     }
 
-    /// Waits until so many markers have come, the task has died, or nothing has come for too long.
+    /// Waits until `count` markers have arrived, the task has failed, or no record has arrived for too long.
     fn wait_for_markers(&mut self, count: usize) -> Result<Option<String>, Error> {
         let mut quiet = Quiet::from_now();
         let mut trace = None;
         let Self { consumer, stage, prefix, .. } = self;
-        consumer.read_until("the marker behind the rows", LIMIT + STUCK, |records| {
+        consumer.read_until("the marker after the rows", LIMIT + STUCK, |records| {
             let is_quiet = quiet.is_for(STUCK, records.len());
             if records.iter().filter(|record| is_marker(record)).count() >= count {
                 return true;
             }
             if quiet.may_look() {
+                // `tests/conformance/recorded.jsonl` stores this text, so changing it changes a recorded outcome.
                 let stuck = || format!("stuck: the task runs, and nothing has come for {} s", STUCK.as_secs());
                 trace = failure(stage, prefix).or_else(|| is_quiet.then(stuck));
             }
@@ -156,7 +157,8 @@ impl Run<'_> {
         Ok(trace)
     }
 
-    /// Waits until nothing has come for a while although the server has sent all up to `end`, or the task has died.
+    /// Waits until the server has sent all WAL up to `end` and no record has arrived for a while, or until the task has
+    /// failed.
     fn wait_for_silence(&mut self, end: &str) -> Result<Option<String>, Error> {
         let is_sent = format!(
             "SELECT coalesce(bool_and(sent_lsn >= '{end}'), true) FROM pg_stat_replication
@@ -181,7 +183,7 @@ impl Run<'_> {
         failure(self.stage, &self.prefix)
     }
 
-    /// Each statement in a transaction of its own.
+    /// Runs each statement in its own transaction.
     fn execute(&self, statements: &[String]) -> Result<(), Error> {
         let path = format!("SET search_path = {}, public", self.prefix);
         block_on(async {
@@ -198,7 +200,7 @@ impl Run<'_> {
     }
 }
 
-/// How long nothing has come, and when the task was last looked at.
+/// Tracks when the last record arrived and when the task was last checked.
 struct Quiet {
     count: usize,
     since: Instant,
@@ -210,7 +212,7 @@ impl Quiet {
         Self { count: 0, since: Instant::now(), looked_at: Instant::now() }
     }
 
-    /// Whether there have been so many records for so long.
+    /// Returns whether the record count has stayed at `count` for longer than `limit`.
     fn is_for(&mut self, limit: Duration, count: usize) -> bool {
         if count != self.count {
             (self.count, self.since) = (count, Instant::now());
@@ -218,7 +220,7 @@ impl Quiet {
         self.since.elapsed() > limit
     }
 
-    /// Whether it is time for a look, which then counts as taken.
+    /// Returns whether the next check of the task is due, and restarts the interval if it is.
     fn may_look(&mut self) -> bool {
         let may = self.looked_at.elapsed() >= LOOK;
         if may {
@@ -228,7 +230,7 @@ impl Quiet {
     }
 }
 
-/// The trace of a task that has died.
+/// Returns the stack trace of the connector's task if it has failed.
 fn failure(stage: &Stage, connector: &str) -> Option<String> {
     match stage.debezium.connectors().task(connector) {
         Ok(Task::Failed(trace)) => Some(trace),

@@ -1,4 +1,4 @@
-//! The one who hands over: a Debezium as its operators run it, with a connector in a file.
+//! The Debezium instance that hands over, set up as in production, with its connector configuration in a file.
 
 use std::fmt::Display;
 use std::fs;
@@ -11,17 +11,17 @@ use super::{End, Error, LIMIT, Scene, Stage};
 use crate::consumer::Consumer;
 use crate::servers::{Debezium, Scratch, Task, tail};
 
-/// Often enough that something is confirmed, and seldom enough that something is not.
+/// The offset flush interval: short enough that some records are confirmed, and long enough that some are not.
 const FLUSH_MS: &str = "4000";
 
-/// A Debezium that publishes, and the files that it was configured by.
+/// A running Debezium and its configuration files.
 pub(super) struct Predecessor {
     debezium: Debezium,
     folder: Scratch,
 }
 
 impl Predecessor {
-    /// Starts it, with a slot and a publication of its own making, and waits until it reads them.
+    /// Starts Debezium, lets it create its slot and publication, and waits until it is streaming.
     pub(super) fn start(stage: &Stage, scene: &Scene) -> Result<Self, Error> {
         let debezium =
             Debezium::builder(stage.kafka.bootstrap()).property("offset.flush.interval.ms", FLUSH_MS).start()?;
@@ -37,7 +37,7 @@ impl Predecessor {
         Ok(predecessor)
     }
 
-    /// Waits until it has published so many records.
+    /// Waits until Debezium has published `count` records.
     pub(super) fn publish(&self, consumer: &mut Consumer, count: usize) -> Result<(), Error> {
         let Err(error) = consumer.read_count(count, LIMIT) else { return Ok(()) };
         Err(undone(format_args!("{error}; its log:\n{}", tail(&self.debezium.log()))))
@@ -51,12 +51,12 @@ impl Predecessor {
         Ok(())
     }
 
-    /// Its file of offsets.
+    /// Returns the path of the offsets file.
     pub(super) fn offsets(&self) -> String {
         self.debezium.offsets().display().to_string()
     }
 
-    /// The configuration that `walpost import debezium` makes of its files, which it writes to its standard output.
+    /// Runs `walpost import debezium` on Debezium's files, and returns the configuration that it prints.
     pub(super) fn imported(&self, program: &Path, more: &[&str]) -> Result<String, Error> {
         let mut import = Command::new(program);
         import.args(["import", "debezium"]).arg(self.connector()).arg(self.debezium.properties()).args(more);
@@ -67,24 +67,24 @@ impl Predecessor {
         }
         let command = format!("import debezium … {}", more.join(" "));
         let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        Err(Error::Undone(format!("`walpost {command}` ended with {}:\n{said}", output.status)))
+        Err(Error::Undone(format!("`walpost {command}` failed ({}):\n{said}", output.status)))
     }
 
     fn connector(&self) -> PathBuf {
         self.folder.path().join("connector.json")
     }
 
-    /// In the form that Connect's REST interface takes.
+    /// Writes the connector file in the format of Connect's REST API.
     fn write(&self, name: &str, options: &[(String, String)]) -> Result<(), Error> {
         let config: serde_json::Map<_, _> = options.iter().map(|(key, value)| (key.clone(), json!(value))).collect();
         let text = json!({ "name": name, "config": config }).to_string();
-        fs::write(self.connector(), text).map_err(Error::io("write the connector's file"))
+        fs::write(self.connector(), text).map_err(Error::io("write the connector file"))
     }
 }
 
-/// Debezium did not publish, or its task died before its time.
+/// Returns the error for a Debezium that did not publish or whose task failed.
 fn undone(reason: impl Display) -> Error {
-    Error::Undone(format!("Debezium did not do its part: {reason}"))
+    Error::Undone(format!("Debezium failed: {reason}"))
 }
 
 fn options(stage: &Stage, scene: &Scene) -> Vec<(String, String)> {

@@ -1,12 +1,12 @@
-//! Configuration files for the relay, by their published form.
+//! Builds configuration files for the relay in its documented TOML format.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// A configuration to be written. What is not said has the relay's own default.
+/// A configuration builder. Unset keys have the relay's defaults.
 #[derive(Clone, Debug, Default)]
 pub struct Config {
-    /// By section, then by key; values as TOML. The nameless section comes first.
+    /// TOML values by section and key. The top-level section has an empty name, so it sorts first.
     sections: BTreeMap<String, BTreeMap<String, String>>,
     outboxes: Vec<Outbox>,
 }
@@ -19,8 +19,8 @@ struct Outbox {
 }
 
 impl Config {
-    /// One that reads the database behind `url` by this slot, from the publication of the same name. Over HTTP it answers at a port that the system
-    /// chooses, for the relays of many tests run beside each other.
+    /// Creates a configuration that reads the database at `url` through this slot and the publication with the same
+    /// name. The HTTP server uses an ephemeral port, because many tests run relays concurrently.
     #[must_use]
     pub fn new(url: &str, slot: &str) -> Self {
         let source = |config: Self, key, value| config.set("source", key, &toml_string(value));
@@ -29,7 +29,7 @@ impl Config {
         config.set("http", "listen", &toml_string("127.0.0.1:0"))
     }
 
-    /// Adds an outbox table, written as in SQL, with options of its router.
+    /// Adds an outbox with these router options. `table` uses SQL syntax.
     #[must_use]
     pub fn outbox(mut self, table: &str, router: &[(&str, &str)]) -> Self {
         self.outboxes.retain(|outbox| outbox.table != table);
@@ -37,7 +37,7 @@ impl Config {
         self
     }
 
-    /// Gives the outbox that was added last options of Connect and of the connector.
+    /// Adds Kafka Connect and connector options to the most recently added outbox.
     #[must_use]
     pub fn connect(mut self, options: &[(&str, &str)]) -> Self {
         if let Some(outbox) = self.outboxes.last_mut() {
@@ -46,27 +46,27 @@ impl Config {
         self
     }
 
-    /// Sends to a broker.
+    /// Selects the Kafka sink.
     #[must_use]
     pub fn kafka(self, bootstrap: &str) -> Self {
         self.set("sink", "type", r#""kafka""#).set("sink.kafka", "bootstrap.servers", &toml_string(bootstrap))
     }
 
-    /// Writes to the standard output.
+    /// Selects the stdout sink.
     #[must_use]
     pub fn stdout(mut self) -> Self {
         self.sections.remove("sink.kafka");
         self.set("sink", "type", r#""stdout""#)
     }
 
-    /// Sets any key; the value is TOML.
+    /// Sets any key. `value` must be valid TOML.
     #[must_use]
     pub fn set(mut self, section: &str, key: &str, value: &str) -> Self {
         self.sections.entry(section.to_owned()).or_default().insert(key.to_owned(), value.to_owned());
         self
     }
 
-    /// Leaves a key to its default.
+    /// Removes a key, so that it has its default.
     #[must_use]
     pub fn unset(mut self, section: &str, key: &str) -> Self {
         self.sections.entry(section.to_owned()).or_default().remove(key);
@@ -104,7 +104,7 @@ fn owned(options: &[(&str, &str)]) -> Vec<(String, String)> {
     options.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 
-/// A text as a basic string of TOML.
+/// Quotes text as a TOML basic string.
 #[must_use]
 pub fn toml_string(text: &str) -> String {
     let mut quoted = String::from('"');
@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_configuration_reads_as_an_operator_would_write_it() {
+    fn renders_expected_toml() {
         let config = Config::new("postgres://a@b/c", "relay")
             .set("", "name", r#""orders""#)
             .outbox(r#""Order"."Outbox""#, &[("route.topic.replacement", "t.${routedByValue}")])
@@ -151,13 +151,13 @@ mod tests {
     }
 
     #[test]
-    fn the_last_sink_that_was_named_counts_and_leaves_nothing_of_another() {
+    fn last_sink_replaces_the_previous_one() {
         let text = Config::new("postgres://a@b/c", "relay").kafka("127.0.0.1:9092").stdout().to_string();
         assert!(text.contains(r#""type" = "stdout""#) && !text.contains("kafka"), "{text}");
     }
 
     #[test]
-    fn what_would_end_a_string_is_escaped() {
+    fn escapes_quotes_backslashes_and_control_characters() {
         assert_eq!(toml_string("a\"b\\c\n"), r#""a\"b\\c\u000A""#);
     }
 }

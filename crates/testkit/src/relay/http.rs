@@ -1,28 +1,28 @@
-//! What a relay answers over HTTP.
+//! A minimal HTTP client for the relay's endpoints.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// How long an answer may take.
+/// The timeout for connecting and for each read.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// An answer.
+/// An HTTP response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// Its code.
+    /// The status code.
     pub status: u16,
-    /// Status line and headers, as they came.
+    /// The status line and headers, in lower case.
     pub head: String,
-    /// Its body.
+    /// The body.
     pub body: String,
 }
 
-/// Asks for a path. Works on whatever the other side sends until it closes.
+/// Sends a request and reads the response until the server closes the connection.
 ///
 /// # Errors
 ///
-/// Nobody answers in time, or it is no HTTP.
+/// Fails if the server does not respond in time, or the response is not HTTP.
 pub fn ask(address: SocketAddr, method: &str, path: &str) -> io::Result<Answer> {
     let mut stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
     stream.set_read_timeout(Some(TIMEOUT))?;

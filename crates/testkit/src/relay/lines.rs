@@ -1,4 +1,4 @@
-//! The lines that a process writes, as they come.
+//! Collects the lines of a process's output as they arrive.
 
 use std::io::{BufRead, BufReader, Read};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -7,18 +7,18 @@ use std::time::{Duration, Instant};
 
 use super::Says;
 
-/// How a wait for a line ended.
+/// The result of waiting for a line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Awaited {
-    /// With this line.
+    /// This line arrived.
     Line(String),
-    /// With the end of all lines.
+    /// The stream ended first.
     Ended,
-    /// With the end of patience.
+    /// The timeout expired first.
     TimedOut,
 }
 
-/// Lines under collection; clones share them.
+/// The lines collected from a stream. Clones share the same lines.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Lines {
     shared: Arc<(Mutex<State>, Condvar)>,
@@ -28,13 +28,13 @@ pub(super) struct Lines {
 struct State {
     lines: Vec<String>,
     is_ended: bool,
-    /// The last line has no end.
+    /// Whether the last line lacks its newline.
     is_torn: bool,
     is_stalled: bool,
 }
 
 impl Lines {
-    /// Collects the lines of a stream until it ends. What is not UTF-8 is replaced.
+    /// Collects the lines of a stream until it ends. Invalid UTF-8 is replaced.
     pub(super) fn collect(stream: impl Read + Send + 'static) -> (Self, JoinHandle<()>) {
         let lines = Self::default();
         let ours = lines.clone();
@@ -68,28 +68,28 @@ impl Lines {
         drop(stalled.unwrap_or_else(PoisonError::into_inner));
     }
 
-    /// Takes no more lines, or takes them again. One may slip through.
+    /// Pauses or resumes reading. One more line may be read after a pause.
     pub(super) fn stall(&self, is_stalled: bool) {
         self.state().is_stalled = is_stalled;
         self.shared.1.notify_all();
     }
 
-    /// How many there are so far.
+    /// Returns the number of lines so far.
     pub(super) fn count(&self) -> usize {
         self.state().lines.len()
     }
 
-    /// All from the `from`th on.
+    /// Returns the lines from index `from` onwards.
     pub(super) fn since(&self, from: usize) -> Vec<String> {
         self.state().lines.get(from..).unwrap_or_default().to_vec()
     }
 
-    /// Whether the last one has no end.
+    /// Returns whether the last line lacks its newline.
     pub(super) fn is_torn(&self) -> bool {
         self.state().is_torn
     }
 
-    /// The last ones, for a message.
+    /// Returns the last lines, for use in an error message.
     pub(super) fn tail(&self) -> String {
         const LINES: usize = 60;
         let state = self.state();
@@ -97,7 +97,7 @@ impl Lines {
         state.lines.get(from..).unwrap_or_default().join("\n")
     }
 
-    /// Waits for a line from the `from`th on that [matches](Says::says) `text`.
+    /// Waits for a line at index `from` or later that [matches](Says::says) `text`.
     pub(super) fn wait_for(&self, text: &str, from: usize, limit: Duration) -> Awaited {
         let mut next = from;
         self.wait(limit, |lines| {
@@ -107,7 +107,7 @@ impl Lines {
         })
     }
 
-    /// Waits until there are so many lines, and returns the last of them.
+    /// Waits until there are at least `count` lines, and returns the last one.
     pub(super) fn wait_for_count(&self, count: usize, limit: Duration) -> Awaited {
         self.wait(limit, |lines| (lines.len() >= count).then(|| lines.last().cloned().unwrap_or_default()))
     }
@@ -141,7 +141,7 @@ mod tests {
     const LIMIT: Duration = Duration::from_secs(10);
 
     #[test]
-    fn a_line_is_found_whether_it_has_come_or_is_to_come() {
+    fn finds_past_and_future_lines() {
         let (reader, mut writer) = pipe().unwrap();
         let (lines, _) = Lines::collect(reader);
         writer.write_all(b"first\nsecond\n").unwrap();
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wait_ends_with_the_lines_or_with_its_limit() {
+    fn wait_ends_on_timeout_or_end_of_stream() {
         let (reader, mut writer) = pipe().unwrap();
         let (lines, _) = Lines::collect(reader);
         writer.write_all(b"no end").unwrap();
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn stalled_lines_make_the_writer_wait_and_are_not_lost() {
+    fn stalling_blocks_the_writer_and_loses_nothing() {
         let (reader, mut writer) = pipe().unwrap();
         let (lines, _) = Lines::collect(reader);
         lines.stall(true);

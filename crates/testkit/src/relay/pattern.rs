@@ -5,7 +5,7 @@ const GAP: &str = " … ";
 
 /// Text that walpost printed or logged.
 pub trait Says {
-    /// Whether the text matches the pattern.
+    /// Returns whether the text matches the pattern.
     ///
     /// - `[slot_busy]` matches that code, in a message or in the `code` field of a text or JSON log event.
     /// - `[slot_busy] … orders … 42` matches one message that has the code, and the other parts in order as whole
@@ -13,7 +13,7 @@ pub trait Says {
     /// - Any other pattern matches as a substring.
     fn says(&self, pattern: &str) -> bool;
 
-    /// The number of lines that match the pattern.
+    /// Returns the number of lines that match the pattern.
     fn count_lines(&self, pattern: &str) -> usize;
 }
 
@@ -32,7 +32,7 @@ impl Says for str {
     }
 }
 
-/// Whether the line is an error or a warning of walpost without a code.
+/// Returns whether the line is an error, a warning or a log event from walpost that has no code.
 pub(super) fn lacks_code(line: &str) -> bool {
     let is_message = ["error: ", "warning: ", "problem: "].iter().any(|start| line.starts_with(start))
         || [" ERROR walpost", " WARN walpost", " INFO walpost"].iter().any(|level| line.contains(level));
@@ -58,7 +58,7 @@ fn has_parts(line: &str, pattern: &str) -> bool {
     })
 }
 
-/// The text after the first occurrence of `word` that is not part of a longer word or number.
+/// Returns the text after the first occurrence of `word` that is not part of a longer word or number.
 fn after_word<'a>(text: &'a str, word: &str) -> Option<&'a str> {
     let joins =
         |left: &str, right: &str| left.ends_with(char::is_alphanumeric) && right.starts_with(char::is_alphanumeric);
@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_code_matches_in_a_message_and_in_both_log_formats() {
+    fn code_matches_in_messages_and_both_log_formats() {
         for text in ["error: [slot_busy] text", r#"WARN text code="slot_busy""#, r#"{"code":"slot_busy"}"#] {
             assert!(text.says("[slot_busy]") && !text.says("[slot]"), "{text}");
         }
@@ -81,13 +81,13 @@ mod tests {
     }
 
     #[test]
-    fn an_error_or_log_event_without_a_code_is_detected() {
+    fn detects_message_without_code() {
         assert!(lacks_code("error: text") && lacks_code("2000-01-01T00:00:00Z  WARN walpost::journal: text"));
         assert!(!lacks_code("error: [usage] text") && !lacks_code("slot:  text"));
     }
 
     #[test]
-    fn values_match_as_whole_words_in_order_on_the_line_of_the_code() {
+    fn values_match_whole_words_in_order_on_one_line() {
         let text = "[a_code] 12 of 30 rows\n[b_code] 7";
         assert!(text.says("[a_code] … 12 … 30") && text.says("12 … rows"));
         for pattern in ["[a_code] … 30 … 12", "[a_code] … 3", "[a_code] … 7", "[c_code] … 12"] {

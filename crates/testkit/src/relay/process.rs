@@ -1,4 +1,4 @@
-//! A process of the relay.
+//! A running relay process, and its result after it exits.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -15,80 +15,81 @@ use super::{Error, Says};
 use crate::consumer::{self, Received, parse_line};
 use crate::servers::{Identity, Scratch, Signal, wait_until};
 
-/// How long a killed process may take to be gone.
+/// How long a killed process may take to exit.
 const KILL_LIMIT: Duration = Duration::from_secs(10);
 
-/// The exit code for a wrong command line.
+/// The exit code for an invalid command line.
 const USAGE: i32 = 2;
 
-/// How a process ended, and all that it wrote.
+/// The exit status and output of a process.
 #[derive(Clone, Debug)]
 pub struct Ended {
-    /// How it ended.
+    /// The exit status.
     pub status: ExitStatus,
-    /// Its standard output.
+    /// The standard output.
     pub output: String,
-    /// Its log.
+    /// The standard error, which holds the log.
     pub log: String,
-    /// Whether its output ends within a line.
+    /// Whether the standard output ends in the middle of a line.
     is_torn: bool,
 }
 
 impl Ended {
-    /// Its exit code; `None` when a signal ended it.
+    /// Returns the exit code, or `None` if a signal terminated the process.
     #[must_use]
     pub fn code(&self) -> Option<i32> {
         self.status.code()
     }
 
-    /// The number of the signal that ended it.
+    /// Returns the number of the signal that terminated the process.
     #[must_use]
     pub fn signal(&self) -> Option<i32> {
         self.status.signal()
     }
 
-    /// The records on its standard output. A line that was torn by its end is none.
+    /// Parses the records on standard output. Ignores a final line that the exit cut short.
     ///
     /// # Errors
     ///
-    /// [`consumer::Error::Line`] for a line that is none.
+    /// Returns [`consumer::Error::Line`] if a complete line is not a record.
     pub fn records(&self) -> Result<Vec<Received>, consumer::Error> {
         let lines = self.output.lines().count();
         records(self.output.lines().take(lines - usize::from(self.is_torn && lines > 0)))
     }
 
-    /// Fails the test unless it ended with this code and its output or its log [matches](Says::says) each pattern.
+    /// Asserts that the process exited with `code`, and that its output or its log [matches](Says::says) each pattern.
+    /// Also asserts that every error, warning and log event has a code.
     ///
     /// # Panics
     ///
-    /// With all that it wrote when it did not.
+    /// Panics if any of these checks fails. A wrong exit code or a missing pattern prints the full output and log.
     #[track_caller]
     pub fn assert_said(&self, code: i32, words: &[&str]) {
         let Self { status, output, log, .. } = self;
-        assert!(self.code() == Some(code), "ended with {status} instead of {code}; output:\n{output}\nlog:\n{log}");
+        assert!(self.code() == Some(code), "expected exit code {code}, got {status}; output:\n{output}\nlog:\n{log}");
         for word in words {
             let is_said = output.says(word) || log.says(word);
-            assert!(is_said, "did not say {word:?}; output:\n{output}\nlog:\n{log}");
+            assert!(is_said, "nothing matches {word:?}; output:\n{output}\nlog:\n{log}");
         }
-        // Syntax errors of the command line have no code.
+        // Command-line syntax errors have no code.
         if code != USAGE {
             let uncoded = output.lines().chain(log.lines()).find(|line| lacks_code(line));
             assert!(uncoded.is_none(), "this message has no code: {}", uncoded.unwrap_or_default());
         }
     }
 
-    /// Fails the test unless it ended well.
+    /// Asserts that the process exited with code 0.
     ///
     /// # Panics
     ///
-    /// With all that it wrote when it did not.
+    /// Panics in the same cases as [`Ended::assert_said`].
     #[track_caller]
     pub fn assert_success(&self) {
         self.assert_said(0, &[]);
     }
 }
 
-/// A running relay. Dropped, it is killed; if a test is failing, its log is shown.
+/// A running relay. On drop, it is killed, and its log is printed if the test is failing.
 #[derive(Debug)]
 pub struct Relay {
     child: Child,
@@ -96,14 +97,14 @@ pub struct Relay {
     log: Lines,
     output: Lines,
     readers: Vec<JoinHandle<()>>,
-    // Last: removed only when the process is gone.
+    // Keeps the directory until the process has exited, so this field must be dropped last.
     _folder: Arc<Scratch>,
 }
 
 impl Relay {
     pub(super) fn spawn(mut command: Command, folder: Arc<Scratch>) -> Result<Self, Error> {
         let mut child = command.spawn().map_err(Error::io("start the relay"))?;
-        // Not reaped yet, so its entry is there even if it has ended.
+        // The process has not been reaped, so its /proc entry exists even if it has exited.
         let gone = || Error::io("find the relay in /proc")(std::io::ErrorKind::NotFound.into());
         let identity = Identity::of(child.id()).ok_or_else(gone)?;
         let (Some(errors), Some(output)) = (child.stderr.take(), child.stdout.take()) else { return Err(gone()) };
@@ -112,79 +113,79 @@ impl Relay {
         Ok(Self { child, identity, log, output, readers: vec![log_reader, output_reader], _folder: folder })
     }
 
-    /// Its process number.
+    /// Returns the PID.
     #[must_use]
     pub fn pid(&self) -> u32 {
         self.identity.pid()
     }
 
-    /// Whether it still runs.
+    /// Returns whether the process is still running.
     #[must_use]
     pub fn is_running(&self) -> bool {
         self.identity.is_alive()
     }
 
-    /// All that it has logged so far.
+    /// Returns the log so far.
     #[must_use]
     pub fn log(&self) -> String {
         self.log.since(0).join("\n")
     }
 
-    /// How many lines it has logged so far; see [`Relay::wait_for_log_since`].
+    /// Returns the number of log lines so far, for use with [`Relay::wait_for_log_since`].
     #[must_use]
     pub fn log_lines(&self) -> usize {
         self.log.count()
     }
 
-    /// Waits for a line of its log that [matches](Says::says) `text`, and returns it.
+    /// Waits for a log line that [matches](Says::says) `text`, and returns it.
     ///
     /// # Errors
     ///
-    /// [`Error::TimedOut`], [`Error::EndedEarly`], both with its log.
+    /// Returns [`Error::TimedOut`] or [`Error::EndedEarly`], both with the tail of the log.
     pub fn wait_for_log(&self, text: &str, limit: Duration) -> Result<String, Error> {
         self.wait_for_log_since(0, text, limit)
     }
 
-    /// As [`Relay::wait_for_log`], leaving out the first `lines` lines.
+    /// Waits like [`Relay::wait_for_log`], but skips the first `lines` lines.
     ///
     /// # Errors
     ///
-    /// As there.
+    /// The same as for [`Relay::wait_for_log`].
     pub fn wait_for_log_since(&self, lines: usize, text: &str, limit: Duration) -> Result<String, Error> {
         self.awaited(self.log.wait_for(text, lines, limit), &format!("the log line {text:?}"), limit)
     }
 
-    /// Waits until it has written so many records to its standard output, and reads them all.
+    /// Waits until at least `records` records are on standard output, and returns all of them.
     ///
     /// # Errors
     ///
-    /// [`Error::TimedOut`], [`Error::EndedEarly`], both with its log.
+    /// Returns [`Error::TimedOut`] or [`Error::EndedEarly`], both with the tail of the log.
     pub fn wait_for_output(&self, records: usize, limit: Duration) -> Result<Vec<Received>, Error> {
         let waiting_for = format!("{records} lines of output (there are {})", self.output.count());
         self.awaited(self.output.wait_for_count(records, limit), &waiting_for, limit)?;
         self.output().map_err(|error| Error::io("read the relay's output")(std::io::Error::other(error.to_string())))
     }
 
-    /// The records that it has written to its standard output so far.
+    /// Returns the records written to standard output so far.
     ///
     /// # Errors
     ///
-    /// [`consumer::Error::Line`] for a line that is none.
+    /// Returns [`consumer::Error::Line`] if a line is not a record.
     pub fn output(&self) -> Result<Vec<Received>, consumer::Error> {
         let lines = self.output.since(0);
         records(lines.iter().map(String::as_str))
     }
 
-    /// Takes no more of its standard output, so that it has to wait when the pipe is full; or takes it again.
+    /// Pauses or resumes reading standard output. While reading is paused, the relay blocks once the pipe is full.
     pub fn stall_output(&self, is_stalled: bool) {
         self.output.stall(is_stalled);
     }
 
-    /// Where it answers over HTTP.
+    /// Returns the address of the relay's HTTP server, taken from its log.
     ///
     /// # Errors
     ///
-    /// As [`Relay::wait_for_log`]; it answers nowhere, or has not said where.
+    /// Fails like [`Relay::wait_for_log`] if the relay does not log an address.
     pub fn http_address(&self, limit: Duration) -> Result<SocketAddr, Error> {
         let line = self.wait_for_log("[http_listening]", limit)?;
         // The field is `address=…` in a text log and `"address":"…"` in a JSON log.
@@ -193,13 +194,13 @@ impl Relay {
         address.ok_or_else(|| Error::io("find the relay's address in its log")(std::io::ErrorKind::InvalidData.into()))
     }
 
-    /// Asks it over HTTP.
+    /// Sends a GET request to the relay.
     ///
     /// # Errors
     ///
-    /// As there, or it does not answer in time.
+    /// Fails like [`Relay::http_address`], or if the relay does not respond in time.
     pub fn get(&self, path: &str, limit: Duration) -> Result<Answer, Error> {
-        ask(self.http_address(limit)?, "GET", path).map_err(Error::io("ask the relay over HTTP"))
+        ask(self.http_address(limit)?, "GET", path).map_err(Error::io("send an HTTP request to the relay"))
     }
 
     fn awaited(&self, awaited: Awaited, waiting_for: &str, limit: Duration) -> Result<String, Error> {
@@ -211,103 +212,102 @@ impl Relay {
         }
     }
 
-    /// Asks it to stop, as an operator would.
+    /// Sends SIGTERM to request a clean shutdown.
     ///
     /// # Errors
     ///
-    /// When the signal is refused.
+    /// Fails if the signal cannot be sent.
     pub fn sigterm(&self) -> Result<(), Error> {
         Ok(self.identity.signal(Signal::Terminate)?)
     }
 
-    /// Freezes it.
+    /// Sends SIGSTOP to freeze the process.
     ///
     /// # Errors
     ///
-    /// When the signal is refused.
+    /// Fails if the signal cannot be sent.
     pub fn sigstop(&self) -> Result<(), Error> {
         Ok(self.identity.signal(Signal::Stop)?)
     }
 
-    /// Lets it go on.
+    /// Sends SIGCONT to resume the process.
     ///
     /// # Errors
     ///
-    /// When the signal is refused.
+    /// Fails if the signal cannot be sent.
     pub fn sigcont(&self) -> Result<(), Error> {
         Ok(self.identity.signal(Signal::Continue)?)
     }
 
-    /// Sends it any signal.
+    /// Sends any signal.
     ///
     /// # Errors
     ///
-    /// When the signal is refused.
+    /// Fails if the signal cannot be sent.
     pub fn signal(&self, signal: Signal) -> Result<(), Error> {
         Ok(self.identity.signal(signal)?)
     }
 
-    /// Kills it and waits until it is gone.
+    /// Sends SIGKILL and waits for the process to exit.
     ///
     /// # Errors
     ///
-    /// When the kernel does not let go of it.
+    /// Fails if the signal cannot be sent, or the process does not exit in time.
     pub fn kill9(mut self) -> Result<Ended, Error> {
         self.child.kill().map_err(Error::io("kill the relay"))?;
         self.wait_by_ref(KILL_LIMIT)
     }
 
-    /// Asks it to stop and waits until it has.
+    /// Sends SIGTERM and waits for the process to exit.
     ///
     /// # Errors
     ///
-    /// [`Error::TimedOut`] when it has not after `limit`; it is killed then.
+    /// Returns [`Error::TimedOut`] and kills the process if it is still running after `limit`.
     pub fn stop(self, limit: Duration) -> Result<Ended, Error> {
         self.sigterm()?;
         self.wait(limit)
     }
 
-    /// Waits until it has ended by itself.
+    /// Waits for the process to exit on its own.
     ///
     /// # Errors
     ///
-    /// [`Error::TimedOut`] when it has not after `limit`; it is killed then.
+    /// Returns [`Error::TimedOut`] and kills the process if it is still running after `limit`.
     pub fn wait(mut self, limit: Duration) -> Result<Ended, Error> {
         self.wait_by_ref(limit)
     }
 
     fn wait_by_ref(&mut self, limit: Duration) -> Result<Ended, Error> {
         let mut status = None;
-        let waited = wait_until("the end of the relay", limit, || {
+        let waited = wait_until("the relay to exit", limit, || {
             status = self.child.try_wait().ok().flatten();
             status.is_some()
         });
-        let timed_out =
-            || Error::TimedOut { waiting_for: "the end of the relay".to_owned(), limit, log: self.log.tail() };
+        let timed_out = || Error::TimedOut { waiting_for: "the relay to exit".to_owned(), limit, log: self.log.tail() };
         let (Ok(_), Some(status)) = (waited, status) else { return Err(timed_out()) };
         self.output.stall(false);
         for reader in self.readers.drain(..) {
-            // One that panicked is reported by its own message.
+            // If the thread panicked, it has already printed its message.
             let _ = reader.join();
         }
         let output = self.output.since(0).join("\n");
         Ok(Ended { status, output, log: self.log(), is_torn: self.output.is_torn() })
     }
 
-    /// The most memory that it has held so far, in bytes.
+    /// Returns the peak resident memory so far, in bytes.
     ///
     /// # Errors
     ///
-    /// When it has ended.
+    /// Fails if the process has exited.
     pub fn peak_memory(&self) -> Result<u64, Error> {
         self.memory("VmHWM:")
     }
 
-    /// The memory that it holds, in bytes.
+    /// Returns the current resident memory, in bytes.
     ///
     /// # Errors
     ///
-    /// When it has ended.
+    /// Fails if the process has exited.
     pub fn memory_now(&self) -> Result<u64, Error> {
         self.memory("VmRSS:")
     }
@@ -328,11 +328,11 @@ fn records<'a>(lines: impl Iterator<Item = &'a str>) -> Result<Vec<Received>, co
 
 impl Drop for Relay {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
         if std::thread::panicking() {
-            eprintln!("the log of the relay {}:\n{}", self.pid(), self.log.tail());
+            eprintln!("log of relay process {}:\n{}", self.pid(), self.log.tail());
         }
     }
 }

@@ -3,7 +3,7 @@ use crate::servers::{Identity, wait_until};
 
 const LIMIT: Duration = Duration::from_secs(10);
 
-/// A program that takes the relay's arguments and does as the script says.
+/// Returns a `Walpost` that runs this shell script in place of the relay.
 fn pretending(script: &str) -> Walpost {
     use std::os::unix::fs::PermissionsExt as _;
     let walpost = Walpost::new("to be replaced", &Config::new("postgres://nobody@nowhere:1/none", "none")).unwrap();
@@ -14,7 +14,7 @@ fn pretending(script: &str) -> Walpost {
 }
 
 #[test]
-fn a_command_is_called_with_the_configuration() {
+fn passes_configuration_to_command() {
     let ended = pretending(r#"echo "$1 $2"; grep slot "$3"; echo trouble >&2; exit 3"#).call(&["init"]).unwrap();
     ended.assert_said(3, &["init -c", r#""slot" = "none""#, "trouble"]);
     assert_eq!(ended.log, "trouble");
@@ -22,12 +22,12 @@ fn a_command_is_called_with_the_configuration() {
 
 #[test]
 #[should_panic(expected = "the moon")]
-fn what_was_not_said_fails_the_test() {
+fn assert_said_panics_on_missing_pattern() {
     pretending("exit 0").call(&["init"]).unwrap().assert_said(0, &["the moon"]);
 }
 
 #[test]
-fn a_log_line_is_waited_for_and_the_wait_ends_with_the_process() {
+fn wait_for_log_ends_when_process_exits() {
     let relay = pretending("echo one >&2; sleep 0.05; echo two >&2").start().unwrap();
     assert_eq!(relay.wait_for_log("tw", LIMIT).unwrap(), "two");
     let error = relay.wait_for_log("three", LIMIT).unwrap_err();
@@ -36,7 +36,7 @@ fn a_log_line_is_waited_for_and_the_wait_ends_with_the_process() {
 }
 
 #[test]
-fn a_log_line_that_does_not_come_is_named_with_the_log() {
+fn timeout_error_names_the_awaited_line() {
     let relay = pretending("echo one >&2; exec sleep 600").start().unwrap();
     relay.wait_for_log("one", LIMIT).unwrap();
     let error = relay.wait_for_log_since(1, "one", Duration::from_millis(1)).unwrap_err();
@@ -44,7 +44,7 @@ fn a_log_line_that_does_not_come_is_named_with_the_log() {
 }
 
 #[test]
-fn records_on_the_output_are_read_as_they_come() {
+fn reads_records_while_relay_runs() {
     let line = r#"{"topic":"t","key":"k","value":"v","headers":[["id","7"]]}"#;
     let relay = pretending(&format!("echo '{line}'; echo '{line}'; exec sleep 600")).start().unwrap();
     let records = relay.wait_for_output(2, LIMIT).unwrap();
@@ -52,7 +52,7 @@ fn records_on_the_output_are_read_as_they_come() {
 }
 
 #[test]
-fn a_relay_is_stopped_frozen_and_killed_as_its_operator_wants() {
+fn freezes_stops_and_kills_relay() {
     let waiting = "trap 'exit 5' TERM; echo ready >&2; while :; do sleep 0.02; done";
     let relay = pretending(waiting).start().unwrap();
     relay.wait_for_log("ready", LIMIT).unwrap();
@@ -67,7 +67,7 @@ fn a_relay_is_stopped_frozen_and_killed_as_its_operator_wants() {
 }
 
 #[test]
-fn a_relay_that_does_not_end_in_time_is_killed() {
+fn kills_relay_that_does_not_exit_in_time() {
     let relay = pretending("exec sleep 600").start().unwrap();
     let identity = Identity::of(relay.pid()).unwrap();
     assert!(matches!(relay.wait(Duration::from_millis(1)), Err(Error::TimedOut { .. })));
@@ -75,7 +75,7 @@ fn a_relay_that_does_not_end_in_time_is_killed() {
 }
 
 #[test]
-fn a_dropped_relay_is_gone_even_when_it_was_frozen() {
+fn drop_kills_frozen_relay() {
     let relay = pretending("exec sleep 600").start().unwrap();
     let identity = Identity::of(relay.pid()).unwrap();
     relay.sigstop().unwrap();
@@ -84,25 +84,25 @@ fn a_dropped_relay_is_gone_even_when_it_was_frozen() {
 }
 
 #[test]
-fn the_memory_of_a_running_relay_is_known() {
+fn reports_memory_of_running_relay() {
     let relay = pretending("echo ready >&2; exec sleep 600").start().unwrap();
     relay.wait_for_log("ready", LIMIT).unwrap();
-    // Between one program and the next a process has next to none.
-    wait_until("the process to be there", LIMIT, || relay.memory_now().unwrap() > 100_000).unwrap();
-    // The present first: it may still grow between the two looks, and the peak with it.
+    // During an exec, a process has almost no resident memory.
+    wait_until("the program to be loaded", LIMIT, || relay.memory_now().unwrap() > 100_000).unwrap();
+    // Read the current value first, because it and the peak may grow between the two reads.
     let now = relay.memory_now().unwrap();
     assert!(relay.peak_memory().unwrap() >= now);
 }
 
 #[test]
-fn a_program_that_is_not_there_is_an_end_with_a_reason() {
+fn missing_program_exits_with_an_error_message() {
     let walpost = Walpost::new("/no/such/program", &Config::new("postgres://nobody@nowhere:1/none", "none")).unwrap();
     let ended = walpost.call(&["init"]).unwrap();
     assert!(ended.code() != Some(0) && ended.log.contains("/no/such/program"), "{ended:?}");
 }
 
 #[test]
-fn a_line_torn_by_a_kill_is_no_record_and_no_fault() {
+fn ignores_incomplete_last_output_line() {
     let line = r#"{"topic":"t","key":"k","value":"v","headers":[["id","7"]]}"#;
     let ended = pretending(&format!("echo '{line}'; printf '{{'")).call(&["run"]).unwrap();
     assert_eq!(ended.records().unwrap().len(), 1);

@@ -1,4 +1,4 @@
-//! The checkpoint's file, which cannot be written, or is not what it was.
+//! Faults that make the checkpoint file unwritable or damage it.
 
 use std::fs;
 
@@ -7,10 +7,10 @@ use crate::chaos::{Error, Fault, Run, Step};
 use crate::clock::{let_pass, now_ms};
 use crate::servers::wait_until;
 
-/// Publishing goes on while the checkpoint stands still.
+/// Makes the checkpoint disk full or read-only. The relay must keep publishing while the checkpoint cannot advance.
 pub(super) fn deny_writing(run: &mut Run, step: &Step) -> Result<Blow, Error> {
     let Some(disk) = &run.stage.disk else {
-        return Ok(Blow::new(false, 0, "there is no disk of its own".to_owned()));
+        return Ok(Blow::new(false, 0, "the checkpoint has no separate disk".to_owned()));
     };
     run.supervisor.set_store_away(true);
     let is_full = step.fault == Fault::CheckpointFull;
@@ -31,14 +31,15 @@ pub(super) fn deny_writing(run: &mut Run, step: &Step) -> Result<Blow, Error> {
     }
     run.supervisor.set_store_away(false);
     let delivered = after.delivered - before.delivered;
-    let facts = format!("the checkpoint stood still: {stood}; {delivered} rows delivered meanwhile");
+    let facts = format!("checkpoint unchanged: {stood}; {delivered} rows delivered meanwhile");
     Ok(Blow::new(stood && delivered > 0, before.owed().max(after.owed()), facts))
 }
 
-/// What was published meanwhile was not checkpointed, however much it is; and the next relay finds no room for its claim.
+/// Fills the checkpoint disk, then kills and restarts the relay. Nothing published in the meantime is checkpointed,
+/// however much it is, and the new process has no space to write its claim.
 pub(super) fn fill_and_kill_relay(run: &mut Run, step: &Step) -> Result<Blow, Error> {
     let Some(disk) = &run.stage.disk else {
-        return Ok(Blow::new(false, 0, "there is no disk of its own".to_owned()));
+        return Ok(Blow::new(false, 0, "the checkpoint has no separate disk".to_owned()));
     };
     run.supervisor.set_store_away(true);
     disk.fill()?;
@@ -52,11 +53,12 @@ pub(super) fn fill_and_kill_relay(run: &mut Run, step: &Step) -> Result<Blow, Er
     let stood = stands == fs::read(run.stage.checkpoint()).ok();
     disk.empty()?;
     run.supervisor.set_store_away(false);
-    let facts = format!("the checkpoint stood still: {stood}; {delivered} rows delivered before the kill");
+    let facts = format!("checkpoint unchanged: {stood}; {delivered} rows delivered before the kill");
     Ok(Blow::new(stood && delivered > 0 && death.code.is_none(), owed, facts))
 }
 
-/// The start has to be refused, with a code that no supervisor starts again after, until the file is what it was.
+/// Kills the relay and damages the checkpoint file. Until the file is restored, the relay must refuse to start, with an
+/// exit code on which a supervisor does not restart it.
 pub(super) fn damage(run: &mut Run, step: &Step) -> Result<Blow, Error> {
     let path = run.stage.checkpoint();
     let foreign = if step.fault == Fault::CheckpointForeign { run.stage.foreign_checkpoint()? } else { Vec::new() };
@@ -76,13 +78,14 @@ pub(super) fn damage(run: &mut Run, step: &Step) -> Result<Blow, Error> {
     fs::write(&path, good).map_err(Error::io("restore the checkpoint"))?;
     run.supervisor.release();
     run.supervisor.wait_until_running()?;
-    wait_until("the relay to go on", LIMIT, || run.stage.walsender().is_some())?;
+    wait_until("the relay to resume streaming", LIMIT, || run.stage.walsender().is_some())?;
     let is_refused = ended.code().is_some_and(|code| !matches!(code, 0 | 1 | 8 | 9));
-    let facts = format!("the start was refused with {:?} after {took} ms", ended.code());
+    let facts = format!("the relay exited with {:?} {took} ms after its start", ended.code());
     Ok(Blow::new(is_refused && death.code.is_none(), owed, facts))
 }
 
-/// One digit or letter is another: what lies between them may change without a meaning.
+/// Replaces one alphanumeric character. Other characters, such as whitespace, could change without changing the
+/// content.
 fn corrupted(good: &[u8], dice: u32) -> Vec<u8> {
     let mut bad = good.to_vec();
     let signs = bad.iter().filter(|byte| byte.is_ascii_alphanumeric()).count();
@@ -93,7 +96,7 @@ fn corrupted(good: &[u8], dice: u32) -> Vec<u8> {
     bad
 }
 
-/// Without its end, which is more than the last line's.
+/// Cuts off the end of the file, always removing more than the final newline.
 fn truncated(good: &[u8], dice: u32) -> Vec<u8> {
     let most = good.len().saturating_sub(2);
     good.iter().copied().take(usize::try_from(dice).unwrap_or(0).checked_rem(most).unwrap_or(0)).collect()
@@ -104,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn damage_is_damage_whatever_the_dice_say() {
+    fn damage_always_changes_the_file() {
         let good = b"{\"checksum\": \"77\"}\n";
         for dice in 0..500 {
             assert_ne!(corrupted(good, dice), good);

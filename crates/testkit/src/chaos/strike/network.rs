@@ -1,4 +1,4 @@
-//! Connections of the relay that are cut, stalled, slow, half-open or refused, and answers that are lost.
+//! Network faults: connections that are cut, stalled, throttled, half-open or refused, and lost acknowledgements.
 
 use super::{Blow, LIMIT, Stops, stand_still};
 use crate::chaos::{Error, Run, Step, Store};
@@ -6,10 +6,11 @@ use crate::clock::let_pass;
 use crate::proxy::{Cut, Direction, Exchanges, Proxy};
 use crate::servers::wait_until;
 
-/// A cut comes behind one of so many bytes of what the servers send; clients say less.
+/// A cut happens within this many bytes, in the direction that carries rows.
 const BYTES_TO_CLIENT: u32 = 400_000;
+/// A cut happens within this many bytes, in the other direction, which carries far less data.
 const BYTES_TO_SERVER: u32 = 300;
-/// The slowest and the fastest of slow connections, in bytes a second.
+/// The range of rates for a throttled connection, in bytes per second.
 const SLOW: std::ops::Range<u32> = 20_000..300_000;
 
 fn is_source(step: &Step) -> bool {
@@ -28,7 +29,8 @@ fn cut_of(step: &Step) -> Cut {
     if step.dice & 1 == 0 { Cut::Reset } else { Cut::Close }
 }
 
-/// To the broker goes what is large, and from PostgreSQL comes it.
+/// Cuts a connection after a random number of bytes in a random direction. Rows travel from PostgreSQL and to the
+/// broker.
 pub(super) fn cut(run: &mut Run, step: &Step) -> Result<Blow, Error> {
     let direction = if step.dice & 2 == 0 { Direction::ToClient } else { Direction::ToServer };
     let carries_rows = (direction == Direction::ToClient) == is_source(step);
@@ -39,8 +41,8 @@ pub(super) fn cut(run: &mut Run, step: &Step) -> Result<Blow, Error> {
     proxy.cut_after(direction, u64::from(bytes), cut);
     wait_until("the cut", LIMIT, || !proxy.is_cut_pending())?;
     let owed = owed.max(run.facts().owed());
-    wait_until("another connection", LIMIT, || proxy.accepted() > accepted)?;
-    Ok(Blow::new(true, owed, format!("{cut:?} behind byte {bytes} {direction:?}")))
+    wait_until("a new connection", LIMIT, || proxy.accepted() > accepted)?;
+    Ok(Blow::new(true, owed, format!("{cut:?} after byte {bytes} {direction:?}")))
 }
 
 pub(super) fn stall(run: &mut Run, step: &Step) -> Result<Blow, Error> {
@@ -63,7 +65,7 @@ pub(super) fn slow(run: &mut Run, step: &Step) -> Result<Blow, Error> {
     let (bytes, after) = (proxy.bytes(rows) - bytes, run.facts());
     proxy.pass();
     let owed = before.owed().max(after.owed());
-    Ok(Blow::new(bytes > 0, owed, format!("{bytes} bytes came through at {rate} a second")))
+    Ok(Blow::new(bytes > 0, owed, format!("{bytes} bytes forwarded at {rate} bytes/s")))
 }
 
 pub(super) fn half_open(run: &mut Run, step: &Step) -> Result<Blow, Error> {
@@ -72,8 +74,8 @@ pub(super) fn half_open(run: &mut Run, step: &Step) -> Result<Blow, Error> {
     proxy.half_open();
     let still = stand_still(run, step.lasts, stops(step));
     proxy.pass();
-    // Those that were half-open stay so; the relay has to find that out by itself.
-    wait_until("another connection", LIMIT, || proxy.accepted() > accepted)?;
+    // The half-open connections stay half-open, so the relay must detect them itself.
+    wait_until("a new connection", LIMIT, || proxy.accepted() > accepted)?;
     let facts = format!("{open} connections; {} rows committed, {} delivered", still.committed, still.delivered);
     Ok(Blow::new(open > 0 && still.delivered == 0, still.owed, facts))
 }
@@ -86,35 +88,39 @@ pub(super) fn refuse(run: &mut Run, step: &Step) -> Result<Blow, Error> {
     let still = stand_still(run, step.lasts, stops(step));
     let accepted = proxy.accepted();
     proxy.pass();
-    wait_until("another connection", LIMIT, || proxy.accepted() > accepted)?;
+    wait_until("a new connection", LIMIT, || proxy.accepted() > accepted)?;
     let facts = format!("{open} connections; {} rows committed, {} delivered", still.committed, still.delivered);
     Ok(Blow::new(open > 0 && still.delivered == 0, still.owed, facts))
 }
 
-/// What the broker took while nobody heard of it, and the answers that nobody heard.
+/// What happened while the proxy withheld the broker's responses.
 struct Silence {
-    /// Records, with the marks of transactions.
+    /// The number of records that the broker wrote, including transaction markers.
     taken: i64,
     unheard: Exchanges,
     heard_bytes: u64,
-    /// Rows that are owed at its end.
+    /// The number of rows pending at the end.
     owed: i64,
 }
 
 impl Silence {
-    /// Whether somebody missed what was lost. A transaction waits for more answers than those to its records: one that is lost may be in front of them,
-    /// and then the broker takes none.
+    /// Returns whether the relay was waiting for a withheld response. A Kafka transaction also waits for responses
+    /// other than produce responses. If one of those is withheld first, the broker receives no records.
     fn is_missed(&self, run: &Run) -> bool {
         self.unheard.count() > 0 && (self.taken > 0 || run.stage.store == Store::Kafka)
     }
 
     fn facts(&self, asked: &Exchanges) -> String {
         let Self { taken, unheard, heard_bytes, .. } = self;
-        format!("{taken} records taken, {heard_bytes} bytes heard; answers lost: {unheard}; asked afterwards: {asked}")
+        format!(
+            "{taken} records written, {heard_bytes} response bytes forwarded; responses lost: {unheard}; later \
+             requests: {asked}"
+        )
     }
 }
 
-/// A relay that is just making a new producer, after a bad row, has asked nothing whose answer could be lost: it is aimed at again.
+/// Withholds the broker's responses, and retries if that has no effect. A relay that is recreating its producer after a
+/// bad row has no request in flight whose response could be lost.
 fn mute(run: &Run, step: &Step) -> Result<Silence, Error> {
     const ATTEMPTS: usize = 3;
     for _ in 1..ATTEMPTS {
@@ -137,19 +143,19 @@ fn mute_once(run: &Run, step: &Step) -> Result<Silence, Error> {
     Ok(Silence {
         taken: run.reader.taken() - records,
         unheard: broker.kept_back().since(&kept_back),
-        // What was under way when it began may still have been heard.
+        // Responses that were already in transit may still have reached the relay.
         heard_bytes: broker.bytes(Direction::ToClient) - heard,
         owed: run.facts().owed(),
     })
 }
 
-/// Loses the answers for good, and waits until somebody asks again.
+/// Discards the withheld responses, and waits until the relay sends another publish request.
 fn lose(run: &Run) -> Result<Exchanges, Error> {
     let broker = &run.stage.broker;
     let before = broker.asked();
     broker.cut(Cut::Reset);
     broker.pass();
-    wait_until("a request to publish on another connection", LIMIT, || broker.asked().count() > before.count())?;
+    wait_until("a publish request on a new connection", LIMIT, || broker.asked().count() > before.count())?;
     Ok(broker.asked().since(&before))
 }
 

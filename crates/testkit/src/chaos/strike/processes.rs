@@ -1,4 +1,4 @@
-//! Processes that are killed, frozen, stopped and started.
+//! Faults that kill, freeze, stop or restart processes.
 
 use std::time::Duration;
 
@@ -9,12 +9,13 @@ use crate::checker::Window;
 use crate::clock::{let_pass, now_ms};
 use crate::servers::{Identity, Signal, Stop};
 
-/// A busy machine makes a sleep longer by so much.
+/// How much longer than planned a freeze may last on a busy machine.
 const SLACK: Duration = Duration::from_millis(500);
-/// How often a kill is tried that owes nothing.
+/// How many times to kill the relay in order to catch it with pending rows.
 const ATTEMPTS: u32 = 8;
 
-/// Rows that were committed before the kill must be missing in the topics once all is read that the dead relay got there.
+/// Kills the relay. The kill hits only if some rows committed before it are still missing after the topics have been
+/// read to the end.
 pub(super) fn kill_relay(run: &mut Run) -> Result<Blow, Error> {
     let mut owed = 0;
     for attempt in 1..=ATTEMPTS {
@@ -27,15 +28,15 @@ pub(super) fn kill_relay(run: &mut Run) -> Result<Blow, Error> {
         run.supervisor.release();
         run.supervisor.wait_until_running()?;
         if owed > 0 {
-            let facts = format!("killed at attempt {attempt}, {}; {owed} rows never left it", died(death.code));
+            let facts = format!("attempt {attempt}: the relay {}; {owed} rows were not sent", died(death.code));
             return Ok(Blow::new(death.code.is_none(), owed, facts));
         }
     }
-    Ok(Blow::new(false, owed, format!("{ATTEMPTS} kills met a relay that owed nothing")))
+    Ok(Blow::new(false, owed, format!("no rows were pending at any of {ATTEMPTS} kills")))
 }
 
 fn died(code: Option<i32>) -> String {
-    code.map_or_else(|| "by the signal".to_owned(), |code| format!("but it ended with {code}"))
+    code.map_or_else(|| "was killed".to_owned(), |code| format!("exited with code {code}"))
 }
 
 pub(super) fn freeze_relay(run: &mut Run, step: &Step) -> Result<Blow, Error> {
@@ -57,7 +58,7 @@ pub(super) fn stop_relay(run: &mut Run) -> Result<Blow, Error> {
     let death = run.supervisor.stop("relay-stop")?;
     run.supervisor.wait_until_running()?;
     let after = run.supervisor.pid();
-    let facts = format!("{before:?} ended with {:?}, {after:?} went on", death.code);
+    let facts = format!("relay {before:?} exited with {:?}, then {after:?} started", death.code);
     Ok(Blow::new(death.code == Some(0) && before != after, owed, facts))
 }
 
@@ -96,7 +97,7 @@ pub(super) fn kill_relay_of_frozen_broker(run: &mut Run, step: &Step) -> Result<
     run.supervisor.release();
     run.supervisor.wait_until_running()?;
     let facts =
-        format!("killed {}; {} rows committed, {} delivered", died(death.code), still.committed, still.delivered);
+        format!("the relay {}; {} rows committed, {} delivered", died(death.code), still.committed, still.delivered);
     Ok(Blow::new(death.code.is_none() && still.delivered == 0, still.owed, facts))
 }
 
@@ -113,7 +114,7 @@ pub(super) fn end_walsender(run: &mut Run, step: &Step) -> Result<Blow, Error> {
     }
     let after = run.stage.wait_for_walsender(Some(before), LIMIT)?;
     let torn = run.facts().torn - torn;
-    Ok(Blow::new(true, owed, format!("walsender {before}, then {after}; {torn} transactions torn")))
+    Ok(Blow::new(true, owed, format!("walsender {before}, then {after}; {torn} transactions interrupted")))
 }
 
 fn process(pid: u32) -> Result<Identity, Error> {
@@ -153,7 +154,7 @@ pub(super) fn freeze_postgres(run: &mut Run, step: &Step) -> Result<Blow, Error>
     let still = stand_still(run, step.lasts, Stops::Log);
     let open = run.facts().open;
     run.stage.postgres.sigcont()?;
-    let facts = format!("walsender {walsender}; {open} transactions under way, {} rows delivered", still.delivered);
+    let facts = format!("walsender {walsender}; {open} transactions open, {} rows delivered", still.delivered);
     Ok(Blow::new(still.delivered == 0 && open > 0, owed, facts))
 }
 
@@ -164,14 +165,18 @@ pub(super) fn restart_postgres(run: &mut Run, step: &Step) -> Result<Blow, Error
         Fault::PostmasterKill => run.stage.postgres.kill9_postmaster()?,
         Fault::PostgresKill => run.stage.postgres.kill9()?,
         Fault::PostgresImmediate => drop(run.stage.postgres.stop(Stop::Immediate, LIMIT)?),
-        // A relay that held the shutdown up would be a fault of its own.
+        // The short timeout catches a relay that delays a fast shutdown, which would be a bug.
         _ => drop(run.stage.postgres.stop(Stop::Fast, Duration::from_secs(20))?),
     }
     let_pass(step.lasts / 2);
     let torn = run.facts().torn - torn;
     run.stage.postgres.start_again()?;
     let after = pid_of(run.stage.postgres.identity());
-    Ok(Blow::new(before != after, owed, format!("postmaster {before:?}, then {after:?}; {torn} transactions torn")))
+    Ok(Blow::new(
+        before != after,
+        owed,
+        format!("postmaster {before:?}, then {after:?}; {torn} transactions interrupted"),
+    ))
 }
 
 pub(super) fn kill_relay_and_postgres(run: &mut Run, step: &Step) -> Result<Blow, Error> {
@@ -184,6 +189,6 @@ pub(super) fn kill_relay_and_postgres(run: &mut Run, step: &Step) -> Result<Blow
     let_pass(step.lasts / 2);
     run.stage.postgres.start_again()?;
     let (before, after) = (pid_of(before), pid_of(run.stage.postgres.identity()));
-    let facts = format!("relay died {}; postmaster {before:?}, then {after:?}", died(death.code));
+    let facts = format!("the relay {}; postmaster {before:?}, then {after:?}", died(death.code));
     Ok(Blow::new(death.code.is_none() && before != after, owed, facts))
 }

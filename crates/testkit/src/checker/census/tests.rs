@@ -34,7 +34,7 @@ fn records() -> Vec<Received> {
     (0..40).map(record).collect()
 }
 
-/// Counts records in their order, which gives them their offsets.
+/// Counts the records, assigning offsets in slice order.
 fn census(records: &[Received]) -> Census {
     let mut census = Census::default();
     for (offset, record) in (0..).zip(records) {
@@ -43,7 +43,7 @@ fn census(records: &[Received]) -> Census {
     census
 }
 
-/// The counts of lost, repeated, out of order, phantom, altered.
+/// Returns the number of lost, duplicate, out-of-order, phantom and altered records.
 fn counts(records: &[Received]) -> [usize; 5] {
     let census = census(records);
     let repeated = census.repeats().len();
@@ -57,21 +57,21 @@ fn counts(records: &[Received]) -> [usize; 5] {
 }
 
 #[test]
-fn each_fault_is_counted_as_what_it_is() {
+fn classifies_each_kind_of_problem() {
     type Fault = (&'static str, fn(&mut Vec<Received>), [usize; 5]);
     let faults: [Fault; 12] = [
         ("none", |_| {}, [0, 0, 0, 0, 0]),
         ("dropped", |records| drop(records.remove(17)), [1, 0, 0, 0, 0]),
-        ("doubled", |records| records.push(record(12)), [0, 1, 0, 0, 0]),
-        ("two of a key swapped", |records| records.swap(8, 12), [0, 0, 1, 0, 0]),
-        ("two of different keys swapped", |records| records.swap(8, 9), [0, 0, 0, 0, 0]),
-        ("a stretch repeated", |records| drop(records.splice(20..20, (10..20).map(record))), [0, 10, 0, 0, 0]),
+        ("duplicated", |records| records.push(record(12)), [0, 1, 0, 0, 0]),
+        ("same key swapped", |records| records.swap(8, 12), [0, 0, 1, 0, 0]),
+        ("different keys swapped", |records| records.swap(8, 9), [0, 0, 0, 0, 0]),
+        ("range resent", |records| drop(records.splice(20..20, (10..20).map(record))), [0, 10, 0, 0, 0]),
         ("never written", |records| records.push(record(99)), [0, 0, 0, 1, 0]),
         ("without an id", |records| records.push(Received { headers: Vec::new(), ..record(1) }), [0, 0, 0, 1, 0]),
-        ("another value", |records| records[5].value = None, [0, 0, 0, 0, 1]),
-        ("another time", |records| records[5].timestamp_ms = Some(5), [0, 0, 0, 0, 1]),
-        ("another partition", |records| records[39].partition = (records[39].partition + 1) % 3, [0, 0, 0, 0, 1]),
-        ("repeated otherwise", |records| records.push(Received { key: None, ..record(3) }), [0, 1, 0, 0, 1]),
+        ("wrong value", |records| records[5].value = None, [0, 0, 0, 0, 1]),
+        ("wrong timestamp", |records| records[5].timestamp_ms = Some(5), [0, 0, 0, 0, 1]),
+        ("wrong partition", |records| records[39].partition = (records[39].partition + 1) % 3, [0, 0, 0, 0, 1]),
+        ("altered duplicate", |records| records.push(Received { key: None, ..record(3) }), [0, 1, 0, 0, 1]),
     ];
     for (name, fault, expected) in faults {
         let mut records = records();
@@ -81,12 +81,12 @@ fn each_fault_is_counted_as_what_it_is() {
 }
 
 #[test]
-fn a_run_of_which_nothing_came_lost_everything() {
+fn no_records_means_all_rows_lost() {
     assert_eq!(counts(&[]), [40, 0, 0, 0, 0]);
 }
 
 #[test]
-fn a_repeat_is_known_by_the_commit_of_its_row_and_by_when_it_was_read() {
+fn duplicate_keeps_commit_and_read_times() {
     let mut records = records();
     records.push(record(7));
     assert_eq!(
@@ -95,7 +95,7 @@ fn a_repeat_is_known_by_the_commit_of_its_row_and_by_when_it_was_read() {
     );
 }
 
-/// The row of this number was set aside, and is now so.
+/// Returns a dead letter in this state for the row with this number.
 fn letter(number: i64, state: LetterState) -> (i64, Letter) {
     let marked_ms = (state != LetterState::Open).then_some(5_000);
     (number, Letter { state, is_parked: false, marked_ms })
@@ -107,18 +107,18 @@ fn letters(letters: &[(i64, Letter)]) -> Letters {
     all
 }
 
-/// What is found of the records of these numbers, in this order, beside these letters.
+/// Checks rows 0 to 11 against the records with these numbers, in this order, and these dead letters.
 fn verdict_on(numbers: &[i64], set_aside: &[(i64, Letter)], windows: &[Window]) -> Verdict {
     let records: Vec<Received> = numbers.iter().map(|number| record(*number)).collect();
     let mut audit = census(&records).audit(PARTITIONS).with_letters(letters(set_aside), windows);
-    // Three keys of which the second is of interest: 1, 5, 9.
+    // The tests focus on one key, which has rows 1, 5 and 9.
     let mut rows: Vec<_> = (0..12).map(row).collect();
     rows.sort_by_key(|row| (row.key.clone(), row.sequence));
     rows.iter().for_each(|row| audit.take(row));
     audit.finish()
 }
 
-/// What is said of good rows that were blamed, where these are the misfits among rows 0 to 11 and nothing of the others is told to be one.
+/// Returns the valid rows that were dead-lettered as failed, if only `bad_rows` among rows 0 to 11 are bad.
 fn blamed(misfits: &[i64], set_aside: &[(i64, Letter)]) -> Cases {
     let mut audit = census(&(0..12).map(record).collect::<Vec<_>>()).audit(PARTITIONS);
     audit = audit.with_letters(letters(set_aside), &[crash()]);
@@ -131,14 +131,11 @@ fn blamed(misfits: &[i64], set_aside: &[(i64, Letter)]) -> Cases {
 }
 
 #[test]
-fn a_good_row_may_wait_behind_another_and_may_not_be_a_cause_however_its_letter_ended() {
+fn valid_row_may_be_parked_but_never_failed() {
     use LetterState::{Dropped, Open, Sent};
     let parked = |number, state| (number, Letter { is_parked: true, ..letter(number, state).1 });
     for state in [Open, Sent, Dropped] {
-        assert!(
-            blamed(&[5], &[letter(5, state), parked(9, state)]).is_empty(),
-            "{state:?}: only the misfit is a cause"
-        );
+        assert!(blamed(&[5], &[letter(5, state), parked(9, state)]).is_empty(), "{state:?}: only the bad row failed");
         let found = blamed(&[5], &[letter(5, state), letter(9, state)]);
         let [example] = found.examples() else { panic!("{state:?}: {found:?}") };
         assert!(example.contains(&row(9).id) && example.ends_with("it is too large"), "{example}");
@@ -148,7 +145,7 @@ fn a_good_row_may_wait_behind_another_and_may_not_be_a_cause_however_its_letter_
 }
 
 #[test]
-fn a_good_row_of_which_nothing_came_is_blamed_too() {
+fn reports_failed_valid_row_without_a_record() {
     let mut audit = Census::default().audit(PARTITIONS);
     audit = audit.with_letters(letters(&[letter(5, LetterState::Dropped)]), &[]);
     audit.take(&Expected { is_misfit: Some(false), ..row(5) });
@@ -157,37 +154,37 @@ fn a_good_row_of_which_nothing_came_is_blamed_too() {
 }
 
 #[test]
-fn of_rows_whose_table_does_not_tell_nobody_knows_which_are_good() {
+fn does_not_report_failed_rows_of_unknown_validity() {
     let verdict = verdict_on(&[others(), vec![1, 9]].concat(), &[letter(5, LetterState::Dropped)], &[]);
     assert!(verdict.blamed.is_empty(), "{verdict}");
 }
 
-/// All rows but those of the key of interest.
+/// Returns all rows except those of the key under test.
 fn others() -> Vec<i64> {
     (0..12).filter(|number| number % 4 != 1).collect()
 }
 
-/// A crash before which rows 0 to 11 were committed and not checkpointed.
+/// Returns the window of a crash at which rows 0 to 11 were committed but not checkpointed.
 fn crash() -> Window {
     Window { cause: "a kill".to_owned(), checkpoint_ms: 1_000, crash_ms: 6_000, until_ms: None, most: None, count: 0 }
 }
 
 #[test]
-fn a_row_is_a_record_or_a_letter_and_no_record_stands_ahead_of_an_older_letter() {
+fn checks_records_against_dead_letters() {
     use LetterState::{Dropped, Open, Sent};
     type Case<'a> = (&'static str, &'a [i64], &'a [(i64, Letter)], [usize; 3]);
-    // Lost, out of order, record and letter.
+    // The expected counts are: lost, out of order, delivered and dead-lettered.
     let cases: [Case<'_>; 10] = [
-        ("all of them", &[1, 5, 9], &[], [0, 0, 0]),
-        ("a letter and those behind it", &[1], &[letter(5, Open), letter(9, Open)], [0, 0, 0]),
-        ("sent late, in order", &[1, 5, 9], &[letter(5, Sent), letter(9, Sent)], [0, 0, 0]),
+        ("all delivered", &[1, 5, 9], &[], [0, 0, 0]),
+        ("two open dead letters", &[1], &[letter(5, Open), letter(9, Open)], [0, 0, 0]),
+        ("replayed in order", &[1, 5, 9], &[letter(5, Sent), letter(9, Sent)], [0, 0, 0]),
         ("dropped", &[1, 9], &[letter(5, Dropped), letter(9, Sent)], [0, 0, 0]),
-        ("ahead of a letter", &[1, 9], &[letter(5, Open)], [0, 1, 0]),
-        ("sent out of order", &[1, 9, 5], &[letter(5, Sent)], [0, 1, 0]),
-        ("said to be sent", &[1, 9], &[letter(5, Sent)], [1, 0, 0]),
-        ("neither", &[1, 9], &[], [1, 0, 0]),
-        ("a record and a letter", &[1, 5, 9], &[letter(5, Open)], [0, 0, 1]),
-        ("a record, and dropped", &[1, 5, 9], &[letter(5, Dropped)], [0, 0, 1]),
+        ("overtakes a dead letter", &[1, 9], &[letter(5, Open)], [0, 1, 0]),
+        ("replayed out of order", &[1, 9, 5], &[letter(5, Sent)], [0, 1, 0]),
+        ("reported as sent, but missing", &[1, 9], &[letter(5, Sent)], [1, 0, 0]),
+        ("neither delivered nor dead-lettered", &[1, 9], &[], [1, 0, 0]),
+        ("delivered and open", &[1, 5, 9], &[letter(5, Open)], [0, 0, 1]),
+        ("delivered and dropped", &[1, 5, 9], &[letter(5, Dropped)], [0, 0, 1]),
     ];
     for (name, numbers, set_aside, expected) in cases {
         let verdict = verdict_on(&[others(), numbers.to_vec()].concat(), set_aside, &[]);
@@ -199,7 +196,7 @@ fn a_row_is_a_record_or_a_letter_and_no_record_stands_ahead_of_an_older_letter()
 }
 
 #[test]
-fn a_row_that_came_again_after_a_crash_may_be_a_record_and_a_letter() {
+fn crash_allows_row_to_be_delivered_and_dead_lettered() {
     let numbers = [others(), vec![1, 5, 9]].concat();
     let set_aside = [letter(5, LetterState::Open), letter(9, LetterState::Dropped)];
     assert!(verdict_on(&numbers, &set_aside, &[crash()]).is_clean(Repeats::Allowed));
@@ -208,7 +205,7 @@ fn a_row_that_came_again_after_a_crash_may_be_a_record_and_a_letter() {
 }
 
 #[test]
-fn a_letter_of_no_committed_row_one_that_ended_unasked_and_two_of_one_row_are_found() {
+fn reports_uncommitted_unmarked_and_duplicate_dead_letters() {
     let all: Vec<i64> = (0..12).collect();
     assert_eq!(verdict_on(&all, &[letter(99, LetterState::Open)], &[]).phantom.count(), 1);
     let unasked = Letter { marked_ms: None, ..letter(5, LetterState::Sent).1 };
@@ -218,7 +215,7 @@ fn a_letter_of_no_committed_row_one_that_ended_unasked_and_two_of_one_row_are_fo
 }
 
 #[test]
-fn a_letter_that_was_on_its_way_at_a_crash_is_excused_when_it_is_sent_again() {
+fn crash_during_replay_allows_a_duplicate() {
     let marked_anew = (6, Letter { state: LetterState::Sent, is_parked: false, marked_ms: Some(8_000) });
     let letters = letters(&[letter(5, LetterState::Sent), marked_anew, letter(9, LetterState::Open)]);
     let repeat = |number: i64, read_ms| Repeat {
@@ -230,10 +227,10 @@ fn a_letter_that_was_on_its_way_at_a_crash_is_excused_when_it_is_sent_again() {
     for (name, repeat, is_excused) in [
         ("marked, crashed, sent again", repeat(5, 7_000), true),
         ("before the crash", repeat(5, 5_500), false),
-        ("sent, crashed, marked anew, sent again", repeat(6, 9_000), true),
+        ("sent, crashed, marked again, sent again", repeat(6, 9_000), true),
         ("crashed, marked, sent twice", Repeat { first_read_ms: 8_500, ..repeat(6, 9_000) }, false),
         ("never marked", repeat(9, 7_000), false),
-        ("no letter", repeat(1, 7_000), false),
+        ("no dead letter", repeat(1, 7_000), false),
     ] {
         let mut windows = [crash()];
         assert_eq!(letters.excuse(&repeat, &mut windows), is_excused, "{name}");
@@ -242,7 +239,7 @@ fn a_letter_that_was_on_its_way_at_a_crash_is_excused_when_it_is_sent_again() {
 }
 
 #[test]
-fn rows_that_were_set_aside_are_accounted_for_and_what_is_sent_of_them_is_told_from_the_rest() {
+fn counts_dead_lettered_and_replayed_rows_separately() {
     let mut census = census(&(0..8).map(record).collect::<Vec<_>>());
     [3, 8, 9].into_iter().for_each(|number| census.set_aside(&row(number).id));
     census.set_aside("no id of ours");
@@ -252,7 +249,7 @@ fn rows_that_were_set_aside_are_accounted_for_and_what_is_sent_of_them_is_told_f
 }
 
 #[test]
-fn rows_are_counted_that_were_committed_after_a_time() {
+fn counts_rows_committed_after_a_time() {
     let mut census = census(&(0..8).map(record).collect::<Vec<_>>());
     census.count_since(1_010);
     for (offset, number) in [(8, 9), (9, 11), (10, 12), (11, 11)] {
@@ -262,7 +259,7 @@ fn rows_are_counted_that_were_committed_after_a_time() {
 }
 
 #[test]
-fn a_census_knows_how_far_it_has_read() {
+fn tracks_read_positions() {
     let census = census(&records());
     assert_eq!((census.rows(), census.received(), census.latest_ms()), (40, 40, 1_039));
     assert_eq!(census.position("orders", record(39).partition), 40);
@@ -270,7 +267,7 @@ fn a_census_knows_how_far_it_has_read() {
 }
 
 #[test]
-fn only_the_text_of_a_uuid_is_one() {
+fn parses_only_valid_uuids() {
     assert_eq!(parse_uuid("00000000-0000-0001-0000-0000000000ff"), Some([1, 255]));
     for text in ["", "7", "0000000000000001000000000000000g", "00000000-0000-0001-0000-0000000000f"] {
         assert_eq!(parse_uuid(text), None, "{text}");
@@ -278,7 +275,7 @@ fn only_the_text_of_a_uuid_is_one() {
 }
 
 #[test]
-fn the_letter_of_a_row_that_was_published_in_doubt_is_excused_however_late_it_is_sent() {
+fn allows_late_replay_of_row_published_in_doubt() {
     let letters = letters(&[letter(5, LetterState::Sent)]);
     let id = parse_uuid(&row(5).id).unwrap();
     for (committed_ms, first_read_ms, is_excused) in [(4_000, 4_100, true), (4_000, 8_000, false), (500, 4_100, false)]
