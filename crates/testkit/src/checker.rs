@@ -10,17 +10,18 @@
 mod census;
 mod letters;
 mod partition;
+mod row_id;
 mod truth;
 mod windows;
 
 use std::collections::HashMap;
 use std::fmt;
 
-pub use census::{Audit, Census, Repeat};
+pub use census::{Audit, Census};
 pub use letters::{Letter, LetterCounts, LetterState, Letters};
 pub use partition::partition_of;
 pub use truth::{Expected, ReadError, Truth, for_each_row};
-pub use windows::{SKEW_MS, Window, excuse};
+pub use windows::{Repeat, SKEW_MS, Window, excuse};
 
 use crate::consumer::{Received, text};
 

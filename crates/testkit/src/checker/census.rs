@@ -15,7 +15,8 @@ use std::collections::{HashMap, HashSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use super::letters::{Letter, LetterState, Letters, contradiction};
-use super::{Cases, Expected, Verdict, Window, partition_of};
+use super::row_id::parse_uuid;
+use super::{Cases, Expected, Repeat, Verdict, Window, partition_of};
 use crate::consumer::{Header, Received};
 
 /// A compact summary of the records that have arrived.
@@ -49,19 +50,6 @@ struct Seen {
     /// The index of the record's topic and partition in the census.
     place: u16,
     is_expected: bool,
-}
-
-/// A duplicate record.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Repeat {
-    /// The row's UUID.
-    pub id: [u64; 2],
-    /// The record's timestamp, which is the row's commit time, in milliseconds since the Unix epoch.
-    pub committed_ms: i64,
-    /// When the duplicate was read, on the same clock.
-    pub read_ms: i64,
-    /// When the row's first record was read.
-    pub first_read_ms: i64,
 }
 
 impl Census {
@@ -323,14 +311,6 @@ fn digest(topic: &str, key: Option<&[u8]>, value: Option<&[u8]>, headers: &[Head
     let mut hasher = DefaultHasher::new();
     (topic, key, value, headers, timestamp_ms).hash(&mut hasher);
     hasher.finish()
-}
-
-/// Parses a UUID into its high and low 64 bits.
-pub(super) fn parse_uuid(text: &str) -> Option<[u64; 2]> {
-    let digits: String = text.chars().filter(|character| *character != '-').collect();
-    let number = (digits.len() == 32).then(|| u128::from_str_radix(&digits, 16).ok())??;
-    let half = |shift: u32| u64::try_from((number >> shift) & u128::from(u64::MAX)).ok();
-    Some([half(64)?, half(0)?])
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@
 use std::collections::HashMap;
 use std::fmt;
 
-use super::census::parse_uuid;
+use super::row_id::parse_uuid;
 use super::{Cases, Expected, Repeat, SKEW_MS, Window};
 
 /// The state of a dead letter.

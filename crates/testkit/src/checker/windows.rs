@@ -19,10 +19,21 @@
 //! If the checkpoint store was writable, a crash's window also limits the number of duplicates, to the events between
 //! two checkpoints plus the records in flight.
 
-use super::census::Repeat;
-
 /// How far two commit times may be out of commit order, in milliseconds.
 pub const SKEW_MS: i64 = 1_000;
+
+/// A duplicate record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Repeat {
+    /// The row's UUID.
+    pub id: [u64; 2],
+    /// The record's timestamp, which is the row's commit time, in milliseconds since the Unix epoch.
+    pub committed_ms: i64,
+    /// When the duplicate was read, on the same clock.
+    pub read_ms: i64,
+    /// When the row's first record was read.
+    pub first_read_ms: i64,
+}
 
 /// The duplicates that one crash, freeze or refused batch allows.
 #[derive(Clone, Debug, PartialEq, Eq)]

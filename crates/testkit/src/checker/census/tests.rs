@@ -267,14 +267,6 @@ fn tracks_read_positions() {
 }
 
 #[test]
-fn parses_only_valid_uuids() {
-    assert_eq!(parse_uuid("00000000-0000-0001-0000-0000000000ff"), Some([1, 255]));
-    for text in ["", "7", "0000000000000001000000000000000g", "00000000-0000-0001-0000-0000000000f"] {
-        assert_eq!(parse_uuid(text), None, "{text}");
-    }
-}
-
-#[test]
 fn allows_late_replay_of_row_published_in_doubt() {
     let letters = letters(&[letter(5, LetterState::Sent)]);
     let id = parse_uuid(&row(5).id).unwrap();
