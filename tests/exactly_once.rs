@@ -151,7 +151,6 @@ fn a_topic_of_checkpoints_is_made_once_compacted_and_found_in_order() {
 
 /// Runs a command of a remedy as an operator types it.
 fn run_as_typed(command: &str) {
-    let command = command.replace("<broker>", shared_kafka().bootstrap());
     let mut words = command.split_whitespace();
     let class = match words.next() {
         Some("kafka-topics.sh") => "org.apache.kafka.tools.TopicCommand",

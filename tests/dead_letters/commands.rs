@@ -327,11 +327,13 @@ fn init_makes_the_table_where_rows_may_be_set_aside_and_completes_what_is_missin
     rig.configure(|config| config.unset("dead_letter", "on_bad_row"));
     rig.call(&["check"])
         .assert_said(5, &["walpost.dead_letter", "[dlq_table_missing]", "run: walpost init", "on_bad_row"]);
-    rig.call(&["init"])
-        .assert_said(0, &["CREATE TABLE IF NOT EXISTS walpost.dead_letter", wording::INIT_CHECKPOINT_KEPT]);
+    rig.call(&["init", "--dry-run"]).assert_said(0, &["CREATE TABLE IF NOT EXISTS walpost.dead_letter"]);
+    rig.call(&["init"]).assert_said(0, &[wording::INIT_CHECKPOINT_KEPT]);
     rig.call(&["check"]).assert_said(0, &[wording::CHECK_PASSED]);
     rig.sql("DROP INDEX walpost.dead_letter_open");
-    rig.call(&["init"]).assert_said(0, &["CREATE INDEX IF NOT EXISTS dead_letter_open"]);
+    rig.call(&["init", "--dry-run"]).assert_said(0, &["CREATE INDEX IF NOT EXISTS dead_letter_open"]);
+    rig.init();
+    assert_eq!(rig.value("SELECT to_regclass('walpost.dead_letter_open') IS NOT NULL"), "t");
     rig.call(&["init"]).assert_said(0, &[wording::INIT_NOTHING_TO_DO]);
 }
 

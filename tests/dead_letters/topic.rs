@@ -337,7 +337,7 @@ fn an_operator_is_told_the_same_by_the_topic_as_by_the_table() {
         &["list", "--key", "nobody"],
         &["list", "--outbox", "outbox", "--cause", "route,parked"],
         &["list", "--topic", "orders", "--reason", "TOO large", "--json"],
-        &["list", "--reason", "letter"],
+        &["list", "--reason", "earlier entry"],
         &["list", "--state", "sent"],
         &["list", "--since", "1h", "--json"],
         &["list", "--until", "1h"],

@@ -34,9 +34,9 @@ fn a_topic_that_is_deleted_under_a_running_relay_holds_the_stream_until_it_is_ma
     let end = rig.value("SELECT pg_current_wal_flush_lsn()");
     let topic = rig.truth().rows().next().unwrap().topic.clone();
     assert_seen(&rig, &relay, &closed(&topic));
-    relay
-        .wait_for_log(&format!("kafka-topics.sh --bootstrap-server <broker> --create --topic {topic}"), LIMIT)
-        .unwrap();
+    let servers = shared_kafka().bootstrap();
+    let command = format!("kafka-topics.sh --bootstrap-server {servers} --create --topic {topic}");
+    relay.wait_for_log(&command, LIMIT).unwrap();
     assert_eq!(rig.slot(&format!("confirmed_flush_lsn >= '{end}'")), "f", "what is not delivered is owed");
     for topic in &topics {
         shared_kafka().create_topic(topic, PARTITIONS).unwrap();
@@ -154,7 +154,8 @@ fn a_right_that_is_taken_away_holds_the_stream_until_it_is_given_back() {
     let reason = format!("--producer --topic {topic}");
     let figure: Figure<'_> = ("walpost_undelivered_records_total", &[("class", "route")]);
     assert_seen(&rig, &relay, &Sign { state: "holding", reason: &reason, figure, at_least: 1.0 });
-    relay.wait_for_log("kafka-acls.sh --bootstrap-server <broker> --add --allow-principal", LIMIT).unwrap();
+    let servers = guarded_kafka().sasl_bootstrap().unwrap();
+    relay.wait_for_log(&format!("kafka-acls.sh --bootstrap-server {servers} --add --allow-principal"), LIMIT).unwrap();
     // Over several attempts.
     let before = value(&relay, figure.0, figure.1);
     eventually("more refusals", || value(&relay, figure.0, figure.1) >= before + 5.0);

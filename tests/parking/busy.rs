@@ -44,7 +44,7 @@ fn leaves_parking(rig: &Rig) {
                 let marked = rig.call(&["dlq", "replay", "--cause", "row", "--yes"]);
                 marked.assert_success();
                 // A return is counted a moment before it can be read.
-                marked_after = marked.output.contains("marked\n").then_some(returned);
+                marked_after = marked.output.contains(wording::DLQ_REPLAY_REQUESTED).then_some(returned);
             }
             value(&relay, "walpost_parked_keys", &[]) == 0.0
         });
