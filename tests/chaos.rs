@@ -1,5 +1,6 @@
-//! A short run of `cargo xtask chaos`: each kind of victim is hit once, at every commit of this repository, and each kind of bad row is set aside
-//! meanwhile, and sent again or dropped. Once at least once, and once exactly once.
+//! Short runs of `cargo xtask chaos`, one with at-least-once and one with exactly-once delivery.
+//!
+//! Each listed fault is injected once. Meanwhile, bad rows are dead-lettered and then replayed or dropped.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use walpost_testkit::servers::shared_postgres;
 
 use crate::rig::{Rig, WALPOST, breakable_kafka, eventually};
 
-/// One fault for each process, each proxy, and what only a checker finds: repeats.
+/// One fault for each process and each proxy, including faults that cause duplicates.
 const FAULTS: [Fault; 8] = [
     Fault::RelayKill,
     Fault::WalsenderKill,
@@ -22,18 +23,19 @@ const FAULTS: [Fault; 8] = [
     Fault::RelayStop,
 ];
 
-/// Those of them in which a transaction of Kafka is left open, or is committed and not heard of.
-const FAULTS_ONCE: [Fault; 4] = [Fault::RelayKill, Fault::AcksLostRelayKill, Fault::BrokerFreeze, Fault::RelayStop];
+/// The faults that leave a Kafka transaction open, or committed without an acknowledgement.
+const EXACTLY_ONCE_FAULTS: [Fault; 4] =
+    [Fault::RelayKill, Fault::AcksLostRelayKill, Fault::BrokerFreeze, Fault::RelayStop];
 
-/// Does one fault after another. Nothing may be wrong, and everything has to have been tried.
+/// Injects the faults in order. Asserts that the run passes, and that it exercised every fault, rollbacks and the DLQ.
 #[track_caller]
-fn assert_good(faults: &[Fault], store: Store, repeats: Repeats, pause: Duration) -> Outcome {
+fn assert_run_passes(faults: &[Fault], store: Store, repeats: Repeats, pause: Duration) -> Outcome {
     let options = Options { program: WALPOST.as_str().into(), seed: 1, store, repeats, pause };
     let step = |(number, fault): (u32, &Fault)| {
         let (pause, lasts) = (Duration::from_millis(100), Duration::from_millis(900));
         Step { number, fault: *fault, pause, lasts, dice: 40_000 }
     };
-    // The steps are all that limits it: none is left out on a busy machine.
+    // The limit is generous, so that a busy machine skips no step.
     let limit = Duration::from_secs(600);
     let outcome = run(&options, (1..).zip(faults).map(step), limit, |event| println!("{event}")).unwrap();
     assert!(outcome.is_good(), "{outcome}");
@@ -46,17 +48,17 @@ fn assert_good(faults: &[Fault], store: Store, repeats: Repeats, pause: Duration
 
 #[test]
 #[ignore = "slow: a minute of faults under load"]
-fn a_short_run_of_faults_loses_nothing_and_repeats_only_what_a_crash_excuses() {
-    let outcome = assert_good(&FAULTS, Store::Postgres, Repeats::Allowed, PAUSE);
+fn at_least_once_loses_nothing_and_duplicates_only_after_crashes() {
+    let outcome = assert_run_passes(&FAULTS, Store::Postgres, Repeats::Allowed, PAUSE);
     assert!(outcome.misfits.iter().all(|(_, count)| *count > 0), "{outcome}");
-    assert!(outcome.repeats > 0, "kills without a repeat prove that none was worth it: {outcome}");
+    assert!(outcome.repeats > 0, "no kill caused a duplicate, so the run proves nothing: {outcome}");
 }
 
 #[test]
 #[ignore = "slow: a minute of faults under load"]
-fn a_short_run_of_faults_by_transactions_of_kafka_loses_nothing_and_repeats_nothing() {
-    // A debug build does not keep up with more, and would be waited for in front of each fault.
-    let outcome = assert_good(&FAULTS_ONCE, Store::Kafka, Repeats::Forbidden, 8 * PAUSE);
+fn exactly_once_has_no_losses_or_duplicates() {
+    // A debug build cannot keep up with a higher write rate, and the run would wait for it before each fault.
+    let outcome = assert_run_passes(&EXACTLY_ONCE_FAULTS, Store::Kafka, Repeats::Forbidden, 8 * PAUSE);
     assert_eq!(outcome.repeats, 0, "{outcome}");
 }
 

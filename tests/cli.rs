@@ -1,10 +1,11 @@
-//! The command line of the real binary: what it says, where it says it, and the code that it ends with.
+//! The command line of the real binary: its output, the stream that it goes to, and the exit code.
 
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use walpost::exit::Exit;
 use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::Says;
 
@@ -12,25 +13,25 @@ use crate::config::Folder;
 use crate::rig::{LIMIT, Rig};
 use crate::wording;
 
-/// What the binary said, and its exit code.
-struct Said {
+/// The exit code, standard output and standard error of a command.
+struct CommandOutput {
     code: i32,
     output: String,
     errors: String,
 }
 
-fn walpost(arguments: &[&str], variables: &[(&str, &str)]) -> Said {
+fn walpost(arguments: &[&str], variables: &[(&str, &str)]) -> CommandOutput {
     let mut command = binary(arguments);
     command.envs(variables.iter().copied());
     let output = command.output().unwrap();
-    Said {
-        code: output.status.code().expect("ended by a signal"),
+    CommandOutput {
+        code: output.status.code().expect("killed by a signal"),
         output: String::from_utf8(output.stdout).unwrap(),
         errors: String::from_utf8(output.stderr).unwrap(),
     }
 }
 
-/// The binary, in an environment that says nothing about PostgreSQL or walpost.
+/// Builds a command for the binary, without any inherited PostgreSQL or walpost environment variables.
 fn binary(arguments: &[&str]) -> Command {
     let mut command = Command::new(&*crate::rig::WALPOST);
     let inherited = std::env::vars_os().map(|(name, _)| name);
@@ -43,57 +44,62 @@ fn binary(arguments: &[&str]) -> Command {
     command
 }
 
-const LEAST: &str = "[source]\nurl = \"postgres://walpost@127.0.0.1:1/app\"\n[[outbox]]\ntable = \"public.outbox\"\n[sink]\ntype = \"stdout\"\n";
+const MINIMAL_CONFIG: &str = "[source]\nurl = \"postgres://walpost@127.0.0.1:1/app\"\n[[outbox]]\ntable = \"public.outbox\"\n[sink]\ntype = \"stdout\"\n";
 
 #[test]
-fn help_names_every_command_with_examples_and_exit_codes() {
-    let Said { code, output, errors } = walpost(&["--help"], &[]);
+fn help_lists_commands_and_examples() {
+    let CommandOutput { code, output, errors } = walpost(&["--help"], &[]);
     assert_eq!((code, errors.as_str()), (0, ""));
-    for part in [
-        "run",
-        "init",
-        "check",
-        "checkpoint",
-        "dlq",
-        "config",
-        "Examples:",
-        "walpost init -c",
-        wording::HELP_EXIT_CODES,
-        "The configuration is wrong",
-    ] {
+    for part in
+        ["run", "init", "check", "checkpoint", "dlq", "config", "Examples:", "walpost init -c", "walpost config cli"]
+    {
         assert!(output.says(part), "{part}: {output}");
     }
     let run = walpost(&["run", "--help"], &[]);
-    assert!(run.output.contains("WALPOST_CONFIG") && run.output.says(wording::HELP_EXIT_CODES), "{}", run.output);
+    assert!(run.output.contains("WALPOST_CONFIG"), "{}", run.output);
 }
 
 #[test]
-fn completions_and_manual_pages_come_from_the_program_itself() {
+fn cli_reference_lists_every_exit_code() {
+    let CommandOutput { code, output, errors } = walpost(&["config", "cli"], &[]);
+    assert_eq!((code, errors.as_str()), (0, ""));
+    for exit in Exit::ALL {
+        assert!(output.contains(&format!("| {} | {} |", exit.code(), exit.meaning())), "{exit:?}: {output}");
+    }
+}
+
+#[test]
+fn generates_completions_and_manual_pages() {
     for (shell, word) in
         [("bash", "complete -F _walpost"), ("zsh", "#compdef walpost"), ("fish", "complete -c walpost")]
     {
-        let Said { code, output, errors } = walpost(&["completions", shell], &[]);
+        let CommandOutput { code, output, errors } = walpost(&["completions", shell], &[]);
         assert_eq!((code, errors.as_str()), (0, ""), "{shell}");
         assert!(output.says(word), "{shell}: {output}");
     }
-    let folder = Folder::new();
-    let man = folder.path().join("man");
+    let directory = Folder::new();
+    let man = directory.path().join("man");
     std::fs::create_dir(&man).unwrap();
     assert_eq!(walpost(&["man", &man.display().to_string()], &[]).code, 0);
     let page = std::fs::read_to_string(man.join("walpost-run.1")).unwrap();
     assert!(page.contains("SIGTERM"), "{page}");
-    let Said { code, errors, .. } = walpost(&["man", "/no/such/folder"], &[]);
+    let page = std::fs::read_to_string(man.join("walpost.1")).unwrap();
+    assert!(page.contains(wording::HELP_EXIT_CODES) && page.contains(Exit::Configuration.meaning()), "{page}");
+    for exit in Exit::ALL {
+        assert!(page.contains(&format!(" {:>2}  ", exit.code())), "{exit:?}: {page}");
+    }
+    let CommandOutput { code, errors, .. } = walpost(&["man", "/no/such/folder"], &[]);
     assert!(code == 2 && errors.says("[output_failed]"), "{code}: {errors}");
 }
 
 #[test]
-fn the_version_is_the_packages() {
-    let Said { code, output, .. } = walpost(&["--version"], &[]);
+fn prints_the_package_version() {
+    let CommandOutput { code, output, .. } = walpost(&["--version"], &[]);
     assert_eq!((code, output.trim()), (0, concat!("walpost ", env!("CARGO_PKG_VERSION"))));
 }
 
 #[test]
-fn what_cannot_be_understood_ends_with_2_and_says_so_on_standard_error() {
+fn usage_errors_go_to_stderr_and_exit_with_2() {
     let cases: &[(&[&str], &str)] = &[
         (&[], "Usage:"),
         (&["runn"], "run"),
@@ -112,16 +118,16 @@ fn what_cannot_be_understood_ends_with_2_and_says_so_on_standard_error() {
         (&["dlq", "list", "--outbox", "a.b.c"], "a.b.c … schema.table"),
     ];
     for (arguments, expected) in cases {
-        let Said { code, output, errors } = walpost(arguments, &[]);
+        let CommandOutput { code, output, errors } = walpost(arguments, &[]);
         assert_eq!((code, output.as_str()), (2, ""), "{arguments:?}: {errors}");
         assert!(errors.says(expected), "{arguments:?}: {errors}");
     }
 }
 
 #[test]
-fn every_fault_of_a_configuration_is_a_line_and_the_code_is_3() {
-    let folder = Folder::new();
-    let path = folder.write("walpost.toml", "[source]\nslto = \"x\"\nslot = \"My-Slot\"\n");
+fn config_errors_print_one_line_each_and_exit_with_3() {
+    let directory = Folder::new();
+    let path = directory.write("walpost.toml", "[source]\nslto = \"x\"\nslot = \"My-Slot\"\n");
     for arguments in [
         &["config", "check", "-c", &path][..],
         &["run", "-c", &path],
@@ -130,7 +136,7 @@ fn every_fault_of_a_configuration_is_a_line_and_the_code_is_3() {
         &["checkpoint", "show", "-c", &path],
         &["checkpoint", "copy", "--to", "postgres", "--config", &path],
     ] {
-        let Said { code, output, errors } = walpost(arguments, &[]);
+        let CommandOutput { code, output, errors } = walpost(arguments, &[]);
         assert_eq!((code, output.as_str()), (3, ""), "{arguments:?}");
         let lines: Vec<_> = errors.lines().collect();
         assert_eq!(lines.len(), 5, "{errors}");
@@ -146,43 +152,48 @@ fn every_fault_of_a_configuration_is_a_line_and_the_code_is_3() {
 }
 
 #[test]
-fn a_missing_file_is_named_and_the_code_is_3() {
-    let Said { code, errors, .. } = walpost(&["run", "-c", "/none/walpost.toml"], &[]);
+fn missing_config_file_is_named_and_exits_with_3() {
+    let CommandOutput { code, errors, .. } = walpost(&["run", "-c", "/none/walpost.toml"], &[]);
     assert_eq!(code, 3);
-    assert_eq!(errors.lines().count(), 1, "{errors}");
-    assert!(errors.contains("/none/walpost.toml") && errors.contains("No such file"), "{errors}");
+    let labels: Vec<_> = errors.lines().map(|line| line.split(':').next().unwrap()).collect();
+    assert_eq!(labels, ["error", "cause"], "{errors}");
+    assert!(errors.says("[config_unreadable] … /none/walpost.toml … No such file"), "{errors}");
 }
 
 #[test]
-fn the_file_is_the_options_else_the_variables_else_walpost_toml_here() {
-    let folder = Folder::new();
-    let good = folder.write("good.toml", LEAST);
-    folder.write("walpost.toml", LEAST);
-    let check = |arguments: &[&str], variables: &[(&str, &str)], here: &Path| {
+fn config_path_comes_from_flag_then_variable_then_working_directory() {
+    let directory = Folder::new();
+    let good = directory.write("good.toml", MINIMAL_CONFIG);
+    directory.write("walpost.toml", MINIMAL_CONFIG);
+    let check = |arguments: &[&str], variables: &[(&str, &str)], working_directory: &Path| {
         let mut command = binary(arguments);
-        let output = command.envs(variables.iter().copied()).current_dir(here).output().unwrap();
+        let output = command.envs(variables.iter().copied()).current_dir(working_directory).output().unwrap();
         (output.status.code(), String::from_utf8(output.stdout).unwrap())
     };
-    let said = |file: &str| (Some(0), format!("{file}: good; relay \"walpost\" publishes public.outbox to stdout\n"));
-    let nothing = Folder::new();
-    assert_eq!(check(&["config", "check"], &[], folder.path()), said("walpost.toml"));
-    assert_eq!(check(&["config", "check"], &[("WALPOST_CONFIG", &good)], nothing.path()), said(&good));
-    assert_eq!(check(&["config", "check", "-c", &good], &[("WALPOST_CONFIG", "/none")], nothing.path()), said(&good));
-    assert_eq!(check(&["config", "check"], &[], nothing.path()).0, Some(3));
+    let success =
+        |file: &str| (Some(0), format!("{file}: valid; relay \"walpost\" publishes public.outbox to stdout\n"));
+    let empty = Folder::new();
+    assert_eq!(check(&["config", "check"], &[], directory.path()), success("walpost.toml"));
+    assert_eq!(check(&["config", "check"], &[("WALPOST_CONFIG", &good)], empty.path()), success(&good));
+    assert_eq!(check(&["config", "check", "-c", &good], &[("WALPOST_CONFIG", "/none")], empty.path()), success(&good));
+    assert_eq!(check(&["config", "check"], &[], empty.path()).0, Some(3));
 }
 
 #[test]
-fn warnings_do_not_keep_a_configuration_from_being_good() {
+fn config_with_warnings_is_valid() {
     use std::os::unix::fs::PermissionsExt;
-    let folder = Folder::new();
-    let path = folder.write(
+    let directory = Folder::new();
+    let path = directory.write(
         "walpost.toml",
         "[source]\nurl = \"postgres://u:hunter2@h/d\"\n[[outbox]]\ntable = \"outbox\"\n[sink]\ntype = \"stdout\"\n",
     );
     std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o644)).unwrap();
-    let Said { code, output, errors } = walpost(&["config", "check", "-c", &path], &[]);
+    let CommandOutput { code, output, errors } = walpost(&["config", "check", "-c", &path], &[]);
     assert_eq!(code, 0, "{errors}");
-    assert!(output.contains("good") && !output.contains("hunter2") && !errors.contains("hunter2"), "{output}{errors}");
+    assert!(
+        output.contains(": valid;") && !output.contains("hunter2") && !errors.contains("hunter2"),
+        "{output}{errors}"
+    );
     let lines: Vec<_> = errors.lines().collect();
     assert_eq!(lines.len(), 2, "{errors}");
     assert!(lines[0].contains("chmod 600") && lines[1].says("[config_schema_assumed] … public.outbox"), "{errors}");
@@ -191,10 +202,10 @@ fn warnings_do_not_keep_a_configuration_from_being_good() {
 }
 
 #[test]
-fn a_server_that_cannot_be_reached_is_named_alike_by_every_command_and_the_code_is_12() {
-    let folder = Folder::new();
-    let path = folder.write("walpost.toml", LEAST);
-    let sentence = r#"[postgres_unreachable] … 127.0.0.1:1 … "app" … "walpost" … Connection refused … source.url"#;
+fn every_command_reports_unreachable_postgres_the_same_way() {
+    let directory = Folder::new();
+    let path = directory.write("walpost.toml", MINIMAL_CONFIG);
+    let pattern = r#"[postgres_unreachable] … 127.0.0.1:1 … "app" … "walpost" … Connection refused … source.url"#;
     for arguments in [
         &["init"][..],
         &["repair"],
@@ -203,68 +214,69 @@ fn a_server_that_cannot_be_reached_is_named_alike_by_every_command_and_the_code_
         &["checkpoint", "forget"],
         &["dlq", "list"],
     ] {
-        let Said { code, errors, .. } = walpost(&[arguments, &["-c", &path]].concat(), &[]);
+        let CommandOutput { code, errors, .. } = walpost(&[arguments, &["-c", &path]].concat(), &[]);
         assert_eq!(code, 12, "{arguments:?}: {errors}");
-        assert_eq!(errors.count_lines(sentence), 1, "{arguments:?}: {errors}");
+        assert_eq!(errors.count_lines(pattern), 1, "{arguments:?}: {errors}");
         assert_eq!(errors.matches("source.url").count(), 1, "{arguments:?}: {errors}");
     }
     for (command, code) in [("status", 10), ("check", 5)] {
-        let said = walpost(&[command, "-c", &path], &[]);
-        assert_eq!(said.code, code, "{command}: {}", said.output);
-        assert_eq!(said.output.count_lines(sentence), 1, "{command}: {}", said.output);
+        let result = walpost(&[command, "-c", &path], &[]);
+        assert_eq!(result.code, code, "{command}: {}", result.output);
+        assert_eq!(result.output.count_lines(pattern), 1, "{command}: {}", result.output);
     }
 }
 
 #[test]
-fn brokers_that_cannot_be_reached_are_named_and_the_code_is_12() {
-    let folder = Folder::new();
+fn unreachable_brokers_are_named_and_exit_with_12() {
+    let directory = Folder::new();
     let kafka = "[sink]\ntype = \"kafka\"\n[sink.kafka]\n\"bootstrap.servers\" = \"127.0.0.1:1\"\n[checkpoint]\nstore = \"kafka\"\n";
-    let path = folder.write("walpost.toml", &LEAST.replace("[sink]\ntype = \"stdout\"\n", kafka));
-    let Said { code, errors, .. } = walpost(&["dlq", "list", "-c", &path], &[]);
+    let path = directory.write("walpost.toml", &MINIMAL_CONFIG.replace("[sink]\ntype = \"stdout\"\n", kafka));
+    let CommandOutput { code, errors, .. } = walpost(&["dlq", "list", "-c", &path], &[]);
     assert_eq!(code, 12, "{errors}");
     assert!(errors.says("[kafka_unreachable] … 127.0.0.1:1") && errors.contains("bootstrap.servers"), "{errors}");
 }
 
-/// What a command ends with and says on standard error, where its standard output is this.
-fn written_into(output: impl Into<Stdio>, arguments: &[&str]) -> (Option<i32>, String) {
+/// Runs a command with the given standard output. Returns its exit code and standard error.
+fn run_with_stdout(output: impl Into<Stdio>, arguments: &[&str]) -> (Option<i32>, String) {
     let mut child = binary(arguments).stdout(output).stderr(Stdio::piped()).spawn().unwrap();
     let mut errors = String::new();
     child.stderr.take().unwrap().read_to_string(&mut errors).unwrap();
     (child.wait().unwrap().code(), errors)
 }
 
-/// Fails unless commands that end well tell of a full disk behind their standard output, and take a reader that went away for satisfied.
+/// Asserts that each command reports a full disk on standard output, and treats a closed pipe as success.
 #[track_caller]
-fn assert_output_is_missed(commands: &[&[&str]]) {
+fn assert_write_errors_are_reported(commands: &[&[&str]]) {
     for arguments in commands {
         let full = File::options().write(true).open("/dev/full").unwrap();
-        let (code, errors) = written_into(full, arguments);
+        let (code, errors) = run_with_stdout(full, arguments);
         assert_eq!(code, Some(8), "{arguments:?}: {errors}");
         assert!(errors.says("error: … [output_failed] … No space left"), "{arguments:?}: {errors}");
         let (reader, writer) = std::io::pipe().unwrap();
         drop(reader);
-        let (code, errors) = written_into(writer, arguments);
+        let (code, errors) = run_with_stdout(writer, arguments);
         assert!(code == Some(0) && !errors.contains("error"), "{arguments:?}: {code:?}: {errors}");
     }
 }
 
 #[test]
-fn output_that_cannot_be_written_is_told_by_every_command_that_connects_to_nothing() {
-    let folder = Folder::new();
-    let path = folder.write("walpost.toml", LEAST);
-    let connector = folder.write(
+fn offline_commands_report_stdout_write_errors() {
+    let directory = Folder::new();
+    let path = directory.write("walpost.toml", MINIMAL_CONFIG);
+    let connector = directory.write(
         "connector.json",
         r#"{"name": "a", "config": {"connector.class": "io.debezium.connector.postgresql.PostgresConnector", "database.hostname": "h",
             "database.user": "u", "database.dbname": "d", "topic.prefix": "t", "table.include.list": "public.outbox",
             "transforms": "outbox", "transforms.outbox.type": "io.debezium.transforms.outbox.EventRouter"}}"#,
     );
-    assert_output_is_missed(&[
+    assert_write_errors_are_reported(&[
         &["--help"],
         &["-h"],
         &["--version"],
         &["dlq", "replay", "--help"],
         &["config", "check", "-c", &path],
         &["config", "reference"],
+        &["config", "cli"],
         &["config", "metrics"],
         &["config", "debezium"],
         &["completions", "bash"],
@@ -273,7 +285,7 @@ fn output_that_cannot_be_written_is_told_by_every_command_that_connects_to_nothi
 }
 
 #[test]
-fn output_that_cannot_be_written_is_told_by_every_command_that_asks_the_database() {
+fn database_commands_report_stdout_write_errors() {
     let rig = Rig::ready("full", &["public.outbox"]);
     let path = rig.walpost.folder().join("walpost.toml").display().to_string();
     let relay = rig.start_streaming();
@@ -296,9 +308,9 @@ fn output_that_cannot_be_written_is_told_by_every_command_that_asks_the_database
         &["dlq", "drop", "--all"],
     ];
     let commands: Vec<Vec<&str>> = commands.iter().map(|command| [command, &["-c", &path][..]].concat()).collect();
-    assert_output_is_missed(&commands.iter().map(Vec::as_slice).collect::<Vec<_>>());
-    // A command that has not gone well keeps its code.
+    assert_write_errors_are_reported(&commands.iter().map(Vec::as_slice).collect::<Vec<_>>());
+    // A command that fails keeps its own exit code.
     let full = File::options().write(true).open("/dev/full").unwrap();
-    let (code, errors) = written_into(full, &["status", "--json", "-c", &path]);
+    let (code, errors) = run_with_stdout(full, &["status", "--json", "-c", &path]);
     assert!(code == Some(10) && errors.says("[output_failed]"), "{code:?}: {errors}");
 }

@@ -1,4 +1,4 @@
-//! The configuration's manual, and the files that the documentation shows.
+//! The configuration reference and the example that it contains.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -6,13 +6,13 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use walpost::config::environment::Environment;
 use walpost::config::{self, reference};
 
-/// A folder that is gone with its owner.
+/// A temporary directory that is removed on drop.
 pub(crate) struct Folder(PathBuf);
 
 impl Folder {
     pub(crate) fn new() -> Self {
         static COUNT: AtomicU32 = AtomicU32::new(0);
-        // No name that the test kit gives: it removes its own folders of processes that it takes for dead.
+        // The name must differ from the test kit's, which removes its own directories when their process seems dead.
         let name = format!("walpost-folder-{}-{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
         let path = std::env::temp_dir().join(name);
         std::fs::create_dir(&path).unwrap();
@@ -37,10 +37,10 @@ impl Drop for Folder {
     }
 }
 
-/// An environment without a variable or a file.
-struct Nothing;
+/// An environment with no variables and no files.
+struct EmptyEnvironment;
 
-impl Environment for Nothing {
+impl Environment for EmptyEnvironment {
     fn run_id(&self) -> String {
         "00000000-0000-4000-8000-000000000000".to_owned()
     }
@@ -59,22 +59,22 @@ impl Environment for Nothing {
 }
 
 #[test]
-fn the_reference_page_is_not_stale() {
+fn reference_page_is_current() {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/configuration.md");
     let committed = std::fs::read_to_string(&page).unwrap();
     let stale = committed.lines().zip(reference::render().lines()).position(|(old, new)| old != new);
     assert!(
         committed == reference::render(),
-        "docs/configuration.md is stale from line {:?} on; run: cargo run -- config reference > docs/configuration.md",
+        "docs/configuration.md is stale from line {:?}; run: cargo run -- config reference > docs/configuration.md",
         stale.map(|line| line + 1)
     );
 }
 
 #[test]
-fn the_example_at_the_head_of_the_reference_page_is_a_good_configuration() {
+fn reference_example_is_valid() {
     let page = reference::render();
     let example = page.split("```toml\n").nth(1).and_then(|rest| rest.split("```").next()).unwrap();
-    let loaded = config::parse(example, false, &Nothing).unwrap();
+    let loaded = config::parse(example, false, &EmptyEnvironment).unwrap();
     assert_eq!(loaded.warnings, []);
     assert_eq!(loaded.settings.outboxes().len(), 1);
 }

@@ -1,25 +1,31 @@
-//! What is committed arrives, as it is, where it belongs, in order and once; what is not committed does not.
+//! Committed rows arrive unchanged, in the right partition, in order and once. Rolled-back rows do not arrive.
 
 use std::collections::BTreeSet;
 
 use walpost_testkit::checker::{Repeats, Truth, partition_of};
+use walpost_testkit::relay::Says;
 use walpost_testkit::servers::shared_kafka;
 
 use crate::rig::{LIMIT, PARTITIONS, Rig, eventually};
 
 #[test]
-fn what_is_committed_arrives_once_and_what_is_rolled_back_does_not() {
+fn committed_events_arrive_once_and_rolled_back_events_do_not() {
     let rig = Rig::ready("committed", &["public.outbox", "public.other_outbox"]);
     let relay = rig.start();
     let report = rig.workload().transactions(600).run(LIMIT).unwrap();
     assert!(report.committed_rows > 0 && report.rolled_back_rows > 0, "{report:?}");
     rig.assert_delivered(Repeats::Forbidden);
-    relay.stop(LIMIT).unwrap().assert_success();
+    let ended = relay.stop(LIMIT).unwrap();
+    ended.assert_success();
     rig.assert_delivered(Repeats::Forbidden);
+    // A healthy first start logs no warning, except about two settings of the shared test server.
+    let is_about_server = |line: &str| line.says("[fsync_off]") || line.says("[wal_retention_unlimited]");
+    let warnings: Vec<_> = ended.log.lines().filter(|line| line.contains(" WARN ") && !is_about_server(line)).collect();
+    assert!(warnings.is_empty(), "{warnings:#?}");
 }
 
 #[test]
-fn each_key_keeps_its_order_on_its_partition_among_many_writers() {
+fn each_key_keeps_its_order_with_concurrent_writers() {
     let rig = Rig::ready("ordered", &["public.outbox"]);
     let _relay = rig.start();
     rig.workload().writers(8).keys(5, 15).payload_bytes(3_000).transactions(1_000).run(LIMIT).unwrap();
@@ -31,22 +37,22 @@ fn each_key_keeps_its_order_on_its_partition_among_many_writers() {
 }
 
 #[test]
-fn a_topic_that_gets_more_partitions_is_published_to_by_them_without_a_restart_and_nothing_is_lost() {
+fn added_partitions_are_used_without_a_restart() {
     let mut rig = Rig::ready("widened", &["public.outbox"]);
     rig.configure(|config| config.set("sink.kafka", "topic.metadata.refresh.interval.ms", r#""200""#));
     let relay = rig.start();
-    // Of thirty keys each, that no other lot has.
-    let insert = |lot: &str| {
+    // Each batch has thirty keys of its own.
+    let insert = |batch: &str| {
         rig.sql(&format!(
             "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, seq) \
-             SELECT gen_random_uuid(), 'order', '{lot}-' || key, 'Changed', '{{}}', 0 FROM generate_series(1, 30) AS key"
+             SELECT gen_random_uuid(), 'order', '{batch}-' || key, 'Changed', '{{}}', 0 FROM generate_series(1, 30) AS key"
         ));
     };
     insert("before");
     rig.assert_delivered(Repeats::Forbidden);
     let more = 2 * PARTITIONS;
     shared_kafka().widen_topic(&format!("{}.order", rig.topic("0")), more).unwrap();
-    // Nothing is written meanwhile, as the guarantees advise.
+    // Nothing is written during the change, as `docs/limits.md` advises.
     relay.wait_for_log("[topic_partitions_changed]", LIMIT).unwrap();
     insert("after");
     rig.verdict(&rig.truth_of_lines()).assert_clean(Repeats::Forbidden);
@@ -74,7 +80,7 @@ fn events_arrive_by_every_codec() {
 }
 
 #[test]
-fn rows_committed_while_no_relay_ran_arrive_when_one_does() {
+fn rows_committed_before_the_relay_starts_arrive() {
     let rig = Rig::ready("backlog", &["public.outbox"]);
     rig.workload().transactions(200).run(LIMIT).unwrap();
     let _relay = rig.start();
@@ -82,12 +88,12 @@ fn rows_committed_while_no_relay_ran_arrive_when_one_does() {
 }
 
 #[test]
-fn a_copy_interrupted_by_a_kill_goes_on_within_its_transaction() {
+fn copy_transaction_resumes_after_a_kill() {
     const ROWS: usize = 20_000;
     let mut rig = Rig::ready("copied", &["public.outbox"]);
-    // Few, so that the transaction takes long enough to be interrupted.
+    // A low limit slows the transaction enough to interrupt it.
     rig.configure(|config| config.set("limits", "in_flight_records", "50"));
-    // The rows of one COPY share their LSN by the page.
+    // The rows that one COPY writes to the same page share an LSN.
     let rows: String = (1..=ROWS)
         .map(|row| {
             let (id, key) = (format!("00000000-0000-4000-8000-{row:012}"), row % 7);
@@ -107,7 +113,7 @@ fn a_copy_interrupted_by_a_kill_goes_on_within_its_transaction() {
 }
 
 #[test]
-fn names_that_need_quotes_are_found() {
+fn supports_quoted_identifiers() {
     let mut rig = Rig::empty("quoted");
     rig.sql(r#"CREATE SCHEMA "Order"; CREATE SCHEMA "a.b""#);
     for table in [r#""Order"."Outbox""#, r#""Order.Outbox""#, r#""a.b"."Out""box, 1""#] {
@@ -122,7 +128,7 @@ fn names_that_need_quotes_are_found() {
 }
 
 #[test]
-fn each_outbox_goes_by_its_own_router() {
+fn each_outbox_uses_its_own_router() {
     let mut rig = Rig::empty("routers");
     let placement = ("table.fields.additional.placement", "type:header:eventType,aggregatetype:header");
     rig.add_outbox("public.outbox", &[]);
@@ -158,7 +164,7 @@ fn each_outbox_goes_by_its_own_router() {
 }
 
 #[test]
-fn a_partitioned_outbox_is_known_by_its_root_whatever_becomes_of_its_partitions() {
+fn partitioned_outbox_survives_attached_detached_and_dropped_partitions() {
     let mut rig = Rig::empty("partitioned");
     rig.sql(
         "CREATE TABLE outbox (id uuid, aggregatetype varchar(255) NOT NULL, aggregateid varchar(255) NOT NULL, \
@@ -170,7 +176,7 @@ fn a_partitioned_outbox_is_known_by_its_root_whatever_becomes_of_its_partitions(
     rig.init();
     let _relay = rig.start();
     rig.insert("a", 90, 20);
-    // One whose columns stand in another order, and one with a partition below it.
+    // Add a partition with a different column order, and one with a subpartition.
     rig.sql(
         "CREATE TABLE outbox_3 (seq bigint NOT NULL, payload jsonb, type varchar(255) NOT NULL, \
          aggregateid varchar(255) NOT NULL, aggregatetype varchar(255) NOT NULL, id uuid NOT NULL);
@@ -188,7 +194,7 @@ fn a_partitioned_outbox_is_known_by_its_root_whatever_becomes_of_its_partitions(
     rig.verdict(&rig.with_partitions(truth)).assert_clean(Repeats::Forbidden);
 }
 
-/// Changes of the table, none of which takes anything away that the router needs.
+/// Schema changes that keep every column that the router needs.
 const CHANGES: [&str; 8] = [
     "ALTER TABLE outbox ADD COLUMN note text DEFAULT 'none', ADD COLUMN number int",
     "ALTER TABLE outbox DROP COLUMN note",
@@ -200,8 +206,8 @@ const CHANGES: [&str; 8] = [
     "ALTER TABLE outbox ALTER COLUMN id TYPE text",
 ];
 
-/// A row of whatever form the table has by then.
-fn row_of_any_form(seq: usize) -> String {
+/// Returns an INSERT that works with each of the table's schemas.
+fn insert_for_any_schema(seq: usize) -> String {
     format!(
         "INSERT INTO outbox SELECT * FROM jsonb_populate_record(NULL::outbox, jsonb_build_object('id', gen_random_uuid(), \
          'aggregatetype', 'order', 'aggregateid', 'key', 'type', 'Changed', 'kind', 'Changed', 'number', 7, \
@@ -210,13 +216,13 @@ fn row_of_any_form(seq: usize) -> String {
 }
 
 #[test]
-fn columns_added_dropped_renamed_and_retyped_lose_no_row_neither_live_nor_from_the_log() {
+fn schema_changes_lose_no_rows_live_or_in_a_backlog() {
     for is_live in [true, false] {
         let rig = Rig::ready("altered", &["public.outbox"]);
         let live = is_live.then(|| rig.start_streaming());
         for (step, change) in CHANGES.iter().enumerate() {
-            // Rows on both sides of the change, within its transaction and without.
-            let row = |index| row_of_any_form(4 * step + index);
+            // Insert rows before and after the change, both inside and outside its transaction.
+            let row = |index| insert_for_any_schema(4 * step + index);
             let (before, within, still, after) = (row(0), row(1), row(2), row(3));
             rig.sql(&format!("{before}; BEGIN; {within}; {change}; {still}; COMMIT; {after}"));
         }
@@ -226,7 +232,7 @@ fn columns_added_dropped_renamed_and_retyped_lose_no_row_neither_live_nor_from_t
     }
 }
 
-/// What may not change a byte on its way to us.
+/// Default settings that must not affect the published bytes.
 const DEFAULTS: [&str; 6] = [
     "bytea_output = 'escape'",
     "DateStyle = 'SQL, DMY'",
@@ -237,7 +243,7 @@ const DEFAULTS: [&str; 6] = [
 ];
 
 #[test]
-fn payloads_pass_byte_for_byte_whatever_the_defaults_of_database_and_role() {
+fn payload_bytes_ignore_database_and_role_settings() {
     let mut rig = Rig::empty("bytes");
     let name = rig.database.name().to_owned();
     rig.sql("CREATE DOMAIN octets AS bytea CHECK (length(value) < 100)");
@@ -248,7 +254,7 @@ fn payloads_pass_byte_for_byte_whatever_the_defaults_of_database_and_role() {
         rig.add_table(&format!("of_{kind}"), kind, &[]);
     }
     rig.init();
-    // A role that owns nothing and may only replicate, read, and write the checkpoint.
+    // A role that owns nothing. It can only replicate, read the tables and write the checkpoint.
     let role = format!("{name}_role");
     rig.sql(&format!(
         "CREATE ROLE {role} LOGIN REPLICATION; GRANT SELECT ON ALL TABLES IN SCHEMA public TO {role}; \
@@ -294,7 +300,7 @@ fn payloads_pass_byte_for_byte_whatever_the_defaults_of_database_and_role() {
 }
 
 #[test]
-fn a_null_key_stays_null_and_an_empty_payload_is_a_tombstone_where_it_is_asked_for() {
+fn null_key_stays_null_and_empty_payload_can_be_a_tombstone() {
     let mut rig = Rig::empty("null");
     let columns = "(id bigint PRIMARY KEY, aggregatetype text, aggregateid text, payload text)";
     rig.sql(&format!("CREATE TABLE plain {columns}; CREATE TABLE tombstones {columns}"));
@@ -322,9 +328,9 @@ fn a_null_key_stays_null_and_an_empty_payload_is_a_tombstone_where_it_is_asked_f
 }
 
 #[test]
-fn updates_deletes_and_truncates_of_the_outbox_are_noted_and_publish_nothing() {
+fn updates_deletes_and_truncates_publish_nothing() {
     let rig = Rig::with_tables("changed", &["public.outbox"]);
-    // Made by hand, for all kinds of changes.
+    // Unlike the one that `init` creates, this publication includes all operations.
     rig.sql(&format!("CREATE PUBLICATION {} FOR TABLE outbox", rig.database.name()));
     rig.call(&["init"]);
     let relay = rig.start_streaming();
@@ -341,7 +347,7 @@ fn updates_deletes_and_truncates_of_the_outbox_are_noted_and_publish_nothing() {
 }
 
 #[test]
-fn the_row_that_is_deleted_in_its_own_transaction_is_published_all_the_same() {
+fn row_deleted_in_its_own_transaction_is_published() {
     let rig = Rig::ready("deleted", &["public.outbox"]);
     let _relay = rig.start();
     rig.sql("CREATE TABLE kept (LIKE outbox)");
@@ -353,7 +359,7 @@ fn the_row_that_is_deleted_in_its_own_transaction_is_published_all_the_same() {
     let truth = Truth::read(&rig.database.url(), &kept).unwrap();
     assert_eq!(truth.len(), 20);
     rig.verdict(&rig.with_partitions(truth)).assert_clean(Repeats::Forbidden);
-    eventually("the slot to be confirmed beyond them", || {
+    eventually("the slot to be confirmed past the rows", || {
         rig.value(
             "SELECT confirmed_flush_lsn > restart_lsn FROM pg_replication_slots WHERE database = current_database()",
         ) == "t"

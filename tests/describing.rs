@@ -1,5 +1,6 @@
-//! What the log does not tell of a table is asked for beside it: the table may be altered or gone by then, and PostgreSQL may
-//! refuse to answer, and still every row arrives once and in order.
+//! The relay queries the catalog for table details that the WAL omits.
+//!
+//! Every row must arrive once and in order, even if the table has been altered or dropped by then, or the query fails.
 
 use std::time::Duration;
 
@@ -13,13 +14,13 @@ use walpost_testkit::servers::shared_postgres;
 
 use crate::rig::{LIMIT, Rig, eventually, let_pass};
 
-/// What a relay says each time that it was told about a table.
+/// Logged each time the relay reads a table's description.
 const DESCRIBED: &str = "[outbox_described]";
-/// What it says while it is not.
-const UNDESCRIBED: &str = "[outbox_describe_failed]";
+/// Logged when that query fails.
+const DESCRIBE_FAILED: &str = "[outbox_describe_failed]";
 
-/// A role of the relay's own that is no superuser, so that PostgreSQL can refuse it.
-fn as_a_common_role(rig: &mut Rig) -> String {
+/// Makes the relay connect as a new role and returns its name. It is not a superuser, so connection limits apply.
+fn use_ordinary_role(rig: &mut Rig) -> String {
     let role = format!("{}_role", rig.database.name());
     rig.sql(&format!(
         "CREATE ROLE {role} LOGIN REPLICATION; GRANT USAGE ON SCHEMA walpost TO {role}; \
@@ -30,14 +31,14 @@ fn as_a_common_role(rig: &mut Rig) -> String {
     role
 }
 
-/// The sessions that have asked and are open. The check beside the stream asks too, and goes.
-fn asking_sessions(rig: &Rig, role: &str) -> Vec<String> {
+/// Returns the pids of open sessions that have queried the catalog. The startup check's session appears only briefly.
+fn catalog_sessions(rig: &Rig, role: &str) -> Vec<String> {
     let query = format!("SELECT pid FROM pg_stat_activity WHERE usename = '{role}' AND query LIKE '%pg_enum%'");
     rig.sql(&query).into_iter().flatten().collect()
 }
 
 #[test]
-fn a_table_that_is_altered_while_rows_stream_is_asked_about_again_and_loses_nothing() {
+fn altered_table_is_described_again_and_loses_nothing() {
     let rig = Rig::ready("altered", &["public.outbox"]);
     let relay = rig.start_streaming();
     let running = rig.workload().pause(Duration::from_millis(5)).start();
@@ -61,7 +62,7 @@ fn a_table_that_is_altered_while_rows_stream_is_asked_about_again_and_loses_noth
 }
 
 #[test]
-fn rows_of_a_table_that_was_dropped_before_it_was_asked_about_are_published() {
+fn publishes_rows_of_a_table_dropped_before_the_query() {
     let rig = Rig::ready("dropped", &["public.outbox"]);
     let relay = rig.start_streaming();
     rig.sql(
@@ -78,21 +79,21 @@ fn rows_of_a_table_that_was_dropped_before_it_was_asked_about_are_published() {
 }
 
 #[test]
-fn while_nobody_answers_the_stream_waits_and_lives_and_goes_on_afterwards() {
+fn stream_stays_connected_and_resumes_after_failed_queries() {
     let mut rig = Rig::ready("unanswered", &["public.outbox"]);
-    let role = as_a_common_role(&mut rig);
+    let role = use_ordinary_role(&mut rig);
     rig.configure(|config| config.set("source", "wal_sender_timeout_ms", "3000"));
     let relay = rig.start_streaming();
     let walsender = rig.walsender();
-    // Sessions that are open stay so.
+    // The limit does not affect open sessions.
     rig.sql(&format!("ALTER ROLE {role} CONNECTION LIMIT 0"));
     let running = rig.workload().writers(2).pause(Duration::from_millis(20)).start();
-    let refused = relay.wait_for_log(UNDESCRIBED, LIMIT).unwrap();
+    let refused = relay.wait_for_log(DESCRIBE_FAILED, LIMIT).unwrap();
     for part in ["public.outbox", "too many connections", "[SQLSTATE 53300]"] {
         assert!(refused.says(part), "{refused}");
     }
     let_pass(Duration::from_secs(7));
-    assert_eq!(rig.walsender(), walsender, "more than twice wal_sender_timeout: {}", relay.log());
+    assert_eq!(rig.walsender(), walsender, "the walsender must outlast twice wal_sender_timeout: {}", relay.log());
     assert!(!relay.log().says(DESCRIBED));
     rig.sql(&format!("ALTER ROLE {role} CONNECTION LIMIT -1"));
     relay.wait_for_log(DESCRIBED, LIMIT).unwrap();
@@ -103,19 +104,19 @@ fn while_nobody_answers_the_stream_waits_and_lives_and_goes_on_afterwards() {
 }
 
 #[test]
-fn a_session_that_asks_and_is_terminated_is_replaced_by_the_next_question_and_the_stream_stays() {
+fn terminated_query_session_is_replaced_without_restarting_the_stream() {
     let mut rig = Rig::ready("asking", &["public.outbox"]);
-    let role = as_a_common_role(&mut rig);
+    let role = use_ordinary_role(&mut rig);
     let relay = rig.start_streaming();
     let walsender = rig.walsender();
     rig.insert("key", 0, 10);
     relay.wait_for_log(DESCRIBED, LIMIT).unwrap();
     for round in 1..3 {
-        eventually("one session to be kept", || asking_sessions(&rig, &role).len() == 1);
-        for pid in asking_sessions(&rig, &role) {
+        eventually("one catalog session to remain", || catalog_sessions(&rig, &role).len() == 1);
+        for pid in catalog_sessions(&rig, &role) {
             rig.sql(&format!("SELECT pg_terminate_backend({pid})"));
         }
-        eventually("it to be gone", || asking_sessions(&rig, &role).is_empty());
+        eventually("the catalog session to end", || catalog_sessions(&rig, &role).is_empty());
         let lines = relay.log_lines();
         rig.sql(&format!("ALTER TABLE outbox ADD COLUMN c{round} int DEFAULT 7"));
         rig.insert("key", 10 * round, 10);
@@ -126,7 +127,7 @@ fn a_session_that_asks_and_is_terminated_is_replaced_by_the_next_question_and_th
     relay.stop(LIMIT).unwrap().assert_success();
 }
 
-/// What PostgreSQL says of a relation, whose OID a query answers.
+/// Describes the relation whose OID the query `oid` returns.
 fn description(rig: &Rig, oid: &str) -> Description {
     let relation = rig.value(oid).parse().unwrap();
     let settings = ConnectionSettings::from_url(&rig.database.url(), |_| None).unwrap();
@@ -157,10 +158,10 @@ CREATE TABLE "Out.box" (
 ALTER TABLE "Out.box" DROP COLUMN gone"#;
 
 #[test]
-fn the_catalogue_tells_columns_and_types_whatever_their_names_and_the_search_path() {
+fn catalog_describes_columns_and_types_with_any_names_and_search_path() {
     let rig = Rig::empty("described");
     rig.sql(MANY_TYPES);
-    // The role's own path would leave the schemas out.
+    // With this search path, PostgreSQL would omit the schema names.
     let name = rig.database.name().to_owned();
     rig.sql(&format!(r#"ALTER DATABASE {name} SET search_path = "We ird", public"#));
     let described = description(&rig, r#"SELECT 'public."Out.box"'::regclass::oid"#);
@@ -188,8 +189,8 @@ fn the_catalogue_tells_columns_and_types_whatever_their_names_and_the_search_pat
             ("at", 3, false, Some("now()")),
         ]
     );
-    // What each is made of, by name, down to where nothing more is known.
-    let made_of = |column: &str| {
+    // Lists a column's type, followed by its base or element types.
+    let type_chain = |column: &str| {
         let mut id = described.column(column).unwrap().type_id;
         let mut parts = Vec::new();
         while let Some(found) = described.type_of(id) {
@@ -216,12 +217,12 @@ fn the_catalogue_tells_columns_and_types_whatever_their_names_and_the_search_pat
         ("ranges", "range public.short_range"),
         ("several", "multirange pg_catalog.int4multirange"),
         ("pair", "composite public.pair"),
-        // They have an element each, and are written otherwise than an array.
+        // These types have an element type, but their text format is not an array's.
         ("vector", "base pg_catalog.int2vector"),
         ("point", "base pg_catalog.point"),
         ("name", "base pg_catalog.name"),
     ] {
-        assert_eq!(made_of(column), parts, "{column}");
+        assert_eq!(type_chain(column), parts, "{column}");
     }
     let kind = |name: &str| &described.types.iter().find(|found| found.name == name).unwrap().kind;
     let labels = ["sad", "between", "o'k", "ha\"ppy", "", "ü€,{}\\", "trailing "].map(str::to_owned).to_vec();
@@ -229,11 +230,11 @@ fn the_catalogue_tells_columns_and_types_whatever_their_names_and_the_search_pat
     let default = Some(r"'\x01'::bytea".to_owned());
     assert_eq!(kind("inner_bytes"), &TypeKind::Domain { base: 17, type_modifier: -1, not_null: true, default });
     assert_eq!(kind("short"), &TypeKind::Domain { base: 1043, type_modifier: 11, not_null: false, default: None });
-    assert_eq!(kind("int4range"), &TypeKind::Range, "of the multirange");
+    assert_eq!(kind("int4range"), &TypeKind::Range, "the multirange's range type");
 }
 
 #[test]
-fn no_setting_of_the_database_changes_the_text_of_a_columns_default() {
+fn database_settings_do_not_change_the_text_of_defaults() {
     let rig = Rig::empty("default_forms");
     rig.sql(
         r"CREATE TABLE t (d date DEFAULT '2019-03-24', i interval DEFAULT '1 mon -2 days', b bytea DEFAULT '\xdead',
@@ -259,21 +260,21 @@ fn no_setting_of_the_database_changes_the_text_of_a_columns_default() {
 }
 
 #[test]
-fn a_relation_that_is_no_more_has_an_empty_description() {
+fn dropped_relation_has_an_empty_description() {
     let rig = Rig::empty("no_more");
     rig.sql("CREATE TABLE t (a int); CREATE TABLE oids AS SELECT 't'::regclass::oid AS oid; DROP TABLE t");
     assert_eq!(description(&rig, "SELECT oid FROM oids"), Description::default());
 }
 
 #[test]
-fn tables_that_inherit_from_an_outbox_are_named_wherever_an_operator_looks_for_their_rows_are_passed_over() {
+fn check_init_and_run_warn_about_inheriting_tables() {
     let mut rig = Rig::ready("heirs", &["public.outbox"]);
     rig.sql(
         "CREATE TABLE urgent () INHERITS (outbox); CREATE SCHEMA later; CREATE TABLE later.deep () INHERITS (urgent)",
     );
     let warning = "[outbox_inheritance_child] … later.deep, public.urgent";
     rig.call(&["check"]).assert_said(0, &[&format!("warning: … public.outbox … {warning} … PARTITION BY")]);
-    rig.call(&["init"]).assert_said(0, &[&format!("-- note: … public.outbox … {warning}")]);
+    rig.call(&["init"]).assert_said(0, &[&format!("note: … public.outbox … {warning}")]);
     let relay = rig.start_streaming();
     relay.wait_for_log(warning, LIMIT).unwrap();
     let into = |table: &str| {
@@ -288,7 +289,7 @@ fn tables_that_inherit_from_an_outbox_are_named_wherever_an_operator_looks_for_t
     assert_eq!(truth.len(), 1);
     rig.verdict(&truth).assert_clean(Repeats::Forbidden);
     relay.stop(LIMIT).unwrap().assert_success();
-    // Partitions come under their root, and an heir that is an outbox under its own name.
+    // No warning is needed for partitions, which are published under their root, or for a child that is an outbox.
     rig.sql(
         "CREATE TABLE parted (LIKE outbox) PARTITION BY HASH (id); \
          CREATE TABLE part PARTITION OF parted FOR VALUES WITH (MODULUS 1, REMAINDER 0); \

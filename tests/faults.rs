@@ -1,5 +1,5 @@
-//! The broker, PostgreSQL or the network between goes away and comes back, and nothing is lost, repeated or out of order: the relay
-//! itself lives on, and remembers.
+//! The broker, PostgreSQL or the network fails and recovers while the relay keeps running. No row is lost, duplicated
+//! or reordered.
 
 use std::time::{Duration, Instant};
 
@@ -10,14 +10,14 @@ use walpost_testkit::servers::{Postgres, Stop, shared_kafka, shared_postgres};
 
 use crate::rig::{LIMIT, Rig, breakable_kafka, eventually, let_pass};
 
-/// Writers that leave some air.
+/// The pause between a writer's transactions, which keeps the load moderate.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// Far less than a walsender waits for a relay that answers nothing.
-const PROMPT: Duration = Duration::from_secs(20);
+/// The time limit for a shutdown. It is much shorter than a walsender would wait for an unresponsive relay.
+const SHUTDOWN_LIMIT: Duration = Duration::from_secs(20);
 
 #[test]
-fn a_broker_that_freezes_or_is_killed_and_comes_back_gets_everything_once() {
+fn frozen_or_killed_broker_receives_every_row_once() {
     let mut kafka = breakable_kafka();
     let rig = Rig::ready_on(shared_postgres(), kafka.endpoint(), "broker", &["public.outbox"]);
     let relay = rig.start_streaming();
@@ -34,13 +34,13 @@ fn a_broker_that_freezes_or_is_killed_and_comes_back_gets_everything_once() {
     running.wait_for_more_rows(100, LIMIT).unwrap();
     let _ = running.stop();
     rig.assert_delivered(Repeats::Forbidden);
-    assert_eq!(rig.walsender(), walsender, "the source must not suffer from the broker");
+    assert_eq!(rig.walsender(), walsender, "a broker outage must not restart the walsender");
     relay.stop(LIMIT).unwrap().assert_success();
 }
 
 #[test]
 #[ignore = "slow: restarts a broker"]
-fn a_relay_that_starts_before_its_broker_publishes_once_it_is_there() {
+fn relay_started_before_its_broker_publishes_later() {
     let mut kafka = breakable_kafka();
     let rig = Rig::ready_on(shared_postgres(), kafka.endpoint(), "early", &["public.outbox"]);
     kafka.kill9().unwrap();
@@ -53,7 +53,7 @@ fn a_relay_that_starts_before_its_broker_publishes_once_it_is_there() {
 }
 
 #[test]
-fn a_sink_that_stalls_for_ten_seconds_does_not_cost_the_connection_to_postgres() {
+fn ten_second_sink_stall_keeps_the_postgres_connection() {
     let kafka = breakable_kafka();
     let mut rig = Rig::ready_on(shared_postgres(), kafka.endpoint(), "stalled", &["public.outbox"]);
     rig.configure(|config| {
@@ -62,7 +62,7 @@ fn a_sink_that_stalls_for_ten_seconds_does_not_cost_the_connection_to_postgres()
     let relay = rig.start_streaming();
     let walsender = rig.walsender();
     kafka.sigstop().unwrap();
-    // Many times what may be in flight, so that the relay stops listening for want of room; and a trickle for the whole time.
+    // Insert far more than the in-flight limit, so that the relay stops reading. Then write slowly throughout.
     rig.insert("key", 0, 20_000);
     let running = rig.workload().writers(1).pause(Duration::from_millis(100)).start();
     let_pass(Duration::from_secs(10));
@@ -74,7 +74,7 @@ fn a_sink_that_stalls_for_ten_seconds_does_not_cost_the_connection_to_postgres()
 }
 
 #[test]
-fn a_fast_shutdown_of_postgres_is_not_held_up_even_while_the_broker_is_away() {
+fn broker_outage_does_not_block_a_fast_postgres_shutdown() {
     let kafka = breakable_kafka();
     let mut postgres = Postgres::start().unwrap();
     let rig = Rig::ready_on(postgres.endpoint(), kafka.endpoint(), "shutdown", &["public.outbox"]);
@@ -85,7 +85,7 @@ fn a_fast_shutdown_of_postgres_is_not_held_up_even_while_the_broker_is_away() {
     rig.workload().seed(2).transactions(200).run(LIMIT).unwrap();
     rig.wait_until_sent();
     let took = postgres.stop(Stop::Fast, LIMIT).unwrap();
-    assert!(took < PROMPT, "{took:?}");
+    assert!(took < SHUTDOWN_LIMIT, "{took:?}");
     kafka.sigcont().unwrap();
     postgres.start_again().unwrap();
     rig.assert_delivered(Repeats::Forbidden);
@@ -93,7 +93,7 @@ fn a_fast_shutdown_of_postgres_is_not_held_up_even_while_the_broker_is_away() {
 }
 
 #[test]
-fn a_postgres_that_is_restarted_in_any_way_is_found_again_and_nothing_is_repeated() {
+fn postgres_restarts_cause_no_duplicates() {
     let mut postgres = Postgres::builder().setting("track_commit_timestamp", "on").start().unwrap();
     let rig = Rig::ready_on(postgres.endpoint(), shared_kafka(), "restarted", &["public.outbox"]);
     let relay = rig.start_streaming();
@@ -103,7 +103,7 @@ fn a_postgres_that_is_restarted_in_any_way_is_found_again_and_nothing_is_repeate
         match mode {
             Some(mode) => {
                 let took = postgres.stop(mode, LIMIT).unwrap();
-                assert!(took < PROMPT, "{mode:?} took {took:?}");
+                assert!(took < SHUTDOWN_LIMIT, "{mode:?} took {took:?}");
             }
             None => postgres.kill9().unwrap(),
         }
@@ -111,7 +111,7 @@ fn a_postgres_that_is_restarted_in_any_way_is_found_again_and_nothing_is_repeate
         running.wait_for_more_rows(100, LIMIT).unwrap();
     }
     let _ = running.stop();
-    // Here the server also tells when each row was committed, which is the time of its record.
+    // This server tracks commit timestamps, so the record timestamps can be checked too.
     let commit_time =
         ", seq, floor(extract(epoch FROM pg_xact_commit_timestamp(xmin)) * 1000)::bigint AS timestamp_ms FROM";
     let query = rig.outboxes[0].truth().replace(", seq FROM", commit_time);
@@ -122,7 +122,7 @@ fn a_postgres_that_is_restarted_in_any_way_is_found_again_and_nothing_is_repeate
 }
 
 #[test]
-fn a_walsender_that_is_terminated_is_replaced_and_nothing_is_repeated() {
+fn terminated_walsender_is_replaced_without_duplicates() {
     let rig = Rig::ready("terminated", &["public.outbox"]);
     let relay = rig.start_streaming();
     let running = rig.workload().pause(PAUSE).start();
@@ -139,13 +139,13 @@ fn a_walsender_that_is_terminated_is_replaced_and_nothing_is_repeated() {
 }
 
 #[test]
-fn sessions_of_the_relay_that_are_all_terminated_are_replaced() {
+fn terminated_sessions_are_replaced() {
     let rig = Rig::ready("sessions", &["public.outbox"]);
     let relay = rig.start_streaming();
     let running = rig.workload().pause(PAUSE).start();
     for _ in 0..3 {
         running.wait_for_more_rows(100, LIMIT).unwrap();
-        // The writers' too.
+        // This also terminates the writers' sessions.
         rig.sql(
             "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()",
         );
@@ -156,7 +156,7 @@ fn sessions_of_the_relay_that_are_all_terminated_are_replaced() {
     relay.stop(LIMIT).unwrap().assert_success();
 }
 
-/// A relay that reaches PostgreSQL through a proxy.
+/// Sets up a relay that connects to PostgreSQL through a proxy.
 fn behind_a_proxy(label: &str) -> (Proxy, Rig) {
     let proxy = Proxy::to_port(shared_postgres().port()).unwrap();
     let mut rig = Rig::ready(label, &["public.outbox"]);
@@ -168,7 +168,7 @@ fn behind_a_proxy(label: &str) -> (Proxy, Rig) {
 }
 
 #[test]
-fn a_connection_cut_within_a_row_is_replaced_and_the_row_arrives_whole_and_once() {
+fn connection_cut_within_a_row_delivers_the_row_once() {
     let (proxy, rig) = behind_a_proxy("cut");
     let relay = rig.start_streaming();
     let mut running = None;
@@ -186,7 +186,7 @@ fn a_connection_cut_within_a_row_is_replaced_and_the_row_arrives_whole_and_once(
 }
 
 #[test]
-fn a_peer_that_falls_silent_is_given_up_and_found_again() {
+fn silent_connection_is_abandoned_and_replaced() {
     for is_half_open in [false, true] {
         let (proxy, rig) = behind_a_proxy("silent");
         let relay = rig.start_streaming();
@@ -199,9 +199,9 @@ fn a_peer_that_falls_silent_is_given_up_and_found_again() {
             proxy.stall();
         }
         rig.workload().seed(2).transactions(30).run(LIMIT).unwrap();
-        eventually("the relay to give the silent connection up", || proxy.accepted() > connections);
+        eventually("the relay to abandon the silent connection", || proxy.accepted() > connections);
         assert!(relay.is_running());
-        // What hangs there is never heard of again.
+        // Discard the stalled connections and their data.
         proxy.cut(Cut::Reset);
         proxy.pass();
         rig.assert_delivered(Repeats::Forbidden);
@@ -210,7 +210,7 @@ fn a_peer_that_falls_silent_is_given_up_and_found_again() {
 }
 
 #[test]
-fn a_slow_network_delays_and_loses_nothing() {
+fn slow_network_loses_nothing() {
     let (proxy, mut rig) = behind_a_proxy("slow");
     rig.configure(|config| config.set("source", "wal_sender_timeout_ms", "4000"));
     let relay = rig.start_streaming();
@@ -223,7 +223,7 @@ fn a_slow_network_delays_and_loses_nothing() {
 }
 
 #[test]
-fn a_row_that_takes_twice_the_timeout_to_arrive_passes_on_the_same_connection() {
+fn row_slower_than_the_timeout_keeps_the_connection() {
     let (proxy, mut rig) = behind_a_proxy("trickle");
     rig.configure(|config| config.set("source", "wal_sender_timeout_ms", "4000"));
     let relay = rig.start_streaming();
@@ -241,7 +241,7 @@ fn a_row_that_takes_twice_the_timeout_to_arrive_passes_on_the_same_connection() 
 }
 
 #[test]
-fn a_relay_that_is_stopped_while_its_database_is_away_still_writes_its_last_checkpoint() {
+fn stop_writes_a_file_checkpoint_while_postgres_is_unreachable() {
     let (proxy, mut rig) = behind_a_proxy("parted");
     let path = rig.walpost.folder().join("checkpoint");
     rig.call(&["checkpoint", "copy", "--to", &format!("file:{}", path.display())]).assert_success();
@@ -267,7 +267,7 @@ fn a_relay_that_is_stopped_while_its_database_is_away_still_writes_its_last_chec
 }
 
 #[test]
-fn a_missing_topic_holds_the_stream_is_named_and_lets_go_when_it_is_made() {
+fn missing_topic_is_named_and_holds_the_stream_until_created() {
     let mut rig = Rig::empty("missing");
     rig.sql("CREATE TABLE outbox (id bigint, aggregatetype text, aggregateid text, payload text)");
     let route = rig.topic("${routedByValue}");
@@ -291,7 +291,7 @@ fn a_missing_topic_holds_the_stream_is_named_and_lets_go_when_it_is_made() {
     rows("known", 20);
     assert!(relay.is_running());
     let passed = format!("confirmed_flush_lsn >= '{end}'");
-    assert_eq!(rig.slot(&passed), "f", "what is not delivered must not be confirmed");
+    assert_eq!(rig.slot(&passed), "f", "undelivered rows must not be confirmed");
     shared_kafka().create_topic(&missing, 1).unwrap();
     let query = format!(
         "SELECT id::text AS id, '{}' || aggregatetype AS topic, aggregateid AS key, convert_to(payload, 'UTF8') AS value, id AS seq FROM outbox",
@@ -304,7 +304,7 @@ fn a_missing_topic_holds_the_stream_is_named_and_lets_go_when_it_is_made() {
 }
 
 #[test]
-fn where_bad_rows_stop_the_relay_it_stops_behind_all_rows_before_one() {
+fn stop_policy_delivers_all_rows_before_the_bad_row() {
     let bad_rows = [
         ("large", "'known', repeat('x', 2000000)", "[record_exceeds_producer_limit]"),
         ("named", "'no topic', 'text'", "[topic_name_invalid]"),
@@ -329,7 +329,7 @@ fn where_bad_rows_stop_the_relay_it_stops_behind_all_rows_before_one() {
         let last = ended.log.lines().rfind(|line| line.contains("ERROR")).unwrap_or_default().to_lowercase();
         assert!(
             last.says(reason) && last.contains("insert 51"),
-            "neither the reason nor the 51st row is named: {last}"
+            "the error must name the reason and the 51st row: {last}"
         );
         let mut consumer = rig.consumer();
         let delivered: Vec<_> = consumer.read_to_end(LIMIT).unwrap().iter().filter_map(|record| record.id()).collect();
@@ -340,9 +340,9 @@ fn where_bad_rows_stop_the_relay_it_stops_behind_all_rows_before_one() {
 }
 
 #[test]
-fn what_is_in_flight_with_a_record_that_is_refused_fills_no_log() {
+fn retries_after_a_refused_batch_do_not_flood_the_log() {
     let mut rig = Rig::ready("flood", &["public.outbox"]);
-    // Of two records a batch is too large for the topic, and of one it is not.
+    // A batch of one record fits the topic's limit, but a batch of two does not.
     rig.limit_records(600);
     rig.configure(|config| config.set("sink.kafka", "compression.type", r#""none""#));
     let relay = rig.start_streaming();
@@ -350,7 +350,7 @@ fn what_is_in_flight_with_a_record_that_is_refused_fills_no_log() {
     rig.consumer().read_ids(&rig.committed(), LIMIT).unwrap();
     rig.insert("a", 1, 1000);
     relay.wait_for_log("[records_retried]", LIMIT).unwrap();
-    let before_the_rest = relay.log().split("code=\"records_retried\"").next().unwrap_or_default().to_owned();
-    assert_eq!(before_the_rest.count_lines("[record_retried]"), 10, "{before_the_rest}");
+    let before_summary = relay.log().split("code=\"records_retried\"").next().unwrap_or_default().to_owned();
+    assert_eq!(before_summary.count_lines("[record_retried]"), 10, "{before_summary}");
     relay.kill9().unwrap();
 }

@@ -48,8 +48,8 @@ fn content_given_in_place_of_a_file_name_is_never_printed() {
 
 #[test]
 fn a_configuration_and_the_files_that_it_names_may_be_utf_16() {
-    let folder = Folder::new();
-    let name = folder.path().join("name");
+    let directory = Folder::new();
+    let name = directory.path().join("name");
     std::fs::write(&name, utf16("orders\n")).unwrap();
     let config = utf16(&format!("name = \"${{file:{}}}\"\n{CONFIG}", name.display()));
     let (code, output) = walpost(&["config", "check", "-c", "-"], &[], &config);

@@ -1,4 +1,4 @@
-//! Sizes at which others give up: many keys and topics, wide tables, long names, rows of 200 MB.
+//! Large inputs: many keys and topics, wide tables, long names, and rows of 200 MB.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -7,15 +7,16 @@ use walpost_testkit::servers::{Kafka, shared_postgres};
 
 use crate::rig::{LIMIT, Rig, eventually};
 
-/// The parts of a large row's payload, in PostgreSQL's text.
-const LARGE: usize = 200 << 20;
+/// The payload size of a large row, in PostgreSQL's text format.
+const LARGE_ROW_BYTES: usize = 200 << 20;
 
-/// What the process may hold beside the row: program, libraries, allocator, and 16 MiB in flight.
-const BESIDE: u64 = 64 << 20;
+/// The memory allowed in addition to the row: the program, libraries, allocator overhead, and 16 MiB in flight.
+const BASE_MEMORY: u64 = 64 << 20;
 
-/// A smaller one, as a letter in a topic, and how many times its memory that takes.
-const LETTER: usize = 20 << 20;
-const LETTER_COPIES: u64 = 12;
+/// The payload size of a row that goes to the DLQ topic.
+const DEAD_LETTER_BYTES: usize = 20 << 20;
+/// The memory allowed for dead-lettering that row, as a multiple of its size.
+const DEAD_LETTER_COPIES: u64 = 12;
 
 fn insert_large(rig: &Rig, key: &str, large: usize) {
     rig.sql(&format!(
@@ -24,7 +25,7 @@ fn insert_large(rig: &Rig, key: &str, large: usize) {
     ));
 }
 
-/// Waits until everything that is committed by now is settled, checkpointed and confirmed.
+/// Waits until all rows committed so far are settled, checkpointed and confirmed.
 #[track_caller]
 fn wait_until_confirmed(rig: &Rig, limit: Duration) {
     let lsn = rig.value("SELECT pg_current_wal_flush_lsn()");
@@ -35,36 +36,36 @@ fn wait_until_confirmed(rig: &Rig, limit: Duration) {
 
 #[test]
 #[ignore = "slow: rows at the size limit"]
-fn a_row_of_200_mb_passes_in_three_times_its_memory_where_the_sink_takes_it() {
+fn row_of_200_mb_needs_at_most_three_times_its_size() {
     let mut rig = Rig::ready("row_200_mb", &["public.outbox"]);
     rig.follow_idle_log();
     rig.configure(|config| config.stdout().set("sink", "type", r#""null""#));
     let relay = rig.start_streaming();
-    insert_large(&rig, "large", LARGE);
+    insert_large(&rig, "large", LARGE_ROW_BYTES);
     wait_until_confirmed(&rig, 2 * LIMIT);
     let peak = relay.peak_memory().unwrap();
-    assert!(peak > LARGE as u64, "the row was never in the relay: {peak} bytes");
-    assert!(peak < BESIDE + 3 * LARGE as u64, "{peak} bytes");
+    assert!(peak > LARGE_ROW_BYTES as u64, "the row never reached the relay: {peak} bytes");
+    assert!(peak < BASE_MEMORY + 3 * LARGE_ROW_BYTES as u64, "{peak} bytes");
     relay.stop(LIMIT).unwrap().assert_success();
 }
 
 #[test]
 #[ignore = "slow: rows at the size limit"]
-fn a_row_of_200_mb_that_the_broker_does_not_take_is_set_aside_and_keeps_nobody_waiting() {
+fn oversized_row_of_200_mb_is_dead_lettered_without_blocking_others() {
     let mut rig = Rig::ready("letter_200_mb", &["public.outbox"]);
     rig.follow_idle_log();
     let relay = rig.start_streaming();
-    insert_large(&rig, "large", LARGE);
+    insert_large(&rig, "large", LARGE_ROW_BYTES);
     rig.insert("small", 0, 10);
     let mut consumer = rig.consumer();
     consumer.read_count(10, 2 * LIMIT).unwrap();
-    eventually("the row to be set aside", || rig.value("SELECT count(*) FROM walpost.dead_letter") == "1");
+    eventually("the row to be dead-lettered", || rig.value("SELECT count(*) FROM walpost.dead_letter") == "1");
     let peak = relay.peak_memory().unwrap();
-    println!("a row of {LARGE} bytes was set aside with {peak} bytes of memory");
-    assert!(peak > LARGE as u64, "the row was never in the relay: {peak} bytes");
-    assert!(peak < BESIDE + 3 * LARGE as u64, "{peak} bytes");
-    let letter = rig.sql("SELECT key, cause, octet_length(insert_message) > 200 << 20 FROM walpost.dead_letter");
-    assert_eq!(letter, [["large", "row", "t"]]);
+    println!("a row of {LARGE_ROW_BYTES} bytes was dead-lettered with {peak} bytes of memory");
+    assert!(peak > LARGE_ROW_BYTES as u64, "the row never reached the relay: {peak} bytes");
+    assert!(peak < BASE_MEMORY + 3 * LARGE_ROW_BYTES as u64, "{peak} bytes");
+    let entry = rig.sql("SELECT key, cause, octet_length(insert_message) > 200 << 20 FROM walpost.dead_letter");
+    assert_eq!(entry, [["large", "row", "t"]]);
     let reason = rig.value("SELECT reason FROM walpost.dead_letter");
     assert!(reason.contains("message.max.bytes"), "{reason}");
     wait_until_confirmed(&rig, LIMIT);
@@ -73,11 +74,11 @@ fn a_row_of_200_mb_that_the_broker_does_not_take_is_set_aside_and_keeps_nobody_w
     ended.assert_success();
 }
 
-/// In a topic a letter is a document: the row as it was told and the record that was made of it stand in there as texts. While it is written there are
-/// row and record, those texts, the document, and what librdkafka sends of it.
+/// An entry in the DLQ topic is a JSON document that holds the row and its record as strings. While it is written,
+/// memory holds the row, the record, both strings, the document and librdkafka's copy.
 #[test]
 #[ignore = "slow: rows at the size limit"]
-fn a_row_of_20_mb_is_a_letter_in_a_topic_and_is_made_one_in_so_many_times_its_memory() {
+fn row_of_20_mb_goes_to_the_dlq_topic_in_bounded_memory() {
     let mut rig = Rig::with_tables("letter_20_mb", &["public.outbox"]);
     rig.follow_idle_log();
     let topic = format!("letters-{}", rig.database.name());
@@ -86,16 +87,16 @@ fn a_row_of_20_mb_is_a_letter_in_a_topic_and_is_made_one_in_so_many_times_its_me
     });
     rig.init();
     let relay = rig.start_streaming();
-    insert_large(&rig, "large", LETTER);
+    insert_large(&rig, "large", DEAD_LETTER_BYTES);
     rig.insert("small", 0, 10);
     rig.consumer().read_count(10, 2 * LIMIT).unwrap();
     wait_until_confirmed(&rig, LIMIT);
     let listed = rig.call(&["dlq", "list", "--json", "--cause", "row"]);
     assert_eq!(listed.output.lines().count(), 1, "{}", listed.output);
     let peak = relay.peak_memory().unwrap();
-    println!("a letter of {LETTER} bytes was written with {peak} bytes of memory");
-    assert!(peak > 2 * LETTER as u64, "the row was never a letter: {peak} bytes");
-    assert!(peak < BESIDE + LETTER_COPIES * LETTER as u64, "{peak} bytes");
+    println!("a dead letter of {DEAD_LETTER_BYTES} bytes was written with {peak} bytes of memory");
+    assert!(peak > 2 * DEAD_LETTER_BYTES as u64, "the row was never dead-lettered: {peak} bytes");
+    assert!(peak < BASE_MEMORY + DEAD_LETTER_COPIES * DEAD_LETTER_BYTES as u64, "{peak} bytes");
     relay.stop(LIMIT).unwrap().assert_success();
 }
 
@@ -105,7 +106,7 @@ fn ten_thousand_keys_in_five_hundred_topics_keep_their_order() {
     const TOPICS: usize = 500;
     const KEYS: usize = 10_000;
     const ROUNDS: usize = 4;
-    // A broker is at nothing else while it makes so many, and the other tests' topics would wait behind them.
+    // Creating this many topics occupies a broker, and would delay other tests on the shared one.
     let kafka = Kafka::start().unwrap();
     let mut rig = Rig::empty_on(shared_postgres(), kafka.endpoint(), "many");
     rig.sql(
@@ -129,23 +130,23 @@ fn ten_thousand_keys_in_five_hundred_topics_keep_their_order() {
     let mut consumer = rig.consumer();
     let records = consumer.read_count(KEYS * ROUNDS, 2 * LIMIT).unwrap();
     let ids: BTreeSet<&str> = records.iter().filter_map(|record| record.header("id")).collect();
-    assert_eq!(ids.len(), KEYS * ROUNDS, "each row came once");
+    assert_eq!(ids.len(), KEYS * ROUNDS, "each row must arrive once");
     let seen: BTreeSet<&str> = records.iter().map(|record| record.topic.as_str()).collect();
     assert_eq!(seen.len(), TOPICS);
     let order: BTreeMap<String, String> =
         rig.sql("SELECT id, seq FROM outbox").into_iter().map(|mut row| (row.remove(0), row.remove(0))).collect();
     let mut next: BTreeMap<&[u8], usize> = BTreeMap::new();
     for record in records {
-        let place = next.entry(record.key.as_deref().unwrap()).or_default();
-        assert_eq!(order[record.header("id").unwrap()], place.to_string(), "{:?}", record.key);
-        *place += 1;
+        let position = next.entry(record.key.as_deref().unwrap()).or_default();
+        assert_eq!(order[record.header("id").unwrap()], position.to_string(), "{:?}", record.key);
+        *position += 1;
     }
-    assert!(relay.peak_memory().unwrap() < BESIDE, "{} bytes", relay.peak_memory().unwrap());
+    assert!(relay.peak_memory().unwrap() < BASE_MEMORY, "{} bytes", relay.peak_memory().unwrap());
     relay.stop(LIMIT).unwrap().assert_success();
 }
 
 #[test]
-fn a_table_of_a_thousand_columns_is_published_and_its_last_column_is_a_header() {
+fn publishes_a_table_of_a_thousand_columns() {
     let mut rig = Rig::empty("wide");
     let columns: Vec<String> = (0..995).map(|column| format!("c{column} text DEFAULT 'v{column}'")).collect();
     rig.sql(&format!(
@@ -168,8 +169,8 @@ fn a_table_of_a_thousand_columns_is_published_and_its_last_column_is_a_header() 
 }
 
 #[test]
-fn names_of_63_bytes_in_letters_of_several_bytes_are_found() {
-    // 31 letters of two bytes and one of one are the 63 that PostgreSQL keeps.
+fn supports_multibyte_names_of_63_bytes() {
+    // 31 two-byte characters plus one ASCII character make 63 bytes, PostgreSQL's limit for an identifier.
     let name = |last: char| format!("{}{last}", "ü".repeat(31));
     let (schema, table, publication, key) = (name('s'), name('t'), name('p'), name('k'));
     let mut rig = Rig::empty("long_names");
@@ -189,5 +190,5 @@ fn names_of_63_bytes_in_letters_of_several_bytes_are_found() {
     let records = consumer.read_count(1, LIMIT).unwrap();
     assert_eq!(records[0].key.as_deref(), Some("schlüssel".as_bytes()));
     relay.stop(LIMIT).unwrap().assert_success();
-    rig.call(&["check"]).assert_said(0, &["answers"]);
+    rig.call(&["check"]).assert_said(0, &["[kafka_reachable]"]);
 }

@@ -1,4 +1,5 @@
-//! Every command, flag, exit code, error code, configuration key, metric, HTTP route and JSON field of a release still exists.
+//! Every command, flag, exit code, error code, configuration key, metric, HTTP route and JSON field of a release still
+//! exists.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -8,8 +9,8 @@ use serde_json::Value;
 use walpost::exit::Exit;
 
 use super::{releases, save};
-use crate::telemetry::{wait_for_status, wait_for_value, wait_until_ready};
 use crate::rig::{LIMIT, Rig, WALPOST};
+use crate::telemetry::{wait_for_status, wait_for_value, wait_until_ready};
 
 /// One line for each name, such as `flag dlq list --json`.
 type Names = BTreeSet<String>;

@@ -1,8 +1,10 @@
-//! Plays many cases at once: one database, one relay with an outbox for each case, one slot, one publication.
+//! Runs many cases at once, with one database, slot, publication and relay. Each case is one outbox.
 //!
-//! Starting a relay and making topics is what takes the time, so most cases share it. Each still has a schema and topics of its own and its own
-//! options, and is compared in full. A relay that refuses to start because of a case says so with the name of its table: that is the case's
-//! difference, unless it is what the case expects, and the relay is started without the case's outbox.
+//! Starting a relay and creating topics take most of the time, so most cases share that work. Each case still has its
+//! own schema, topics and options, and is compared in full.
+//!
+//! If the relay refuses to start because of a case, its error names the case's table. That counts as a difference
+//! unless the case expects it. The relay is then started again without that outbox.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -12,39 +14,40 @@ use walpost_testkit::consumer::{Consumer, Received};
 use walpost_testkit::relay::{Config, Ended, Relay, Walpost};
 use walpost_testkit::servers::{Database, shared_kafka, shared_postgres};
 
-use super::case::{Case, PARTITIONS, stage_prefix};
+use super::case::{Case, PARTITIONS, worker_prefix};
 use super::compare::Window;
 use super::replay::{
-    MARKER_COLUMNS, MARKER_ROW, STEP, STREAMING, compare, read_to_end, readings, script, topics, windows, with_outboxes,
+    MARKER_COLUMNS, MARKER_ROW, STEP_TIMEOUT, STREAMING, compare, read_to_end, readings, script, topics, windows,
+    with_outboxes,
 };
-use super::{Outcome, Played, letters};
+use super::{CaseResult, Outcome, dead_letters};
 use crate::rig::WALPOST;
 
-/// Between two looks at a relay's log.
-const GLANCE: Duration = Duration::from_secs(2);
+/// The interval between checks of the relay's log.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The exit code for a configuration that cannot be honoured.
+/// The exit code for an invalid configuration.
 const BAD_CONFIGURATION: i32 = 3;
 
-/// A case, and what became of it so far.
+/// A case and its progress within a batch.
 struct Member<'a> {
     case: &'a Case,
     windows: Vec<Window>,
-    /// The words with which the relay has yet to refuse its table.
+    /// The text that the relay's refusal must contain, until that refusal is seen.
     refusal: Option<&'a [String]>,
-    /// Whether the relay still has its outbox.
+    /// Whether the case's outbox is still configured.
     is_configured: bool,
     difference: Option<String>,
 }
 
-/// A place where batches are played one after the other, on the same topics: to make those is what takes longest.
-pub(super) struct Hall {
-    number: usize,
+/// Runs batches one after another and reuses their topics, because creating topics is the slowest step.
+pub(super) struct BatchRunner {
+    worker: usize,
     topics: BTreeSet<String>,
     consumer: Consumer,
 }
 
-/// Cases under way.
+/// A running batch.
 struct Batch<'a> {
     name: String,
     database: Database,
@@ -52,65 +55,65 @@ struct Batch<'a> {
     members: Vec<Member<'a>>,
 }
 
-impl Hall {
-    pub(super) fn open(number: usize) -> Outcome<Self> {
-        let consumer = Consumer::of_prefix(shared_kafka().bootstrap(), &stage_prefix(number))?;
-        Ok(Self { number, topics: BTreeSet::new(), consumer })
+impl BatchRunner {
+    pub(super) fn open(worker: usize) -> Outcome<Self> {
+        let consumer = Consumer::of_prefix(shared_kafka().bootstrap(), &worker_prefix(worker))?;
+        Ok(Self { worker, topics: BTreeSet::new(), consumer })
     }
 
-    /// Plays cases of one kind of publication, each in its seat.
-    pub(super) fn play(&mut self, cases: &[Case]) -> Vec<Played> {
-        match self.try_to_play(cases) {
-            Ok(played) => played,
+    /// Runs cases that have the same publication options and already have their batch prefixes.
+    pub(super) fn run(&mut self, cases: &[Case]) -> Vec<CaseResult> {
+        match self.try_run(cases) {
+            Ok(results) => results,
             Err(error) => {
-                // What it has left is none of the next one's.
+                // Consume the failed batch's records, so that they do not count for the next batch.
                 let _ = read_to_end(&mut self.consumer);
-                Played::differing(cases, &format!("its batch cannot be played: {}", chain(&*error)))
+                CaseResult::differing(cases, &format!("cannot run its batch: {}", chain(&*error)))
             }
         }
     }
 
-    fn try_to_play(&mut self, cases: &[Case]) -> Outcome<Vec<Played>> {
-        let name = stage_prefix(self.number) + "all";
-        let of = |case: &Case| {
+    fn try_run(&mut self, cases: &[Case]) -> Outcome<Vec<CaseResult>> {
+        let name = worker_prefix(self.worker) + "all";
+        let topics_of = |case: &Case| {
             let counted = topics(case).into_iter().map(|topic| (case.partitions(&topic), topic));
             counted.map(|(partitions, topic)| (topic, partitions)).collect::<Vec<_>>()
         };
-        self.make_topics(cases.iter().flat_map(of).chain([(marker(&name), 1)]))?;
+        self.create_topics(cases.iter().flat_map(topics_of).chain([(marker(&name), 1)]))?;
         let older = self.consumer.records().len();
         let mut batch = Batch::prepare(name, cases)?;
         batch.run(self, older)?;
         let received = read_to_end(&mut self.consumer)?.get(older..).unwrap_or_default();
-        Ok(batch.members.into_iter().map(|member| member.judge(received)).collect())
+        Ok(batch.members.into_iter().map(|member| member.finish(received)).collect())
     }
 
-    /// Reads until the condition holds. Meanwhile the topics are made that the relay asks for: what comes there is not expected, and
-    /// the other cases are not to wait behind it.
+    /// Reads until the condition holds. Meanwhile, creates any topic that the relay reports as missing, so that an
+    /// unexpected record does not block the other cases.
     fn read_until(&mut self, relay: &Relay, holds: impl Fn(&[Received]) -> bool) -> Outcome {
         let since = Instant::now();
-        while self.consumer.read_until("the relay", GLANCE, &holds).is_err() {
+        while self.consumer.read_until("the relay", POLL_INTERVAL, &holds).is_err() {
             let log = relay.log();
-            if since.elapsed() >= STEP {
-                return Err(format!("the relay was waited for in vain; its log:\n{log}").into());
+            if since.elapsed() >= STEP_TIMEOUT {
+                return Err(format!("timed out waiting for the relay; its log:\n{log}").into());
             }
-            let asked_for = log.split("--create --topic ").skip(1).filter_map(|rest| rest.split_whitespace().next());
-            let prefix = stage_prefix(self.number);
-            self.make_topics(
-                asked_for.filter(|topic| topic.starts_with(&prefix)).map(|topic| (topic.to_owned(), PARTITIONS)),
+            let reported = log.split("--create --topic ").skip(1).filter_map(|rest| rest.split_whitespace().next());
+            let prefix = worker_prefix(self.worker);
+            self.create_topics(
+                reported.filter(|topic| topic.starts_with(&prefix)).map(|topic| (topic.to_owned(), PARTITIONS)),
             )?;
         }
         Ok(())
     }
 
-    /// Makes those that are not there yet, each with so many partitions.
-    fn make_topics(&mut self, wanted: impl Iterator<Item = (String, i32)>) -> Outcome {
-        let wanted: BTreeMap<String, i32> = wanted.filter(|(topic, _)| !self.topics.contains(topic)).collect();
-        let new: Vec<(&str, i32)> = wanted.iter().map(|(topic, partitions)| (topic.as_str(), *partitions)).collect();
+    /// Creates the missing topics, each with the given number of partitions.
+    fn create_topics(&mut self, topics: impl Iterator<Item = (String, i32)>) -> Outcome {
+        let missing: BTreeMap<String, i32> = topics.filter(|(topic, _)| !self.topics.contains(topic)).collect();
+        let new: Vec<(&str, i32)> = missing.iter().map(|(topic, partitions)| (topic.as_str(), *partitions)).collect();
         if !new.is_empty() {
             shared_kafka().create_topics(&new)?;
-            self.consumer.wait_for(&new.iter().map(|&(topic, _)| topic).collect::<Vec<_>>(), STEP)?;
+            self.consumer.wait_for(&new.iter().map(|&(topic, _)| topic).collect::<Vec<_>>(), STEP_TIMEOUT)?;
         }
-        self.topics.extend(wanted.into_keys());
+        self.topics.extend(missing.into_keys());
         Ok(())
     }
 }
@@ -127,36 +130,36 @@ impl<'a> Member<'a> {
         }
     }
 
-    /// Remembers what is wrong first.
-    fn differs(&mut self, difference: String) {
+    /// Records a difference, unless the case already has one.
+    fn record_difference(&mut self, difference: String) {
         self.difference.get_or_insert(difference);
     }
 
-    /// The relay does not start because of its table, and said this of it.
-    fn is_refused(&mut self, said: &str) {
+    /// Handles the relay's refusal to start because of this case's table.
+    fn record_refusal(&mut self, errors: &str) {
         self.is_configured = false;
         match self.refusal.take() {
-            None => self.differs(format!("the relay refuses to start:\n    {said}")),
+            None => self.record_difference(format!("the relay refuses to start:\n    {errors}")),
             Some(words) => {
-                let mut missing = words.iter().filter(|word| !said.to_lowercase().contains(&word.to_lowercase()));
-                let missing = missing.next().map(|word| format!("the relay did not say {word:?}:\n    {said}"));
-                missing.into_iter().for_each(|difference| self.differs(difference));
+                let mut missing = words.iter().filter(|word| !errors.to_lowercase().contains(&word.to_lowercase()));
+                let missing = missing.next().map(|word| format!("the relay's error lacks {word:?}:\n    {errors}"));
+                missing.into_iter().for_each(|difference| self.record_difference(difference));
             }
         }
     }
 
-    fn judge(mut self, received: &[Received]) -> Played {
+    fn finish(mut self, received: &[Received]) -> CaseResult {
         let own = received.iter().filter(|record| record.topic.starts_with(&self.case.prefix));
         self.compare(&own.cloned().collect::<Vec<_>>());
-        Played { name: self.case.name.clone(), difference: self.difference }
+        CaseResult { name: self.case.name.clone(), difference: self.difference }
     }
 
     fn compare(&mut self, received: &[Received]) {
         if let Some(words) = self.refusal {
-            self.differs(format!("the relay starts, and was to refuse with {words:?}"));
+            self.record_difference(format!("the relay started, but should have refused with {words:?}"));
         }
         let compared = compare(self.case, &self.windows, self.case.expected(), received);
-        compared.err().into_iter().for_each(|error| self.differs(error.to_string()));
+        compared.err().into_iter().for_each(|error| self.record_difference(error.to_string()));
     }
 }
 
@@ -179,47 +182,48 @@ impl<'a> Batch<'a> {
         Ok(Self { name, database, walpost, members })
     }
 
-    /// Until the marker has arrived behind the older records and the relay has stopped in order.
-    fn run(&mut self, hall: &mut Hall, older: usize) -> Outcome {
+    /// Runs until the marker arrives and the relay stops gracefully. The first `older` records belong to earlier
+    /// batches.
+    fn run(&mut self, runner: &mut BatchRunner, older: usize) -> Outcome {
         let relay = self.start()?;
         self.write()?;
         let topic = marker(&self.name);
         let count = |records: &[Received]| records.iter().skip(older).filter(|record| record.topic == topic).count();
-        hall.read_until(&relay, |records| count(records) > 0 || !relay.is_running())?;
+        runner.read_until(&relay, |records| count(records) > 0 || !relay.is_running())?;
         relay.sigterm()?;
-        hall.read_until(&relay, |_| !relay.is_running())?;
-        let ended = relay.wait(STEP)?;
-        match (ended.code(), count(read_to_end(&mut hall.consumer)?)) {
-            (Some(0), 1) => self.look_at_letters(),
+        runner.read_until(&relay, |_| !relay.is_running())?;
+        let ended = relay.wait(STEP_TIMEOUT)?;
+        match (ended.code(), count(read_to_end(&mut runner.consumer)?)) {
+            (Some(0), 1) => self.compare_dead_letters(),
             (Some(0), count) => Err(format!("the marker arrived {count} times").into()),
-            _ => Err(format!("the relay ended with {}; its log:\n{}", ended.status, ended.log).into()),
+            _ => Err(format!("the relay exited with {}; its log:\n{}", ended.status, ended.log).into()),
         }
     }
 
-    /// Starts the relay, without the outboxes that it refuses.
+    /// Starts the relay, removing each outbox that it refuses.
     fn start(&mut self) -> Outcome<Relay> {
         loop {
             let relay = self.walpost.start()?;
-            if relay.wait_for_log(STREAMING, STEP).is_ok() {
+            if relay.wait_for_log(STREAMING, STEP_TIMEOUT).is_ok() {
                 return Ok(relay);
             }
-            let ended = relay.wait(STEP)?;
+            let ended = relay.wait(STEP_TIMEOUT)?;
             let configured = self.members.iter_mut().filter(|member| member.is_configured);
             // The first outbox is the marker's.
             let refused = configured.zip(1..).filter_map(|(member, index)| {
-                let said = said_of(&ended, &[&member.case.prefix, &format!(" outbox[{index}].")])?;
-                Some((said, member))
+                let errors = errors_naming(&ended, &[&member.case.prefix, &format!(" outbox[{index}].")])?;
+                Some((errors, member))
             });
-            let count = refused.map(|(said, member)| member.is_refused(&said)).count();
-            // 1 is for errors that nobody foresaw.
+            let count = refused.map(|(errors, member)| member.record_refusal(&errors)).count();
+            // Exit code 1 means an unexpected error.
             if count == 0 || matches!(ended.code(), None | Some(0 | 1)) {
-                return Err(format!("the relay ended with {}; its log:\n{}", ended.status, ended.log).into());
+                return Err(format!("the relay exited with {}; its log:\n{}", ended.status, ended.log).into());
             }
             self.configure()?;
         }
     }
 
-    /// Writes the rows of all cases, and the marker behind them.
+    /// Writes the rows of all cases, followed by the marker.
     fn write(&mut self) -> Outcome {
         let scripts = self.members.iter().map(|member| format!("DISCARD ALL;\n{}", script(member.case)));
         let scripts = scripts.collect::<String>();
@@ -231,14 +235,14 @@ impl<'a> Batch<'a> {
         Ok(())
     }
 
-    /// Compares what was set aside with what had to be.
-    fn look_at_letters(&mut self) -> Outcome {
+    /// Compares each case's dead letters with its expectation.
+    fn compare_dead_letters(&mut self) -> Outcome {
         let schemas = self.database.psql("SELECT DISTINCT outbox_schema FROM walpost.dead_letter")?;
         let schemas: BTreeSet<String> = schemas.into_iter().flatten().collect();
         for member in &mut self.members {
             if member.case.has_bad_rows() || schemas.contains(&member.case.prefix) {
-                let differences = letters::differences(&self.database, member.case)?;
-                differences.into_iter().for_each(|difference| member.differs(difference));
+                let differences = dead_letters::differences(&self.database, member.case)?;
+                differences.into_iter().for_each(|difference| member.record_difference(difference));
             }
         }
         Ok(())
@@ -249,15 +253,16 @@ impl<'a> Batch<'a> {
     }
 }
 
-/// What a relay that ended said of one that has these names. Faults of a configuration stand in lines of their own.
-fn said_of(ended: &Ended, names: &[&str]) -> Option<String> {
+/// Returns the error lines of an exited relay that contain one of these names. Each configuration error is a plain line
+/// without a log level.
+fn errors_naming(ended: &Ended, names: &[&str]) -> Option<String> {
     let is_error = |line: &&str| ended.code() == Some(BAD_CONFIGURATION) || line.contains("ERROR");
     let lines = ended.log.lines().filter(is_error).filter(|line| names.iter().any(|name| line.contains(name)));
-    let said = lines.collect::<Vec<_>>().join("\n    ");
-    (!said.is_empty()).then_some(said)
+    let errors = lines.collect::<Vec<_>>().join("\n    ");
+    (!errors.is_empty()).then_some(errors)
 }
 
-/// The topic of the marker.
+/// Returns the marker's topic.
 fn marker(name: &str) -> String {
     format!("{name}.parity-marker")
 }
@@ -268,8 +273,8 @@ fn config(name: &str, database: &Database, members: &[Member<'_>]) -> Config {
         .set("source", "create", "true")
         .set("retry", "max_ms", "1000")
         .set("dead_letter", "flood_limit", "1000")
-        // The marker may arrive before what goes to other partitions.
-        .set("stop", "timeout_ms", &STEP.as_millis().to_string())
+        // The marker may arrive before records in other partitions.
+        .set("stop", "timeout_ms", &STEP_TIMEOUT.as_millis().to_string())
         .outbox("public.parity_marker", &[("route.topic.replacement", &marker(name))]);
     members
         .iter()

@@ -1,7 +1,7 @@
-//! A case as it was recorded: what is written into the database, how the router is configured, and what has to come of it.
+//! A recorded case: its SQL statements, its router configuration and its expected records.
 //!
-//! The fields are explained in `tests/conformance/README.md`. One that is not known is refused, for it may ask for something
-//! that nobody compares.
+//! `tests/conformance/README.md` explains the fields. Unknown fields are rejected, because they may state an
+//! expectation that nothing checks.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -16,45 +16,46 @@ use walpost_testkit::consumer::{Header, Received};
 use super::Outcome;
 use super::not_yet::{Difference, difference_of};
 
-/// A topic outside of any prefix, which all cases of the recording shared; the case for which it was read; and the case that also
-/// wrote into it, whose record is found there.
+/// The one unprefixed topic, the case that it was recorded for, and another case whose record ended up in that
+/// recording.
 const SHARED: (&str, &str, &str) = ("plain", "route-regex-nomatch", "route-regex");
 
-/// Partitions of a topic where the case says nothing.
+/// The default number of partitions of a topic.
 pub(super) const PARTITIONS: i32 = 3;
 
-/// What stands for `{p}` in the case that has this seat in a batch, and in no other case of its stage at that time. Letters
-/// and digits, which need no quotes in SQL or JSON and are changed by no adjustment of names, and none that begins another, also of another
-/// run.
-fn seat_prefix(stage: usize, seat: usize, partitions: i32) -> String {
-    format!("{}p{partitions}c{seat:03}", stage_prefix(stage))
+/// Returns the value of `{p}` for the case at this index of a batch. It is unique among the worker's running cases.
+///
+/// It has only letters and digits, so it needs no quoting in SQL or JSON, and name adjustment leaves it unchanged. It
+/// is never a prefix of another case's value, even in another test run.
+fn batch_prefix(worker: usize, index: usize, partitions: i32) -> String {
+    format!("{}p{partitions}c{index:03}", worker_prefix(worker))
 }
 
-/// What the prefixes of all seats of a stage begin with.
-pub(super) fn stage_prefix(stage: usize) -> String {
-    format!("parity{}s{stage}", std::process::id())
+/// Returns the common start of all prefixes of a worker.
+pub(super) fn worker_prefix(worker: usize) -> String {
+    format!("parity{}s{worker}", std::process::id())
 }
 
-/// What PostgreSQL has since version 15: a `numeric` whose scale is negative or above its precision; publications of a part of a table's rows or
-/// columns, or of a schema; and a text for a `"char"` that is no ASCII.
+/// SQL that needs PostgreSQL 15: a `numeric` whose scale is negative or exceeds its precision, row filters, column
+/// lists, schema publications, and the text output of a non-ASCII `"char"`.
 const SINCE_15: [&str; 6] =
     ["numeric(10,-2)", "numeric(2,5)", "outbox where (", "outbox (id,", "tables in schema", "c \"char\""];
 
-/// The connector's option that names the outboxes.
+/// The connector option that lists the outboxes.
 const INCLUDED: &str = "table.include.list";
 
-/// Options by their names.
+/// Options by name.
 pub(super) type Options = BTreeMap<String, String>;
 
-/// A line of a file.
+/// One line of a JSONL file.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Case {
     pub(super) name: String,
-    /// As it was recorded.
+    /// The original line.
     #[serde(skip)]
     line: String,
-    /// What stands for `{p}`.
+    /// The value of `{p}`.
     #[serde(skip)]
     pub(super) prefix: String,
     pub(super) router: Options,
@@ -75,7 +76,7 @@ pub(super) struct Case {
     loose: Option<String>,
 }
 
-/// What we do where Debezium does not go on, or writes nonsense.
+/// The expected behavior of walpost where Debezium fails or publishes invalid data.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Ours {
@@ -84,7 +85,7 @@ pub(super) struct Ours {
     pub(super) dead_letters: Vec<DeadLetter>,
     pub(super) refuses_start: Option<Vec<String>>,
     pub(super) stops: Option<Vec<String>>,
-    /// Says in words what the absence of `timestamp_ms` says too.
+    /// A note for readers. The absence of `timestamp_ms` has the same meaning.
     #[serde(rename = "timestamp")]
     _timestamp: Option<String>,
 }
@@ -97,21 +98,21 @@ pub(super) struct DeadLetter {
     pub(super) reason_names: String,
 }
 
-/// A record that has to arrive.
+/// A record that must arrive.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Expected {
     pub(super) topic: String,
-    /// `None`: any will do.
+    /// `None` accepts any partition.
     pub(super) partition: Option<i32>,
     key: Option<Bytes>,
     value: Option<Bytes>,
     headers: Vec<(String, Option<Bytes>)>,
-    /// `None`: the time of the commit.
+    /// `None` expects the commit time.
     pub(super) timestamp_ms: Option<i64>,
 }
 
-/// Text, or what is none.
+/// Text, or Base64 for bytes that are not UTF-8.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(untagged)]
 enum Bytes {
@@ -141,7 +142,7 @@ impl Expected {
         self.headers.iter().map(|(name, value)| (name.clone(), value.as_ref().map(Bytes::decode))).collect()
     }
 
-    /// As a record that arrived, to be shown beside one.
+    /// Converts the expectation to a received record, so that both are displayed alike.
     pub(super) fn as_received(&self) -> Received {
         Received {
             topic: self.topic.clone(),
@@ -156,17 +157,17 @@ impl Expected {
 }
 
 impl Case {
-    /// All cases of the folder, in the order of its files; each with a prefix of its own.
+    /// Reads all cases in file order, and gives each a unique prefix.
     pub(super) fn read_all() -> Outcome<Vec<Self>> {
         let lines = lines()?;
         let prefix = |index: usize| format!("parity{}c{index:05}", std::process::id());
         let cases = lines.iter().enumerate().map(|(index, line)| Self::parse(line, prefix(index)));
         let mut cases = cases.collect::<Outcome<Vec<_>>>()?;
-        give_back(&mut cases);
+        reassign_shared_records(&mut cases);
         Ok(cases)
     }
 
-    /// Whether one of its statements names the id of a record.
+    /// Whether one of the case's statements contains the record's id.
     fn writes(&self, record: &Expected) -> bool {
         let record = record.as_received();
         record.id().is_some_and(|id| self.dml.iter().any(|statement| statement.contains(&literal(id))))
@@ -176,7 +177,7 @@ impl Case {
         let mut case: Self = serde_json::from_str(&line.replace("{p}", &prefix))
             .map_err(|error| format!("{error} in the case {line}"))?;
         if case.ours_expected.is_none() && (case.debezium_died.is_some() || case.ours.is_some()) {
-            return Err(format!("nothing says what is expected of {}", case.name).into());
+            return Err(format!("the case {} lacks ours_expected", case.name).into());
         }
         (case.prefix, case.line) = (prefix, line.to_owned());
         if let Some(difference) = difference_of(&case.name) {
@@ -207,7 +208,7 @@ impl Case {
         self.ours_expected = Some(Ours { records, dead_letters: Vec::new(), refuses_start, stops, _timestamp: None });
     }
 
-    /// What has to arrive.
+    /// Returns the records that must arrive.
     pub(super) fn expected(&self) -> &[Expected] {
         self.ours_expected.as_ref().map_or(&self.debezium_records, |ours| &ours.records)
     }
@@ -221,15 +222,16 @@ impl Case {
         self.loose.is_some()
     }
 
-    /// Whether it alters what the log does not tell and the catalogue does, so that the bytes of its first rows depend on when that is read.
-    pub(super) fn alters_what_is_described(&self) -> bool {
+    /// Whether the case alters a default or an enum. These come from the catalog and not from the WAL, so the bytes of
+    /// earlier rows depend on when the relay reads the catalog.
+    pub(super) fn alters_catalog_details(&self) -> bool {
         let alters = |statement: &String| {
             ["set default", "drop default", "add value"].iter().any(|words| statement.to_lowercase().contains(words))
         };
         self.dml.iter().any(alters)
     }
 
-    /// What the publication publishes, as SQL; a case may leave out the words in front of its tables.
+    /// Returns the publication's `FOR` clause. A case may omit the keywords before its tables.
     pub(super) fn published(&self) -> String {
         let clause = self.publication_for.as_deref().unwrap_or(&self.table).trim();
         match clause.split_whitespace().next().unwrap_or_default().to_lowercase().as_str() {
@@ -239,47 +241,49 @@ impl Case {
         }
     }
 
-    /// Whether a server of this version (`server_version_num`) can have its tables and publications.
+    /// Whether a server with this `server_version_num` supports the case's tables and publications.
     pub(super) fn is_possible_on(&self, version: i32) -> bool {
         let published = self.publication_for.iter();
         let has = |text: &str| self.ddl.iter().chain(published.clone()).any(|sql| sql.contains(text));
         version >= 150_000 || !SINCE_15.iter().any(|text| has(text))
     }
 
-    /// Whether it can share a relay with others. What it cannot share: a publication of more than its table, and topics that have no
-    /// prefix. What others cannot share: a relay that stops for good or, as it is started again, misses a table.
-    pub(super) fn is_sociable(&self) -> bool {
+    /// Whether the case can share a relay with others.
+    ///
+    /// It cannot if it publishes more than its own table or uses unprefixed topics. It also cannot if it would disturb
+    /// the others: by stopping the relay, by altering a table that a restarted relay needs, or by causing retries.
+    pub(super) fn can_share_relay(&self) -> bool {
         let is_own = |record: &Expected| record.topic.starts_with(&self.prefix);
         self.publication_for.is_none()
             && !self.dml.iter().any(|statement| statement.starts_with("alter table"))
-            && !(self.has_bad_rows() && self.asks_the_broker())
+            && !(self.has_bad_rows() && self.broker_may_reject())
             && self.router.get("table.op.invalid.behavior").is_none_or(|to| !to.eq_ignore_ascii_case("fatal"))
             && self.expected().iter().chain(&self.debezium_records).all(is_own)
     }
 
-    /// Whether one of its rows is to be set aside.
+    /// Whether the case expects a dead letter.
     pub(super) fn has_bad_rows(&self) -> bool {
         self.ours_expected.as_ref().is_some_and(|ours| !ours.dead_letters.is_empty())
     }
 
-    /// Whether its rows say what the broker may refuse; what is in flight beside such a row comes again.
-    fn asks_the_broker(&self) -> bool {
+    /// Whether the rows set a timestamp or partition that the broker may reject. Other in-flight rows are then resent.
+    fn broker_may_reject(&self) -> bool {
         let placement = self.router.get("table.fields.additional.placement");
         self.router.contains_key("table.field.event.timestamp")
             || placement.is_some_and(|list| list.contains(":partition"))
     }
 
-    /// The same case in a seat.
-    pub(super) fn seated(&self, stage: usize, seat: usize) -> Outcome<Self> {
-        Self::parse(&self.line, seat_prefix(stage, seat, self.partitions.unwrap_or(PARTITIONS)))
+    /// Returns the same case with the prefix for its index in a batch.
+    pub(super) fn with_batch_prefix(&self, worker: usize, index: usize) -> Outcome<Self> {
+        Self::parse(&self.line, batch_prefix(worker, index, self.partitions.unwrap_or(PARTITIONS)))
     }
 
-    /// The partitions of a topic.
+    /// Returns the number of partitions of a topic.
     pub(super) fn partitions(&self, topic: &str) -> i32 {
         self.partitions.filter(|_| topic.ends_with(".order")).unwrap_or(PARTITIONS)
     }
 
-    /// The tables that walpost is told of: those that the connector was to include, else all that are published by name.
+    /// Returns the tables to configure as outboxes: the connector's include list, or else the tables published by name.
     pub(super) fn outboxes(&self) -> Vec<&str> {
         let is_name =
             |text: &&str| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.'));
@@ -289,14 +293,14 @@ impl Case {
         list.split(',').map(str::trim).collect()
     }
 
-    /// Options of Connect and of the connector, by their own names, but for those that stand for something else here or for
-    /// nothing, and that `walpost import` leaves out.
+    /// Returns the Connect and connector options, except those that `walpost import` replaces or omits.
     pub(super) fn connect(&self) -> Options {
         let own = [("topic.prefix", self.prefix.as_str()), ("extended.headers.enabled", "false")];
         let own = own.map(|(name, value)| (name.to_owned(), value.to_owned()));
         let key = converter("key.converter", &self.key_converter);
         let value = converter("value.converter", &self.value_converter);
-        let header = self.header_converter.iter().flat_map(|written| converter("header.converter", written));
+        let header =
+            self.header_converter.iter().flat_map(|specification| converter("header.converter", specification));
         own.into_iter()
             .chain(key)
             .chain(value)
@@ -307,10 +311,10 @@ impl Case {
     }
 }
 
-/// The lines of all files of the folder.
+/// Returns the lines of all case files.
 fn lines() -> Outcome<Vec<String>> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/conformance");
-    let entries = fs::read_dir(&folder)?.map(|entry| Ok(entry?.path())).collect::<Outcome<Vec<PathBuf>>>()?;
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/conformance");
+    let entries = fs::read_dir(&directory)?.map(|entry| Ok(entry?.path())).collect::<Outcome<Vec<PathBuf>>>()?;
     let mut files: Vec<_> =
         entries.into_iter().filter(|path| path.extension().is_some_and(|end| end == "jsonl")).collect();
     files.sort();
@@ -318,19 +322,19 @@ fn lines() -> Outcome<Vec<String>> {
     Ok(texts.iter().flat_map(|text| text.lines()).map(str::to_owned).collect())
 }
 
-/// Whether an option of the connector can be one of ours.
+/// Whether a connector option is passed on to walpost.
 fn is_option(name: &str) -> bool {
     let entry = options::find(options::CONNECTOR, name);
     name != INCLUDED && !entry.is_some_and(|entry| matches!(entry.fate, Fate::Needless | Fate::Better))
 }
 
-/// An id as it stands in a statement.
+/// Returns an id as an SQL literal.
 pub(super) fn literal(id: &str) -> String {
     format!("'{id}'")
 }
 
-/// Expects each record of the [`SHARED`] topic of the case that wrote it.
-fn give_back(cases: &mut [Case]) {
+/// Moves each record of the [`SHARED`] topic to the expectation of the case that wrote it.
+fn reassign_shared_records(cases: &mut [Case]) {
     let (topic, reader, writer) = SHARED;
     let mut strays = Vec::new();
     for case in cases.iter_mut().filter(|case| case.name == reader) {
@@ -339,15 +343,18 @@ fn give_back(cases: &mut [Case]) {
         (strays, case.debezium_records) = (foreign, own);
     }
     for case in cases.iter_mut().filter(|case| case.name == writer) {
-        assert!(!strays.is_empty() && strays.iter().all(|stray| case.writes(stray)), "{strays:?} are not of {writer}");
+        assert!(
+            !strays.is_empty() && strays.iter().all(|stray| case.writes(stray)),
+            "{strays:?} were not written by {writer}"
+        );
         case.debezium_records.append(&mut strays);
     }
-    assert!(strays.is_empty(), "nobody wrote {strays:?}");
+    assert!(strays.is_empty(), "no case wrote {strays:?}");
 }
 
-/// `JsonConverter schemas.enable=false`, as the two options that it stands for.
-fn converter(option: &str, written: &str) -> Vec<(String, String)> {
-    let mut words = written.split_whitespace();
+/// Splits a specification such as `JsonConverter schemas.enable=false` into its options.
+fn converter(option: &str, specification: &str) -> Vec<(String, String)> {
+    let mut words = specification.split_whitespace();
     let class = (option.to_owned(), words.next().unwrap_or_default().to_owned());
     let pairs = words.filter_map(|word| word.split_once('='));
     let options = pairs.map(|(name, value)| (format!("{option}.{name}"), value.to_owned()));

@@ -1,8 +1,8 @@
-//! Plays one case alone: its tables, the relay beside them, its statements, and a marker row behind them all.
+//! Runs one case alone: creates its tables, starts a relay, runs its statements, and then inserts a marker row.
 //!
-//! A case is played live, as it was recorded: the relay streams before the first statement. The marker is a row of another
-//! outbox of the same relay. Once it has arrived and the relay has stopped in order, nothing can be on its way any more, so what
-//! did not arrive is missing, also where nothing was to arrive.
+//! The relay is already streaming when the first statement runs, as Debezium was during the recording. The marker goes
+//! to a second outbox of the same relay. Once the marker has arrived and the relay has stopped gracefully, no record is
+//! in flight. The comparison is then reliable even for a case that expects no records.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
@@ -14,56 +14,56 @@ use walpost_testkit::servers::{Database, Row, shared_kafka, shared_postgres, wai
 
 use super::case::{Case, Expected, Options};
 use super::compare::{Comparison, Window};
-use super::{Outcome, Played, letters};
+use super::{CaseResult, Outcome, dead_letters};
 use crate::rig::{LIMIT, WALPOST};
 
-/// For any one step of a case.
-pub(super) const STEP: Duration = LIMIT;
+/// The time limit for one step of a case.
+pub(super) const STEP_TIMEOUT: Duration = LIMIT;
 
-/// How many differences of a case are shown, all of them in full.
-const SHOWN: usize = 8;
+/// The maximum number of differences to show for a case.
+const MAX_DIFFERENCES: usize = 8;
 
-/// What marks the cells of our own clock in the output of a script.
+/// Labels the clock readings in a script's output.
 const CLOCK: &str = "the clock of the server";
 
-/// The outbox that the marker is written into, and the marker.
+/// The columns of the marker's outbox.
 pub(super) const MARKER_COLUMNS: &str = "(id int, aggregatetype text, aggregateid text, payload text)";
 pub(super) const MARKER_ROW: &str = "VALUES (1, 'marker', 'key', 'text')";
 
 /// The exit code for a row that stops the relay.
 const BAD_ROW: i32 = 7;
 
-/// A database in which cases are played one after the other.
-pub(super) struct Stage {
+/// Runs cases one after another in one database.
+pub(super) struct SoloRunner {
     database: Database,
 }
 
-impl Stage {
+impl SoloRunner {
     pub(super) fn open() -> Outcome<Self> {
         Ok(Self { database: shared_postgres().fresh_database("parity")? })
     }
 
-    /// `server_version_num`.
+    /// Returns `server_version_num`.
     pub(super) fn version() -> Outcome<i32> {
         Ok(Self::open()?.database.value("SHOW server_version_num")?.parse()?)
     }
 
-    /// Plays a case and compares.
-    pub(super) fn play(&self, case: &Case) -> Played {
-        let difference = self.try_to_play(case).err().map(|error| error.to_string());
-        Played { name: case.name.clone(), difference }
+    /// Runs a case and compares the result with its expectation.
+    pub(super) fn run(&self, case: &Case) -> CaseResult {
+        let difference = self.try_run(case).err().map(|error| error.to_string());
+        CaseResult { name: case.name.clone(), difference }
     }
 
-    fn try_to_play(&self, case: &Case) -> Outcome {
-        // Topics outside of the prefix are shared with other cases, so those wait for each other.
+    fn try_run(&self, case: &Case) -> Outcome {
+        // Cases share the topics outside their prefix, so cases that use such topics must take turns.
         static FOREIGN_TOPICS: Mutex<()> = Mutex::new(());
         let topics = topics(case);
         let foreign: Vec<&str> =
             topics.iter().map(String::as_str).filter(|topic| !topic.starts_with(&case.prefix)).collect();
         let turn = || FOREIGN_TOPICS.lock().unwrap_or_else(PoisonError::into_inner);
         let _turn = (!foreign.is_empty()).then(turn);
-        let outcome = Play::prepare(&self.database, case, &foreign).and_then(|mut play| play.run());
-        // Slots are few, and each keeps the log.
+        let outcome = CaseRun::prepare(&self.database, case, &foreign).and_then(|mut case_run| case_run.run());
+        // The number of slots is limited, and each retains WAL.
         self.drop_slot(&case.prefix)?;
         outcome
     }
@@ -75,7 +75,7 @@ impl Stage {
     }
 }
 
-/// A statement that waits until nobody reads the slot: the server takes a moment to notice the end of a relay.
+/// Returns a statement that waits until the slot is inactive. The server takes a moment to notice that a relay exited.
 pub(super) fn walsender_gone(slot: &str) -> String {
     format!(
         "DO $$ BEGIN\n\
@@ -87,34 +87,34 @@ pub(super) fn walsender_gone(slot: &str) -> String {
     )
 }
 
-/// Reads all that is there. A partition that was just made may have no leader for a moment.
+/// Reads all available records. Retries, because a new partition may briefly have no leader.
 pub(super) fn read_to_end(consumer: &mut Consumer) -> Outcome<&[Received]> {
-    wait_until("the partitions to be led", STEP, || consumer.read_to_end(STEP).is_ok())?;
+    wait_until("the partitions to have leaders", STEP_TIMEOUT, || consumer.read_to_end(STEP_TIMEOUT).is_ok())?;
     Ok(consumer.records())
 }
 
-/// The topics that a case may write into: that of most rows too, also where none is expected.
+/// Returns the topics that a case may write to. The usual `.order` topic is included even if no record is expected.
 pub(super) fn topics(case: &Case) -> BTreeSet<String> {
     let expected = case.expected().iter().map(|record| record.topic.clone());
     expected.chain([format!("{}.order", case.prefix)]).collect()
 }
 
-/// A case under way.
-struct Play<'a> {
+/// A running case.
+struct CaseRun<'a> {
     database: &'a Database,
     case: &'a Case,
     walpost: Walpost,
     consumer: Consumer,
-    /// How many records lay in foreign topics before.
+    /// The number of records that the unprefixed topics held before the case.
     older: usize,
     windows: Vec<Window>,
 }
 
-impl<'a> Play<'a> {
+impl<'a> CaseRun<'a> {
     fn prepare(database: &'a Database, case: &'a Case, foreign: &[&str]) -> Outcome<Self> {
         let kafka = shared_kafka();
         for topic in foreign {
-            // It may be there from before.
+            // An earlier case may have created it.
             let _ = kafka.create_topic(topic, case.partitions(topic));
         }
         let mut own = topics(case);
@@ -141,29 +141,34 @@ impl<'a> Play<'a> {
         let refusal = ours.and_then(|ours| ours.refuses_start.as_deref());
         let stop = ours.and_then(|ours| ours.stops.as_deref());
         match (refusal, stop) {
-            (Some(words), _) => self.refuse(words),
-            (None, Some(words)) => self.stop(words),
-            (None, None) => self.go_on(),
+            (Some(words), _) => self.expect_refusal(words),
+            (None, Some(words)) => self.expect_stop(words),
+            (None, None) => self.expect_delivery(),
         }
     }
 
-    /// The relay must not start.
-    fn refuse(&mut self, words: &[String]) -> Outcome {
+    /// Checks that the relay refuses to start.
+    fn expect_refusal(&mut self, words: &[String]) -> Outcome {
         let relay = self.walpost.start()?;
-        if relay.wait_for_log(STREAMING, STEP).is_ok() {
-            return Err(format!("the relay starts, and was to refuse with {words:?}; its log:\n{}", relay.log()).into());
+        if relay.wait_for_log(STREAMING, STEP_TIMEOUT).is_ok() {
+            return Err(format!(
+                "the relay started, but should have refused with {words:?}; its log:\n{}",
+                relay.log()
+            )
+            .into());
         }
-        let ended = relay.wait(STEP)?;
-        // 1 is for errors that nobody foresaw.
+        let ended = relay.wait(STEP_TIMEOUT)?;
+        // Exit code 1 means an unexpected error.
         if matches!(ended.code(), None | Some(0 | 1)) {
-            return Err(format!("the relay ended with {}; its log:\n{}", ended.status, ended.log).into());
+            return Err(format!("the relay exited with {}; its log:\n{}", ended.status, ended.log).into());
         }
         assert_words(&ended, words.iter().map(String::as_str))?;
         self.compare(self.case.expected())
     }
 
-    /// The relay has to stop at a statement, and again when it is started again: the slot has not passed.
-    fn stop(&mut self, words: &[String]) -> Outcome {
+    /// Checks that the relay stops at a statement, and stops there again after a restart because the slot has not
+    /// advanced.
+    fn expect_stop(&mut self, words: &[String]) -> Outcome {
         for is_first in [true, false] {
             let relay = if is_first { self.start()? } else { self.walpost.start()? };
             if is_first {
@@ -175,11 +180,12 @@ impl<'a> Play<'a> {
         Ok(())
     }
 
-    /// All rows but the bad ones arrive, and those are set aside.
-    fn go_on(&mut self) -> Outcome {
+    /// Checks that the bad rows are dead-lettered and all other rows arrive.
+    fn expect_delivery(&mut self) -> Outcome {
         let relay = self.start()?;
-        // In the recordings the catalogue was read after the last statement. A relay that is quicker reads another.
-        if self.case.alters_what_is_described() {
+        // During the recording, Debezium read the catalog after the last statement. A faster relay would see an earlier
+        // state.
+        if self.case.alters_catalog_details() {
             relay.sigstop()?;
             self.write()?;
             relay.sigcont()?;
@@ -187,27 +193,27 @@ impl<'a> Play<'a> {
             self.write()?;
         }
         self.wait_for_marker(&relay)?;
-        let ended = relay.stop(STEP)?;
+        let ended = relay.stop(STEP_TIMEOUT)?;
         if ended.code() != Some(0) {
-            return Err(format!("the relay ended with {}; its log:\n{}", ended.status, ended.log).into());
+            return Err(format!("the relay exited with {}; its log:\n{}", ended.status, ended.log).into());
         }
         let count = self.read()?.iter().filter(|record| record.topic == marker(self.case)).count();
-        // What was in flight beside a row that the broker refused comes again.
+        // When the broker rejects a row, the other in-flight records are resent.
         if count == 0 || count > 1 && !self.case.has_bad_rows() {
             return Err(format!("the marker arrived {count} times").into());
         }
         self.compare(self.case.expected())?;
-        let differences = letters::differences(self.database, self.case)?;
+        let differences = dead_letters::differences(self.database, self.case)?;
         if differences.is_empty() { Ok(()) } else { Err(differences.join("\n  ").into()) }
     }
 
     fn start(&self) -> Outcome<Relay> {
         let relay = self.walpost.start()?;
-        relay.wait_for_log(STREAMING, STEP)?;
+        relay.wait_for_log(STREAMING, STEP_TIMEOUT)?;
         Ok(relay)
     }
 
-    /// Runs the statements and writes the marker behind them.
+    /// Runs the statements, then inserts the marker.
     fn write(&mut self) -> Outcome {
         let rows = self.database.psql(&format!("{}INSERT INTO parity_marker {MARKER_ROW}", script(self.case)))?;
         self.windows = windows(self.case, &mut readings(&rows)?.into_iter())?;
@@ -216,21 +222,21 @@ impl<'a> Play<'a> {
 
     fn wait_for_marker(&mut self, relay: &Relay) -> Outcome {
         let topic = marker(self.case);
-        let has_come = |records: &[Received]| records.iter().any(|record| record.topic == topic);
+        let has_arrived = |records: &[Received]| records.iter().any(|record| record.topic == topic);
         self.consumer
-            .read_until("the marker", STEP, |records| has_come(records) || !relay.is_running())
+            .read_until("the marker", STEP_TIMEOUT, |records| has_arrived(records) || !relay.is_running())
             .map_err(|error| format!("{error}\nthe relay's log:\n{}", relay.log()))?;
-        if !has_come(self.consumer.records()) && !relay.is_running() {
-            return Err(format!("the relay ended before the marker arrived; its log:\n{}", relay.log()).into());
+        if !has_arrived(self.consumer.records()) && !relay.is_running() {
+            return Err(format!("the relay exited before the marker arrived; its log:\n{}", relay.log()).into());
         }
         Ok(())
     }
 
-    /// Waits until the relay has ended by itself because of a row, and said so.
+    /// Waits until the relay exits because of a bad row, and checks its error.
     fn assert_stopped<'b>(&self, relay: Relay, words: impl IntoIterator<Item = &'b str>) -> Outcome {
-        let ended = relay.wait(STEP)?;
+        let ended = relay.wait(STEP_TIMEOUT)?;
         if ended.code() != Some(BAD_ROW) {
-            return Err(format!("the relay ended with {}; its log:\n{}", ended.status, ended.log).into());
+            return Err(format!("the relay exited with {}; its log:\n{}", ended.status, ended.log).into());
         }
         assert_words(&ended, words)
     }
@@ -240,7 +246,7 @@ impl<'a> Play<'a> {
         Ok(records.get(self.older..).unwrap_or_default().to_vec())
     }
 
-    /// Compares all that is in the topics, but for the marker.
+    /// Compares all records in the topics except the marker.
     fn compare(&mut self, expected: &[Expected]) -> Outcome {
         let mut received = self.read()?;
         received.retain(|record| record.topic != marker(self.case));
@@ -248,50 +254,50 @@ impl<'a> Play<'a> {
     }
 }
 
-/// The statements of a case, each between two looks at the server's clock.
+/// Returns the case's statements, with a reading of the server's clock before and after each.
 pub(super) fn script(case: &Case) -> String {
     let clock = format!("SELECT '{CLOCK}', (extract(epoch FROM clock_timestamp()) * 1000000)::bigint;\n");
     let statements = case.dml.iter().map(|statement| format!("{clock}{statement}\n;\n")).collect::<String>();
     format!("SET search_path = {}, public;\n{statements}{clock}", case.prefix)
 }
 
-/// What the clock said in the output of scripts, in microseconds.
+/// Extracts the clock readings from script output, in microseconds.
 pub(super) fn readings(rows: &[Row]) -> Outcome<Vec<i64>> {
     let readings = rows.iter().filter(|row| row.first().is_some_and(|cell| cell == CLOCK));
-    readings.map(|row| Ok(row.get(1).ok_or("no time")?.parse()?)).collect()
+    readings.map(|row| Ok(row.get(1).ok_or("a clock reading has no value")?.parse()?)).collect()
 }
 
-/// When the statements of a case ran; takes its readings from those of the scripts.
+/// Returns the time span of each statement. Consumes the case's share of `readings`.
 pub(super) fn windows(case: &Case, readings: &mut impl Iterator<Item = i64>) -> Outcome<Vec<Window>> {
     let times: Vec<i64> = readings.take(case.dml.len() + 1).collect();
     if times.len() != case.dml.len() + 1 {
-        return Err(format!("{} statements and {} times", case.dml.len(), times.len()).into());
+        return Err(format!("{} statements but {} clock readings", case.dml.len(), times.len()).into());
     }
     Ok(case.dml.iter().zip(times.windows(2)).map(|(text, times)| window(text, times)).collect())
 }
 
-/// Compares what arrived of a case with what has to.
+/// Compares a case's received records with the expected ones.
 pub(super) fn compare(case: &Case, windows: &[Window], expected: &[Expected], received: &[Received]) -> Outcome {
     let comparison = Comparison { windows, is_loose: case.is_loose() };
     let mut differences = comparison.differences(expected, received);
-    // One record too many shifts all behind it.
-    let more = differences.split_off(differences.len().min(SHOWN)).len();
+    // One extra record makes all later records differ, so limit the output.
+    let more = differences.split_off(differences.len().min(MAX_DIFFERENCES)).len();
     differences.extend((more > 0).then(|| format!("and {more} more differences")));
     if differences.is_empty() { Ok(()) } else { Err(differences.join("\n  ").into()) }
 }
 
-/// What the relay says once it reads the slot.
-pub(super) const STREAMING: &str = " streaming ";
+/// Logged when the relay starts reading the slot.
+pub(super) const STREAMING: &str = "[streaming]";
 
 fn assert_words<'a>(ended: &Ended, words: impl IntoIterator<Item = &'a str>) -> Outcome {
     let log = ended.log.to_lowercase();
     match words.into_iter().find(|word| !log.contains(&word.to_lowercase())) {
-        Some(word) => Err(format!("the relay did not say {word:?}; its log:\n{}", ended.log).into()),
+        Some(word) => Err(format!("the relay's log lacks {word:?}:\n{}", ended.log).into()),
         None => Ok(()),
     }
 }
 
-/// The topic of the marker.
+/// Returns the marker's topic.
 fn marker(case: &Case) -> String {
     format!("{}.parity-marker", case.prefix)
 }
@@ -308,7 +314,7 @@ fn config(database: &Database, case: &Case) -> Config {
     with_outboxes(config, case)
 }
 
-/// With the outboxes of a case.
+/// Adds a case's outboxes to the configuration.
 pub(super) fn with_outboxes(config: Config, case: &Case) -> Config {
     let (router, connect) = (case.router.clone(), case.connect());
     case.outboxes()
@@ -320,7 +326,8 @@ fn pairs(options: &Options) -> Vec<(&str, &str)> {
     options.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect()
 }
 
-/// From two readings of the clock in microseconds. A commit's time is cut down to milliseconds as well.
+/// Builds a window from two clock readings in microseconds. Truncates them to milliseconds, like a record's commit
+/// time.
 fn window(statement: &str, readings: &[i64]) -> Window {
     let ms = |index: usize| readings.get(index).copied().unwrap_or_default().div_euclid(1_000);
     Window { statement: statement.to_owned(), from_ms: ms(0), to_ms: ms(1) }
