@@ -1,4 +1,5 @@
-//! Every command, flag, exit code, error code, configuration key, metric, HTTP route and JSON field of a release still exists.
+//! Every command, flag, exit code, error code, configuration key, metric, HTTP route and JSON field of a release still
+//! exists.
 
 use std::collections::BTreeSet;
 use std::fs;
