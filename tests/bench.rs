@@ -1,4 +1,5 @@
-//! The benchmark runs, at a scale at which its figures mean nothing. So nothing is asked of them but that they are there.
+//! Runs the benchmark at a tiny scale. The values are meaningless at that scale, so the test checks only that they
+//! exist.
 
 use std::fs;
 
@@ -8,30 +9,30 @@ use walpost_testkit::servers::Scratch;
 
 use crate::rig::WALPOST;
 
-const OF_DRAIN: &[&str] =
+const DRAIN_METRICS: &[&str] =
     &["events_per_second", "cpu_us", "postgres_cpu_us", "peak_mb", "first_event_ms", "whole_seconds"];
-const OF_LATENCY: &[&str] = &["p50_ms", "p99_ms", "p999_ms", "written_per_second"];
+const LATENCY_METRICS: &[&str] = &["p50_ms", "p99_ms", "p999_ms", "written_per_second"];
 
-/// Each workload that needs no valgrind, how many take part in it, and the figures that each of them has.
+/// Each workload that does not need valgrind, with its number of contestants and the metrics that each must report.
 const WORKLOADS: &[(&str, usize, &[&str])] = &[
-    ("singles", 4, OF_DRAIN),
-    ("fifties", 4, OF_DRAIN),
-    ("2kb", 2, OF_DRAIN),
-    ("20kb", 3, OF_DRAIN),
-    ("other-wal", 2, OF_DRAIN),
-    ("one-transaction", 3, OF_DRAIN),
-    ("20-topics", 2, OF_DRAIN),
-    ("500-topics", 3, OF_DRAIN),
-    ("shards", 2, OF_DRAIN),
+    ("singles", 4, DRAIN_METRICS),
+    ("fifties", 4, DRAIN_METRICS),
+    ("2kb", 2, DRAIN_METRICS),
+    ("20kb", 3, DRAIN_METRICS),
+    ("other-wal", 2, DRAIN_METRICS),
+    ("one-transaction", 3, DRAIN_METRICS),
+    ("20-topics", 2, DRAIN_METRICS),
+    ("500-topics", 3, DRAIN_METRICS),
+    ("shards", 2, DRAIN_METRICS),
     ("kill", 2, &["repeats", "events_before_kill"]),
-    ("latency-500", 3, OF_LATENCY),
-    ("latency-5000", 3, OF_LATENCY),
+    ("latency-500", 3, LATENCY_METRICS),
+    ("latency-5000", 3, LATENCY_METRICS),
     ("other-wal-live", 1, &["cpu_percent", "slot_behind_seconds"]),
 ];
 
 #[test]
 #[ignore = "slow: runs every benchmark workload"]
-fn a_small_run_of_the_benchmark_has_every_figure_of_every_workload_and_a_verdict_on_every_target() {
+fn small_run_reports_every_metric_of_every_workload() {
     let out = Scratch::new("bench").unwrap();
     let only = WORKLOADS.iter().map(|(name, ..)| *name).collect::<Vec<_>>().join(",");
     let arguments =

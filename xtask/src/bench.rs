@@ -1,6 +1,7 @@
-//! `cargo xtask bench`: builds walpost as its users get it, and has it measured.
+//! `cargo xtask bench`: builds walpost in release mode and benchmarks it.
 //!
-//! The work is done by `walpost-bench`, which has the clients and brings in the servers that its options call for.
+//! The `walpost-bench` binary does the work. It links the PostgreSQL and Kafka clients, and installs the servers that
+//! its options require.
 
 use std::process::Command;
 
@@ -16,13 +17,14 @@ pub(crate) fn run(options: &[&str]) -> Result<()> {
         build("walpost")?;
     }
     build("walpost-bench")?;
-    let ours = std::env::current_exe().context("cannot tell where xtask was built")?;
-    let folder = ours.parent().and_then(|folder| folder.parent()).context("xtask lies in no folder of cargo's")?;
-    let status = interrupt::run(Command::new(folder.join("release/walpost-bench")).args(options))?;
-    if status.success() { Ok(()) } else { bail!("not all was measured: {status}") }
+    let xtask = std::env::current_exe().context("cannot locate the xtask binary")?;
+    let directory =
+        xtask.parent().and_then(|directory| directory.parent()).context("cannot locate cargo's target directory")?;
+    let status = interrupt::run(Command::new(directory.join("release/walpost-bench")).args(options))?;
+    if status.success() { Ok(()) } else { bail!("the benchmark failed: {status}") }
 }
 
-/// One at a time: built together, each would get the features that the other wants of a dependency.
+/// Builds one package. Building both in one command would unify the features of their shared dependencies.
 fn build(package: &str) -> Result<()> {
     say!("==> Building {package} for release");
     run_cargo(&["build", "--quiet", "--locked", "--release", "--package", package], &[])

@@ -1,7 +1,7 @@
-//! `cargo xtask chaos`: writers, faults, and the verdict on what arrived.
+//! `cargo xtask chaos`: injects faults under load and verifies the records that arrive.
 //!
-//! As with `conformance`, the work is done by a program of the test kit. A superuser's run has a mount namespace of its own, so that the
-//! disk that is filled and made read-only in it is gone with it, however it ends.
+//! A binary of the test kit does the work. As root, it runs in its own mount namespace, so the file system that it
+//! fills and makes read-only is unmounted however the run ends.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::process::Command;
@@ -20,18 +20,19 @@ pub(crate) fn run(options: &[&str]) -> Result<()> {
     run_cargo(&[&build[..], &["--package", "walpost"]].concat(), &[])?;
     let program = ["--package", "walpost-testkit", "--features", "clients", "--bin", "chaos"];
     run_cargo(&[&build[..], &program].concat(), &[])?;
-    let ours = std::env::current_exe().context("cannot tell where xtask was built")?;
-    let folder = ours.parent().and_then(|folder| folder.parent()).context("xtask lies in no folder of cargo's")?;
-    let built = |name: &str| folder.join(profile).join(name);
-    let mut command = Command::new(if is_superuser()? { "unshare" } else { "env" });
-    if is_superuser()? {
+    let xtask = std::env::current_exe().context("cannot locate the xtask binary")?;
+    let directory =
+        xtask.parent().and_then(|directory| directory.parent()).context("cannot locate cargo's target directory")?;
+    let built = |name: &str| directory.join(profile).join(name);
+    let mut command = Command::new(if is_root()? { "unshare" } else { "env" });
+    if is_root()? {
         command.args(["--mount", "--"]);
     }
     let status = interrupt::run(command.arg(built("chaos")).arg(built("walpost")).args(options))?;
-    if status.success() { Ok(()) } else { bail!("the run is not good: {status}") }
+    if status.success() { Ok(()) } else { bail!("the chaos run failed: {status}") }
 }
 
-/// By the owner of our own entry in `/proc`.
-fn is_superuser() -> Result<bool> {
-    Ok(std::fs::metadata("/proc/self").context("cannot look at /proc/self")?.uid() == 0)
+/// Returns whether this process runs as root, from the owner of `/proc/self`.
+fn is_root() -> Result<bool> {
+    Ok(std::fs::metadata("/proc/self").context("cannot stat /proc/self")?.uid() == 0)
 }

@@ -1,7 +1,7 @@
-//! `cargo xtask conformance`: asks a real Debezium what it publishes.
+//! `cargo xtask conformance`: records the output of a real Debezium.
 //!
-//! The work is done by a program of the test kit, which is compiled only when it is asked for: xtask itself must build on a
-//! bare machine, without any client.
+//! A binary of the test kit does the work. It is compiled on demand, because xtask itself must build on a fresh machine
+//! without the PostgreSQL and Kafka clients.
 
 use std::path::Path;
 
@@ -10,7 +10,7 @@ use walpost_testkit::servers::{Need, install};
 
 use crate::steps::run_cargo;
 
-/// Records all cases of a file into another.
+/// Runs every case in the file `cases` and writes the results to `out`.
 pub(crate) fn record(cases: &str, out: &str) -> Result<()> {
     install(&[Need::Build, Need::Postgres, Need::Kafka, Need::Debezium])?;
     let (cases, out) = (absolute(cases)?, absolute(out)?);
@@ -18,8 +18,8 @@ pub(crate) fn record(cases: &str, out: &str) -> Result<()> {
     run_cargo(&[&program[..], &["--bin", "conformance", "--", "record", &cases, &out]].concat(), &[])
 }
 
-/// cargo runs programs in the workspace, not where its caller is.
+/// Makes a path absolute, because xtask runs cargo in the workspace root instead of the caller's directory.
 fn absolute(path: &str) -> Result<String> {
-    let absolute = std::path::absolute(Path::new(path)).with_context(|| format!("cannot tell where {path} is"))?;
+    let absolute = std::path::absolute(Path::new(path)).with_context(|| format!("cannot resolve the path {path}"))?;
     Ok(absolute.display().to_string())
 }

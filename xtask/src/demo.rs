@@ -1,12 +1,12 @@
-//! `cargo xtask demo`: what walpost promises, seen with one's own eyes in a minute.
+//! `cargo xtask demo`: shows in about a minute that walpost loses no events in a crash.
 //!
-//! A shop commits orders, each with its outbox row in the same transaction, and rolls one back. The relay is killed,
-//! the shop goes on, the relay is started again. At the end everything that was committed has arrived, and what was
-//! rolled back has not; if that is not so, the demo fails with a sentence.
+//! A shop commits orders, each in one transaction with its outbox row, and rolls one order back. The demo kills the
+//! relay, commits more orders and restarts the relay. It fails unless every committed order arrives and the rolled-back
+//! order does not.
 
+mod capture;
 mod relay;
 mod shop;
-mod witness;
 
 use std::fs::{self, File};
 use std::path::PathBuf;
@@ -14,61 +14,58 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use capture::Capture;
 use relay::{Relay, walpost};
 use shop::Shop;
 use walpost_testkit::servers::{Kafka, Need, Postgres, Scratch, dependent, install, kafka_tool, wait_until};
-use witness::Witness;
 
 use crate::interrupt;
 use crate::steps::run_cargo;
 
 const TOPIC: &str = "outbox.event.order";
-/// How long a record may take to arrive: far more than it does.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// How long to wait for records or for the relay to exit. Both normally take far less.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Where the records go.
+/// The destination of the records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Broker {
-    /// To the relay's standard output.
+    /// The relay's standard output.
     None,
-    /// Into a real Kafka.
+    /// A real Kafka broker.
     Kafka,
 }
 
 pub(crate) fn run(broker: Broker) -> Result<()> {
     let since = Instant::now();
-    let stage = Stage::set(broker)?;
-    let outcome = stage.play();
+    let demo = Demo::prepare(broker)?;
+    let outcome = demo.run();
     if outcome.is_err() && interrupt::check().is_ok() {
-        stage.show_logs();
+        demo.show_logs();
     }
     outcome?;
-    drop(stage);
-    step(&format!(
-        "Done in {:.0} s; the servers are stopped and their data is removed.",
-        since.elapsed().as_secs_f32()
-    ));
+    drop(demo);
+    step(&format!("Done in {:.0} s. Stopped the servers and removed their data.", since.elapsed().as_secs_f32()));
     Ok(())
 }
 
-/// The servers and the files of one run; dropped, all of it is gone.
-struct Stage {
+/// The servers and files of one run. Dropping it stops the servers and removes the files.
+struct Demo {
     postgres: Postgres,
     kafka: Option<Kafka>,
     scratch: Scratch,
 }
 
-impl Stage {
-    fn set(broker: Broker) -> Result<Self> {
+impl Demo {
+    fn prepare(broker: Broker) -> Result<Self> {
         step("Building walpost");
         build(broker)?;
-        step("Starting a throw-away PostgreSQL with wal_level=logical");
+        step("Starting a temporary PostgreSQL with wal_level=logical");
         let postgres = Postgres::start()?;
         interrupt::check()?;
         let kafka = match broker {
             Broker::None => None,
             Broker::Kafka => {
-                step("Starting a throw-away Kafka");
+                step("Starting a temporary Kafka");
                 Some(Kafka::start()?)
             }
         };
@@ -76,7 +73,7 @@ impl Stage {
         Ok(Self { postgres, kafka, scratch: Scratch::new("demo")? })
     }
 
-    fn play(&self) -> Result<()> {
+    fn run(&self) -> Result<()> {
         let mut shop = Shop::open(&self.postgres)?;
         self.configure(&shop)?;
         let consumer = self.consumer()?;
@@ -85,21 +82,21 @@ impl Stage {
         let mut relay = Relay::start(&self.scratch, None)?;
         step("Committing three orders, each with its outbox row in one transaction");
         shop.commit(3)?;
-        step("Ordering once more, but rolling back");
+        step("Placing a fourth order and rolling it back");
         shop.roll_back()?;
         Self::wait_for_all(&shop, &mut relay, consumer.as_ref())?;
 
         step("Killing the relay with SIGKILL");
         let before = relay.kill()?;
-        step("Committing three more orders while no relay runs");
+        step("Committing three more orders while the relay is down");
         shop.commit(3)?;
-        step("Starting the relay again");
+        step("Restarting the relay");
         let mut relay = Relay::start(&self.scratch, Some(&before))?;
         Self::wait_for_all(&shop, &mut relay, consumer.as_ref())?;
 
         step("Stopping the relay with SIGTERM");
-        let heard = relay.stop(PATIENCE)?;
-        judge(&shop, consumer.as_ref().unwrap_or(&heard))
+        let output = relay.stop(TIMEOUT)?;
+        verify(&shop, consumer.as_ref().unwrap_or(&output))
     }
 
     fn configure(&self, shop: &Shop<'_>) -> Result<()> {
@@ -119,46 +116,42 @@ impl Stage {
         Ok(())
     }
 
-    /// With a broker, whoever reads from it.
-    fn consumer(&self) -> Result<Option<Witness>> {
+    /// Creates the topic and starts a console consumer, if the demo uses Kafka.
+    fn consumer(&self) -> Result<Option<Capture>> {
         let Some(kafka) = &self.kafka else { return Ok(None) };
-        step(&format!("Making the topic {TOPIC} with three partitions, and a consumer of it"));
+        step(&format!("Creating topic {TOPIC} with three partitions and starting a consumer"));
         let mut create = kafka_tool("org.apache.kafka.tools.TopicCommand")?;
         create.args(["--bootstrap-server", kafka.bootstrap(), "--create", "--topic", TOPIC, "--partitions", "3"]);
-        let output = create.output().context("cannot run Kafka's program for topics")?;
-        ensure!(
-            output.status.success(),
-            "the topic cannot be made: {}",
-            String::from_utf8_lossy(&output.stdout).trim()
-        );
-        let mut consume = under_our_life(&kafka_tool("org.apache.kafka.tools.consumer.ConsoleConsumer")?);
+        let output = create.output().context("cannot run Kafka's topic tool")?;
+        ensure!(output.status.success(), "cannot create the topic: {}", String::from_utf8_lossy(&output.stdout).trim());
+        let mut consume = as_dependent(&kafka_tool("org.apache.kafka.tools.consumer.ConsoleConsumer")?);
         consume.args(["--bootstrap-server", kafka.bootstrap(), "--topic", TOPIC, "--from-beginning"]);
         for print in ["partition", "key", "headers", "value"] {
             consume.args(["--formatter-property", &format!("print.{print}=true")]);
         }
         consume.stderr(File::create(self.consumer_log()).context("cannot write the consumer's log")?);
-        Witness::of(consume, None).map(Some)
+        Capture::spawn(consume, None).map(Some)
     }
 
-    fn wait_for_all(shop: &Shop<'_>, relay: &mut Relay, consumer: Option<&Witness>) -> Result<()> {
+    fn wait_for_all(shop: &Shop<'_>, relay: &mut Relay, consumer: Option<&Capture>) -> Result<()> {
         let mut died = false;
-        let waited = wait_until("what was committed to arrive", PATIENCE, || {
-            died = relay.has_ended();
-            let arrived = consumer.unwrap_or(relay.witness()).lacks(shop.committed()).is_empty();
+        let waited = wait_until("the committed orders to arrive", TIMEOUT, || {
+            died = relay.has_exited();
+            let arrived = consumer.unwrap_or(relay.capture()).missing(shop.committed()).is_empty();
             arrived || died || interrupt::check().is_err()
         });
         interrupt::check()?;
-        ensure!(!died, "the relay ended by itself");
-        let lacking = || consumer.unwrap_or(relay.witness()).lacks(shop.committed()).join(", ");
-        waited.with_context(|| format!("{} committed, but did not arrive", lacking())).map(drop)
+        ensure!(!died, "the relay exited unexpectedly");
+        let missing = || consumer.unwrap_or(relay.capture()).missing(shop.committed()).join(", ");
+        waited.with_context(|| format!("committed orders did not arrive: {}", missing())).map(drop)
     }
 
     fn show_logs(&self) {
-        for (whose, path) in [("relay", relay::log(&self.scratch)), ("consumer", self.consumer_log())] {
+        for (name, path) in [("relay", relay::log(&self.scratch)), ("consumer", self.consumer_log())] {
             let Ok(log) = fs::read_to_string(path) else { continue };
             let lines: Vec<&str> = log.lines().collect();
             let last = lines.get(lines.len().saturating_sub(20)..).unwrap_or_default();
-            say!("\nThe end of the {whose}'s log:\n{}\n", last.join("\n"));
+            say!("\nLast lines of the {name}'s log:\n{}\n", last.join("\n"));
         }
     }
 
@@ -171,37 +164,37 @@ fn build(broker: Broker) -> Result<()> {
     let build = ["build", "--quiet", "--locked", "--package", "walpost"];
     install(&[Need::Build])?;
     match broker {
-        // Without the Kafka sink, librdkafka does not have to be built.
+        // Omitting the Kafka sink avoids building librdkafka.
         Broker::None => run_cargo(&[&build[..], &["--no-default-features"]].concat(), &[]),
         Broker::Kafka => run_cargo(&build, &[]),
     }
 }
 
-/// Compares what was committed with what arrived.
-fn judge(shop: &Shop<'_>, arrived: &Witness) -> Result<()> {
-    let lacking = arrived.lacks(shop.committed());
-    ensure!(lacking.is_empty(), "{} committed and never arrived", lacking.join(", "));
+/// Checks that every committed order arrived and that no rolled-back order did.
+fn verify(shop: &Shop<'_>, arrived: &Capture) -> Result<()> {
+    let missing = arrived.missing(shop.committed());
+    ensure!(missing.is_empty(), "committed orders did not arrive: {}", missing.join(", "));
     for order in shop.rolled_back() {
-        ensure!(arrived.count(order) == 0, "{order} was rolled back, and arrived all the same");
+        ensure!(arrived.count(order) == 0, "{order} arrived although it was rolled back");
     }
-    let repeats: usize = shop.committed().iter().map(|order| arrived.count(order).saturating_sub(1)).sum();
-    let repeated = match repeats {
-        0 => "none twice".to_owned(),
-        1 => "one of them twice, as a crash may".to_owned(),
-        _ => format!("{repeats} repeats, as a crash may"),
+    let duplicates: usize = shop.committed().iter().map(|order| arrived.count(order).saturating_sub(1)).sum();
+    let summary = match duplicates {
+        0 => "no duplicates".to_owned(),
+        1 => "1 duplicate caused by the crash".to_owned(),
+        _ => format!("{duplicates} duplicates caused by the crash"),
     };
     step(&format!(
-        "{} orders were committed and arrived, {repeated}; the one rolled back did not.",
+        "All {} committed orders arrived, with {summary}. The rolled-back order did not arrive.",
         shop.committed().len()
     ));
     Ok(())
 }
 
-/// The same command, but its process dies with us.
-fn under_our_life(command: &Command) -> Command {
-    let mut ours = dependent(command.get_program());
-    ours.args(command.get_args());
-    ours
+/// Returns a copy of the command whose process is killed when xtask exits.
+fn as_dependent(command: &Command) -> Command {
+    let mut copy = dependent(command.get_program());
+    copy.args(command.get_args());
+    copy
 }
 
 fn step(text: &str) {

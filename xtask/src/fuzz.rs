@@ -1,10 +1,10 @@
-//! `cargo xtask fuzz`: libFuzzer on what reads bytes that others wrote. The targets are in `fuzz/fuzz_targets`, a program each, and
-//! their kept inputs in `fuzz/corpus`.
+//! `cargo xtask fuzz`: runs libFuzzer on the parsers of external input. Each file in `fuzz/fuzz_targets` is one target,
+//! and `fuzz/corpus` holds the checked-in inputs.
 //!
-//! They are built with the coverage that LLVM puts in for libFuzzer and that stable Rust can ask for, so that no tool and no other
-//! toolchain need be installed. AddressSanitizer, for which cargo-fuzz takes a nightly one, would find little: the code that they run has no
-//! `unsafe`. What is found stays in `target/fuzz`: inputs that reach new code in `corpus`, those that fail in `artifacts`. One that
-//! fails becomes a unit test.
+//! The targets use LLVM's coverage instrumentation, which stable Rust can enable, so neither cargo-fuzz nor a nightly
+//! toolchain is required. AddressSanitizer would require nightly and find little, because the fuzzed code has no
+//! `unsafe`. Inputs that reach new code go to `target/fuzz/corpus`, and failing inputs to `target/fuzz/artifacts`. Turn
+//! each failing input into a unit test.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -14,13 +14,13 @@ use anyhow::{Context as _, Result, bail, ensure};
 use crate::interrupt;
 use crate::steps::{cargo, host, workspace};
 
-/// What rustc has to be told: count the edges of every block of code, and show libFuzzer what is compared with what.
+/// The rustc flags that enable edge counters and comparison tracing for libFuzzer.
 const COVERAGE: &str = "--cfg fuzzing -Ccodegen-units=1 -Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 \
                         -Cllvm-args=-sanitizer-coverage-inline-8bit-counters -Cllvm-args=-sanitizer-coverage-pc-table \
                         -Cllvm-args=-sanitizer-coverage-trace-compares";
 /// How long a target runs unless told otherwise.
 const SECONDS: u32 = 60;
-/// No input may take longer, in seconds, or more memory, in MiB.
+/// The limits for one input: time in seconds, and memory in MiB.
 const LIMITS: [&str; 2] = ["-timeout=10", "-rss_limit_mb=2048"];
 
 /// What is asked for.
@@ -31,27 +31,27 @@ struct Options {
     targets: Vec<String>,
 }
 
-/// Runs the targets one after the other, and fails at the first input that fails.
+/// Runs the targets in sequence and stops at the first failing input.
 pub(crate) fn run(arguments: &[&str]) -> Result<()> {
     let options = Options::parse(arguments)?;
     let known = targets()?;
     if let Some(unknown) = options.targets.iter().find(|target| !known.contains(target)) {
-        bail!("there is no target `{unknown}`; there are {}", known.join(", "));
+        bail!("unknown fuzz target `{unknown}`; choose from {}", known.join(", "));
     }
     let programs = build()?;
     for target in if options.targets.is_empty() { &known } else { &options.targets } {
         say!("==> {target}, {} s", options.seconds);
         let artifacts = workspace().join("target/fuzz/artifacts").join(target);
         let found = workspace().join("target/fuzz/corpus").join(target);
-        for folder in [&artifacts, &found] {
-            std::fs::create_dir_all(folder).with_context(|| format!("cannot make {}", folder.display()))?;
+        for directory in [&artifacts, &found] {
+            std::fs::create_dir_all(directory).with_context(|| format!("cannot create {}", directory.display()))?;
         }
         let mut command = Command::new(programs.join(target));
         command.arg(found).arg(workspace().join("fuzz/corpus").join(target)).args(LIMITS);
         command.arg(format!("-max_total_time={}", options.seconds));
         command.arg(format!("-artifact_prefix={}/", artifacts.display()));
         let status = interrupt::run(&mut command)?;
-        ensure!(status.success(), "{target}: {status}; the input is in {}", artifacts.display());
+        ensure!(status.success(), "{target} failed: {status}; the failing input is in {}", artifacts.display());
     }
     Ok(())
 }
@@ -77,10 +77,10 @@ impl Options {
     }
 }
 
-/// The names of the targets.
+/// Returns the names of the targets, sorted.
 fn targets() -> Result<Vec<String>> {
-    let folder = workspace().join("fuzz/fuzz_targets");
-    let entries = std::fs::read_dir(&folder).with_context(|| format!("cannot read {}", folder.display()))?;
+    let directory = workspace().join("fuzz/fuzz_targets");
+    let entries = std::fs::read_dir(&directory).with_context(|| format!("cannot read {}", directory.display()))?;
     let mut names = Vec::new();
     for entry in entries {
         names.extend(entry?.path().file_stem().map(|name| name.to_string_lossy().into_owned()));
@@ -89,16 +89,17 @@ fn targets() -> Result<Vec<String>> {
     Ok(names)
 }
 
-/// Builds them and returns the folder where they are. The target is named although it is this machine's, for then build scripts,
-/// which have no libFuzzer to report to, are built without coverage.
+/// Builds the targets and returns their directory. An explicit `--target` keeps the coverage flags off build scripts,
+/// which do not link libFuzzer.
 fn build() -> Result<PathBuf> {
     let host = host()?;
-    let folder = workspace().join("target/fuzz");
+    let directory = workspace().join("target/fuzz");
     let mut cargo = cargo();
     cargo.args(["build", "--release", "--manifest-path", "fuzz/Cargo.toml", "--target", &host, "--target-dir"]);
-    let status = interrupt::run(cargo.arg(&folder).env("RUSTFLAGS", COVERAGE).env_remove("CARGO_ENCODED_RUSTFLAGS"))?;
-    ensure!(status.success(), "the targets cannot be built: {status}");
-    Ok(folder.join(host).join("release"))
+    let status =
+        interrupt::run(cargo.arg(&directory).env("RUSTFLAGS", COVERAGE).env_remove("CARGO_ENCODED_RUSTFLAGS"))?;
+    ensure!(status.success(), "cannot build the fuzz targets: {status}");
+    Ok(directory.join(host).join("release"))
 }
 
 #[cfg(test)]
@@ -118,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn each_target_is_a_program_and_has_inputs() {
+    fn every_target_has_a_binary_and_a_corpus() {
         let manifest = std::fs::read_to_string(workspace().join("fuzz/Cargo.toml")).unwrap();
         let targets = targets().unwrap();
         assert!(!targets.is_empty());

@@ -1,6 +1,6 @@
-//! `cargo xtask handover`: from a real Debezium to walpost, in the middle of the traffic.
+//! `cargo xtask handover`: tests the migration from a real Debezium to walpost under load.
 //!
-//! As with `conformance`, the work is done by a program of the test kit.
+//! A binary of the test kit does the work.
 
 use anyhow::{Context as _, Result, bail};
 use walpost_testkit::servers::{Need, install};
@@ -9,13 +9,13 @@ use crate::steps::run_cargo;
 
 pub(crate) fn run(options: &[&str]) -> Result<()> {
     if !matches!(options, [] | ["--by-hand"]) {
-        bail!("`cargo xtask handover` takes --by-hand or nothing");
+        bail!("`cargo xtask handover` accepts only --by-hand");
     }
     install(&[Need::Build, Need::Postgres, Need::Kafka, Need::Debezium])?;
     run_cargo(&["build", "--quiet", "--locked", "--package", "walpost"], &[])?;
-    // cargo puts both programs of a profile into one folder.
-    let ours = std::env::current_exe().context("cannot tell where xtask was built")?;
-    let walpost = ours.with_file_name("walpost").display().to_string();
+    // Cargo puts all binaries of a profile in one directory.
+    let xtask = std::env::current_exe().context("cannot locate the xtask binary")?;
+    let walpost = xtask.with_file_name("walpost").display().to_string();
     let program = ["run", "--quiet", "--locked", "--package", "walpost-testkit", "--features", "clients"];
     run_cargo(&[&program[..], &["--bin", "handover", "--", &walpost], options].concat(), &[])
 }

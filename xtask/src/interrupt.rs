@@ -1,5 +1,5 @@
-//! Ctrl-C and SIGTERM: end the program that is running for us, then let the caller unwind, so that servers are stopped
-//! and their data is removed on the way out.
+//! Handles Ctrl-C and SIGTERM: terminates the running child processes, then lets the caller unwind, which stops the
+//! servers and removes their data.
 
 use std::io::{BufRead as _, BufReader};
 use std::os::unix::process::CommandExt as _;
@@ -14,22 +14,22 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 use walpost_testkit::servers::{Signal, signal_group, wait_until};
 
-/// What stops by itself within this is not killed.
+/// How long child processes have to exit before they are killed.
 const GRACE: Duration = Duration::from_secs(10);
 
-/// The signal that came, or 0.
+/// The signal that was received, or 0.
 static RECEIVED: AtomicI32 = AtomicI32::new(0);
-/// The leaders of the process groups that work for us at the moment.
-static WORKING: Mutex<Vec<u32>> = Mutex::new(Vec::new());
+/// The leaders of the running child process groups.
+static PROCESS_GROUPS: Mutex<Vec<u32>> = Mutex::new(Vec::new());
 
-/// We were told to end.
+/// The error returned after a termination signal.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Interrupted {
     signal: i32,
 }
 
 impl Interrupted {
-    /// What a shell gives for a program that a signal ended.
+    /// Returns the exit code that a shell reports for a process killed by this signal.
     pub(crate) fn exit_code(self) -> u8 {
         u8::try_from(128 + self.signal).unwrap_or(u8::MAX)
     }
@@ -37,47 +37,47 @@ impl Interrupted {
 
 impl fmt::Display for Interrupted {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "ended by signal {}; what was started is stopped", self.signal)
+        write!(f, "interrupted by signal {}; stopped all child processes", self.signal)
     }
 }
 
 impl std::error::Error for Interrupted {}
 
-/// From now on a signal ends us in good order. A second one, or a grace that has passed, ends us at once: then the
-/// kernel takes the servers, and the test kit's janitor their data.
+/// Installs the signal handlers. The first signal starts a graceful shutdown. A second signal, or the end of the grace
+/// period, exits immediately; the kernel then kills the servers, and the test kit's janitor removes their data.
 pub(crate) fn listen() -> Result<()> {
-    let mut signals = Signals::new([SIGINT, SIGTERM, SIGHUP]).context("cannot listen to signals")?;
+    let mut signals = Signals::new([SIGINT, SIGTERM, SIGHUP]).context("cannot install the signal handlers")?;
     thread::spawn(move || {
         for signal in signals.forever() {
             if RECEIVED.swap(signal, Ordering::SeqCst) != 0 {
                 std::process::exit(i32::from(Interrupted { signal }.exit_code()));
             }
-            thread::spawn(move || end_what_works(signal));
+            thread::spawn(move || shut_down(signal));
         }
     });
     Ok(())
 }
 
-fn end_what_works(signal: i32) {
-    signal_working(Signal::Terminate);
+fn shut_down(signal: i32) {
+    signal_children(Signal::Terminate);
     thread::sleep(GRACE);
-    signal_working(Signal::Kill);
+    signal_children(Signal::Kill);
     thread::sleep(GRACE);
     std::process::exit(i32::from(Interrupted { signal }.exit_code()));
 }
 
-fn signal_working(signal: Signal) {
-    for leader in working().iter() {
-        // It may have ended by itself.
+fn signal_children(signal: Signal) {
+    for leader in process_groups().iter() {
+        // The group may have exited already.
         let _ = signal_group(*leader, signal);
     }
 }
 
-fn working() -> MutexGuard<'static, Vec<u32>> {
-    WORKING.lock().unwrap_or_else(PoisonError::into_inner)
+fn process_groups() -> MutexGuard<'static, Vec<u32>> {
+    PROCESS_GROUPS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Refuses to go on after a signal.
+/// Fails if a signal was received.
 pub(crate) fn check() -> Result<(), Interrupted> {
     match RECEIVED.load(Ordering::SeqCst) {
         0 => Ok(()),
@@ -85,7 +85,7 @@ pub(crate) fn check() -> Result<(), Interrupted> {
     }
 }
 
-/// Runs a program to its end in a process group of its own, which a signal to us ends.
+/// Runs a command to completion in its own process group, which is terminated if xtask receives a signal.
 pub(crate) fn run(command: &mut Command) -> Result<ExitStatus> {
     let (name, mut child) = start(command)?;
     let status = child.wait();
@@ -93,26 +93,26 @@ pub(crate) fn run(command: &mut Command) -> Result<ExitStatus> {
     status.with_context(|| format!("cannot wait for {name}"))
 }
 
-/// As [`run`], with each line of its output told to `hear`.
-pub(crate) fn run_heard(command: &mut Command, mut hear: impl FnMut(&str)) -> Result<ExitStatus> {
+/// Like [`run`], but passes each line of standard output to `on_line`.
+pub(crate) fn run_with_output(command: &mut Command, mut on_line: impl FnMut(&str)) -> Result<ExitStatus> {
     let (name, mut child) = start(command.stdout(Stdio::piped()))?;
     let lines = child.stdout.take().into_iter().flat_map(|output| BufReader::new(output).split(b'\n'));
-    lines.map_while(Result::ok).for_each(|line| hear(&String::from_utf8_lossy(&line)));
+    lines.map_while(Result::ok).for_each(|line| on_line(&String::from_utf8_lossy(&line)));
     let status = child.wait();
     finish(&child)?;
     status.with_context(|| format!("cannot wait for {name}"))
 }
 
-/// How a race of programs ended.
+/// The result of [`race`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Race {
     AllSucceeded,
     OneFailed,
-    OutOfTime,
+    TimedOut,
 }
 
-/// Runs programs beside each other, as [`run`] does one, until one has failed, all have succeeded, or the limit has passed. Then
-/// none of them runs any more.
+/// Runs commands concurrently, each as [`run`] does, until one fails, all succeed, or `limit` expires. Kills those that
+/// are still running.
 pub(crate) fn race(commands: &mut [Command], limit: Duration) -> Result<Race> {
     let mut children = Vec::new();
     let started = commands.iter_mut().try_for_each(|command| {
@@ -122,25 +122,25 @@ pub(crate) fn race(commands: &mut [Command], limit: Duration) -> Result<Race> {
     let race = if started.is_ok() { await_race(&mut children, limit) } else { Race::OneFailed };
     for child in &mut children {
         if matches!(child.try_wait(), Ok(None)) {
-            // It may just have ended by itself.
+            // The process may have exited since the check.
             let _ = signal_group(child.id(), Signal::Kill);
         }
-        child.wait().context("cannot wait for a program that was killed")?;
+        child.wait().context("cannot wait for a killed process")?;
     }
     children.iter().try_for_each(finish)?;
     started.map(|()| race)
 }
 
 fn await_race(children: &mut [Child], limit: Duration) -> Race {
-    let mut race = Race::OutOfTime;
-    let _ = wait_until("the end of the race", limit, || {
+    let mut race = Race::TimedOut;
+    let _ = wait_until("the commands to finish", limit, || {
         let ended: Vec<_> = children.iter_mut().filter_map(|child| child.try_wait().transpose()).collect();
         if ended.iter().any(|status| !status.as_ref().is_ok_and(ExitStatus::success)) {
             race = Race::OneFailed;
         } else if ended.len() == children.len() {
             race = Race::AllSucceeded;
         }
-        race != Race::OutOfTime
+        race != Race::TimedOut
     });
     race
 }
@@ -149,16 +149,16 @@ fn start(command: &mut Command) -> Result<(String, Child)> {
     check()?;
     let name = command.get_program().display().to_string();
     let child = command.process_group(0).stdin(Stdio::null()).spawn().with_context(|| format!("cannot run {name}"))?;
-    working().push(child.id());
+    process_groups().push(child.id());
     if check().is_err() {
-        // The signal came before there was anything to end.
-        signal_working(Signal::Terminate);
+        // The signal arrived before this child was registered.
+        signal_children(Signal::Terminate);
     }
     Ok((name, child))
 }
 
 fn finish(child: &Child) -> Result<(), Interrupted> {
-    working().retain(|leader| *leader != child.id());
+    process_groups().retain(|leader| *leader != child.id());
     check()
 }
 
@@ -173,12 +173,12 @@ mod tests {
     }
 
     #[test]
-    fn a_race_ends_with_the_first_failure_or_the_last_success_or_the_limit() {
+    fn race_ends_on_first_failure_last_success_or_timeout() {
         let ample = Duration::from_secs(60);
         let cases = [
             (&["true", "true"][..], ample, Race::AllSucceeded),
             (&["sleep 600", "false"], ample, Race::OneFailed),
-            (&["true", "sleep 600"], Duration::from_millis(50), Race::OutOfTime),
+            (&["true", "sleep 600"], Duration::from_millis(50), Race::TimedOut),
         ];
         for (scripts, limit, expected) in cases {
             let mut commands: Vec<Command> = scripts.iter().map(|script| shell(script)).collect();
@@ -187,22 +187,22 @@ mod tests {
     }
 
     #[test]
-    fn each_line_is_heard_whatever_is_in_it_and_so_is_how_it_ended() {
-        let mut heard = Vec::new();
+    fn passes_every_output_line_and_returns_exit_status() {
+        let mut lines = Vec::new();
         let status =
-            run_heard(&mut shell("printf 'one\\ntwo \\377\\nthree'; exit 3"), |line| heard.push(line.to_owned()));
-        assert_eq!((heard.join("|").as_str(), status.unwrap().code()), ("one|two \u{fffd}|three", Some(3)));
+            run_with_output(&mut shell("printf 'one\\ntwo \\377\\nthree'; exit 3"), |line| lines.push(line.to_owned()));
+        assert_eq!((lines.join("|").as_str(), status.unwrap().code()), ("one|two \u{fffd}|three", Some(3)));
     }
 
     #[test]
-    fn whoever_has_not_ended_when_the_race_has_is_killed_with_its_children() {
-        let (mut said, says) = std::io::pipe().unwrap();
+    fn race_kills_remaining_processes_and_their_children() {
+        let (mut reader, writer) = std::io::pipe().unwrap();
         let mut slow = shell("(sleep 20; echo 'I am here still') & wait");
-        slow.stdout(says);
+        slow.stdout(writer);
         let mut commands = [slow, shell("sleep 0.2; false")];
         assert_eq!(race(&mut commands, Duration::from_secs(60)).unwrap(), Race::OneFailed);
         drop(commands);
-        // It ends only once nobody is left who could say anything.
-        assert_eq!(std::io::read_to_string(&mut said).unwrap(), "");
+        // The read returns only after every process that holds the pipe has exited.
+        assert_eq!(std::io::read_to_string(&mut reader).unwrap(), "");
     }
 }

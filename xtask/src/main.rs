@@ -1,9 +1,9 @@
-//! What people and CI run.
+//! Development commands for contributors and CI.
 //!
-//! It needs a Rust toolchain and a C compiler and nothing else: the servers come by [`walpost_testkit::servers`], and
-//! whatever was started is stopped again, also on failure, Ctrl-C and SIGTERM.
+//! They require only a Rust toolchain and a C compiler, because [`walpost_testkit::servers`] installs the servers. A
+//! command stops the processes that it started, even on failure, Ctrl-C or SIGTERM.
 
-/// Prints a line; whoever has stopped reading is no reason to stop working, nor to leave servers behind.
+/// Prints a line and ignores write errors, so that a closed pipe does not abort the command and leave servers running.
 #[cfg(not(test))]
 macro_rules! say {
     ($($arguments:tt)*) => {{
@@ -12,7 +12,7 @@ macro_rules! say {
     }};
 }
 
-/// Prints a line into the output of the test that runs, which is shown only when it fails.
+/// Prints a line through the test harness, which shows it only if the test fails.
 #[cfg(test)]
 macro_rules! say {
     ($($arguments:tt)*) => { println!($($arguments)*) };

@@ -1,8 +1,9 @@
-//! `cargo xtask mutants`: would the simulation notice? Core is copied, broken on purpose in one place at a time, and its
-//! simulation must fail. A mutant that survives is a hole in the tests.
+//! `cargo xtask mutants`: checks that the simulation detects deliberate bugs. It copies the core crate and applies one
+//! mutant at a time, and the simulation must fail for each. A surviving mutant shows a gap in the tests.
 //!
-//! The list is `crates/core/mutants.txt`; [`list`] says how it is written. Most mutants are compiled into one program, as [`switch`] does
-//! it, and the rest one by one. The tests of the simulation run beside each other, and the first that fails has caught the mutant.
+//! The mutants are in `crates/core/mutants.txt`, in the format that [`list`] describes. [`switch`] compiles most of
+//! them into one binary, and the rest are compiled individually. The simulation tests run concurrently, and the first
+//! failure catches the mutant.
 
 mod list;
 mod switch;
@@ -23,44 +24,44 @@ const LIST: &str = "crates/core/mutants.txt";
 /// The time limit of one simulation run. A timeout fails the check, because a slow machine causes one as well.
 const LIMIT: Duration = Duration::from_secs(600);
 
-/// Fails when a mutant survives, times out, does not compile, or cannot be made.
+/// Fails if a mutant survives, times out, does not compile, or cannot be applied.
 pub(crate) fn run() -> Result<()> {
     let path = workspace().join(LIST);
     let text = fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
-    let mutants = list::parse(&text).with_context(|| format!("{LIST} cannot be understood"))?;
-    ensure!(!mutants.is_empty(), "{LIST} names no mutant");
-    let copy = Copy::make(&workspace().join("target/mutants"))?;
+    let mutants = list::parse(&text).with_context(|| format!("cannot parse {LIST}"))?;
+    ensure!(!mutants.is_empty(), "{LIST} lists no mutants");
+    let copy = CoreCopy::create(&workspace().join("target/mutants"))?;
     let mut uncaught = Vec::new();
-    let mut judge = |mutant: &Mutant, work: &dyn Fn() -> Result<Verdict>| {
+    let mut test_mutant = |mutant: &Mutant, work: &dyn Fn() -> Result<Outcome>| {
         let since = Instant::now();
-        let verdict = work().with_context(|| format!("mutant `{}`", mutant.name))?;
-        say!("    {verdict}, {:.1} s: {}", since.elapsed().as_secs_f32(), mutant.name);
-        if verdict != Verdict::Caught {
-            uncaught.push(format!("{} ({verdict})", mutant.name));
+        let outcome = work().with_context(|| format!("mutant `{}`", mutant.name))?;
+        say!("    {outcome}, {:.1} s: {}", since.elapsed().as_secs_f32(), mutant.name);
+        if outcome != Outcome::Caught {
+            uncaught.push(format!("{} ({outcome})", mutant.name));
         }
         anyhow::Ok(())
     };
-    let without = copy.break_at_switches(&mutants)?;
-    let program = copy.compile()?;
-    copy.must_pass_unbroken(&program)?;
-    for (number, mutant) in mutants.iter().enumerate().filter(|(number, _)| !without.contains(number)) {
-        judge(mutant, &|| copy.simulate(&program, Some(number)))?;
+    let unswitched = copy.insert_switches(&mutants)?;
+    let binary = copy.compile()?;
+    copy.check_baseline(&binary)?;
+    for (number, mutant) in mutants.iter().enumerate().filter(|(number, _)| !unswitched.contains(number)) {
+        test_mutant(mutant, &|| copy.simulate(&binary, Some(number)))?;
     }
-    for number in without {
-        judge(&mutants[number], &|| copy.judge_alone(&mutants[number]))?;
+    for number in unswitched {
+        test_mutant(&mutants[number], &|| copy.test_separately(&mutants[number]))?;
     }
     ensure!(uncaught.is_empty(), "no assertion of the simulation caught: {}", uncaught.join(", "));
     Ok(())
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Verdict {
+enum Outcome {
     Caught,
     TimedOut,
     Survived,
 }
 
-impl std::fmt::Display for Verdict {
+impl std::fmt::Display for Outcome {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
             Self::Caught => "caught",
@@ -70,34 +71,34 @@ impl std::fmt::Display for Verdict {
     }
 }
 
-/// A workspace with core alone.
-struct Copy {
+/// A copy of the workspace that contains only the core crate.
+struct CoreCopy {
     root: PathBuf,
 }
 
-/// The tests of core, compiled.
-struct Program {
+/// The compiled test binary of the core crate.
+struct TestBinary {
     path: PathBuf,
-    /// Those of the simulation, by their whole names.
+    /// The full names of the simulation tests.
     simulation: Vec<String>,
 }
 
-impl Copy {
-    fn make(root: &Path) -> Result<Self> {
+impl CoreCopy {
+    fn create(root: &Path) -> Result<Self> {
         let core = root.join("crates/core");
         if core.exists() {
             fs::remove_dir_all(&core).with_context(|| format!("cannot remove {}", core.display()))?;
         }
-        copy_folder(&workspace().join("crates/core"), &core)?;
+        copy_directory(&workspace().join("crates/core"), &core)?;
         let manifest = fs::read_to_string(workspace().join("Cargo.toml")).context("cannot read Cargo.toml")?;
         fs::write(root.join("Cargo.toml"), reduce(&manifest)).context("cannot write the manifest of the copy")?;
         fs::copy(workspace().join("Cargo.lock"), root.join("Cargo.lock")).context("cannot copy Cargo.lock")?;
         Ok(Self { root: root.to_owned() })
     }
 
-    /// Puts every mutant behind a switch that can be. The numbers of the others.
-    fn break_at_switches(&self, mutants: &[Mutant]) -> Result<Vec<usize>> {
-        let mut without = Vec::new();
+    /// Compiles mutants in as runtime switches where possible. Returns the indexes of the other mutants.
+    fn insert_switches(&self, mutants: &[Mutant]) -> Result<Vec<usize>> {
+        let mut unswitched = Vec::new();
         let files: BTreeSet<&Path> = mutants.iter().map(|mutant| mutant.file.as_path()).collect();
         for file in files {
             let original = self.read(file)?;
@@ -107,40 +108,40 @@ impl Copy {
             }
             let (text, others) = switch::with_switches(&original, of_file());
             self.write(file, &text)?;
-            without.extend(others);
+            unswitched.extend(others);
         }
         let root = Path::new("src/lib.rs");
         self.write(root, &format!("{}\nmod {};\n", self.read(root)?, switch::MODULE))?;
         self.write(Path::new(&format!("src/{}.rs", switch::MODULE)), switch::SOURCE)?;
-        Ok(without)
+        Ok(unswitched)
     }
 
-    /// Or else every mutant would seem to be caught.
-    fn must_pass_unbroken(&self, program: &Program) -> Result<()> {
-        ensure!(!program.simulation.is_empty(), "no test of core has `simulation` in its path");
-        let verdict = self.simulate(program, None)?;
+    /// Checks that the simulation passes without a mutant. Otherwise every mutant would appear to be caught.
+    fn check_baseline(&self, binary: &TestBinary) -> Result<()> {
+        ensure!(!binary.simulation.is_empty(), "no test of core has `simulation` in its path");
+        let outcome = self.simulate(binary, None)?;
         ensure!(
-            verdict == Verdict::Survived,
-            "the simulation fails already without a mutant; see {}",
+            outcome == Outcome::Survived,
+            "the simulation fails even without a mutant; see {}",
             self.log().display()
         );
         Ok(())
     }
 
-    /// A mutant that has no place behind a switch: the switches stay, for one of them is none.
-    fn judge_alone(&self, mutant: &Mutant) -> Result<Verdict> {
+    /// Compiles and tests a mutant that cannot use a switch. The switches stay in the source, all turned off.
+    fn test_separately(&self, mutant: &Mutant) -> Result<Outcome> {
         let before = self.read(&mutant.file)?;
         self.write(&mutant.file, &mutant.apply(&before)?)?;
-        let verdict = self.compile().and_then(|program| self.simulate(&program, None));
+        let outcome = self.compile().and_then(|binary| self.simulate(&binary, None));
         self.write(&mutant.file, &before)?;
-        verdict
+        outcome
     }
 
-    fn simulate(&self, program: &Program, mutant: Option<usize>) -> Result<Verdict> {
+    fn simulate(&self, binary: &TestBinary, mutant: Option<usize>) -> Result<Outcome> {
         let log = self.new_log()?;
         let mut tests = Vec::new();
-        for name in &program.simulation {
-            let mut test = Command::new(&program.path);
+        for name in &binary.simulation {
+            let mut test = Command::new(&binary.path);
             test.args(["--exact", name]).current_dir(self.root.join("crates/core"));
             test.envs(mutant.map(|number| (switch::VARIABLE, number.to_string())));
             let outputs = (log.try_clone(), log.try_clone());
@@ -149,13 +150,13 @@ impl Copy {
             tests.push(test);
         }
         Ok(match interrupt::race(&mut tests, LIMIT)? {
-            Race::OutOfTime => Verdict::TimedOut,
-            Race::AllSucceeded => Verdict::Survived,
-            Race::OneFailed => Verdict::Caught,
+            Race::TimedOut => Outcome::TimedOut,
+            Race::AllSucceeded => Outcome::Survived,
+            Race::OneFailed => Outcome::Caught,
         })
     }
 
-    fn compile(&self) -> Result<Program> {
+    fn compile(&self) -> Result<TestBinary> {
         let log = self.new_log()?;
         let errors = log.try_clone().context("cannot share the output of cargo")?;
         let mut test = cargo();
@@ -172,13 +173,14 @@ impl Copy {
             "json-render-diagnostics",
         ]);
         let status = interrupt::run(test.stdin(Stdio::null()).stdout(log).stderr(errors))?;
-        ensure!(status.success(), "it does not compile; see {}", self.log().display());
-        let said = fs::read_to_string(self.log()).context("cannot read the output of cargo")?;
-        let path = executable(&said).with_context(|| format!("cargo names no program in {}", self.log().display()))?;
+        ensure!(status.success(), "compilation failed; see {}", self.log().display());
+        let output = fs::read_to_string(self.log()).context("cannot read the output of cargo")?;
+        let path = executable(&output)
+            .with_context(|| format!("cargo reported no test binary in {}", self.log().display()))?;
         let listed =
-            Command::new(&path).args(["simulation", "--list"]).output().context("cannot list the simulation")?;
+            Command::new(&path).args(["simulation", "--list"]).output().context("cannot list the simulation tests")?;
         let simulation = tests_in(&String::from_utf8_lossy(&listed.stdout));
-        Ok(Program { path, simulation })
+        Ok(TestBinary { path, simulation })
     }
 
     fn read(&self, file: &Path) -> Result<String> {
@@ -200,18 +202,18 @@ impl Copy {
     }
 }
 
-/// The program that cargo says it has made, among all else that it says.
-fn executable(said: &str) -> Option<PathBuf> {
-    let messages = said.lines().filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok());
+/// Returns the last executable that cargo's JSON messages report.
+fn executable(output: &str) -> Option<PathBuf> {
+    let messages = output.lines().filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok());
     messages.rev().find_map(|message| message["executable"].as_str().map(PathBuf::from))
 }
 
-/// The names in what a program of tests says to `--list`.
+/// Returns the test names in a test binary's `--list` output.
 fn tests_in(listed: &str) -> Vec<String> {
     listed.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect()
 }
 
-/// Of the manifest of the root, what core inherits: the workspace's own tables, with core as the only member.
+/// Reduces the root manifest to the tables that the core crate inherits, with core as the only workspace member.
 fn reduce(manifest: &str) -> String {
     let mut kept = false;
     let mut reduced = String::new();
@@ -228,13 +230,13 @@ fn reduce(manifest: &str) -> String {
     reduced
 }
 
-fn copy_folder(from: &Path, to: &Path) -> Result<()> {
-    fs::create_dir_all(to).with_context(|| format!("cannot make {}", to.display()))?;
+fn copy_directory(from: &Path, to: &Path) -> Result<()> {
+    fs::create_dir_all(to).with_context(|| format!("cannot create {}", to.display()))?;
     for entry in fs::read_dir(from).with_context(|| format!("cannot list {}", from.display()))? {
         let entry = entry.with_context(|| format!("cannot list {}", from.display()))?;
         let (path, target) = (entry.path(), to.join(entry.file_name()));
         if path.is_dir() {
-            copy_folder(&path, &target)?;
+            copy_directory(&path, &target)?;
         } else {
             fs::copy(&path, &target).with_context(|| format!("cannot copy {}", path.display()))?;
         }
@@ -247,16 +249,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_program_is_the_one_that_cargo_names_and_its_tests_are_those_that_it_lists() {
-        let said = "   Compiling x\n{\"reason\":\"compiler-artifact\",\"executable\":null}\n\
+    fn parses_test_binary_path_and_test_names() {
+        let output = "   Compiling x\n{\"reason\":\"compiler-artifact\",\"executable\":null}\n\
                     {\"reason\":\"compiler-artifact\",\"executable\":\"/a/b-1\"}\n{\"reason\":\"build-finished\"}\n";
-        assert_eq!(executable(said), Some(PathBuf::from("/a/b-1")));
+        assert_eq!(executable(output), Some(PathBuf::from("/a/b-1")));
         assert_eq!(executable("    Finished"), None);
         assert_eq!(tests_in("a::b: test\nc: benchmark\n\n1 test, 1 benchmark\n"), ["a::b"]);
     }
 
     #[test]
-    fn the_reduced_manifest_has_what_core_inherits_and_nothing_else() {
+    fn reduced_manifest_keeps_only_inherited_tables() {
         let manifest = fs::read_to_string(workspace().join("Cargo.toml")).unwrap();
         let reduced = reduce(&manifest);
         for kept in
@@ -264,8 +266,8 @@ mod tests {
         {
             assert!(reduced.contains(kept), "{kept}");
         }
-        for gone in ["[package]", "[[bin]]", "[features]", "\n[dependencies]", "exclude"] {
-            assert!(!reduced.contains(gone), "{gone}");
+        for removed in ["[package]", "[[bin]]", "[features]", "\n[dependencies]", "exclude"] {
+            assert!(!reduced.contains(removed), "{removed}");
         }
     }
 }

@@ -1,18 +1,18 @@
-//! Why tests failed, for the very end of a run: where the harness tells it, it lies under thousands of lines.
+//! Collects panic messages to repeat at the end of a run, because thousands of lines can follow the harness's report.
 
-/// How much of a message is told, in lines and in characters of each.
+/// The number of lines kept per message, and of characters per line.
 const LINES: usize = 4;
 const WIDTH: usize = 400;
 
-/// The beginnings of the messages that were read.
+/// The first lines of each panic message seen so far.
 #[derive(Debug, Default)]
 pub(crate) struct Panics {
-    told: String,
+    summary: String,
     lines_left: usize,
 }
 
 impl Panics {
-    /// Takes a line that a test program printed.
+    /// Processes one line of a test binary's output.
     pub(crate) fn read(&mut self, line: &str) {
         if line.starts_with("thread '") && line.contains(" panicked at ") {
             self.lines_left = LINES;
@@ -21,13 +21,13 @@ impl Panics {
         }
         if let Some(left) = self.lines_left.checked_sub(1) {
             self.lines_left = left;
-            self.told.extend("\n    ".chars().chain(line.chars().take(WIDTH)));
+            self.summary.extend("\n    ".chars().chain(line.chars().take(WIDTH)));
         }
     }
 
-    /// To be appended to a sentence.
-    pub(crate) fn told(&self) -> &str {
-        &self.told
+    /// Returns the collected lines, formatted for appending to an error message.
+    pub(crate) fn summary(&self) -> &str {
+        &self.summary
     }
 }
 
@@ -36,14 +36,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_beginning_of_each_message_is_kept_and_nothing_else() {
+    fn keeps_only_the_start_of_each_panic_message() {
         let printed = "test a ... FAILED\nthread 'a' panicked at a.rs:1:1:\nlost\nstack backtrace:\n0\n\
                        thread 'b' panicked at b.rs:1:1:\n1\n2\n3\n4";
         let mut panics = Panics::default();
         printed.lines().for_each(|line| panics.read(line));
-        let told: Vec<&str> = panics.told().lines().skip(1).map(str::trim).collect();
+        let summary: Vec<&str> = panics.summary().lines().skip(1).map(str::trim).collect();
         assert_eq!(
-            told,
+            summary,
             ["thread 'a' panicked at a.rs:1:1:", "lost", "thread 'b' panicked at b.rs:1:1:", "1", "2", "3"]
         );
     }

@@ -1,5 +1,5 @@
-//! `cargo xtask sanitize`: the tests of the Kafka edge under AddressSanitizer, which also looks for leaks. librdkafka is built with it too, for
-//! it is there that memory would be read which we have lent and freed.
+//! `cargo xtask sanitize`: runs the Kafka adapter's tests under AddressSanitizer, which also detects leaks. librdkafka
+//! is instrumented too, because a use after free of a buffer that we lent it would happen in its code.
 
 use std::process::Command;
 
@@ -12,22 +12,23 @@ use crate::steps::{host, workspace};
 pub(crate) fn run(filters: &[&str]) -> Result<()> {
     ensure!(
         nightly().arg("--version").output().is_ok_and(|output| output.status.success()),
-        "only a nightly Rust has AddressSanitizer; run: rustup toolchain install nightly"
+        "AddressSanitizer requires nightly Rust; run: rustup toolchain install nightly"
     );
     install(&[Need::Build])?;
     say!("==> Building and running the tests of walpost-kafka with AddressSanitizer, in target/sanitize");
     let mut cargo = nightly();
     cargo.args(["test", "--locked", "--package", "walpost-kafka", "--test", "mock"]);
-    // With a target that is named, build scripts go without.
+    // An explicit `--target` keeps the sanitizer flags off build scripts.
     cargo.args(["--target", &host()?, "--target-dir", "target/sanitize"]);
-    // Unoptimised it is built in a fraction of the time.
+    // An unoptimized build is much faster.
     cargo.args(["--config", "profile.dev.package.'*'.opt-level=0", "--"]).args(filters);
     cargo.env("RUSTFLAGS", "-Zsanitizer=address").env_remove("CARGO_ENCODED_RUSTFLAGS");
-    // A leak is known by its last callers, which librdkafka keeps no frame pointers to. Tests run in the folder of their crate.
+    // Suppressions match a leak's innermost callers, and librdkafka has no frame pointers, so use the slow unwinder.
+    // The path of the suppressions is relative to the crate, where tests run.
     cargo.env("ASAN_OPTIONS", "fast_unwind_on_malloc=0:malloc_context_size=6");
     cargo.env("LSAN_OPTIONS", "suppressions=tests/leaks.supp");
     let status = interrupt::run(cargo.env("CFLAGS", "-fsanitize=address").env("LDFLAGS", "-fsanitize=address"))?;
-    ensure!(status.success(), "the tests under AddressSanitizer: {status}");
+    ensure!(status.success(), "the tests failed under AddressSanitizer: {status}");
     Ok(())
 }
 

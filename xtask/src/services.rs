@@ -1,7 +1,7 @@
-//! `cargo xtask services`: servers that stay up until they are taken down.
+//! `cargo xtask services`: manages development servers that keep running after xtask exits.
 //!
-//! A file in `.services/run` remembers each: its process, how it is reached, and where its data lies. The data itself
-//! is in the temporary folder, for PostgreSQL's own account must be able to enter it.
+//! A state file in `.services/run` records each server's process, address and data directory. The data is in the
+//! temporary directory, because PostgreSQL's system user must be able to access it.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,14 +14,14 @@ use walpost_testkit::servers::{
 
 use crate::interrupt;
 
-/// What can be kept up.
+/// A server that this command manages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Service {
     Postgres,
     Kafka,
 }
 
-/// In the order in which they are started; they are stopped in the reverse one.
+/// All services in start order. They stop in reverse order.
 const ALL: [Service; 2] = [Service::Postgres, Service::Kafka];
 
 impl Service {
@@ -40,7 +40,7 @@ impl Service {
         services_folder().join("run").join(name)
     }
 
-    /// What asks it to stop soon, in good order.
+    /// Returns the signal that requests a fast, clean shutdown.
     fn stop_signal(self) -> Signal {
         match self {
             Self::Postgres => Signal::Interrupt,
@@ -49,12 +49,12 @@ impl Service {
     }
 }
 
-/// A server that was started to stay. Its text form is three lines: process, address, folder.
+/// The state file of a started server. It has three lines: process, address and data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Running {
     identity: Identity,
     address: String,
-    folder: PathBuf,
+    directory: PathBuf,
 }
 
 impl Running {
@@ -62,42 +62,46 @@ impl Running {
         let mut lines = text.lines();
         let identity = lines.next()?.parse().ok()?;
         let address = lines.next()?.to_owned();
-        let folder = PathBuf::from(lines.next()?);
-        // It will be removed with all that is in it.
-        folder.is_absolute().then_some(Self { identity, address, folder })
+        let directory = PathBuf::from(lines.next()?);
+        // Reject relative paths, because this directory will be removed recursively.
+        directory.is_absolute().then_some(Self { identity, address, directory })
     }
 
     fn to_text(&self) -> String {
-        format!("{}\n{}\n{}\n", self.identity, self.address, self.folder.display())
+        format!("{}\n{}\n{}\n", self.identity, self.address, self.directory.display())
     }
 }
 
-/// Starts what is not up yet, and prints how it is reached.
+/// Starts the servers that are not running, and prints their addresses.
 pub(crate) fn up(with_kafka: bool) -> Result<()> {
     for service in ALL {
-        if service == Service::Kafka && !with_kafka || is_up(service)?.is_some() {
+        if service == Service::Kafka && !with_kafka || find_running(service)?.is_some() {
             continue;
         }
-        // What died leaves its data.
+        // Remove the data that a crashed server left.
         remove(service)?;
         let running = start(service)?;
-        remember(service, &running)?;
+        save_state(service, &running)?;
         if let Err(interrupted) = interrupt::check() {
             remove(service)?;
             return Err(interrupted.into());
         }
     }
     status()?;
-    explain()
+    print_snippets()
 }
 
-/// Says which are up.
+/// Prints the state of each server.
 pub(crate) fn status() -> Result<()> {
     for service in ALL {
         let name = service.name();
-        match is_up(service)? {
-            Some(Running { identity, address, folder }) => {
-                say!("{name:<11} up    {address}  (process {}, data and log in {})", identity.pid(), folder.display());
+        match find_running(service)? {
+            Some(Running { identity, address, directory }) => {
+                say!(
+                    "{name:<11} up    {address}  (process {}, data and log in {})",
+                    identity.pid(),
+                    directory.display()
+                );
             }
             None => say!("{name:<11} down"),
         }
@@ -105,41 +109,41 @@ pub(crate) fn status() -> Result<()> {
     Ok(())
 }
 
-/// Stops all of them and removes their data.
+/// Stops all servers and removes their data.
 pub(crate) fn down() -> Result<()> {
     for service in ALL.into_iter().rev() {
-        let was_up = is_up(service)?.is_some();
+        let was_up = find_running(service)?.is_some();
         remove(service)?;
-        say!("{:<11} {}", service.name(), if was_up { "stopped" } else { "was not up" });
+        say!("{:<11} {}", service.name(), if was_up { "stopped" } else { "was not running" });
     }
     Ok(())
 }
 
 fn start(service: Service) -> Result<Running> {
-    let folder = temporary_folder().join(format!("walpost-services-{}", std::process::id())).join(service.name());
+    let directory = temporary_folder().join(format!("walpost-services-{}", std::process::id())).join(service.name());
     let (identity, address) = match service {
         Service::Postgres => {
-            let server = Postgres::builder().kept(&folder).start()?;
+            let server = Postgres::builder().kept(&directory).start()?;
             (server.identity(), server.url("postgres"))
         }
         Service::Kafka => {
-            let server = Kafka::builder().kept(&folder).start()?;
+            let server = Kafka::builder().kept(&directory).start()?;
             (server.identity(), server.bootstrap().to_owned())
         }
     };
-    let identity = identity.with_context(|| format!("{} ended right after its start", service.name()))?;
-    Ok(Running { identity, address, folder })
+    let identity = identity.with_context(|| format!("{} exited immediately after starting", service.name()))?;
+    Ok(Running { identity, address, directory })
 }
 
-fn remember(service: Service, running: &Running) -> Result<()> {
+fn save_state(service: Service, running: &Running) -> Result<()> {
     let file = service.file();
-    let folder = file.parent().unwrap_or(Path::new(""));
-    fs::create_dir_all(folder).with_context(|| format!("cannot make {}", folder.display()))?;
+    let directory = file.parent().unwrap_or(Path::new(""));
+    fs::create_dir_all(directory).with_context(|| format!("cannot create {}", directory.display()))?;
     fs::write(&file, running.to_text()).with_context(|| format!("cannot write {}", file.display()))
 }
 
-/// What is remembered of it, running or not.
-fn recall(service: Service) -> Result<Option<Running>> {
+/// Reads the service's state file. The process may have exited since.
+fn load_state(service: Service) -> Result<Option<Running>> {
     let file = service.file();
     let Some(text) = fs::read_to_string(&file)
         .map(Some)
@@ -151,44 +155,46 @@ fn recall(service: Service) -> Result<Option<Running>> {
     let running = Running::parse(&text);
     running
         .map(Some)
-        .with_context(|| format!("{} is damaged: stop what it names by hand, then delete it", file.display()))
+        .with_context(|| format!("{} is corrupt; stop the server manually, then delete the file", file.display()))
 }
 
 fn absent(error: std::io::Error) -> std::io::Result<Option<String>> {
     if error.kind() == std::io::ErrorKind::NotFound { Ok(None) } else { Err(error) }
 }
 
-fn is_up(service: Service) -> Result<Option<Running>> {
-    Ok(recall(service)?.filter(|running| running.identity.is_alive()))
+fn find_running(service: Service) -> Result<Option<Running>> {
+    Ok(load_state(service)?.filter(|running| running.identity.is_alive()))
 }
 
-/// Stops it if it runs, and removes its data and the memory of it.
+/// Stops the service if it is running, and removes its data and state file.
 fn remove(service: Service) -> Result<()> {
-    let Some(running) = recall(service)? else { return Ok(()) };
-    let gone = |limit| wait_until(&format!("the end of {}", service.name()), limit, || !running.identity.is_alive());
+    let Some(running) = load_state(service)? else { return Ok(()) };
+    let wait_for_exit =
+        |limit| wait_until(&format!("{} to exit", service.name()), limit, || !running.identity.is_alive());
     running.identity.signal(service.stop_signal())?;
-    if gone(Duration::from_secs(20)).is_err() {
+    if wait_for_exit(Duration::from_secs(20)).is_err() {
         running.identity.signal(Signal::Kill)?;
-        gone(Duration::from_secs(10))?;
+        wait_for_exit(Duration::from_secs(10))?;
     }
-    if running.folder.exists() {
-        fs::remove_dir_all(&running.folder).with_context(|| format!("cannot remove {}", running.folder.display()))?;
+    if running.directory.exists() {
+        fs::remove_dir_all(&running.directory)
+            .with_context(|| format!("cannot remove {}", running.directory.display()))?;
     }
-    if let Some(parent) = running.folder.parent() {
-        // Refused, as it should be, while the other service is in it.
+    if let Some(parent) = running.directory.parent() {
+        // This fails, as intended, while the other service's data is still there.
         let _ = fs::remove_dir(parent);
     }
     fs::remove_file(service.file()).with_context(|| format!("cannot remove {}", service.file().display()))
 }
 
-/// Kafka's programs, from the folder that the workspace keeps.
+/// The command prefix that runs Kafka's tools from the downloaded jars.
 const JAVA: &str = "java -cp '.services/kafka-4.4.0/jars/*'";
 
-/// What to paste into a shell and into a configuration.
-fn explain() -> Result<()> {
-    let postgres = is_up(Service::Postgres)?.map(|running| running.address);
-    let kafka = is_up(Service::Kafka)?.map(|running| running.address);
-    say!("\nFor a shell, and for the tests to use them:");
+/// Prints snippets to paste into a shell and into a configuration file.
+fn print_snippets() -> Result<()> {
+    let postgres = find_running(Service::Postgres)?.map(|running| running.address);
+    let kafka = find_running(Service::Kafka)?.map(|running| running.address);
+    say!("\nTo use these servers from a shell or in tests:");
     for (variable, address) in [(POSTGRES_VARIABLE, &postgres), (KAFKA_VARIABLE, &kafka)] {
         if let Some(address) = address {
             say!("  export {variable}='{address}'");
@@ -200,7 +206,7 @@ fn explain() -> Result<()> {
     }
     if let Some(bootstrap) = &kafka {
         say!("  [sink]\n  type = \"kafka\"\n  [sink.kafka]\n  \"bootstrap.servers\" = \"{bootstrap}\"");
-        say!("\nTo make a topic, and to see what arrives:");
+        say!("\nTo create a topic and consume from it:");
         say!(
             "  {JAVA} org.apache.kafka.tools.TopicCommand --bootstrap-server {bootstrap} --create --topic outbox.event.Order --partitions 3"
         );
@@ -208,7 +214,7 @@ fn explain() -> Result<()> {
             "  {JAVA} org.apache.kafka.tools.consumer.ConsoleConsumer --bootstrap-server {bootstrap} --topic outbox.event.Order --from-beginning --formatter-property print.key=true --formatter-property print.headers=true"
         );
     }
-    say!("\n`cargo xtask services down` stops them and removes their data.");
+    say!("\n`cargo xtask services down` stops the servers and removes their data.");
     Ok(())
 }
 
@@ -217,14 +223,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_remembered_comes_back() {
+    fn state_file_round_trips() {
         let identity = Identity::of(std::process::id()).unwrap();
-        let running = Running { identity, address: "127.0.0.1:1".to_owned(), folder: PathBuf::from("/a folder/b") };
+        let running = Running { identity, address: "127.0.0.1:1".to_owned(), directory: PathBuf::from("/a folder/b") };
         assert_eq!(Running::parse(&running.to_text()), Some(running));
     }
 
     #[test]
-    fn a_damaged_memory_is_not_acted_on() {
+    fn rejects_corrupt_state_file() {
         for text in ["", "1-2", "1-2\nx", "x\ny\n/z", "1-2\ny\nrelative", "1-2\ny\n"] {
             assert_eq!(Running::parse(text), None, "{text:?}");
         }

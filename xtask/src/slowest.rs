@@ -1,26 +1,27 @@
-//! Which tests took longest: read from what Rust's test programs print, which is passed on as it would be without their times.
+//! Reports the slowest tests. It parses the times in the test harness's output, and passes the output on without them.
 //!
-//! The harness tells times to nightly compilers only. Set for the programs and not for the compiler, the variable that changes this builds nothing anew.
+//! The harness reports times only on nightly, or with `RUSTC_BOOTSTRAP`. That variable is set for the test binaries and
+//! not for the compiler, so it causes no rebuild.
 
-/// To be given to cargo, so that test programs may be asked for times.
+/// Cargo arguments that let the test binaries accept unstable options.
 pub(crate) const CARGO: [&str; 2] = ["--config", r#"target."cfg(all())".runner=["env", "RUSTC_BOOTSTRAP=1"]"#];
-/// To be given to the test programs.
+/// Test harness arguments that enable timing.
 pub(crate) const HARNESS: [&str; 2] = ["-Zunstable-options", "--report-time"];
 
-/// How many are told of each program.
-const MOST: usize = 10;
-/// From when on a test is slow, in seconds.
+/// The maximum number of slow tests to report per binary.
+const MAX_REPORTED: usize = 10;
+/// The duration in seconds at which a test counts as slow.
 const SLOW: f32 = 5.0;
 
-/// The slow tests of the program that runs.
+/// The slow tests of the current test binary.
 #[derive(Debug, Default)]
 pub(crate) struct Slowest(Vec<(f32, String)>);
 
 impl Slowest {
-    /// What is to be printed for this line; behind the result of a program its slowest tests follow.
+    /// Returns the text to print for this line. A binary's result line is followed by its slowest tests.
     pub(crate) fn read(&mut self, line: &str) -> String {
         if line.starts_with("test result: ") {
-            return line.to_owned() + &self.told();
+            return line.to_owned() + &self.take_summary();
         }
         let Some((seconds, outcome)) = timed(line) else { return line.to_owned() };
         if seconds >= SLOW {
@@ -29,14 +30,14 @@ impl Slowest {
         outcome.to_owned()
     }
 
-    fn told(&mut self) -> String {
+    fn take_summary(&mut self) -> String {
         let mut slow = std::mem::take(&mut self.0);
         slow.sort_by(|(one, _), (other, _)| other.total_cmp(one));
-        slow.iter().take(MOST).map(|(seconds, outcome)| format!("\n    {seconds:.1} s: {outcome}")).collect()
+        slow.iter().take(MAX_REPORTED).map(|(seconds, outcome)| format!("\n    {seconds:.1} s: {outcome}")).collect()
     }
 }
 
-/// Cuts the time from `test name ... ok <1.234s>`.
+/// Splits `test name ... ok <1.234s>` into the time and the rest.
 fn timed(line: &str) -> Option<(f32, &str)> {
     let (outcome, time) = line.strip_suffix("s>")?.rsplit_once(" <")?;
     Some((time.parse().ok()?, outcome)).filter(|_| outcome.starts_with("test "))
@@ -47,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_cut_off_and_the_slowest_tests_follow_the_result_of_their_program() {
+    fn strips_times_and_lists_slowest_tests_after_result() {
         let mut slowest = Slowest::default();
         for (line, printed) in [
             ("running 3 tests", "running 3 tests"),

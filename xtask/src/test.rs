@@ -79,7 +79,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
     for major in versions {
         test_on(major, &kafka, &mut steps, &selection)?;
     }
-    steps.verdict()
+    steps.ensure_passed()
 }
 
 /// Runs integration tests against a binary that was built elsewhere.
@@ -104,16 +104,16 @@ pub(crate) fn soak(filters: &[&str]) -> Result<()> {
 fn run_suite(steps: &mut Steps, is_full: bool) -> Result<()> {
     let others: Vec<u32> = postgres_versions().filter(|_| is_full).collect();
     steps.step("installing build tools", || Ok(install(&[Need::Build])?))?;
-    steps.verdict()?;
+    steps.ensure_passed()?;
     // The servers download while the code compiles.
     thread::scope(|scope| {
         let servers = scope.spawn(|| install_servers(&others));
-        let built = check(steps).and_then(|()| steps.verdict()).and_then(|()| compile(steps));
+        let built = check(steps).and_then(|()| steps.ensure_passed()).and_then(|()| compile(steps));
         // Wait even after a failed check, so that no package is left half installed.
         let installed = servers.join().unwrap_or_else(|_| Err(anyhow!("the installer thread panicked")));
         built.and_then(|()| steps.step("installing servers", || installed))
     })?;
-    steps.verdict()?;
+    steps.ensure_passed()?;
     if is_full {
         steps.step("dependency rules", dependencies::run)?;
         steps.step("mutants", mutants::run)?;
@@ -123,12 +123,12 @@ fn run_suite(steps: &mut Steps, is_full: bool) -> Result<()> {
         test_on(major, &kafka, steps, &[WITH_SLOW, ON_OTHER_VERSIONS].concat())?;
     }
     let selection = if is_full { WITH_SLOW } else { &[] };
-    test(&kafka, Target::default(), TESTS, selection).and(steps.verdict())
+    test(&kafka, Target::default(), TESTS, selection).and(steps.ensure_passed())
 }
 
 fn install_all(steps: &mut Steps, versions: &[u32]) -> Result<()> {
     steps.step("installing servers", || install_servers(versions))?;
-    steps.verdict()
+    steps.ensure_passed()
 }
 
 /// Installs the build tools, the servers and the given PostgreSQL versions.
@@ -158,7 +158,7 @@ fn check(steps: &mut Steps) -> Result<()> {
 
 fn compile(steps: &mut Steps) -> Result<()> {
     steps.step("compiling the tests", || run_cargo(&[TESTS, &["--quiet", "--no-run"]].concat(), &[]))?;
-    steps.verdict()
+    steps.ensure_passed()
 }
 
 /// Starts the Kafka broker that all tests of a run share. Each test creates its own topics.
@@ -188,7 +188,7 @@ struct Target<'a> {
 }
 
 /// Runs tests against the shared broker. The test programs start their own PostgreSQL servers.
-fn test(kafka: &Kafka, target: Target<'_>, what: &[&str], filters: &[&str]) -> Result<()> {
+fn test(kafka: &Kafka, target: Target<'_>, arguments: &[&str], filters: &[&str]) -> Result<()> {
     let mut environment = vec![(KAFKA_VARIABLE, kafka.bootstrap())];
     let directory = target.postgres.map(|directory| directory.display().to_string());
     environment.extend(directory.as_deref().map(|directory| (PROGRAMS_VARIABLE, directory)));
@@ -198,7 +198,7 @@ fn test(kafka: &Kafka, target: Target<'_>, what: &[&str], filters: &[&str]) -> R
         environment.push((THREADS_VARIABLE, &threads));
     }
     say!("==> tests");
-    run_tests(what, filters, &environment)
+    run_tests(arguments, filters, &environment)
 }
 
 /// The number of tests to run in parallel. Most integration tests wait for timers and servers, so it exceeds the

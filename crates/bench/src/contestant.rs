@@ -1,29 +1,29 @@
-//! Who takes part.
+//! The programs and configurations that the benchmark compares.
 
 use std::fmt;
 
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
-/// Somebody who gets events out of the database.
+/// A way to get events out of the database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Contestant {
-    /// PostgreSQL's own program, to nowhere: the yardstick of a drain.
+    /// pg_recvlogical writing to /dev/null: the baseline for drain rate.
     PgRecvlogical,
-    /// The writers themselves, once they have committed: the floor of latency.
+    /// The writers publish directly after each commit: the baseline for latency.
     Producer,
-    /// walpost with the sink that takes everything and keeps nothing.
+    /// walpost with the null sink, which discards all records.
     Null,
-    /// walpost into Kafka, at least once.
+    /// walpost publishing to Kafka, at least once.
     Kafka,
-    /// walpost into Kafka, with the checkpoint in the transactions that carry the events.
+    /// walpost publishing to Kafka, with the checkpoint in the same Kafka transactions as the events.
     ExactlyOnce,
-    /// Two of walpost into Kafka, each with half of the keys.
+    /// Two walpost relays publishing to Kafka, each with half of the keys.
     TwoShards,
-    /// Debezium with its Outbox Event Router, as it comes.
+    /// Debezium with its Outbox Event Router and default settings.
     Debezium,
-    /// The same, tuned for the workload.
+    /// Debezium tuned for the workload.
     DebeziumTuned,
 }
 
@@ -36,7 +36,7 @@ impl Contestant {
         matches!(self, Self::Null | Self::Kafka | Self::ExactlyOnce | Self::TwoShards)
     }
 
-    /// Whether a broker takes what it publishes.
+    /// Returns whether the contestant publishes to Kafka.
     pub(crate) fn needs_broker(self) -> bool {
         !matches!(self, Self::PgRecvlogical | Self::Null)
     }
@@ -46,8 +46,8 @@ impl fmt::Display for Contestant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(match self {
             Self::PgRecvlogical => "pg_recvlogical",
-            Self::Producer => "producer alone",
-            Self::Null => "walpost, null",
+            Self::Producer => "direct producer",
+            Self::Null => "walpost, null sink",
             Self::Kafka => "walpost, Kafka",
             Self::ExactlyOnce => "walpost, exactly once",
             Self::TwoShards => "walpost, two shards",

@@ -1,58 +1,58 @@
-//! Instructions an event, counted by callgrind: the figure that depends least on the machine and its mood.
+//! Counts instructions per event with callgrind. This metric depends least on the machine and its load.
 //!
-//! The real program drains two backlogs of different size. What it takes to start and to end is in both counts, and so not in
-//! their difference. All threads are counted, librdkafka's too; the kernel is not.
+//! The walpost binary drains two backlogs of different sizes. Subtracting the counts removes the cost of startup and
+//! shutdown. The count includes all threads, librdkafka's too, and excludes the kernel.
 
 use anyhow::{Context as _, Result};
 
 use crate::contestant::Contestant;
-use crate::entry::Entry;
 use crate::outbox::{Backlog, Outbox};
-use crate::report::{Figure, Figures};
+use crate::report::{Measurements, Metric};
 use crate::running::{Log, Running};
-use crate::stand::Stand;
+use crate::setup::Setup;
+use crate::testbed::Testbed;
 use crate::workload::Shape;
 
-/// A small backlog and a large one of each kind.
+/// A small and a large backlog for each transaction size.
 pub(crate) struct Backlogs {
     singles: [Backlog; 2],
     fifties: [Backlog; 2],
 }
 
 impl Backlogs {
-    /// The large ones have so many events more.
-    pub(crate) fn load(stand: &Stand, more: u32) -> Result<Self> {
-        let load = |shape| Outbox::create(stand)?.load(shape);
+    /// Loads the backlogs. Each large backlog has `more` events more than its small one.
+    pub(crate) fn load(testbed: &Testbed, more: u32) -> Result<Self> {
+        let load = |shape| Outbox::create(testbed)?.load(shape);
         let pair = |shape: fn(u32) -> Shape| anyhow::Ok([load(shape(more / 2))?, load(shape(more / 2 + more))?]);
         Ok(Self { singles: pair(Shape::singles)?, fifties: pair(Shape::fifties)? })
     }
 
-    pub(crate) fn count(&self, stand: &Stand, contestant: Contestant) -> Result<Figures> {
+    pub(crate) fn count(&self, testbed: &Testbed, contestant: Contestant) -> Result<Measurements> {
         let per_event = |[small, large]: &[Backlog; 2]| {
-            let more = count(stand, large, contestant)? - count(stand, small, contestant)?;
+            let more = count(testbed, large, contestant)? - count(testbed, small, contestant)?;
             anyhow::Ok(more / f64::from(large.shape.events - small.shape.events))
         };
-        Ok(Figures::default()
-            .with(Figure::InstructionsSingles, per_event(&self.singles)?)
-            .with(Figure::InstructionsFifties, per_event(&self.fifties)?))
+        Ok(Measurements::default()
+            .with(Metric::InstructionsSingles, per_event(&self.singles)?)
+            .with(Metric::InstructionsFifties, per_event(&self.fifties)?))
     }
 }
 
-fn count(stand: &Stand, backlog: &Backlog, contestant: Contestant) -> Result<f64> {
-    let mut entry = Entry::prepare(stand, &backlog.outbox, contestant, backlog.shape.topics)?;
-    let relay = entry.relays.first_mut().context("only walpost's instructions are counted")?;
+fn count(testbed: &Testbed, backlog: &Backlog, contestant: Contestant) -> Result<f64> {
+    let mut setup = Setup::prepare(testbed, &backlog.outbox, contestant, backlog.shape.topics)?;
+    let relay = setup.relays.first_mut().context("instructions can be counted only for walpost")?;
     relay.set_program("valgrind");
-    let walpost = stand.walpost.to_string_lossy();
+    let walpost = testbed.walpost.to_string_lossy();
     let relay = relay.begin(&["--tool=callgrind", &walpost, "run", "--until", &backlog.end])?;
     let log = Running::Relays(vec![relay]).finish()?;
-    log.must_count(backlog.shape.events)?;
+    log.ensure_count(backlog.shape.events)?;
     if contestant.needs_broker() {
-        entry.topics()?.census(backlog.shape.events)?.without_repeats()?;
+        setup.topics()?.consume(backlog.shape.events)?.without_duplicates()?;
     }
-    collected(&log).with_context(|| format!("callgrind does not say what it collected:\n{}", log.0))
+    collected(&log).with_context(|| format!("callgrind reported no instruction count:\n{}", log.0))
 }
 
-/// The number in callgrind's last words.
+/// Parses the instruction count from callgrind's summary.
 fn collected(Log(log): &Log) -> Option<f64> {
     log.lines().find_map(|line| line.split_once("== Collected : ")?.1.trim().parse().ok())
 }
@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn callgrind_says_at_its_end_how_many_there_were() {
+    fn parses_callgrind_instruction_count() {
         assert_eq!(collected(&Log("==7== Events    : Ir\n==7== Collected : 4711\n".to_owned())), Some(4711.0));
         assert_eq!(collected(&Log::default()), None);
     }

@@ -1,13 +1,13 @@
-//! The benchmark: walpost beside `pg_recvlogical`, a bare producer and Debezium, on the same servers in the same run.
+//! Benchmarks walpost against `pg_recvlogical`, a direct producer and Debezium, on the same servers in the same run.
 //!
-//! Figures of one machine say little, and of a busy one nothing at all. So contestants take turns, round after round, and
-//! what counts is how they stand to each other within a round. `docs/benchmarks.md` tells the method.
+//! Absolute numbers depend on the machine and its load, so contestants are compared within a round. A *turn* is one
+//! contestant's run of one workload, and a *round* gives each contestant one turn. `docs/benchmarks.md` describes the
+//! method.
 //!
-//! A figure of work that was not done is refused: each turn is checked for the events that came out.
+//! Each turn verifies the events that were published, and fails if any are missing.
 
 mod contestant;
 mod drain;
-mod entry;
 mod instructions;
 mod machine;
 mod meter;
@@ -16,8 +16,9 @@ mod outbox;
 mod peer;
 mod report;
 mod running;
-mod stand;
+mod setup;
 mod steady;
+mod testbed;
 mod topics;
 mod workload;
 
@@ -29,31 +30,32 @@ use anyhow::{Context as _, Result, ensure};
 use contestant::Contestant;
 pub use options::Options;
 use outbox::{Backlog, Outbox};
-use report::{Contest, Figures, Report, Turn};
-use stand::Stand;
+use report::{Contest, Measurements, Report, Turn};
+use testbed::Testbed;
 use walpost_testkit::servers::install;
 use workload::{Pace, Plan, Shape, Task, Workload};
 
-/// Longer than anything may take, or stand still, that is in order.
-const LIMIT: Duration = Duration::from_secs(120);
+/// The timeout for any operation or stall. A healthy run never reaches it.
+const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Rounds beyond the least of a workload begin only within this time, so that a slow machine comes to an end too. Debezium's turns do not count.
+/// After a workload has run this long, only its minimum number of rounds is completed. This bounds the run time on a
+/// slow machine. Debezium's turns do not count.
 const TIME_FOR_MORE_ROUNDS: Duration = Duration::from_secs(180);
 
-/// After so many drains the broker's time an event has stopped falling.
-const WARMING_DRAINS: usize = 10;
+/// The number of drains after which the broker's CPU time per event stops falling.
+const WARM_UP_DRAINS: usize = 10;
 
-/// Measures what the options ask for, or reads what was measured before, and writes figures, page and charts.
+/// Runs the benchmark, or reads earlier results, and writes the results, the page and the charts.
 ///
 /// # Errors
 ///
-/// When the servers cannot be had, a file cannot be written, or a contestant does not do its work. The other workloads are
-/// then still measured and written, but not published.
+/// Fails if the servers cannot be installed or started, a file cannot be written, or a workload fails. If a workload
+/// fails, the others are still measured and written, but not published.
 pub fn run(options: &Options) -> Result<()> {
     let report = options.render.as_deref().map_or_else(|| measure(options), Report::read)?;
-    for folder in [Some(options.out()), options.publish.then(|| workspace().join("docs"))].into_iter().flatten() {
-        report.write(&folder)?;
-        println!("==> Figures, page and charts are in {}", folder.display());
+    for directory in [Some(options.out()), options.publish.then(|| workspace().join("docs"))].into_iter().flatten() {
+        report.write(&directory)?;
+        println!("==> Wrote the results, page and charts to {}", directory.display());
     }
     Ok(())
 }
@@ -62,21 +64,21 @@ fn measure(options: &Options) -> Result<Report> {
     let walpost = options.walpost()?;
     install(&options.needs())?;
     let since = Instant::now();
-    println!("==> Starting a throw-away PostgreSQL and Kafka");
-    let stand = Stand::start(walpost, options.scale)?;
-    let mut report = Report::new(options, &stand)?;
-    warm_up(&stand, options.scale).context("cannot warm the broker up")?;
+    println!("==> Starting a temporary PostgreSQL server and Kafka broker");
+    let testbed = Testbed::start(walpost, options.scale)?;
+    let mut report = Report::new(options, &testbed)?;
+    warm_up(&testbed, options.scale).context("cannot warm up the broker")?;
     let mut failures = Vec::new();
     for plan in options.plans() {
-        if plan.workload == Workload::Shards && !stand.has_row_filters()? {
-            println!("==> Shards are left out: they need PostgreSQL 15");
+        if plan.workload == Workload::Shards && !testbed.has_row_filters()? {
+            println!("==> Skipping the shards workload, which requires PostgreSQL 15 or later");
             continue;
         }
         if plan.workload == Workload::Latency {
-            warm_up_for_small_requests(&stand, options.scale).context("cannot warm the broker up")?;
+            warm_up_for_small_requests(&testbed, options.scale).context("cannot warm up the broker")?;
         }
-        match hold(&stand, &plan, options.peer_runs) {
-            Ok(contest) => report.add(contest, &stand, since.elapsed()),
+        match run_workload(&testbed, &plan, options.peer_runs) {
+            Ok(contest) => report.add(contest, &testbed, since.elapsed()),
             Err(error) => {
                 println!("    FAILED: {error:#}");
                 failures.push(plan.workload.to_string());
@@ -86,47 +88,48 @@ fn measure(options: &Options) -> Result<Report> {
     }
     ensure!(
         failures.is_empty(),
-        "some workloads failed, as told above: try them by --only {} --out DIR",
+        "some workloads failed (see above); rerun them with --only {} --out DIR",
         failures.join(",")
     );
     Ok(report)
 }
 
-/// Turns that do not count. A new broker has yet to compile its code, for large requests and for many small ones, to fetch
-/// its first producer ids and to load the coordinator of transactions.
-fn warm_up(stand: &Stand, scale: f64) -> Result<()> {
-    println!("==> Warming the broker up");
-    warm_up_for_small_requests(stand, scale)?;
-    // What it has compiled for one kind of turn it throws away at the first of another, and at the first topics that are deleted.
-    let backlog = Outbox::create(stand)?.load(Shape::singles(150_000).scaled(scale))?;
-    let turns = if scale < 0.1 { 2 } else { WARMING_DRAINS };
+/// Runs unmeasured turns. A new broker must JIT-compile its code for large and small requests, allocate its first
+/// producer IDs, and load the transaction coordinator.
+fn warm_up(testbed: &Testbed, scale: f64) -> Result<()> {
+    println!("==> Warming up the broker");
+    warm_up_for_small_requests(testbed, scale)?;
+    // The JVM discards compiled code at the first turn of a different kind and at the first topic deletion.
+    let backlog = Outbox::create(testbed)?.load(Shape::singles(150_000).scaled(scale))?;
+    let turns = if scale < 0.1 { 2 } else { WARM_UP_DRAINS };
     for contestant in [Contestant::ExactlyOnce, Contestant::Kafka].into_iter().cycle().take(turns) {
-        drain::whole(stand, &backlog, contestant)?;
+        drain::whole(testbed, &backlog, contestant)?;
     }
     Ok(())
 }
 
-/// Also after minutes of drains, or whoever goes first pays for what the broker compiles anew.
-fn warm_up_for_small_requests(stand: &Stand, scale: f64) -> Result<()> {
-    steady::turn(stand, Pace::new(2_000, 15).scaled(scale), Contestant::Producer).map(drop)
+/// Warms up the broker for small requests. This is repeated after the drain workloads, because otherwise the first
+/// contestant would pay for the broker's recompilation.
+fn warm_up_for_small_requests(testbed: &Testbed, scale: f64) -> Result<()> {
+    steady::turn(testbed, Pace::new(2_000, 15).scaled(scale), Contestant::Producer).map(drop)
 }
 
-/// Prepares a workload and has all its turns taken.
-fn hold(stand: &Stand, plan: &Plan, peer_rounds: usize) -> Result<Contest> {
+/// Prepares a workload and runs all its turns.
+fn run_workload(testbed: &Testbed, plan: &Plan, peer_rounds: usize) -> Result<Contest> {
     println!("==> {}", plan.task);
-    let rounds = |turn: &dyn Fn(Contestant, usize) -> Result<Figures>| take_turns(plan, peer_rounds, turn);
-    let drains = |backlog: Backlog| rounds(&|contestant, _| drain::whole(stand, &backlog, contestant));
+    let rounds = |turn: &dyn Fn(Contestant, usize) -> Result<Measurements>| take_turns(plan, peer_rounds, turn);
+    let drains = |backlog: Backlog| rounds(&|contestant, _| drain::whole(testbed, &backlog, contestant));
     let turns = match plan.task {
-        Task::Drain(shape) => drains(Outbox::create(stand)?.load(shape)?)?,
-        Task::Shards(shape) => drains(Outbox::create_with_shards(stand)?.load(shape)?)?,
+        Task::Drain(shape) => drains(Outbox::create(testbed)?.load(shape)?)?,
+        Task::Shards(shape) => drains(Outbox::create_with_shards(testbed)?.load(shape)?)?,
         Task::Kill(shape) => {
-            let backlog = Outbox::create(stand)?.load(shape)?;
-            rounds(&|contestant, round| drain::killed(stand, &backlog, contestant, round))?
+            let backlog = Outbox::create(testbed)?.load(shape)?;
+            rounds(&|contestant, round| drain::killed(testbed, &backlog, contestant, round))?
         }
-        Task::Steady(pace) => rounds(&|contestant, _| steady::turn(stand, pace, contestant))?,
+        Task::Steady(pace) => rounds(&|contestant, _| steady::turn(testbed, pace, contestant))?,
         Task::Instructions(events) => {
-            let backlogs = instructions::Backlogs::load(stand, events)?;
-            rounds(&|contestant, _| backlogs.count(stand, contestant))?
+            let backlogs = instructions::Backlogs::load(testbed, events)?;
+            rounds(&|contestant, _| backlogs.count(testbed, contestant))?
         }
     };
     Ok(Contest { workload: plan.workload, task: plan.task, turns })
@@ -135,7 +138,7 @@ fn hold(stand: &Stand, plan: &Plan, peer_rounds: usize) -> Result<Contest> {
 fn take_turns(
     plan: &Plan,
     peer_rounds: usize,
-    take: impl Fn(Contestant, usize) -> Result<Figures>,
+    take: impl Fn(Contestant, usize) -> Result<Measurements>,
 ) -> Result<Vec<Turn>> {
     let (mut turns, mut spent) = (Vec::new(), Duration::ZERO);
     for round in 1..=*plan.rounds.end() {
@@ -155,9 +158,12 @@ fn take_turns(
     Ok(turns)
 }
 
-/// The root of the workspace.
+/// Returns the workspace root.
 fn workspace() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("this crate lies in the workspace's `crates`")
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .ancestors()
+        .nth(2)
+        .expect("this crate is in the workspace's `crates` directory")
 }
 
 fn joined<T>(thread: ScopedJoinHandle<'_, T>) -> T {

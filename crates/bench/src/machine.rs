@@ -1,4 +1,4 @@
-//! On what a figure was taken, without which it means nothing. Each thing is asked itself.
+//! Describes the hardware, versions and settings of a run. Each value is queried from the component itself.
 
 use std::fmt::Display;
 use std::path::Path;
@@ -7,13 +7,13 @@ use std::{fs, thread};
 
 use anyhow::{Context as _, Result};
 
-use crate::stand::Stand;
+use crate::testbed::Testbed;
 use crate::{meter, workspace};
 
-/// The settings that bear on the figures.
-const OF_POSTGRES: &[&str] =
+/// The settings that affect the results.
+const POSTGRES_SETTINGS: &[&str] =
     &["fsync", "synchronous_commit", "shared_buffers", "logical_decoding_work_mem", "autovacuum"];
-const OF_WALPOST: &[&str] = &[
+const WALPOST_SETTINGS: &[&str] = &[
     "source.engine",
     "checkpoint.interval_ms",
     "checkpoint.events",
@@ -23,29 +23,29 @@ const OF_WALPOST: &[&str] = &[
 ];
 const BUDGET: &str = "limits.in_flight_bytes";
 
-/// Each thing, and what is to be said of it.
-pub(crate) fn facts(stand: &Stand) -> Result<Vec<(String, String)>> {
-    let java = said_by("java", &["--version"]).lines().next().unwrap_or_default().to_owned();
+/// Returns the name and description of each part of the environment.
+pub(crate) fn facts(testbed: &Testbed) -> Result<Vec<(String, String)>> {
+    let java = output_of("java", &["--version"]).lines().next().unwrap_or_default().to_owned();
     let facts = [
-        ("date", said_by("date", &["-u", "+%Y-%m-%d %H:%M UTC"])),
-        ("work tree", said_by("git", &["describe", "--always", "--dirty"])),
+        ("date", output_of("date", &["-u", "+%Y-%m-%d %H:%M UTC"])),
+        ("commit", output_of("git", &["describe", "--always", "--dirty"])),
         ("machine", machine()),
-        ("walpost", walpost(stand)),
-        ("PostgreSQL", postgres(stand)?),
+        ("walpost", walpost(testbed)),
+        ("PostgreSQL", postgres(testbed)?),
         ("Java", java),
-        ("Kafka", java_program(stand.broker()?.pid(), &["kafka_"])),
+        ("Kafka", java_program(testbed.broker()?.pid(), &["kafka_"])),
     ];
     Ok(facts.map(|(name, fact)| (name.to_owned(), fact)).into())
 }
 
-/// How much the program under test may have in flight, in bytes.
-pub(crate) fn budget_bytes(stand: &Stand) -> Result<u32> {
-    let manual = manual(stand);
-    let mebibytes = default_of(&manual, BUDGET).and_then(|size| size.strip_suffix("MiB")?.parse::<u32>().ok());
-    Ok(mebibytes.with_context(|| format!("`walpost config reference` tells no default of {BUDGET} in MiB"))? << 20)
+/// Returns the default of `limits.in_flight_bytes` in the walpost binary under test.
+pub(crate) fn budget_bytes(testbed: &Testbed) -> Result<u32> {
+    let reference = reference(testbed);
+    let mebibytes = default_of(&reference, BUDGET).and_then(|size| size.strip_suffix("MiB")?.parse::<u32>().ok());
+    Ok(mebibytes.with_context(|| format!("`walpost config reference` shows no default in MiB for {BUDGET}"))? << 20)
 }
 
-/// A running Java program, by its jars whose names begin so and by the options of its machine.
+/// Describes a running JVM by its options and by the jars whose names start with one of `jars`.
 pub(crate) fn java_program(pid: u32, jars: &[&str]) -> String {
     let line = meter::read(pid, "cmdline");
     let all = line.split(['\0', ':', '/']).filter_map(|name| name.strip_suffix(".jar"));
@@ -54,7 +54,7 @@ pub(crate) fn java_program(pid: u32, jars: &[&str]) -> String {
     format!("{}; `{}`", named.join(", "), options.join(" "))
 }
 
-/// Settings as the page shows them.
+/// Formats settings for the page.
 pub(crate) fn settings(pairs: &[(&str, impl Display)]) -> String {
     pairs.iter().map(|(name, value)| format!("`{name}={value}`")).collect::<Vec<_>>().join(", ")
 }
@@ -72,30 +72,33 @@ fn machine() -> String {
     )
 }
 
-fn postgres(stand: &Stand) -> Result<String> {
-    let values: Vec<_> = OF_POSTGRES.iter().map(|&name| Ok((name, stand.setting(name)?))).collect::<Result<_>>()?;
-    Ok(format!("{}; {}", stand.setting("server_version")?, settings(&values)))
+fn postgres(testbed: &Testbed) -> Result<String> {
+    let values: Vec<_> =
+        POSTGRES_SETTINGS.iter().map(|&name| Ok((name, testbed.setting(name)?))).collect::<Result<_>>()?;
+    Ok(format!("{}; {}", testbed.setting("server_version")?, settings(&values)))
 }
 
-/// Its librdkafka is ours, by the workspace's lock file.
-fn walpost(stand: &Stand) -> String {
-    let manual = manual(stand);
-    let defaults: Vec<_> = OF_WALPOST.iter().filter_map(|&key| Some((key, default_of(&manual, key)?))).collect();
-    let (version, (_, librdkafka)) = (said_by(&stand.walpost, &["--version"]), rdkafka::util::get_rdkafka_version());
-    format!("{version}, librdkafka {librdkafka}; its defaults, among them {}", settings(&defaults))
+/// Describes walpost. It links the same librdkafka as this crate, because both use the workspace's lock file.
+fn walpost(testbed: &Testbed) -> String {
+    let reference = reference(testbed);
+    let defaults: Vec<_> =
+        WALPOST_SETTINGS.iter().filter_map(|&key| Some((key, default_of(&reference, key)?))).collect();
+    let (version, (_, librdkafka)) =
+        (output_of(&testbed.walpost, &["--version"]), rdkafka::util::get_rdkafka_version());
+    format!("{version}, librdkafka {librdkafka}; default settings, including {}", settings(&defaults))
 }
 
-fn manual(stand: &Stand) -> String {
-    said_by(&stand.walpost, &["config", "reference"])
+fn reference(testbed: &Testbed) -> String {
+    output_of(&testbed.walpost, &["config", "reference"])
 }
 
-fn default_of<'a>(manual: &'a str, key: &str) -> Option<&'a str> {
-    let summary = manual.split_once(&format!("### `{key}`"))?.1.trim_start().lines().next()?;
+fn default_of<'a>(reference: &'a str, key: &str) -> Option<&'a str> {
+    let summary = reference.split_once(&format!("### `{key}`"))?.1.trim_start().lines().next()?;
     Some(summary.split_once("default: `")?.1.split_once('`')?.0.trim_matches('"'))
 }
 
-/// The output of a program, or a word for what it could not say.
-fn said_by(program: impl AsRef<Path>, arguments: &[&str]) -> String {
+/// Returns a program's output, or "unknown" if it fails.
+fn output_of(program: impl AsRef<Path>, arguments: &[&str]) -> String {
     let output = Command::new(program.as_ref()).args(arguments).current_dir(workspace()).output();
     let output = output.ok().filter(|output| output.status.success());
     output.map_or("unknown".to_owned(), |output| String::from_utf8_lossy(&output.stdout).trim().to_owned())
@@ -106,8 +109,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_default_is_that_of_its_own_entry() {
-        let manual = "### `a.b`\n\ntext\n\n### `a.c`\n\nsize · default: `\"1MiB\"` · example: `c = 2`\n";
-        assert_eq!(["a.b", "a.c", "a.d"].map(|key| default_of(manual, key)), [None, Some("1MiB"), None]);
+    fn reads_default_from_the_matching_section() {
+        let reference = "### `a.b`\n\ntext\n\n### `a.c`\n\nsize · default: `\"1MiB\"` · example: `c = 2`\n";
+        assert_eq!(["a.b", "a.c", "a.d"].map(|key| default_of(reference, key)), [None, Some("1MiB"), None]);
     }
 }

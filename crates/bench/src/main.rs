@@ -1,4 +1,4 @@
-//! What `cargo xtask bench` runs, apart from xtask for its clients.
+//! The binary behind `cargo xtask bench`. It is separate so that xtask need not link the PostgreSQL and Kafka clients.
 
 use std::process::ExitCode;
 

@@ -1,7 +1,7 @@
-//! What a process cost, read from `/proc` while it runs and in the moment between its end and its burial.
+//! Reads a process's resource usage from `/proc`, while it runs and after it has exited but before it is reaped.
 //!
-//! The kernel counts processor time in hundredths of a second, which is fine beside runs of seconds. Memory is the
-//! kernel's own high-water mark, so a late look still finds the peak.
+//! The kernel reports CPU time in units of 10 ms, which is precise enough for runs of several seconds. Memory is the
+//! kernel's high-water mark, so a later sample still finds the peak.
 
 use std::time::{Duration, Instant, SystemTime};
 use std::{fs, thread};
@@ -9,51 +9,51 @@ use std::{fs, thread};
 use anyhow::{Context as _, Result, ensure};
 
 use crate::running::{Log, Running};
-use crate::stand::Stand;
+use crate::testbed::Testbed;
 
-/// `USER_HZ`, which Linux keeps at 100 on every architecture, whatever its own clock does.
+/// `USER_HZ`, which Linux fixes at 100 regardless of the kernel's tick rate.
 const TICKS_PER_SECOND: u64 = 100;
 
-/// Between two looks lies a fiftieth of the time that has passed, within these bounds: a short turn is timed well, and a long one
-/// is hardly disturbed.
+/// Bounds on the sampling interval, which is a fiftieth of the elapsed time. Short turns are timed precisely, and long
+/// turns are barely disturbed.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(2);
 const LONGEST_PAUSE: Duration = Duration::from_millis(25);
 
 /// Measures one turn.
 pub(crate) struct Meter<'a> {
-    stand: &'a Stand,
-    before: Spent,
+    testbed: &'a Testbed,
+    before: CpuTimes,
     since: Instant,
     started: SystemTime,
     first_output: Option<Duration>,
-    /// Of each process.
+    /// The peak of each process.
     peaks_mb: Vec<f64>,
 }
 
-/// What a turn cost. Of several processes it is the sum.
+/// The resource usage of a turn, summed over the contestant's processes.
 #[derive(Clone, Debug)]
 pub(crate) struct Reading {
-    /// By the clock that the broker has too.
+    /// The start time by the system clock, which the broker also uses.
     pub(crate) started: SystemTime,
-    /// From then until the work was done.
+    /// The time from the start until the work was done.
     pub(crate) wall: Duration,
-    /// From then until it was first seen to have written anything.
+    /// The time from the start until the first sample that showed any output.
     pub(crate) first_output: Duration,
     pub(crate) cpu: Duration,
-    /// Of the server's processes that served it: the walsender above all.
+    /// The CPU time of the PostgreSQL processes that served the contestant, mainly the walsender.
     pub(crate) postgres_cpu: Duration,
     pub(crate) broker_cpu: Duration,
     pub(crate) peak_mb: f64,
-    /// How many processors were busy with something else, the meter included.
+    /// The average number of CPUs busy with other work, including the meter.
     pub(crate) busy_elsewhere: f64,
 }
 
 impl<'a> Meter<'a> {
-    /// To be called right before the contestant is started.
-    pub(crate) fn start(stand: &'a Stand) -> Result<Self> {
-        let before = Spent::until_now(stand)?;
+    /// Starts measuring. Call it immediately before starting the contestant.
+    pub(crate) fn start(testbed: &'a Testbed) -> Result<Self> {
+        let before = CpuTimes::until_now(testbed)?;
         Ok(Self {
-            stand,
+            testbed,
             before,
             since: Instant::now(),
             started: SystemTime::now(),
@@ -62,37 +62,37 @@ impl<'a> Meter<'a> {
         })
     }
 
-    /// Looks at a contestant until it has ended.
+    /// Samples a contestant until it exits.
     pub(crate) fn watch(&mut self, running: &Running, limit: Duration) -> Result<()> {
         let pids = running.pids();
         while pids.iter().any(|pid| Stat::of(*pid).is_ok_and(|stat| stat.state != 'Z')) {
-            self.look(&pids);
-            ensure!(self.since.elapsed() < limit, "it has not ended after {limit:?}:\n{}", running.said());
-            // To wait for it would bury it, and its figures with it.
+            self.sample(&pids);
+            ensure!(self.since.elapsed() < limit, "the contestant did not exit within {limit:?}:\n{}", running.log());
+            // Poll, because waiting for the process would reap it and remove its `/proc` entry.
             thread::sleep((self.since.elapsed() / 50).clamp(SHORTEST_PAUSE, LONGEST_PAUSE));
         }
         Ok(())
     }
 
-    fn look(&mut self, pids: &[u32]) {
+    fn sample(&mut self, pids: &[u32]) {
         self.peaks_mb.resize(pids.len(), 0.0);
         for (peak, pid) in self.peaks_mb.iter_mut().zip(pids) {
             *peak = peak_mb_of(*pid).unwrap_or(*peak);
         }
-        // What goes to a socket is not counted.
+        // `wchar` does not count data sent to sockets.
         let has_written = |pid: &u32| field(&read(*pid, "io"), "wchar:").is_some_and(|bytes| bytes > 0);
         self.first_output = self.first_output.or_else(|| pids.iter().any(has_written).then(|| self.since.elapsed()));
     }
 
-    /// Reads a contestant whose work is done, and sees it to its end.
+    /// Takes the final reading of a contestant that has done its work, then reaps or kills it.
     pub(crate) fn stop(mut self, running: Running) -> Result<(Reading, Log)> {
         let pids = running.pids();
-        self.look(&pids);
-        let (wall, after) = (self.since.elapsed(), Spent::until_now(self.stand)?);
+        self.sample(&pids);
+        let (wall, after) = (self.since.elapsed(), CpuTimes::until_now(self.testbed)?);
         let cpu = pids.into_iter().map(cpu_of).sum::<Result<Duration>>()?;
         let log = running.finish()?;
-        self.stand.wait_until_sessions_end()?;
-        let postgres_cpu = Spent::until_now(self.stand)?.sessions.saturating_sub(self.before.sessions);
+        self.testbed.wait_until_sessions_end()?;
+        let postgres_cpu = CpuTimes::until_now(self.testbed)?.sessions.saturating_sub(self.before.sessions);
         let broker_cpu = after.broker.saturating_sub(self.before.broker);
         let elsewhere = after.machine.saturating_sub(self.before.machine + cpu + postgres_cpu + broker_cpu);
         let reading = Reading {
@@ -109,29 +109,29 @@ impl<'a> Meter<'a> {
     }
 }
 
-/// Processor time that was spent since each of them began.
-struct Spent {
+/// Cumulative CPU times of the machine and the servers.
+struct CpuTimes {
     machine: Duration,
-    /// Those of PostgreSQL that have ended.
+    /// The total of the PostgreSQL sessions that have exited.
     sessions: Duration,
     broker: Duration,
 }
 
-impl Spent {
-    fn until_now(stand: &Stand) -> Result<Self> {
+impl CpuTimes {
+    fn until_now(testbed: &Testbed) -> Result<Self> {
         Ok(Self {
             machine: fs::read_to_string("/proc/stat")
                 .ok()
                 .as_deref()
                 .and_then(busy)
                 .context("cannot read /proc/stat")?,
-            sessions: Stat::of(stand.postmaster()?.pid())?.children_cpu,
-            broker: cpu_of(stand.broker()?.pid())?,
+            sessions: Stat::of(testbed.postmaster()?.pid())?.children_cpu,
+            broker: cpu_of(testbed.broker()?.pid())?,
         })
     }
 }
 
-/// How busy a process is from some moment on.
+/// Measures a process's CPU utilization from the moment of creation.
 pub(crate) struct Load {
     pid: u32,
     since: Instant,
@@ -143,34 +143,34 @@ impl Load {
         Ok(Self { pid, since: Instant::now(), before: cpu_of(pid)? })
     }
 
-    /// Of one processor.
+    /// Returns the utilization as a percentage of one CPU.
     pub(crate) fn percent(self) -> Result<f64> {
         Ok(100.0 * cpu_of(self.pid)?.saturating_sub(self.before).div_duration_f64(self.since.elapsed()))
     }
 }
 
-/// User and system time of a process so far.
+/// Returns a process's user and system time so far.
 pub(crate) fn cpu_of(pid: u32) -> Result<Duration> {
     Ok(Stat::of(pid)?.cpu)
 }
 
-/// The most memory that a process has held, in millions of bytes; none once it has ended.
+/// Returns a process's peak resident memory in millions of bytes, or `None` if it has exited.
 pub(crate) fn peak_mb_of(pid: u32) -> Option<f64> {
     field(&read(pid, "status"), "VmHWM:").map(|kib| (kib * 1024) as f64 / 1e6)
 }
 
-/// A file of a process; empty once it is gone.
+/// Reads a file in `/proc/<pid>`. Returns an empty string if the process is gone.
 pub(crate) fn read(pid: u32, file: &str) -> String {
     fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default()
 }
 
-/// The time that all processors were busy, from the first line of `/proc/stat`: user, nice, system, idle, iowait and
-/// more that is busy.
+/// Returns the total busy time of all CPUs from the first line of `/proc/stat`. Its fields are user, nice, system,
+/// idle, iowait, and further kinds of busy time.
 fn busy(stat: &str) -> Option<Duration> {
     let line = stat.lines().next()?.strip_prefix("cpu ")?;
     let ticks: Vec<u64> = line.split_whitespace().map(|ticks| ticks.parse().ok()).collect::<Option<_>>()?;
-    // The last two, guest times, are counted in user and nice already.
-    let busy = ticks.iter().take(8).enumerate().filter(|(place, _)| ![3, 4].contains(place));
+    // Skip the last two fields, the guest times, because user and nice already include them.
+    let busy = ticks.iter().take(8).enumerate().filter(|(index, _)| ![3, 4].contains(index));
     Some(of_ticks(busy.map(|(_, ticks)| ticks).sum()))
 }
 
@@ -178,24 +178,24 @@ fn of_ticks(ticks: u64) -> Duration {
     Duration::from_millis(ticks * (1000 / TICKS_PER_SECOND))
 }
 
-/// The number behind a name, in a file of `name: number` lines.
+/// Returns the number after `name` in a file of `name: number` lines.
 pub(crate) fn field(text: &str, name: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name))?;
     line.split_whitespace().next()?.parse().ok()
 }
 
-/// What we need of `/proc/<pid>/stat`; proc(5) numbers the fields.
+/// The fields of `/proc/<pid>/stat` that the meter uses; see proc(5).
 #[derive(Debug, PartialEq, Eq)]
 struct Stat {
     state: char,
     cpu: Duration,
-    /// Of the children that it has buried.
+    /// The CPU time of the children that the process has reaped.
     children_cpu: Duration,
 }
 
 impl Stat {
     fn of(pid: u32) -> Result<Self> {
-        Self::parse(&read(pid, "stat")).with_context(|| format!("the process {pid} is gone"))
+        Self::parse(&read(pid, "stat")).with_context(|| format!("process {pid} no longer exists"))
     }
 
     fn parse(text: &str) -> Option<Self> {
@@ -213,7 +213,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_found_behind_a_name_with_spaces_and_parentheses() {
+    fn parses_stat_with_spaces_and_parentheses_in_name() {
         let text = "12 (a) S (b)) Z 7 1 1 0 -1 4 0 0 0 0 123 45 6 7 20 0 1 0 4711 0 0";
         assert_eq!(Stat::parse(text), Some(Stat { state: 'Z', cpu: of_ticks(168), children_cpu: of_ticks(13) }));
         for text in ["", "12 (a", "12 (a) S 7 1 1 0 -1 4 0 0 0 0 123"] {
@@ -222,13 +222,13 @@ mod tests {
     }
 
     #[test]
-    fn a_waiting_processor_is_not_busy() {
+    fn busy_time_excludes_idle_and_iowait() {
         assert_eq!(busy("cpu  100 1 20 9999 777 3 4 5 6 7\ncpu0 1\n"), Some(Duration::from_millis(1330)));
         assert_eq!(busy("intr 5\n"), None);
     }
 
     #[test]
-    fn a_field_is_found_by_its_whole_name() {
+    fn finds_field_by_full_name() {
         assert_eq!(field("VmPeak: 5 kB\nVmHWM:\t  7312 kB\n", "VmHWM:"), Some(7312));
         assert_eq!(field("VmHWM: many kB\n", "VmHWM:"), None);
     }

@@ -1,4 +1,4 @@
-//! What may be asked for.
+//! The benchmark's command-line options.
 
 use std::ffi::OsString;
 use std::iter;
@@ -15,56 +15,56 @@ use crate::workspace;
 
 const COMMAND: &str = "cargo xtask bench";
 
-/// What to measure, and where to write it.
+/// Benchmark walpost and write the results, a page and charts.
 #[derive(Clone, Debug, Parser)]
 pub struct Options {
-    /// A real Debezium too, as it comes and tuned
+    /// Also measure Debezium, with default and tuned settings
     #[arg(long, conflicts_with = "contestants")]
     peers: bool,
-    /// These workloads alone
+    /// Run only these workloads
     #[arg(long, value_delimiter = ',', value_name = "A,B")]
     only: Vec<Workload>,
-    /// These contestants alone, in the workloads that they take part in
+    /// Run only these contestants, in the workloads that include them
     #[arg(long, value_delimiter = ',', value_name = "A,B")]
     contestants: Vec<Contestant>,
-    /// So many rounds of each workload
+    /// Number of rounds per workload
     #[arg(long, value_name = "N")]
     runs: Option<NonZeroUsize>,
-    /// Of which Debezium takes so many
+    /// Number of rounds that include Debezium
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub(crate) peer_runs: usize,
-    /// All sizes and times multiplied by this
+    /// Multiply all sizes and durations by this factor
     #[arg(long, value_name = "F", default_value_t = 1.0, value_parser = parse_scale)]
     pub(crate) scale: f64,
-    /// The program to measure; by default the one that was built beside this one
+    /// The walpost binary to measure [default: the one next to this binary]
     #[arg(long, value_name = "PATH")]
     walpost: Option<PathBuf>,
-    /// Where to write; by default target/bench
+    /// Output directory [default: target/bench]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
-    /// Write into docs too
+    /// Also write to docs/
     #[arg(long)]
     pub(crate) publish: bool,
-    /// Measure nothing: make page and charts of the figures in this file
+    /// Render the page and charts from this results file instead of measuring
     #[arg(long, value_name = "FILE", conflicts_with_all = ["peers", "only", "contestants", "runs", "peer_runs", "scale", "walpost"])]
     pub(crate) render: Option<PathBuf>,
 }
 
 impl Options {
-    /// Reads a command line, without the name of the program.
+    /// Parses a command line that excludes the program name.
     ///
     /// # Errors
     ///
-    /// When it makes no sense, or asks for help.
+    /// Fails if the arguments are invalid or request help.
     pub fn from_arguments(arguments: impl IntoIterator<Item = impl Into<OsString>>) -> Result<Self, clap::Error> {
         Self::try_parse_from(iter::once(OsString::from(COMMAND)).chain(arguments.into_iter().map(Into::into)))
     }
 
-    /// The workloads that are asked for and in which somebody takes part.
+    /// Returns the plans of the selected workloads that have at least one contestant.
     pub(crate) fn plans(&self) -> impl Iterator<Item = Plan> {
-        let asked =
+        let selected =
             Workload::value_variants().iter().filter(|workload| self.only.is_empty() || self.only.contains(workload));
-        asked.map(|workload| self.plan(*workload)).filter(|plan| !plan.contestants.is_empty())
+        selected.map(|workload| self.plan(*workload)).filter(|plan| !plan.contestants.is_empty())
     }
 
     fn plan(&self, workload: Workload) -> Plan {
@@ -77,7 +77,7 @@ impl Options {
         plan
     }
 
-    /// What has to be installed.
+    /// Returns the software that the run requires.
     pub(crate) fn needs(&self) -> Vec<Need> {
         let mut needs = vec![Need::Postgres, Need::Kafka];
         needs.extend(self.plans().flat_map(|plan| plan.contestants).any(Contestant::is_peer).then_some(Need::Debezium));
@@ -85,18 +85,19 @@ impl Options {
         needs
     }
 
-    /// The program under test, by a path that holds in any folder.
+    /// Returns the absolute path of the walpost binary under test.
     pub(crate) fn walpost(&self) -> Result<PathBuf> {
-        let ours = std::env::current_exe().context("cannot tell where the benchmark was built")?;
-        let path = self.walpost.clone().unwrap_or_else(|| ours.with_file_name("walpost"));
-        path.canonicalize().with_context(|| format!("there is no program {}: name one by --walpost", path.display()))
+        let benchmark = std::env::current_exe().context("cannot locate the benchmark binary")?;
+        let path = self.walpost.clone().unwrap_or_else(|| benchmark.with_file_name("walpost"));
+        path.canonicalize()
+            .with_context(|| format!("cannot find {}; pass the binary's path with --walpost", path.display()))
     }
 
     pub(crate) fn out(&self) -> PathBuf {
         self.out.clone().unwrap_or_else(|| workspace().join("target/bench"))
     }
 
-    /// The command that measures the same, without this machine's paths.
+    /// Returns the command that repeats this run, without local paths.
     pub(crate) fn command_line(&self) -> String {
         let words = [
             Some(COMMAND.to_owned()),
@@ -112,17 +113,20 @@ impl Options {
     }
 }
 
-/// How a value is typed.
-pub(crate) fn word(value: &impl ValueEnum) -> String {
+/// Returns a value's name on the command line.
+pub(crate) fn value_name(value: &impl ValueEnum) -> String {
     value.to_possible_value().expect("no value is hidden from the command line").get_name().to_owned()
 }
 
 fn list(option: &str, values: &[impl ValueEnum]) -> Option<String> {
-    (!values.is_empty()).then(|| format!("{option} {}", values.iter().map(word).collect::<Vec<_>>().join(",")))
+    (!values.is_empty()).then(|| format!("{option} {}", values.iter().map(value_name).collect::<Vec<_>>().join(",")))
 }
 
 fn parse_scale(text: &str) -> Result<f64, &'static str> {
-    text.parse().ok().filter(|scale| *scale > 0.0 && *scale <= 100.0).ok_or("take a number above 0, up to 100")
+    text.parse()
+        .ok()
+        .filter(|scale| *scale > 0.0 && *scale <= 100.0)
+        .ok_or("expected a number greater than 0 and at most 100")
 }
 
 #[cfg(test)]
@@ -136,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn debezium_is_fetched_only_where_it_takes_part() {
+    fn installs_debezium_only_when_selected() {
         for (line, is_needed) in
             [("", false), ("--peers", true), ("--contestants debezium", true), ("--peers --only 2kb", false)]
         {
@@ -145,24 +149,27 @@ mod tests {
     }
 
     #[test]
-    fn the_command_is_told_without_paths() {
+    fn command_line_omits_local_paths() {
         let options = parse("--out here --only kill,2kb --walpost there --scale 0.5").unwrap();
         assert_eq!(options.command_line(), "cargo xtask bench --only kill,2kb --scale 0.5 --walpost PATH");
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused() {
+    fn rejects_invalid_options() {
         for line in ["--runs 0", "--scale 0", "--scale NaN", "--only nothing", "--render file --peers"] {
             assert!(parse(line).is_err(), "{line}");
         }
     }
 
     #[test]
-    fn the_help_of_xtask_names_every_option_workload_and_contestant() {
+    fn xtask_help_lists_every_option_workload_and_contestant() {
         let help = std::fs::read_to_string(workspace().join("xtask/src/main.rs")).unwrap();
         let command = Options::command();
         let options = command.get_arguments().map(|option| format!("--{}", option.get_long().unwrap()));
-        let values = Workload::value_variants().iter().map(word).chain(Contestant::value_variants().iter().map(word));
+        let values = Workload::value_variants()
+            .iter()
+            .map(value_name)
+            .chain(Contestant::value_variants().iter().map(value_name));
         for name in options.chain(values) {
             assert!(help.contains(&name), "{name}");
         }

@@ -1,4 +1,4 @@
-//! A database with the reference outbox, the rows that wait in it, and the slot that keeps their log.
+//! Creates a database with the reference outbox table, loads a backlog, and holds a slot that retains its WAL.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
@@ -9,42 +9,42 @@ use walpost_testkit::relay::{Config, Walpost};
 use walpost_testkit::servers::Database;
 
 use crate::joined;
-use crate::stand::Stand;
+use crate::testbed::Testbed;
 use crate::workload::Shape;
 
 pub(crate) const TABLE: &str = "public.outbox";
-/// The publication of all its rows.
+/// The publication of all outbox rows.
 pub(crate) const PUBLICATION: &str = "outbox";
-/// Those of half of the keys each.
+/// The shard publications, each with half of the keys.
 pub(crate) const SHARDS: [&str; 2] = ["outbox_0", "outbox_1"];
-/// What is written of a row.
+/// The columns that each INSERT sets.
 pub(crate) const COLUMNS: &str = "aggregatetype, aggregateid, type, payload";
 
-/// How many events one statement loads, more or less.
+/// The approximate number of events that one statement loads.
 const SLICE: u32 = 5_000;
 
-/// An outbox that is ready for relays. Dropped, it is gone with its slots.
+/// An outbox that is ready for relays. Dropping it drops the database and its slots.
 #[derive(Debug)]
 pub(crate) struct Outbox {
     pub(crate) database: Database,
 }
 
-/// A loaded one. Its events are numbered from 0.
+/// An outbox with a backlog. Its events are numbered from 0.
 #[derive(Debug)]
 pub(crate) struct Backlog {
     pub(crate) outbox: Outbox,
     pub(crate) shape: Shape,
-    /// Everything that was loaded was committed before this position of the log.
+    /// An LSN after the last commit of the backlog.
     pub(crate) end: String,
 }
 
 impl Outbox {
-    pub(crate) fn create(stand: &Stand) -> Result<Self> {
-        Self::create_with(stand, "")
+    pub(crate) fn create(testbed: &Testbed) -> Result<Self> {
+        Self::create_with(testbed, "")
     }
 
-    /// With the publications of `docs/scaling.md`.
-    pub(crate) fn create_with_shards(stand: &Stand) -> Result<Self> {
+    /// Creates an outbox with the shard publications that `docs/scaling.md` describes.
+    pub(crate) fn create_with_shards(testbed: &Testbed) -> Result<Self> {
         let publication = |(shard, name)| {
             format!(
                 "CREATE PUBLICATION {name} FOR TABLE {TABLE}
@@ -52,14 +52,15 @@ impl Outbox {
                      WITH (publish = 'insert', publish_via_partition_root = true);"
             )
         };
-        Self::create_with(stand, &SHARDS.iter().enumerate().map(publication).collect::<String>())
+        Self::create_with(testbed, &SHARDS.iter().enumerate().map(publication).collect::<String>())
     }
 
-    /// The slot that all others are copies of is made last: none can be read by a publication that is younger than itself.
-    fn create_with(stand: &Stand, statements: &str) -> Result<Self> {
-        let database = stand.postgres.endpoint().fresh_database("bench")?;
+    /// Creates an outbox and runs `statements`. The template slot is created last, because a slot cannot be read
+    /// through a publication that is newer than the slot.
+    fn create_with(testbed: &Testbed, statements: &str) -> Result<Self> {
+        let database = testbed.postgres.endpoint().fresh_database("bench")?;
         let config = Config::new(&database.url(), PUBLICATION).outbox(TABLE, &[]).stdout();
-        succeed(&Walpost::new(&stand.walpost, &config)?, "init --with-outbox")?;
+        succeed(&Walpost::new(&testbed.walpost, &config)?, "init --with-outbox")?;
         database.psql(&format!(
             "SELECT pg_drop_replication_slot('{PUBLICATION}');
              CREATE TABLE other (LIKE {TABLE} INCLUDING ALL);
@@ -69,13 +70,13 @@ impl Outbox {
         Ok(Self { database })
     }
 
-    /// Makes a slot that begins before the first row.
+    /// Creates a slot that starts before the first row, by copying the template slot.
     pub(crate) fn create_slot(&self, name: &str) -> Result<()> {
         self.database.psql(&format!("SELECT pg_copy_logical_replication_slot(current_database(), '{name}')"))?;
         Ok(())
     }
 
-    /// Loads slice after slice, on as many connections as there are processors, up to four.
+    /// Loads the backlog in slices, with one connection per CPU and at most four.
     pub(crate) fn load(self, shape: Shape) -> Result<Backlog> {
         self.database.psql(&procedure(shape))?;
         let (slice, next) = (SLICE.next_multiple_of(shape.per_transaction), AtomicU32::new(0));
@@ -88,12 +89,12 @@ impl Outbox {
             }
             Ok(())
         };
-        let loaders = thread::available_parallelism().map_or(1, |processors| processors.get().min(4));
+        let loaders = thread::available_parallelism().map_or(1, |cpus| cpus.get().min(4));
         thread::scope(|scope| {
             let loaders: Vec<_> = (0..loaders).map(|_| scope.spawn(load)).collect();
             loaders.into_iter().try_for_each(joined)
         })?;
-        // Log and rows are on their way to the disk until then.
+        // The checkpoint flushes WAL and data now, so that the writes do not overlap a turn.
         let end = self.database.value("CHECKPOINT; SELECT pg_current_wal_lsn()")?;
         Ok(Backlog { outbox: self, shape, end })
     }
@@ -118,8 +119,8 @@ fn procedure(Shape { per_transaction, payload_bytes, topics, other_rows, .. }: S
     )
 }
 
-/// The [`COLUMNS`] of the event `n`, in SQL. Ten thousand aggregates take turns. A large payload consists of hashes, in
-/// which neither PostgreSQL's compression nor lz4 finds anything.
+/// Returns SQL expressions for the [`COLUMNS`] of event `n`. Events cycle through 10,000 aggregates. A large payload
+/// consists of hashes, which neither PostgreSQL nor lz4 can compress.
 pub(crate) fn row(payload_bytes: u32, topics: u32) -> String {
     let note = match payload_bytes {
         Shape::PAYLOAD_BYTES => "repeat('pearl ', 22)".to_owned(),
@@ -133,7 +134,7 @@ pub(crate) fn row(payload_bytes: u32, topics: u32) -> String {
     )
 }
 
-/// The number of an event, by its payload: `jsonb` puts the shortest key first.
+/// Parses an event's number from its payload. The number comes first, because `jsonb` sorts the shortest key first.
 pub(crate) fn number_of(payload: &[u8]) -> Option<usize> {
     let digits = payload.strip_prefix(br#"{"n": "#)?.split(|byte| *byte == b',').next()?;
     str::from_utf8(digits).ok()?.parse().ok()
@@ -144,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_event_is_known_by_the_number_in_its_payload() {
+    fn parses_event_number_from_payload() {
         assert_eq!(number_of(br#"{"n": 17, "note": "pearl"}"#), Some(17));
         assert_eq!(number_of(br#"{"n": "x", "note": "pearl"}"#), None);
         assert_eq!(number_of(b"17"), None);

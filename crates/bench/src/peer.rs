@@ -1,17 +1,17 @@
-//! Debezium with its Outbox Event Router in a standalone Kafka Connect, as its users run it.
+//! Runs Debezium with its Outbox Event Router in a standalone Kafka Connect worker.
 
 use anyhow::{Context as _, Result};
 use walpost_testkit::servers::Debezium;
 
-use crate::entry::Entry;
 use crate::machine;
 use crate::outbox::{PUBLICATION, TABLE};
+use crate::setup::Setup;
 
-/// As `connect-standalone.sh` has it.
+/// The JVM options of `connect-standalone.sh`.
 const JVM: &[&str] =
     &["-Xms256M", "-Xmx2G", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:InitiatingHeapOccupancyPercent=35"];
 
-/// What it takes to publish the same records as walpost does.
+/// The connector settings that make Debezium publish the same records as walpost.
 const CONNECTOR: &[(&str, &str)] = &[
     ("connector.class", "io.debezium.connector.postgresql.PostgresConnector"),
     ("database.user", "postgres"),
@@ -26,7 +26,7 @@ const CONNECTOR: &[(&str, &str)] = &[
     ("transforms.outbox.type", "io.debezium.transforms.outbox.EventRouter"),
 ];
 
-/// What it is tuned for.
+/// The goal that Debezium is tuned for.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Tuning {
     None,
@@ -51,11 +51,11 @@ impl Tuning {
     }
 }
 
-/// Starts a Connect whose connector begins at once, from the slot of the entry.
-pub(crate) fn start(entry: &Entry<'_>, tuning: Tuning) -> Result<Debezium> {
-    let database = &entry.outbox.database;
-    let (slot, port, route) = (entry.slot(PUBLICATION), database.endpoint().port().to_string(), entry.route());
-    let ours = [
+/// Starts a Kafka Connect worker whose connector immediately streams from the turn's slot.
+pub(crate) fn start(setup: &Setup<'_>, tuning: Tuning) -> Result<Debezium> {
+    let database = &setup.outbox.database;
+    let (slot, port, route) = (setup.slot(PUBLICATION), database.endpoint().port().to_string(), setup.route());
+    let per_turn = [
         ("name", slot.as_str()),
         ("topic.prefix", &slot),
         ("slot.name", &slot),
@@ -64,15 +64,15 @@ pub(crate) fn start(entry: &Entry<'_>, tuning: Tuning) -> Result<Debezium> {
         ("database.dbname", database.name()),
         ("transforms.outbox.route.topic.replacement", &route),
     ];
-    let options = [CONNECTOR, &ours, tuning.options()].concat();
-    let debezium = Debezium::builder(entry.stand.kafka.bootstrap()).jvm(JVM).connector(&options).start()?;
-    let pid = debezium.identity().context("Kafka Connect has ended")?.pid();
-    entry.stand.peer.get_or_init(|| describe(pid));
+    let options = [CONNECTOR, &per_turn, tuning.options()].concat();
+    let debezium = Debezium::builder(setup.testbed.kafka.bootstrap()).jvm(JVM).connector(&options).start()?;
+    let pid = debezium.identity().context("Kafka Connect has exited")?.pid();
+    setup.testbed.peer.get_or_init(|| describe(pid));
     Ok(debezium)
 }
 
 fn describe(pid: u32) -> String {
     let program = machine::java_program(pid, &["debezium-connector-postgres-", "connect-runtime-"]);
     let [throughput, latency] = [Tuning::Throughput, Tuning::Latency].map(|tuning| machine::settings(tuning.options()));
-    format!("{program}. Tuned for a drain: {throughput}; for latency: {latency}")
+    format!("{program}. Tuned for throughput: {throughput}; for latency: {latency}")
 }

@@ -1,4 +1,4 @@
-//! The processes of a contestant, and what they said.
+//! A contestant's processes and their logs.
 
 use std::io;
 use std::process::Child;
@@ -9,45 +9,45 @@ use serde_json::Value;
 use walpost_testkit::relay::Relay;
 use walpost_testkit::servers::{Debezium, Identity};
 
-use crate::LIMIT;
+use crate::TIMEOUT;
 
-/// A contestant at work. Dropped, it is killed.
+/// A running contestant. Dropping it kills its processes.
 pub(crate) enum Running {
-    Yardstick(Program),
-    /// Nobody relays what writers publish themselves.
+    Baseline(Program),
+    /// Empty for the direct producer, because the writers publish the events themselves.
     Relays(Vec<Relay>),
     Peer(Box<Debezium>),
 }
 
-/// Killed when nobody waits for it.
+/// A child process that is killed on drop.
 pub(crate) struct Program(Child);
 
-/// What relays have logged.
+/// The log output of a contestant.
 #[derive(Debug, Default)]
 pub(crate) struct Log(pub(crate) String);
 
 impl Running {
     pub(crate) fn pids(&self) -> Vec<u32> {
         match self {
-            Self::Yardstick(Program(child)) => vec![child.id()],
+            Self::Baseline(Program(child)) => vec![child.id()],
             Self::Relays(relays) => relays.iter().map(Relay::pid).collect(),
             Self::Peer(debezium) => debezium.identity().map(Identity::pid).into_iter().collect(),
         }
     }
 
-    /// Its log so far, for a message.
-    pub(crate) fn said(&self) -> String {
+    /// Returns the log so far, for use in an error message.
+    pub(crate) fn log(&self) -> String {
         match self {
-            Self::Yardstick(_) => String::new(),
+            Self::Baseline(_) => String::new(),
             Self::Relays(relays) => relays.iter().map(Relay::log).collect(),
             Self::Peer(debezium) => debezium.log(),
         }
     }
 
-    /// Waits for the end that it comes to by itself, which has to be a good one. Debezium comes to none, and is killed.
+    /// Waits for the contestant to exit successfully, and returns its log. Debezium never exits, so it is killed.
     pub(crate) fn finish(self) -> Result<Log> {
         match self {
-            Self::Yardstick(program) => program.finish().map(Log),
+            Self::Baseline(program) => program.finish().map(Log),
             Self::Relays(relays) => relays.into_iter().map(finish).collect::<Result<_>>().map(Log),
             Self::Peer(_) => Ok(Log::default()),
         }
@@ -55,17 +55,17 @@ impl Running {
 }
 
 fn finish(relay: Relay) -> Result<String> {
-    let ended = relay.wait(LIMIT)?;
-    ensure!(ended.status.success(), "walpost ended with {}:\n{}", ended.status, ended.log);
-    Ok(ended.log + "\n")
+    let exit = relay.wait(TIMEOUT)?;
+    ensure!(exit.status.success(), "walpost failed ({}):\n{}", exit.status, exit.log);
+    Ok(exit.log + "\n")
 }
 
 impl Program {
     fn finish(mut self) -> Result<String> {
-        let said = self.0.stderr.take().map(io::read_to_string).transpose()?.unwrap_or_default();
+        let stderr = self.0.stderr.take().map(io::read_to_string).transpose()?.unwrap_or_default();
         let status = self.0.wait().context("cannot wait for a contestant")?;
-        ensure!(status.success(), "it ended with {status}:\n{said}");
-        Ok(said)
+        ensure!(status.success(), "the contestant failed ({status}):\n{stderr}");
+        Ok(stderr)
     }
 }
 
@@ -77,26 +77,26 @@ impl From<Child> for Program {
 
 impl Drop for Program {
     fn drop(&mut self) {
-        // It may be buried already, which is as good.
+        // The process may have been reaped already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
 impl Log {
-    /// From the start of the relay until its sink had taken a record.
+    /// Returns the time from the relay's start until the sink acknowledged the first record.
     pub(crate) fn first_event(&self) -> Result<Duration> {
         self.number("first_record_delivered", "since_start_ms").map(Duration::from_millis)
     }
 
-    /// Refuses unless the relay counted so many events, in one session.
-    pub(crate) fn must_count(&self, events: u32) -> Result<()> {
+    /// Fails unless the relay counted exactly `events` events in a single session.
+    pub(crate) fn ensure_count(&self, events: u32) -> Result<()> {
         let counted = self.number("stream_summary", "events")?;
-        ensure!(counted == u64::from(events), "{events} events were committed, and it counted {counted}");
+        ensure!(counted == u64::from(events), "{events} events were committed, but the relay counted {counted}");
         Ok(())
     }
 
-    /// A field of the only log event with this code.
+    /// Returns a numeric field of the only log event with this code.
     fn number(&self, code: &str, field: &str) -> Result<u64> {
         let lines = self.0.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
         let numbers: Vec<u64> =
@@ -111,11 +111,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_that_comes_twice_or_never_is_no_count() {
+    fn requires_exactly_one_matching_summary() {
         let log = |times| Log("not JSON\n{\"code\":\"stream_summary\",\"events\":5}\n".repeat(times));
-        log(1).must_count(5).unwrap();
+        log(1).ensure_count(5).unwrap();
         for (times, events) in [(1, 6), (0, 5), (2, 5)] {
-            assert!(log(times).must_count(events).is_err(), "{times}, {events}");
+            assert!(log(times).ensure_count(events).is_err(), "{times}, {events}");
         }
     }
 }

@@ -1,12 +1,14 @@
-//! Turns at a steady rate of single-event transactions: how long an event takes, from the moment before its INSERT to a consumer.
+//! Measures latency from just before the INSERT to the consumer, at a steady rate of single-event transactions.
 //!
-//! A figure of its own says little on a machine that servers share. So the plainest way that there is takes its turns too: the
-//! same INSERT, and a producer that publishes the same payload once it has committed. What a relay adds is the difference.
+//! Absolute latency means little on a machine that the servers share. The baseline is therefore a direct producer,
+//! which publishes the same payload right after the same INSERT commits. The difference is the latency that a relay
+//! adds.
 //!
-//! The server flushes each commit (`fsync` and `synchronous_commit` on): without, the log reaches readers up to 200 ms late and
-//! hides all else. Writers may fall behind their schedule, so the rate that was reached is told.
+//! PostgreSQL flushes each commit (`fsync` and `synchronous_commit` are on). Otherwise WAL would reach the walsender up
+//! to 200 ms late and hide every other delay. Writers can fall behind their schedule, so the achieved rate is reported
+//! too.
 
-mod figures;
+mod latency;
 mod slot;
 mod traffic;
 
@@ -17,57 +19,58 @@ use anyhow::{Context as _, Result};
 use traffic::Traffic;
 
 use crate::contestant::Contestant;
-use crate::entry::Entry;
 use crate::joined;
 use crate::meter::{Load, peak_mb_of};
 use crate::outbox::Outbox;
-use crate::report::{Figure, Figures};
+use crate::report::{Measurements, Metric};
 use crate::running::Running;
-use crate::stand::Stand;
+use crate::setup::Setup;
+use crate::testbed::Testbed;
 use crate::workload::Pace;
 
-/// A new Java machine is first given events at this rate, for as long as a turn takes, and then at the turn's own for twice as long, to have its code compiled.
-const PEER_EXERCISE_PER_SECOND: u32 = 5_000;
+/// The rate of the burst that warms up a new JVM. The burst lasts as long as a turn, and is followed by the turn's own
+/// rate for twice as long.
+const PEER_WARM_UP_PER_SECOND: u32 = 5_000;
 
-/// Has writers write and a contestant keep up, and checks that each event came once.
-pub(crate) fn turn(stand: &Stand, pace: Pace, contestant: Contestant) -> Result<Figures> {
-    let outbox = Outbox::create(stand)?;
-    let entry = Entry::prepare(stand, &outbox, contestant, 1)?;
-    let running = entry.follow()?;
-    entry.wait_until_streaming().with_context(|| running.said())?;
-    // The events of exercise and warm-up do not count.
-    let first = if contestant.is_peer() { exercise(&entry, &running, pace)? } else { 0 };
+/// Measures a contestant under steady writes, and verifies that each event arrived exactly once.
+pub(crate) fn turn(testbed: &Testbed, pace: Pace, contestant: Contestant) -> Result<Measurements> {
+    let outbox = Outbox::create(testbed)?;
+    let setup = Setup::prepare(testbed, &outbox, contestant, 1)?;
+    let running = setup.follow()?;
+    setup.wait_until_streaming().with_context(|| running.log())?;
+    // Warm-up events are not measured.
+    let first = if contestant.is_peer() { warm_up_peer(&setup, &running, pace)? } else { 0 };
     let warm_up = pace.events / 4;
-    let (topics, counted_from, pids) = (entry.topics()?, first + warm_up, running.pids());
-    let traffic = Traffic::new(&entry, first, Pace { events: warm_up + pace.events, ..pace })?;
+    let (topics, counted_from, pids) = (setup.topics()?, first + warm_up, running.pids());
+    let traffic = Traffic::new(&setup, first, Pace { events: warm_up + pace.events, ..pace })?;
     thread::scope(|scope| {
-        let reader = scope.spawn(|| topics.census(counted_from + pace.events));
+        let consumer = scope.spawn(|| topics.consume(counted_from + pace.events));
         let writers = scope.spawn(|| traffic.write());
-        // The warm-up is a matter of the schedule.
+        // The warm-up ends when the first measured event is due.
         thread::sleep(traffic.due(counted_from).saturating_duration_since(Instant::now()));
         let relay = pids.first().copied().map(Load::of).transpose()?;
-        let broker = Load::of(stand.broker()?.pid())?;
-        let behind = (pace.other_rows > 0).then(|| slot::most_behind(&entry, || writers.is_finished())).transpose()?;
+        let broker = Load::of(testbed.broker()?.pid())?;
+        let lag = (pace.other_rows > 0).then(|| slot::max_lag(&setup, || writers.is_finished())).transpose()?;
         let mut written = joined(writers)?;
         let (relay, broker) = (relay.map(Load::percent).transpose()?, broker.percent()?);
-        let census = joined(reader).with_context(|| running.said())?.without_repeats()?;
+        let consumed = joined(consumer).with_context(|| running.log())?.without_duplicates()?;
         written.retain(|written| written.number >= counted_from);
-        Ok(figures::of(&written, &census.arrivals)
-            .with(Figure::CpuPercent, relay)
-            .with(Figure::BrokerCpuPercent, broker)
-            .with(Figure::PeakMb, pids.first().copied().and_then(peak_mb_of))
-            .with(Figure::SlotBehindSeconds, behind.map(|behind| behind.as_secs_f64())))
+        Ok(latency::measure(&written, &consumed.arrivals)
+            .with(Metric::CpuPercent, relay)
+            .with(Metric::BrokerCpuPercent, broker)
+            .with(Metric::PeakMb, pids.first().copied().and_then(peak_mb_of))
+            .with(Metric::SlotBehindSeconds, lag.map(|lag| lag.as_secs_f64())))
     })
 }
 
-/// Answers how many events that took, once it has caught up with them.
-fn exercise(entry: &Entry<'_>, running: &Running, pace: Pace) -> Result<u32> {
-    let burst = Pace::new(PEER_EXERCISE_PER_SECOND, pace.events.div_ceil(pace.per_second));
+/// Warms up Debezium's JVM and waits for it to catch up. Returns the number of events written.
+fn warm_up_peer(setup: &Setup<'_>, running: &Running, pace: Pace) -> Result<u32> {
+    let burst = Pace::new(PEER_WARM_UP_PER_SECOND, pace.events.div_ceil(pace.per_second));
     let mut written = 0;
     for pace in [burst, Pace { events: 2 * pace.events, ..pace }] {
-        Traffic::new(entry, written, pace)?.write()?;
+        Traffic::new(setup, written, pace)?.write()?;
         written += pace.events;
-        entry.wait_for_records(running, written)?;
+        setup.wait_for_records(running, written)?;
     }
     Ok(written)
 }

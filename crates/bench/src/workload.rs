@@ -1,4 +1,4 @@
-//! What is measured: each workload with its size, its contestants and its rounds.
+//! Defines the workloads, with the size, contestants and number of rounds of each.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -7,10 +7,10 @@ use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
 use crate::contestant::Contestant;
-use crate::options::word;
+use crate::options::value_name;
 use crate::report::number;
 
-/// A workload by its name; [`Workload::plan`] says what it is.
+/// The name of a workload. [`Workload::plan`] defines it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub(crate) enum Workload {
@@ -36,50 +36,50 @@ pub(crate) enum Workload {
     Instructions,
 }
 
-/// A workload as it is to be held.
+/// The definition of a workload for one run.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub(crate) workload: Workload,
     pub(crate) task: Task,
     pub(crate) contestants: Vec<Contestant>,
-    /// So many in any case, and so many if there is time.
+    /// The minimum number of rounds, and the maximum if time allows.
     pub(crate) rounds: RangeInclusive<usize>,
 }
 
-/// What a contestant has to do in a turn.
+/// The work that a contestant does in one turn.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Task {
     /// Drain a backlog.
     Drain(Shape),
-    /// Drain one that shards can share.
+    /// Drain a backlog that has shard publications.
     Shards(Shape),
-    /// Drain one, and be killed on the way.
+    /// Drain a backlog, with a kill and restart partway through.
     Kill(Shape),
     /// Keep up with writers.
     Steady(Pace),
-    /// Drain under callgrind two backlogs that differ by so many events.
+    /// Under callgrind, drain two backlogs that differ by this many events.
     Instructions(u32),
 }
 
-/// What a backlog is like.
+/// The size and structure of a backlog.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Shape {
     pub(crate) events: u32,
     pub(crate) per_transaction: u32,
     pub(crate) payload_bytes: u32,
     pub(crate) topics: u32,
-    /// Rows of the same kind that go into another table with each event.
+    /// The number of similar rows written to another table with each event.
     pub(crate) other_rows: u32,
 }
 
-/// How writers write: one event a transaction.
+/// The write rate of a steady workload. Each event has its own transaction.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Pace {
     pub(crate) per_second: u32,
-    /// Those that count; more come before them.
+    /// The number of measured events, excluding the warm-up.
     pub(crate) events: u32,
-    /// Rows of another table between two events, each in a transaction of its own.
+    /// The number of rows written to another table between two events, each in its own transaction.
     pub(crate) other_rows: u32,
 }
 
@@ -135,7 +135,7 @@ impl Workload {
 
 impl fmt::Display for Workload {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&word(self))
+        f.pad(&value_name(self))
     }
 }
 
@@ -154,7 +154,7 @@ impl TryFrom<String> for Workload {
 }
 
 impl Plan {
-    /// Who is next in this round: in each another one begins.
+    /// Returns the contestants in their order for this round. The order rotates each round.
     pub(crate) fn line_up(&self, round: usize) -> impl Iterator<Item = Contestant> {
         self.contestants.iter().copied().cycle().skip(round - 1).take(self.contestants.len())
     }
@@ -164,16 +164,16 @@ impl fmt::Display for Task {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Drain(shape) => shape.fmt(f),
-            Self::Shards(shape) => write!(f, "Two shards against one relay: {shape}"),
-            Self::Kill(shape) => write!(f, "kill -9 amid {shape}"),
+            Self::Shards(shape) => write!(f, "Two shards compared with one relay: {shape}"),
+            Self::Kill(shape) => write!(f, "Recovery from kill -9: {shape}"),
             Self::Steady(pace) => pace.fmt(f),
-            Self::Instructions(events) => write!(f, "Instructions an event, over {} events", number(*events, 0)),
+            Self::Instructions(events) => write!(f, "Instructions per event, over {} events", number(*events, 0)),
         }
     }
 }
 
 impl Shape {
-    /// The size of a payload where nothing else is said.
+    /// The default payload size.
     pub(crate) const PAYLOAD_BYTES: u32 = 200;
 
     pub(crate) fn singles(events: u32) -> Self {
@@ -184,7 +184,7 @@ impl Shape {
         Self { per_transaction: 50, ..Self::singles(events) }
     }
 
-    /// A very small one has fewer topics too, so that each still gets a few events.
+    /// Scales the number of events. A very small backlog also gets fewer topics, so that each receives some events.
     pub(crate) fn scaled(self, scale: f64) -> Self {
         let events = scaled(self.events, scale);
         let per_transaction = if self.per_transaction == self.events { events } else { self.per_transaction };
@@ -199,12 +199,12 @@ impl fmt::Display for Shape {
             write!(f, " of {} kB", self.payload_bytes / 1_000)?;
         }
         match self.per_transaction {
-            1 => write!(f, " in transactions of their own")?,
+            1 => write!(f, ", one per transaction")?,
             all if all >= self.events => write!(f, " in one transaction")?,
-            some => write!(f, " in transactions of {some}")?,
+            some => write!(f, ", {some} per transaction")?,
         }
         if self.topics > 1 {
-            write!(f, ", to {} topics", self.topics)?;
+            write!(f, ", across {} topics", self.topics)?;
         }
         write_others(f, self.other_rows, "rows")
     }
@@ -215,7 +215,7 @@ impl Pace {
         Self { per_second, events: per_second * seconds, other_rows: 0 }
     }
 
-    /// As fast, for another time.
+    /// Scales the duration and keeps the rate.
     pub(crate) fn scaled(self, scale: f64) -> Self {
         Self { events: scaled(self.events, scale), ..self }
     }
@@ -223,17 +223,17 @@ impl Pace {
 
 impl fmt::Display for Pace {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} events at a steady {} a second", number(self.events, 0), number(self.per_second, 0))?;
+        write!(f, "{} events at {} per second", number(self.events, 0), number(self.per_second, 0))?;
         write_others(f, self.other_rows, "transactions")
     }
 }
 
-fn write_others(f: &mut fmt::Formatter<'_>, count: u32, what: &str) -> fmt::Result {
-    if count == 0 { Ok(()) } else { write!(f, ", each with {count} other {what}") }
+fn write_others(f: &mut fmt::Formatter<'_>, count: u32, unit: &str) -> fmt::Result {
+    if count == 0 { Ok(()) } else { write!(f, ", with {count} unrelated {unit} per event") }
 }
 
-/// Never so few that there is no first and last, or that a shard goes without.
-#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "rounded, and a scale is positive")]
+/// Scales an event count. The minimum of 20 ensures distinct first and last events, and events for every shard.
+#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the value is rounded and positive")]
 fn scaled(events: u32, scale: f64) -> u32 {
     ((f64::from(events) * scale).round() as u32).max(20)
 }
@@ -243,15 +243,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_of_one_round_is_the_last_of_the_next() {
+    fn contestant_order_rotates_each_round() {
         let plan = Workload::Kill.plan(1.0);
         assert_eq!(plan.line_up(2).last(), plan.line_up(1).next());
         assert_eq!(plan.line_up(4).collect::<Vec<_>>(), plan.contestants);
     }
 
     #[test]
-    fn one_transaction_stays_one_at_any_scale() {
+    fn single_transaction_workload_stays_single_when_scaled() {
         assert_eq!(Workload::OneTransaction.task(2.0).to_string(), "2,000,000 events in one transaction");
-        assert_eq!(Workload::Fifties.task(0.001).to_string(), "1,000 events in transactions of 50");
+        assert_eq!(Workload::Fifties.task(0.001).to_string(), "1,000 events, 50 per transaction");
     }
 }

@@ -1,4 +1,4 @@
-//! The program that is shown: `walpost`, started, killed and stopped as an operator would.
+//! Starts, kills and stops the demo's `walpost` process.
 
 use std::fs::{self, File};
 use std::path::PathBuf;
@@ -8,54 +8,54 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use walpost_testkit::servers::{Identity, Scratch, Signal, dependent, wait_until};
 
-use super::witness::Witness;
+use super::capture::Capture;
 
-/// A relay that runs, and whoever hears its standard output: the records, where that is the sink.
+/// A running relay and its captured standard output, which holds the records if the sink is `stdout`.
 pub(super) struct Relay {
-    witness: Witness,
+    capture: Capture,
 }
 
 impl Relay {
-    /// Starts one; what an earlier one said still counts.
-    pub(super) fn start(scratch: &Scratch, before: Option<&Witness>) -> Result<Self> {
+    /// Starts a relay. Its capture includes the lines of `before`.
+    pub(super) fn start(scratch: &Scratch, before: Option<&Capture>) -> Result<Self> {
         let log =
             File::options().create(true).append(true).open(log(scratch)).context("cannot write the relay's log")?;
         let mut run = walpost(scratch, "run")?;
         run.stderr(log);
-        Ok(Self { witness: Witness::of(run, before)? })
+        Ok(Self { capture: Capture::spawn(run, before)? })
     }
 
-    pub(super) fn witness(&self) -> &Witness {
-        &self.witness
+    pub(super) fn capture(&self) -> &Capture {
+        &self.capture
     }
 
-    pub(super) fn has_ended(&mut self) -> bool {
-        !matches!(self.witness.child().try_wait(), Ok(None))
+    pub(super) fn has_exited(&mut self) -> bool {
+        !matches!(self.capture.child().try_wait(), Ok(None))
     }
 
-    /// SIGKILL, without a chance to finish anything.
-    pub(super) fn kill(mut self) -> Result<Witness> {
-        let child = self.witness.child();
+    /// Kills the relay with SIGKILL and returns its output.
+    pub(super) fn kill(mut self) -> Result<Capture> {
+        let child = self.capture.child();
         child.kill().context("cannot kill the relay")?;
         child.wait().context("cannot wait for the killed relay")?;
-        self.witness.hear_the_end();
-        Ok(self.witness)
+        self.capture.read_to_end();
+        Ok(self.capture)
     }
 
-    /// SIGTERM; it must finish what it does and end with success.
-    pub(super) fn stop(mut self, limit: Duration) -> Result<Witness> {
-        let child = self.witness.child();
-        let identity = Identity::of(child.id()).context("the relay has ended already")?;
+    /// Sends SIGTERM and returns the relay's output. Fails unless the relay exits successfully within `limit`.
+    pub(super) fn stop(mut self, limit: Duration) -> Result<Capture> {
+        let child = self.capture.child();
+        let identity = Identity::of(child.id()).context("the relay has already exited")?;
         identity.signal(Signal::Terminate)?;
-        wait_until("the end of the relay after SIGTERM", limit, || !matches!(child.try_wait(), Ok(None)))?;
+        wait_until("the relay to exit after SIGTERM", limit, || !matches!(child.try_wait(), Ok(None)))?;
         let status = child.wait().context("cannot wait for the relay")?;
-        ensure!(status.success(), "the relay did not end well after SIGTERM: {status}");
-        self.witness.hear_the_end();
-        Ok(self.witness)
+        ensure!(status.success(), "the relay failed to shut down after SIGTERM: {status}");
+        self.capture.read_to_end();
+        Ok(self.capture)
     }
 }
 
-/// The configuration, as an operator would write it.
+/// Writes the relay's configuration file.
 pub(super) fn write_configuration(scratch: &Scratch, url: &str, sink: &str) -> Result<()> {
     let text = format!(
         r#"[source]
@@ -80,16 +80,16 @@ listen = "127.0.0.1:0"
     fs::write(configuration(scratch), text).context("cannot write walpost.toml")
 }
 
-/// `walpost` with a command and the configuration; it dies with us.
+/// Returns a `walpost` command that uses the demo's configuration. Its process is killed when xtask exits.
 pub(super) fn walpost(scratch: &Scratch, command: &str) -> Result<Command> {
-    // cargo puts both programs of a profile into one folder.
-    let ours = std::env::current_exe().context("cannot tell where xtask was built")?;
-    let mut walpost = dependent(ours.with_file_name("walpost"));
+    // Cargo puts all binaries of a profile in one directory.
+    let xtask = std::env::current_exe().context("cannot locate the xtask binary")?;
+    let mut walpost = dependent(xtask.with_file_name("walpost"));
     walpost.arg(command).arg("-c").arg(configuration(scratch));
     Ok(walpost)
 }
 
-/// Where the relay's own words go.
+/// Returns the path of the relay's log.
 pub(super) fn log(scratch: &Scratch) -> PathBuf {
     scratch.path().join("walpost.log")
 }

@@ -1,9 +1,9 @@
-//! The application: it writes orders and outbox rows, and knows nothing of a relay.
+//! The demo's application. It writes orders and outbox rows, independently of the relay.
 
 use anyhow::Result;
 use walpost_testkit::servers::Postgres;
 
-/// A database with orders.
+/// The orders database, and the orders written to it so far.
 pub(super) struct Shop<'a> {
     postgres: &'a Postgres,
     url: String,
@@ -26,7 +26,7 @@ impl<'a> Shop<'a> {
         &self.url
     }
 
-    /// Writes some orders, each in a transaction of its own with its outbox row.
+    /// Commits `count` orders, each in its own transaction with its outbox row.
     pub(super) fn commit(&mut self, count: usize) -> Result<()> {
         for _ in 0..count {
             let order = self.order("COMMIT")?;
@@ -36,7 +36,7 @@ impl<'a> Shop<'a> {
         Ok(())
     }
 
-    /// Writes an order and its outbox row, and takes both back.
+    /// Writes an order and its outbox row, then rolls the transaction back.
     pub(super) fn roll_back(&mut self) -> Result<()> {
         let order = self.order("ROLLBACK")?;
         say!("    rolled back  {order}");

@@ -1,4 +1,4 @@
-//! The notices that the licences of what is linked in ask for: each crate with its licence and the text of it, as its author ships it.
+//! Builds the NOTICES file: each third-party crate with its licence and the licence texts that it ships.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -9,45 +9,43 @@ use serde_json::Value;
 
 use crate::steps::cargo;
 
-/// One text for all crates that are linked into the program.
+/// Returns the notices of all third-party crates.
 pub(super) fn collect() -> Result<String> {
-    let mut text = String::from(
-        "walpost is made of, beside its own, the following. Each stands under the licence named with it.\n",
-    );
+    let mut text = String::from("walpost includes the following third-party software, each under the licence shown.\n");
     let metadata = metadata()?;
-    let packages = metadata["packages"].as_array().context("cargo metadata names no packages")?;
-    let mut others: Vec<&Value> = packages.iter().filter(|package| !package["source"].is_null()).collect();
-    others.sort_by_key(|package| (package["name"].as_str(), package["version"].as_str()));
-    ensure!(!others.is_empty(), "cargo metadata names no package but our own");
-    for package in others {
-        write_one(&mut text, package)?;
+    let packages = metadata["packages"].as_array().context("cargo metadata lists no packages")?;
+    let mut third_party: Vec<&Value> = packages.iter().filter(|package| !package["source"].is_null()).collect();
+    third_party.sort_by_key(|package| (package["name"].as_str(), package["version"].as_str()));
+    ensure!(!third_party.is_empty(), "cargo metadata lists no third-party packages");
+    for package in third_party {
+        write_package(&mut text, package)?;
     }
     Ok(text)
 }
 
-/// Only what is linked on this machine's kind.
+/// Returns the output of `cargo metadata` with the features of a release build.
 fn metadata() -> Result<Value> {
     let mut command = cargo();
     command.args(["metadata", "--locked", "--format-version=1", "--features=vendored"]);
     let output = command.output().context("cannot run cargo metadata")?;
     ensure!(output.status.success(), "cargo metadata: {}", String::from_utf8_lossy(&output.stderr).trim());
-    serde_json::from_slice(&output.stdout).context("cargo metadata cannot be understood")
+    serde_json::from_slice(&output.stdout).context("cannot parse the output of cargo metadata")
 }
 
-fn write_one(text: &mut String, package: &Value) -> Result<()> {
-    let of = |key: &str| package[key].as_str();
-    let name = of("name").context("a package without a name")?;
-    let licence = of("license").unwrap_or("see below");
-    writeln!(text, "\n{}\n{name} {}: {licence}", "-".repeat(78), of("version").unwrap_or_default())?;
-    if let Some(repository) = of("repository") {
+fn write_package(text: &mut String, package: &Value) -> Result<()> {
+    let field = |key: &str| package[key].as_str();
+    let name = field("name").context("a package has no name")?;
+    let licence = field("license").unwrap_or("see below");
+    writeln!(text, "\n{}\n{name} {}: {licence}", "-".repeat(78), field("version").unwrap_or_default())?;
+    if let Some(repository) = field("repository") {
         writeln!(text, "{repository}")?;
     }
-    let manifest = Path::new(of("manifest_path").context("a package without a manifest")?);
-    let folder = manifest.parent().context("a manifest without a folder")?;
-    let mut files: Vec<_> = fs::read_dir(folder).with_context(|| format!("cannot read {name}"))?.flatten().collect();
+    let manifest = Path::new(field("manifest_path").context("a package has no manifest path")?);
+    let directory = manifest.parent().context("a manifest has no parent directory")?;
+    let mut files: Vec<_> = fs::read_dir(directory).with_context(|| format!("cannot read {name}"))?.flatten().collect();
     files.sort_by_key(fs::DirEntry::file_name);
     for file in files.iter().filter(|file| is_notice(&file.file_name().to_string_lossy())) {
-        // A link or a folder by that name holds nothing to be told.
+        // Skip directories and broken links that have a notice's name.
         if let Ok(notice) = fs::read_to_string(file.path()) {
             writeln!(text, "\n{}", notice.trim_end())?;
         }
@@ -65,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_notice_is_known_by_its_name() {
+    fn recognizes_notice_files_by_name() {
         for name in ["LICENSE", "LICENSE-MIT", "license-apache.txt", "COPYING", "NOTICE.md", "Copyright"] {
             assert!(is_notice(name), "{name}");
         }

@@ -1,12 +1,12 @@
-//! The list of mutants, in blocks of this form; lines between blocks that begin with `#` are comments:
+//! Parses the list of mutants. Between blocks, lines that start with `#` are comments. Each block has this form:
 //!
 //! ```text
-//! == what the mutant does wrong
+//! == a description of the bug
 //! -- src/session.rs
 //! <<<
-//! the text to be found, exactly once
+//! the original text, which must occur exactly once
 //! ===
-//! the text that takes its place
+//! the replacement text
 //! >>>
 //! ```
 
@@ -18,13 +18,13 @@ use anyhow::{Context as _, Result, bail, ensure};
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Mutant {
     pub(super) name: String,
-    /// Relative to the folder of core.
+    /// The path relative to the core crate.
     pub(super) file: PathBuf,
     pub(super) find: String,
     pub(super) replace: String,
 }
 
-/// Reads the list.
+/// Parses and validates the list.
 pub(super) fn parse(text: &str) -> Result<Vec<Mutant>> {
     let mut mutants = Vec::new();
     let mut lines = text.lines().enumerate();
@@ -34,7 +34,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<Mutant>> {
         }
         let block = |line: Option<(usize, &str)>, mark: &str| {
             let rest = line.and_then(|(_, line)| line.strip_prefix(mark)).map(|rest| rest.trim().to_owned());
-            rest.with_context(|| format!("`{mark}` is missing in the block that begins in line {}", number + 1))
+            rest.with_context(|| format!("`{mark}` is missing from the block at line {}", number + 1))
         };
         let name = block(Some((number, line)), "==")?;
         let file = PathBuf::from(block(lines.next(), "--")?);
@@ -46,7 +46,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<Mutant>> {
         let (find, replace) = (until("==="), until(">>>"));
         ensure!(
             !name.is_empty() && !find.is_empty(),
-            "the block that begins in line {} lacks a name or a text",
+            "the block at line {} has no name or no original text",
             number + 1
         );
         ensure!(find != replace, "the mutant `{name}` changes nothing");
@@ -58,11 +58,11 @@ pub(super) fn parse(text: &str) -> Result<Vec<Mutant>> {
 }
 
 impl Mutant {
-    /// The text of its file with the one change.
+    /// Returns the file's text with the mutation applied.
     pub(super) fn apply(&self, original: &str) -> Result<String> {
         match original.matches(&self.find).count() {
             1 => Ok(original.replacen(&self.find, &self.replace, 1)),
-            count => bail!("its text occurs {count} times in {}, and must occur exactly once", self.file.display()),
+            count => bail!("the original text occurs {count} times in {} instead of once", self.file.display()),
         }
     }
 }
@@ -92,7 +92,7 @@ x
 ";
 
     #[test]
-    fn a_list_is_read_block_by_block() {
+    fn parses_blocks() {
         let mutants = parse(TWO).unwrap();
         let first = Mutant {
             name: "the first".to_owned(),
@@ -106,7 +106,7 @@ x
     }
 
     #[test]
-    fn a_malformed_list_is_refused() {
+    fn rejects_malformed_list() {
         let cases = [
             ("no heading", TWO.replace("== the first", "the first")),
             ("no name", TWO.replace("== the first", "==")),
@@ -117,13 +117,13 @@ x
             ("no middle", TWO.replacen("===\n", "", 1)),
             ("no change", TWO.replace("three", "one\n  two")),
         ];
-        for (what, text) in cases {
-            assert!(parse(&text).is_err(), "{what}");
+        for (case, text) in cases {
+            assert!(parse(&text).is_err(), "{case}");
         }
     }
 
     #[test]
-    fn a_text_that_does_not_occur_exactly_once_is_refused() {
+    fn rejects_text_that_does_not_occur_exactly_once() {
         let mutant =
             Mutant { name: String::new(), file: PathBuf::new(), find: "a".to_owned(), replace: "b".to_owned() };
         assert_eq!(mutant.apply("xax").unwrap(), "xbx");

@@ -1,19 +1,19 @@
-//! Many mutants in one program, for compiling core takes far longer than finding a mutant out.
+//! Compiles many mutants into one binary, because compiling the core crate takes far longer than catching a mutant.
 //!
-//! The function that a mutant changes gets a body for each of its mutants beside its own, and a switch in front of them that is read from
-//! the environment. A mutant that changes anything but the body of one function has no place here.
+//! A mutated function gets one extra body per mutant, and an environment variable selects the body at run time. This
+//! works only for mutants that change nothing but the body of one function.
 //!
-//! Nothing is parsed: where a function begins and ends is seen by its indentation, which rustfmt keeps.
+//! The source is not parsed. Function boundaries are found by indentation, which rustfmt keeps consistent.
 
 use std::ops::Range;
 
 use super::list::Mutant;
 
-/// Names the mutant that a program is to be, by its place in the list. Without it the program is none.
+/// The environment variable that selects a mutant by its index in the list. If it is unset, no mutant is active.
 pub(super) const VARIABLE: &str = "WALPOST_MUTANT";
-/// The module that every switch asks, and its source.
+/// The name and the source of the generated module that every switch calls.
 pub(super) const MODULE: &str = "mutant";
-pub(super) const SOURCE: &str = r#"//! Which mutant this program is.
+pub(super) const SOURCE: &str = r#"//! Selects the active mutant.
 
 pub(crate) fn is(number: usize) -> bool {
     static CHOSEN: std::sync::OnceLock<Option<usize>> = std::sync::OnceLock::new();
@@ -21,36 +21,36 @@ pub(crate) fn is(number: usize) -> bool {
 }
 "#;
 
-/// The text of a file with these mutants of it, each by its number, and the numbers of those that have no place in it.
+/// Returns the file's text with a switch for each numbered mutant, and the numbers of those that cannot use a switch.
 pub(super) fn with_switches<'a>(
     original: &str,
     mutants: impl IntoIterator<Item = (usize, &'a Mutant)>,
 ) -> (String, Vec<usize>) {
     let bodies = bodies(original);
-    let mut others = vec![String::new(); bodies.len()];
-    let mut without = Vec::new();
+    let mut branches = vec![String::new(); bodies.len()];
+    let mut unswitched = Vec::new();
     for (number, mutant) in mutants {
-        let other = |(place, body)| Some((place, other_body(original, body, mutant)?));
-        match bodies.iter().enumerate().find_map(other) {
-            Some((place, other)) => {
-                others[place].push_str(&format!("if crate::{MODULE}::is({number}) {{\n{other}}} else "));
+        let mutated = |(index, body)| Some((index, mutated_body(original, body, mutant)?));
+        match bodies.iter().enumerate().find_map(mutated) {
+            Some((index, mutated)) => {
+                branches[index].push_str(&format!("if crate::{MODULE}::is({number}) {{\n{mutated}}} else "));
             }
-            None => without.push(number),
+            None => unswitched.push(number),
         }
     }
     let mut text = String::new();
     let mut copied = 0;
-    for (body, others) in bodies.into_iter().zip(others).filter(|(_, others)| !others.is_empty()) {
+    for (body, branches) in bodies.into_iter().zip(branches).filter(|(_, branches)| !branches.is_empty()) {
         text.push_str(&original[copied..body.start]);
-        text.push_str(&format!("{others}{{\n{}}}\n", &original[body.clone()]));
+        text.push_str(&format!("{branches}{{\n{}}}\n", &original[body.clone()]));
         copied = body.end;
     }
     text.push_str(&original[copied..]);
-    (text, without)
+    (text, unswitched)
 }
 
-/// The body as the mutant has it, if all that it changes lies within: the brace at its end may belong to it.
-fn other_body(original: &str, body: &Range<usize>, mutant: &Mutant) -> Option<String> {
+/// Returns the mutated body, if the whole change lies within this body. The change may include the closing brace.
+fn mutated_body(original: &str, body: &Range<usize>, mutant: &Mutant) -> Option<String> {
     let start = original.find(&mutant.find)?;
     let brace = original[body.end..].find('}')?;
     let whole = body.start..body.end + brace + 1;
@@ -59,7 +59,7 @@ fn other_body(original: &str, body: &Range<usize>, mutant: &Mutant) -> Option<St
     changed.strip_suffix('}').map(|body| format!("{}\n", body.trim_end()))
 }
 
-/// The lines of each function between its braces, in the order of the file. What lies within another function belongs to that.
+/// Returns the byte range of each function body, in file order. A nested function is part of the enclosing body.
 fn bodies(text: &str) -> Vec<Range<usize>> {
     let mut next = 0;
     let lines: Vec<(usize, &str)> = text
@@ -71,14 +71,14 @@ fn bodies(text: &str) -> Vec<Range<usize>> {
         })
         .collect();
     let mut bodies: Vec<Range<usize>> = Vec::new();
-    for head in (0..lines.len()).filter(|place| is_head(lines[*place].1)) {
+    for head in (0..lines.len()).filter(|index| starts_function(lines[*index].1)) {
         let is_outside = bodies.last().is_none_or(|last| last.end <= lines[head].0);
         bodies.extend(body(&lines[head..]).filter(|_| is_outside));
     }
     bodies
 }
 
-/// The body of the function that begins in the first of these lines.
+/// Returns the body of the function that starts on the first line.
 fn body(lines: &[(usize, &str)]) -> Option<Range<usize>> {
     let depth = indentation(lines.first()?.1);
     let mut outer = lines.iter().enumerate().filter(|(_, (_, line))| !line.is_empty() && indentation(line) == depth);
@@ -88,8 +88,8 @@ fn body(lines: &[(usize, &str)]) -> Option<Range<usize>> {
     (line.ends_with('{') && closing.trim_start() == "}").then_some(*start..*end)
 }
 
-/// Whether a function begins in this line. A constant one cannot ask what it is to be.
-fn is_head(line: &str) -> bool {
+/// Returns whether a function starts on this line. A `const fn` is excluded, because it cannot read the switch.
+fn starts_function(line: &str) -> bool {
     let mut words = line.trim_start().split(' ').skip_while(|word| word.starts_with("pub") || word.ends_with(')'));
     words.next() == Some("fn")
 }
@@ -143,9 +143,9 @@ impl A {
     }
 
     #[test]
-    fn each_mutant_of_a_function_is_a_body_behind_a_switch_and_the_rest_stays() {
+    fn adds_one_switched_body_per_mutant() {
         let mutants = [mutant("return 1;", "return 9;"), mutant("        2\n    }", "        3\n    }")];
-        let (text, without) = with_switches(FILE, mutants.iter().enumerate());
+        let (text, unswitched) = with_switches(FILE, mutants.iter().enumerate());
         let expected = "\
     pub(in crate::b) fn one(&self) -> u8 {
 if crate::mutant::is(0) {
@@ -166,14 +166,14 @@ if crate::mutant::is(0) {
 }
     }
 ";
-        assert_eq!(without, [1; 0]);
+        assert_eq!(unswitched, [1; 0]);
         assert!(text.contains(expected), "{text}");
         let rest = FILE.find("    }\n\n    fn two").unwrap();
         assert!(text.ends_with(&FILE[rest..]), "{text}");
     }
 
     #[test]
-    fn a_function_is_known_by_its_indentation_whatever_lies_in_its_head_and_body() {
+    fn finds_function_bodies_by_indentation() {
         let bodies: Vec<&str> = bodies(FILE).into_iter().map(|body| &FILE[body]).collect();
         assert_eq!(bodies.len(), 2, "{bodies:?}");
         assert!(bodies[0].starts_with("        if true") && bodies[0].ends_with("        2\n"), "{}", bodies[0]);
@@ -181,23 +181,23 @@ if crate::mutant::is(0) {
     }
 
     #[test]
-    fn what_is_not_within_the_body_of_one_function_has_no_place() {
+    fn switches_only_changes_within_one_function_body() {
         let cases = [
-            ("the head", "one(&self) -> u8", 1),
-            ("over the edge", "2\n    }\n\n", 1),
-            ("constant", "5", 1),
-            ("outside of any", "use x;", 1),
-            ("a function within another", "inner();", 0),
-            ("the brace at the end", "2\n    }", 0),
+            ("the signature", "one(&self) -> u8", 1),
+            ("past the closing brace", "2\n    }\n\n", 1),
+            ("a const fn", "5", 1),
+            ("outside any function", "use x;", 1),
+            ("a nested function", "inner();", 0),
+            ("the closing brace", "2\n    }", 0),
         ];
-        for (what, find, expected) in cases {
+        for (case, find, expected) in cases {
             let mutants = [mutant(find, "}")];
-            assert_eq!(with_switches(FILE, mutants.iter().enumerate()).1.len(), expected, "{what}");
+            assert_eq!(with_switches(FILE, mutants.iter().enumerate()).1.len(), expected, "{case}");
         }
     }
 
     #[test]
-    fn the_source_of_the_switch_reads_the_variable_that_chooses() {
+    fn generated_module_reads_the_selector_variable() {
         assert!(SOURCE.contains(&format!("\"{VARIABLE}\"")));
     }
 }

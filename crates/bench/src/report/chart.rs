@@ -1,11 +1,11 @@
-//! Bars in SVG: as long as the median, from zero, with a whisker from the lowest round to the highest.
+//! Draws SVG bar charts. A bar runs from zero to the median, and a whisker spans the lowest to the highest round.
 //!
-//! A chart brings its own ground, light or dark as the reader likes it, so that it can be read on any page.
+//! Each chart has its own background, light or dark by the reader's preference, so it is legible on any page.
 
 use std::fmt;
 
 use super::spread::Spread;
-use super::{Contest, Figure, Report, number};
+use super::{Contest, Metric, Report, number};
 use crate::contestant::Contestant;
 use crate::workload::{Pace, Task, Workload};
 
@@ -14,29 +14,29 @@ const DRAINS: &[Workload] = &[Workload::Singles, Workload::Fifties];
 pub(super) const ALL: &[Chart] = &[
     Chart {
         file: "drain.svg",
-        title: "Drain rate: more is better",
+        title: "Drain throughput (higher is better)",
         workloads: DRAINS,
-        figures: &[Figure::EventsPerSecond],
+        metrics: &[Metric::EventsPerSecond],
     },
     Chart {
         file: "cpu.svg",
-        title: "Processor time an event: less is better",
+        title: "CPU time per event (lower is better)",
         workloads: DRAINS,
-        figures: &[Figure::CpuUs],
+        metrics: &[Metric::CpuUs],
     },
-    Chart { file: "memory.svg", title: "Memory: less is better", workloads: DRAINS, figures: &[Figure::PeakMb] },
+    Chart { file: "memory.svg", title: "Peak memory (lower is better)", workloads: DRAINS, metrics: &[Metric::PeakMb] },
     Chart {
         file: "latency.svg",
-        title: "From before the INSERT to a consumer: less is better",
+        title: "Latency from INSERT to consumer (lower is better)",
         workloads: &[Workload::Latency, Workload::BusyLatency],
-        figures: &[Figure::P50Ms, Figure::P99Ms],
+        metrics: &[Metric::P50Ms, Metric::P99Ms],
     },
 ];
 
 const STYLE: &str = "\
 text { font: 13px sans-serif; fill: #1f2328 } .title { font-size: 16px } .title, .heading { font-weight: bold }
-path { stroke: #1f2328 } .ground { fill: #fff } .walpost { fill: #4493f8 } .peer { fill: #db8b2a } .yardstick { fill: #8c959f }
-@media (prefers-color-scheme: dark) { text { fill: #e6edf3 } path { stroke: #e6edf3 } .ground { fill: #0d1117 } }";
+path { stroke: #1f2328 } .background { fill: #fff } .walpost { fill: #4493f8 } .peer { fill: #db8b2a } .baseline { fill: #8c959f }
+@media (prefers-color-scheme: dark) { text { fill: #e6edf3 } path { stroke: #e6edf3 } .background { fill: #0d1117 } }";
 
 // In pixels.
 const WIDTH: usize = 780;
@@ -45,23 +45,23 @@ const LINE: usize = 22;
 const ZERO: f64 = 180.0;
 const LONGEST_BAR: f64 = 390.0;
 
-/// What a chart is to show: a panel for each figure of each workload.
+/// The definition of a chart. It has one panel per workload and metric.
 pub(super) struct Chart {
     pub(super) file: &'static str,
     pub(super) title: &'static str,
     workloads: &'static [Workload],
-    figures: &'static [Figure],
+    metrics: &'static [Metric],
 }
 
-/// A chart with its figures; displayed, it is SVG.
+/// A chart with its data. `Display` writes it as SVG.
 pub(super) struct Drawing {
     title: &'static str,
     panels: Vec<Panel>,
-    /// What has to be known not to misread it.
+    /// Caveats that are printed below the panels.
     notes: Vec<String>,
 }
 
-/// Bars of one scale.
+/// A group of bars that share a scale.
 struct Panel {
     heading: String,
     decimals: usize,
@@ -69,12 +69,12 @@ struct Panel {
 }
 
 impl Chart {
-    /// None where none of its workloads was measured.
+    /// Returns `None` if none of the chart's workloads was measured.
     pub(super) fn draw(&self, report: &Report) -> Option<Drawing> {
         let contests = self.workloads.iter().filter_map(|workload| report.contest(*workload));
         let panels: Vec<Panel> = contests
             .clone()
-            .flat_map(|contest| self.figures.iter().map(|figure| Panel::of(contest, *figure)))
+            .flat_map(|contest| self.metrics.iter().map(|metric| Panel::of(contest, *metric)))
             .collect();
         let mut notes: Vec<String> = contests.filter_map(note).collect();
         notes.dedup();
@@ -85,13 +85,13 @@ impl Chart {
 fn note(contest: &Contest) -> Option<String> {
     let Task::Steady(Pace { per_second, .. }) = contest.task else {
         let cold =
-            "Debezium starts anew for each turn, and compiles while it drains: one that has run for long does better.";
+            "Debezium starts in a new JVM for each drain, so this includes JIT compilation. A warm JVM does better.";
         return contest.turns.iter().any(|turn| turn.contestant.is_peer()).then(|| cold.to_owned());
     };
-    let reached = Spread::of(contest.turns.iter().filter_map(|turn| turn.figures.get(Figure::WrittenPerSecond)))?;
+    let reached = Spread::of(contest.turns.iter().filter_map(|turn| turn.figures.get(Metric::WrittenPerSecond)))?;
     (reached.lowest < 0.95 * f64::from(per_second)).then(|| {
         format!(
-            "At {} a second the machine was overloaded: writers reached {}.",
+            "The machine was overloaded at {} events/s: the writers reached {}.",
             number(per_second, 0),
             reached.show(0)
         )
@@ -106,7 +106,7 @@ impl fmt::Display for Drawing {
         let size = format!(r#"width="{WIDTH}" height="{height}""#);
         writeln!(f, r#"<svg xmlns="http://www.w3.org/2000/svg" {size} viewBox="0 0 {WIDTH} {height}" role="img">"#)?;
         writeln!(f, "<title>{title}</title>\n<style>\n{STYLE}\n</style>")?;
-        writeln!(f, r#"<rect class="ground" {size} rx="6"/>"#)?;
+        writeln!(f, r#"<rect class="background" {size} rx="6"/>"#)?;
         writeln!(f, r#"<text class="title" x="{MARGIN}" y="{y}">{title}</text>"#)?;
         for panel in panels {
             panel.write(f, y)?;
@@ -121,10 +121,10 @@ impl fmt::Display for Drawing {
 }
 
 impl Panel {
-    fn of(contest: &Contest, figure: Figure) -> Self {
-        let bar = |contestant| Some((contestant, contest.spread(contestant, figure)?));
+    fn of(contest: &Contest, metric: Metric) -> Self {
+        let bar = |contestant| Some((contestant, contest.spread(contestant, metric)?));
         let bars = contest.contestants().into_iter().filter_map(bar).collect();
-        Self { heading: format!("{}: {}", contest.task, figure.heading()), decimals: figure.decimals(), bars }
+        Self { heading: format!("{}: {}", contest.task, metric.heading()), decimals: metric.decimals(), bars }
     }
 
     fn height(&self) -> usize {
@@ -134,10 +134,10 @@ impl Panel {
     fn write(&self, f: &mut fmt::Formatter<'_>, top: usize) -> fmt::Result {
         let y = top + MARGIN + LINE;
         writeln!(f, r#"<text class="heading" x="{MARGIN}" y="{y}">{}</text>"#, self.heading)?;
-        let most = self.bars.iter().map(|(_, spread)| spread.highest).fold(f64::MIN_POSITIVE, f64::max);
+        let highest_value = self.bars.iter().map(|(_, spread)| spread.highest).fold(f64::MIN_POSITIVE, f64::max);
         for (line, (contestant, spread)) in (1..).zip(&self.bars) {
             let [median, lowest, highest] =
-                [spread.median, spread.lowest, spread.highest].map(|value| value / most * LONGEST_BAR);
+                [spread.median, spread.lowest, spread.highest].map(|value| value / highest_value * LONGEST_BAR);
             write!(f, r#"<g transform="translate({ZERO} {})">"#, y + line * LINE)?;
             write!(f, r#"<text x="-8" text-anchor="end">{contestant}</text>"#)?;
             write!(f, r#"<rect class="{}" y="-12" width="{median:.1}" height="16"/>"#, class(*contestant))?;
@@ -152,8 +152,8 @@ impl Panel {
 
 fn class(contestant: Contestant) -> &'static str {
     match contestant {
-        ours if ours.is_walpost() => "walpost",
-        theirs if theirs.is_peer() => "peer",
-        _ => "yardstick",
+        walpost if walpost.is_walpost() => "walpost",
+        peer if peer.is_peer() => "peer",
+        _ => "baseline",
     }
 }

@@ -1,6 +1,6 @@
-//! Several figures as one, and how numbers are written.
+//! Summarizes measurements and formats numbers.
 
-/// The middle of some figures, and their ends.
+/// The median and range of a set of values.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Spread {
     pub(super) median: f64,
@@ -9,30 +9,30 @@ pub(super) struct Spread {
 }
 
 impl Spread {
-    pub(super) fn of(figures: impl IntoIterator<Item = f64>) -> Option<Self> {
-        let mut figures: Vec<f64> = figures.into_iter().collect();
-        figures.sort_by(f64::total_cmp);
-        let last = figures.len().checked_sub(1)?;
-        let median = f64::midpoint(figures[last / 2], figures[figures.len() / 2]);
-        Some(Self { median, lowest: figures[0], highest: figures[last] })
+    pub(super) fn of(values: impl IntoIterator<Item = f64>) -> Option<Self> {
+        let mut values: Vec<f64> = values.into_iter().collect();
+        values.sort_by(f64::total_cmp);
+        let last = values.len().checked_sub(1)?;
+        let median = f64::midpoint(values[last / 2], values[values.len() / 2]);
+        Some(Self { median, lowest: values[0], highest: values[last] })
     }
 
-    /// The median, and the range where there is one to be seen.
+    /// Formats the median, followed by the range unless its ends round to the same number.
     pub(super) fn show(self, decimals: usize) -> String {
         let [median, lowest, highest] = [self.median, self.lowest, self.highest].map(|value| number(value, decimals));
         if lowest == highest { median } else { format!("{median} ({lowest}–{highest})") }
     }
 }
 
-/// With commas between the thousands, and no sign before a zero.
+/// Formats a number with thousands separators. Zero never has a minus sign.
 pub(crate) fn number(value: impl Into<f64>, decimals: usize) -> String {
     let mut text = format!("{:.decimals$}", value.into());
     if text.bytes().all(|byte| b"-0.".contains(&byte)) {
         text.retain(|sign| sign != '-');
     }
     let digits = usize::from(text.starts_with('-'))..text.find('.').unwrap_or(text.len());
-    for place in digits.skip(1).rev().skip(2).step_by(3) {
-        text.insert(place, ',');
+    for index in digits.skip(1).rev().skip(2).step_by(3) {
+        text.insert(index, ',');
     }
     text
 }
@@ -42,15 +42,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_median_stands_between_the_two_in_the_middle() {
+    fn formats_median_and_range() {
         assert_eq!(Spread::of([4.0, 1.0, 2.0, 9.0]).unwrap().show(1), "3.0 (1.0–9.0)");
         assert_eq!(Spread::of([7.0, 7.1]).unwrap().show(0), "7");
         assert_eq!(Spread::of([]), None);
     }
 
     #[test]
-    fn thousands_are_set_apart_and_zero_has_no_sign() {
-        let written = [-0.01, -100.0, 999.99, 1_234_567.0].map(|value| number(value, 1));
-        assert_eq!(written, ["0.0", "-100.0", "1,000.0", "1,234,567.0"]);
+    fn separates_thousands_and_omits_sign_of_zero() {
+        let formatted = [-0.01, -100.0, 999.99, 1_234_567.0].map(|value| number(value, 1));
+        assert_eq!(formatted, ["0.0", "-100.0", "1,000.0", "1,234,567.0"]);
     }
 }

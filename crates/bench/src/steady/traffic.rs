@@ -1,4 +1,4 @@
-//! Writers that keep to a schedule.
+//! Writes events on a fixed schedule.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -8,17 +8,17 @@ use rdkafka::producer::{BaseRecord, DefaultProducerContext, ThreadedProducer};
 use walpost_testkit::workload::connection::{block_on, connect};
 
 use crate::contestant::Contestant;
-use crate::entry::Entry;
 use crate::joined;
 use crate::outbox::{COLUMNS, TABLE, row};
+use crate::setup::Setup;
 use crate::workload::{Pace, Shape};
 
-/// What one connection is asked for at most: a commit waits for the disk.
-const RATE_OF_WRITER: u32 = 250;
-/// Time for all to connect.
+/// The maximum transactions per second for one connection, because each commit waits for the disk.
+const MAX_RATE_PER_WRITER: u32 = 250;
+/// The delay before the schedule starts, so that all writers can connect.
 const LEAD: Duration = Duration::from_millis(300);
 
-/// Events to be written.
+/// A schedule of events to write.
 pub(super) struct Traffic {
     url: String,
     /// The number of the first event.
@@ -26,34 +26,36 @@ pub(super) struct Traffic {
     pace: Pace,
     start: Instant,
     topic: String,
-    /// Where the writers publish by themselves. They share one that waits for nothing, as those of one program would. It is not idempotent: that one
-    /// spins behind five records in flight, and would be no floor.
+    /// The direct producer, if the writers publish the events themselves. They share one producer with no linger, as
+    /// the threads of one application would. It is not idempotent, because an idempotent producer spins while five
+    /// records are in flight and would not be a lower bound.
     producer: Option<ThreadedProducer<DefaultProducerContext>>,
 }
 
-/// When one event was written.
+/// The timestamps of one event's INSERT.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Written {
+pub(super) struct InsertTimes {
     pub(super) number: u32,
-    /// Before the INSERT.
+    /// Just before the INSERT.
     pub(super) began: Instant,
-    /// After it: the transaction has committed.
+    /// After the transaction committed.
     pub(super) committed: Instant,
 }
 
 impl Traffic {
-    /// The schedule begins in a moment.
-    pub(super) fn new(entry: &Entry<'_>, first: u32, pace: Pace) -> Result<Self> {
-        let topics = entry.topics()?;
+    /// Creates a schedule that starts after [`LEAD`].
+    pub(super) fn new(setup: &Setup<'_>, first: u32, pace: Pace) -> Result<Self> {
+        let topics = setup.topics()?;
         let mut client = topics.client();
-        // Five as in Kafka's Java client. Without a limit each record is a request, and thousands a second swamp the broker.
+        // Allow five requests in flight, as Kafka's Java client does. Without a limit, each record becomes its own
+        // request, and thousands per second overload the broker.
         client.set("linger.ms", "0").set("max.in.flight", "5").set("socket.nagle.disable", "true");
-        let producer = (entry.contestant == Contestant::Producer)
+        let producer = (setup.contestant == Contestant::Producer)
             .then(|| client.create())
             .transpose()
-            .context("cannot make a producer")?;
+            .context("cannot create a producer")?;
         Ok(Self {
-            url: entry.outbox.database.url(),
+            url: setup.outbox.database.url(),
             first,
             pace,
             start: Instant::now() + LEAD,
@@ -66,7 +68,7 @@ impl Traffic {
         self.due_of_transaction((number - self.first) * self.stride())
     }
 
-    /// Of so many transactions the first has an event, and each of the rest a row of another table.
+    /// Returns the number of transactions per event. The first writes the event, and the others write to another table.
     fn stride(&self) -> u32 {
         1 + self.pace.other_rows
     }
@@ -75,9 +77,9 @@ impl Traffic {
         self.start + Duration::from_secs(transaction.into()) / (self.pace.per_second * self.stride())
     }
 
-    /// Writes all of them.
-    pub(super) fn write(&self) -> Result<Vec<Written>> {
-        let count = (self.pace.per_second * self.stride()).div_ceil(RATE_OF_WRITER);
+    /// Writes all events and returns their timestamps.
+    pub(super) fn write(&self) -> Result<Vec<InsertTimes>> {
+        let count = (self.pace.per_second * self.stride()).div_ceil(MAX_RATE_PER_WRITER);
         thread::scope(|scope| {
             let shares = (0..count).map(|writer| (writer..self.pace.events * self.stride()).step_by(count as usize));
             let writers: Vec<_> = shares.map(|share| scope.spawn(|| block_on(self.write_share(share)))).collect();
@@ -85,13 +87,12 @@ impl Traffic {
         })
     }
 
-    async fn write_share(&self, transactions: impl Iterator<Item = u32>) -> Result<Vec<Written>> {
+    async fn write_share(&self, transactions: impl Iterator<Item = u32>) -> Result<Vec<InsertTimes>> {
         let client = connect(&self.url).await?;
         let insert = client.prepare(&insert_into(TABLE)).await?;
         let other = client.prepare(&insert_into("other")).await?;
         let mut written = Vec::new();
         for transaction in transactions {
-            // The schedule is what makes the rate.
             tokio::time::sleep_until(self.due_of_transaction(transaction).into()).await;
             let number = self.first + transaction / self.stride();
             if transaction % self.stride() > 0 {
@@ -100,7 +101,7 @@ impl Traffic {
             }
             let began = Instant::now();
             let row = client.query_one(&insert, &[&number.cast_signed()]).await.context("an INSERT failed")?;
-            written.push(Written { number, began, committed: Instant::now() });
+            written.push(InsertTimes { number, began, committed: Instant::now() });
             if let Some(producer) = &self.producer {
                 let record = BaseRecord::<str, str>::to(&self.topic).key(row.try_get(0)?).payload(row.try_get(1)?);
                 producer.send(record).map_err(|(error, _)| error).context("cannot publish")?;

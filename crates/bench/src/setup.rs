@@ -1,4 +1,4 @@
-//! A contestant made ready for one turn: its slots, its topics, its configuration. None of this is measured.
+//! Prepares a contestant's slots, topics and configuration for one turn. The preparation is not measured.
 
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -10,56 +10,61 @@ use walpost_testkit::failure::succeed;
 use walpost_testkit::relay::{Config, Walpost, toml_string};
 use walpost_testkit::servers::{dependent, spawn_dependent, wait_until};
 
-use crate::LIMIT;
+use crate::TIMEOUT;
 use crate::contestant::Contestant;
 use crate::outbox::{Outbox, PUBLICATION, SHARDS, TABLE};
 use crate::peer::{self, Tuning};
 use crate::running::Running;
-use crate::stand::Stand;
+use crate::testbed::Testbed;
 use crate::topics::Topics;
 
-/// Between two questions how far a contestant has come.
-const QUESTION_INTERVAL: Duration = Duration::from_millis(100);
+/// The interval between checks of a contestant's progress.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// See the module's documentation. Dropped, it takes its slots and topics away.
-pub(crate) struct Entry<'a> {
-    pub(crate) stand: &'a Stand,
+/// A contestant that is ready for one turn. Dropping it removes its slots and topics.
+pub(crate) struct Setup<'a> {
+    pub(crate) testbed: &'a Testbed,
     pub(crate) outbox: &'a Outbox,
     pub(crate) contestant: Contestant,
-    /// Of this turn alone: the broker remembers a relay by its name.
+    /// Unique to this turn, because Kafka keeps state under a relay's name.
     name: String,
     topics: Option<Topics>,
-    /// None, one, or one a shard.
+    /// One relay per shard. Empty for contestants other than walpost.
     pub(crate) relays: Vec<Walpost>,
 }
 
-impl<'a> Entry<'a> {
-    pub(crate) fn prepare(stand: &'a Stand, outbox: &'a Outbox, contestant: Contestant, topics: u32) -> Result<Self> {
+impl<'a> Setup<'a> {
+    pub(crate) fn prepare(
+        testbed: &'a Testbed,
+        outbox: &'a Outbox,
+        contestant: Contestant,
+        topics: u32,
+    ) -> Result<Self> {
         static TURNS: AtomicU32 = AtomicU32::new(0);
         let name = format!("turn{}", TURNS.fetch_add(1, Ordering::Relaxed));
         let topics =
-            contestant.needs_broker().then(|| Topics::create(stand.kafka.endpoint(), &name, topics)).transpose()?;
-        let mut entry = Self { stand, outbox, contestant, name, topics, relays: Vec::new() };
+            contestant.needs_broker().then(|| Topics::create(testbed.kafka.endpoint(), &name, topics)).transpose()?;
+        let mut setup = Self { testbed, outbox, contestant, name, topics, relays: Vec::new() };
         let publications: &[&str] = match contestant {
             Contestant::Producer => &[],
             Contestant::TwoShards => &SHARDS,
             _ => &[PUBLICATION],
         };
         for publication in publications {
-            outbox.create_slot(&entry.slot(publication))?;
+            outbox.create_slot(&setup.slot(publication))?;
             if contestant.is_walpost() {
-                entry.relays.push(entry.prepare_relay(publication)?);
+                setup.relays.push(setup.prepare_relay(publication)?);
             }
         }
-        stand.come_to_rest()?;
-        Ok(entry)
+        testbed.wait_until_idle()?;
+        Ok(setup)
     }
 
     pub(crate) fn topics(&self) -> Result<&Topics> {
-        self.topics.as_ref().with_context(|| format!("{} publishes to no topic", self.contestant))
+        self.topics.as_ref().with_context(|| format!("{} does not publish to Kafka", self.contestant))
     }
 
-    /// The router's `route.topic.replacement`.
+    /// Returns the value of the router's `route.topic.replacement`.
     pub(crate) fn route(&self) -> String {
         format!("{}.${{routedByValue}}", self.name)
     }
@@ -68,20 +73,20 @@ impl<'a> Entry<'a> {
         format!("{}_{publication}", self.name)
     }
 
-    /// The rows of its slots, as the end of a query.
+    /// Returns the `FROM` and `WHERE` clauses that select this turn's slots.
     pub(crate) fn slots(&self) -> String {
         format!("FROM pg_replication_slots WHERE starts_with(slot_name, '{}')", self.slot(""))
     }
 
-    /// Starts it on a backlog. Whoever can do so ends by itself at `end`.
+    /// Starts draining a backlog. Every contestant except Debezium exits at the LSN `end`.
     pub(crate) fn drain(&self, end: &str) -> Result<Running> {
         match self.contestant {
-            Contestant::PgRecvlogical => Ok(Running::Yardstick(spawn_dependent(self.pg_recvlogical(end))?.into())),
+            Contestant::PgRecvlogical => Ok(Running::Baseline(spawn_dependent(self.pg_recvlogical(end))?.into())),
             _ => self.start(&["run", "--until", end], Tuning::Throughput),
         }
     }
 
-    /// Starts it to run until it is ended.
+    /// Starts the contestant, which runs until it is killed.
     pub(crate) fn follow(&self) -> Result<Running> {
         self.start(&["run"], Tuning::Latency)
     }
@@ -95,54 +100,61 @@ impl<'a> Entry<'a> {
     }
 
     pub(crate) fn wait_until_streaming(&self) -> Result<()> {
-        wait_until("a reader of the slot", LIMIT, || self.holds_of_slots("active").unwrap_or(false))?;
+        wait_until("the slot to become active", TIMEOUT, || self.all_slots_match("active").unwrap_or(false))?;
         Ok(())
     }
 
-    /// Waits until the topics hold so many records, for as long as more come.
+    /// Waits until the topics hold `records` records. Fails if progress stalls.
     pub(crate) fn wait_for_records(&self, running: &Running, records: u32) -> Result<()> {
-        let (mut seen, mut moved_at) = (0, Instant::now());
+        let (mut seen, mut progress_at) = (0, Instant::now());
         while let appended = self.topics()?.appended()?
             && appended < records.into()
         {
             if appended > seen {
-                (seen, moved_at) = (appended, Instant::now());
+                (seen, progress_at) = (appended, Instant::now());
             }
-            ensure!(moved_at.elapsed() < LIMIT, "it stands still at {seen} of {records} records:\n{}", running.said());
-            // No broker tells by itself how full a topic is, and each question takes from the contestant.
-            thread::sleep(QUESTION_INTERVAL);
+            ensure!(
+                progress_at.elapsed() < TIMEOUT,
+                "delivery stalled at {seen} of {records} records:\n{}",
+                running.log()
+            );
+            // Kafka has to be polled for end offsets, and each poll takes CPU time from the contestant.
+            thread::sleep(POLL_INTERVAL);
         }
         Ok(())
     }
 
-    /// For whom counts nothing: it has told the server that it has everything.
-    pub(crate) fn must_have_confirmed(&self, end: &str) -> Result<()> {
-        ensure!(self.holds_of_slots(&format!("confirmed_flush_lsn >= '{end}'"))?, "the slot has not come to {end}");
+    /// Checks that the slot is confirmed up to `end`. This verifies contestants that do not count events.
+    pub(crate) fn ensure_confirmed(&self, end: &str) -> Result<()> {
+        ensure!(
+            self.all_slots_match(&format!("confirmed_flush_lsn >= '{end}'"))?,
+            "the slot's confirmed_flush_lsn has not reached {end}"
+        );
         Ok(())
     }
 
-    fn holds_of_slots(&self, condition: &str) -> Result<bool> {
+    fn all_slots_match(&self, condition: &str) -> Result<bool> {
         Ok(self.outbox.database.value(&format!("SELECT count(*) {} AND NOT ({condition})", self.slots()))? == "0")
     }
 
     fn prepare_relay(&self, publication: &str) -> Result<Walpost> {
-        let walpost = Walpost::new(&self.stand.walpost, &self.config(publication))?;
+        let walpost = Walpost::new(&self.testbed.walpost, &self.config(publication))?;
         if self.contestant == Contestant::ExactlyOnce {
-            // It takes no slot that it did not make, unless it is told to.
+            // In exactly-once mode, walpost uses a slot that it did not create only after `adopt-slot`.
             succeed(&walpost, "checkpoint adopt-slot")?;
         }
         succeed(&walpost, "init")?;
         Ok(walpost)
     }
 
-    /// It says nothing but what has to be said.
+    /// Returns a minimal configuration, so that the benchmark measures the defaults.
     fn config(&self, publication: &str) -> Config {
         let config = Config::new(&self.outbox.database.url(), &self.slot(publication))
             .set("source", "publication", &toml_string(publication))
             .set("log", "format", r#""json""#)
             .outbox(TABLE, &[("route.topic.replacement", &self.route())]);
         let Some(topics) = &self.topics else { return config.set("sink", "type", r#""null""#) };
-        let config = config.kafka(self.stand.kafka.bootstrap());
+        let config = config.kafka(self.testbed.kafka.bootstrap());
         if self.contestant != Contestant::ExactlyOnce {
             return config;
         }
@@ -154,9 +166,9 @@ impl<'a> Entry<'a> {
     }
 
     fn pg_recvlogical(&self, end: &str) -> Command {
-        // Some builds of the server come without their clients.
-        let its_own = self.stand.postgres.programs().join("pg_recvlogical");
-        let mut command = if its_own.is_file() { dependent(its_own) } else { dependent("pg_recvlogical") };
+        // Some PostgreSQL builds do not include the client programs.
+        let bundled = self.testbed.postgres.programs().join("pg_recvlogical");
+        let mut command = if bundled.is_file() { dependent(bundled) } else { dependent("pg_recvlogical") };
         command.args(["--start", "--file=/dev/null", "--no-loop", "--no-password", "--option=proto_version=1"]);
         command.arg(format!("--option=publication_names={PUBLICATION}"));
         command.args(["--slot", &self.slot(PUBLICATION), "--endpos", end, "--dbname", &self.outbox.database.url()]);
@@ -165,9 +177,9 @@ impl<'a> Entry<'a> {
     }
 }
 
-impl Drop for Entry<'_> {
+impl Drop for Setup<'_> {
     fn drop(&mut self) {
-        // One that is still in use goes with the database.
+        // A slot that is still active is dropped later, with the database.
         let _ = self.outbox.database.psql(&format!("SELECT pg_drop_replication_slot(slot_name) {}", self.slots()));
     }
 }

@@ -1,4 +1,4 @@
-//! Whoever reads the records, a line each: it shows them as they come and remembers them.
+//! Captures the records that a process prints, one per line, and echoes them as they arrive.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, ChildStdout, Command, Stdio};
@@ -8,25 +8,25 @@ use std::thread::{self, JoinHandle};
 use anyhow::{Context as _, Result};
 use walpost_testkit::servers::spawn_dependent;
 
-/// The lines of a program, and of those that came before it.
-pub(super) struct Witness {
+/// A child process and its output lines, including those of earlier processes. Dropping it kills the process.
+pub(super) struct Capture {
     lines: Arc<Mutex<Vec<String>>>,
     reader: Option<JoinHandle<()>>,
     child: Child,
 }
 
-impl Witness {
-    /// Starts a program and listens to its standard output; what an earlier one said still counts.
-    pub(super) fn of(mut command: Command, before: Option<&Self>) -> Result<Self> {
+impl Capture {
+    /// Starts a process and captures its standard output, appending to the lines of `before`.
+    pub(super) fn spawn(mut command: Command, before: Option<&Self>) -> Result<Self> {
         let mut child = spawn_dependent({
             command.stdout(Stdio::piped());
             command
         })?;
-        let output = child.stdout.take().context("the standard output of a program is missing")?;
+        let output = child.stdout.take().context("cannot capture the child's standard output")?;
         let lines = before.map(|before| Arc::clone(&before.lines)).unwrap_or_default();
         let reader = thread::spawn({
             let lines = Arc::clone(&lines);
-            move || listen(output, &lines)
+            move || read_lines(output, &lines)
         });
         Ok(Self { lines, reader: Some(reader), child })
     }
@@ -35,36 +35,36 @@ impl Witness {
         &mut self.child
     }
 
-    /// Hears the last of a program that has ended.
-    pub(super) fn hear_the_end(&mut self) {
+    /// Waits until all output of an exited process has been read.
+    pub(super) fn read_to_end(&mut self) {
         if let Some(reader) = self.reader.take() {
-            // It has nothing to say but its lines.
+            // The thread has no result other than the lines.
             let _ = reader.join();
         }
     }
 
-    /// Those of the orders that no line names.
-    pub(super) fn lacks<'o>(&self, orders: &'o [String]) -> Vec<&'o str> {
+    /// Returns the orders that appear in no line.
+    pub(super) fn missing<'o>(&self, orders: &'o [String]) -> Vec<&'o str> {
         orders.iter().filter(|order| self.count(order) == 0).map(String::as_str).collect()
     }
 
-    /// How many lines name the order.
+    /// Returns the number of lines that contain the order.
     pub(super) fn count(&self, order: &str) -> usize {
         let lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
         lines.iter().filter(|line| line.contains(order)).count()
     }
 }
 
-impl Drop for Witness {
+impl Drop for Capture {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
-        self.hear_the_end();
+        self.read_to_end();
     }
 }
 
-fn listen(output: ChildStdout, lines: &Mutex<Vec<String>>) {
+fn read_lines(output: ChildStdout, lines: &Mutex<Vec<String>>) {
     for line in BufReader::new(output).lines().map_while(Result::ok) {
         say!("    arrived      {line}");
         lines.lock().unwrap_or_else(PoisonError::into_inner).push(line);
@@ -77,26 +77,26 @@ mod tests {
 
     use super::*;
 
-    fn saying(words: &str, before: Option<&Witness>) -> Witness {
+    fn capture_of(words: &str, before: Option<&Capture>) -> Capture {
         let mut echo = dependent("printf");
         echo.arg("%s\\n").args(words.split(' '));
-        let mut witness = Witness::of(echo, before).unwrap();
-        witness.hear_the_end();
-        witness
+        let mut capture = Capture::spawn(echo, before).unwrap();
+        capture.read_to_end();
+        capture
     }
 
     #[test]
-    fn a_record_that_did_not_come_is_missed_and_one_that_came_twice_is_counted() {
-        let witness = saying("order-1 order-2 order-2", None);
+    fn reports_missing_and_duplicate_records() {
+        let capture = capture_of("order-1 order-2 order-2", None);
         let orders = ["order-1", "order-2", "order-3"].map(str::to_owned);
-        assert_eq!(witness.lacks(&orders), ["order-3"]);
-        assert_eq!(witness.count("order-2"), 2);
+        assert_eq!(capture.missing(&orders), ["order-3"]);
+        assert_eq!(capture.count("order-2"), 2);
     }
 
     #[test]
-    fn what_an_earlier_program_said_still_counts() {
-        let first = saying("order-1", None);
-        let second = saying("order-2", Some(&first));
-        assert!(second.lacks(&["order-1", "order-2"].map(str::to_owned)).is_empty());
+    fn keeps_lines_of_earlier_process() {
+        let first = capture_of("order-1", None);
+        let second = capture_of("order-2", Some(&first));
+        assert!(second.missing(&["order-1", "order-2"].map(str::to_owned)).is_empty());
     }
 }

@@ -1,4 +1,4 @@
-//! What can be known of a turn.
+//! The metrics that a turn can measure.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 
 use super::number;
 
-/// A column of the page, which tells what each means, and a key of the JSON. Processor time is that of one event.
+/// A column of the page and a key in the JSON. CPU times are per event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Figure {
+pub(crate) enum Metric {
     EventsPerSecond,
     SecondHalfPerSecond,
     CpuUs,
@@ -37,11 +37,11 @@ pub(crate) enum Figure {
     InstructionsFifties,
 }
 
-/// What is known of one turn.
+/// The measurements of one turn.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Figures(BTreeMap<Figure, f64>);
+pub(crate) struct Measurements(BTreeMap<Metric, f64>);
 
-impl Figure {
+impl Metric {
     pub(super) fn heading(self) -> &'static str {
         self.column().0
     }
@@ -79,27 +79,27 @@ impl Figure {
     }
 }
 
-impl Figures {
-    /// With this one too, where it is known. It keeps three decimals, which come back from JSON as they went in.
-    pub(crate) fn with(mut self, figure: Figure, value: impl Into<Option<f64>>) -> Self {
+impl Measurements {
+    /// Adds a value unless it is missing or not finite. Rounding to three decimals lets it round-trip through JSON.
+    pub(crate) fn with(mut self, metric: Metric, value: impl Into<Option<f64>>) -> Self {
         let known = value.into().filter(|value| value.is_finite());
-        self.0.extend(known.map(|value| (figure, (value * 1e3).round() / 1e3)));
+        self.0.extend(known.map(|value| (metric, (value * 1e3).round() / 1e3)));
         self
     }
 
-    pub(crate) fn get(&self, figure: Figure) -> Option<f64> {
-        self.0.get(&figure).copied()
+    pub(crate) fn get(&self, metric: Metric) -> Option<f64> {
+        self.0.get(&metric).copied()
     }
 
-    pub(super) fn known(&self) -> impl Iterator<Item = Figure> {
+    pub(super) fn known(&self) -> impl Iterator<Item = Metric> {
         self.0.keys().copied()
     }
 }
 
-impl fmt::Display for Figures {
+impl fmt::Display for Measurements {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let each =
-            self.0.iter().map(|(figure, value)| format!("{} {}", figure.heading(), number(*value, figure.decimals())));
+            self.0.iter().map(|(metric, value)| format!("{} {}", metric.heading(), number(*value, metric.decimals())));
         f.write_str(&each.collect::<Vec<_>>().join("; "))
     }
 }
