@@ -9,7 +9,7 @@ use walpost::exit::Exit;
 use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::Says;
 
-use crate::config::Folder;
+use crate::config::TempDir;
 use crate::rig::{LIMIT, Rig};
 use crate::wording;
 
@@ -77,7 +77,7 @@ fn generates_completions_and_manual_pages() {
         assert_eq!((code, errors.as_str()), (0, ""), "{shell}");
         assert!(output.says(word), "{shell}: {output}");
     }
-    let directory = Folder::new();
+    let directory = TempDir::new();
     let man = directory.path().join("man");
     std::fs::create_dir(&man).unwrap();
     assert_eq!(walpost(&["man", &man.display().to_string()], &[]).code, 0);
@@ -126,7 +126,7 @@ fn usage_errors_go_to_stderr_and_exit_with_2() {
 
 #[test]
 fn config_errors_print_one_line_each_and_exit_with_3() {
-    let directory = Folder::new();
+    let directory = TempDir::new();
     let path = directory.write("walpost.toml", "[source]\nslto = \"x\"\nslot = \"My-Slot\"\n");
     for arguments in [
         &["config", "check", "-c", &path][..],
@@ -162,7 +162,7 @@ fn missing_config_file_is_named_and_exits_with_3() {
 
 #[test]
 fn config_path_comes_from_flag_then_variable_then_working_directory() {
-    let directory = Folder::new();
+    let directory = TempDir::new();
     let good = directory.write("good.toml", MINIMAL_CONFIG);
     directory.write("walpost.toml", MINIMAL_CONFIG);
     let check = |arguments: &[&str], variables: &[(&str, &str)], working_directory: &Path| {
@@ -172,7 +172,7 @@ fn config_path_comes_from_flag_then_variable_then_working_directory() {
     };
     let success =
         |file: &str| (Some(0), format!("{file}: valid; relay \"walpost\" publishes public.outbox to stdout\n"));
-    let empty = Folder::new();
+    let empty = TempDir::new();
     assert_eq!(check(&["config", "check"], &[], directory.path()), success("walpost.toml"));
     assert_eq!(check(&["config", "check"], &[("WALPOST_CONFIG", &good)], empty.path()), success(&good));
     assert_eq!(check(&["config", "check", "-c", &good], &[("WALPOST_CONFIG", "/none")], empty.path()), success(&good));
@@ -182,7 +182,7 @@ fn config_path_comes_from_flag_then_variable_then_working_directory() {
 #[test]
 fn config_with_warnings_is_valid() {
     use std::os::unix::fs::PermissionsExt;
-    let directory = Folder::new();
+    let directory = TempDir::new();
     let path = directory.write(
         "walpost.toml",
         "[source]\nurl = \"postgres://u:hunter2@h/d\"\n[[outbox]]\ntable = \"outbox\"\n[sink]\ntype = \"stdout\"\n",
@@ -203,7 +203,7 @@ fn config_with_warnings_is_valid() {
 
 #[test]
 fn every_command_reports_unreachable_postgres_the_same_way() {
-    let directory = Folder::new();
+    let directory = TempDir::new();
     let path = directory.write("walpost.toml", MINIMAL_CONFIG);
     let pattern = r#"[postgres_unreachable] … 127.0.0.1:1 … "app" … "walpost" … Connection refused … source.url"#;
     for arguments in [
@@ -228,7 +228,7 @@ fn every_command_reports_unreachable_postgres_the_same_way() {
 
 #[test]
 fn unreachable_brokers_are_named_and_exit_with_12() {
-    let directory = Folder::new();
+    let directory = TempDir::new();
     let kafka = "[sink]\ntype = \"kafka\"\n[sink.kafka]\n\"bootstrap.servers\" = \"127.0.0.1:1\"\n[checkpoint]\nstore = \"kafka\"\n";
     let path = directory.write("walpost.toml", &MINIMAL_CONFIG.replace("[sink]\ntype = \"stdout\"\n", kafka));
     let CommandOutput { code, errors, .. } = walpost(&["dlq", "list", "-c", &path], &[]);
@@ -261,7 +261,7 @@ fn assert_write_errors_are_reported(commands: &[&[&str]]) {
 
 #[test]
 fn offline_commands_report_stdout_write_errors() {
-    let directory = Folder::new();
+    let directory = TempDir::new();
     let path = directory.write("walpost.toml", MINIMAL_CONFIG);
     let connector = directory.write(
         "connector.json",

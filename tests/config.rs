@@ -7,9 +7,9 @@ use walpost::config::environment::Environment;
 use walpost::config::{self, reference};
 
 /// A temporary directory that is removed on drop.
-pub(crate) struct Folder(PathBuf);
+pub(crate) struct TempDir(PathBuf);
 
-impl Folder {
+impl TempDir {
     pub(crate) fn new() -> Self {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         // The name must differ from the test kit's, which removes its own directories when their process seems dead.
@@ -31,7 +31,7 @@ impl Folder {
     }
 }
 
-impl Drop for Folder {
+impl Drop for TempDir {
     fn drop(&mut self) {
         let _ = std::fs::remove_dir_all(&self.0);
     }

@@ -19,7 +19,7 @@ fn committed_events_arrive_once_and_rolled_back_events_do_not() {
     ended.assert_success();
     rig.assert_delivered(Repeats::Forbidden);
     // A healthy first start logs no warning, except about two settings of the shared test server.
-    let is_about_server = |line: &str| line.says("[fsync_off]") || line.says("[wal_retention_unlimited]");
+    let is_about_server = |line: &str| line.says("[fsync_off]");
     let warnings: Vec<_> = ended.log.lines().filter(|line| line.contains(" WARN ") && !is_about_server(line)).collect();
     assert!(warnings.is_empty(), "{warnings:#?}");
 }

@@ -11,7 +11,7 @@ use std::process::Command;
 use saphyr::{LoadableYamlNode, Yaml};
 use walpost::config::reference;
 
-use crate::config::Folder;
+use crate::config::TempDir;
 use crate::rig::WALPOST;
 
 fn root() -> &'static Path {
@@ -48,7 +48,7 @@ fn code_spans(text: &str) -> Vec<&str> {
 /// Asserts that `walpost config check` accepts a configuration without warnings.
 #[track_caller]
 fn assert_valid(config: &str, source: &str) {
-    let directory = Folder::new();
+    let directory = TempDir::new();
     let path = directory.write("walpost.toml", config);
     fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
     let output =

@@ -14,7 +14,7 @@ use walpost_testkit::neighbour::OpenTransaction;
 use walpost_testkit::relay::Says;
 use walpost_testkit::servers::shared_kafka;
 
-use crate::config::Folder;
+use crate::config::TempDir;
 use crate::rig::{LIMIT, Rig, WALPOST, eventually};
 use crate::wording;
 
@@ -48,7 +48,7 @@ const CONNECTOR: &str = r#"{"name":"orders","config":{"connector.class":"io.debe
 
 #[test]
 fn imported_config_is_valid_and_overwrites_no_file() {
-    let directory = Folder::new();
+    let directory = TempDir::new();
     let connector = directory.write("orders.json", CONNECTOR);
     let printed = import(&[&connector]);
     assert!(printed.status.success(), "{}", text(&printed.stderr));
@@ -68,7 +68,7 @@ fn imported_config_is_valid_and_overwrites_no_file() {
 
 #[test]
 fn several_connectors_require_an_output_directory() {
-    let directory = Folder::new();
+    let directory = TempDir::new();
     let orders = directory.write("orders.json", CONNECTOR);
     let invoices = directory.write("invoices.json", &CONNECTOR.replace("orders", "invoices"));
     let refused = import(&[&orders, &invoices]);
@@ -82,7 +82,7 @@ fn several_connectors_require_an_output_directory() {
 
 #[test]
 fn unsupported_option_blocks_the_relay_until_resolved() {
-    let directory = Folder::new();
+    let directory = TempDir::new();
     let avro = CONNECTOR.replace(
         r#""value.converter":"StringConverter""#,
         r#""value.converter":"io.confluent.connect.avro.AvroConverter""#,
@@ -105,7 +105,7 @@ fn unsupported_option_blocks_the_relay_until_resolved() {
 
 #[test]
 fn reads_iso_8859_1_properties() {
-    let directory = Folder::new();
+    let directory = TempDir::new();
     let path = directory.path().join("worker.properties");
     std::fs::write(
         &path,
@@ -119,7 +119,7 @@ fn reads_iso_8859_1_properties() {
 
 #[test]
 fn reports_files_that_cannot_be_imported() {
-    let directory = Folder::new();
+    let directory = TempDir::new();
     let mysql = directory.write("mysql.json", r#"{"connector.class":"io.debezium.connector.mysql.MySqlConnector"}"#);
     let yaml = directory.write("connector.yaml", "apiVersion: kafka.strimzi.io/v1\nkind: KafkaConnector\n");
     let large = directory.write("large.properties", &"#".repeat(16 << 20));
@@ -142,7 +142,7 @@ fn reports_files_that_cannot_be_imported() {
 /// A connector that shares its slot with the rig's relay, and a directory for its offsets file.
 struct Handover {
     rig: Rig,
-    directory: Folder,
+    directory: TempDir,
     connector: String,
 }
 
@@ -161,7 +161,7 @@ impl Handover {
         let (host, port) = address.rsplit_once(':').unwrap();
         let user = user.split(':').next().unwrap();
         let name = rig.database.name().to_owned();
-        let directory = Folder::new();
+        let directory = TempDir::new();
         let json = format!(
             r#"{{"name":"orders","config":{{"connector.class":"PostgresConnector","database.hostname":"{host}","database.port":"{port}",
                 "database.user":"{user}","database.dbname":"{name}","topic.prefix":"app","plugin.name":"pgoutput","slot.name":"{name}",

@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 
 use walpost_testkit::relay::Says;
 
-use crate::config::Folder;
+use crate::config::TempDir;
 use crate::rig::WALPOST;
 
 const CONFIG: &str = "[source]\nurl = \"postgres://walpost:hunter2@127.0.0.1:1/app\"\n\
@@ -48,7 +48,7 @@ fn content_given_in_place_of_a_file_name_is_never_printed() {
 
 #[test]
 fn a_configuration_and_the_files_that_it_names_may_be_utf_16() {
-    let directory = Folder::new();
+    let directory = TempDir::new();
     let name = directory.path().join("name");
     std::fs::write(&name, utf16("orders\n")).unwrap();
     let config = utf16(&format!("name = \"${{file:{}}}\"\n{CONFIG}", name.display()));

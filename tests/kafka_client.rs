@@ -9,7 +9,7 @@ use walpost_testkit::servers::{Certificates, Kafka, Scratch, shared_postgres};
 
 use crate::rig::{LIMIT, Rig, breakable_kafka, eventually, let_pass};
 use crate::security::{guarded_kafka, log_in};
-use crate::telemetry::{assert_told, value, wait_until_ready, wait_until_unready};
+use crate::telemetry::{assert_reported, value, wait_until_ready, wait_until_unready};
 
 #[test]
 #[ignore = "slow: starts a broker that creates topics automatically"]
@@ -54,7 +54,7 @@ fn an_outage_with_a_pending_row_names_kafka_and_its_address() {
 
     let address = format!("[kafka_unreachable] … {}", kafka.bootstrap());
     wait_until_unready(&relay, "streaming", &address);
-    assert_told(&rig, &relay, "streaming", &address);
+    assert_reported(&rig, &relay, "streaming", &address);
     eventually("the outage to be counted", || value(&relay, "walpost_sink_away_seconds", &[]) >= 1.0);
     kafka.sigcont().unwrap();
     rig.assert_delivered(Repeats::Forbidden);

@@ -15,7 +15,7 @@ mod routes;
 use walpost_testkit::relay::Relay;
 
 use crate::rig::{Rig, eventually};
-use crate::telemetry::{assert_told, value, wait_for_status, wait_until_ready, wait_until_unready};
+use crate::telemetry::{assert_reported, value, wait_for_status, wait_until_ready, wait_until_unready};
 
 /// Standing still so long with something owed, or with a sink that is away, is told. In milliseconds.
 const STALLED_AFTER: &str = "1000";
@@ -55,7 +55,7 @@ fn assert_seen(rig: &Rig, relay: &Relay, sign: &Sign<'_>) {
     let Sign { state, reason, figure: (name, labels), at_least } = *sign;
     wait_until_unready(relay, state, reason);
     eventually(&format!("{name} {labels:?} to be {at_least}"), || value(relay, name, labels) >= at_least);
-    assert_told(rig, relay, state, reason);
+    assert_reported(rig, relay, state, reason);
 }
 
 /// Waits until nothing of it is left.

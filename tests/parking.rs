@@ -116,7 +116,7 @@ fn a_row_too_large_is_set_aside_its_key_waits_and_all_of_it_is_sent_in_order_onc
     wait_for_value(&relay, "walpost_parked_keys", &[], 1.0);
     let last = rig.value("SELECT max(commit_lsn) FROM walpost.dead_letter");
     eventually("the slot to pass the letters", || rig.slot(&format!("confirmed_flush_lsn > '{last}'")) == "t");
-    rig.call(&["dlq", "list"]).assert_said(0, &[&wording::letters(4), wording::DLQ_PARKED]);
+    rig.call(&["dlq", "list"]).assert_said(0, &[&wording::dead_letters(4), wording::DLQ_PARKED]);
     let root = rig.value("SELECT min(id) FROM walpost.dead_letter");
     rig.call(&["dlq", "show", &root])
         .assert_said(0, &[&format!("[record_too_large] … max.message.bytes = {SMALL}"), "waiting"]);

@@ -49,7 +49,7 @@ pub(crate) fn readiness(relay: &Relay) -> (bool, String, String) {
 
 /// Waits until both `/readyz` and `walpost status` report this reason.
 #[track_caller]
-pub(crate) fn assert_told(rig: &Rig, relay: &Relay, state: &str, reason: &str) {
+pub(crate) fn assert_reported(rig: &Rig, relay: &Relay, state: &str, reason: &str) {
     wait_until_unready(relay, state, reason);
     wait_for_status(rig, relay, reason, |report| {
         report["healthy"] == false && report["findings"].to_string().says(reason)

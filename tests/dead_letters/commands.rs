@@ -39,7 +39,13 @@ fn a_list_in_a_pipe_has_one_line_and_the_whole_reason_for_each_dead_letter() {
     let listed = desk.dlq(&["list"]);
     listed.assert_said(
         0,
-        &["ID  STATE    CAUSE", wording::DLQ_PARKED, "the topic is missing", "東京 größe\\u{1b}", &wording::letters(7)],
+        &[
+            "ID  STATE    CAUSE",
+            wording::DLQ_PARKED,
+            "the topic is missing",
+            "東京 größe\\u{1b}",
+            &wording::dead_letters(7),
+        ],
     );
     assert_eq!(listed.output.lines().count(), 9, "{}", listed.output);
     assert!(listed.output.contains(&"a long reason, ".repeat(30)), "{}", listed.output);
@@ -56,7 +62,7 @@ fn a_long_list_comes_in_pages_and_is_whole() {
     assert_eq!(fitting(&desk, &[]).len(), 100);
     desk.dlq(&["list", "--help"]).assert_said(0, &["[default: 100]"]);
     let all = desk.dlq(&["list", "--limit", "2500"]);
-    all.assert_said(0, &[&format!("\n{}", wording::letters(2500))]);
+    all.assert_said(0, &[&format!("\n{}", wording::dead_letters(2500))]);
     assert_eq!(all.output.lines().filter(|line| line.starts_with("ID ")).count(), 1);
     desk.dlq(&["list", "--limit", "2499"]).assert_said(0, &["2499 … 2500 … --limit"]);
 }

@@ -101,7 +101,7 @@ fn a_column_of_a_letter_that_somebody_changed_is_named_where_it_shows_and_the_le
             Queueless(_) => assert!(desk.start().is_err(), "{change}"),
             _ => assert_eq!(desk.start(), Ok(vec![2]), "{change}: the letter behind it tells the key"),
         }
-        desk.dlq(&["list"]).assert_said(0, &[&wording::letters(2)]);
+        desk.dlq(&["list"]).assert_said(0, &[&wording::dead_letters(2)]);
         let damage = match shows {
             Nothing => None,
             Unsent(column) | Keyless(column) | Queueless(column) => Some(*column),

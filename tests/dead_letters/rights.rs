@@ -8,7 +8,7 @@ use walpost_testkit::servers::{KafkaUser, Operation, Resource};
 use super::topic::{insert_large, narrow, open, stop, wait_for_open};
 use crate::rig::{LIMIT, Rig, eventually};
 use crate::security::{guarded_kafka, log_in};
-use crate::telemetry::{assert_told, readiness, value, wait_until_ready, wait_until_unready};
+use crate::telemetry::{assert_reported, readiness, value, wait_until_ready, wait_until_unready};
 
 const PASSWORD: &str = "letter-pearl";
 
@@ -166,7 +166,7 @@ fn with_exactly_once_the_whole_group_waits_for_a_right_to_write_letters_and_the_
     rights.take(&[Operation::Write]);
     insert_large(&rig, "b", 1, 9_000);
     rig.insert("c", 3, 5);
-    assert_told(&rig, &relay, "reconnecting", "[dlq_write_failed]");
+    assert_reported(&rig, &relay, "reconnecting", "[dlq_write_failed]");
     let said = relay.wait_for_log("[dlq_write_failed]", LIMIT).unwrap();
     for word in [&rights.letters as &str, "Topic authorization failed", "walpost check"] {
         assert!(said.says(word), "{word} in {said}");

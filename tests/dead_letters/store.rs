@@ -119,7 +119,7 @@ fn a_database_in_any_encoding_keeps_every_letter() {
             assert_eq!(round_trip(&mut desk, &letter), letter, "{encoding}");
         }
         let listed = desk.dlq(&["list", "--state", "sent", "--key", "größe 東京 ✓"]);
-        listed.assert_said(0, &["größe 東京 ✓", &wording::letters(1)]);
+        listed.assert_said(0, &["größe 東京 ✓", &wording::dead_letters(1)]);
     }
 }
 
@@ -503,6 +503,6 @@ fn a_letter_that_somebody_damaged_says_so_and_holds_nothing_but_its_key_and_can_
         assert_eq!((marked.len(), marked[0].request), (6, Request::Drop), "{column}");
         desk.conclude(1, Conclusion::Dropped);
         assert_eq!(desk.next(), [2, 3, 4, 5, 6], "{column}");
-        desk.dlq(&["list", "--state", "dropped"]).assert_said(0, &[&wording::letters(1)]);
+        desk.dlq(&["list", "--state", "dropped"]).assert_said(0, &[&wording::dead_letters(1)]);
     }
 }

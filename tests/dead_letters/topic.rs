@@ -328,7 +328,7 @@ fn is_age(word: &str) -> bool {
 fn an_operator_is_told_the_same_by_the_topic_as_by_the_table() {
     let mut both = Both::new("both");
     let listed = both.say(&["list"]);
-    assert!(listed.contains(&wording::letters(6)), "{listed}");
+    assert!(listed.contains(&wording::dead_letters(6)), "{listed}");
     for arguments in [
         &["list", "--json"][..],
         &["list", "--limit", "2"],

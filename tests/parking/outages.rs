@@ -7,7 +7,7 @@ use walpost_testkit::checker::Repeats;
 
 use super::{LARGE, SMALL, count, delivered, insert_large, narrow, stop, wait_for_delivered, wait_for_open};
 use crate::rig::{LIMIT, Rig, eventually, let_pass, while_locked};
-use crate::telemetry::{assert_told, value, wait_until_ready, wait_until_unready};
+use crate::telemetry::{assert_reported, value, wait_until_ready, wait_until_unready};
 use crate::wording;
 
 /// How often the relay is killed in each part.
@@ -69,7 +69,7 @@ fn while_the_table_is_locked_other_keys_go_on_and_the_row_stays_owed_and_the_rel
         rig.insert("b", 0, 10);
         wait_for_delivered(&rig, "b", &(0..10).collect::<Vec<_>>());
         // Others flow all the while, and yet it does not pass for well.
-        assert_told(&rig, &relay, "streaming", "[dlq_writer_stalled]");
+        assert_reported(&rig, &relay, "streaming", "[dlq_writer_stalled]");
         for seq in 10..20 {
             rig.insert("b", seq, 1);
             assert_eq!(rig.slot(&format!("confirmed_flush_lsn >= '{end}'")), "f", "the row is owed");
@@ -128,7 +128,7 @@ fn while_marks_cannot_be_read_all_else_goes_on_and_a_letter_that_is_damaged_hold
     insert_large(&rig, "b", 0);
     wait_for_open(&rig, 3);
     rig.sql("ALTER TABLE walpost.dead_letter RENAME TO hidden");
-    assert_told(&rig, &relay, "streaming", "[dlq_requests_unreadable]");
+    assert_reported(&rig, &relay, "streaming", "[dlq_requests_unreadable]");
     wait_until_unready(&relay, "streaming", "[dlq_requests_unreadable] … [dlq_table_missing] … walpost init");
     assert!(value(&relay, "walpost_marks_unread_seconds", &[]) >= 1.0);
     rig.insert("c", 0, 5);
@@ -136,7 +136,7 @@ fn while_marks_cannot_be_read_all_else_goes_on_and_a_letter_that_is_damaged_hold
     // What has to be written is another matter.
     insert_large(&rig, "d", 0);
     let reason = "[dlq_store_failed] … [dlq_table_missing] … walpost init";
-    assert_told(&rig, &relay, "holding", reason);
+    assert_reported(&rig, &relay, "holding", reason);
     rig.sql("ALTER TABLE walpost.hidden RENAME TO dead_letter");
     wait_for_open(&rig, 4);
     wait_until_ready(&relay);

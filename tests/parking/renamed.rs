@@ -23,7 +23,7 @@ fn rename_over_letters(rig: &mut Rig) {
     rig.insert("a", 1, 1);
     rig.insert("b", 0, 1);
     wait_for_delivered(rig, "b", &[0]);
-    eventually("the letters", || rig.call(&["dlq", "list"]).output.contains(&wording::letters(2)));
+    eventually("the letters", || rig.call(&["dlq", "list"]).output.contains(&wording::dead_letters(2)));
     relay.stop(LIMIT).unwrap().assert_success();
     rig.insert("a", 2, 1);
     call_it(rig, "later");
@@ -44,7 +44,9 @@ fn a_relay_that_was_renamed_refuses_to_overtake_its_letters_in_the_table_until_i
     assert_eq!(statement, "UPDATE walpost.dead_letter SET relay = 'later' WHERE relay = 'former'");
     rig.sql(&statement);
     let relay = rig.start_streaming();
-    eventually("the row behind them to wait too", || rig.call(&["dlq", "list"]).output.contains(&wording::letters(3)));
+    eventually("the row behind them to wait too", || {
+        rig.call(&["dlq", "list"]).output.contains(&wording::dead_letters(3))
+    });
     rig.limit_records(LARGE);
     super::wait_until_all_are_sent(&rig);
     wait_for_delivered(&rig, "a", &[0, 1, 2]);

@@ -7,7 +7,7 @@ use walpost_testkit::servers::{Postgres, Stop, postgres_of, shared_kafka};
 
 use super::{publish_and_stop, tracking};
 use crate::rig::{LIMIT, Rig, eventually};
-use crate::telemetry::{assert_told, value, wait_until_ready};
+use crate::telemetry::{assert_reported, value, wait_until_ready};
 use crate::wording;
 
 /// Commits rows that the relay has not published, kills the primary, and promotes the standby. Returns the relay if
@@ -24,7 +24,7 @@ fn lose_primary(rig: &Rig, relay: Relay, primary: &mut Postgres, standby: &Postg
     primary.kill9().unwrap();
     let relay = if waits {
         relay.sigcont().unwrap();
-        assert_told(rig, &relay, "reconnecting", "[server_is_standby]");
+        assert_reported(rig, &relay, "reconnecting", "[server_is_standby]");
         Some(relay)
     } else {
         relay.kill9().unwrap();
@@ -162,7 +162,7 @@ fn dead_lettered_row_is_confirmed_only_after_standbys_have_its_entry() {
     let is_confirmed = || rig.slot(&format!("confirmed_flush_lsn > '{before_commit}'")) == "t";
     catch_up();
     let relay = rig.start_streaming();
-    assert_told(&rig, &relay, "holding", "[standby_lagging]");
+    assert_reported(&rig, &relay, "holding", "[standby_lagging]");
     assert!(!is_confirmed());
     // Catch up only once, so that the standby lags behind all later writes.
     catch_up();
@@ -177,7 +177,7 @@ fn lagging_synchronized_standby_makes_relay_unready() {
     let (_postgres, rig) = lagging("lagging");
     let relay = rig.start_streaming();
     rig.insert("key", 0, 10);
-    assert_told(&rig, &relay, "streaming", "synchronized_standby_slots");
+    assert_reported(&rig, &relay, "streaming", "synchronized_standby_slots");
     assert!(value(&relay, "walpost_behind_seconds", &[]) >= 2.0);
     // Stop waiting for the standby.
     rig.sql("ALTER SYSTEM SET synchronized_standby_slots = ''");

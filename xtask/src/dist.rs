@@ -27,7 +27,7 @@ const SMOKE: &[&str] = &[
     "events_arrive_by_sasl_over_tls",
     "events_arrive_by_every_codec",
     "every_sslmode",
-    "what_is_committed_arrives_once",
+    "committed_events_arrive_once",
     "completions_and_manual_pages",
 ];
 

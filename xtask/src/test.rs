@@ -29,7 +29,7 @@ const WITH_SLOW: &[&str] = &["--include-ignored", "--skip", SOAK];
 /// The tests that `--full` runs on each other PostgreSQL version: delivery, catalog queries and slot states.
 /// Compression does not depend on the version.
 const ON_OTHER_VERSIONS: &[&str] =
-    &["delivery::", "describing::the_catalogue", "slot::", "--skip", "events_arrive_by_every_codec"];
+    &["delivery::", "describing::catalog_", "slot::", "--skip", "events_arrive_by_every_codec"];
 
 /// The parsed command line.
 #[derive(Debug, Default, PartialEq, Eq)]

@@ -52,12 +52,21 @@ pub async fn check(settings: Settings) -> Outcome {
 /// Runs the checks while the relay is streaming, and logs the findings.
 pub(super) async fn log_findings(settings: &Settings) {
     match source_findings(settings, false).await {
-        Ok(findings) => findings.iter().for_each(events::finding),
+        Ok(findings) => findings.into_iter().for_each(log_finding),
         Err(error) => {
             tracing::warn!(code = "check_failed", reason = chain(&error), "cannot check the database");
         }
     }
-    sink_findings(settings).await.iter().for_each(events::finding);
+    sink_findings(settings).await.into_iter().for_each(log_finding);
+}
+
+/// Logs a finding. PostgreSQL's default of unlimited WAL retention is a valid choice, so a relay only notes it at each
+/// start; `walpost check` still warns about it.
+fn log_finding(mut finding: Finding) {
+    if walpost_core::diagnostics::code::split(&finding.sentence).0 == Some("wal_retention_unlimited") {
+        finding.severity = Severity::Note;
+    }
+    events::finding(&finding);
 }
 
 /// Checks the source database. With `with_start`, also checks that the slot and the checkpoint allow a start.

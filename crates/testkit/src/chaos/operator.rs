@@ -234,7 +234,9 @@ impl Desk {
     fn perform(&self, deed: Deed, random: &mut Random, is_ending: &AtomicBool) {
         match deed {
             // This fails while the broker is unreachable. A later round tries again.
-            Deed::RaiseSizeLimit => drop(self.widen(WIDE_TOPIC).map(|()| self.mark(&["replay", "--reason", TOO_LARGE]))),
+            Deed::RaiseSizeLimit => {
+                drop(self.widen(WIDE_TOPIC).map(|()| self.mark(&["replay", "--reason", TOO_LARGE])))
+            }
             Deed::LowerSizeLimit => drop(self.widen(NARROW_TOPIC)),
             Deed::ReplayAll => self.mark(&["replay", "--all"]),
             Deed::DropReason => self.mark(&["drop", "--reason", "topic_name_invalid"]),

@@ -501,7 +501,7 @@ impl Checkpoints for ProgressLog {
 
     async fn save(&mut self, checkpoint: &Checkpoint) -> Result<(), Infallible> {
         if let Some(time) = checkpoint.commit_time {
-            tracing::info!(code = "fill in progress", until = time.to_rfc3339(), "filling");
+            tracing::info!(code = "fill_progress", until = time.to_rfc3339(), "filling");
         }
         Ok(())
     }
