@@ -25,32 +25,32 @@
 //! requests. The exact moment at which a fault hits a process depends on the machine.
 
 mod disk;
-mod doubt;
+mod dlq;
 mod fault;
-mod letters;
+mod inject;
 mod operator;
 mod outcome;
 mod probe;
 mod reader;
+mod refused_batches;
 mod schedule;
 mod stage;
-mod strike;
 mod supervisor;
 
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use dlq::{DlqWatcher, list_dead_letters};
 pub use fault::Fault;
-use letters::{Watch, all_letters};
+use inject::{Effect, LIMIT, inject};
 pub use operator::Deeds;
-use operator::{Operator, Weather};
+use operator::{FaultPhase, Operator};
 pub use outcome::{Act, Outcome};
-use reader::Reader;
+use reader::TopicReader;
 pub use schedule::{Schedule, Step};
-use stage::{MOST_REPEATS, PARTITIONS, Stage};
-use strike::{Blow, LIMIT, strike};
-use supervisor::{Death, Supervisor};
+use stage::{MAX_DUPLICATES, PARTITIONS, Stage};
+use supervisor::{RelayExit, Supervisor};
 
 use crate::checker::{Audit, Repeats, Verdict, Window, excuse, for_each_row};
 use crate::clock::{let_pass, now_ms};
@@ -62,15 +62,15 @@ use crate::workload::{Misfit, Outbox, Running};
 pub const ATTEMPTS: usize = 4;
 
 /// The number of rows that must be pending before a fault is injected.
-const OWED: i64 = 3;
+const MIN_PENDING: i64 = 3;
 
 /// How long the relay may take to reach the rows committed after a fault. After a bad row it sends records one at a
 /// time, which is slow on a busy machine.
-const RECOVERY: Duration = Duration::from_secs(240);
+const RECOVERY_LIMIT: Duration = Duration::from_secs(240);
 /// The largest lag at which the relay counts as keeping up.
-const BEHIND: i64 = 2_000;
+const MAX_LAG_MS: i64 = 2_000;
 /// How long to wait for the relay to keep up before injecting the next fault.
-const KEPT_UP: Duration = Duration::from_secs(60);
+const KEEP_UP_LIMIT: Duration = Duration::from_secs(60);
 
 /// Where the relay keeps its checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,7 +111,7 @@ pub fn faults_of(store: Store) -> Vec<Fault> {
 }
 
 fn has_disk() -> bool {
-    Scratch::new("disk").is_ok_and(|scratch| disk::Disk::is_to_be_had(scratch.path()))
+    Scratch::new("disk").is_ok_and(|scratch| disk::Disk::can_mount(scratch.path()))
 }
 
 /// Runs the steps in order, starts no new step after `limit`, and reports progress to `on_progress`.
@@ -123,16 +123,16 @@ pub fn run(
     options: &Options,
     steps: impl Iterator<Item = Step>,
     limit: Duration,
-    tell: impl Fn(&str),
+    on_progress: impl Fn(&str),
 ) -> Result<Outcome, Error> {
     let mut run = Run::begin(options)?;
-    tell(&format!("seed {}: six writers, three outboxes, checkpoint store {:?}", options.seed, options.store));
+    on_progress(&format!("seed {}: six writers, three outboxes, checkpoint store {:?}", options.seed, options.store));
     let since = Instant::now();
     let mut acts = Vec::new();
     'steps: for step in steps.take_while(|_| since.elapsed() < limit) {
         for _ in 0..ATTEMPTS {
-            let act = run.play(step)?;
-            tell(&format!("{:>5.0} s {act}", since.elapsed().as_secs_f32()));
+            let act = run.run_step(step)?;
+            on_progress(&format!("{:>5.0} s {act}", since.elapsed().as_secs_f32()));
             let (is_hit, has_recovered) = (act.is_hit, act.caught_up.is_some());
             // A miss is recorded too, because it may have crashed the relay or withheld acknowledgements.
             acts.push(act);
@@ -144,7 +144,7 @@ pub fn run(
             }
         }
     }
-    tell("all faults healed; stopping the writers and draining the relay");
+    on_progress("all faults healed; stopping the writers and draining the relay");
     run.finish(options, acts)
 }
 
@@ -153,18 +153,18 @@ struct Run {
     writers: Running,
     operator: Operator,
     supervisor: Supervisor,
-    watch: Watch,
-    reader: Reader,
-    weather: Arc<Weather>,
+    dlq_watcher: DlqWatcher,
+    reader: TopicReader,
+    phase: Arc<FaultPhase>,
     violations: Vec<String>,
     /// Duplicate windows opened by freezing the relay.
-    sleeps: Vec<Window>,
+    freeze_windows: Vec<Window>,
     stage: Stage,
 }
 
 /// A snapshot of the run's progress.
 #[derive(Clone, Copy, Debug)]
-struct Facts {
+struct Counts {
     /// Rows that are known to be committed.
     committed: u64,
     /// Rows whose record was read. Replayed dead letters do not count, because they arrive even while the WAL stream is
@@ -173,14 +173,14 @@ struct Facts {
     /// Rows whose record was read, plus rows that were dead-lettered.
     accounted: usize,
     /// Transactions that a fault interrupted.
-    torn: u64,
+    interrupted: u64,
     /// Transactions in progress.
     open: i64,
 }
 
-impl Facts {
+impl Counts {
     /// Returns the number of committed rows that were neither read nor dead-lettered.
-    fn owed(self) -> i64 {
+    fn pending(self) -> i64 {
         signed(self.committed) - i64::try_from(self.accounted).unwrap_or(i64::MAX)
     }
 }
@@ -193,30 +193,30 @@ impl Run {
     fn begin(options: &Options) -> Result<Self, Error> {
         let has_disk = options.store == Store::File && has_disk();
         let stage = Stage::set(&options.program, options.store, has_disk)?;
-        let reader = Reader::start(stage.kafka.bootstrap(), &stage.topics(), PARTITIONS)?;
+        let reader = TopicReader::start(stage.kafka.bootstrap(), &stage.topics(), PARTITIONS)?;
         let supervisor = Supervisor::start(Arc::clone(&stage.walpost), stage.probe()?);
         supervisor.wait_until_running()?;
-        let watch = Watch::start(stage.letters(), reader.shared_census())?;
-        let weather = Arc::new(Weather::default());
+        let dlq_watcher = DlqWatcher::start(stage.dlq_location(), reader.shared_census())?;
+        let phase = Arc::new(FaultPhase::default());
         let (walpost, bootstrap) = (Arc::clone(&stage.walpost), stage.kafka.bootstrap());
-        let operator = Operator::start(walpost, bootstrap, stage.topics(), Arc::clone(&weather), options.seed);
+        let operator = Operator::start(walpost, bootstrap, stage.topics(), Arc::clone(&phase), options.seed);
         let writers = stage.workload(options.seed, options.pause).start();
-        let (violations, sleeps) = (Vec::new(), Vec::new());
-        Ok(Self { writers, operator, supervisor, watch, reader, weather, violations, sleeps, stage })
+        let (violations, freeze_windows) = (Vec::new(), Vec::new());
+        Ok(Self { writers, operator, supervisor, dlq_watcher, reader, phase, violations, freeze_windows, stage })
     }
 
-    fn facts(&self) -> Facts {
+    fn counts(&self) -> Counts {
         let report = self.writers.report();
         let census = self.reader.census();
         let (delivered, accounted) = (census.streamed(), census.accounted());
-        let (torn, open) = (report.failed + report.in_doubt, signed(report.open));
-        Facts { committed: report.committed_rows, delivered, accounted, torn, open }
+        let (interrupted, open) = (report.failed + report.in_doubt, signed(report.open));
+        Counts { committed: report.committed_rows, delivered, accounted, interrupted, open }
     }
 
     /// Returns how many of `committed` rows were neither read nor dead-lettered, after a fresh poll of the DLQ.
-    fn owed_of(&self, committed: u64) -> i64 {
-        self.watch.catch_up();
-        Facts { committed, ..self.facts() }.owed()
+    fn pending_of(&self, committed: u64) -> i64 {
+        self.dlq_watcher.catch_up();
+        Counts { committed, ..self.counts() }.pending()
     }
 
     fn sql(&self, script: &str) -> Result<(), Error> {
@@ -225,38 +225,41 @@ impl Run {
 
     /// Waits for the right moment to inject a fault: rows are being delivered, and some are pending. Returns the number
     /// of pending rows.
-    fn aim(&self) -> Result<i64, Error> {
-        let before = self.facts();
-        let mut owed = 0;
+    fn wait_for_pending_rows(&self) -> Result<i64, Error> {
+        let before = self.counts();
+        let mut pending = 0;
         wait_until("pending rows", LIMIT, || {
-            let now = self.facts();
-            owed = now.owed();
-            now.delivered > before.delivered && owed >= OWED
+            let now = self.counts();
+            pending = now.pending();
+            now.delivered > before.delivered && pending >= MIN_PENDING
         })?;
-        Ok(owed)
+        Ok(pending)
     }
 
     /// Waits a limited time for the relay's lag to drop. A fault tests little while the relay is sending records one at
     /// a time to isolate a bad row.
-    fn keep_up(&self) {
+    fn wait_for_low_lag(&self) {
         // On a slow machine the lag may never drop, so a timeout is not an error.
-        let _ = wait_until("the relay to keep up", KEPT_UP, || self.reader.census().latest_ms() > now_ms() - BEHIND);
+        let _ = wait_until("the relay to keep up", KEEP_UP_LIMIT, || {
+            self.reader.census().latest_ms() > now_ms() - MAX_LAG_MS
+        });
     }
 
     /// Injects one fault, heals it, and waits for the relay to recover.
-    fn play(&mut self, step: Step) -> Result<Act, Error> {
+    fn run_step(&mut self, step: Step) -> Result<Act, Error> {
         let_pass(step.pause);
-        self.keep_up();
-        self.weather.turn();
+        self.wait_for_low_lag();
+        self.phase.advance();
         let (checkpoint_ms, struck_ms) = (self.supervisor.checkpoint_ms(), now_ms());
-        let blow = strike(self, &step)?;
-        let (healed_ms, delivered) = (now_ms(), self.facts().delivered);
+        let effect = inject(self, &step)?;
+        let (healed_ms, delivered) = (now_ms(), self.counts().delivered);
         let since = Instant::now();
-        let first = wait_until("a new row", LIMIT, || self.facts().delivered > delivered);
+        let first = wait_until("a new row", LIMIT, || self.counts().delivered > delivered);
         // A commit's timestamp is taken before the commit returns, so a row from this same millisecond may predate the
         // heal.
-        let caught_up =
-            wait_until("a row committed after the fault", RECOVERY, || self.reader.census().latest_ms() > healed_ms);
+        let caught_up = wait_until("a row committed after the fault", RECOVERY_LIMIT, || {
+            self.reader.census().latest_ms() > healed_ms
+        });
         let caught_up = caught_up.ok().map(|_| since.elapsed());
         if caught_up.is_none() {
             self.violations.push(format!(
@@ -271,9 +274,9 @@ impl Run {
                 self.supervisor.log()
             ));
         }
-        self.weather.turn();
-        let is_hit = blow.is_done && blow.owed > 0;
-        let Blow { facts, owed, .. } = blow;
+        self.phase.advance();
+        let is_hit = effect.succeeded && effect.pending > 0;
+        let Effect { evidence, pending, .. } = effect;
         Ok(Act {
             step,
             struck_ms,
@@ -281,8 +284,8 @@ impl Run {
             healed_ms,
             settled_ms: now_ms(),
             is_hit,
-            facts,
-            owed,
+            facts: evidence,
+            owed: pending,
             first_delivery: first.ok(),
             caught_up,
         })
@@ -290,18 +293,20 @@ impl Run {
 
     fn finish(mut self, options: &Options, acts: Vec<Act>) -> Result<Outcome, Error> {
         self.stage.heal()?;
-        let Self { writers, mut operator, supervisor, watch, reader, mut violations, sleeps, stage, .. } = self;
+        let Self {
+            writers, mut operator, supervisor, dlq_watcher, reader, mut violations, freeze_windows, stage, ..
+        } = self;
         let writers = writers.stop();
-        operator.retire();
+        operator.stop();
         let total = count_rows(&stage)?;
         // A timeout is not an error here, because the checker reports missing rows as lost.
         let _ =
             wait_until("all rows to be delivered or dead-lettered", 2 * LIMIT, || reader.census().accounted() >= total);
-        let tidy = operator.tidy_up();
+        let tidy = operator.clean_up();
         violations.extend(tidy.err().map(|error| format!("{error}; the relay's log:\n{}", supervisor.log())));
-        drop(watch);
+        drop(dlq_watcher);
         supervisor.hold();
-        let deaths = supervisor.deaths().len();
+        let earlier_exits = supervisor.exits().len();
         let last = supervisor.stop("the final stop")?;
         if last.code != Some(0) {
             violations.push(format!(
@@ -312,21 +317,22 @@ impl Run {
         }
         reader.read_to_end(LIMIT)?;
         let (starts, peak_memory) = (supervisor.starts(), supervisor.peak());
-        let mut died = supervisor.deaths();
-        let logs: Vec<String> = died.iter().map(|death| death.log.clone()).collect();
-        died.truncate(deaths);
-        violations.extend(supervisor.trouble());
-        violations.extend(died.iter().filter_map(violation));
-        let mut windows = windows_of(&died, [sleeps, doubt::windows(&acts, &stage.broker.abandoned())].concat());
-        let (census, letters) = (reader.finish(), all_letters(&stage.walpost)?);
+        let mut exits = supervisor.exits();
+        let logs: Vec<String> = exits.iter().map(|exit| exit.log.clone()).collect();
+        exits.truncate(earlier_exits);
+        violations.extend(supervisor.start_error());
+        violations.extend(exits.iter().filter_map(violation));
+        let mut windows =
+            windows_of(&exits, [freeze_windows, refused_batches::windows(&acts, &stage.broker.abandoned())].concat());
+        let (census, dead_letters) = (reader.finish(), list_dead_letters(&stage.walpost)?);
         let (repeats, mut unexcused) = (census.repeats().len(), excuse(census.repeats(), &mut windows));
         let others = unexcused.len();
-        unexcused.retain(|repeat| !letters.excuse(repeat, &mut windows));
+        unexcused.retain(|repeat| !dead_letters.excuse(repeat, &mut windows));
         let repeated_letters = others - unexcused.len();
         // When duplicates are forbidden, no window allows a row to be both a record and a dead letter.
-        let excuses = if options.repeats == Repeats::Allowed { &*windows } else { &[] };
-        let verdict = audited(census.audit(PARTITIONS).with_letters(letters, excuses), &stage)?;
-        let misfits = count_misfits(&stage)?;
+        let allowed_windows = if options.repeats == Repeats::Allowed { &*windows } else { &[] };
+        let verdict = audit_rows(census.audit(PARTITIONS).with_letters(dead_letters, allowed_windows), &stage)?;
+        let misfits = count_bad_rows(&stage)?;
         let deeds = operator.deeds();
         violations.extend(deeds.violations.iter().cloned());
         Ok(Outcome {
@@ -350,8 +356,8 @@ impl Run {
 }
 
 /// Describes the violation if the relay exited on its own, or with a non-zero code.
-fn violation(death: &Death) -> Option<String> {
-    let (Death { cause, code, .. }, log) = (death, tail(&death.log));
+fn violation(exit: &RelayExit) -> Option<String> {
+    let (RelayExit { cause, code, .. }, log) = (exit, tail(&exit.log));
     match (cause, code) {
         (Some(_), None | Some(0)) => None,
         (Some(cause), Some(code)) => Some(format!("{cause}: the relay exited with code {code}; its log:\n{log}")),
@@ -360,21 +366,21 @@ fn violation(death: &Death) -> Option<String> {
 }
 
 /// Returns one duplicate window for each crash, together with `others`, in time order.
-fn windows_of(died: &[Death], others: Vec<Window>) -> Vec<Window> {
-    let crashes = died.iter().filter(|death| death.code != Some(0)).map(window);
+fn windows_of(exits: &[RelayExit], others: Vec<Window>) -> Vec<Window> {
+    let crashes = exits.iter().filter(|exit| exit.code != Some(0)).map(window);
     let mut windows: Vec<Window> = crashes.chain(others).collect();
     windows.sort_by_key(|window| window.crash_ms);
     windows
 }
 
-fn window(death: &Death) -> Window {
-    let cause = death.cause.clone().unwrap_or_else(|| "an unexpected exit".to_owned());
-    let most = (!death.is_store_away).then_some(MOST_REPEATS);
-    Window { cause, checkpoint_ms: death.checkpoint_ms, crash_ms: death.at_ms, until_ms: None, most, count: 0 }
+fn window(exit: &RelayExit) -> Window {
+    let cause = exit.cause.clone().unwrap_or_else(|| "an unexpected exit".to_owned());
+    let most = (!exit.is_store_unwritable).then_some(MAX_DUPLICATES);
+    Window { cause, checkpoint_ms: exit.checkpoint_ms, crash_ms: exit.at_ms, until_ms: None, most, count: 0 }
 }
 
 /// Compares every committed row with the records and the dead letters.
-fn audited(mut audit: Audit, stage: &Stage) -> Result<Verdict, Error> {
+fn audit_rows(mut audit: Audit, stage: &Stage) -> Result<Verdict, Error> {
     for history in stage.outboxes.iter().map(Outbox::history) {
         for_each_row(&stage.url(), &history, |row| audit.take(row))?;
     }
@@ -389,7 +395,7 @@ fn count_rows(stage: &Stage) -> Result<usize, Error> {
 }
 
 /// Counts the committed bad rows of each kind.
-fn count_misfits(stage: &Stage) -> Result<Vec<(Misfit, usize)>, Error> {
+fn count_bad_rows(stage: &Stage) -> Result<Vec<(Misfit, usize)>, Error> {
     let queries: Vec<String> = stage.outboxes.iter().map(Outbox::misfits).collect();
     let rows = stage.postgres.endpoint().psql("chaos", &queries.join(" UNION ALL "))?;
     let count_of = |row: &Vec<String>| row.get(1).and_then(|count| count.parse::<usize>().ok()).unwrap_or(0);

@@ -8,7 +8,7 @@
 //! report each change.
 
 mod census;
-mod letters;
+mod dead_letters;
 mod partition;
 mod row_id;
 mod truth;
@@ -18,7 +18,7 @@ use std::collections::HashMap;
 use std::fmt;
 
 pub use census::{Audit, Census};
-pub use letters::{Letter, LetterCounts, LetterState, Letters};
+pub use dead_letters::{Letter, LetterCounts, LetterState, Letters};
 pub use partition::partition_of;
 pub use truth::{Expected, ReadError, Truth, for_each_row};
 pub use windows::{Repeat, SKEW_MS, Window, excuse};
@@ -108,8 +108,8 @@ impl Verdict {
     /// Returns whether every committed row arrived intact and in order, with duplicates only if `repeats` allows them.
     #[must_use]
     pub fn is_clean(&self, repeats: Repeats) -> bool {
-        let faults = [&self.lost, &self.out_of_order, &self.double, &self.blamed, &self.phantom, &self.altered];
-        faults.iter().all(|cases| cases.is_empty()) && (repeats == Repeats::Allowed || self.repeated.is_empty())
+        let problems = [&self.lost, &self.out_of_order, &self.double, &self.blamed, &self.phantom, &self.altered];
+        problems.iter().all(|cases| cases.is_empty()) && (repeats == Repeats::Allowed || self.repeated.is_empty())
     }
 
     /// Asserts that the result is [clean](Self::is_clean).
@@ -176,14 +176,14 @@ impl<'a> Check<'a> {
             return self.verdict.phantom.add(|| record.to_string());
         };
         match self.first.get(expected.id.as_str()) {
-            Some(first) => self.on_repeat(record, first),
+            Some(first) => self.on_duplicate(record, first),
             None => self.on_first(record, expected),
         }
     }
 
-    fn on_repeat(&mut self, record: &Received, first: &Received) {
+    fn on_duplicate(&mut self, record: &Received, first: &Received) {
         self.verdict.repeated.add(|| format!("{record}, first {first}"));
-        let differences = differences_of_repeat(record, first);
+        let differences = differences_of_duplicate(record, first);
         if !differences.is_empty() {
             self.verdict
                 .altered
@@ -200,7 +200,7 @@ impl<'a> Check<'a> {
             differences.push("partition");
         }
         if let Some(key) = &record.key
-            && !self.follow(record, key, expected)
+            && !self.check_order(record, key, expected)
         {
             differences.push("the partition of its key");
         }
@@ -210,7 +210,7 @@ impl<'a> Check<'a> {
     }
 
     /// Checks the record's order within its key. Returns `false` if the key has moved to another partition.
-    fn follow(&mut self, record: &'a Received, key: &'a [u8], expected: &'a Expected) -> bool {
+    fn check_order(&mut self, record: &'a Received, key: &'a [u8], expected: &'a Expected) -> bool {
         let start = KeyState { partition: record.partition, latest: expected };
         let state = self.keys.entry((&record.topic, key)).or_insert(start);
         if expected.sequence < state.latest.sequence {
@@ -246,7 +246,7 @@ fn differences_of_row(record: &Received, expected: &Expected) -> Vec<&'static st
     ])
 }
 
-fn differences_of_repeat(record: &Received, first: &Received) -> Vec<&'static str> {
+fn differences_of_duplicate(record: &Received, first: &Received) -> Vec<&'static str> {
     names_of([
         (record.topic != first.topic, "topic"),
         // A record without a key may go to any partition.

@@ -21,7 +21,7 @@ use stage::Stage;
 use crate::{consumer, servers};
 
 /// How many connectors run concurrently. This exceeds the number of CPUs, because connectors mostly wait.
-const AT_A_TIME: usize = 8;
+const CONCURRENCY: usize = 8;
 
 /// An error that prevents recording a case.
 #[derive(thiserror::Error)]
@@ -83,7 +83,7 @@ pub fn record(cases: Vec<Case>, mut done: impl FnMut(Recorded)) -> Result<(), Er
     let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).pop_front();
     let (sender, results) = mpsc::channel();
     thread::scope(|scope| {
-        for _ in 0..AT_A_TIME {
+        for _ in 0..CONCURRENCY {
             let (sender, stage) = (sender.clone(), &stage);
             scope.spawn(move || {
                 while let Some((number, case)) = next() {

@@ -118,38 +118,38 @@ impl Stage {
     /// # Errors
     ///
     /// Fails if a step cannot be completed. Incorrect deliveries are reported in the [`Act`] instead.
-    pub fn play(&self, walpost: &Path, end: End, way: Way, tell: impl Fn(&str)) -> Result<Act, Error> {
-        let scene = Scene::new(self)?;
-        let mut predecessor = Predecessor::start(self, &scene)?;
-        tell("Debezium is reading the slot; starting four writers");
-        let writers = scene.workload.start();
-        predecessor.publish(&mut scene.consumer()?, ROWS)?;
-        let prepared = scene.prepare(walpost, way, &predecessor)?;
+    pub fn play(&self, walpost: &Path, end: End, way: Way, on_progress: impl Fn(&str)) -> Result<Act, Error> {
+        let scenario = Scenario::new(self)?;
+        let mut predecessor = Predecessor::start(self, &scenario)?;
+        on_progress("Debezium is reading the slot; starting four writers");
+        let writers = scenario.workload.start();
+        predecessor.publish(&mut scenario.consumer()?, ROWS)?;
+        let prepared = scenario.prepare(walpost, way, &predecessor)?;
         predecessor.end(end)?;
-        scene.wait_until_slot_is_free()?;
-        let (published, unconfirmed) = scene.look_between()?;
-        tell(&format!(
+        scenario.wait_until_slot_is_free()?;
+        let (published, unconfirmed) = scenario.published_and_unconfirmed()?;
+        on_progress(&format!(
             "Debezium was {end:?}; it had published {} records, of which the slot would send {} again",
             published.len(),
             published.intersection(&unconfirmed).count()
         ));
-        let successor = scene.take_over(walpost, way, &predecessor, &prepared)?;
-        tell("walpost has taken over");
-        let verdict = scene.finish(writers, successor)?;
+        let successor = scenario.take_over(walpost, way, &predecessor, &prepared)?;
+        on_progress("walpost has taken over");
+        let verdict = scenario.finish(writers, successor)?;
         let unconfirmed = published.intersection(&unconfirmed).count();
         Ok(Act { end, way, published: published.len(), unconfirmed, verdict })
     }
 }
 
 /// The database, outbox and workload of one handover.
-struct Scene {
+struct Scenario {
     database: Database,
     outbox: Outbox,
     workload: Workload,
     bootstrap: String,
 }
 
-impl Scene {
+impl Scenario {
     fn new(stage: &Stage) -> Result<Self, Error> {
         let database = stage.postgres.endpoint().fresh_database("handover")?;
         let outbox = Outbox::new("public.outbox", database.name());
@@ -175,8 +175,8 @@ impl Scene {
 
     fn wait_until_slot_is(&self, active: &str) -> Result<(), Error> {
         let query = format!("SELECT active FROM pg_replication_slots WHERE slot_name = '{}'", self.name());
-        let is_so = || self.database.value(&query).is_ok_and(|found| found == active);
-        wait_until("the slot to be acquired or released", LIMIT, is_so).map(drop).map_err(Error::from)
+        let has_state = || self.database.value(&query).is_ok_and(|found| found == active);
+        wait_until("the slot to be acquired or released", LIMIT, has_state).map(drop).map_err(Error::from)
     }
 
     fn wait_until_slot_is_free(&self) -> Result<(), Error> {
@@ -185,7 +185,7 @@ impl Scene {
 
     /// Returns the ids of the published rows, and the ids of the rows that the slot would send to its next client. The
     /// id is the first column of an `Insert` message, and its text starts after 13 bytes.
-    fn look_between(&self) -> Result<(BTreeSet<String>, BTreeSet<String>), Error> {
+    fn published_and_unconfirmed(&self) -> Result<(BTreeSet<String>, BTreeSet<String>), Error> {
         let mut consumer = self.consumer()?;
         let published = consumer.read_to_end(LIMIT)?.iter().filter_map(Received::id).map(str::to_owned).collect();
         let name = self.name();
@@ -199,30 +199,36 @@ impl Scene {
 
     /// Performs the operator's steps while Debezium is still running: writes the configuration and creates walpost's
     /// tables.
-    fn prepare(&self, program: &Path, way: Way, before: &Predecessor) -> Result<Walpost, Error> {
+    fn prepare(&self, program: &Path, way: Way, predecessor: &Predecessor) -> Result<Walpost, Error> {
         let by_hand = Config::new(&self.database.url(), self.name())
             .outbox(self.outbox.table(), &[("route.topic.replacement", &self.outbox.route())])
             .kafka(&self.bootstrap);
         let walpost = Walpost::new(program, &by_hand)?;
         if way != Way::ByHand {
-            walpost.configure_as(&before.imported(program, &[])?)?;
+            walpost.configure_as(&predecessor.imported(program, &[])?)?;
             succeed(&walpost, "init")?;
         }
         Ok(walpost)
     }
 
     /// Performs the operator's steps after Debezium has exited, and starts the relay.
-    fn take_over(&self, program: &Path, way: Way, before: &Predecessor, walpost: &Walpost) -> Result<Relay, Error> {
+    fn take_over(
+        &self,
+        program: &Path,
+        way: Way,
+        predecessor: &Predecessor,
+        walpost: &Walpost,
+    ) -> Result<Relay, Error> {
         match way {
             // `init` cannot run earlier, because it checkpoints the slot's position, which Debezium was still
             // advancing.
             Way::ByHand => succeed(walpost, "init")?,
-            Way::Checkpoint => drop(before.imported(program, &["--checkpoint"])?),
-            Way::Offsets => drop(before.imported(program, &["--offsets", &before.offsets()])?),
+            Way::Checkpoint => drop(predecessor.imported(program, &["--checkpoint"])?),
+            Way::Offsets => drop(predecessor.imported(program, &["--offsets", &predecessor.offsets()])?),
         }
         let relay = walpost.start()?;
         if let Err(error) = self.wait_until_slot_is("t") {
-            return Err(no_successor(error, &relay.log()));
+            return Err(walpost_failed(error, &relay.log()));
         }
         Ok(relay)
     }
@@ -241,7 +247,7 @@ impl Scene {
         let _ = consumer.read_ids(&ids, LIMIT);
         let ended = relay.stop(LIMIT)?;
         if ended.code() != Some(0) {
-            return Err(no_successor(format_args!("it did not stop cleanly ({})", ended.status), &ended.log));
+            return Err(walpost_failed(format_args!("it did not stop cleanly ({})", ended.status), &ended.log));
         }
         let mut received = consumer.read_to_end(LIMIT)?.to_vec();
         for record in &mut received {
@@ -252,6 +258,6 @@ impl Scene {
 }
 
 /// Returns the error for a relay that did not take over or did not stop cleanly.
-fn no_successor(reason: impl fmt::Display, log: &str) -> Error {
+fn walpost_failed(reason: impl fmt::Display, log: &str) -> Error {
     Error::Undone(format!("walpost failed: {reason}; its log:\n{log}"))
 }

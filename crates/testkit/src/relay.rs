@@ -78,7 +78,7 @@ impl fmt::Debug for Error {
 pub struct Walpost {
     program: PathBuf,
     /// Shared with each process started in it, so that the directory outlives them.
-    folder: Arc<Scratch>,
+    directory: Arc<Scratch>,
     variables: Vec<(String, String)>,
 }
 
@@ -90,7 +90,7 @@ impl Walpost {
     /// Fails if the file cannot be written.
     pub fn new(program: impl Into<PathBuf>, config: &Config) -> Result<Self, Error> {
         let walpost =
-            Self { program: program.into(), folder: Arc::new(Scratch::new("walpost")?), variables: Vec::new() };
+            Self { program: program.into(), directory: Arc::new(Scratch::new("walpost")?), variables: Vec::new() };
         walpost.configure(config)?;
         Ok(walpost)
     }
@@ -139,7 +139,7 @@ impl Walpost {
     /// Returns the directory of the configuration file. Tests may put other files in it.
     #[must_use]
     pub fn folder(&self) -> &Path {
-        self.folder.path()
+        self.directory.path()
     }
 
     /// Runs a command that exits on its own, such as `init`, with this configuration.
@@ -177,13 +177,13 @@ impl Walpost {
             }
         }
         command.envs(self.variables.iter().map(|(name, value)| (name, value)));
-        command.env("RUST_BACKTRACE", "1").current_dir(self.folder.path());
+        command.env("RUST_BACKTRACE", "1").current_dir(self.directory.path());
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        Relay::spawn(command, Arc::clone(&self.folder))
+        Relay::spawn(command, Arc::clone(&self.directory))
     }
 
     fn file(&self) -> PathBuf {
-        self.folder.path().join("walpost.toml")
+        self.directory.path().join("walpost.toml")
     }
 }
 

@@ -15,10 +15,10 @@ const USAGE: &str = "usage: chaos WALPOST [--minutes N] [--seed S] [--faults A,B
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     if arguments.iter().any(|word| word == "--help" || word == "-h") {
-        say(USAGE);
+        print_line(USAGE);
         return ExitCode::SUCCESS;
     }
-    match play(&arguments) {
+    match run_command(&arguments) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
@@ -29,7 +29,7 @@ fn main() -> ExitCode {
 }
 
 /// The parsed command line.
-struct Wanted {
+struct Args {
     program: PathBuf,
     minutes: u64,
     seed: Option<u64>,
@@ -41,31 +41,31 @@ struct Wanted {
 }
 
 /// Runs the command and returns whether it passed.
-fn play(arguments: &[String]) -> Result<bool, Error> {
-    let wanted = parse(arguments).map_err(Error::Options)?;
-    if wanted.is_list {
-        Fault::ALL.iter().for_each(|fault| say(&format!("{fault:<26} {}", fault.what())));
+fn run_command(arguments: &[String]) -> Result<bool, Error> {
+    let args = parse(arguments).map_err(Error::Options)?;
+    if args.is_list {
+        Fault::ALL.iter().for_each(|fault| print_line(&format!("{fault:<26} {}", fault.what())));
         return Ok(true);
     }
-    let seed = wanted.seed.unwrap_or_else(|| u64::from(std::process::id()));
-    let store = wanted.store.unwrap_or_else(|| store_for(seed, &wanted.faults));
+    let seed = args.seed.unwrap_or_else(|| u64::from(std::process::id()));
+    let store = args.store.unwrap_or_else(|| store_for(seed, &args.faults));
     let possible = faults_of(store);
     let (faults, impossible): (Vec<Fault>, Vec<Fault>) =
-        wanted.faults.iter().copied().partition(|fault| possible.contains(fault));
+        args.faults.iter().copied().partition(|fault| possible.contains(fault));
     if let Some(fault) = impossible.first() {
         return Err(Error::Options(format!(
             "{fault} needs --store file; disk faults also need permission to mount a file system"
         )));
     }
     let faults = if faults.is_empty() { possible } else { faults };
-    let options = Options { program: wanted.program, seed, store, repeats: wanted.repeats, pause: wanted.pause };
-    let outcome = run(&options, Schedule::of_seed(seed, &faults), Duration::from_secs(60 * wanted.minutes), say)?;
-    say(&outcome.to_string());
+    let options = Options { program: args.program, seed, store, repeats: args.repeats, pause: args.pause };
+    let outcome = run(&options, Schedule::of_seed(seed, &faults), Duration::from_secs(60 * args.minutes), print_line)?;
+    print_line(&outcome.to_string());
     if !outcome.is_good() {
         let path = std::env::temp_dir().join(format!("walpost-chaos-{seed}.log"));
         match std::fs::write(&path, outcome.logs.join("\n\n")) {
-            Ok(()) => say(&format!("The relay's log is in {}", path.display())),
-            Err(error) => say(&format!("Cannot save the relay's log to {}: {error}", path.display())),
+            Ok(()) => print_line(&format!("The relay's log is in {}", path.display())),
+            Err(error) => print_line(&format!("Cannot save the relay's log to {}: {error}", path.display())),
         }
     }
     Ok(outcome.is_good())
@@ -78,30 +78,29 @@ fn store_for(seed: u64, faults: &[Fault]) -> Store {
     if needs_file || (faults.is_empty() && seed.is_multiple_of(2)) { Store::File } else { Store::Postgres }
 }
 
-fn parse(arguments: &[String]) -> Result<Wanted, String> {
+fn parse(arguments: &[String]) -> Result<Args, String> {
     let mut words = arguments.iter().map(String::as_str);
     let program = words.next().ok_or(USAGE)?.into();
     let (faults, repeats) = (Vec::new(), Repeats::Allowed);
-    let mut wanted =
-        Wanted { program, minutes: 3, seed: None, faults, store: None, repeats, pause: PAUSE, is_list: false };
+    let mut args = Args { program, minutes: 3, seed: None, faults, store: None, repeats, pause: PAUSE, is_list: false };
     while let Some(word) = words.next() {
         let mut value = || words.next().ok_or(format!("{word} needs a value"));
         let number = |text: &str| text.parse().map_err(|_| format!("{word}: {text:?} is not a number"));
         match word {
-            "--minutes" => wanted.minutes = number(value()?)?,
-            "--seed" => wanted.seed = Some(number(value()?)?),
-            "--faults" => wanted.faults = value()?.split(',').map(str::parse).collect::<Result<_, _>>()?,
-            "--store" => wanted.store = Some(store(value()?)?),
-            "--exactly-once" => wanted.repeats = Repeats::Forbidden,
-            "--pause-ms" => wanted.pause = Duration::from_millis(number(value()?)?),
-            "--list" => wanted.is_list = true,
+            "--minutes" => args.minutes = number(value()?)?,
+            "--seed" => args.seed = Some(number(value()?)?),
+            "--faults" => args.faults = value()?.split(',').map(str::parse).collect::<Result<_, _>>()?,
+            "--store" => args.store = Some(store(value()?)?),
+            "--exactly-once" => args.repeats = Repeats::Forbidden,
+            "--pause-ms" => args.pause = Duration::from_millis(number(value()?)?),
+            "--list" => args.is_list = true,
             unknown => return Err(format!("unknown option {unknown}; {USAGE}")),
         }
     }
-    if wanted.repeats == Repeats::Forbidden && wanted.store.replace(Store::Kafka).is_some() {
+    if args.repeats == Repeats::Forbidden && args.store.replace(Store::Kafka).is_some() {
         return Err("--exactly-once stores the checkpoint in Kafka; remove --store".to_owned());
     }
-    Ok(wanted)
+    Ok(args)
 }
 
 fn store(text: &str) -> Result<Store, String> {
@@ -112,7 +111,7 @@ fn store(text: &str) -> Result<Store, String> {
     }
 }
 
-fn say(text: &str) {
+fn print_line(text: &str) {
     // Keep running if stdout is closed.
     let _ = writeln!(std::io::stdout(), "{text}");
 }

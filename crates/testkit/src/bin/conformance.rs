@@ -32,10 +32,10 @@ fn run(input: &str, output: &str) -> Result<(), String> {
         .map(|(number, line)| Case::parse(line).map_err(|error| format!("line {} of {input}: {error}", number + 1)));
     let cases = cases.collect::<Result<Vec<Case>, String>>()?;
     let mut tally = Tally { lines: vec![None; cases.len()], ..Tally::default() };
-    record(cases, |recorded| tally.take(recorded)).map_err(|error| error.to_string())?;
+    record(cases, |recorded| tally.add(recorded)).map_err(|error| error.to_string())?;
     let lines: Vec<String> = tally.lines.iter().flatten().map(|line| format!("{line}\n")).collect();
     fs::write(output, lines.concat()).map_err(|error| format!("cannot write {output}: {error}"))?;
-    tally.verdict()
+    tally.summarize()
 }
 
 /// The results of the cases that have finished so far.
@@ -49,18 +49,18 @@ struct Tally {
 }
 
 impl Tally {
-    fn take(&mut self, recorded: Recorded) {
+    fn add(&mut self, recorded: Recorded) {
         let Recorded { number, mut case, outcome } = recorded;
         let name = case.name().to_owned();
         let outcome = match outcome {
             Ok(outcome) => outcome,
             Err(error) => {
-                say(&format!("{name}: not recorded: {error}"));
+                print_line(&format!("{name}: not recorded: {error}"));
                 self.failed.push(name);
                 return;
             }
         };
-        let said = if case.part("debezium_records").is_none() {
+        let status = if case.part("debezium_records").is_none() {
             self.new += 1;
             "new"
         } else if outcome.is_in(&case) {
@@ -70,21 +70,21 @@ impl Tally {
             self.changed.push(name.clone());
             if case.part("loose").is_some() { "changed (allowed for this case)" } else { "CHANGED" }
         };
-        say(&format!("{name}: {said}"));
+        print_line(&format!("{name}: {status}"));
         outcome.put_into(&mut case);
         if let Some(line) = self.lines.get_mut(number) {
             *line = Some(case.to_line());
         }
     }
 
-    fn verdict(&self) -> Result<(), String> {
+    fn summarize(&self) -> Result<(), String> {
         let Self { new, same, changed, failed, .. } = self;
-        say(&format!("{new} new, {same} unchanged, {} changed: {}", changed.len(), changed.join(", ")));
+        print_line(&format!("{new} new, {same} unchanged, {} changed: {}", changed.len(), changed.join(", ")));
         if failed.is_empty() { Ok(()) } else { Err(format!("not recorded: {}", failed.join(", "))) }
     }
 }
 
-fn say(text: &str) {
+fn print_line(text: &str) {
     // Keep recording if stdout is closed.
     let _ = writeln!(std::io::stdout(), "{text}");
 }

@@ -18,7 +18,7 @@ fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    match play(Path::new(walpost), ways) {
+    match run(Path::new(walpost), ways) {
         Ok(acts) if acts.iter().all(Act::is_good) => ExitCode::SUCCESS,
         Ok(_) => ExitCode::FAILURE,
         Err(error) => {
@@ -28,22 +28,22 @@ fn main() -> ExitCode {
     }
 }
 
-fn play(walpost: &Path, ways: &[Way]) -> Result<Vec<Act>, Error> {
-    say("Starting PostgreSQL and Kafka");
+fn run(walpost: &Path, ways: &[Way]) -> Result<Vec<Act>, Error> {
+    print_line("Starting PostgreSQL and Kafka");
     let stage = Stage::set()?;
     let mut acts = Vec::new();
     for &way in ways {
         for end in [End::Stopped, End::Killed] {
-            say(&format!("==> Debezium will be {end:?}, and walpost resumes from {way:?}"));
-            let act = stage.play(walpost, end, way, |event| say(&format!("    {event}")))?;
-            say(&act.to_string());
+            print_line(&format!("==> Debezium will be {end:?}, and walpost resumes from {way:?}"));
+            let act = stage.play(walpost, end, way, |event| print_line(&format!("    {event}")))?;
+            print_line(&act.to_string());
             acts.push(act);
         }
     }
     Ok(acts)
 }
 
-fn say(text: &str) {
+fn print_line(text: &str) {
     // Keep running if stdout is closed.
     let _ = writeln!(std::io::stdout(), "{text}");
 }

@@ -15,24 +15,24 @@ const SIZE: &str = "size=64k";
 
 /// A mounted tmpfs, which is unmounted on drop.
 pub(super) struct Disk {
-    folder: PathBuf,
+    directory: PathBuf,
 }
 
 impl Disk {
     /// Returns whether this process can mount a file system, by trying it on a scratch directory.
-    pub(super) fn is_to_be_had(folder: &Path) -> bool {
-        Self::mount(folder).is_ok()
+    pub(super) fn can_mount(directory: &Path) -> bool {
+        Self::mount(directory).is_ok()
     }
 
     /// Mounts a tmpfs on an empty directory.
-    pub(super) fn mount(folder: &Path) -> Result<Self, Error> {
-        call("mount", &["-t", "tmpfs", "-o", SIZE, "walpost-chaos"], folder)?;
-        Ok(Self { folder: folder.to_owned() })
+    pub(super) fn mount(directory: &Path) -> Result<Self, Error> {
+        run_tool("mount", &["-t", "tmpfs", "-o", SIZE, "walpost-chaos"], directory)?;
+        Ok(Self { directory: directory.to_owned() })
     }
 
     /// Fills the file system completely.
     pub(super) fn fill(&self) -> Result<(), Error> {
-        let file = fs::OpenOptions::new().create(true).append(true).open(self.filling());
+        let file = fs::OpenOptions::new().create(true).append(true).open(self.filler_file());
         let mut file = file.map_err(Error::io("fill the checkpoint disk"))?;
         // The write that fails because the disk is full ends the loop.
         while file.write_all(&[0; 512]).is_ok() {}
@@ -41,40 +41,40 @@ impl Disk {
 
     /// Frees the space that [`Disk::fill`] used.
     pub(super) fn empty(&self) -> Result<(), Error> {
-        fs::remove_file(self.filling()).map_err(Error::io("empty the checkpoint disk"))
+        fs::remove_file(self.filler_file()).map_err(Error::io("empty the checkpoint disk"))
     }
 
     /// Makes all writes through the directory's path fail, even for a process that has a file open in it.
     pub(super) fn make_read_only(&self) -> Result<(), Error> {
         // The kernel refuses to remount read-only while a file is open for writing, so remount a new bind mount
         // instead.
-        let folder = self.folder.display().to_string();
-        call("mount", &["--bind", &folder], &self.folder)?;
-        call("mount", &["-o", "remount,bind,ro"], &self.folder)
+        let directory = self.directory.display().to_string();
+        run_tool("mount", &["--bind", &directory], &self.directory)?;
+        run_tool("mount", &["-o", "remount,bind,ro"], &self.directory)
     }
 
     /// Undoes [`Disk::make_read_only`].
     pub(super) fn make_writable(&self) -> Result<(), Error> {
-        call("umount", &[], &self.folder)
+        run_tool("umount", &[], &self.directory)
     }
 
-    fn filling(&self) -> PathBuf {
-        self.folder.join("filling")
+    fn filler_file(&self) -> PathBuf {
+        self.directory.join("filling")
     }
 }
 
 impl Drop for Disk {
     fn drop(&mut self) {
         // The loop also removes the read-only bind mount, if any. A lazy unmount succeeds even while files are open.
-        while call("umount", &["--lazy"], &self.folder).is_ok() {}
+        while run_tool("umount", &["--lazy"], &self.directory).is_ok() {}
     }
 }
 
-fn call(program: &str, arguments: &[&str], folder: &Path) -> Result<(), Error> {
+fn run_tool(program: &str, arguments: &[&str], directory: &Path) -> Result<(), Error> {
     let doing = || format!("run {program} on the checkpoint disk");
     let mut command = Command::new(program);
-    command.args(arguments).arg(folder).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+    command.args(arguments).arg(directory).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     let status = command.status().map_err(Error::io(doing()))?;
-    let refused = std::io::Error::other(status.to_string());
-    if status.success() { Ok(()) } else { Err(Error::io(doing())(refused)) }
+    let failure = std::io::Error::other(status.to_string());
+    if status.success() { Ok(()) } else { Err(Error::io(doing())(failure)) }
 }

@@ -15,7 +15,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::Error;
-use super::strike::LIMIT;
+use super::inject::LIMIT;
 use crate::clock::let_pass;
 use crate::relay::Walpost;
 use crate::servers::{KafkaEndpoint, tail, wait_until};
@@ -27,23 +27,23 @@ const WIDE_TOPIC: u32 = 2_000_000;
 /// The range of the pause between two actions, in milliseconds.
 const PAUSE: std::ops::Range<u32> = 300..1_500;
 /// With more failed entries than this, the operator drops some to stay below the flood limit.
-const MANY: usize = 40;
+const MAX_FAILED: usize = 40;
 /// How many times to replay a key whose queue keeps growing during the replay.
-const PERSISTENCE: u32 = 4;
+const REPLAY_ATTEMPTS: u32 = 4;
 /// The time between checks of the relay's progress.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A `--limit` that exceeds the number of dead letters.
-const EVERYTHING: &str = "2000000000";
+const NO_LIMIT: &str = "2000000000";
 /// Part of librdkafka's error text for an oversized record, which the relay quotes in the dead letter's reason.
 const TOO_LARGE: &str = "too large";
 
 /// A counter that is odd from the start of a fault until the relay has recovered from it.
 #[derive(Debug, Default)]
-pub(super) struct Weather(AtomicU64);
+pub(super) struct FaultPhase(AtomicU64);
 
-impl Weather {
+impl FaultPhase {
     /// Records that a fault has started, or that the relay has recovered from one.
-    pub(super) fn turn(&self) {
+    pub(super) fn advance(&self) {
         self.0.fetch_add(1, Ordering::SeqCst);
     }
 
@@ -71,7 +71,7 @@ pub struct Deeds {
 
 /// An action of the operator. Each action runs once before any action runs again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Deed {
+enum Action {
     RaiseSizeLimit,
     LowerSizeLimit,
     ReplayOne,
@@ -83,21 +83,21 @@ enum Deed {
     Unmark,
 }
 
-const DEEDS: [Deed; 9] = [
-    Deed::RaiseSizeLimit,
-    Deed::LowerSizeLimit,
-    Deed::ReplayOne,
-    Deed::ReplayKey,
-    Deed::ReplayAll,
-    Deed::DropOne,
-    Deed::DropKey,
-    Deed::DropReason,
-    Deed::Unmark,
+const ACTIONS: [Action; 9] = [
+    Action::RaiseSizeLimit,
+    Action::LowerSizeLimit,
+    Action::ReplayOne,
+    Action::ReplayKey,
+    Action::ReplayAll,
+    Action::DropOne,
+    Action::DropKey,
+    Action::DropReason,
+    Action::Unmark,
 ];
 
 /// The fields of a DLQ entry that the operator decides on.
 #[derive(Clone, Debug)]
-struct Told {
+struct Entry {
     id: String,
     outbox: String,
     route: Option<String>,
@@ -105,24 +105,24 @@ struct Told {
     reason: String,
     is_marked: bool,
     /// Whether the entry is parked and nobody has marked or unmarked it, so that the relay replays it automatically.
-    may_follow: bool,
+    may_auto_replay: bool,
     /// Whether the entry would still fail after the topic's size limit is raised.
-    is_hopeless: bool,
+    is_unfixable: bool,
 }
 
 /// A running operator. On drop, it finishes its current action and stops.
 pub(super) struct Operator {
-    desk: Arc<Desk>,
-    is_ending: Arc<AtomicBool>,
+    shared: Arc<Shared>,
+    is_stopping: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
 /// The state that the operator's thread shares with its handle.
-struct Desk {
+struct Shared {
     walpost: Arc<Walpost>,
     kafka: KafkaEndpoint,
     topics: Vec<String>,
-    weather: Arc<Weather>,
+    phase: Arc<FaultPhase>,
     deeds: Mutex<Deeds>,
 }
 
@@ -132,20 +132,20 @@ impl Operator {
         walpost: Arc<Walpost>,
         bootstrap: &str,
         topics: Vec<String>,
-        weather: Arc<Weather>,
+        phase: Arc<FaultPhase>,
         seed: u64,
     ) -> Self {
         let (kafka, deeds) = (KafkaEndpoint::at(bootstrap), Mutex::default());
-        let desk = Arc::new(Desk { walpost, kafka, topics, weather, deeds });
-        let is_ending = Arc::new(AtomicBool::new(false));
-        let (theirs, ending) = (Arc::clone(&desk), Arc::clone(&is_ending));
-        let thread = thread::spawn(move || theirs.work(seed, &ending));
-        Self { desk, is_ending, thread: Some(thread) }
+        let shared = Arc::new(Shared { walpost, kafka, topics, phase, deeds });
+        let is_stopping = Arc::new(AtomicBool::new(false));
+        let (thread_shared, stopping) = (Arc::clone(&shared), Arc::clone(&is_stopping));
+        let thread = thread::spawn(move || thread_shared.work(seed, &stopping));
+        Self { shared, is_stopping, thread: Some(thread) }
     }
 
     /// Stops the random actions.
-    pub(super) fn retire(&mut self) {
-        self.is_ending.store(true, Ordering::Relaxed);
+    pub(super) fn stop(&mut self) {
+        self.is_stopping.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
             // If the thread panicked, it has already printed its message.
             let _ = thread.join();
@@ -157,31 +157,31 @@ impl Operator {
     /// Raises the size limit, replays the oversized rows, and drops the other failed entries. The relay must then
     /// replay the parked entries automatically, except those that were unmarked, which a final replay sends. Entries
     /// whose route is NULL stay in the DLQ.
-    pub(super) fn tidy_up(&self) -> Result<(), Error> {
-        self.desk.widen(WIDE_TOPIC)?;
-        self.desk.mark(&["replay", "--reason", TOO_LARGE]);
-        self.settle()?;
-        let bad = self.desk.list(&["--cause", "row,route", "--limit", EVERYTHING]).unwrap_or_default();
-        let hopeless = bad.iter().filter(|letter| !letter.reason.contains("[route_null]"));
-        let ids: Vec<&str> = hopeless.map(|letter| letter.id.as_str()).collect();
+    pub(super) fn clean_up(&self) -> Result<(), Error> {
+        self.shared.set_size_limit(WIDE_TOPIC)?;
+        self.shared.mark(&["replay", "--reason", TOO_LARGE]);
+        self.wait_until_idle()?;
+        let failed = self.shared.list(&["--cause", "row,route", "--limit", NO_LIMIT]).unwrap_or_default();
+        let unfixable = failed.iter().filter(|entry| !entry.reason.contains("[route_null]"));
+        let ids: Vec<&str> = unfixable.map(|entry| entry.id.as_str()).collect();
         if !ids.is_empty() {
-            self.desk.mark(&["drop", "--state", "waiting,replay", "--id", &ids.join(",")]);
+            self.shared.mark(&["drop", "--state", "waiting,replay", "--id", &ids.join(",")]);
         }
-        self.settle()?;
-        self.desk.mark(&["replay", "--all"]);
-        self.settle()
+        self.wait_until_idle()?;
+        self.shared.mark(&["replay", "--all"]);
+        self.wait_until_idle()
     }
 
     /// Waits until the relay has processed every mark that it can. Any remaining marked entry is then behind an
     /// unmarked one.
-    fn settle(&self) -> Result<(), Error> {
+    fn wait_until_idle(&self) -> Result<(), Error> {
         let mut left = usize::MAX;
         loop {
             let (mut is_done, before) = (false, left);
             wait_until("dead letters to be replayed or dropped", LIMIT, || {
-                let_pass(LOOK);
-                let Some(open) = self.desk.list(&["--limit", EVERYTHING]) else { return false };
-                (is_done, left) = (is_settled(&open), open.len());
+                let_pass(POLL_INTERVAL);
+                let Some(open) = self.shared.list(&["--limit", NO_LIMIT]) else { return false };
+                (is_done, left) = (is_idle(&open), open.len());
                 is_done || left < before
             })?;
             if is_done {
@@ -191,90 +191,92 @@ impl Operator {
     }
 
     pub(super) fn deeds(&self) -> Deeds {
-        self.desk.deeds().clone()
+        self.shared.deeds().clone()
     }
 }
 
 impl Drop for Operator {
     fn drop(&mut self) {
-        self.retire();
+        self.stop();
     }
 }
 
 /// Returns whether the relay has nothing left to process: no key's first entry is marked or due for automatic replay.
-fn is_settled(open: &[Told]) -> bool {
+fn is_idle(open: &[Entry]) -> bool {
     let mut queues = HashSet::new();
-    open.iter().all(|letter| {
-        let queue = letter.key.as_ref().map(|key| (&letter.outbox, &letter.route, key));
+    open.iter().all(|entry| {
+        let queue = entry.key.as_ref().map(|key| (&entry.outbox, &entry.route, key));
         let is_first = queue.is_none_or(|queue| queues.insert(queue));
-        !(is_first && (letter.is_marked || letter.may_follow && letter.key.is_some()))
+        !(is_first && (entry.is_marked || entry.may_auto_replay && entry.key.is_some()))
     })
 }
 
-impl Desk {
+impl Shared {
     fn deeds(&self) -> MutexGuard<'_, Deeds> {
         self.deeds.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn work(&self, seed: u64, is_ending: &AtomicBool) {
+    fn work(&self, seed: u64, is_stopping: &AtomicBool) {
         let mut random = Random::of_writer(seed, u32::MAX - 1);
         let mut round = Vec::new();
-        while !is_ending.load(Ordering::Relaxed) {
+        while !is_stopping.load(Ordering::Relaxed) {
             let pause = PAUSE.start + random.below(PAUSE.end - PAUSE.start);
             let_pass(Duration::from_millis(u64::from(pause)));
             if round.is_empty() {
-                round = DEEDS.to_vec();
+                round = ACTIONS.to_vec();
             }
             let index = usize::try_from(random.below(u32::try_from(round.len()).unwrap_or(0))).unwrap_or(0);
-            let deed = round.swap_remove(index);
-            self.perform(deed, &mut random, is_ending);
+            let action = round.swap_remove(index);
+            self.perform(action, &mut random, is_stopping);
         }
     }
 
-    fn perform(&self, deed: Deed, random: &mut Random, is_ending: &AtomicBool) {
-        match deed {
+    fn perform(&self, action: Action, random: &mut Random, is_stopping: &AtomicBool) {
+        match action {
             // This fails while the broker is unreachable. A later round tries again.
-            Deed::RaiseSizeLimit => drop(self.widen(WIDE_TOPIC).map(|()| self.mark(&["replay", "--reason", TOO_LARGE]))),
-            Deed::LowerSizeLimit => drop(self.widen(NARROW_TOPIC)),
-            Deed::ReplayAll => self.mark(&["replay", "--all"]),
-            Deed::DropReason => self.mark(&["drop", "--reason", "topic_name_invalid"]),
-            Deed::Unmark => self.mark(&["unmark", "--all"]),
-            Deed::ReplayOne | Deed::ReplayKey | Deed::DropOne | Deed::DropKey => {
-                let Some(told) = self.list(&["--state", "waiting", "--cause", "row,route"]) else { return };
-                if told.len() > MANY {
+            Action::RaiseSizeLimit => {
+                drop(self.set_size_limit(WIDE_TOPIC).map(|()| self.mark(&["replay", "--reason", TOO_LARGE])));
+            }
+            Action::LowerSizeLimit => drop(self.set_size_limit(NARROW_TOPIC)),
+            Action::ReplayAll => self.mark(&["replay", "--all"]),
+            Action::DropReason => self.mark(&["drop", "--reason", "topic_name_invalid"]),
+            Action::Unmark => self.mark(&["unmark", "--all"]),
+            Action::ReplayOne | Action::ReplayKey | Action::DropOne | Action::DropKey => {
+                let Some(entries) = self.list(&["--state", "waiting", "--cause", "row,route"]) else { return };
+                if entries.len() > MAX_FAILED {
                     self.mark(&["drop", "--cause", "row", "--limit", "20"]);
                 }
-                let chosen = usize::try_from(random.below(u32::try_from(told.len()).unwrap_or(0))).unwrap_or(0);
-                if let Some(letter) = told.get(chosen) {
-                    self.treat(deed, letter, is_ending);
+                let chosen = usize::try_from(random.below(u32::try_from(entries.len()).unwrap_or(0))).unwrap_or(0);
+                if let Some(entry) = entries.get(chosen) {
+                    self.act_on_entry(action, entry, is_stopping);
                 }
             }
         }
     }
 
-    fn treat(&self, deed: Deed, letter: &Told, is_ending: &AtomicBool) {
-        let key = letter.key.as_deref().map(|key| ["--outbox", &letter.outbox, "--key", key]);
-        match (deed, key) {
-            (Deed::ReplayOne, _) => self.mark(&["replay", "--id", &letter.id]),
-            (Deed::DropKey, Some(key)) => self.mark(&[&["drop"], &key[..]].concat()),
-            (Deed::DropOne | Deed::ReplayKey, Some(key)) => {
-                if deed == Deed::DropOne || letter.is_hopeless {
-                    self.mark(&["drop", "--id", &letter.id]);
+    fn act_on_entry(&self, action: Action, entry: &Entry, is_stopping: &AtomicBool) {
+        let key = entry.key.as_deref().map(|key| ["--outbox", &entry.outbox, "--key", key]);
+        match (action, key) {
+            (Action::ReplayOne, _) => self.mark(&["replay", "--id", &entry.id]),
+            (Action::DropKey, Some(key)) => self.mark(&[&["drop"], &key[..]].concat()),
+            (Action::DropOne | Action::ReplayKey, Some(key)) => {
+                if action == Action::DropOne || entry.is_unfixable {
+                    self.mark(&["drop", "--id", &entry.id]);
                 }
-                self.clear(&key, is_ending);
+                self.replay_key(&key, is_stopping);
             }
-            _ => self.mark(&["drop", "--id", &letter.id]),
+            _ => self.mark(&["drop", "--id", &entry.id]),
         }
     }
 
     /// Replays a key until it has no entries left, or until it has a failed entry. One replay may not be enough,
     /// because rows committed in the meantime are parked behind the key's entries.
-    fn clear(&self, key: &[&str], is_ending: &AtomicBool) {
-        for _ in 0..PERSISTENCE {
-            let bad = self.list(&[&["--state", "waiting", "--cause", "row,route"], key].concat());
+    fn replay_key(&self, key: &[&str], is_stopping: &AtomicBool) {
+        for _ in 0..REPLAY_ATTEMPTS {
+            let failed = self.list(&[&["--state", "waiting", "--cause", "row,route"], key].concat());
             let open = self.list(&[&["--limit", "1"], key].concat());
-            let is_clear = open.is_none_or(|open| open.is_empty()) || bad.is_none_or(|bad| !bad.is_empty());
-            if is_clear || is_ending.load(Ordering::Relaxed) {
+            let is_clear = open.is_none_or(|open| open.is_empty()) || failed.is_none_or(|failed| !failed.is_empty());
+            if is_clear || is_stopping.load(Ordering::Relaxed) {
                 return;
             }
             self.mark(&[&["replay"], key].concat());
@@ -282,20 +284,20 @@ impl Desk {
         }
     }
 
-    fn widen(&self, bytes: u32) -> Result<(), Error> {
+    fn set_size_limit(&self, bytes: u32) -> Result<(), Error> {
         let bytes = bytes.to_string();
         let configure = |topic: &String| self.kafka.order_configuration(topic, &[("max.message.bytes", &bytes)]);
         self.topics.iter().try_for_each(configure).map_err(Error::from)
     }
 
     /// Runs `walpost dlq list` and returns the entries, or `None` if the command failed or its output is invalid.
-    fn list(&self, options: &[&str]) -> Option<Vec<Told>> {
+    fn list(&self, options: &[&str]) -> Option<Vec<Entry>> {
         let output = self.call(&[&["list", "--json"], options].concat())?;
-        let told: Option<Vec<Told>> = output.lines().map(told).collect();
-        if told.is_none() {
+        let entries: Option<Vec<Entry>> = output.lines().map(parse_entry).collect();
+        if entries.is_none() {
             self.deeds().violations.push(format!("cannot parse the output of `walpost dlq list --json`:\n{output}"));
         }
-        told
+        entries
     }
 
     /// Runs a command that marks entries, and counts it if it changed any mark.
@@ -303,9 +305,9 @@ impl Desk {
         let Some(output) = self.call(&[arguments, &["--yes"]].concat()) else { return };
         let mut deeds = self.deeds();
         let is_marked = is_marked(&output).unwrap_or_else(|| {
-            let said =
+            let violation =
                 format!("`walpost dlq {}` succeeded without reporting what it did:\n{output}", arguments.join(" "));
-            deeds.violations.push(said);
+            deeds.violations.push(violation);
             false
         });
         match arguments.first() {
@@ -317,23 +319,25 @@ impl Desk {
 
     /// Runs `walpost dlq` and returns its output, or `None` if it failed.
     fn call(&self, arguments: &[&str]) -> Option<String> {
-        let before = self.weather.now();
+        let before = self.phase.now();
         let ended = self.walpost.call(&[&["dlq"], arguments].concat());
-        let is_calm = before.is_multiple_of(2) && before == self.weather.now();
+        let is_healthy = before.is_multiple_of(2) && before == self.phase.now();
         let mut deeds = self.deeds();
         deeds.commands += 1;
-        let wrong = match ended {
+        let problem = match ended {
             Ok(ended) if ended.code() == Some(0) => return Some(ended.output),
             Ok(ended) => {
-                let said = ended.log.trim();
-                let is_sentence = said.contains(' ') && !said.contains("panicked") && ended.code().is_some();
-                (is_calm || !is_sentence).then(|| format!("{}, stderr: {}", ended.status, tail(said)))
+                let stderr = ended.log.trim();
+                let has_message = stderr.contains(' ') && !stderr.contains("panicked") && ended.code().is_some();
+                (is_healthy || !has_message).then(|| format!("{}, stderr: {}", ended.status, tail(stderr)))
             }
             Err(error) => Some(error.to_string()),
         };
         deeds.failed += 1;
-        let weather = if is_calm { "failed while no fault was active" } else { "failed during a fault" };
-        deeds.violations.extend(wrong.map(|wrong| format!("`walpost dlq {}` {weather}: {wrong}", arguments.join(" "))));
+        let when = if is_healthy { "failed while no fault was active" } else { "failed during a fault" };
+        deeds
+            .violations
+            .extend(problem.map(|problem| format!("`walpost dlq {}` {when}: {problem}", arguments.join(" "))));
         None
     }
 }
@@ -345,16 +349,16 @@ fn is_marked(output: &str) -> Option<bool> {
 }
 
 /// Parses one line of `walpost dlq list --json`.
-fn told(line: &str) -> Option<Told> {
-    let told: Value = serde_json::from_str(line).ok()?;
-    let text = |name: &str| told.get(name)?.as_str().map(str::to_owned);
+fn parse_entry(line: &str) -> Option<Entry> {
+    let json: Value = serde_json::from_str(line).ok()?;
+    let text = |name: &str| json.get(name)?.as_str().map(str::to_owned);
     let reason = text("reason").unwrap_or_default();
     // A row that has failed many times exceeds more than just the topic's limit.
-    let is_hopeless = !reason.to_lowercase().contains(TOO_LARGE) || told.get("attempts")?.as_i64()? > 3;
-    let (id, outbox) = (told.get("id")?.as_i64()?.to_string(), text("outbox")?);
+    let is_unfixable = !reason.to_lowercase().contains(TOO_LARGE) || json.get("attempts")?.as_i64()? > 3;
+    let (id, outbox) = (json.get("id")?.as_i64()?.to_string(), text("outbox")?);
     let is_marked = matches!(text("state")?.as_str(), "replay" | "drop");
-    let may_follow = !is_marked && text("cause").as_deref() == Some("parked") && text("marked_by").is_none();
-    Some(Told { id, outbox, route: text("route"), key: text("key"), reason, is_marked, may_follow, is_hopeless })
+    let may_auto_replay = !is_marked && text("cause").as_deref() == Some("parked") && text("marked_by").is_none();
+    Some(Entry { id, outbox, route: text("route"), key: text("key"), reason, is_marked, may_auto_replay, is_unfixable })
 }
 
 #[cfg(test)]
@@ -368,16 +372,16 @@ mod tests {
                 r#"{{"id": 7, "state": "waiting", "outbox": "o", "key": "key-1", "reason": {reason:?}, "attempts": {attempts}}}"#
             )
         };
-        for (reason, attempts, is_hopeless) in [
+        for (reason, attempts, is_unfixable) in [
             ("Message size too large", 1, false),
             ("Broker: Message size too large", 4, true),
             ("no topic can be called \"no topic\"", 1, true),
         ] {
-            let told = told(&line(reason, attempts)).unwrap();
-            assert_eq!((told.id.as_str(), told.key.as_deref()), ("7", Some("key-1")));
-            assert_eq!(told.is_hopeless, is_hopeless, "{reason}");
+            let entry = parse_entry(&line(reason, attempts)).unwrap();
+            assert_eq!((entry.id.as_str(), entry.key.as_deref()), ("7", Some("key-1")));
+            assert_eq!(entry.is_unfixable, is_unfixable, "{reason}");
         }
-        assert!(told("no JSON").is_none());
+        assert!(parse_entry("no JSON").is_none());
     }
 
     #[test]
@@ -395,19 +399,19 @@ mod tests {
 
     #[test]
     fn idle_when_every_marked_entry_is_behind_an_unmarked_one() {
-        let letter = |key: &str, state: &str| {
+        let entry = |key: &str, state: &str| {
             let key = if key.is_empty() { "null".to_owned() } else { format!("{key:?}") };
             let line = r#"{"id": 7, "state": "STATE", "outbox": "o", "route": "r", "key": KEY, "attempts": 1}"#;
-            told(&line.replace("STATE", state).replace("KEY", &key)).unwrap()
+            parse_entry(&line.replace("STATE", state).replace("KEY", &key)).unwrap()
         };
-        for (letters, expected) in [
+        for (entries, expected) in [
             (&[][..], true),
             (&[("a", "waiting"), ("a", "replay"), ("b", "waiting")], true),
             (&[("a", "waiting"), ("b", "drop")], false),
             (&[("", "waiting"), ("", "replay")], false),
         ] {
-            let letters: Vec<Told> = letters.iter().map(|(key, state)| letter(key, state)).collect();
-            assert_eq!(is_settled(&letters), expected, "{letters:?}");
+            let entries: Vec<Entry> = entries.iter().map(|(key, state)| entry(key, state)).collect();
+            assert_eq!(is_idle(&entries), expected, "{entries:?}");
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use super::stage::MOST_MEMORY;
+use super::stage::MAX_MEMORY;
 use super::{Deeds, Step};
 use crate::checker::{Repeat, Repeats, Verdict, Window};
 use crate::workload::{Misfit, Report};
@@ -121,14 +121,14 @@ impl Outcome {
     /// Returns whether the relay's memory use was measured and stayed within the bound that its configuration implies.
     #[must_use]
     pub fn is_small(&self) -> bool {
-        (1..=MOST_MEMORY).contains(&self.peak_memory)
+        (1..=MAX_MEMORY).contains(&self.peak_memory)
     }
 
     /// Returns whether some dead letters were replayed and some were dropped. Otherwise the run did not test the DLQ.
     #[must_use]
     pub fn has_looked_after_letters(&self) -> bool {
-        let letters = self.verdict.letters;
-        letters.sent > 0 && letters.dropped > 0
+        let counts = self.verdict.letters;
+        counts.sent > 0 && counts.dropped > 0
     }
 
     /// Groups the unexplained duplicates by the last fault before them.
@@ -162,7 +162,7 @@ impl Outcome {
 }
 
 impl Outcome {
-    fn write_letters(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn write_dead_letters(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let bad: usize = self.misfits.iter().map(|(_, count)| count).sum();
         let kinds: Vec<String> = self.misfits.iter().map(|(kind, count)| format!("{count} {kind}")).collect();
         writeln!(f, "bad rows: {bad}: {}", kinds.join(", "))?;
@@ -196,9 +196,9 @@ impl fmt::Display for Outcome {
             "writers: {transactions} transactions finished, {rolled_back_rows} rows rolled back; {failed} transactions \
              interrupted, {in_doubt} interrupted during commit"
         )?;
-        self.write_letters(f)?;
-        let [peak, most] = [self.peak_memory, MOST_MEMORY].map(|bytes| bytes >> 20);
-        let large = if self.is_small() { String::new() } else { format!(": NOT WITHIN THE LIMIT OF {most} MiB") };
+        self.write_dead_letters(f)?;
+        let [peak, limit] = [self.peak_memory, MAX_MEMORY].map(|bytes| bytes >> 20);
+        let large = if self.is_small() { String::new() } else { format!(": NOT WITHIN THE LIMIT OF {limit} MiB") };
         writeln!(f, "relay: {} starts, peak memory {peak} MiB{large}", self.starts)?;
         let crashes = self.windows.len();
         writeln!(
@@ -319,19 +319,19 @@ mod tests {
         audit.finish()
     }
 
-    fn blamed_row() -> Cases {
-        let mut letters = Letters::default();
-        let letter = Letter { state: LetterState::Dropped, is_parked: false, marked_ms: Some(1) };
-        letters.add(&row().id, letter, "it is too large");
-        let mut audit = Census::default().audit(1).with_letters(letters, &[]);
+    fn failed_valid_row() -> Cases {
+        let mut entries = Letters::default();
+        let entry = Letter { state: LetterState::Dropped, is_parked: false, marked_ms: Some(1) };
+        entries.add(&row().id, entry, "it is too large");
+        let mut audit = Census::default().audit(1).with_letters(entries, &[]);
         audit.take(&row());
         audit.finish().blamed
     }
 
     #[test]
     fn each_problem_fails_the_run_and_is_reported() {
-        type Wrong = (&'static str, fn(&mut Outcome));
-        let cases: [Wrong; 13] = [
+        type Case = (&'static str, fn(&mut Outcome));
+        let cases: [Case; 13] = [
             ("MISSED", |outcome| outcome.acts[0].is_hit = false),
             ("never", |outcome| outcome.acts[0].caught_up = None),
             ("faults: 0", |outcome| outcome.acts.clear()),
@@ -346,18 +346,18 @@ mod tests {
             ("VIOLATION: it ended", |outcome| outcome.violations.push("it ended".to_owned())),
             ("duplicates: 2 after", |outcome| outcome.repeats_allowed = Repeats::Forbidden),
             ("lost: 1", |outcome| outcome.verdict = lost_row()),
-            ("valid rows failed: 1", |outcome| outcome.verdict.blamed = blamed_row()),
+            ("valid rows failed: 1", |outcome| outcome.verdict.blamed = failed_valid_row()),
             ("peak memory 400 MiB: NOT WITHIN THE LIMIT", |outcome| outcome.peak_memory = 400 << 20),
             ("peak memory 0 MiB: NOT WITHIN THE LIMIT", |outcome| outcome.peak_memory = 0),
         ];
         assert!(good().is_good() && good().to_string().starts_with("GOOD: seed 3"));
-        for (said, make_wrong) in cases {
+        for (expected, break_outcome) in cases {
             let mut outcome = good();
-            make_wrong(&mut outcome);
+            break_outcome(&mut outcome);
             let text = outcome.to_string();
-            let is_harness = ["MISSED", "faults: 0"].contains(&said) || said.contains("NONE");
+            let is_harness = ["MISSED", "faults: 0"].contains(&expected) || expected.contains("NONE");
             let result = if is_harness { "INCONCLUSIVE: seed 3" } else { "BAD: seed 3" };
-            assert!(!outcome.is_good() && text.starts_with(result) && text.contains(said), "{said}: {text}");
+            assert!(!outcome.is_good() && text.starts_with(result) && text.contains(expected), "{expected}: {text}");
         }
     }
 

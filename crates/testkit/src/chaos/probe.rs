@@ -24,7 +24,7 @@ const POSTGRES_EPOCH_MS: i64 = 946_684_800_000;
 
 /// Where the relay keeps its checkpoint.
 #[derive(Clone, Debug)]
-pub(super) enum Place {
+pub(super) enum Location {
     /// In the database at this URL.
     Postgres(String),
     /// In this file.
@@ -35,7 +35,7 @@ pub(super) enum Place {
 
 /// A reader of the checkpoint.
 pub(super) struct Probe {
-    place: Place,
+    location: Location,
     runtime: Runtime,
     client: Option<Client>,
     /// The consumer of the checkpoint topic, if the store is Kafka.
@@ -45,10 +45,10 @@ pub(super) struct Probe {
 }
 
 impl Probe {
-    pub(super) fn new(place: Place) -> Result<Self, Error> {
+    pub(super) fn new(location: Location) -> Result<Self, Error> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         Ok(Self {
-            place,
+            location,
             runtime: runtime.map_err(Error::io("create a Tokio runtime"))?,
             client: None,
             reader: None,
@@ -59,15 +59,15 @@ impl Probe {
     /// Returns the time of the last commit before the checkpoint, in milliseconds since the Unix epoch. Returns `None`
     /// if the store cannot be read now.
     pub(super) fn commit_ms(&mut self) -> Option<i64> {
-        match &self.place {
-            Place::File(path) => {
+        match &self.location {
+            Location::File(path) => {
                 let document: serde_json::Value = serde_json::from_slice(&fs::read(path).ok()?).ok()?;
                 commit_ms(document.get("checkpoint")?)
             }
-            Place::Kafka(bootstrap, topic) => {
+            Location::Kafka(bootstrap, topic) => {
                 let reader = match self.reader.take() {
                     Some(reader) => reader,
-                    None => reader_of(bootstrap, topic)?,
+                    None => consumer_of(bootstrap, topic)?,
                 };
                 let mut wait = LIMIT / 10;
                 while let Some(Ok(message)) = reader.poll(wait) {
@@ -78,9 +78,9 @@ impl Probe {
                 self.reader = Some(reader);
                 self.newest
             }
-            Place::Postgres(url) => {
+            Location::Postgres(url) => {
                 let client = &mut self.client;
-                let asked = async {
+                let query = async {
                     let connected = match client.take() {
                         Some(connected) => connected,
                         None => connect(url).await?,
@@ -89,7 +89,7 @@ impl Probe {
                     *client = Some(connected);
                     row.try_get::<_, Option<i64>>(0)
                 };
-                self.runtime.block_on(async { tokio::time::timeout(LIMIT, asked).await }).ok()?.ok()?
+                self.runtime.block_on(async { tokio::time::timeout(LIMIT, query).await }).ok()?.ok()?
             }
         }
     }
@@ -100,7 +100,7 @@ fn commit_ms(checkpoint: &serde_json::Value) -> Option<i64> {
 }
 
 /// Creates a `read_committed` consumer at the beginning of partition 0 of the topic.
-pub(super) fn reader_of(bootstrap: &str, topic: &str) -> Option<consumer::Client> {
+pub(super) fn consumer_of(bootstrap: &str, topic: &str) -> Option<consumer::Client> {
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", bootstrap).set("group.id", "walpost-testkit").set("enable.auto.commit", "false");
     config.set("isolation.level", "read_committed").set("auto.offset.reset", "earliest");

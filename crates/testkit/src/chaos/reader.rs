@@ -15,52 +15,52 @@ use crate::servers::wait_until;
 
 /// The consumer seeks again on a partition that has made no progress for this long, because a client can hang forever
 /// after a broker restart.
-const STILL: Duration = Duration::from_secs(15);
+const STALL_LIMIT: Duration = Duration::from_secs(15);
 
 /// A running consumer of the outbox topics.
-pub(super) struct Reader {
+pub(super) struct TopicReader {
     census: Arc<Mutex<Census>>,
-    is_ending: Arc<AtomicBool>,
+    is_stopping: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
     /// Queries end offsets with `read_committed`.
-    questions: Client,
+    committed: Client,
     /// Queries end offsets with `read_uncommitted`, which includes open Kafka transactions.
-    unsettled: Client,
+    uncommitted: Client,
     peek: Peek,
     partitions: Vec<(String, i32)>,
 }
 
-impl Reader {
+impl TopicReader {
     /// Starts reading the topics, each of which has `partitions` partitions.
     pub(super) fn start(bootstrap: &str, topics: &[String], partitions: i32) -> Result<Self, Error> {
         let names: Vec<&str> = topics.iter().map(String::as_str).collect();
         let mut consumer = Consumer::of_topics(bootstrap, &names)?;
-        let (census, is_ending) = (Arc::new(Mutex::new(Census::default())), Arc::new(AtomicBool::new(false)));
-        let (counted, ending) = (Arc::clone(&census), Arc::clone(&is_ending));
+        let (census, is_stopping) = (Arc::new(Mutex::new(Census::default())), Arc::new(AtomicBool::new(false)));
+        let (counted, stopping) = (Arc::clone(&census), Arc::clone(&is_stopping));
         let numbered = |topic: &String| (0..partitions).map(|partition| (topic.clone(), partition)).collect::<Vec<_>>();
         let partitions: Vec<(String, i32)> = topics.iter().flat_map(numbered).collect();
         let mut progress = Progress::of(&partitions);
         let thread = thread::spawn(move || {
-            while !ending.load(Ordering::Relaxed) {
+            while !stopping.load(Ordering::Relaxed) {
                 let (records, now) = (consumer.take(), now_ms());
                 let mut census = counted.lock().unwrap_or_else(PoisonError::into_inner);
                 records.iter().for_each(|record| census.count(record, now));
-                let standing = progress.standing(&census);
+                let stalled = progress.stalled(&census);
                 drop(census);
-                for (topic, partition, position) in standing {
+                for (topic, partition, position) in stalled {
                     // If this fails, the next check tries again.
                     let _ = consumer.read_on_from(&topic, partition, position);
                 }
             }
         });
-        let asking = |isolation: &str| {
+        let client_with = |isolation: &str| {
             let client =
                 Client::new(ClientConfig::new().set("bootstrap.servers", bootstrap).set("isolation.level", isolation));
             client.map_err(|source| consumer::Error::Kafka { doing: "create a consumer".to_owned(), source })
         };
-        let (questions, unsettled) = (asking("read_committed")?, asking("read_uncommitted")?);
+        let (committed, uncommitted) = (client_with("read_committed")?, client_with("read_uncommitted")?);
         let peek = Peek::new(bootstrap)?;
-        Ok(Self { census, is_ending, thread: Some(thread), questions, unsettled, peek, partitions })
+        Ok(Self { census, is_stopping, thread: Some(thread), committed, uncommitted, peek, partitions })
     }
 
     pub(super) fn census(&self) -> MutexGuard<'_, Census> {
@@ -78,18 +78,18 @@ impl Reader {
             let mut end = None;
             let waiting_for = format!("the end of {topic}/{partition} to be read");
             wait_until(&waiting_for, limit, || {
-                end = end.or_else(|| self.questions.end_of(topic, *partition).ok());
+                end = end.or_else(|| self.committed.end_of(topic, *partition).ok());
                 let position = self.census().position(topic, *partition);
-                let is_behind = || !self.peek.has_record_from(topic, *partition, position);
-                end.is_some_and(|end| position >= end || is_behind())
+                let is_past_last_record = || !self.peek.has_record_from(topic, *partition, position);
+                end.is_some_and(|end| position >= end || is_past_last_record())
             })?;
         }
         Ok(())
     }
 
     /// Returns the number of records that the broker has written, including uncommitted ones and transaction markers.
-    pub(super) fn taken(&self) -> i64 {
-        let end = |(topic, partition): &(String, i32)| self.unsettled.end_of(topic, *partition).unwrap_or(0);
+    pub(super) fn written(&self) -> i64 {
+        let end = |(topic, partition): &(String, i32)| self.uncommitted.end_of(topic, *partition).unwrap_or(0);
         self.partitions.iter().map(end).sum()
     }
 
@@ -100,7 +100,7 @@ impl Reader {
     }
 
     fn end(&mut self) {
-        self.is_ending.store(true, Ordering::Relaxed);
+        self.is_stopping.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
             // If the thread panicked, it has already printed its message.
             let _ = thread.join();
@@ -111,35 +111,35 @@ impl Reader {
 /// The position of each partition at the last check.
 struct Progress {
     positions: Vec<(String, i32, i64)>,
-    looked_at: Instant,
+    checked_at: Instant,
 }
 
 impl Progress {
     fn of(partitions: &[(String, i32)]) -> Self {
         let positions = partitions.iter().map(|(topic, partition)| (topic.clone(), *partition, -1)).collect();
-        Self { positions, looked_at: Instant::now() }
+        Self { positions, checked_at: Instant::now() }
     }
 
     /// Returns the partitions that have not advanced since the last check, with their positions. Returns none if the
     /// next check is not due yet.
-    fn standing(&mut self, census: &Census) -> Vec<(String, i32, i64)> {
-        if self.looked_at.elapsed() < STILL {
+    fn stalled(&mut self, census: &Census) -> Vec<(String, i32, i64)> {
+        if self.checked_at.elapsed() < STALL_LIMIT {
             return Vec::new();
         }
-        self.looked_at = Instant::now();
-        let mut standing = Vec::new();
+        self.checked_at = Instant::now();
+        let mut stalled = Vec::new();
         for (topic, partition, before) in &mut self.positions {
             let position = census.position(topic, *partition);
             if position == *before {
-                standing.push((topic.clone(), *partition, position));
+                stalled.push((topic.clone(), *partition, position));
             }
             *before = position;
         }
-        standing
+        stalled
     }
 }
 
-impl Drop for Reader {
+impl Drop for TopicReader {
     fn drop(&mut self) {
         self.end();
     }

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::disk::Disk;
-use super::probe::{Place, Probe};
-use super::{Error, PAUSE, Store, letters};
+use super::probe::{Location, Probe};
+use super::{Error, PAUSE, Store, dlq};
 use crate::failure::succeed;
 use crate::proxy::Proxy;
 use crate::relay::{Config, Walpost, toml_string};
@@ -21,15 +21,15 @@ pub(super) const PARTITIONS: i32 = 3;
 pub(super) const IN_FLIGHT: usize = 2_000;
 /// The relay's `source.wal_sender_timeout_ms`. The relay drops a stream that is silent for this long, and discards its
 /// in-flight records after being frozen for this long.
-pub(super) const SILENCE: Duration = Duration::from_secs(3);
+pub(super) const WAL_SENDER_TIMEOUT: Duration = Duration::from_secs(3);
 /// The number of events between two checkpoints.
-const EVENTS: usize = 2_000;
+const CHECKPOINT_EVENTS: usize = 2_000;
 /// The number of rows in the largest transaction.
 const LARGEST_TRANSACTION: u32 = 3_000;
 /// The size of the largest payload in bytes, which is below a broker's default limit.
 const LARGEST_PAYLOAD: u32 = 300_000;
 /// One row in this many is undeliverable.
-const MISFITS: u32 = 1_500;
+const BAD_ROW_INTERVAL: u32 = 1_500;
 /// The relay's `dead_letter.flood_limit`. It exceeds the number of failed entries that the operator tolerates, and the
 /// number that accumulate while the operator is not running.
 const FLOOD_LIMIT: u32 = 400;
@@ -39,18 +39,18 @@ const READ_AHEAD: u64 = 64 + 4;
 /// - the idle footprint of a debug build with its libraries and their allocators, plus a margin
 /// - three times the default `limits.in_flight_bytes`: as rows, as records and in librdkafka's send buffers
 /// - the read-ahead, assuming that every row has the largest payload
-pub(super) const MOST_MEMORY: u64 = (64 << 20) + 3 * (16 << 20) + READ_AHEAD * LARGEST_PAYLOAD as u64;
+pub(super) const MAX_MEMORY: u64 = (64 << 20) + 3 * (16 << 20) + READ_AHEAD * LARGEST_PAYLOAD as u64;
 /// The name of the database, the slot, the publication and the relay.
 const NAME: &str = "chaos";
 /// The checkpoint topic, if the store is Kafka.
-const CHECKPOINTS: &str = "chaos-checkpoints";
+const CHECKPOINT_TOPIC: &str = "chaos-checkpoints";
 /// The DLQ topic, if the store is Kafka.
-const LETTERS: &str = "chaos-dead-letters";
+const DLQ_TOPIC: &str = "chaos-dead-letters";
 
 /// The maximum number of duplicates after a crash. It is the sum of the events since the last checkpoint, the events
 /// sent while that checkpoint was being written, the records in flight, and one unfinished transaction, because a
 /// checkpoint never falls inside a transaction.
-pub(super) const MOST_REPEATS: usize = 2 * EVENTS + IN_FLIGHT + LARGEST_TRANSACTION as usize;
+pub(super) const MAX_DUPLICATES: usize = 2 * CHECKPOINT_EVENTS + IN_FLIGHT + LARGEST_TRANSACTION as usize;
 
 /// The environment of a run. The fields are declared in the order in which they must be dropped.
 pub(super) struct Stage {
@@ -84,12 +84,12 @@ impl Stage {
             kafka.endpoint().configure_topic(topic, &[("max.message.bytes", &NARROW_TOPIC.to_string())])?;
         }
         let walpost = Walpost::new(program, &Config::default())?;
-        let folder = walpost.folder().join("checkpoint");
-        fs::create_dir(&folder).map_err(Error::io("create the checkpoint directory"))?;
-        let disk = has_disk.then(|| Disk::mount(&folder)).transpose()?;
+        let directory = walpost.folder().join("checkpoint");
+        fs::create_dir(&directory).map_err(Error::io("create the checkpoint directory"))?;
+        let disk = has_disk.then(|| Disk::mount(&directory)).transpose()?;
         let stage = Self { walpost: Arc::new(walpost), source, broker, disk, outboxes, kafka, postgres, store };
         stage.workload(0, PAUSE).create()?;
-        stage.walpost.configure(&stage.config(&stage.url_by(stage.source.port()), &stage.checkpoint()))?;
+        stage.walpost.configure(&stage.config(&stage.url_with_port(stage.source.port()), &stage.checkpoint()))?;
         succeed(&stage.walpost, "init")?;
         Ok(stage)
     }
@@ -102,7 +102,7 @@ impl Stage {
             .pause(pause)
             .largest_payload(LARGEST_PAYLOAD)
             .large_rows(LARGEST_TRANSACTION)
-            .misfits(MISFITS)
+            .misfits(BAD_ROW_INTERVAL)
             .seed(seed)
     }
 
@@ -118,17 +118,17 @@ impl Stage {
 
     pub(super) fn probe(&self) -> Result<Probe, Error> {
         Probe::new(match self.store {
-            Store::Postgres => Place::Postgres(self.url()),
-            Store::File => Place::File(self.checkpoint()),
-            Store::Kafka => Place::Kafka(self.kafka.bootstrap().to_owned(), CHECKPOINTS.to_owned()),
+            Store::Postgres => Location::Postgres(self.url()),
+            Store::File => Location::File(self.checkpoint()),
+            Store::Kafka => Location::Kafka(self.kafka.bootstrap().to_owned(), CHECKPOINT_TOPIC.to_owned()),
         })
     }
 
     /// Returns where the dead letters are stored.
-    pub(super) fn letters(&self) -> letters::Place {
+    pub(super) fn dlq_location(&self) -> dlq::Location {
         match self.store {
-            Store::Postgres | Store::File => letters::Place::Table(self.url()),
-            Store::Kafka => letters::Place::Topic(self.kafka.bootstrap().to_owned(), LETTERS.to_owned()),
+            Store::Postgres | Store::File => dlq::Location::Table(self.url()),
+            Store::Kafka => dlq::Location::Topic(self.kafka.bootstrap().to_owned(), DLQ_TOPIC.to_owned()),
         }
     }
 
@@ -177,7 +177,7 @@ impl Stage {
         Ok(())
     }
 
-    fn url_by(&self, port: u16) -> String {
+    fn url_with_port(&self, port: u16) -> String {
         format!("postgres://postgres@127.0.0.1:{port}/{NAME}")
     }
 
@@ -188,12 +188,12 @@ impl Stage {
             .kafka(&format!("127.0.0.1:{}", self.broker.port()))
             .set("", "name", &toml_string(NAME))
             .set("sink.kafka", "socket.timeout.ms", r#""4000""#)
-            .set("source", "wal_sender_timeout_ms", &SILENCE.as_millis().to_string())
+            .set("source", "wal_sender_timeout_ms", &WAL_SENDER_TIMEOUT.as_millis().to_string())
             .set("source", "connect_timeout_ms", "2000")
             .set("retry", "max_ms", "1000")
             .set("dead_letter", "flood_limit", &FLOOD_LIMIT.to_string())
             .set("limits", "in_flight_records", &IN_FLIGHT.to_string())
-            .set("checkpoint", "events", &EVENTS.to_string());
+            .set("checkpoint", "events", &CHECKPOINT_EVENTS.to_string());
         if self.store == Store::File {
             let path = toml_string(&checkpoint.display().to_string());
             config = config.set("checkpoint", "store", r#""file""#).set("checkpoint", "path", &path);
@@ -201,8 +201,8 @@ impl Stage {
         if self.store == Store::Kafka {
             config = config
                 .set("checkpoint", "store", r#""kafka""#)
-                .set("checkpoint", "topic", &toml_string(CHECKPOINTS))
-                .set("dead_letter", "topic", &toml_string(LETTERS));
+                .set("checkpoint", "topic", &toml_string(CHECKPOINT_TOPIC))
+                .set("dead_letter", "topic", &toml_string(DLQ_TOPIC));
         }
         let add = |config: Config, outbox: &Outbox| {
             let options = outbox.router();

@@ -16,15 +16,15 @@ use crate::relay::{Ended, Relay, Walpost};
 use crate::servers::{Patience, Signal, tail, wait_until};
 
 /// The delay between an exit and the next start, like systemd's `RestartSec`.
-const RESTART: Duration = Duration::from_millis(100);
+const RESTART_DELAY: Duration = Duration::from_millis(100);
 /// The time between reads of the checkpoint.
-const LOOK: Duration = Duration::from_millis(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// The timeout for the relay to start, or for its exit to be noticed.
 const LIMIT: Duration = Duration::from_secs(30);
 
 /// How a relay process exited.
 #[derive(Clone, Debug)]
-pub(super) struct Death {
+pub(super) struct RelayExit {
     pub(super) at_ms: i64,
     /// The reason for which the harness ended the process, or `None` if it exited on its own.
     pub(super) cause: Option<String>,
@@ -32,7 +32,7 @@ pub(super) struct Death {
     /// The commit time of the checkpoint at the exit.
     pub(super) checkpoint_ms: i64,
     /// Whether the checkpoint store was unwritable before the exit.
-    pub(super) is_store_away: bool,
+    pub(super) is_store_unwritable: bool,
     /// The process's log.
     pub(super) log: String,
 }
@@ -46,7 +46,7 @@ pub(super) struct Supervisor {
 struct Shared {
     walpost: Arc<Walpost>,
     state: Mutex<State>,
-    is_ending: AtomicBool,
+    is_stopping: AtomicBool,
 }
 
 #[derive(Default)]
@@ -56,22 +56,22 @@ struct State {
     is_held: bool,
     /// The reason for the signal that was just sent.
     cause: Option<String>,
-    is_store_away: bool,
+    is_store_unwritable: bool,
     starts: u32,
     peak: u64,
     checkpoint_ms: i64,
-    deaths: Vec<Death>,
-    trouble: Option<String>,
+    exits: Vec<RelayExit>,
+    start_error: Option<String>,
 }
 
 impl Supervisor {
     /// Starts the relay for the first time.
     pub(super) fn start(walpost: Arc<Walpost>, probe: Probe) -> Self {
         let state = Mutex::new(State { checkpoint_ms: now_ms(), ..State::default() });
-        let shared = Arc::new(Shared { walpost, state, is_ending: AtomicBool::new(false) });
-        let theirs = Arc::clone(&shared);
+        let shared = Arc::new(Shared { walpost, state, is_stopping: AtomicBool::new(false) });
+        let thread_shared = Arc::clone(&shared);
         // Start the relay from a long-lived thread, because the kernel kills it when that thread exits.
-        let thread = thread::spawn(move || theirs.keep(probe));
+        let thread = thread::spawn(move || thread_shared.supervise(probe));
         Self { shared, thread: Some(thread) }
     }
 
@@ -91,31 +91,31 @@ impl Supervisor {
     }
 
     /// Kills the process and waits until its exit is recorded.
-    pub(super) fn kill(&self, cause: &str) -> Result<Death, Error> {
+    pub(super) fn kill(&self, cause: &str) -> Result<RelayExit, Error> {
         self.end(Signal::Kill, cause)
     }
 
     /// Sends SIGTERM and waits until the exit is recorded.
-    pub(super) fn stop(&self, cause: &str) -> Result<Death, Error> {
+    pub(super) fn stop(&self, cause: &str) -> Result<RelayExit, Error> {
         self.end(Signal::Terminate, cause)
     }
 
-    fn end(&self, signal: Signal, cause: &str) -> Result<Death, Error> {
+    fn end(&self, signal: Signal, cause: &str) -> Result<RelayExit, Error> {
         self.wait_until_running()?;
-        let deaths = {
+        let exits = {
             let mut state = self.shared.state();
             state.cause = Some(cause.to_owned());
             if let Some(relay) = &state.relay {
                 relay.signal(signal)?;
             }
-            state.deaths.len()
+            state.exits.len()
         };
-        let mut death = None;
+        let mut exit = None;
         wait_until("the relay to exit", LIMIT, || {
-            death = self.shared.state().deaths.get(deaths).cloned();
-            death.is_some()
+            exit = self.shared.state().exits.get(exits).cloned();
+            exit.is_some()
         })?;
-        death.ok_or_else(|| Error::Undone("the relay's exit was not recorded".to_owned()))
+        exit.ok_or_else(|| Error::Undone("the relay's exit was not recorded".to_owned()))
     }
 
     /// Suspends restarts until [`Supervisor::release`] is called.
@@ -128,8 +128,8 @@ impl Supervisor {
     }
 
     /// Records whether the checkpoint store is unwritable.
-    pub(super) fn set_store_away(&self, is_away: bool) {
-        self.shared.state().is_store_away = is_away;
+    pub(super) fn set_store_unwritable(&self, is_unwritable: bool) {
+        self.shared.state().is_store_unwritable = is_unwritable;
     }
 
     /// Returns the commit time of the newest checkpoint seen.
@@ -146,13 +146,13 @@ impl Supervisor {
         self.shared.state().peak
     }
 
-    pub(super) fn deaths(&self) -> Vec<Death> {
-        self.shared.state().deaths.clone()
+    pub(super) fn exits(&self) -> Vec<RelayExit> {
+        self.shared.state().exits.clone()
     }
 
     /// Returns the last error from starting the relay, if any.
-    pub(super) fn trouble(&self) -> Option<String> {
-        self.shared.state().trouble.clone()
+    pub(super) fn start_error(&self) -> Option<String> {
+        self.shared.state().start_error.clone()
     }
 
     /// Returns the tail of the current process's log.
@@ -163,7 +163,7 @@ impl Supervisor {
 
 impl Drop for Supervisor {
     fn drop(&mut self) {
-        self.shared.is_ending.store(true, Ordering::Relaxed);
+        self.shared.is_stopping.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
             // If the thread panicked, it has already printed its message.
             let _ = thread.join();
@@ -176,30 +176,30 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn keep(&self, mut probe: Probe) {
-        let mut looked = Instant::now();
-        while !self.is_ending.load(Ordering::Relaxed) {
+    fn supervise(&self, mut probe: Probe) {
+        let mut sampled_at = Instant::now();
+        while !self.is_stopping.load(Ordering::Relaxed) {
             let patience = Patience::of(LIMIT);
             // This only sleeps for one poll interval. The timeout is new in each iteration, so it never expires.
             let _ = patience.pause("the next check of the relay");
-            match self.take_ended() {
-                Some(relay) => self.on_end(relay, &mut probe),
-                None if looked.elapsed() >= LOOK => {
-                    looked = Instant::now();
-                    self.look(&mut probe);
+            match self.take_exited() {
+                Some(relay) => self.on_exit(relay, &mut probe),
+                None if sampled_at.elapsed() >= POLL_INTERVAL => {
+                    sampled_at = Instant::now();
+                    self.sample(&mut probe);
                 }
-                None => self.start_if_wanted(),
+                None => self.start_unless_held(),
             }
         }
         drop(self.state().relay.take());
     }
 
-    fn take_ended(&self) -> Option<Relay> {
+    fn take_exited(&self) -> Option<Relay> {
         let mut state = self.state();
         if state.relay.as_ref().is_some_and(|relay| !relay.is_running()) { state.relay.take() } else { None }
     }
 
-    fn start_if_wanted(&self) {
+    fn start_unless_held(&self) {
         let mut state = self.state();
         if state.relay.is_some() || state.is_held {
             return;
@@ -209,11 +209,11 @@ impl Shared {
                 state.relay = Some(relay);
                 state.starts += 1;
             }
-            Err(error) => state.trouble = Some(error.to_string()),
+            Err(error) => state.start_error = Some(error.to_string()),
         }
     }
 
-    fn look(&self, probe: &mut Probe) {
+    fn sample(&self, probe: &mut Probe) {
         let seen = probe.commit_ms();
         let mut state = self.state();
         if let Some(seen) = seen {
@@ -223,25 +223,25 @@ impl Shared {
         state.peak = state.peak.max(memory.unwrap_or(0));
     }
 
-    fn on_end(&self, relay: Relay, probe: &mut Probe) {
+    fn on_exit(&self, relay: Relay, probe: &mut Probe) {
         let at_ms = now_ms();
         let ended = relay.wait(LIMIT).ok();
         // If the store cannot be read now, the previous value stays, which only widens the window.
-        self.look(probe);
+        self.sample(probe);
         let mut state = self.state();
         let log = ended.as_ref().map(|ended| ended.log.clone()).unwrap_or_default();
-        let death = Death {
+        let exit = RelayExit {
             at_ms,
             cause: state.cause.take(),
             code: ended.as_ref().and_then(Ended::code),
             checkpoint_ms: state.checkpoint_ms,
-            is_store_away: state.is_store_away,
+            is_store_unwritable: state.is_store_unwritable,
             log,
         };
-        state.deaths.push(death);
+        state.exits.push(exit);
         drop(state);
         let since = Instant::now();
-        let _ = wait_until("the next start", LIMIT, || since.elapsed() >= RESTART);
+        let _ = wait_until("the next start", LIMIT, || since.elapsed() >= RESTART_DELAY);
     }
 }
 
@@ -251,7 +251,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt as _;
 
     use super::*;
-    use crate::chaos::probe::Place;
+    use crate::chaos::probe::Location;
     use crate::relay::Config;
     use crate::servers::Scratch;
 
@@ -263,7 +263,7 @@ mod tests {
         fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
         fs::write(&checkpoint, r#"{"checkpoint": {"commit_time_postgres_micros": 4000000}}"#).unwrap();
         let walpost = Walpost::new(program, &Config::default()).unwrap();
-        let supervisor = Supervisor::start(Arc::new(walpost), Probe::new(Place::File(checkpoint)).unwrap());
+        let supervisor = Supervisor::start(Arc::new(walpost), Probe::new(Location::File(checkpoint)).unwrap());
         supervisor.wait_until_running().unwrap();
         (supervisor, scratch)
     }
@@ -272,19 +272,19 @@ mod tests {
     fn restarts_after_kill_and_records_the_cause() {
         let (supervisor, _scratch) = supervised("exec sleep 600");
         let first = supervisor.pid();
-        let death = supervisor.kill("a kill").unwrap();
-        assert_eq!((death.cause.as_deref(), death.code), (Some("a kill"), None));
+        let exit = supervisor.kill("a kill").unwrap();
+        assert_eq!((exit.cause.as_deref(), exit.code), (Some("a kill"), None));
         supervisor.wait_until_running().unwrap();
         assert_ne!(supervisor.pid(), first);
-        assert_eq!((supervisor.starts(), supervisor.deaths().len(), supervisor.trouble()), (2, 1, None));
+        assert_eq!((supervisor.starts(), supervisor.exits().len(), supervisor.start_error()), (2, 1, None));
     }
 
     #[test]
     fn unexpected_exit_has_no_cause() {
         let (supervisor, _scratch) = supervised("echo trouble >&2; exit 7");
-        wait_until("an exit", LIMIT, || !supervisor.deaths().is_empty()).unwrap();
-        let death = supervisor.deaths().remove(0);
-        assert_eq!((death.cause, death.code, death.log.as_str()), (None, Some(7), "trouble"));
+        wait_until("an exit", LIMIT, || !supervisor.exits().is_empty()).unwrap();
+        let exit = supervisor.exits().remove(0);
+        assert_eq!((exit.cause, exit.code, exit.log.as_str()), (None, Some(7), "trouble"));
     }
 
     #[test]
@@ -293,7 +293,7 @@ mod tests {
         supervisor.hold();
         supervisor.kill("a kill").unwrap();
         let since = Instant::now();
-        wait_until("time to pass", LIMIT, || since.elapsed() >= 3 * RESTART).unwrap();
+        wait_until("time to pass", LIMIT, || since.elapsed() >= 3 * RESTART_DELAY).unwrap();
         assert_eq!(supervisor.pid(), None);
         supervisor.release();
         supervisor.wait_until_running().unwrap();
@@ -302,8 +302,8 @@ mod tests {
     #[test]
     fn reads_checkpoint_from_file() {
         let (_supervisor, scratch) = supervised("exec sleep 600");
-        let place = Place::File(scratch.path().join("checkpoint"));
+        let place = Location::File(scratch.path().join("checkpoint"));
         assert_eq!(Probe::new(place).unwrap().commit_ms(), Some(946_684_804_000));
-        assert_eq!(Probe::new(Place::File("/nowhere".into())).unwrap().commit_ms(), None);
+        assert_eq!(Probe::new(Location::File("/nowhere".into())).unwrap().commit_ms(), None);
     }
 }

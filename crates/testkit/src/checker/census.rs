@@ -14,7 +14,7 @@
 use std::collections::{HashMap, HashSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
-use super::letters::{Letter, LetterState, Letters, contradiction};
+use super::dead_letters::{Letter, LetterState, Letters, contradiction};
 use super::row_id::parse_uuid;
 use super::{Cases, Expected, Repeat, Verdict, Window, partition_of};
 use crate::consumer::{Header, Received};
@@ -24,7 +24,7 @@ use crate::consumer::{Header, Received};
 pub struct Census {
     seen: HashMap<[u64; 2], Seen>,
     /// Rows that were dead-lettered and have not arrived.
-    aside: HashSet<[u64; 2]>,
+    dead_lettered: HashSet<[u64; 2]>,
     /// The number of rows that arrived after being dead-lettered.
     replayed: usize,
     /// Every topic and partition seen so far.
@@ -37,7 +37,7 @@ pub struct Census {
     /// A commit time, and the number of rows committed after it that have arrived.
     since: (i64, usize),
     /// Records without a valid `id` header.
-    nameless: Cases,
+    without_id: Cases,
     altered: Cases,
 }
 
@@ -56,9 +56,9 @@ impl Census {
     /// Counts a record that was read at `now_ms`. The records of each partition must be in offset order.
     pub fn count(&mut self, record: &Received, now_ms: i64) {
         self.received += 1;
-        let place = self.place(record);
+        let place = self.advance(record);
         let Some(id) = record.id().and_then(parse_uuid) else {
-            return self.nameless.add(|| record.to_string());
+            return self.without_id.add(|| record.to_string());
         };
         let committed_ms = record.timestamp_ms.unwrap_or(0);
         self.latest_ms = self.latest_ms.max(committed_ms);
@@ -67,7 +67,7 @@ impl Census {
             let seen = Seen { digest, offset: record.offset, read_ms: now_ms, place, is_expected: false };
             self.seen.insert(id, seen);
             self.since.1 += usize::from(committed_ms > self.since.0);
-            self.replayed += usize::from(self.aside.remove(&id));
+            self.replayed += usize::from(self.dead_lettered.remove(&id));
             return;
         };
         if (first.digest, first.place) != (digest, place) {
@@ -92,7 +92,7 @@ impl Census {
     /// Records that the row with this id was dead-lettered.
     pub fn set_aside(&mut self, event_id: &str) {
         if let Some(id) = parse_uuid(event_id).filter(|id| !self.seen.contains_key(id)) {
-            self.aside.insert(id);
+            self.dead_lettered.insert(id);
         }
     }
 
@@ -105,7 +105,7 @@ impl Census {
     /// Returns the number of rows that have arrived or were dead-lettered.
     #[must_use]
     pub fn accounted(&self) -> usize {
-        self.seen.len() + self.aside.len()
+        self.seen.len() + self.dead_lettered.len()
     }
 
     /// Returns the commit time of the newest row that has arrived, in milliseconds since the Unix epoch.
@@ -141,11 +141,11 @@ impl Census {
     /// Starts the comparison with the committed rows.
     #[must_use]
     pub fn audit(self, partitions: i32) -> Audit {
-        let (letters, windows) = (Letters::default(), Vec::new());
-        Audit { census: self, partitions, verdict: Verdict::default(), previous: None, letters, windows }
+        let (dead_letters, windows) = (Letters::default(), Vec::new());
+        Audit { census: self, partitions, verdict: Verdict::default(), previous: None, dead_letters, windows }
     }
 
-    fn place(&mut self, record: &Received) -> u16 {
+    fn advance(&mut self, record: &Received) -> u16 {
         let index =
             self.places.iter().position(|(topic, number)| *number == record.partition && *topic == record.topic);
         let index = index.unwrap_or_else(|| {
@@ -173,7 +173,7 @@ pub struct Audit {
     partitions: i32,
     verdict: Verdict,
     previous: Option<Previous>,
-    letters: Letters,
+    dead_letters: Letters,
     windows: Vec<Window>,
 }
 
@@ -186,15 +186,15 @@ struct Previous {
     /// The highest offset among the key's first records so far.
     offset: i64,
     /// The sequence number of the key's first open dead letter.
-    letter: Option<i64>,
+    open_sequence: Option<i64>,
 }
 
 impl Audit {
     /// Adds the dead letters, and the windows in which a row may be both delivered and dead-lettered.
     #[must_use]
-    pub fn with_letters(mut self, letters: Letters, windows: &[Window]) -> Self {
-        self.verdict.letters = letters.counts();
-        (self.letters, self.windows) = (letters, windows.to_vec());
+    pub fn with_letters(mut self, dead_letters: Letters, windows: &[Window]) -> Self {
+        self.verdict.letters = dead_letters.counts();
+        (self.dead_letters, self.windows) = (dead_letters, windows.to_vec());
         self
     }
 
@@ -202,70 +202,70 @@ impl Audit {
     pub fn take(&mut self, row: &Expected) {
         self.verdict.committed += 1;
         let id = parse_uuid(&row.id).unwrap_or_default();
-        let letter = self.letters.of_row(id);
-        if let Some(blame) = self.letters.blame(id, row) {
-            self.verdict.blamed.add(|| blame);
+        let entry = self.dead_letters.of_row(id);
+        if let Some(problem) = self.dead_letters.false_failure(id, row) {
+            self.verdict.blamed.add(|| problem);
         }
-        let Some(seen) = self.census.seen.get_mut(&id) else { return self.on_missing(row, letter) };
+        let Some(seen) = self.census.seen.get_mut(&id) else { return self.on_missing(row, entry) };
         seen.is_expected = true;
         let seen = *seen;
         if seen.digest != digest(&row.topic, row.key.as_deref(), row.value.as_deref(), &row.headers, row.timestamp_ms) {
             self.verdict.altered.add(|| format!("{} does not match {row}", self.census.describe(&seen)));
         }
-        self.place(row, seen);
-        if let Some(contradiction) = contradiction(row, letter, &self.windows) {
+        self.check_partition(row, seen);
+        if let Some(contradiction) = contradiction(row, entry, &self.windows) {
             self.verdict.double.add(|| format!("{}: {contradiction}", self.census.describe(&seen)));
         }
         // A row that was dropped from the DLQ and still arrived has no ordering guarantee.
-        if letter.is_none_or(|letter| letter.state != LetterState::Dropped) {
-            self.follow(row, seen);
+        if entry.is_none_or(|entry| entry.state != LetterState::Dropped) {
+            self.check_order(row, seen);
         }
     }
 
     /// Handles a row that has no record.
-    fn on_missing(&mut self, row: &Expected, letter: Option<Letter>) {
-        match letter.map(|letter| letter.state) {
+    fn on_missing(&mut self, row: &Expected, entry: Option<Letter>) {
+        match entry.map(|entry| entry.state) {
             None => self.verdict.lost.add(|| row.to_string()),
             Some(LetterState::Sent) => {
-                self.verdict.lost.add(|| format!("{row}, although its dead letter is reported as sent"))
+                self.verdict.lost.add(|| format!("{row}, although its dead letter is reported as sent"));
             }
             Some(LetterState::Dropped) => {}
             Some(LetterState::Open) => {
                 let previous = self.previous_of(row, -1);
-                previous.letter = previous.letter.or(row.sequence);
+                previous.open_sequence = previous.open_sequence.or(row.sequence);
             }
         }
     }
 
     /// Checks that a keyed record is on the partition that Kafka's own clients would choose.
-    fn place(&mut self, row: &Expected, seen: Seen) {
+    fn check_partition(&mut self, row: &Expected, seen: Seen) {
         let Some(key) = &row.key else { return };
-        let (wanted, place) = (partition_of(key, self.partitions), self.census.places.get(usize::from(seen.place)));
-        if place.is_none_or(|(_, partition)| *partition != wanted) {
+        let (expected, place) = (partition_of(key, self.partitions), self.census.places.get(usize::from(seen.place)));
+        if place.is_none_or(|(_, partition)| *partition != expected) {
             let place = self.census.describe(&seen);
-            self.verdict.altered.add(|| format!("{place} should be on partition {wanted}"));
+            self.verdict.altered.add(|| format!("{place} should be on partition {expected}"));
         }
     }
 
-    fn follow(&mut self, row: &Expected, seen: Seen) {
+    fn check_order(&mut self, row: &Expected, seen: Seen) {
         if row.key.is_none() {
             return;
         }
         let previous = self.previous_of(row, seen.offset);
-        let (earlier, is_behind) = (previous.sequence.unwrap_or(0), seen.offset < previous.offset);
-        let letter = previous.letter;
-        if !is_behind {
+        let (earlier, is_early) = (previous.sequence.unwrap_or(0), seen.offset < previous.offset);
+        let open_sequence = previous.open_sequence;
+        if !is_early {
             (previous.offset, previous.sequence) = (seen.offset, row.sequence);
         }
-        if is_behind {
+        if is_early {
             let place = self.census.describe(&seen);
             self.verdict.out_of_order.add(|| format!("{place}, {row}, came before the row with sequence {earlier}"));
         }
-        if let Some(letter) = letter {
+        if let Some(sequence) = open_sequence {
             let place = self.census.describe(&seen);
             self.verdict
                 .out_of_order
-                .add(|| format!("{place}, {row}, overtook the dead letter with sequence {letter}"));
+                .add(|| format!("{place}, {row}, overtook the dead letter with sequence {sequence}"));
         }
     }
 
@@ -280,7 +280,7 @@ impl Audit {
             key: row.key.clone(),
             sequence: row.sequence,
             offset,
-            letter: None,
+            open_sequence: None,
         })
     }
 
@@ -288,9 +288,9 @@ impl Audit {
     /// [`excuse`](super::excuse).
     #[must_use]
     pub fn finish(mut self) -> Verdict {
-        let Census { nameless, altered, .. } = &self.census;
-        self.verdict.phantom.append(nameless);
-        self.verdict.phantom.append(&std::mem::take(&mut self.letters).absurd());
+        let Census { without_id, altered, .. } = &self.census;
+        self.verdict.phantom.append(without_id);
+        self.verdict.phantom.append(&std::mem::take(&mut self.dead_letters).invalid());
         self.verdict.altered.append(altered);
         self.verdict.received = self.census.received;
         for (id, seen) in self.census.seen.iter().filter(|(_, seen)| !seen.is_expected) {

@@ -143,9 +143,9 @@ fn differing_duplicate_is_altered() {
     ];
     for (what, alter) in alterations {
         let mut records = records();
-        let mut repeat = record(30);
-        alter(&mut repeat);
-        records.push(repeat);
+        let mut duplicate = record(30);
+        alter(&mut duplicate);
+        records.push(duplicate);
         let verdict = check(&truth(), &records);
         assert_eq!((verdict.repeated.count(), verdict.altered.count()), (1, 1), "{what}: {verdict}");
         assert!(verdict.altered.examples()[0].contains(what), "{what}: {verdict}");

@@ -60,7 +60,7 @@ impl Window {
     }
 
     /// Returns whether a row committed at this time may be resent.
-    pub(super) fn holds(&self, committed_ms: i64) -> bool {
+    pub(super) fn covers(&self, committed_ms: i64) -> bool {
         (self.checkpoint_ms - SKEW_MS..=self.crash_ms).contains(&committed_ms)
     }
 
@@ -69,8 +69,8 @@ impl Window {
         (self.crash_ms..=self.until_ms.unwrap_or(i64::MAX)).contains(&repeat.read_ms)
     }
 
-    fn excuses(&self, repeat: &Repeat) -> bool {
-        self.is_followed_by(repeat) && self.holds(repeat.committed_ms)
+    fn allows(&self, repeat: &Repeat) -> bool {
+        self.is_followed_by(repeat) && self.covers(repeat.committed_ms)
     }
 }
 
@@ -86,7 +86,7 @@ pub(super) fn charge(windows: &mut [Window], matches: impl Fn(&Window) -> bool) 
 /// Counts each duplicate in a window that allows it, and returns the duplicates that no window allows.
 #[must_use]
 pub fn excuse(repeats: &[Repeat], windows: &mut [Window]) -> Vec<Repeat> {
-    repeats.iter().filter(|repeat| !charge(windows, |window| window.excuses(repeat))).copied().collect()
+    repeats.iter().filter(|repeat| !charge(windows, |window| window.allows(repeat))).copied().collect()
 }
 
 #[cfg(test)]
@@ -106,12 +106,12 @@ mod tests {
             ("read before the crash", 50_000, 59_000, false),
             ("read after the window closed", 50_000, 70_001, false),
         ];
-        for (name, committed_ms, read_ms, is_excused) in cases {
+        for (name, committed_ms, read_ms, is_allowed) in cases {
             let mut windows = [Window { until_ms: Some(70_000), ..window(40_000, 60_000) }];
-            let without =
+            let unexplained =
                 excuse(&[Repeat { id: [0; 2], committed_ms, read_ms, first_read_ms: committed_ms }], &mut windows);
-            assert_eq!(without.is_empty(), is_excused, "{name}");
-            assert_eq!(windows[0].count, usize::from(is_excused), "{name}");
+            assert_eq!(unexplained.is_empty(), is_allowed, "{name}");
+            assert_eq!(windows[0].count, usize::from(is_allowed), "{name}");
         }
     }
 

@@ -5,7 +5,7 @@ use serde_json::{Map, Value};
 use super::{Error, replaced};
 
 /// The connector options that all cases share.
-const ALWAYS: &[(&str, &str)] = &[
+const COMMON_OPTIONS: &[(&str, &str)] = &[
     ("connector.class", "io.debezium.connector.postgresql.PostgresConnector"),
     ("tasks.max", "1"),
     ("plugin.name", "pgoutput"),
@@ -95,7 +95,7 @@ impl Case {
     }
 
     /// Returns a copy with `{p}` replaced by `prefix`.
-    pub(super) fn under(&self, prefix: &str) -> Self {
+    pub(super) fn with_prefix(&self, prefix: &str) -> Self {
         let line = self.line.iter().map(|(name, value)| (name.clone(), replaced(value, "{p}", prefix)));
         Self { line: line.collect() }
     }
@@ -126,18 +126,18 @@ impl Case {
     }
 
     /// Returns whether the converters accept any record, including one that does not come from the outbox.
-    pub(super) fn takes_any_record(&self) -> bool {
-        let is_easy = |part| {
+    pub(super) fn accepts_any_record(&self) -> bool {
+        let accepts_any = |part| {
             let class = self.text(part).split_whitespace().next().unwrap_or_default();
             class == "StringConverter" || class == "JsonConverter"
         };
-        is_easy("key_converter") && is_easy("value_converter")
+        accepts_any("key_converter") && accepts_any("value_converter")
     }
 
     /// Returns the connector's options, except those for the database connection. A later option overrides an earlier
     /// one.
     pub(super) fn options(&self, prefix: &str) -> Vec<(String, String)> {
-        let always = ALWAYS.iter().map(|&(key, value)| (key.to_owned(), value.replace("{p}", prefix)));
+        let always = COMMON_OPTIONS.iter().map(|&(key, value)| (key.to_owned(), value.replace("{p}", prefix)));
         let mut options: Vec<(String, String)> = always.collect();
         for (kind, part) in [("key", "key_converter"), ("value", "value_converter"), ("header", "header_converter")] {
             options.extend(converter_options(kind, self.text(part)));
@@ -185,7 +185,7 @@ mod tests {
 
     #[test]
     fn builds_connector_options() {
-        let options = Case::parse(LINE).unwrap().under("c1").options("c1");
+        let options = Case::parse(LINE).unwrap().with_prefix("c1").options("c1");
         let last = |key: &str| options.iter().rfind(|(found, _)| found == key).map(|(_, value)| value.as_str());
         assert_eq!(last("topic.prefix"), Some("c1"));
         assert_eq!(last("snapshot.mode"), Some("initial"));
@@ -197,7 +197,7 @@ mod tests {
 
     #[test]
     fn publication_defaults_to_the_table() {
-        let mut case = Case::parse(LINE).unwrap().under("c1");
+        let mut case = Case::parse(LINE).unwrap().with_prefix("c1");
         assert_eq!(case.publication("p"), "CREATE PUBLICATION p FOR TABLE c1.outbox WITH (publish='insert')");
         case.set_part("publication_for", Some("all tables".into()));
         assert_eq!(case.publication("p"), "CREATE PUBLICATION p FOR TABLE all tables WITH (publish='insert')");

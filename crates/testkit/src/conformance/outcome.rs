@@ -15,7 +15,7 @@ pub struct Outcome {
 impl Outcome {
     /// Builds the outcome from records in any order and the stack trace of a failed task. Replaces `prefix` with `{p}`.
     pub(super) fn new(case: &Case, mut records: Vec<Received>, trace: Option<&str>, prefix: &str) -> Self {
-        records.sort_by(|a, b| place(a).cmp(&place(b)));
+        records.sort_by(|a, b| sort_key(a).cmp(&sort_key(b)));
         let described = records.iter().map(|record| describe(record, case.has_timestamp()));
         let records = described.map(|record| replaced(&record, prefix, "{p}")).collect();
         Self { records, died: trace.map(|trace| last_cause(trace).replace(prefix, "{p}")) }
@@ -42,9 +42,9 @@ impl Outcome {
 
 /// Orders records by topic, partition and offset. Keyless records come last in their topic, ordered by their headers,
 /// because their partition is arbitrary.
-type Place<'a> = (&'a str, bool, i32, Option<&'a [Header]>, i64);
+type SortKey<'a> = (&'a str, bool, i32, Option<&'a [Header]>, i64);
 
-fn place(record: &Received) -> Place<'_> {
+fn sort_key(record: &Received) -> SortKey<'_> {
     let Received { topic, partition, offset, key, headers, .. } = record;
     if key.is_some() { (topic, false, *partition, None, *offset) } else { (topic, true, 0, Some(headers), *offset) }
 }

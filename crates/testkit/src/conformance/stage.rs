@@ -14,7 +14,7 @@ const STUCK: Duration = Duration::from_secs(40);
 /// If a case cannot use a marker, it is complete once no record has arrived for this long.
 const SILENCE: Duration = Duration::from_secs(4);
 /// The time between checks of a task, each of which costs a process or a connection.
-const LOOK: Duration = Duration::from_millis(400);
+const POLL_INTERVAL: Duration = Duration::from_millis(400);
 /// The prefix of the logical decoding message that follows all rows. The router passes it through to a separate topic.
 const MARKER: &str = "walpost-marker";
 
@@ -53,7 +53,7 @@ impl Stage {
         let prefix = format!("rec{number:05}");
         let database = self.postgres.endpoint().fresh_database("conformance")?;
         let consumer = Consumer::of_prefix(self.kafka.bootstrap(), &prefix)?;
-        let case = case.under(&prefix);
+        let case = case.with_prefix(&prefix);
         Run { stage: self, case, prefix, database, consumer }.run()
     }
 }
@@ -107,7 +107,7 @@ impl Run<'_> {
             return Ok(Some(trace));
         }
         self.execute(&self.case.statements("dml"))?;
-        if !self.case.takes_any_record() {
+        if !self.case.accepts_any_record() {
             let end = self.database.value("SELECT pg_current_wal_lsn()")?;
             return self.wait_for_silence(&end);
         }
@@ -125,12 +125,12 @@ impl Run<'_> {
     fn wait_until_streaming(&self) -> Result<Option<String>, Error> {
         let query = format!("SELECT active FROM pg_replication_slots WHERE slot_name = '{}'", self.prefix);
         let mut trace = None;
-        let mut looked_at = Instant::now();
+        let mut checked_at = Instant::now();
         wait_until("the connector to read its slot", LIMIT, || {
-            if looked_at.elapsed() < LOOK {
+            if checked_at.elapsed() < POLL_INTERVAL {
                 return false;
             }
-            looked_at = Instant::now();
+            checked_at = Instant::now();
             trace = self.trace();
             trace.is_some() || self.database.value(&query).is_ok_and(|active| active == "t")
         })?;
@@ -143,11 +143,11 @@ impl Run<'_> {
         let mut trace = None;
         let Self { consumer, stage, prefix, .. } = self;
         consumer.read_until("the marker after the rows", LIMIT + STUCK, |records| {
-            let is_quiet = quiet.is_for(STUCK, records.len());
+            let is_quiet = quiet.exceeds(STUCK, records.len());
             if records.iter().filter(|record| is_marker(record)).count() >= count {
                 return true;
             }
-            if quiet.may_look() {
+            if quiet.is_check_due() {
                 // `tests/conformance/recorded.jsonl` stores this text, so changing it changes a recorded outcome.
                 let stuck = || format!("stuck: the task runs, and nothing has come for {} s", STUCK.as_secs());
                 trace = failure(stage, prefix).or_else(|| is_quiet.then(stuck));
@@ -169,8 +169,8 @@ impl Run<'_> {
         let mut trace = None;
         let Self { consumer, stage, prefix, database, .. } = self;
         consumer.read_until("the records of the case", LIMIT, |records| {
-            let is_quiet = quiet.is_for(SILENCE, records.len());
-            if !quiet.may_look() {
+            let is_quiet = quiet.exceeds(SILENCE, records.len());
+            if !quiet.is_check_due() {
                 return false;
             }
             trace = failure(stage, prefix);
@@ -204,16 +204,16 @@ impl Run<'_> {
 struct Quiet {
     count: usize,
     since: Instant,
-    looked_at: Instant,
+    checked_at: Instant,
 }
 
 impl Quiet {
     fn from_now() -> Self {
-        Self { count: 0, since: Instant::now(), looked_at: Instant::now() }
+        Self { count: 0, since: Instant::now(), checked_at: Instant::now() }
     }
 
     /// Returns whether the record count has stayed at `count` for longer than `limit`.
-    fn is_for(&mut self, limit: Duration, count: usize) -> bool {
+    fn exceeds(&mut self, limit: Duration, count: usize) -> bool {
         if count != self.count {
             (self.count, self.since) = (count, Instant::now());
         }
@@ -221,12 +221,12 @@ impl Quiet {
     }
 
     /// Returns whether the next check of the task is due, and restarts the interval if it is.
-    fn may_look(&mut self) -> bool {
-        let may = self.looked_at.elapsed() >= LOOK;
-        if may {
-            self.looked_at = Instant::now();
+    fn is_check_due(&mut self) -> bool {
+        let is_due = self.checked_at.elapsed() >= POLL_INTERVAL;
+        if is_due {
+            self.checked_at = Instant::now();
         }
-        may
+        is_due
     }
 }
 

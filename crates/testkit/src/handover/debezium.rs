@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::json;
 
-use super::{End, Error, LIMIT, Scene, Stage};
+use super::{End, Error, LIMIT, Scenario, Stage};
 use crate::consumer::Consumer;
 use crate::servers::{Debezium, Scratch, Task, tail};
 
@@ -17,30 +17,30 @@ const FLUSH_MS: &str = "4000";
 /// A running Debezium and its configuration files.
 pub(super) struct Predecessor {
     debezium: Debezium,
-    folder: Scratch,
+    directory: Scratch,
 }
 
 impl Predecessor {
     /// Starts Debezium, lets it create its slot and publication, and waits until it is streaming.
-    pub(super) fn start(stage: &Stage, scene: &Scene) -> Result<Self, Error> {
+    pub(super) fn start(stage: &Stage, scenario: &Scenario) -> Result<Self, Error> {
         let debezium =
             Debezium::builder(stage.kafka.bootstrap()).property("offset.flush.interval.ms", FLUSH_MS).start()?;
-        let predecessor = Self { debezium, folder: Scratch::new("connector")? };
-        let options = options(stage, scene);
-        predecessor.write(scene.name(), &options)?;
+        let predecessor = Self { debezium, directory: Scratch::new("connector")? };
+        let options = options(stage, scenario);
+        predecessor.write(scenario.name(), &options)?;
         let connectors = predecessor.debezium.connectors();
-        connectors.put(scene.name(), &options)?;
-        if let Task::Failed(trace) = connectors.wait_for_task(scene.name(), LIMIT)? {
-            return Err(undone(trace));
+        connectors.put(scenario.name(), &options)?;
+        if let Task::Failed(trace) = connectors.wait_for_task(scenario.name(), LIMIT)? {
+            return Err(debezium_failed(trace));
         }
-        scene.wait_until_slot_is("t")?;
+        scenario.wait_until_slot_is("t")?;
         Ok(predecessor)
     }
 
     /// Waits until Debezium has published `count` records.
     pub(super) fn publish(&self, consumer: &mut Consumer, count: usize) -> Result<(), Error> {
         let Err(error) = consumer.read_count(count, LIMIT) else { return Ok(()) };
-        Err(undone(format_args!("{error}; its log:\n{}", tail(&self.debezium.log()))))
+        Err(debezium_failed(format_args!("{error}; its log:\n{}", tail(&self.debezium.log()))))
     }
 
     pub(super) fn end(&mut self, end: End) -> Result<(), Error> {
@@ -60,18 +60,18 @@ impl Predecessor {
     pub(super) fn imported(&self, program: &Path, more: &[&str]) -> Result<String, Error> {
         let mut import = Command::new(program);
         import.args(["import", "debezium"]).arg(self.connector()).arg(self.debezium.properties()).args(more);
-        let output = import.current_dir(self.folder.path()).stdin(Stdio::null()).output();
+        let output = import.current_dir(self.directory.path()).stdin(Stdio::null()).output();
         let output = output.map_err(Error::io("run walpost import debezium"))?;
         if output.status.success() {
             return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
         }
         let command = format!("import debezium … {}", more.join(" "));
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        Err(Error::Undone(format!("`walpost {command}` failed ({}):\n{said}", output.status)))
+        let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+        Err(Error::Undone(format!("`walpost {command}` failed ({}):\n{stderr}", output.status)))
     }
 
     fn connector(&self) -> PathBuf {
-        self.folder.path().join("connector.json")
+        self.directory.path().join("connector.json")
     }
 
     /// Writes the connector file in the format of Connect's REST API.
@@ -83,13 +83,13 @@ impl Predecessor {
 }
 
 /// Returns the error for a Debezium that did not publish or whose task failed.
-fn undone(reason: impl Display) -> Error {
+fn debezium_failed(reason: impl Display) -> Error {
     Error::Undone(format!("Debezium failed: {reason}"))
 }
 
-fn options(stage: &Stage, scene: &Scene) -> Vec<(String, String)> {
+fn options(stage: &Stage, scenario: &Scenario) -> Vec<(String, String)> {
     let endpoint = stage.postgres.endpoint();
-    let (port, route) = (endpoint.port().to_string(), scene.outbox.route());
+    let (port, route) = (endpoint.port().to_string(), scenario.outbox.route());
     let options = [
         ("connector.class", "io.debezium.connector.postgresql.PostgresConnector"),
         ("tasks.max", "1"),
@@ -97,13 +97,13 @@ fn options(stage: &Stage, scene: &Scene) -> Vec<(String, String)> {
         ("database.port", &port),
         ("database.user", "postgres"),
         ("database.password", "postgres"),
-        ("database.dbname", scene.name()),
-        ("topic.prefix", scene.name()),
+        ("database.dbname", scenario.name()),
+        ("topic.prefix", scenario.name()),
         ("plugin.name", "pgoutput"),
-        ("slot.name", scene.name()),
-        ("publication.name", scene.name()),
+        ("slot.name", scenario.name()),
+        ("publication.name", scenario.name()),
         ("publication.autocreate.mode", "filtered"),
-        ("table.include.list", scene.outbox.table()),
+        ("table.include.list", scenario.outbox.table()),
         ("snapshot.mode", "no_data"),
         ("tombstones.on.delete", "false"),
         ("extended.headers.enabled", "false"),

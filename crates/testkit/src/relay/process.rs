@@ -64,12 +64,12 @@ impl Ended {
     ///
     /// Panics if any of these checks fails. A wrong exit code or a missing pattern prints the full output and log.
     #[track_caller]
-    pub fn assert_said(&self, code: i32, words: &[&str]) {
+    pub fn assert_said(&self, code: i32, patterns: &[&str]) {
         let Self { status, output, log, .. } = self;
         assert!(self.code() == Some(code), "expected exit code {code}, got {status}; output:\n{output}\nlog:\n{log}");
-        for word in words {
-            let is_said = output.says(word) || log.says(word);
-            assert!(is_said, "nothing matches {word:?}; output:\n{output}\nlog:\n{log}");
+        for pattern in patterns {
+            let is_found = output.says(pattern) || log.says(pattern);
+            assert!(is_found, "nothing matches {pattern:?}; output:\n{output}\nlog:\n{log}");
         }
         // Command-line syntax errors have no code.
         if code != USAGE {
@@ -98,11 +98,11 @@ pub struct Relay {
     output: Lines,
     readers: Vec<JoinHandle<()>>,
     // Keeps the directory until the process has exited, so this field must be dropped last.
-    _folder: Arc<Scratch>,
+    _directory: Arc<Scratch>,
 }
 
 impl Relay {
-    pub(super) fn spawn(mut command: Command, folder: Arc<Scratch>) -> Result<Self, Error> {
+    pub(super) fn spawn(mut command: Command, directory: Arc<Scratch>) -> Result<Self, Error> {
         let mut child = command.spawn().map_err(Error::io("start the relay"))?;
         // The process has not been reaped, so its /proc entry exists even if it has exited.
         let gone = || Error::io("find the relay in /proc")(std::io::ErrorKind::NotFound.into());
@@ -110,7 +110,7 @@ impl Relay {
         let (Some(errors), Some(output)) = (child.stderr.take(), child.stdout.take()) else { return Err(gone()) };
         let (log, log_reader) = Lines::collect(errors);
         let (output, output_reader) = Lines::collect(output);
-        Ok(Self { child, identity, log, output, readers: vec![log_reader, output_reader], _folder: folder })
+        Ok(Self { child, identity, log, output, readers: vec![log_reader, output_reader], _directory: directory })
     }
 
     /// Returns the PID.

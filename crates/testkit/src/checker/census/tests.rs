@@ -96,21 +96,21 @@ fn duplicate_keeps_commit_and_read_times() {
 }
 
 /// Returns a dead letter in this state for the row with this number.
-fn letter(number: i64, state: LetterState) -> (i64, Letter) {
+fn dead_letter(number: i64, state: LetterState) -> (i64, Letter) {
     let marked_ms = (state != LetterState::Open).then_some(5_000);
     (number, Letter { state, is_parked: false, marked_ms })
 }
 
-fn letters(letters: &[(i64, Letter)]) -> Letters {
+fn dead_letters(entries: &[(i64, Letter)]) -> Letters {
     let mut all = Letters::default();
-    letters.iter().for_each(|(number, letter)| all.add(&row(*number).id, *letter, "it is too large"));
+    entries.iter().for_each(|(number, entry)| all.add(&row(*number).id, *entry, "it is too large"));
     all
 }
 
 /// Checks rows 0 to 11 against the records with these numbers, in this order, and these dead letters.
-fn verdict_on(numbers: &[i64], set_aside: &[(i64, Letter)], windows: &[Window]) -> Verdict {
+fn check_rows(numbers: &[i64], entries: &[(i64, Letter)], windows: &[Window]) -> Verdict {
     let records: Vec<Received> = numbers.iter().map(|number| record(*number)).collect();
-    let mut audit = census(&records).audit(PARTITIONS).with_letters(letters(set_aside), windows);
+    let mut audit = census(&records).audit(PARTITIONS).with_letters(dead_letters(entries), windows);
     // The tests focus on one key, which has rows 1, 5 and 9.
     let mut rows: Vec<_> = (0..12).map(row).collect();
     rows.sort_by_key(|row| (row.key.clone(), row.sequence));
@@ -119,11 +119,11 @@ fn verdict_on(numbers: &[i64], set_aside: &[(i64, Letter)], windows: &[Window]) 
 }
 
 /// Returns the valid rows that were dead-lettered as failed, if only `bad_rows` among rows 0 to 11 are bad.
-fn blamed(misfits: &[i64], set_aside: &[(i64, Letter)]) -> Cases {
+fn false_failures(bad_rows: &[i64], entries: &[(i64, Letter)]) -> Cases {
     let mut audit = census(&(0..12).map(record).collect::<Vec<_>>()).audit(PARTITIONS);
-    audit = audit.with_letters(letters(set_aside), &[crash()]);
+    audit = audit.with_letters(dead_letters(entries), &[crash()]);
     for number in 0..12 {
-        audit.take(&Expected { is_misfit: Some(misfits.contains(&number)), ..row(number) });
+        audit.take(&Expected { is_misfit: Some(bad_rows.contains(&number)), ..row(number) });
     }
     let verdict = audit.finish();
     assert_eq!(verdict.is_clean(Repeats::Allowed), verdict.blamed.is_empty(), "{verdict}");
@@ -133,21 +133,24 @@ fn blamed(misfits: &[i64], set_aside: &[(i64, Letter)]) -> Cases {
 #[test]
 fn valid_row_may_be_parked_but_never_failed() {
     use LetterState::{Dropped, Open, Sent};
-    let parked = |number, state| (number, Letter { is_parked: true, ..letter(number, state).1 });
+    let parked = |number, state| (number, Letter { is_parked: true, ..dead_letter(number, state).1 });
     for state in [Open, Sent, Dropped] {
-        assert!(blamed(&[5], &[letter(5, state), parked(9, state)]).is_empty(), "{state:?}: only the bad row failed");
-        let found = blamed(&[5], &[letter(5, state), letter(9, state)]);
+        assert!(
+            false_failures(&[5], &[dead_letter(5, state), parked(9, state)]).is_empty(),
+            "{state:?}: only the bad row failed"
+        );
+        let found = false_failures(&[5], &[dead_letter(5, state), dead_letter(9, state)]);
         let [example] = found.examples() else { panic!("{state:?}: {found:?}") };
         assert!(example.contains(&row(9).id) && example.ends_with("it is too large"), "{example}");
     }
-    let innocents: Vec<(i64, Letter)> = (0..12).map(|number| letter(number, Dropped)).collect();
-    assert_eq!((blamed(&[], &innocents).count(), blamed(&[1], &innocents).count()), (12, 11));
+    let failed: Vec<(i64, Letter)> = (0..12).map(|number| dead_letter(number, Dropped)).collect();
+    assert_eq!((false_failures(&[], &failed).count(), false_failures(&[1], &failed).count()), (12, 11));
 }
 
 #[test]
 fn reports_failed_valid_row_without_a_record() {
     let mut audit = Census::default().audit(PARTITIONS);
-    audit = audit.with_letters(letters(&[letter(5, LetterState::Dropped)]), &[]);
+    audit = audit.with_letters(dead_letters(&[dead_letter(5, LetterState::Dropped)]), &[]);
     audit.take(&Expected { is_misfit: Some(false), ..row(5) });
     let verdict = audit.finish();
     assert_eq!((verdict.lost.count(), verdict.blamed.count()), (0, 1), "{verdict}");
@@ -155,7 +158,7 @@ fn reports_failed_valid_row_without_a_record() {
 
 #[test]
 fn does_not_report_failed_rows_of_unknown_validity() {
-    let verdict = verdict_on(&[others(), vec![1, 9]].concat(), &[letter(5, LetterState::Dropped)], &[]);
+    let verdict = check_rows(&[others(), vec![1, 9]].concat(), &[dead_letter(5, LetterState::Dropped)], &[]);
     assert!(verdict.blamed.is_empty(), "{verdict}");
 }
 
@@ -176,55 +179,55 @@ fn checks_records_against_dead_letters() {
     // The expected counts are: lost, out of order, delivered and dead-lettered.
     let cases: [Case<'_>; 10] = [
         ("all delivered", &[1, 5, 9], &[], [0, 0, 0]),
-        ("two open dead letters", &[1], &[letter(5, Open), letter(9, Open)], [0, 0, 0]),
-        ("replayed in order", &[1, 5, 9], &[letter(5, Sent), letter(9, Sent)], [0, 0, 0]),
-        ("dropped", &[1, 9], &[letter(5, Dropped), letter(9, Sent)], [0, 0, 0]),
-        ("overtakes a dead letter", &[1, 9], &[letter(5, Open)], [0, 1, 0]),
-        ("replayed out of order", &[1, 9, 5], &[letter(5, Sent)], [0, 1, 0]),
-        ("reported as sent, but missing", &[1, 9], &[letter(5, Sent)], [1, 0, 0]),
+        ("two open dead letters", &[1], &[dead_letter(5, Open), dead_letter(9, Open)], [0, 0, 0]),
+        ("replayed in order", &[1, 5, 9], &[dead_letter(5, Sent), dead_letter(9, Sent)], [0, 0, 0]),
+        ("dropped", &[1, 9], &[dead_letter(5, Dropped), dead_letter(9, Sent)], [0, 0, 0]),
+        ("overtakes a dead letter", &[1, 9], &[dead_letter(5, Open)], [0, 1, 0]),
+        ("replayed out of order", &[1, 9, 5], &[dead_letter(5, Sent)], [0, 1, 0]),
+        ("reported as sent, but missing", &[1, 9], &[dead_letter(5, Sent)], [1, 0, 0]),
         ("neither delivered nor dead-lettered", &[1, 9], &[], [1, 0, 0]),
-        ("delivered and open", &[1, 5, 9], &[letter(5, Open)], [0, 0, 1]),
-        ("delivered and dropped", &[1, 5, 9], &[letter(5, Dropped)], [0, 0, 1]),
+        ("delivered and open", &[1, 5, 9], &[dead_letter(5, Open)], [0, 0, 1]),
+        ("delivered and dropped", &[1, 5, 9], &[dead_letter(5, Dropped)], [0, 0, 1]),
     ];
-    for (name, numbers, set_aside, expected) in cases {
-        let verdict = verdict_on(&[others(), numbers.to_vec()].concat(), set_aside, &[]);
+    for (name, numbers, entries, expected) in cases {
+        let verdict = check_rows(&[others(), numbers.to_vec()].concat(), entries, &[]);
         let found = [&verdict.lost, &verdict.out_of_order, &verdict.double].map(Cases::count);
         assert_eq!(found, expected, "{name}: {verdict}");
         assert_eq!(verdict.is_clean(Repeats::Allowed), expected == [0; 3], "{name}");
-        assert_eq!(verdict.letters.all(), set_aside.len(), "{name}");
+        assert_eq!(verdict.letters.all(), entries.len(), "{name}");
     }
 }
 
 #[test]
 fn crash_allows_row_to_be_delivered_and_dead_lettered() {
     let numbers = [others(), vec![1, 5, 9]].concat();
-    let set_aside = [letter(5, LetterState::Open), letter(9, LetterState::Dropped)];
-    assert!(verdict_on(&numbers, &set_aside, &[crash()]).is_clean(Repeats::Allowed));
+    let entries = [dead_letter(5, LetterState::Open), dead_letter(9, LetterState::Dropped)];
+    assert!(check_rows(&numbers, &entries, &[crash()]).is_clean(Repeats::Allowed));
     let late = Window { checkpoint_ms: 3_000, ..crash() };
-    assert_eq!(verdict_on(&numbers, &set_aside, &[late]).double.count(), 2);
+    assert_eq!(check_rows(&numbers, &entries, &[late]).double.count(), 2);
 }
 
 #[test]
 fn reports_uncommitted_unmarked_and_duplicate_dead_letters() {
     let all: Vec<i64> = (0..12).collect();
-    assert_eq!(verdict_on(&all, &[letter(99, LetterState::Open)], &[]).phantom.count(), 1);
-    let unasked = Letter { marked_ms: None, ..letter(5, LetterState::Sent).1 };
-    assert_eq!(verdict_on(&all, &[(5, unasked)], &[]).phantom.count(), 1);
-    let twice = [letter(5, LetterState::Sent), letter(5, LetterState::Sent)];
-    assert_eq!(verdict_on(&all, &twice, &[]).phantom.count(), 1);
+    assert_eq!(check_rows(&all, &[dead_letter(99, LetterState::Open)], &[]).phantom.count(), 1);
+    let unmarked = Letter { marked_ms: None, ..dead_letter(5, LetterState::Sent).1 };
+    assert_eq!(check_rows(&all, &[(5, unmarked)], &[]).phantom.count(), 1);
+    let twice = [dead_letter(5, LetterState::Sent), dead_letter(5, LetterState::Sent)];
+    assert_eq!(check_rows(&all, &twice, &[]).phantom.count(), 1);
 }
 
 #[test]
 fn crash_during_replay_allows_a_duplicate() {
-    let marked_anew = (6, Letter { state: LetterState::Sent, is_parked: false, marked_ms: Some(8_000) });
-    let letters = letters(&[letter(5, LetterState::Sent), marked_anew, letter(9, LetterState::Open)]);
+    let marked_again = (6, Letter { state: LetterState::Sent, is_parked: false, marked_ms: Some(8_000) });
+    let entries = dead_letters(&[dead_letter(5, LetterState::Sent), marked_again, dead_letter(9, LetterState::Open)]);
     let repeat = |number: i64, read_ms| Repeat {
         id: parse_uuid(&row(number).id).unwrap(),
         committed_ms: 1,
         read_ms,
         first_read_ms: 5_200,
     };
-    for (name, repeat, is_excused) in [
+    for (name, repeat, is_allowed) in [
         ("marked, crashed, sent again", repeat(5, 7_000), true),
         ("before the crash", repeat(5, 5_500), false),
         ("sent, crashed, marked again, sent again", repeat(6, 9_000), true),
@@ -233,8 +236,8 @@ fn crash_during_replay_allows_a_duplicate() {
         ("no dead letter", repeat(1, 7_000), false),
     ] {
         let mut windows = [crash()];
-        assert_eq!(letters.excuse(&repeat, &mut windows), is_excused, "{name}");
-        assert_eq!(windows[0].count, usize::from(is_excused), "{name}");
+        assert_eq!(entries.excuse(&repeat, &mut windows), is_allowed, "{name}");
+        assert_eq!(windows[0].count, usize::from(is_allowed), "{name}");
     }
 }
 
@@ -268,12 +271,12 @@ fn tracks_read_positions() {
 
 #[test]
 fn allows_late_replay_of_row_published_in_doubt() {
-    let letters = letters(&[letter(5, LetterState::Sent)]);
+    let entries = dead_letters(&[dead_letter(5, LetterState::Sent)]);
     let id = parse_uuid(&row(5).id).unwrap();
-    for (committed_ms, first_read_ms, is_excused) in [(4_000, 4_100, true), (4_000, 8_000, false), (500, 4_100, false)]
+    for (committed_ms, first_read_ms, is_allowed) in [(4_000, 4_100, true), (4_000, 8_000, false), (500, 4_100, false)]
     {
         let mut windows = [Window { checkpoint_ms: 3_000, until_ms: Some(7_000), ..crash() }];
         let repeat = Repeat { id, committed_ms, first_read_ms, read_ms: 60_000 };
-        assert_eq!(letters.excuse(&repeat, &mut windows), is_excused, "{repeat:?}");
+        assert_eq!(entries.excuse(&repeat, &mut windows), is_allowed, "{repeat:?}");
     }
 }

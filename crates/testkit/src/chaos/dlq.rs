@@ -15,7 +15,7 @@ use tokio::runtime::Runtime;
 use tokio_postgres::Client;
 
 use super::Error;
-use super::probe::{LIMIT, reader_of};
+use super::probe::{LIMIT, consumer_of};
 use crate::checker::{Census, Letter, LetterState, Letters};
 use crate::clock::{let_pass, unix_ms};
 use crate::consumer;
@@ -24,18 +24,18 @@ use crate::servers::wait_until;
 use crate::workload::connection::connect;
 
 /// The time between polls of the store.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How many entries each poll reads again, because entries from a terminating session may commit late.
 const OVERLAP: i64 = 1_000;
 /// Selects the dead letters after a given id.
 const QUERY: &str =
     "SELECT id, coalesce(event_id, '') FROM walpost.dead_letter WHERE id > $1::bigint ORDER BY id LIMIT 50000";
 /// How long [`DlqWatcher::catch_up`] waits for a healthy store.
-const FRESH: Duration = Duration::from_secs(2);
+const CATCH_UP_LIMIT: Duration = Duration::from_secs(2);
 
 /// Where the dead letters are stored.
 #[derive(Clone, Debug)]
-pub(super) enum Place {
+pub(super) enum Location {
     /// In the DLQ table of the database at this URL.
     Table(String),
     /// In a topic with one partition, given as bootstrap servers and topic name.
@@ -43,42 +43,42 @@ pub(super) enum Place {
 }
 
 /// A thread that polls the DLQ store and reports dead-lettered rows to the census.
-pub(super) struct Watch {
-    looks: Arc<AtomicU64>,
-    is_ending: Arc<AtomicBool>,
+pub(super) struct DlqWatcher {
+    polls: Arc<AtomicU64>,
+    is_stopping: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Watch {
-    pub(super) fn start(place: Place, census: Arc<Mutex<Census>>) -> Result<Self, Error> {
-        let (looks, is_ending) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicBool::new(false)));
-        let mut store = Store::open(place)?;
-        let (looked, ending) = (Arc::clone(&looks), Arc::clone(&is_ending));
+impl DlqWatcher {
+    pub(super) fn start(location: Location, census: Arc<Mutex<Census>>) -> Result<Self, Error> {
+        let (polls, is_stopping) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicBool::new(false)));
+        let mut store = StoreClient::open(location)?;
+        let (thread_polls, stopping) = (Arc::clone(&polls), Arc::clone(&is_stopping));
         let thread = thread::spawn(move || {
-            while !ending.load(Ordering::Relaxed) {
-                if let Some(ids) = store.new_letters() {
+            while !stopping.load(Ordering::Relaxed) {
+                if let Some(ids) = store.poll() {
                     let mut census = census.lock().unwrap_or_else(PoisonError::into_inner);
                     ids.iter().for_each(|id| census.set_aside(id));
                     drop(census);
-                    looked.fetch_add(1, Ordering::Relaxed);
+                    thread_polls.fetch_add(1, Ordering::Relaxed);
                 }
-                let_pass(LOOK);
+                let_pass(POLL_INTERVAL);
             }
         });
-        Ok(Self { looks, is_ending, thread: Some(thread) })
+        Ok(Self { polls, is_stopping, thread: Some(thread) })
     }
 
     /// Waits until the census knows every entry that the store holds now. Gives up if the store does not respond.
     pub(super) fn catch_up(&self) {
-        let before = self.looks.load(Ordering::Relaxed);
+        let before = self.polls.load(Ordering::Relaxed);
         // Wait for two polls, because the current one may have started before this call.
-        let _ = wait_until("two polls of the DLQ", FRESH, || self.looks.load(Ordering::Relaxed) >= before + 2);
+        let _ = wait_until("two polls of the DLQ", CATCH_UP_LIMIT, || self.polls.load(Ordering::Relaxed) >= before + 2);
     }
 }
 
-impl Drop for Watch {
+impl Drop for DlqWatcher {
     fn drop(&mut self) {
-        self.is_ending.store(true, Ordering::Relaxed);
+        self.is_stopping.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
             // If the thread panicked, it has already printed its message.
             let _ = thread.join();
@@ -88,15 +88,15 @@ impl Drop for Watch {
 
 /// A client for the DLQ store.
 #[allow(clippy::large_enum_variant, reason = "a run has only one instance")]
-enum Store {
+enum StoreClient {
     Table { url: String, runtime: Runtime, client: Option<Client>, latest: i64 },
     Topic { reader: consumer::Client },
 }
 
-impl Store {
-    fn open(place: Place) -> Result<Self, Error> {
-        Ok(match place {
-            Place::Table(url) => {
+impl StoreClient {
+    fn open(location: Location) -> Result<Self, Error> {
+        Ok(match location {
+            Location::Table(url) => {
                 let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
                 Self::Table {
                     url,
@@ -105,8 +105,8 @@ impl Store {
                     latest: 0,
                 }
             }
-            Place::Topic(bootstrap, topic) => {
-                let reader = reader_of(&bootstrap, &topic);
+            Location::Topic(bootstrap, topic) => {
+                let reader = consumer_of(&bootstrap, &topic);
                 Self::Topic { reader: reader.ok_or_else(|| Error::Options(format!("cannot read topic {topic}")))? }
             }
         })
@@ -114,10 +114,10 @@ impl Store {
 
     /// Returns the ids of the rows dead-lettered since the last poll, and possibly some earlier ones. Returns `None` if
     /// the store cannot be read now.
-    fn new_letters(&mut self) -> Option<Vec<String>> {
+    fn poll(&mut self) -> Option<Vec<String>> {
         match self {
             Self::Table { url, runtime, client, latest } => {
-                let asked = async {
+                let query = async {
                     let connected = match client.take().filter(|client| !client.is_closed()) {
                         Some(connected) => connected,
                         None => connect(url).await?,
@@ -129,7 +129,7 @@ impl Store {
                         .collect::<Result<Vec<(i64, String)>, _>>()
                 };
                 let found: Result<_, tokio_postgres::Error> =
-                    runtime.block_on(async { tokio::time::timeout(LIMIT, asked).await }).ok()?;
+                    runtime.block_on(async { tokio::time::timeout(LIMIT, query).await }).ok()?;
                 let found = found.ok()?;
                 *latest = found.last().map_or(*latest, |(id, _)| *id).max(*latest);
                 Some(found.into_iter().map(|(_, event)| event).collect())
@@ -159,7 +159,7 @@ fn event_id(document: &[u8]) -> Option<String> {
 }
 
 /// Returns all dead letters, as `walpost dlq list` reports them.
-pub(super) fn all_letters(walpost: &Walpost) -> Result<Letters, Error> {
+pub(super) fn list_dead_letters(walpost: &Walpost) -> Result<Letters, Error> {
     let ended = walpost.call(&[
         "dlq",
         "list",
@@ -172,26 +172,26 @@ pub(super) fn all_letters(walpost: &Walpost) -> Result<Letters, Error> {
     if ended.code() != Some(0) {
         return Err(Error::Refused { command: "dlq list", status: ended.status, log: ended.log });
     }
-    let mut letters = Letters::default();
+    let mut entries = Letters::default();
     for line in ended.output.lines() {
-        let told: Value = serde_json::from_str(line).map_err(|error| {
+        let json: Value = serde_json::from_str(line).map_err(|error| {
             Error::Options(format!("cannot parse {line:?} from `walpost dlq list --json`: {error}"))
         })?;
-        let text = |name: &str| told.get(name).and_then(Value::as_str);
+        let text = |name: &str| json.get(name).and_then(Value::as_str);
         let state = match text("state") {
             Some("sent") => LetterState::Sent,
             Some("dropped") => LetterState::Dropped,
             _ => LetterState::Open,
         };
-        let letter = Letter {
+        let entry = Letter {
             state,
             is_parked: text("cause") == Some("parked"),
             // An automatic replay has no `marked_at`. It may have happened at any time since the entry was stored.
             marked_ms: text("marked_at").or(text("marked_by").and(text("first_at"))).and_then(unix_ms),
         };
-        letters.add(text("event_id").unwrap_or_default(), letter, text("reason").unwrap_or_default());
+        entries.add(text("event_id").unwrap_or_default(), entry, text("reason").unwrap_or_default());
     }
-    Ok(letters)
+    Ok(entries)
 }
 
 #[cfg(test)]

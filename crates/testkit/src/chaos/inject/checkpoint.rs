@@ -2,69 +2,69 @@
 
 use std::fs;
 
-use super::{Blow, LIMIT};
+use super::{Effect, LIMIT};
 use crate::chaos::{Error, Fault, Run, Step};
 use crate::clock::{let_pass, now_ms};
 use crate::servers::wait_until;
 
 /// Makes the checkpoint disk full or read-only. The relay must keep publishing while the checkpoint cannot advance.
-pub(super) fn deny_writing(run: &mut Run, step: &Step) -> Result<Blow, Error> {
+pub(super) fn deny_writing(run: &mut Run, step: &Step) -> Result<Effect, Error> {
     let Some(disk) = &run.stage.disk else {
-        return Ok(Blow::new(false, 0, "the checkpoint has no separate disk".to_owned()));
+        return Ok(Effect::new(false, 0, "the checkpoint has no separate disk".to_owned()));
     };
-    run.supervisor.set_store_away(true);
+    run.supervisor.set_store_unwritable(true);
     let is_full = step.fault == Fault::CheckpointFull;
     if is_full {
         disk.fill()?;
     } else {
         disk.make_read_only()?;
     }
-    let before = run.facts();
-    let stands = fs::read(run.stage.checkpoint()).ok();
+    let before = run.counts();
+    let original = fs::read(run.stage.checkpoint()).ok();
     let_pass(step.lasts + std::time::Duration::from_secs(1));
-    let after = run.facts();
-    let stood = stands == fs::read(run.stage.checkpoint()).ok();
+    let after = run.counts();
+    let is_unchanged = original == fs::read(run.stage.checkpoint()).ok();
     if is_full {
         disk.empty()?;
     } else {
         disk.make_writable()?;
     }
-    run.supervisor.set_store_away(false);
+    run.supervisor.set_store_unwritable(false);
     let delivered = after.delivered - before.delivered;
-    let facts = format!("checkpoint unchanged: {stood}; {delivered} rows delivered meanwhile");
-    Ok(Blow::new(stood && delivered > 0, before.owed().max(after.owed()), facts))
+    let evidence = format!("checkpoint unchanged: {is_unchanged}; {delivered} rows delivered meanwhile");
+    Ok(Effect::new(is_unchanged && delivered > 0, before.pending().max(after.pending()), evidence))
 }
 
 /// Fills the checkpoint disk, then kills and restarts the relay. Nothing published in the meantime is checkpointed,
 /// however much it is, and the new process has no space to write its claim.
-pub(super) fn fill_and_kill_relay(run: &mut Run, step: &Step) -> Result<Blow, Error> {
+pub(super) fn fill_and_kill_relay(run: &mut Run, step: &Step) -> Result<Effect, Error> {
     let Some(disk) = &run.stage.disk else {
-        return Ok(Blow::new(false, 0, "the checkpoint has no separate disk".to_owned()));
+        return Ok(Effect::new(false, 0, "the checkpoint has no separate disk".to_owned()));
     };
-    run.supervisor.set_store_away(true);
+    run.supervisor.set_store_unwritable(true);
     disk.fill()?;
-    let stands = fs::read(run.stage.checkpoint()).ok();
-    let delivered = run.facts().delivered;
+    let original = fs::read(run.stage.checkpoint()).ok();
+    let delivered = run.counts().delivered;
     let_pass(step.lasts / 2);
-    let (owed, delivered) = (run.aim()?, run.facts().delivered - delivered);
-    let death = run.supervisor.kill(step.fault.name())?;
+    let (pending, delivered) = (run.wait_for_pending_rows()?, run.counts().delivered - delivered);
+    let exit = run.supervisor.kill(step.fault.name())?;
     run.supervisor.wait_until_running()?;
     let_pass(step.lasts / 2);
-    let stood = stands == fs::read(run.stage.checkpoint()).ok();
+    let is_unchanged = original == fs::read(run.stage.checkpoint()).ok();
     disk.empty()?;
-    run.supervisor.set_store_away(false);
-    let facts = format!("checkpoint unchanged: {stood}; {delivered} rows delivered before the kill");
-    Ok(Blow::new(stood && delivered > 0 && death.code.is_none(), owed, facts))
+    run.supervisor.set_store_unwritable(false);
+    let evidence = format!("checkpoint unchanged: {is_unchanged}; {delivered} rows delivered before the kill");
+    Ok(Effect::new(is_unchanged && delivered > 0 && exit.code.is_none(), pending, evidence))
 }
 
 /// Kills the relay and damages the checkpoint file. Until the file is restored, the relay must refuse to start, with an
 /// exit code on which a supervisor does not restart it.
-pub(super) fn damage(run: &mut Run, step: &Step) -> Result<Blow, Error> {
+pub(super) fn damage(run: &mut Run, step: &Step) -> Result<Effect, Error> {
     let path = run.stage.checkpoint();
     let foreign = if step.fault == Fault::CheckpointForeign { run.stage.foreign_checkpoint()? } else { Vec::new() };
-    let owed = run.aim()?;
+    let pending = run.wait_for_pending_rows()?;
     run.supervisor.hold();
-    let death = run.supervisor.kill(step.fault.name())?;
+    let exit = run.supervisor.kill(step.fault.name())?;
     let good = fs::read(&path).map_err(Error::io("read the checkpoint"))?;
     let damaged = match step.fault {
         Fault::CheckpointForeign => foreign,
@@ -80,17 +80,17 @@ pub(super) fn damage(run: &mut Run, step: &Step) -> Result<Blow, Error> {
     run.supervisor.wait_until_running()?;
     wait_until("the relay to resume streaming", LIMIT, || run.stage.walsender().is_some())?;
     let is_refused = ended.code().is_some_and(|code| !matches!(code, 0 | 1 | 8 | 9));
-    let facts = format!("the relay exited with {:?} {took} ms after its start", ended.code());
-    Ok(Blow::new(is_refused && death.code.is_none(), owed, facts))
+    let evidence = format!("the relay exited with {:?} {took} ms after its start", ended.code());
+    Ok(Effect::new(is_refused && exit.code.is_none(), pending, evidence))
 }
 
 /// Replaces one alphanumeric character. Other characters, such as whitespace, could change without changing the
 /// content.
 fn corrupted(good: &[u8], dice: u32) -> Vec<u8> {
     let mut bad = good.to_vec();
-    let signs = bad.iter().filter(|byte| byte.is_ascii_alphanumeric()).count();
-    let wanted = usize::try_from(dice).unwrap_or(0).checked_rem(signs).unwrap_or(0);
-    if let Some(byte) = bad.iter_mut().filter(|byte| byte.is_ascii_alphanumeric()).nth(wanted) {
+    let candidates = bad.iter().filter(|byte| byte.is_ascii_alphanumeric()).count();
+    let index = usize::try_from(dice).unwrap_or(0).checked_rem(candidates).unwrap_or(0);
+    if let Some(byte) = bad.iter_mut().filter(|byte| byte.is_ascii_alphanumeric()).nth(index) {
         *byte = if *byte == b'7' { b'3' } else { b'7' };
     }
     bad

@@ -16,27 +16,27 @@ use crate::clock::{let_pass, now_ms};
 /// A timeout that no step reaches on a healthy machine, even a busy one.
 pub(super) const LIMIT: Duration = Duration::from_secs(90);
 /// How long deliveries that were in flight at the start of a fault may take to arrive.
-const STILL: Duration = Duration::from_millis(400);
+const DRAIN_TIME: Duration = Duration::from_millis(400);
 
 /// The observed effect of a fault.
 #[derive(Clone, Debug)]
-pub(super) struct Blow {
+pub(super) struct Effect {
     /// Whether the fault had its intended effect.
-    pub(super) is_done: bool,
+    pub(super) succeeded: bool,
     /// The observations that show it.
-    pub(super) facts: String,
+    pub(super) evidence: String,
     /// The number of rows that were committed but not delivered during the fault.
-    pub(super) owed: i64,
+    pub(super) pending: i64,
 }
 
-impl Blow {
-    fn new(is_done: bool, owed: i64, facts: String) -> Self {
-        Self { is_done, facts, owed }
+impl Effect {
+    fn new(succeeded: bool, pending: i64, evidence: String) -> Self {
+        Self { succeeded, evidence, pending }
     }
 }
 
 /// Injects the step's fault and heals it.
-pub(super) fn strike(run: &mut Run, step: &Step) -> Result<Blow, Error> {
+pub(super) fn inject(run: &mut Run, step: &Step) -> Result<Effect, Error> {
     match step.fault {
         Fault::RelayKill => processes::kill_relay(run),
         Fault::RelayFreeze => processes::freeze_relay(run, step),
@@ -59,8 +59,8 @@ pub(super) fn strike(run: &mut Run, step: &Step) -> Result<Blow, Error> {
         Fault::SourceSlow | Fault::BrokerSlow => network::slow(run, step),
         Fault::SourceHalfOpen | Fault::BrokerHalfOpen => network::half_open(run, step),
         Fault::SourceRefuse | Fault::BrokerRefuse => network::refuse(run, step),
-        Fault::AcksLost => network::lose_answers(run, step),
-        Fault::AcksLostRelayKill => network::lose_answers_and_relay(run, step),
+        Fault::AcksLost => network::lose_acks(run, step),
+        Fault::AcksLostRelayKill => network::lose_acks_and_kill_relay(run, step),
         Fault::CheckpointFullRelayKill => checkpoint::fill_and_kill_relay(run, step),
         Fault::CheckpointFull | Fault::CheckpointReadOnly => checkpoint::deny_writing(run, step),
         Fault::CheckpointCorrupt | Fault::CheckpointTruncated | Fault::CheckpointForeign => {
@@ -74,32 +74,32 @@ pub(super) fn strike(run: &mut Run, step: &Step) -> Result<Blow, Error> {
 enum Stops {
     /// Only the WAL stream stops. Earlier commits may keep arriving for a long time, because the relay sends records
     /// one at a time after a bad row.
-    Log,
+    Wal,
     /// All deliveries stop.
     Everything,
 }
 
 /// Row counts for a period in which a fault should have stopped deliveries.
-struct Standstill {
+struct Stall {
     committed: u64,
     delivered: usize,
-    owed: i64,
+    pending: i64,
 }
 
 /// Waits for the duration of a fault, and counts the deliveries that the fault should have stopped.
-fn stand_still(run: &Run, lasts: Duration, stops: Stops) -> Standstill {
-    let before = run.facts();
+fn observe_stall(run: &Run, lasts: Duration, stops: Stops) -> Stall {
+    let before = run.counts();
     // The records of a Kafka transaction become visible only when it commits, so allow them more time. This lengthens
     // the fault.
-    let still = if run.stage.store == Store::Kafka { 3 * STILL } else { STILL.min(lasts) };
-    let_pass(still);
+    let drain = if run.stage.store == Store::Kafka { 3 * DRAIN_TIME } else { DRAIN_TIME.min(lasts) };
+    let_pass(drain);
     run.reader.census().count_since(now_ms());
-    let begun = run.facts();
-    let_pass(lasts.saturating_sub(STILL));
-    let (ended, since) = (run.facts(), run.reader.census().since());
+    let begun = run.counts();
+    let_pass(lasts.saturating_sub(DRAIN_TIME));
+    let (ended, since) = (run.counts(), run.reader.census().since());
     let delivered = match stops {
-        Stops::Log => since,
+        Stops::Wal => since,
         Stops::Everything => ended.delivered - begun.delivered,
     };
-    Standstill { committed: ended.committed - before.committed, delivered, owed: before.owed().max(ended.owed()) }
+    Stall { committed: ended.committed - before.committed, delivered, pending: before.pending().max(ended.pending()) }
 }

@@ -1,6 +1,6 @@
 //! Network faults: connections that are cut, stalled, throttled, half-open or refused, and lost acknowledgements.
 
-use super::{Blow, LIMIT, Stops, stand_still};
+use super::{Effect, LIMIT, Stops, observe_stall};
 use crate::chaos::{Error, Run, Step, Store};
 use crate::clock::let_pass;
 use crate::proxy::{Cut, Direction, Exchanges, Proxy};
@@ -18,7 +18,7 @@ fn is_source(step: &Step) -> bool {
 }
 
 fn stops(step: &Step) -> Stops {
-    if is_source(step) { Stops::Log } else { Stops::Everything }
+    if is_source(step) { Stops::Wal } else { Stops::Everything }
 }
 
 fn proxy<'a>(run: &'a Run, step: &Step) -> &'a Proxy {
@@ -31,89 +31,89 @@ fn cut_of(step: &Step) -> Cut {
 
 /// Cuts a connection after a random number of bytes in a random direction. Rows travel from PostgreSQL and to the
 /// broker.
-pub(super) fn cut(run: &mut Run, step: &Step) -> Result<Blow, Error> {
+pub(super) fn cut(run: &mut Run, step: &Step) -> Result<Effect, Error> {
     let direction = if step.dice & 2 == 0 { Direction::ToClient } else { Direction::ToServer };
     let carries_rows = (direction == Direction::ToClient) == is_source(step);
     let within = if carries_rows { BYTES_TO_CLIENT } else { BYTES_TO_SERVER };
     let (bytes, cut) = (step.dice.checked_rem(within).unwrap_or(0) + 1, cut_of(step));
     let proxy = proxy(run, step);
-    let (owed, accepted) = (run.aim()?, proxy.accepted());
+    let (pending, accepted) = (run.wait_for_pending_rows()?, proxy.accepted());
     proxy.cut_after(direction, u64::from(bytes), cut);
     wait_until("the cut", LIMIT, || !proxy.is_cut_pending())?;
-    let owed = owed.max(run.facts().owed());
+    let pending = pending.max(run.counts().pending());
     wait_until("a new connection", LIMIT, || proxy.accepted() > accepted)?;
-    Ok(Blow::new(true, owed, format!("{cut:?} after byte {bytes} {direction:?}")))
+    Ok(Effect::new(true, pending, format!("{cut:?} after byte {bytes} {direction:?}")))
 }
 
-pub(super) fn stall(run: &mut Run, step: &Step) -> Result<Blow, Error> {
+pub(super) fn stall(run: &mut Run, step: &Step) -> Result<Effect, Error> {
     let proxy = proxy(run, step);
     let open = proxy.open();
     proxy.stall();
-    let still = stand_still(run, step.lasts, stops(step));
+    let stall = observe_stall(run, step.lasts, stops(step));
     proxy.pass();
-    let facts = format!("{open} connections; {} rows committed, {} delivered", still.committed, still.delivered);
-    Ok(Blow::new(open > 0 && still.delivered == 0, still.owed, facts))
+    let evidence = format!("{open} connections; {} rows committed, {} delivered", stall.committed, stall.delivered);
+    Ok(Effect::new(open > 0 && stall.delivered == 0, stall.pending, evidence))
 }
 
-pub(super) fn slow(run: &mut Run, step: &Step) -> Result<Blow, Error> {
+pub(super) fn slow(run: &mut Run, step: &Step) -> Result<Effect, Error> {
     let rate = SLOW.start + step.dice.checked_rem(SLOW.end - SLOW.start).unwrap_or(0);
-    let (proxy, before) = (proxy(run, step), run.facts());
+    let (proxy, before) = (proxy(run, step), run.counts());
     let rows = if is_source(step) { Direction::ToClient } else { Direction::ToServer };
     let bytes = proxy.bytes(rows);
     proxy.slow(rate);
     let_pass(step.lasts);
-    let (bytes, after) = (proxy.bytes(rows) - bytes, run.facts());
+    let (bytes, after) = (proxy.bytes(rows) - bytes, run.counts());
     proxy.pass();
-    let owed = before.owed().max(after.owed());
-    Ok(Blow::new(bytes > 0, owed, format!("{bytes} bytes forwarded at {rate} bytes/s")))
+    let pending = before.pending().max(after.pending());
+    Ok(Effect::new(bytes > 0, pending, format!("{bytes} bytes forwarded at {rate} bytes/s")))
 }
 
-pub(super) fn half_open(run: &mut Run, step: &Step) -> Result<Blow, Error> {
+pub(super) fn half_open(run: &mut Run, step: &Step) -> Result<Effect, Error> {
     let proxy = proxy(run, step);
     let (open, accepted) = (proxy.open(), proxy.accepted());
     proxy.half_open();
-    let still = stand_still(run, step.lasts, stops(step));
+    let stall = observe_stall(run, step.lasts, stops(step));
     proxy.pass();
     // The half-open connections stay half-open, so the relay must detect them itself.
     wait_until("a new connection", LIMIT, || proxy.accepted() > accepted)?;
-    let facts = format!("{open} connections; {} rows committed, {} delivered", still.committed, still.delivered);
-    Ok(Blow::new(open > 0 && still.delivered == 0, still.owed, facts))
+    let evidence = format!("{open} connections; {} rows committed, {} delivered", stall.committed, stall.delivered);
+    Ok(Effect::new(open > 0 && stall.delivered == 0, stall.pending, evidence))
 }
 
-pub(super) fn refuse(run: &mut Run, step: &Step) -> Result<Blow, Error> {
+pub(super) fn refuse(run: &mut Run, step: &Step) -> Result<Effect, Error> {
     let proxy = proxy(run, step);
     let open = proxy.open();
     proxy.refuse();
     proxy.cut(cut_of(step));
-    let still = stand_still(run, step.lasts, stops(step));
+    let stall = observe_stall(run, step.lasts, stops(step));
     let accepted = proxy.accepted();
     proxy.pass();
     wait_until("a new connection", LIMIT, || proxy.accepted() > accepted)?;
-    let facts = format!("{open} connections; {} rows committed, {} delivered", still.committed, still.delivered);
-    Ok(Blow::new(open > 0 && still.delivered == 0, still.owed, facts))
+    let evidence = format!("{open} connections; {} rows committed, {} delivered", stall.committed, stall.delivered);
+    Ok(Effect::new(open > 0 && stall.delivered == 0, stall.pending, evidence))
 }
 
 /// What happened while the proxy withheld the broker's responses.
-struct Silence {
+struct Withheld {
     /// The number of records that the broker wrote, including transaction markers.
-    taken: i64,
-    unheard: Exchanges,
-    heard_bytes: u64,
+    written: i64,
+    responses: Exchanges,
+    forwarded_bytes: u64,
     /// The number of rows pending at the end.
-    owed: i64,
+    pending: i64,
 }
 
-impl Silence {
+impl Withheld {
     /// Returns whether the relay was waiting for a withheld response. A Kafka transaction also waits for responses
     /// other than produce responses. If one of those is withheld first, the broker receives no records.
-    fn is_missed(&self, run: &Run) -> bool {
-        self.unheard.count() > 0 && (self.taken > 0 || run.stage.store == Store::Kafka)
+    fn was_awaited(&self, run: &Run) -> bool {
+        self.responses.count() > 0 && (self.written > 0 || run.stage.store == Store::Kafka)
     }
 
-    fn facts(&self, asked: &Exchanges) -> String {
-        let Self { taken, unheard, heard_bytes, .. } = self;
+    fn evidence(&self, asked: &Exchanges) -> String {
+        let Self { written, responses, forwarded_bytes, .. } = self;
         format!(
-            "{taken} records written, {heard_bytes} response bytes forwarded; responses lost: {unheard}; later \
+            "{written} records written, {forwarded_bytes} response bytes forwarded; responses lost: {responses}; later \
              requests: {asked}"
         )
     }
@@ -121,36 +121,36 @@ impl Silence {
 
 /// Withholds the broker's responses, and retries if that has no effect. A relay that is recreating its producer after a
 /// bad row has no request in flight whose response could be lost.
-fn mute(run: &Run, step: &Step) -> Result<Silence, Error> {
+fn mute(run: &Run, step: &Step) -> Result<Withheld, Error> {
     const ATTEMPTS: usize = 3;
     for _ in 1..ATTEMPTS {
-        let silence = mute_once(run, step)?;
-        if silence.is_missed(run) {
-            return Ok(silence);
+        let withheld = mute_once(run, step)?;
+        if withheld.was_awaited(run) {
+            return Ok(withheld);
         }
-        lose(run)?;
+        discard_responses(run)?;
     }
     mute_once(run, step)
 }
 
-fn mute_once(run: &Run, step: &Step) -> Result<Silence, Error> {
+fn mute_once(run: &Run, step: &Step) -> Result<Withheld, Error> {
     let broker = &run.stage.broker;
-    run.aim()?;
-    let (records, heard, kept_back) = (run.reader.taken(), broker.bytes(Direction::ToClient), broker.kept_back());
+    run.wait_for_pending_rows()?;
+    let (records, forwarded, kept_back) = (run.reader.written(), broker.bytes(Direction::ToClient), broker.kept_back());
     broker.mute();
     let_pass(step.lasts);
     run.reader.read_to_end(LIMIT)?;
-    Ok(Silence {
-        taken: run.reader.taken() - records,
-        unheard: broker.kept_back().since(&kept_back),
+    Ok(Withheld {
+        written: run.reader.written() - records,
+        responses: broker.kept_back().since(&kept_back),
         // Responses that were already in transit may still have reached the relay.
-        heard_bytes: broker.bytes(Direction::ToClient) - heard,
-        owed: run.facts().owed(),
+        forwarded_bytes: broker.bytes(Direction::ToClient) - forwarded,
+        pending: run.counts().pending(),
     })
 }
 
 /// Discards the withheld responses, and waits until the relay sends another publish request.
-fn lose(run: &Run) -> Result<Exchanges, Error> {
+fn discard_responses(run: &Run) -> Result<Exchanges, Error> {
     let broker = &run.stage.broker;
     let before = broker.asked();
     broker.cut(Cut::Reset);
@@ -159,19 +159,19 @@ fn lose(run: &Run) -> Result<Exchanges, Error> {
     Ok(broker.asked().since(&before))
 }
 
-pub(super) fn lose_answers(run: &mut Run, step: &Step) -> Result<Blow, Error> {
-    let silence = mute(run, step)?;
-    let asked = lose(run)?;
-    Ok(Blow::new(silence.is_missed(run), silence.owed, silence.facts(&asked)))
+pub(super) fn lose_acks(run: &mut Run, step: &Step) -> Result<Effect, Error> {
+    let withheld = mute(run, step)?;
+    let asked = discard_responses(run)?;
+    Ok(Effect::new(withheld.was_awaited(run), withheld.pending, withheld.evidence(&asked)))
 }
 
-pub(super) fn lose_answers_and_relay(run: &mut Run, step: &Step) -> Result<Blow, Error> {
-    let silence = mute(run, step)?;
+pub(super) fn lose_acks_and_kill_relay(run: &mut Run, step: &Step) -> Result<Effect, Error> {
+    let withheld = mute(run, step)?;
     run.supervisor.hold();
-    let death = run.supervisor.kill(step.fault.name())?;
+    let exit = run.supervisor.kill(step.fault.name())?;
     run.supervisor.release();
-    let asked = lose(run)?;
+    let asked = discard_responses(run)?;
     run.supervisor.wait_until_running()?;
-    let is_done = silence.is_missed(run) && death.code.is_none();
-    Ok(Blow::new(is_done, silence.owed, silence.facts(&asked)))
+    let succeeded = withheld.was_awaited(run) && exit.code.is_none();
+    Ok(Effect::new(succeeded, withheld.pending, withheld.evidence(&asked)))
 }

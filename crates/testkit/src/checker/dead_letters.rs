@@ -73,14 +73,14 @@ impl fmt::Display for LetterCounts {
 /// All dead letters, indexed by row id.
 #[derive(Debug, Default)]
 pub struct Letters {
-    letters: HashMap<[u64; 2], Known>,
+    dead_letters: HashMap<[u64; 2], Stored>,
     /// Entries that cannot be correct, whatever was committed.
-    absurd: Cases,
+    invalid: Cases,
 }
 
 #[derive(Debug)]
-struct Known {
-    letter: Letter,
+struct Stored {
+    entry: Letter,
     /// Why the row failed, or `None` if it was only parked.
     reason: Option<Box<str>>,
     is_committed: bool,
@@ -88,19 +88,19 @@ struct Known {
 
 impl Letters {
     /// Adds the dead letter of the row with this id.
-    pub fn add(&mut self, event_id: &str, letter: Letter, reason: &str) {
+    pub fn add(&mut self, event_id: &str, entry: Letter, reason: &str) {
         let Some(id) = parse_uuid(event_id) else {
-            return self.absurd.add(|| format!("dead letter for row {event_id:?}, which no writer wrote"));
+            return self.invalid.add(|| format!("dead letter for row {event_id:?}, which no writer wrote"));
         };
-        let is_ended = letter.state != LetterState::Open;
-        if is_ended && letter.marked_ms.is_none() {
-            self.absurd.add(|| {
-                format!("the dead letter for row {event_id} was {:?} without a manual or automatic mark", letter.state)
+        let is_ended = entry.state != LetterState::Open;
+        if is_ended && entry.marked_ms.is_none() {
+            self.invalid.add(|| {
+                format!("the dead letter for row {event_id} was {:?} without a manual or automatic mark", entry.state)
             });
         }
-        let reason = (!letter.is_parked).then(|| reason.into());
-        if self.letters.insert(id, Known { letter, reason, is_committed: false }).is_some() {
-            self.absurd.add(|| format!("two dead letters for row {event_id}"));
+        let reason = (!entry.is_parked).then(|| reason.into());
+        if self.dead_letters.insert(id, Stored { entry, reason, is_committed: false }).is_some() {
+            self.invalid.add(|| format!("two dead letters for row {event_id}"));
         }
     }
 
@@ -108,13 +108,13 @@ impl Letters {
     #[must_use]
     pub fn counts(&self) -> LetterCounts {
         let mut counts = LetterCounts::default();
-        for Known { letter, .. } in self.letters.values() {
-            match letter.state {
+        for Stored { entry, .. } in self.dead_letters.values() {
+            match entry.state {
                 LetterState::Open => counts.open += 1,
                 LetterState::Sent => counts.sent += 1,
                 LetterState::Dropped => counts.dropped += 1,
             }
-            counts.parked += usize::from(letter.is_parked);
+            counts.parked += usize::from(entry.is_parked);
         }
         counts
     }
@@ -122,50 +122,50 @@ impl Letters {
     /// Returns whether a crash explains this duplicate of a dead-lettered row. If so, counts the duplicate in that
     /// crash's window.
     pub fn excuse(&self, repeat: &Repeat, windows: &mut [Window]) -> bool {
-        let Some(marked_ms) = self.letters.get(&repeat.id).and_then(|known| known.letter.marked_ms) else {
+        let Some(marked_ms) = self.dead_letters.get(&repeat.id).and_then(|stored| stored.entry.marked_ms) else {
             return false;
         };
         // The store keeps only the last mark. A record that was read before it proves that there was an earlier mark.
         let sent_since = marked_ms.min(repeat.first_read_ms);
-        let was_under_way = |window: &Window| sent_since - SKEW_MS <= window.crash_ms && window.is_followed_by(repeat);
+        let was_in_flight = |window: &Window| sent_since - SKEW_MS <= window.crash_ms && window.is_followed_by(repeat);
         // The row was published, processed again after the crash, and then dead-lettered. Its replay is a duplicate
         // whenever it happens.
         let between = repeat.first_read_ms - SKEW_MS..=repeat.read_ms;
-        let was_published = |window: &Window| window.holds(repeat.committed_ms) && between.contains(&window.crash_ms);
-        super::windows::charge(windows, |window| was_under_way(window) || was_published(window))
+        let was_published = |window: &Window| window.covers(repeat.committed_ms) && between.contains(&window.crash_ms);
+        super::windows::charge(windows, |window| was_in_flight(window) || was_published(window))
     }
 
     /// Returns the dead letter of a committed row, and records that the row was committed.
     pub(super) fn of_row(&mut self, id: [u64; 2]) -> Option<Letter> {
-        let known = self.letters.get_mut(&id)?;
-        known.is_committed = true;
-        Some(known.letter)
+        let stored = self.dead_letters.get_mut(&id)?;
+        stored.is_committed = true;
+        Some(stored.entry)
     }
 
     /// Describes the problem if the row is valid but was dead-lettered as failed.
-    pub(super) fn blame(&self, id: [u64; 2], row: &Expected) -> Option<String> {
-        let Known { letter, reason, .. } = self.letters.get(&id)?;
+    pub(super) fn false_failure(&self, id: [u64; 2], row: &Expected) -> Option<String> {
+        let Stored { entry, reason, .. } = self.dead_letters.get(&id)?;
         let reason = reason.as_deref().filter(|_| row.is_misfit == Some(false))?;
-        Some(format!("{row} is valid, but failed (its dead letter is {:?}): {reason}", letter.state))
+        Some(format!("{row} is valid, but failed (its dead letter is {:?}): {reason}", entry.state))
     }
 
     /// Returns the impossible entries, including those without a committed row. Call this after all rows are checked.
-    pub(super) fn absurd(self) -> Cases {
-        let mut absurd = self.absurd;
-        for (id, Known { letter, .. }) in self.letters.iter().filter(|(_, known)| !known.is_committed) {
+    pub(super) fn invalid(self) -> Cases {
+        let mut invalid = self.invalid;
+        for (id, Stored { entry, .. }) in self.dead_letters.iter().filter(|(_, stored)| !stored.is_committed) {
             let [high, low] = id;
-            absurd.add(|| {
-                format!("dead letter for row {high:016x}{low:016x} ({:?}): rolled back, or never written", letter.state)
+            invalid.add(|| {
+                format!("dead letter for row {high:016x}{low:016x} ({:?}): rolled back, or never written", entry.state)
             });
         }
-        absurd
+        invalid
     }
 }
 
 /// Describes the problem if a delivered row also has an open or dropped dead letter, and no window allows that.
-pub(super) fn contradiction(row: &Expected, letter: Option<Letter>, windows: &[Window]) -> Option<String> {
-    let letter = letter.filter(|letter| letter.state != LetterState::Sent)?;
-    let is_excused = |window: &Window| row.timestamp_ms.is_some_and(|committed_ms| window.holds(committed_ms));
-    let without = !windows.iter().any(is_excused);
-    without.then(|| format!("{row} arrived, but its dead letter is {:?}", letter.state))
+pub(super) fn contradiction(row: &Expected, entry: Option<Letter>, windows: &[Window]) -> Option<String> {
+    let entry = entry.filter(|entry| entry.state != LetterState::Sent)?;
+    let allows = |window: &Window| row.timestamp_ms.is_some_and(|committed_ms| window.covers(committed_ms));
+    let is_unexplained = !windows.iter().any(allows);
+    is_unexplained.then(|| format!("{row} arrived, but its dead letter is {:?}", entry.state))
 }
