@@ -1,6 +1,6 @@
-//! The rows that were set aside: the store that keeps them in a real database, and the commands of an operator.
+//! Tests of the DLQ: its PostgreSQL and Kafka stores, and the `walpost dlq` commands.
 //!
-//! The letters are made here, as a relay would make them; nothing is published.
+//! The fixtures in this file build dead letters directly, as a relay would, and publish nothing.
 
 mod commands;
 mod damaged;
@@ -37,15 +37,15 @@ const TABLE: &str = include_str!("../migrations/0004_dead_letter.sql");
 
 const DAY: std::time::Duration = std::time::Duration::from_secs(24 * 3600);
 
-/// A database with the table, and the store and the commands of one relay.
-struct Desk {
+/// A database with the DLQ table, and one relay's store and commands.
+struct TableFixture {
     database: Database,
     walpost: Walpost,
     runtime: tokio::runtime::Runtime,
     store: DlqTable,
 }
 
-impl Desk {
+impl TableFixture {
     fn new(label: &str) -> Self {
         let database = shared_postgres().fresh_database(label).unwrap();
         database.psql(TABLE).unwrap();
@@ -66,8 +66,8 @@ impl Desk {
     }
 
     #[track_caller]
-    fn set_aside(&mut self, letters: &[DeadLetter]) -> Vec<bool> {
-        self.runtime.block_on(self.store.set_aside(letters)).unwrap()
+    fn add(&mut self, entries: &[DeadLetter]) -> Vec<bool> {
+        self.runtime.block_on(self.store.set_aside(entries)).unwrap()
     }
 
     #[track_caller]
@@ -75,7 +75,7 @@ impl Desk {
         self.runtime.block_on(self.store.marked(100, is_overtaking)).unwrap()
     }
 
-    /// The numbers of what the relay would do next.
+    /// Returns the ids of the dead letters that the relay would process next.
     #[track_caller]
     fn next(&mut self) -> Vec<i64> {
         self.marked(false).iter().map(|marked| marked.id.0).collect()
@@ -91,13 +91,13 @@ impl Desk {
         self.database.value(query).unwrap()
     }
 
-    /// `walpost dlq`.
+    /// Runs `walpost dlq`.
     #[track_caller]
     fn dlq(&self, arguments: &[&str]) -> Ended {
         self.walpost.call(&[&["dlq"], arguments].concat()).unwrap()
     }
 
-    /// `id state` of all letters, in order.
+    /// Returns `id state` for every dead letter, in id order.
     #[track_caller]
     fn states(&self) -> String {
         self.value("SELECT string_agg(concat_ws(' ', id, state), ', ' ORDER BY id) FROM walpost.dead_letter")
@@ -113,7 +113,7 @@ fn outbox() -> TableName {
     TableName { schema: "public".to_owned(), table: "outbox".to_owned() }
 }
 
-/// The row `(id, key, payload)` as pgoutput tells it.
+/// Encodes the row `(id, key, payload)` as pgoutput messages.
 fn row(id: &str, key: Option<&[u8]>, payload: Option<&[u8]>) -> Row {
     let column = |name| Column { flags: 0, name, type_id: 25, type_modifier: -1 };
     let relation = Relation {
@@ -133,8 +133,8 @@ fn row(id: &str, key: Option<&[u8]>, payload: Option<&[u8]>) -> Row {
     Row { relation: encoded(Message::Relation(relation)), insert: encoded(Message::Insert(insert)), reference: None }
 }
 
-/// The letter of the insert of this number, with a record whose payload is a column of the row.
-fn letter(ordinal: u64, key: &str, cause: Cause) -> DeadLetter {
+/// Builds a dead letter for the insert with this ordinal. The record's payload is a column of the row.
+fn dead_letter(ordinal: u64, key: &str, cause: Cause) -> DeadLetter {
     let identity = Identity { timeline: Timeline(1), commit_lsn: Lsn::new(0x16_B374_8000), ordinal };
     let id = format!("event-{ordinal}");
     let payload = format!("{{\"n\": {ordinal}}}");
@@ -162,19 +162,19 @@ fn letter(ordinal: u64, key: &str, cause: Cause) -> DeadLetter {
     }
 }
 
-fn bad(reason: &str) -> Cause {
+fn row_error(reason: &str) -> Cause {
     Cause::Row(reason.to_owned())
 }
 
-/// Two queues: 1 to 3 of key `a`, 4 and 5 of key `b`; and 6, which has no key.
-fn two_queues(desk: &mut Desk) {
-    let keyless = DeadLetter { parking_key: None, ..letter(5, "", bad("without key")) };
-    desk.set_aside(&[
-        letter(0, "a", bad("the record is too large")),
-        letter(1, "a", Cause::Parked),
-        letter(2, "a", Cause::Parked),
-        letter(3, "b", Cause::Route("the topic is missing".to_owned())),
-        letter(4, "b", Cause::Parked),
+/// Adds dead letters 1 to 3 with key `a`, 4 and 5 with key `b`, and 6 without a key.
+fn two_queues(fixture: &mut TableFixture) {
+    let keyless = DeadLetter { parking_key: None, ..dead_letter(5, "", row_error("without key")) };
+    fixture.add(&[
+        dead_letter(0, "a", row_error("the record is too large")),
+        dead_letter(1, "a", Cause::Parked),
+        dead_letter(2, "a", Cause::Parked),
+        dead_letter(3, "b", Cause::Route("the topic is missing".to_owned())),
+        dead_letter(4, "b", Cause::Parked),
         keyless,
     ]);
 }

@@ -1,4 +1,4 @@
-//! Exactly once into Kafka: what a reader of committed records sees, whatever happens to those who write.
+//! Exactly-once delivery to Kafka: what a `read_committed` consumer sees when producers, relays and brokers fail.
 
 mod aged;
 mod large;
@@ -20,27 +20,27 @@ use walpost_testkit::consumer::{Consumer, Received};
 use walpost_testkit::relay::{Relay, Says};
 use walpost_testkit::servers::{KafkaEndpoint, kafka_tool, shared_kafka, shared_postgres};
 
-use crate::telemetry::{assert_told, value, wait_until_ready, wait_until_unready};
 use crate::rig::{LIMIT, PARTITIONS, Rig, breakable_kafka, eventually};
+use crate::telemetry::{assert_told, value, wait_until_ready, wait_until_unready};
 use crate::wording;
 
-/// Names of one test.
-struct Stage {
+/// One test's topics and relay name.
+struct Fixture {
     topic: String,
     checkpoints: String,
     relay: String,
     runtime: Runtime,
-    /// How many marks were written.
-    marks: Cell<u32>,
+    /// The number of sentinel records written so far.
+    sentinels: Cell<u32>,
 }
 
-impl Stage {
+impl Fixture {
     fn new(label: &str) -> Self {
         let name = |part: &str| format!("{label}-{}-{part}", std::process::id());
         let topic = name("events");
         shared_kafka().create_topic(&topic, 1).unwrap();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        Self { topic, checkpoints: name("checkpoints"), relay: name("relay"), runtime, marks: Cell::new(0) }
+        Self { topic, checkpoints: name("checkpoints"), relay: name("relay"), runtime, sentinels: Cell::new(0) }
     }
 
     fn settings(more: &[(&str, &str)]) -> Settings {
@@ -60,7 +60,7 @@ impl Stage {
         self.runtime.block_on(self.store().load()).unwrap()
     }
 
-    /// Publishes records whose values are their numbers, and waits until the broker has each of them.
+    /// Publishes records whose values are their numbers, and waits until the broker has acknowledged them all.
     fn publish(&self, sink: &mut Transactional, numbers: std::ops::Range<u64>) {
         self.runtime.block_on(async {
             let mut deliveries = Vec::new();
@@ -101,14 +101,14 @@ impl Stage {
         }
     }
 
-    /// What a reader of committed records sees, up to a record that is written now by somebody else. Behind a transaction that hangs it would
-    /// not be seen.
+    /// Writes a sentinel with another producer, and returns the values that a `read_committed` consumer sees before it.
+    /// An open transaction hides the sentinel, so this waits for that transaction to end.
     fn committed(&self) -> Vec<String> {
         let producer: walpost_kafka::Producer = walpost_kafka::Producer::new(Self::settings(&[])).unwrap();
-        let marks = self.marks.get() + 1;
-        self.marks.set(marks);
-        let mark = format!("mark {marks}");
-        let record = Record { value: Some(Bytes::from(mark.clone())), ..self.record(0) };
+        let sentinels = self.sentinels.get() + 1;
+        self.sentinels.set(sentinels);
+        let sentinel = format!("mark {sentinels}");
+        let record = Record { value: Some(Bytes::from(sentinel.clone())), ..self.record(0) };
         self.runtime.block_on(async {
             let mut producer = producer;
             producer.publish(Ticket(0), &record).unwrap();
@@ -116,14 +116,15 @@ impl Stage {
             assert!(done.iter().all(|delivery| delivery.outcome.is_ok()), "{done:?}");
         });
         let mut consumer = Consumer::of_topics(shared_kafka().bootstrap(), &[&self.topic]).unwrap();
-        let read = consumer
-            .read_until(&mark, LIMIT, |records| records.last().is_some_and(|record| record.value_text() == mark));
+        let read = consumer.read_until(&sentinel, LIMIT, |records| {
+            records.last().is_some_and(|record| record.value_text() == sentinel)
+        });
         let values = read.unwrap().iter().map(|record| record.value_text());
         values.filter(|value| !value.starts_with("mark")).collect()
     }
 }
 
-/// Brokers delete what is old by its timestamp, at any moment.
+/// Returns the current time. The broker may delete a record with an old timestamp at any moment.
 fn now_ms() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
     i64::try_from(since.as_millis()).unwrap()
@@ -134,22 +135,22 @@ fn numbers(range: std::ops::Range<u64>) -> Vec<String> {
 }
 
 #[test]
-fn a_topic_of_checkpoints_is_made_once_compacted_and_found_in_order() {
-    let stage = Stage::new("made");
-    let Stage { runtime, .. } = &stage;
-    let mut store = stage.store();
+fn checkpoint_topic_is_created_once_and_checked() {
+    let fixture = Fixture::new("made");
+    let Fixture { runtime, .. } = &fixture;
+    let mut store = fixture.store();
     let missing = runtime.block_on(store.load()).unwrap_err();
     assert!(matches!(missing, CheckpointError::Read(walpost_kafka::ReadError::Missing { .. })), "{missing:?}");
     assert!(runtime.block_on(store.create()).unwrap());
     assert!(!runtime.block_on(store.create()).unwrap());
     let findings = runtime.block_on(store.check());
     assert!(findings.iter().all(|finding| finding.sentence.says("[topic_min_insync_one]")), "{findings:?}");
-    let plain = CheckpointTopic::new(Stage::settings(&[]), "relay", &stage.topic);
+    let plain = CheckpointTopic::new(Fixture::settings(&[]), "relay", &fixture.topic);
     let findings = runtime.block_on(plain.check());
     assert!(findings[0].remedy.contains("--add-config cleanup.policy=compact"), "{findings:?}");
 }
 
-/// Runs a command of a remedy as an operator types it.
+/// Runs a suggested Kafka command exactly as printed.
 fn run_as_typed(command: &str) {
     let mut words = command.split_whitespace();
     let class = match words.next() {
@@ -162,97 +163,97 @@ fn run_as_typed(command: &str) {
 }
 
 #[test]
-fn what_is_said_of_a_topic_of_checkpoints_that_is_missing_or_not_compacted_helps_as_it_is_typed() {
-    let stage = Stage::new("remedied");
-    let store = stage.store();
-    let check = || stage.runtime.block_on(store.check());
+fn suggested_commands_fix_a_missing_or_uncompacted_checkpoint_topic() {
+    let fixture = Fixture::new("remedied");
+    let store = fixture.store();
+    let check = || fixture.runtime.block_on(store.check());
     let missing = check();
     assert!(missing[0].sentence.says("[topic_missing]"), "{missing:?}");
     run_as_typed(missing[0].remedy.strip_prefix("run: walpost init, or: ").unwrap());
-    // This broker is the only one: to ask for two replicas in step would have the topic take nothing any more.
-    let assert_made = || {
+    // There is only one broker, so requiring two in-sync replicas would make the topic reject all writes.
+    let assert_created = || {
         let found = check();
         let [finding] = found.as_slice() else { panic!("{found:?}") };
         assert!(finding.sentence.says("[topic_min_insync_one]"), "{finding}");
         assert!(finding.remedy.contains("kafka-reassign-partitions.sh"), "{finding}");
     };
-    assert_made();
-    shared_kafka().configure_topic(&stage.checkpoints, &[("cleanup.policy", "delete")]).unwrap();
+    assert_created();
+    shared_kafka().configure_topic(&fixture.checkpoints, &[("cleanup.policy", "delete")]).unwrap();
     let deleted = check();
     assert!(deleted[0].sentence.says("[topic_not_compacted]"), "{deleted:?}");
     run_as_typed(&deleted[0].remedy);
-    assert_made();
+    assert_created();
 }
 
 #[test]
-fn what_a_zombie_left_uncommitted_is_never_seen_and_it_can_commit_no_more() {
-    let stage = Stage::new("zombie");
-    let Stage { runtime, .. } = &stage;
-    runtime.block_on(stage.store().create()).unwrap();
-    let mut first = stage.sink(&[]);
+fn fenced_producer_cannot_commit_and_its_open_transaction_stays_invisible() {
+    let fixture = Fixture::new("zombie");
+    let Fixture { runtime, .. } = &fixture;
+    runtime.block_on(fixture.store().create()).unwrap();
+    let mut first = fixture.sink(&[]);
     runtime.block_on(first.open()).unwrap();
-    runtime.block_on(first.commit(&stage.checkpoint(5).claimed(None))).unwrap();
-    stage.publish(&mut first, 0..5);
-    runtime.block_on(first.commit(&stage.checkpoint(10))).unwrap();
-    // The broker has these and nobody may see them; the transaction hangs.
-    stage.publish(&mut first, 5..8);
-    assert_eq!(stage.load().unwrap().position, Lsn::new(10));
+    runtime.block_on(first.commit(&fixture.checkpoint(5).claimed(None))).unwrap();
+    fixture.publish(&mut first, 0..5);
+    runtime.block_on(first.commit(&fixture.checkpoint(10))).unwrap();
+    // The broker has these records, but their transaction stays open.
+    fixture.publish(&mut first, 5..8);
+    assert_eq!(fixture.load().unwrap().position, Lsn::new(10));
 
-    let mut second = stage.sink(&[]);
+    let mut second = fixture.sink(&[]);
     runtime.block_on(second.open()).unwrap();
-    let stored = stage.load();
+    let stored = fixture.load();
     assert_eq!(stored.as_ref().unwrap().position, Lsn::new(10));
-    assert_eq!(stage.committed(), numbers(0..5));
-    runtime.block_on(second.commit(&stage.checkpoint(10).claimed(stored.as_ref()))).unwrap();
+    assert_eq!(fixture.committed(), numbers(0..5));
+    runtime.block_on(second.commit(&fixture.checkpoint(10).claimed(stored.as_ref()))).unwrap();
 
-    let failure = runtime.block_on(first.commit(&stage.checkpoint(20))).unwrap_err();
+    let failure = runtime.block_on(first.commit(&fixture.checkpoint(20))).unwrap_err();
     assert!(first.is_fenced(), "{failure}");
     assert!(failure.reason.says("[transaction_fenced]"), "{failure}");
-    stage.publish(&mut second, 5..8);
-    runtime.block_on(second.commit(&stage.checkpoint(20))).unwrap();
-    assert_eq!(stage.committed(), numbers(0..8));
-    assert_eq!(stage.load().unwrap().position, Lsn::new(20));
+    fixture.publish(&mut second, 5..8);
+    runtime.block_on(second.commit(&fixture.checkpoint(20))).unwrap();
+    assert_eq!(fixture.committed(), numbers(0..8));
+    assert_eq!(fixture.load().unwrap().position, Lsn::new(20));
     runtime.block_on(second.close(Duration::from_secs(2)));
 }
 
 #[test]
-fn what_is_reset_is_aborted_at_once_so_that_readers_are_not_kept_waiting() {
-    let stage = Stage::new("reset");
-    let Stage { runtime, .. } = &stage;
-    runtime.block_on(stage.store().create()).unwrap();
-    let mut sink = stage.sink(&[]);
+fn reset_aborts_immediately_so_consumers_do_not_wait() {
+    let fixture = Fixture::new("reset");
+    let Fixture { runtime, .. } = &fixture;
+    runtime.block_on(fixture.store().create()).unwrap();
+    let mut sink = fixture.sink(&[]);
     runtime.block_on(sink.open()).unwrap();
-    stage.publish(&mut sink, 0..3);
+    fixture.publish(&mut sink, 0..3);
     runtime.block_on(sink.reset()).unwrap();
-    assert_eq!(stage.committed(), numbers(0..0));
+    assert_eq!(fixture.committed(), numbers(0..0));
     runtime.block_on(sink.open()).unwrap();
-    stage.publish(&mut sink, 0..3);
-    runtime.block_on(sink.commit(&stage.checkpoint(1))).unwrap();
-    stage.publish(&mut sink, 3..4);
+    fixture.publish(&mut sink, 0..3);
+    runtime.block_on(sink.commit(&fixture.checkpoint(1))).unwrap();
+    fixture.publish(&mut sink, 3..4);
     runtime.block_on(sink.close(Duration::from_secs(5)));
-    assert_eq!(stage.committed(), numbers(0..3));
+    assert_eq!(fixture.committed(), numbers(0..3));
 }
 
 #[test]
-fn a_transaction_that_outlives_its_timeout_is_given_up_by_the_broker_and_looks_like_a_fence() {
-    let stage = Stage::new("overdue");
-    let Stage { runtime, .. } = &stage;
-    runtime.block_on(stage.store().create()).unwrap();
-    let mut sink = stage.sink(&[("transaction.timeout.ms", "6000")]);
+fn timed_out_transaction_is_aborted_and_reported_as_fencing() {
+    let fixture = Fixture::new("overdue");
+    let Fixture { runtime, .. } = &fixture;
+    runtime.block_on(fixture.store().create()).unwrap();
+    let mut sink = fixture.sink(&[("transaction.timeout.ms", "6000")]);
     runtime.block_on(sink.open()).unwrap();
-    stage.publish(&mut sink, 0..3);
-    // Nothing of it is ever seen, and the reader gets past it, so the broker has given it up.
-    assert_eq!(stage.committed(), numbers(0..0));
-    let failure = runtime.block_on(sink.commit(&stage.checkpoint(1))).unwrap_err();
+    fixture.publish(&mut sink, 0..3);
+    // The consumer gets past the records without seeing them, so the broker has aborted the transaction.
+    assert_eq!(fixture.committed(), numbers(0..0));
+    let failure = runtime.block_on(sink.commit(&fixture.checkpoint(1))).unwrap_err();
     assert!(sink.is_fenced(), "{failure}");
     assert!(failure.reason.contains("transaction.timeout.ms = 6000"), "{failure}");
     runtime.block_on(sink.open()).unwrap();
-    stage.publish(&mut sink, 0..3);
-    runtime.block_on(sink.commit(&stage.checkpoint(1))).unwrap();
-    assert_eq!(stage.committed(), numbers(0..3));
+    fixture.publish(&mut sink, 0..3);
+    runtime.block_on(sink.commit(&fixture.checkpoint(1))).unwrap();
+    assert_eq!(fixture.committed(), numbers(0..3));
 }
 
-/// A relay that commits its checkpoints together with the events.
+/// Returns a rig whose relay commits each checkpoint in the same Kafka transaction as the events.
 pub(crate) fn rig(kafka: &KafkaEndpoint, label: &str) -> Rig {
     let mut rig = Rig::with_tables_on(shared_postgres(), kafka, label, &["public.outbox"]);
     let topic = format!("checkpoint-{}", rig.database.name());
@@ -263,27 +264,28 @@ pub(crate) fn rig(kafka: &KafkaEndpoint, label: &str) -> Rig {
     rig
 }
 
-/// Waits until rows have arrived that had not arrived before.
+/// Waits for 20 more records.
 fn wait_for_new(consumer: &mut Consumer) {
     let before = consumer.records().len();
     consumer.read_count(before + 20, LIMIT).unwrap();
 }
 
-/// All that a reader of committed records sees of the rig's topics, once the relay is gone: up to marks that are written behind it.
+/// Returns everything that a `read_committed` consumer sees in the rig's topics. Call it after the relay has exited. It
+/// writes a sentinel to each partition and reads up to the sentinels.
 pub(crate) fn seen(rig: &Rig, kafka: &KafkaEndpoint) -> Vec<Received> {
     let truth = rig.truth();
     let topics: BTreeSet<String> = truth.rows().map(|row| row.topic.clone()).collect();
     let given = [("bootstrap.servers", kafka.bootstrap())];
     let settings = Settings::from_properties(given, Limits { records: 1000, bytes: 1 << 20 }).unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let mut marks = 0;
+    let mut sentinels = 0;
     runtime.block_on(async {
         let mut producer = walpost_kafka::Producer::new(settings).unwrap();
         let mut done = Vec::new();
         for (topic, partition) in
             topics.iter().flat_map(|topic| (0..PARTITIONS).map(move |partition| (topic, partition)))
         {
-            let mark = Record {
+            let sentinel = Record {
                 identity: Identity { timeline: Timeline(1), commit_lsn: Lsn::new(1), ordinal: 0 },
                 topic: Arc::from(topic.as_str()),
                 key: None,
@@ -293,24 +295,24 @@ pub(crate) fn seen(rig: &Rig, kafka: &KafkaEndpoint) -> Vec<Received> {
                 is_dated_by_row: false,
                 partition: Some(partition),
             };
-            while let Err(refusal) = producer.publish(Ticket(marks), &mark) {
+            while let Err(refusal) = producer.publish(Ticket(sentinels), &sentinel) {
                 assert_eq!(refusal, Refusal::Full);
                 producer.next_deliveries(&mut done).await;
             }
-            marks += 1;
+            sentinels += 1;
         }
         done.extend(producer.close(LIMIT).await);
         assert!(done.iter().all(|delivery| delivery.outcome.is_ok()), "{done:?}");
     });
     let mut consumer = rig.consumer();
-    let is_mark = |record: &&Received| record.value.as_deref() == Some(b"mark");
+    let is_sentinel = |record: &&Received| record.value.as_deref() == Some(b"mark");
     let (mut counted, mut found) = (0, 0);
-    let read = consumer.read_until("the marks", LIMIT, |records| {
-        found += records[counted..].iter().filter(is_mark).count() as u64;
+    let read = consumer.read_until("the sentinels", LIMIT, |records| {
+        found += records[counted..].iter().filter(is_sentinel).count() as u64;
         counted = records.len();
-        found >= marks
+        found >= sentinels
     });
-    read.unwrap().iter().filter(|record| !is_mark(record)).cloned().collect()
+    read.unwrap().iter().filter(|record| !is_sentinel(record)).cloned().collect()
 }
 
 #[track_caller]
@@ -322,7 +324,7 @@ pub(crate) fn assert_exactly_once(rig: &Rig, kafka: &KafkaEndpoint) {
 
 #[test]
 #[ignore = "slow: restarts a broker"]
-fn each_event_is_seen_exactly_once_over_kills_of_the_relay_and_of_the_broker() {
+fn delivers_exactly_once_across_relay_and_broker_kills() {
     let mut kafka = breakable_kafka();
     let endpoint = kafka.endpoint().clone();
     let rig = rig(&endpoint, "once");
@@ -348,7 +350,7 @@ fn each_event_is_seen_exactly_once_over_kills_of_the_relay_and_of_the_broker() {
 }
 
 #[test]
-fn a_relay_that_slept_while_another_took_over_stands_by_and_takes_over_again() {
+fn frozen_relay_stands_by_after_a_takeover_and_takes_over_again() {
     let mut rig = rig(shared_kafka(), "slept");
     rig.give_up_sleepers();
     let running = rig.workload().pause(Duration::from_millis(10)).start();
@@ -372,7 +374,7 @@ fn a_relay_that_slept_while_another_took_over_stands_by_and_takes_over_again() {
 }
 
 #[test]
-fn an_idle_relay_lets_the_slot_move_and_commands_look_after_the_checkpoint() {
+fn idle_relay_advances_the_slot_and_checkpoint_commands_work() {
     let mut rig = rig(shared_kafka(), "idle");
     rig.configure(|config| {
         config.set("checkpoint", "idle_interval_ms", "200").set("checkpoint", "idle_bytes", "\"1KiB\"")
@@ -386,7 +388,7 @@ fn an_idle_relay_lets_the_slot_move_and_commands_look_after_the_checkpoint() {
     rig.insert("a", 1, 10);
     rig.consumer().read_ids(&rig.committed(), LIMIT).unwrap();
     relay.stop(LIMIT).unwrap().assert_success();
-    // Two of init, which writes one before the slot is made, and that of the relay.
+    // `init` uses two epochs, because it writes one checkpoint before it creates the slot. The relay uses the third.
     rig.call(&["checkpoint", "show"]).assert_said(0, &["topic checkpoint-", "epoch 3"]);
     rig.call(&["checkpoint", "adopt-slot"]).assert_said(0, &[wording::CHECKPOINT_ADOPTED]);
     let file = format!("file:{}", rig.walpost.folder().join("checkpoint").display());
@@ -396,16 +398,16 @@ fn an_idle_relay_lets_the_slot_move_and_commands_look_after_the_checkpoint() {
     assert_exactly_once(&rig, shared_kafka());
 }
 
-/// The same for a relay that sets rows aside in the transactions that carry its events, and whose topics take small records only.
-fn narrow(label: &str) -> Rig {
+/// Like [`rig`], with a DLQ topic in the same transactions, and event topics that accept only small records.
+fn small_topics_rig(label: &str) -> Rig {
     let mut rig = Rig::with_tables_on(shared_postgres(), shared_kafka(), label, &["public.outbox"]);
-    let (checkpoints, letters) =
+    let (checkpoints, dlq_topic) =
         (format!("checkpoint-{}", rig.database.name()), format!("letters-{}", rig.database.name()));
     rig.configure(|config| {
         config
             .set("checkpoint", "store", r#""kafka""#)
             .set("checkpoint", "topic", &format!("{checkpoints:?}"))
-            .set("dead_letter", "topic", &format!("{letters:?}"))
+            .set("dead_letter", "topic", &format!("{dlq_topic:?}"))
             .set("dead_letter", "flood_limit", "100000")
             .set("sink.kafka", "compression.type", r#""none""#)
     });
@@ -414,38 +416,38 @@ fn narrow(label: &str) -> Rig {
     rig
 }
 
-/// How many letters stand so.
+/// Counts the dead letters in these states.
 #[track_caller]
-fn letters(rig: &Rig, states: &str) -> usize {
+fn count_entries(rig: &Rig, states: &str) -> usize {
     let listed = rig.call(&["dlq", "list", "--json", "--limit", "100000", "--state", states]);
     listed.assert_success();
     listed.output.lines().count()
 }
 
 #[test]
-fn a_row_is_an_event_or_a_letter_and_a_letter_that_is_sent_is_an_event_once_over_kills_of_the_relay() {
-    let rig = narrow("onceletters");
+fn dead_letters_and_replays_are_exactly_once_across_kills() {
+    let rig = small_topics_rig("onceletters");
     let running = rig.workload().keys(20, 200).largest_payload(30_000).pause(Duration::from_millis(20)).start();
     for _ in 0..4 {
         let relay = rig.start();
-        let before = letters(&rig, "waiting");
-        eventually("more letters", || letters(&rig, "waiting") > before);
+        let before = count_entries(&rig, "waiting");
+        eventually("more dead letters", || count_entries(&rig, "waiting") > before);
         relay.kill9().unwrap();
     }
     rig.limit_records(1_000_000);
     for _ in 0..4 {
         let relay = rig.start();
-        let before = letters(&rig, "sent");
+        let before = count_entries(&rig, "sent");
         rig.call(&["dlq", "replay", "--all", "--yes"]).assert_success();
-        let is_over = || letters(&rig, "waiting,replay,drop") == 0;
-        eventually("more letters to be sent", || letters(&rig, "sent") > before || is_over());
+        let is_done = || count_entries(&rig, "waiting,replay,drop") == 0;
+        eventually("more dead letters to be sent", || count_entries(&rig, "sent") > before || is_done());
         relay.kill9().unwrap();
     }
     let relay = rig.start();
     let _ = running.stop();
-    eventually("all letters to be sent", || {
+    eventually("all dead letters to be sent", || {
         rig.call(&["dlq", "replay", "--all", "--yes"]);
-        letters(&rig, "waiting,replay,drop") == 0
+        count_entries(&rig, "waiting,replay,drop") == 0
     });
     rig.consumer().read_ids(&rig.committed(), LIMIT).unwrap();
     relay.stop(LIMIT).unwrap().assert_success();
@@ -453,15 +455,15 @@ fn a_row_is_an_event_or_a_letter_and_a_letter_that_is_sent_is_an_event_once_over
 }
 
 #[test]
-fn letters_that_cannot_be_read_are_told_with_what_to_do_while_events_go_on() {
-    let mut rig = narrow("onceunread");
+fn unreadable_dlq_topic_is_reported_while_events_flow() {
+    let mut rig = small_topics_rig("onceunread");
     rig.configure(|config| config.set("http", "stalled_after_ms", "1000"));
     let relay = rig.start_streaming();
     rig.sql(
         "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, seq) SELECT gen_random_uuid(), 'order', 'a', 'Changed', \
          jsonb_build_object('filling', string_agg(md5(random()::text), '')), 0 FROM generate_series(1, 300)",
     );
-    eventually("a letter", || letters(&rig, "waiting") == 1);
+    eventually("a dead letter", || count_entries(&rig, "waiting") == 1);
     wait_until_ready(&relay);
     shared_kafka().delete_topic(&format!("letters-{}", rig.database.name())).unwrap();
     wait_until_unready(&relay, "streaming", "[dlq_requests_unreadable]");
@@ -472,10 +474,11 @@ fn letters_that_cannot_be_read_are_told_with_what_to_do_while_events_go_on() {
     relay.kill9().unwrap();
 }
 
-/// One letter lies there, of a row that is too large: its topic is mended, the letter sent, and each event seen once.
+/// Waits for one oversized row to be dead-lettered, raises the limit, replays the row, and asserts exactly-once
+/// delivery.
 #[track_caller]
-fn assert_mended_and_sent(rig: &Rig, relay: Relay) {
-    eventually("the letter", || letters(rig, "waiting") == 1);
+fn assert_replayed_once(rig: &Rig, relay: Relay) {
+    eventually("the dead letter", || count_entries(rig, "waiting") == 1);
     rig.limit_records(1_000_000);
     rig.call(&["dlq", "replay", "--all", "--yes"]).assert_success();
     rig.consumer().read_ids(&rig.committed(), LIMIT).unwrap();
@@ -484,8 +487,8 @@ fn assert_mended_and_sent(rig: &Rig, relay: Relay) {
 }
 
 #[test]
-fn a_topic_of_letters_that_takes_none_holds_the_group_and_does_not_end_the_relay() {
-    let rig = narrow("nonetaken");
+fn rejected_dlq_write_retries_the_transaction_without_exiting() {
+    let rig = small_topics_rig("nonetaken");
     let topic = format!("letters-{}", rig.database.name());
     shared_kafka().configure_topic(&topic, &[("max.message.bytes", "1000")]).unwrap();
     let relay = rig.start_streaming();
@@ -494,16 +497,16 @@ fn a_topic_of_letters_that_takes_none_holds_the_group_and_does_not_end_the_relay
          jsonb_build_object('seq', 0, 'filling', repeat('0123456789', 900)), 0",
     );
     rig.insert("b", 1, 3);
-    let said = relay.wait_for_log("[dlq_write_failed]", LIMIT).unwrap();
-    assert!(said.contains(&topic), "{said}");
+    let line = relay.wait_for_log("[dlq_write_failed]", LIMIT).unwrap();
+    assert!(line.contains(&topic), "{line}");
     assert_told(&rig, &relay, "reconnecting", "[dlq_write_failed]");
     assert!(relay.is_running(), "{}", relay.log());
     shared_kafka().configure_topic(&topic, &[("max.message.bytes", "1048588")]).unwrap();
-    assert_mended_and_sent(&rig, relay);
+    assert_replayed_once(&rig, relay);
 }
 
 #[test]
-fn a_relay_that_may_create_takes_no_slot_for_a_new_one_because_the_topic_of_checkpoints_is_missing() {
+fn missing_checkpoint_topic_is_not_a_first_start_even_with_create() {
     let mut rig = rig(shared_kafka(), "topicless");
     let topic = format!("another-checkpoint-{}", rig.database.name());
     rig.configure(|config| config.set("checkpoint", "topic", &format!("{topic:?}")));
@@ -511,7 +514,7 @@ fn a_relay_that_may_create_takes_no_slot_for_a_new_one_because_the_topic_of_chec
     rig.configure(|config| config.set("source", "create", "true"));
     let ended = rig.start().wait(LIMIT).unwrap();
     ended.assert_said(36, &["[checkpoint_missing]", "walpost checkpoint adopt-slot"]);
-    // Which makes the topic.
+    // This command creates the topic.
     rig.call(&["checkpoint", "adopt-slot"]).assert_said(0, &[wording::CHECKPOINT_ADOPTED]);
     let relay = rig.start_streaming();
     rig.insert("a", 1, 10);
@@ -520,19 +523,19 @@ fn a_relay_that_may_create_takes_no_slot_for_a_new_one_because_the_topic_of_chec
     assert_exactly_once(&rig, shared_kafka());
 }
 
-/// Of a relay that has published and stopped the checkpoint is gone: nothing is published before somebody has said that repeats are accepted.
+/// Asserts that a relay whose checkpoint is lost publishes nothing until an operator accepts duplicates.
 #[track_caller]
 fn assert_refused_until_adopted(rig: &Rig, from: i64) {
     rig.insert("a", from, 10);
     let refusal = ["[checkpoint_missing]", "run: walpost checkpoint adopt-slot"];
     rig.start().wait(LIMIT).unwrap().assert_said(36, &refusal);
-    // Nor does what is run to make what is missing write another one.
+    // `init` must not write a new checkpoint either.
     rig.call(&["init"]).assert_said(36, &refusal);
     rig.call(&["check"]).assert_said(5, &["[checkpoint_missing]", "adopt-slot"]);
     rig.call(&["status"]).assert_said(10, &["[checkpoint_missing]", "adopt-slot"]);
-    let way = "repair --adopt-slot --yes";
+    let option = "repair --adopt-slot --yes";
     rig.call(&["repair"])
-        .assert_said(36, &["checkpoint-missing", way, wording::REPAIR_LOSSLESS, wording::REPAIR_DUPLICATES]);
+        .assert_said(36, &["checkpoint-missing", option, wording::REPAIR_LOSSLESS, wording::REPAIR_DUPLICATES]);
     rig.call(&["repair", "--adopt-slot", "--yes"]).assert_said(0, &[wording::CHECKPOINT_ADOPTED]);
     let relay = rig.start_streaming();
     rig.consumer().read_ids(&rig.committed(), LIMIT).unwrap();
@@ -540,14 +543,14 @@ fn assert_refused_until_adopted(rig: &Rig, from: i64) {
 }
 
 #[test]
-fn a_checkpoint_that_is_gone_from_its_topic_or_with_it_is_never_taken_for_a_first_start() {
+fn lost_checkpoint_is_not_a_first_start() {
     let rig = rig(shared_kafka(), "lostcheckpoint");
     let topic = format!("checkpoint-{}", rig.database.name());
     rig.insert("a", 0, 10);
     let relay = rig.start_streaming();
     rig.consumer().read_ids(&rig.committed(), LIMIT).unwrap();
     relay.stop(LIMIT).unwrap().assert_success();
-    // A tombstone.
+    // This writes a tombstone.
     rig.call(&["checkpoint", "forget"]).assert_said(0, &[wording::CHECKPOINT_FORGOTTEN]);
     assert_refused_until_adopted(&rig, 10);
     shared_kafka().delete_topic(&topic).unwrap();
@@ -558,22 +561,22 @@ fn a_checkpoint_that_is_gone_from_its_topic_or_with_it_is_never_taken_for_a_firs
 }
 
 #[test]
-fn a_first_start_that_is_broken_off_behind_the_slot_is_still_one() {
+fn first_start_resumes_after_an_interruption_between_slot_and_checkpoint() {
     let rig = rig(shared_kafka(), "brokenoff");
     let (topic, relay) = (format!("checkpoint-{}", rig.database.name()), rig.call(&["checkpoint", "show"]).output);
     let relay = relay.split('"').nth(1).unwrap().to_owned();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    // As who makes slot and checkpoint leaves it when he is killed between the two.
-    let break_off = || {
-        let mut store = CheckpointTopic::new(Stage::settings(&[]), &*relay, &*topic);
+    // Reproduce the state after a crash between creating the slot and storing its position.
+    let interrupt = || {
+        let mut store = CheckpointTopic::new(Fixture::settings(&[]), &*relay, &*topic);
         let first = runtime.block_on(store.load()).unwrap().unwrap();
-        assert!(first.has_begun(), "a first checkpoint stands where the slot's log begins");
+        assert!(first.has_begun(), "the first checkpoint is at the slot's start position");
         runtime.block_on(store.replace(&Checkpoint { position: Lsn::INVALID, ..first })).unwrap();
     };
     rig.insert("a", 0, 10);
-    break_off();
+    interrupt();
     rig.init();
-    break_off();
+    interrupt();
     let relay = rig.start_streaming();
     rig.consumer().read_ids(&rig.committed(), LIMIT).unwrap();
     relay.stop(LIMIT).unwrap().assert_success();

@@ -1,10 +1,6 @@
-//! The integration tests: the real binary, and what belongs to it.
+//! Integration tests that run the walpost binary and its adapters against real servers.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    reason = "a test fails by panicking, also in the functions that its tests share"
-)]
+#![allow(clippy::unwrap_used, clippy::panic, reason = "tests and their shared helpers fail by panicking")]
 
 mod bench;
 mod bounds;
@@ -20,6 +16,7 @@ mod crash;
 mod dead_letters;
 mod delivery;
 mod describing;
+mod documentation;
 mod engine;
 mod exactly_once;
 mod faults;
@@ -28,9 +25,7 @@ mod input;
 mod kafka_client;
 mod limits;
 mod neighbours;
-mod telemetry;
 mod outages;
-mod documentation;
 mod parity;
 mod parking;
 mod postgres_faults;
@@ -42,5 +37,6 @@ mod setup;
 mod shards;
 mod slot;
 mod takeover;
+mod telemetry;
 mod values;
 mod wording;

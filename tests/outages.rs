@@ -1,7 +1,10 @@
-//! What goes wrong beside PostgreSQL, as an operator sees it: each fault is told by the log, makes `/readyz` and `walpost status` say so while it
-//! lasts, moves a figure, is over when it is over, and loses nothing that was committed. `docs/guarantees.md` has a line for each.
+//! Faults of the broker, the network, the checkpoint store and the relay, as an operator sees them.
 //!
-//! Faults of PostgreSQL are another matter, and so are bad rows.
+//! Each fault must appear in the log and in a metric, and in `/readyz` and `walpost status` for as long as it lasts.
+//! The relay must then recover without losing a committed row. `docs/testing.md` lists the tests by fault, and
+//! `docs/runbook.md` describes the symptoms.
+//!
+//! PostgreSQL faults are tested in `postgres_faults`, and bad rows in `parking`.
 
 mod broker;
 mod checkpoint;
@@ -14,26 +17,27 @@ mod routes;
 
 use walpost_testkit::relay::Relay;
 
-use crate::telemetry::{assert_told, value, wait_for_status, wait_until_ready, wait_until_unready};
 use crate::rig::{Rig, eventually};
+use crate::telemetry::{assert_told, value, wait_for_status, wait_until_ready, wait_until_unready};
 
-/// Standing still so long with something owed, or with a sink that is away, is told. In milliseconds.
+/// The `http.stalled_after_ms` of these tests: how long delivery may stall, or the sink be unreachable, before the
+/// relay reports it.
 const STALLED_AFTER: &str = "1000";
 
-/// A figure with its labels.
-type Figure<'a> = (&'a str, &'a [(&'a str, &'a str)]);
+/// A metric's name and labels.
+type Metric<'a> = (&'a str, &'a [(&'a str, &'a str)]);
 
-/// What is seen of a relay that is not ready.
-struct Sign<'a> {
+/// What an operator sees when the relay is not ready.
+struct Symptom<'a> {
     state: &'a str,
-    /// Part of a reason.
+    /// A pattern that one of the reasons matches.
     reason: &'a str,
-    /// The figure, and what it comes to at least.
-    figure: Figure<'a>,
+    /// A metric that must reach `at_least`.
+    metric: Metric<'a>,
     at_least: f64,
 }
 
-/// A relay that streams and is ready, and logs what it does by default.
+/// Starts a relay at the default log level, and waits until it is streaming and ready.
 #[track_caller]
 fn start_ready(rig: &mut Rig) -> Relay {
     start_ready_with(rig, STALLED_AFTER)
@@ -49,22 +53,22 @@ fn start_ready_with(rig: &mut Rig, stalled_after_ms: &str) -> Relay {
     relay
 }
 
-/// Waits until all of an operator's windows show it.
+/// Waits until `/readyz`, the metrics and `walpost status` all show the symptom.
 #[track_caller]
-fn assert_seen(rig: &Rig, relay: &Relay, sign: &Sign<'_>) {
-    let Sign { state, reason, figure: (name, labels), at_least } = *sign;
+fn assert_reported(rig: &Rig, relay: &Relay, symptom: &Symptom<'_>) {
+    let Symptom { state, reason, metric: (name, labels), at_least } = *symptom;
     wait_until_unready(relay, state, reason);
     eventually(&format!("{name} {labels:?} to be {at_least}"), || value(relay, name, labels) >= at_least);
     assert_told(rig, relay, state, reason);
 }
 
-/// Waits until nothing of it is left.
+/// Waits until the relay is healthy again and nothing is pending.
 #[track_caller]
-fn assert_over(rig: &Rig, relay: &Relay) {
+fn assert_recovered(rig: &Rig, relay: &Relay) {
     wait_until_ready(relay);
-    eventually("nothing to be owed", || value(relay, "walpost_owed_records", &[]) == 0.0);
-    for figure in ["walpost_sink_away_seconds", "walpost_unacknowledged_seconds"] {
-        eventually(&format!("{figure} to be 0"), || value(relay, figure, &[]) == 0.0);
+    eventually("nothing to be pending", || value(relay, "walpost_owed_records", &[]) == 0.0);
+    for metric in ["walpost_sink_away_seconds", "walpost_unacknowledged_seconds"] {
+        eventually(&format!("{metric} to be 0"), || value(relay, metric, &[]) == 0.0);
     }
-    wait_for_status(rig, relay, "all is well", |said| said["healthy"] == true && said["endpoint"]["ready"] == true);
+    wait_for_status(rig, relay, "healthy", |report| report["healthy"] == true && report["endpoint"]["ready"] == true);
 }

@@ -1,5 +1,5 @@
-//! Rows that cannot be delivered, from the log to the table and from there to the topic: what is set aside, what waits behind it, what
-//! an operator does about it, and what consumers see of it.
+//! End-to-end tests of rows that cannot be delivered: dead-lettering, parking of later rows with the same key, replay
+//! and drop, and what consumers receive.
 
 mod busy;
 mod firsts;
@@ -12,31 +12,31 @@ mod returned;
 use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::{Ended, Relay, Says};
 
-use crate::telemetry::{value, wait_for_value, wait_until_ready};
 use crate::rig::{LIMIT, Rig, eventually};
+use crate::telemetry::{value, wait_for_value, wait_until_ready};
 use crate::wording;
 
-/// What the topics of most tests take at first, and what they take once they are mended.
+/// The topics' `max.message.bytes` at the start of most tests, and after it is raised.
 const SMALL: u32 = 5_000;
 const LARGE: u32 = 1_000_000;
 
-/// A relay with an outbox of the reference form, whose topics take small records only.
-fn narrow(label: &str) -> Rig {
+/// Returns a rig with one reference outbox whose topics accept only small records.
+fn small_topics_rig(label: &str) -> Rig {
     let mut rig = Rig::ready(label, &["public.outbox"]);
     rig.limit_records(SMALL);
-    // The broker weighs what is compressed.
+    // The broker applies its limit to the compressed size.
     rig.configure(|config| config.set("sink.kafka", "compression.type", r#""none""#));
     rig
 }
 
-/// Has `walpost status` ask this relay, whose port the system chose.
+/// Runs `walpost status` against this relay, whose port the operating system chose.
 fn status_of(rig: &mut Rig, relay: &Relay) -> Ended {
     let address = relay.http_address(LIMIT).unwrap();
     rig.configure(|config| config.set("http", "listen", &format!("\"{address}\"")));
     rig.call(&["status"])
 }
 
-/// Inserts one row that such a topic does not take.
+/// Inserts one row that is larger than [`SMALL`].
 #[track_caller]
 fn insert_large(rig: &Rig, key: &str, seq: i64) {
     rig.sql(&format!(
@@ -46,38 +46,39 @@ fn insert_large(rig: &Rig, key: &str, seq: i64) {
     ));
 }
 
-/// A figure of the letters, for a test that waits for it.
+/// Counts the dead letters that match an SQL condition.
 #[track_caller]
 fn count(rig: &Rig, condition: &str) -> usize {
     rig.value(&format!("SELECT count(*) FROM walpost.dead_letter WHERE {condition}")).parse().unwrap()
 }
 
-/// Waits until so many letters lie there, neither sent nor dropped.
+/// Waits until this many dead letters are open, that is, neither sent nor dropped.
 #[track_caller]
 fn wait_for_open(rig: &Rig, expected: usize) {
-    eventually(&format!("{expected} open letters"), || count(rig, "state NOT IN ('sent', 'dropped')") == expected);
+    eventually(&format!("{expected} open dead letters"), || count(rig, "state NOT IN ('sent', 'dropped')") == expected);
 }
 
-/// A broker takes a moment to heed what a topic was told to take: what came back meanwhile is marked again.
+/// Waits until no dead letter is open. Replays failed ones again, because the broker applies a new limit after a short
+/// delay.
 fn wait_until_all_are_sent(rig: &Rig) {
-    eventually("all letters to be sent", || {
-        let is_over = count(rig, "state NOT IN ('sent', 'dropped')") == 0;
-        if !is_over && count(rig, "state = 'waiting'") > 0 {
+    eventually("all dead letters to be sent", || {
+        let is_done = count(rig, "state NOT IN ('sent', 'dropped')") == 0;
+        if !is_done && count(rig, "state = 'waiting'") > 0 {
             rig.call(&["dlq", "replay", "--all", "--yes"]).assert_success();
         }
-        is_over
+        is_done
     });
 }
 
-/// `key seq cause` of all letters, in order.
-fn letters(rig: &Rig) -> String {
+/// Returns `key seq cause` for every dead letter, in id order.
+fn dlq_summary(rig: &Rig) -> String {
     rig.value(
         "SELECT coalesce(string_agg(concat_ws(' ', key, seq, cause), ', ' ORDER BY letter.id), '') \
          FROM walpost.dead_letter AS letter JOIN outbox ON outbox.id::text = event_id",
     )
 }
 
-/// The sequence of a key as its consumers got it.
+/// Returns the sequence numbers of a key's delivered events.
 fn delivered(rig: &Rig, key: &str) -> Vec<i64> {
     let mut consumer = rig.consumer();
     let records = consumer.read_to_end(LIMIT).unwrap().iter().filter(|record| record.key_text() == key);
@@ -96,8 +97,8 @@ fn stop(relay: Relay) {
 }
 
 #[test]
-fn a_row_too_large_is_set_aside_its_key_waits_and_all_of_it_is_sent_in_order_once_the_topic_is_mended() {
-    let rig = narrow("mended");
+fn oversized_row_parks_its_key_and_replay_keeps_the_order() {
+    let rig = small_topics_rig("mended");
     let relay = rig.start_streaming();
     rig.insert("a", 0, 1);
     insert_large(&rig, "a", 1);
@@ -105,23 +106,23 @@ fn a_row_too_large_is_set_aside_its_key_waits_and_all_of_it_is_sent_in_order_onc
     rig.insert("b", 0, 20);
     wait_for_delivered(&rig, "b", &(0..20).collect::<Vec<_>>());
     wait_for_open(&rig, 4);
-    assert_eq!(letters(&rig), "a 1 row, a 2 parked, a 3 parked, a 4 parked");
+    assert_eq!(dlq_summary(&rig), "a 1 row, a 2 parked, a 3 parked, a 4 parked");
     assert_eq!(delivered(&rig, "a"), [0]);
-    // What is set aside is settled: nothing is owed, the slot moves, and the relay is well.
-    eventually("nothing to be owed", || value(&relay, "walpost_owed_records", &[]) == 0.0);
+    // Dead letters are settled: nothing is pending, the slot advances, and the relay is ready.
+    eventually("nothing to be pending", || value(&relay, "walpost_owed_records", &[]) == 0.0);
     wait_until_ready(&relay);
     wait_for_value(&relay, "walpost_dead_letters_open", &[], 4.0);
     wait_for_value(&relay, "walpost_dead_letters_total", &[("cause", "own")], 1.0);
     wait_for_value(&relay, "walpost_dead_letters_total", &[("cause", "parked")], 3.0);
     wait_for_value(&relay, "walpost_parked_keys", &[], 1.0);
     let last = rig.value("SELECT max(commit_lsn) FROM walpost.dead_letter");
-    eventually("the slot to pass the letters", || rig.slot(&format!("confirmed_flush_lsn > '{last}'")) == "t");
-    rig.call(&["dlq", "list"]).assert_said(0, &[&wording::letters(4), wording::DLQ_PARKED]);
-    let root = rig.value("SELECT min(id) FROM walpost.dead_letter");
-    rig.call(&["dlq", "show", &root])
+    eventually("the slot to pass the dead letters", || rig.slot(&format!("confirmed_flush_lsn > '{last}'")) == "t");
+    rig.call(&["dlq", "list"]).assert_said(0, &[&wording::dead_letters(4), wording::DLQ_PARKED]);
+    let first_id = rig.value("SELECT min(id) FROM walpost.dead_letter");
+    rig.call(&["dlq", "show", &first_id])
         .assert_said(0, &[&format!("[record_too_large] … max.message.bytes = {SMALL}"), "waiting"]);
 
-    // The next relay knows the key from the first frame on.
+    // A restarted relay knows the parked key before it reads the first row.
     stop(relay);
     let relay = rig.start();
     rig.insert("a", 5, 2);
@@ -133,11 +134,11 @@ fn a_row_too_large_is_set_aside_its_key_waits_and_all_of_it_is_sent_in_order_onc
     rig.limit_records(LARGE);
     rig.call(&["dlq", "replay", "--key", "a", "--yes"]).assert_said(0, &[&wording::marked(6)]);
     wait_until_all_are_sent(&rig);
-    eventually("the key to be let go", || value(&relay, "walpost_parked_keys", &[]) == 0.0);
+    eventually("the key to be unparked", || value(&relay, "walpost_parked_keys", &[]) == 0.0);
     rig.insert("a", 7, 3);
     wait_for_delivered(&rig, "a", &(0..10).collect::<Vec<_>>());
     wait_for_value(&relay, "walpost_dead_letters_ended_total", &[("outcome", "sent")], 6.0);
-    // Byte for byte, and with the time of its commit.
+    // Replayed records have their original bytes and commit timestamps.
     rig.assert_delivered(Repeats::Allowed);
     let times = rig.sql(
         "SELECT event_id, floor(extract(epoch FROM commit_time) * 1000)::bigint FROM walpost.dead_letter ORDER BY id",
@@ -154,27 +155,27 @@ fn a_row_too_large_is_set_aside_its_key_waits_and_all_of_it_is_sent_in_order_onc
 }
 
 #[test]
-fn a_long_queue_of_one_key_is_sent_in_order_and_without_a_wait_for_each() {
-    const LETTERS: i64 = 1500;
-    let rig = narrow("longqueue");
+fn long_queue_is_replayed_in_order_without_waiting_for_each_entry() {
+    const ENTRIES: i64 = 1500;
+    let rig = small_topics_rig("longqueue");
     let relay = rig.start_streaming();
     insert_large(&rig, "a", 0);
-    rig.insert("a", 1, LETTERS - 1);
-    wait_for_open(&rig, usize::try_from(LETTERS).unwrap());
+    rig.insert("a", 1, ENTRIES - 1);
+    wait_for_open(&rig, usize::try_from(ENTRIES).unwrap());
     rig.limit_records(LARGE);
     let since = std::time::Instant::now();
     rig.call(&["dlq", "replay", "--key", "a", "--yes"]).assert_success();
     wait_until_all_are_sent(&rig);
     let took = since.elapsed();
-    eprintln!("{LETTERS} letters in {took:?}");
-    assert!(took < LIMIT, "{took:?}: each waited for the one in front of it");
-    assert_eq!(delivered(&rig, "a"), (0..LETTERS).collect::<Vec<_>>());
+    eprintln!("{ENTRIES} dead letters in {took:?}");
+    assert!(took < LIMIT, "{took:?}: each entry waited for the previous one");
+    assert_eq!(delivered(&rig, "a"), (0..ENTRIES).collect::<Vec<_>>());
     stop(relay);
 }
 
 #[test]
-fn where_keys_are_not_parked_later_rows_overtake_a_letter_and_it_is_sent_when_it_is_asked_for() {
-    let mut rig = narrow("overtaken");
+fn without_parking_later_rows_overtake_a_dead_letter() {
+    let mut rig = small_topics_rig("overtaken");
     rig.configure(|config| config.set("dead_letter", "on_bad_row", r#""dead_letter""#));
     let relay = rig.start_streaming();
     insert_large(&rig, "a", 0);
@@ -183,7 +184,7 @@ fn where_keys_are_not_parked_later_rows_overtake_a_letter_and_it_is_sent_when_it
     rig.insert("a", 5, 1);
     wait_for_delivered(&rig, "a", &[1, 2, 3, 5]);
     wait_for_open(&rig, 2);
-    assert_eq!(letters(&rig), "a 0 row, a 4 row");
+    assert_eq!(dlq_summary(&rig), "a 0 row, a 4 row");
     wait_until_ready(&relay);
     rig.limit_records(LARGE);
     rig.call(&["dlq", "replay", "--key", "a", "--yes"]).assert_success();
@@ -193,46 +194,48 @@ fn where_keys_are_not_parked_later_rows_overtake_a_letter_and_it_is_sent_when_it
 }
 
 #[test]
-fn a_letter_that_is_dropped_is_never_sent_and_those_behind_it_go_by_themselves() {
-    let rig = narrow("dropped");
+fn dropped_entry_is_never_sent_and_parked_entries_follow() {
+    let rig = small_topics_rig("dropped");
     let relay = rig.start_streaming();
     insert_large(&rig, "a", 0);
     rig.insert("a", 1, 3);
     wait_for_open(&rig, 4);
     assert_eq!(delivered(&rig, "a"), Vec::<i64>::new());
-    let root = rig.value("SELECT min(id) FROM walpost.dead_letter");
+    let first_id = rig.value("SELECT min(id) FROM walpost.dead_letter");
     let words = [&wording::marked(1), "[dlq_parked_follow] … 3", "dlq drop --state waiting,replay"];
-    rig.call(&["dlq", "drop", "--id", &root, "--yes"]).assert_said(0, &words);
+    rig.call(&["dlq", "drop", "--id", &first_id, "--yes"]).assert_said(0, &words);
     wait_for_delivered(&rig, "a", &[1, 2, 3]);
     wait_for_open(&rig, 0);
     wait_for_value(&relay, "walpost_dead_letters_ended_total", &[("outcome", "dropped")], 1.0);
-    eventually("the key to be let go", || value(&relay, "walpost_parked_keys", &[]) == 0.0);
+    eventually("the key to be unparked", || value(&relay, "walpost_parked_keys", &[]) == 0.0);
     rig.insert("a", 4, 1);
     wait_for_delivered(&rig, "a", &[1, 2, 3, 4]);
     stop(relay);
 }
 
 #[test]
-fn a_letter_that_fails_again_is_returned_with_its_reason_and_those_behind_it_wait() {
-    let rig = narrow("returned");
+fn failed_replay_returns_to_waiting_and_keeps_its_key_parked() {
+    let rig = small_topics_rig("returned");
     let relay = rig.start_streaming();
     insert_large(&rig, "a", 0);
     rig.insert("a", 1, 1);
     insert_large(&rig, "a", 2);
     rig.insert("a", 3, 1);
     wait_for_open(&rig, 4);
-    assert_eq!(letters(&rig), "a 0 row, a 1 parked, a 2 parked, a 3 parked");
+    assert_eq!(dlq_summary(&rig), "a 0 row, a 1 parked, a 2 parked, a 3 parked");
     rig.call(&["dlq", "replay", "--key", "a", "--yes"]).assert_success();
-    eventually("the letter to come back", || count(&rig, "state = 'waiting' AND attempts = 2") == 1);
+    eventually("the replay to fail", || count(&rig, "state = 'waiting' AND attempts = 2") == 1);
     rig.insert("b", 0, 5);
     wait_for_delivered(&rig, "b", &[0, 1, 2, 3, 4]);
     wait_for_value(&relay, "walpost_dead_letters_ended_total", &[("outcome", "returned")], 1.0);
     assert_eq!((delivered(&rig, "a"), count(&rig, "state = 'replay'")), (vec![], 3));
-    // The first is given up. The third had no reason of its own until it was tried.
-    let root = rig.value("SELECT min(id) FROM walpost.dead_letter");
-    rig.call(&["dlq", "drop", "--id", &root, "--yes"]).assert_success();
+    // Drop the first entry. The third is only parked so far, and fails once it is tried.
+    let first_id = rig.value("SELECT min(id) FROM walpost.dead_letter");
+    rig.call(&["dlq", "drop", "--id", &first_id, "--yes"]).assert_success();
     wait_for_delivered(&rig, "a", &[1]);
-    eventually("the third to come back", || count(&rig, "state = 'waiting' AND cause = 'row' AND attempts = 2") == 1);
+    eventually("the replay of the third entry to fail", || {
+        count(&rig, "state = 'waiting' AND cause = 'row' AND attempts = 2") == 1
+    });
     assert!(relay.log().says("[dlq_replay_failed]"), "{}", relay.log());
     rig.limit_records(LARGE);
     rig.call(&["dlq", "replay", "--key", "a", "--yes"]).assert_success();

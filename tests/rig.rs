@@ -1,7 +1,8 @@
-//! What most tests stand on: a database with outbox tables, topics, and the relay between the two.
+//! The fixture for most tests: a database with outbox tables, Kafka topics, and a relay between them.
 //!
-//! Databases, slots, publications and topics belong to one test each, so that tests can reuse the PostgreSQL servers and share one Kafka. What
-//! a test stops or freezes is its own: a PostgreSQL that it starts, or a [`breakable_kafka`], which one test has at a time.
+//! Each test has its own database, slot, publication and topics, so tests can reuse the PostgreSQL servers and share
+//! one broker. A test that stops or freezes a server must have it to itself: it starts its own PostgreSQL or takes a
+//! [`breakable_kafka`].
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -18,36 +19,36 @@ use walpost_testkit::servers::{
 };
 use walpost_testkit::workload::{Outbox, Workload};
 
-/// Longer than anything may take on a busy machine that is in order.
+/// The timeout for any wait. It is long enough for a busy but healthy machine.
 pub(crate) const LIMIT: Duration = Duration::from_secs(120);
 
-/// Partitions of each topic.
+/// The number of partitions in each topic.
 pub(crate) const PARTITIONS: i32 = 3;
 
-/// The program under test: the one that was built beside the tests, unless `WALPOST_BINARY` names another, such as one that is to be
-/// released.
+/// The binary under test: the one built with the tests, unless `WALPOST_BINARY` names another, such as a release
+/// candidate.
 pub(crate) static WALPOST: LazyLock<String> =
     LazyLock::new(|| std::env::var("WALPOST_BINARY").unwrap_or_else(|_| env!("CARGO_BIN_EXE_walpost").to_owned()));
 
-/// Waits for a condition; a test that waits in vain fails with its name.
+/// Waits for a condition. On timeout, fails the test with `what` in the message.
 #[track_caller]
 pub(crate) fn eventually(what: &str, condition: impl FnMut() -> bool) {
     wait_until(what, LIMIT, condition).unwrap();
 }
 
-/// Lets time pass, where time itself is what is tested.
+/// Sleeps. Use it only where elapsed time is the subject of the test.
 pub(crate) fn let_pass(duration: Duration) {
     let since = Instant::now();
     eventually("time to pass", || since.elapsed() >= duration);
 }
 
-/// Held by a test that takes all that the processors have, and by one in which a relay has to outrun a writer.
+/// Locks the CPUs. Tests that saturate them take this lock, and so do tests in which the relay must outrun a writer.
 pub(crate) fn processors() -> MutexGuard<'static, ()> {
-    static PROCESSORS: Mutex<()> = Mutex::new(());
-    PROCESSORS.lock().unwrap_or_else(PoisonError::into_inner)
+    static CPUS: Mutex<()> = Mutex::new(());
+    CPUS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Does something while another session holds a lock, as `LOCK TABLE x` takes it: for as long as it takes, and no longer.
+/// Runs `work` while another session holds a lock. `lock` is the statement that takes it, such as `LOCK TABLE x`.
 pub(crate) fn while_locked<T>(database: &Database, lock: &str, work: impl FnOnce() -> T) -> T {
     const HOLDERS: &str = "FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'PgSleep'";
     struct Release<'a>(&'a Database);
@@ -57,7 +58,7 @@ pub(crate) fn while_locked<T>(database: &Database, lock: &str, work: impl FnOnce
         }
     }
     std::thread::scope(|scope| {
-        // It ends with an error, for its session is terminated.
+        // This statement fails when `Release` terminates its session.
         scope.spawn(|| database.psql(&format!("BEGIN; {lock}; SELECT pg_sleep(600)")));
         let _release = Release(database);
         eventually("the lock", || database.value(&format!("SELECT count(*) {HOLDERS}")).unwrap() == "1");
@@ -65,22 +66,22 @@ pub(crate) fn while_locked<T>(database: &Database, lock: &str, work: impl FnOnce
     })
 }
 
-/// A broker that a test may freeze and kill, and the network between it and relays, which it may cut. Whoever has it has started it.
+/// A broker that a test may freeze or kill, and a proxy in front of it whose connections the test may cut.
 pub(crate) struct BreakableKafka(Option<(Kafka, Proxy)>);
 
-/// Longer than a few tests may have it, one after the other.
-const BREAKS: Duration = Duration::from_secs(1800);
+/// How long to wait for a breakable broker. Several tests may be ahead in line.
+const BROKER_WAIT: Duration = Duration::from_secs(1800);
 
-const HANDED_OUT: &str = "it was started when it was handed out";
+const STARTED: &str = "`breakable_kafka` starts the broker";
 
 impl BreakableKafka {
-    /// The network, for relays that reach it by [`Rig::reach_kafka_by_network`].
+    /// Returns the proxy that relays use after [`Rig::reach_kafka_by_network`].
     pub(crate) fn network(&self) -> &Proxy {
-        &self.0.as_ref().expect(HANDED_OUT).1
+        &self.0.as_ref().expect(STARTED).1
     }
 
-    /// Starts it; a test that failed may have left it frozen, dead or cut off.
-    fn mend(&mut self) {
+    /// Starts or restores the broker and the proxy. A failed test may have left them frozen, dead or disconnected.
+    fn restore(&mut self) {
         let (broker, network) = self.0.get_or_insert_with(|| {
             let network = Proxy::to_port(0).unwrap();
             (Kafka::builder().proxied_by(network.port()).start().unwrap(), network)
@@ -96,22 +97,22 @@ impl Deref for BreakableKafka {
     type Target = Kafka;
 
     fn deref(&self) -> &Kafka {
-        &self.0.as_ref().expect(HANDED_OUT).0
+        &self.0.as_ref().expect(STARTED).0
     }
 }
 
 impl DerefMut for BreakableKafka {
     fn deref_mut(&mut self) -> &mut Kafka {
-        &mut self.0.as_mut().expect(HANDED_OUT).0
+        &mut self.0.as_mut().expect(STARTED).0
     }
 }
 
-/// A broker to break, for one test at a time. Whoever gets it finds it running. There are three, so that three tests beside each other that break one
-/// need not wait; each is started when it is wanted.
+/// Returns a running broker that only the caller uses. There are three, each started on demand, so that three such
+/// tests can run in parallel.
 pub(crate) fn breakable_kafka() -> MutexGuard<'static, BreakableKafka> {
     static BROKERS: [Mutex<BreakableKafka>; 3] = [const { Mutex::new(BreakableKafka(None)) }; 3];
     let mut free = None;
-    let wait = wait_until("a broker to break", BREAKS, || {
+    let wait = wait_until("a free breakable broker", BROKER_WAIT, || {
         free = BROKERS.iter().find_map(|broker| match broker.try_lock() {
             Ok(broker) => Some(broker),
             Err(TryLockError::Poisoned(broker)) => Some(broker.into_inner()),
@@ -120,11 +121,11 @@ pub(crate) fn breakable_kafka() -> MutexGuard<'static, BreakableKafka> {
         free.is_some()
     });
     let mut broker = free.unwrap_or_else(|| panic!("{wait:?}"));
-    broker.mend();
+    broker.restore();
     broker
 }
 
-/// See the module's documentation.
+/// One test's database, outbox tables and relay configuration.
 pub(crate) struct Rig {
     pub(crate) database: Database,
     pub(crate) outboxes: Vec<Outbox>,
@@ -134,24 +135,24 @@ pub(crate) struct Rig {
 }
 
 impl Rig {
-    /// On the shared servers, with tables of the reference form by these names, and prepared by `walpost init`.
+    /// Creates reference outbox tables with these names on the shared servers, and runs `walpost init`.
     pub(crate) fn ready(label: &str, tables: &[&str]) -> Self {
         Self::ready_on(shared_postgres(), shared_kafka(), label, tables)
     }
 
-    /// As [`Rig::ready`], on other servers.
+    /// Like [`Rig::ready`], on the given servers.
     pub(crate) fn ready_on(postgres: &PostgresEndpoint, kafka: &KafkaEndpoint, label: &str, tables: &[&str]) -> Self {
         let rig = Self::with_tables_on(postgres, kafka, label, tables);
         rig.init();
         rig
     }
 
-    /// As [`Rig::ready`], but not prepared.
+    /// Like [`Rig::ready`], without `walpost init`.
     pub(crate) fn with_tables(label: &str, tables: &[&str]) -> Self {
         Self::with_tables_on(shared_postgres(), shared_kafka(), label, tables)
     }
 
-    /// As [`Rig::ready_on`], but not prepared.
+    /// Like [`Rig::ready_on`], without `walpost init`.
     pub(crate) fn with_tables_on(
         postgres: &PostgresEndpoint,
         kafka: &KafkaEndpoint,
@@ -166,17 +167,17 @@ impl Rig {
         rig
     }
 
-    /// An empty database on the shared servers, and a relay that is told of no outbox yet.
+    /// Creates an empty database on the shared servers, and a configuration without outboxes.
     pub(crate) fn empty(label: &str) -> Self {
         Self::empty_on(shared_postgres(), shared_kafka(), label)
     }
 
-    /// As [`Rig::empty`], on other servers.
+    /// Like [`Rig::empty`], on the given servers.
     pub(crate) fn empty_on(postgres: &PostgresEndpoint, kafka: &KafkaEndpoint, label: &str) -> Self {
         Self::empty_in(postgres.fresh_database(label).unwrap(), kafka)
     }
 
-    /// As [`Rig::empty_on`], in a database that is there.
+    /// Like [`Rig::empty_on`], in an existing database.
     pub(crate) fn empty_in(database: Database, kafka: &KafkaEndpoint) -> Self {
         let config = Config::new(&database.url(), database.name())
             .kafka(kafka.bootstrap())
@@ -186,12 +187,12 @@ impl Rig {
         Self { database, outboxes: Vec::new(), walpost, config, kafka: kafka.clone() }
     }
 
-    /// The name of a topic of this test.
+    /// Returns the full name of one of this test's topics.
     pub(crate) fn topic(&self, name: &str) -> String {
         format!("{}.{name}", self.database.name())
     }
 
-    /// Tells the relay of a table of the reference form, with options of its router, and makes its topics.
+    /// Adds a reference outbox table to the configuration, with the given router options, and creates its topics.
     pub(crate) fn add_outbox(&mut self, table: &str, router: &[(&str, &str)]) {
         let outbox = Outbox::new(table, &self.topic(&self.outboxes.len().to_string()));
         for topic in outbox.topics() {
@@ -203,7 +204,7 @@ impl Rig {
         self.outboxes.push(outbox);
     }
 
-    /// Has the topics of the tables of the reference form take records of so many bytes at most.
+    /// Sets `max.message.bytes` on the topics of the reference outbox tables.
     #[track_caller]
     pub(crate) fn limit_records(&self, bytes: u32) {
         for topic in self.outboxes.iter().flat_map(Outbox::topics) {
@@ -211,7 +212,8 @@ impl Rig {
         }
     }
 
-    /// Tells the relay of any table, whose rows all go to one topic, which is made and returned.
+    /// Adds a table of any shape to the configuration and routes all its rows to one new topic. Returns the topic's
+    /// name.
     pub(crate) fn add_table(&mut self, table: &str, topic: &str, router: &[(&str, &str)]) -> String {
         let topic = self.topic(topic);
         self.kafka.create_topic(&topic, PARTITIONS).unwrap();
@@ -220,72 +222,72 @@ impl Rig {
         topic
     }
 
-    /// Changes the configuration, for what is started from now on.
+    /// Changes the configuration for processes that start from now on.
     pub(crate) fn configure(&mut self, change: impl FnOnce(Config) -> Config) {
         self.config = change(self.config.clone());
         self.walpost.configure(&self.config).unwrap();
     }
 
-    /// Makes the slot follow the WAL of other tables within a second, however little there is.
+    /// Makes the slot advance past the WAL of other tables within a second, however little there is.
     pub(crate) fn follow_idle_log(&mut self) {
         self.configure(|config| {
             config.set("checkpoint", "idle_interval_ms", "500").set("checkpoint", "idle_max_age_ms", "1000")
         });
     }
 
-    /// Has the server take the slot from a frozen relay soon, and not from one that a busy machine holds up.
+    /// Sets a `wal_sender_timeout` that soon disconnects a frozen relay, but not one that a busy machine slows down.
     pub(crate) fn give_up_sleepers(&mut self) {
         self.configure(|config| config.set("source", "wal_sender_timeout_ms", "8000"));
     }
 
-    /// Has the relay stop in front of a bad row.
+    /// Makes the relay stop at a bad row.
     pub(crate) fn stop_at_bad_rows(&mut self) {
         self.configure(|config| config.set("dead_letter", "on_bad_row", r#""stop""#));
     }
 
-    /// Has the relay keep checkpoint and letters in topics of its own, and publish by transactions.
+    /// Stores the checkpoint and the dead letters in this test's own topics, so the relay uses Kafka transactions.
     pub(crate) fn keep_all_in_kafka(&mut self) {
-        let [checkpoints, letters] = ["checkpoint", "letters"].map(|name| format!("{name}-{}", self.database.name()));
+        let [checkpoints, dlq_topic] = ["checkpoint", "letters"].map(|name| format!("{name}-{}", self.database.name()));
         self.configure(|config| {
             config.set("checkpoint", "store", r#""kafka""#).set("checkpoint", "topic", &format!("{checkpoints:?}")).set(
                 "dead_letter",
                 "topic",
-                &format!("{letters:?}"),
+                &format!("{dlq_topic:?}"),
             )
         });
     }
 
-    /// Has the relay reach PostgreSQL at another address.
+    /// Makes the relay connect to PostgreSQL on another local port.
     pub(crate) fn reach_by_port(&mut self, port: u16) {
         let url = format!("postgres://postgres@127.0.0.1:{port}/{}", self.database.name());
         self.configure(|config| config.set("source", "url", &format!("{url:?}")));
     }
 
-    /// Has the relay reach a broker by its network.
+    /// Makes the relay connect to the broker through its proxy.
     pub(crate) fn reach_kafka_by_network(&mut self, kafka: &BreakableKafka) {
         self.configure(|config| config.kafka(&kafka.network().address().to_string()));
     }
 
-    /// Runs `walpost init`, which has to succeed.
+    /// Runs `walpost init` and asserts that it succeeds.
     #[track_caller]
     pub(crate) fn init(&self) {
         self.call(&["init"]).assert_success();
     }
 
-    /// Runs a command that ends by itself.
+    /// Runs a command and waits for it to exit.
     #[track_caller]
     pub(crate) fn call(&self, arguments: &[&str]) -> Ended {
         self.walpost.call(arguments).unwrap()
     }
 
-    /// Runs `walpost status` with these arguments where it finds this relay.
+    /// Runs `walpost status` with these arguments against the relay's HTTP endpoint.
     #[track_caller]
     pub(crate) fn status_of(&self, relay: &Relay, arguments: &[&str]) -> Ended {
         let address = relay.http_address(LIMIT).unwrap();
-        let theirs = self.config.clone().set("http", "listen", &format!("\"{address}\""));
-        self.walpost.configure(&theirs).unwrap();
+        let with_address = self.config.clone().set("http", "listen", &format!("\"{address}\""));
+        self.walpost.configure(&with_address).unwrap();
         let ended = self.call(&[&["status"], arguments].concat());
-        // Relays that are started from now on choose their own.
+        // Let later relays pick a free port again.
         self.walpost.configure(&self.config).unwrap();
         ended
     }
@@ -296,16 +298,16 @@ impl Rig {
         self.walpost.start().unwrap()
     }
 
-    /// Starts `walpost run` and waits until it reads the slot.
+    /// Starts `walpost run` and waits until it is streaming.
     #[track_caller]
     pub(crate) fn start_streaming(&self) -> Relay {
         let relay = self.start();
-        // The slot is taken some steps before, and may be another's.
+        // An active slot is not enough: the relay acquires it a few steps earlier, or another relay may hold it.
         relay.wait_for_log("[streaming]", LIMIT).unwrap();
         relay
     }
 
-    /// Writers into the tables of the reference form.
+    /// Returns a workload that writes to the reference outbox tables.
     pub(crate) fn workload(&self) -> Workload {
         Workload::new(&self.database.url(), &self.outboxes)
     }
@@ -316,13 +318,13 @@ impl Rig {
         self.database.psql(script).unwrap()
     }
 
-    /// The first cell of a result.
+    /// Returns the first cell of a query's result.
     #[track_caller]
     pub(crate) fn value(&self, query: &str) -> String {
         self.database.value(query).unwrap()
     }
 
-    /// Inserts rows of one key into the first table in one transaction. `from` is the first number of the key's sequence.
+    /// Inserts rows of one key into the first table, in one transaction. Their sequence numbers start at `from`.
     #[track_caller]
     pub(crate) fn insert(&self, key: &str, from: i64, count: i64) {
         let table = self.outboxes[0].table();
@@ -334,21 +336,21 @@ impl Rig {
         ));
     }
 
-    /// A column of our slot; empty where it is NULL.
+    /// Returns a column of this test's slot in `pg_replication_slots`, or an empty string for NULL.
     #[track_caller]
     pub(crate) fn slot(&self, column: &str) -> String {
         let name = self.database.name();
         self.value(&format!("SELECT {column} FROM pg_replication_slots WHERE slot_name = '{name}'"))
     }
 
-    /// The process that reads our slot.
+    /// Returns the pid of the walsender that holds this test's slot.
     pub(crate) fn walsender(&self) -> Option<u32> {
         let name = self.database.name();
         let query = format!("SELECT active_pid FROM pg_replication_slots WHERE slot_name = '{name}'");
         self.database.value(&query).ok().and_then(|pid| pid.parse().ok())
     }
 
-    /// Waits until everything that is committed by now was sent to the relay.
+    /// Waits until the server has sent the relay everything committed so far.
     #[track_caller]
     pub(crate) fn wait_until_sent(&self) {
         let lsn = self.value("SELECT pg_current_wal_flush_lsn()");
@@ -357,26 +359,26 @@ impl Rig {
             "SELECT bool_or(sent_lsn >= '{lsn}') FROM pg_stat_replication JOIN pg_replication_slots \
              ON active_pid = pid WHERE slot_name = '{name}'"
         );
-        eventually("the log to be sent to the relay", || self.value(&query) == "t");
+        eventually("the WAL to be sent to the relay", || self.value(&query) == "t");
     }
 
-    /// A reader of all topics of this test.
+    /// Returns a consumer of all this test's topics.
     pub(crate) fn consumer(&self) -> Consumer {
         Consumer::of_prefix(self.kafka.bootstrap(), &self.topic("")).unwrap()
     }
 
-    /// The ids of all committed rows in the tables of the reference form.
+    /// Returns the ids of all committed rows in the reference outbox tables.
     pub(crate) fn committed(&self) -> BTreeSet<String> {
         let ids = self.outboxes.iter().flat_map(|outbox| self.sql(&format!("SELECT id FROM {}", outbox.table())));
         ids.flatten().collect()
     }
 
-    /// What has to have arrived from the tables of the reference form.
+    /// Returns the records that Kafka must receive for the reference outbox tables.
     pub(crate) fn truth(&self) -> Truth {
         self.with_partitions(self.truth_of_lines())
     }
 
-    /// What has to stand in the lines of the `stdout` sink, which knows no partitions.
+    /// Returns the records that the `stdout` sink must print. That sink has no partitions.
     pub(crate) fn truth_of_lines(&self) -> Truth {
         let mut truth = Truth::new();
         for outbox in &self.outboxes {
@@ -385,22 +387,22 @@ impl Rig {
         truth
     }
 
-    /// Tells the truth of the topics' partitions.
+    /// Adds the partition count of each topic to the expected records.
     pub(crate) fn with_partitions(&self, truth: Truth) -> Truth {
         let topics: BTreeSet<String> = truth.rows().map(|row| row.topic.clone()).collect();
         topics.iter().fold(truth, |truth, topic| truth.with_partitions(topic, PARTITIONS))
     }
 
-    /// Waits until everything has arrived that has to, reads on to the end, and compares.
+    /// Waits for all expected records, reads the topics to the end, and compares the two.
     pub(crate) fn verdict(&self, truth: &Truth) -> Verdict {
         let mut consumer = self.consumer();
         let ids = truth.rows().map(|row| row.id.clone()).collect();
-        // What has not come by then is reported by the checker, in better words.
+        // Ignore a timeout, because the checker reports missing records in more detail.
         let _ = consumer.read_ids(&ids, LIMIT);
         check(truth, consumer.read_to_end(LIMIT).unwrap())
     }
 
-    /// Fails unless a relay that starts now delivers everything but the rows of the key `lost`, which were given up.
+    /// Starts a relay and asserts that it delivers every row except those with the key `lost`, which fell into a gap.
     #[track_caller]
     pub(crate) fn assert_goes_on_after_the_gap(&self) {
         let relay = self.start_streaming();
@@ -411,7 +413,7 @@ impl Rig {
         relay.stop(LIMIT).unwrap().assert_success();
     }
 
-    /// Fails unless everything in the tables of the reference form arrives and nothing else.
+    /// Asserts that Kafka receives every row of the reference outbox tables, and nothing else.
     #[track_caller]
     pub(crate) fn assert_delivered(&self, repeats: Repeats) -> Verdict {
         let truth = self.truth();

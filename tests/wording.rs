@@ -42,29 +42,29 @@ pub(crate) const DLQ_TRIED_ONCE: &str = "tried once";
 pub(crate) const DLQ_UNREADABLE_DELETED: &str = "deleted 1 dead letter that could not be read";
 pub(crate) const STATUS_UNHEALTHY: &str = "problem:";
 
-/// A number of dead letters.
-pub(crate) fn letters(count: u32) -> String {
+/// Formats a count of dead letters.
+pub(crate) fn dead_letters(count: u32) -> String {
     format!("{count} {}", if count == 1 { "dead letter" } else { "dead letters" })
 }
 
 /// The result of `dlq replay` or `dlq drop`.
 pub(crate) fn marked(count: u32) -> String {
-    format!("{} marked", letters(count))
+    format!("{} marked", dead_letters(count))
 }
 
 /// The result of `dlq unmark`.
 pub(crate) fn unmarked(count: u32) -> String {
-    format!("{} unmarked", letters(count))
+    format!("{} unmarked", dead_letters(count))
 }
 
 /// The preview of `dlq replay`.
 pub(crate) fn would_replay(count: u32) -> String {
-    format!("would mark {} for replay", letters(count))
+    format!("would mark {} for replay", dead_letters(count))
 }
 
 /// The preview of `dlq drop`.
 pub(crate) fn would_drop(count: u32) -> String {
-    format!("would mark {} to be dropped", letters(count))
+    format!("would mark {} to be dropped", dead_letters(count))
 }
 
 /// The result of `repair --fill`.

@@ -17,7 +17,7 @@ fn wait_for_count(rig: &Rig, condition: &str, count: usize) {
 }
 
 #[test]
-fn changed_replays_corrected_rows_and_status_names_what_is_open() {
+fn replay_changed_sends_corrected_rows_and_status_counts_open_entries() {
     let rig = keyless_outbox("corrected");
     let relay = rig.start_streaming();
     rig.sql("INSERT INTO outbox SELECT n, NULL, 'k', 'old' FROM generate_series(1, 200) AS n");

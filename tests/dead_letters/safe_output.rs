@@ -4,44 +4,44 @@ use super::*;
 
 #[test]
 fn row_text_cannot_control_the_terminal_or_imitate_our_lines() {
-    let mut desk = Desk::new("escapes");
+    let mut fixture = TableFixture::new("escapes");
     let text = format!("\u{1b}[31mred\u{7}\u{9b}2J\u{202e}\nstate:      sent\r{}", "x".repeat(100_000));
-    let mut entry = letter(0, &text, bad("odd\u{1b}[2J"));
+    let mut entry = dead_letter(0, &text, row_error("odd\u{1b}[2J"));
     entry.record.as_mut().unwrap().value = Some(Bytes::from(text.clone()));
-    desk.set_aside(&[entry]);
+    fixture.add(&[entry]);
     for arguments in [&["show", "1"][..], &["show", "1", "--json"], &["list"], &["list", "--json"], &["drop", "--all"]]
     {
-        let ended = desk.dlq(arguments);
+        let ended = fixture.dlq(arguments);
         ended.assert_success();
         let is_unsafe = |c: char| (c.is_control() && c != '\n') || c == '\u{202e}';
         assert!(!ended.output.contains(is_unsafe), "{arguments:?}");
     }
-    let shown = desk.dlq(&["show", "1"]).output;
+    let shown = fixture.dlq(&["show", "1"]).output;
     assert_eq!(shown.lines().filter(|line| line.starts_with("state:")).count(), 1, "{shown}");
     assert!(shown.len() < 5000, "{} bytes", shown.len());
-    let json: serde_json::Value = serde_json::from_str(&desk.dlq(&["show", "1", "--json"]).output).unwrap();
+    let json: serde_json::Value = serde_json::from_str(&fixture.dlq(&["show", "1", "--json"]).output).unwrap();
     assert!(json["record"]["payload"] == text.as_str());
 }
 
 #[test]
-fn the_command_that_drops_a_whole_key_leaves_other_routes_alone() {
+fn suggested_drop_of_a_key_leaves_other_routes_alone() {
     for (label, other_topic) in [("hint_topics", "invoices"), ("hint_one_topic", "orders")] {
-        let mut desk = Desk::new(label);
+        let mut fixture = TableFixture::new(label);
         // Without `-c`, the pasted command would read this file.
-        desk.walpost.set_variable("WALPOST_CONFIG", "other.toml");
+        fixture.walpost.set_variable("WALPOST_CONFIG", "other.toml");
         let invoice = |ordinal, cause| {
-            let mut entry = letter(ordinal, "42", cause);
+            let mut entry = dead_letter(ordinal, "42", cause);
             entry.parking_key.as_mut().unwrap().route = Some(Bytes::from_static(b"invoice"));
             entry.record.as_mut().unwrap().topic = other_topic.into();
             entry
         };
-        desk.set_aside(&[letter(0, "42", bad("large")), letter(1, "42", Cause::Parked)]);
-        desk.set_aside(&[invoice(2, bad("large")), invoice(3, Cause::Parked)]);
-        let preview = desk.dlq(&["drop", "--id", "1"]).output;
+        fixture.add(&[dead_letter(0, "42", row_error("large")), dead_letter(1, "42", Cause::Parked)]);
+        fixture.add(&[invoice(2, row_error("large")), invoice(3, Cause::Parked)]);
+        let preview = fixture.dlq(&["drop", "--id", "1"]).output;
         let command = preview.lines().find_map(|line| line.split_once("walpost dlq ")).unwrap().1;
         let (arguments, config) = command.split_once(" -c ").unwrap();
         assert!(config.contains("walpost.toml"), "{command}");
-        desk.dlq(&arguments.split(' ').chain(["--yes"]).collect::<Vec<_>>()).assert_success();
-        assert_eq!(desk.states(), "1 drop, 2 drop, 3 waiting, 4 waiting", "{command}");
+        fixture.dlq(&arguments.split(' ').chain(["--yes"]).collect::<Vec<_>>()).assert_success();
+        assert_eq!(fixture.states(), "1 drop, 2 drop, 3 waiting, 4 waiting", "{command}");
     }
 }

@@ -6,7 +6,7 @@ use super::*;
 const KEYS: usize = 15_000;
 
 /// Copies dead letter 1 to `KEYS` new keys, each with one failed row and one parked row.
-fn burst(desk: &Desk) {
+fn burst(fixture: &TableFixture) {
     let copy = format!(
         "INSERT INTO walpost.dead_letter (relay, system_identifier, timeline, commit_lsn, ordinal, commit_time,
             outbox_schema, outbox_table, route, key, queue, cause, reason, relation_message, insert_message)
@@ -15,28 +15,28 @@ fn burst(desk: &Desk) {
             relation_message, insert_message
          FROM walpost.dead_letter, generate_series(2, 2 * {KEYS} + 1) AS n WHERE id = 1 ORDER BY n"
     );
-    desk.database.psql(&copy).unwrap();
+    fixture.database.psql(&copy).unwrap();
 }
 
 #[test]
-fn preview_mark_and_conclude_finish_when_the_statistics_show_no_open_dead_letter() {
-    let mut desk = Desk::new("stale");
-    desk.database.psql("ALTER TABLE walpost.dead_letter SET (autovacuum_enabled = false)").unwrap();
-    desk.set_aside(&[letter(0, "a", bad("first"))]);
-    desk.conclude(1, Conclusion::Sent);
-    desk.database.psql("ANALYZE walpost.dead_letter").unwrap();
-    burst(&desk);
-    let count = |desk: &Desk, state: &str| {
-        desk.value(&format!("SELECT count(*) FROM walpost.dead_letter WHERE state = '{state}'"))
+fn preview_mark_and_conclude_finish_with_stale_statistics() {
+    let mut fixture = TableFixture::new("stale");
+    fixture.database.psql("ALTER TABLE walpost.dead_letter SET (autovacuum_enabled = false)").unwrap();
+    fixture.add(&[dead_letter(0, "a", row_error("first"))]);
+    fixture.conclude(1, Conclusion::Sent);
+    fixture.database.psql("ANALYZE walpost.dead_letter").unwrap();
+    burst(&fixture);
+    let count = |fixture: &TableFixture, state: &str| {
+        fixture.value(&format!("SELECT count(*) FROM walpost.dead_letter WHERE state = '{state}'"))
     };
 
-    desk.dlq(&["replay", "--all"]).assert_said(0, &[&(2 * KEYS).to_string(), &KEYS.to_string()]);
+    fixture.dlq(&["replay", "--all"]).assert_said(0, &[&(2 * KEYS).to_string(), &KEYS.to_string()]);
 
-    // When 500 failed rows are dropped, the row parked behind each is marked.
-    let ends: Vec<_> = (1..=500).map(|key| (DeadLetterId(2 * key), Conclusion::Dropped)).collect();
-    desk.runtime.block_on(desk.store.conclude(&ends)).unwrap();
-    assert_eq!(count(&desk, "replay"), "500");
+    // Dropping 500 failed rows marks the row parked behind each of them.
+    let conclusions: Vec<_> = (1..=500).map(|key| (DeadLetterId(2 * key), Conclusion::Dropped)).collect();
+    fixture.runtime.block_on(fixture.store.conclude(&conclusions)).unwrap();
+    assert_eq!(count(&fixture, "replay"), "500");
 
-    desk.dlq(&["replay", "--cause", "row", "--yes"]).assert_success();
-    assert_eq!(count(&desk, "waiting"), "0");
+    fixture.dlq(&["replay", "--cause", "row", "--yes"]).assert_success();
+    assert_eq!(count(&fixture, "waiting"), "0");
 }

@@ -1,5 +1,5 @@
-//! The topic: what is kept there by a relay that is acknowledged record by record, and what an operator sees and does, beside what he would see and
-//! do with the table.
+//! The Kafka DLQ store without transactions. Some tests also check that `walpost dlq` behaves as it does with the
+//! PostgreSQL store.
 
 use std::collections::BTreeSet;
 
@@ -13,8 +13,8 @@ use walpost_testkit::relay::{Relay, Says, toml_string};
 use walpost_testkit::servers::{KafkaEndpoint, shared_kafka};
 
 use super::*;
-use crate::telemetry::{value, wait_for_value, wait_until_ready, wait_until_unready};
 use crate::rig::{LIMIT, Rig, breakable_kafka, eventually, let_pass};
+use crate::telemetry::{value, wait_for_value, wait_until_ready, wait_until_unready};
 use crate::wording;
 
 fn settings(kafka: &KafkaEndpoint) -> Settings {
@@ -22,20 +22,20 @@ fn settings(kafka: &KafkaEndpoint) -> Settings {
     Settings::from_properties(given, Limits { records: 10_000, bytes: 16 << 20 }).unwrap()
 }
 
-/// A topic that is made, and its name.
-struct Shelf {
+/// One test's DLQ topic.
+struct TopicFixture {
     topic: String,
     runtime: tokio::runtime::Runtime,
 }
 
-impl Shelf {
+impl TopicFixture {
     fn new(label: &str) -> Self {
-        let shelf = Self::not_made(label);
-        assert!(shelf.wait(shelf.store("any", DAY).create()).unwrap());
-        shelf
+        let fixture = Self::without_topic(label);
+        assert!(fixture.wait(fixture.store("any", DAY).create()).unwrap());
+        fixture
     }
 
-    fn not_made(label: &str) -> Self {
+    fn without_topic(label: &str) -> Self {
         let topic = format!("letters-{label}-{}", std::process::id());
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         Self { topic, runtime }
@@ -49,7 +49,7 @@ impl Shelf {
         self.runtime.block_on(future)
     }
 
-    /// All records of the topic, in order.
+    /// Returns all records of the topic, in order.
     fn records(&self) -> Vec<walpost_testkit::consumer::Received> {
         let mut consumer = Consumer::of_topics(shared_kafka().bootstrap(), &[&self.topic]).unwrap();
         consumer.read_to_end(LIMIT).unwrap().to_vec()
@@ -57,253 +57,273 @@ impl Shelf {
 }
 
 #[test]
-fn a_topic_of_letters_is_made_once_compacted_and_found_in_order() {
-    let shelf = Shelf::not_made("made");
-    let mut store = shelf.store("orders", DAY);
-    let missing = shelf.wait(store.inventory()).unwrap_err();
+fn dlq_topic_is_created_once_and_checked() {
+    let fixture = TopicFixture::without_topic("made");
+    let mut store = fixture.store("orders", DAY);
+    let missing = fixture.wait(store.inventory()).unwrap_err();
     assert!(matches!(missing, DlqError::Read(ReadError::Missing { .. })), "{missing:?}");
     let remedy = missing.remedy().unwrap();
     assert!(remedy.contains("walpost init") && remedy.contains("cleanup.policy=compact"), "{remedy}");
-    let findings = shelf.wait(store.check());
+    let findings = fixture.wait(store.check());
     assert!(findings[0].sentence.says("[topic_missing]"), "{findings:?}");
-    assert!(shelf.wait(store.create()).unwrap());
-    assert!(!shelf.wait(store.create()).unwrap());
-    let findings = shelf.wait(store.check());
+    assert!(fixture.wait(store.create()).unwrap());
+    assert!(!fixture.wait(store.create()).unwrap());
+    let findings = fixture.wait(store.check());
     assert!(findings.iter().all(|finding| finding.sentence.says("[topic_min_insync_one]")), "{findings:?}");
-    assert_eq!(shelf.wait(store.inventory()).unwrap(), Inventory::default());
-    shared_kafka().configure_topic(&shelf.topic, &[("max.message.bytes", "1000")]).unwrap();
-    let findings = shelf.wait(store.check());
+    assert_eq!(fixture.wait(store.inventory()).unwrap(), Inventory::default());
+    shared_kafka().configure_topic(&fixture.topic, &[("max.message.bytes", "1000")]).unwrap();
+    let findings = fixture.wait(store.check());
     for word in ["cleanup.policy=compact", "max.message.bytes=1048588"] {
         assert!(findings.iter().any(|finding| finding.remedy.says(word)), "{word} in {findings:?}");
     }
 }
 
 #[test]
-fn letters_come_back_as_they_were_set_aside_and_the_same_row_is_the_same_letter() {
-    let shelf = Shelf::new("kept");
-    let mut store = shelf.store("orders", DAY);
-    let letters = [letter(0, "a", bad("too large")), letter(1, "a", Cause::Parked), letter(2, "b", bad("odd"))];
-    assert_eq!(shelf.wait(store.set_aside(&letters)).unwrap(), [true, true, true]);
-    assert_eq!(shelf.wait(store.set_aside(&letters[1..])).unwrap(), [false, false]);
-    let mut again = shelf.store("orders", DAY);
-    let twice = [letters[0].clone(), letter(3, "c", bad("new")), letter(3, "c", bad("new"))];
-    assert_eq!(shelf.wait(again.set_aside(&twice)).unwrap(), [false, true, false]);
-    let inventory = shelf.wait(again.inventory()).unwrap();
+fn dead_letters_round_trip_and_duplicates_reuse_their_entry() {
+    let fixture = TopicFixture::new("kept");
+    let mut store = fixture.store("orders", DAY);
+    let entries = [
+        dead_letter(0, "a", row_error("too large")),
+        dead_letter(1, "a", Cause::Parked),
+        dead_letter(2, "b", row_error("odd")),
+    ];
+    assert_eq!(fixture.wait(store.set_aside(&entries)).unwrap(), [true, true, true]);
+    assert_eq!(fixture.wait(store.set_aside(&entries[1..])).unwrap(), [false, false]);
+    let mut again = fixture.store("orders", DAY);
+    let twice = [entries[0].clone(), dead_letter(3, "c", row_error("new")), dead_letter(3, "c", row_error("new"))];
+    assert_eq!(fixture.wait(again.set_aside(&twice)).unwrap(), [false, true, false]);
+    let inventory = fixture.wait(again.inventory()).unwrap();
     assert_eq!((inventory.letters, inventory.roots, inventory.parked.len()), (4, 3, 3));
-    assert_eq!(shelf.wait(shelf.store("invoices", DAY).inventory()).unwrap(), Inventory::default());
+    assert_eq!(fixture.wait(fixture.store("invoices", DAY).inventory()).unwrap(), Inventory::default());
 
-    let mut desk =
-        shelf.wait(walpost_kafka::DlqAdmin::open(&settings(shared_kafka()), "orders", &shelf.topic)).unwrap();
+    let mut admin =
+        fixture.wait(walpost_kafka::DlqAdmin::open(&settings(shared_kafka()), "orders", &fixture.topic)).unwrap();
     let all = walpost_core::dlq::admin::Selection { filter: Default::default(), with_those_behind: false };
     let mark = walpost_core::dlq::admin::Mark::Replay;
-    assert_eq!(shelf.wait(desk.mark(&all, mark, "alice@box")).unwrap(), 4);
-    assert_eq!(shelf.wait(desk.mark(&all, mark, "alice@box")).unwrap(), 0);
-    let marked = shelf.wait(store.marked(100, false)).unwrap();
+    assert_eq!(fixture.wait(admin.mark(&all, mark, "alice@box")).unwrap(), 4);
+    assert_eq!(fixture.wait(admin.mark(&all, mark, "alice@box")).unwrap(), 0);
+    let marked = fixture.wait(store.marked(100, false)).unwrap();
     assert!(marked.iter().all(|marked| marked.request == Request::Replay));
     let found: Vec<_> = marked.iter().map(|marked| &marked.letter).collect();
-    assert_eq!(found, [&letters[0], &letters[1], &letters[2], &letter(3, "c", bad("new"))]);
-    let overtaking = shelf.wait(store.marked(2, true)).unwrap();
-    assert_eq!(overtaking.iter().map(|marked| &marked.letter).collect::<Vec<_>>(), [&letters[0], &letters[1]]);
+    assert_eq!(found, [&entries[0], &entries[1], &entries[2], &dead_letter(3, "c", row_error("new"))]);
+    let overtaking = fixture.wait(store.marked(2, true)).unwrap();
+    assert_eq!(overtaking.iter().map(|marked| &marked.letter).collect::<Vec<_>>(), [&entries[0], &entries[1]]);
 
     let first = marked[0].id;
-    shelf.wait(store.conclude(&[(first, Conclusion::Returned("larger still".to_owned()))])).unwrap();
-    assert_eq!(shelf.wait(store.marked(100, false)).unwrap().len(), 2, "and the one behind it waits");
-    let (listed, shown) = shelf.wait(desk.show(first.0)).unwrap().unwrap();
-    assert_eq!((listed.state.as_str(), listed.attempts), ("replay", 2), "as it was when the desk looked");
-    assert_eq!(shown, letters[0]);
-    let mut desk =
-        shelf.wait(walpost_kafka::DlqAdmin::open(&settings(shared_kafka()), "orders", &shelf.topic)).unwrap();
-    let (listed, shown) = shelf.wait(desk.show(first.0)).unwrap().unwrap();
+    fixture.wait(store.conclude(&[(first, Conclusion::Returned("larger still".to_owned()))])).unwrap();
+    assert_eq!(fixture.wait(store.marked(100, false)).unwrap().len(), 2, "the entry parked behind it waits");
+    let (listed, shown) = fixture.wait(admin.show(first.0)).unwrap().unwrap();
+    assert_eq!(
+        (listed.state.as_str(), listed.attempts),
+        ("replay", 2),
+        "the admin shows the state that it read at the start"
+    );
+    assert_eq!(shown, entries[0]);
+    let mut admin =
+        fixture.wait(walpost_kafka::DlqAdmin::open(&settings(shared_kafka()), "orders", &fixture.topic)).unwrap();
+    let (listed, shown) = fixture.wait(admin.show(first.0)).unwrap().unwrap();
     assert_eq!((listed.state.as_str(), listed.attempts), ("waiting", 3));
     assert_eq!(listed.marked_by.as_deref(), Some("walpost (alice@box)"));
-    assert_eq!(shown.cause, bad("larger still"));
-    shelf.wait(store.conclude(&[(marked[2].id, Conclusion::Sent), (marked[3].id, Conclusion::Dropped)])).unwrap();
-    shelf.wait(store.conclude(&[(marked[2].id, Conclusion::Dropped)])).unwrap();
-    assert_eq!(shelf.wait(store.set_aside(&letters[2..])).unwrap(), [false], "what was sent stays so");
-    assert_eq!(shelf.wait(again.inventory()).unwrap().letters, 2);
+    assert_eq!(shown.cause, row_error("larger still"));
+    fixture.wait(store.conclude(&[(marked[2].id, Conclusion::Sent), (marked[3].id, Conclusion::Dropped)])).unwrap();
+    fixture.wait(store.conclude(&[(marked[2].id, Conclusion::Dropped)])).unwrap();
+    assert_eq!(fixture.wait(store.set_aside(&entries[2..])).unwrap(), [false], "a sent entry is not reopened");
+    assert_eq!(fixture.wait(again.inventory()).unwrap().letters, 2);
 }
 
 #[test]
-fn a_mark_that_is_set_while_the_letter_is_under_way_outlives_its_return_whatever_is_read_meanwhile() {
+fn mark_set_during_a_replay_survives_its_failure_and_an_intervening_read() {
     use walpost_core::dlq::admin::{Filter, Mark, Selection, State};
-    let shelf = Shelf::new("remarked");
-    let mut store = shelf.store("orders", DAY);
-    let letters = [letter(0, "a", bad("too large")), letter(1, "b", bad("too large"))];
-    shelf.wait(store.set_aside(&letters)).unwrap();
+    let fixture = TopicFixture::new("remarked");
+    let mut store = fixture.store("orders", DAY);
+    let entries = [dead_letter(0, "a", row_error("too large")), dead_letter(1, "b", row_error("too large"))];
+    fixture.wait(store.set_aside(&entries)).unwrap();
     let mark = |mark: Mark, ids: &[i64]| {
         let settings = settings(shared_kafka());
-        let mut desk = shelf.wait(walpost_kafka::DlqAdmin::open(&settings, "orders", &shelf.topic)).unwrap();
+        let mut admin = fixture.wait(walpost_kafka::DlqAdmin::open(&settings, "orders", &fixture.topic)).unwrap();
         let filter = Filter { ids: ids.to_vec(), states: State::OPEN.to_vec(), ..Filter::default() };
         let selection = Selection { filter, with_those_behind: false };
-        shelf.wait(desk.mark(&selection, mark, "alice")).unwrap()
+        fixture.wait(admin.mark(&selection, mark, "alice")).unwrap()
     };
     assert_eq!(mark(Mark::Replay, &[]), 2);
-    let marked = shelf.wait(store.marked(100, false)).unwrap();
+    let marked = fixture.wait(store.marked(100, false)).unwrap();
     assert_eq!(mark(Mark::Drop, &[marked[0].id.0]), 1);
-    // To set a row aside the topic is read on.
-    shelf.wait(store.set_aside(&[letter(2, "c", bad("too large"))])).unwrap();
-    let ends: Vec<_> = marked.iter().map(|marked| (marked.id, Conclusion::Returned("still".to_owned()))).collect();
-    shelf.wait(store.conclude(&ends)).unwrap();
-    let left = shelf.wait(store.marked(100, false)).unwrap();
+    // Storing a dead letter reads the topic's new records.
+    fixture.wait(store.set_aside(&[dead_letter(2, "c", row_error("too large"))])).unwrap();
+    let conclusions: Vec<_> =
+        marked.iter().map(|marked| (marked.id, Conclusion::Returned("still".to_owned()))).collect();
+    fixture.wait(store.conclude(&conclusions)).unwrap();
+    let left = fixture.wait(store.marked(100, false)).unwrap();
     assert_eq!(left.iter().map(|left| (left.id, left.request)).collect::<Vec<_>>(), [(marked[0].id, Request::Drop)]);
 }
 
 #[test]
-fn what_was_read_is_remembered_by_the_next_store_of_a_process_unless_the_topic_is_another() {
-    let shelf = Shelf::new("remembered");
-    let memory = DlqCache::new("orders");
-    let next = || DlqTopic::with_cache(settings(shared_kafka()), "orders", &shelf.topic, DAY, &memory);
-    let open = |store: &mut DlqTopic| shelf.wait(store.inventory()).unwrap().letters;
+fn cache_is_reused_unless_the_topic_was_recreated() {
+    let fixture = TopicFixture::new("remembered");
+    let cache = DlqCache::new("orders");
+    let next = || DlqTopic::with_cache(settings(shared_kafka()), "orders", &fixture.topic, DAY, &cache);
+    let open = |store: &mut DlqTopic| fixture.wait(store.inventory()).unwrap().letters;
     assert_eq!(open(&mut next()), 0);
-    shelf.wait(next().set_aside(&[letter(0, "a", bad("odd")), letter(1, "b", bad("odd"))])).unwrap();
+    fixture
+        .wait(next().set_aside(&[dead_letter(0, "a", row_error("odd")), dead_letter(1, "b", row_error("odd"))]))
+        .unwrap();
     assert_eq!(open(&mut next()), 2);
-    // What another process writes meanwhile is read, and what was read is not forgotten.
-    shelf.wait(shelf.store("orders", DAY).set_aside(&[letter(2, "c", bad("odd"))])).unwrap();
+    // The store reads another process's writes and keeps the cached entries.
+    fixture.wait(fixture.store("orders", DAY).set_aside(&[dead_letter(2, "c", row_error("odd"))])).unwrap();
     let mut third = next();
     assert_eq!(open(&mut third), 3);
-    shelf.wait(third.conclude(&[(DeadLetterId(0), Conclusion::Dropped)])).unwrap();
+    fixture.wait(third.conclude(&[(DeadLetterId(0), Conclusion::Dropped)])).unwrap();
     assert_eq!(open(&mut next()), 2);
-    // Made anew, and longer than it was: the offsets alone would not tell.
-    shared_kafka().delete_topic(&shelf.topic).unwrap();
-    eventually("the topic to be made anew", || shelf.wait(shelf.store("any", DAY).create()).is_ok_and(|is_new| is_new));
-    let others: Vec<_> = (10..30).map(|ordinal| letter(ordinal, "d", bad("odd"))).collect();
-    shelf.wait(shelf.store("orders", DAY).set_aside(&others)).unwrap();
+    // Recreate the topic with more records than before, so that offsets alone do not reveal the change.
+    shared_kafka().delete_topic(&fixture.topic).unwrap();
+    eventually("the topic to be recreated", || {
+        fixture.wait(fixture.store("any", DAY).create()).is_ok_and(|is_new| is_new)
+    });
+    let others: Vec<_> = (10..30).map(|ordinal| dead_letter(ordinal, "d", row_error("odd"))).collect();
+    fixture.wait(fixture.store("orders", DAY).set_aside(&others)).unwrap();
     assert_eq!(open(&mut next()), 20);
-    // And shorter.
-    shared_kafka().delete_topic(&shelf.topic).unwrap();
-    eventually("the topic to be made anew", || shelf.wait(shelf.store("any", DAY).create()).is_ok_and(|is_new| is_new));
+    // Recreate it with fewer records.
+    shared_kafka().delete_topic(&fixture.topic).unwrap();
+    eventually("the topic to be recreated", || {
+        fixture.wait(fixture.store("any", DAY).create()).is_ok_and(|is_new| is_new)
+    });
     assert_eq!(open(&mut next()), 0);
 }
 
 #[test]
-fn an_inventory_waits_for_a_transaction_that_hides_letters() {
-    let shelf = Shelf::new("hidden");
-    let id = format!("neighbour-{}", shelf.topic);
-    let neighbour = OpenTransaction::begin(shared_kafka().bootstrap(), &id, &[&shelf.topic]).unwrap();
-    shelf.wait(shelf.store("orders", DAY).set_aside(&[letter(0, "a", bad("odd"))])).unwrap();
-    let patience = std::time::Duration::from_millis(500);
-    let mut store = shelf.store("orders", DAY).with_timeout(patience);
-    let error = shelf.wait(store.inventory()).unwrap_err();
+fn inventory_waits_for_an_open_transaction_that_hides_entries() {
+    let fixture = TopicFixture::new("hidden");
+    let id = format!("neighbour-{}", fixture.topic);
+    let neighbour = OpenTransaction::begin(shared_kafka().bootstrap(), &id, &[&fixture.topic]).unwrap();
+    fixture.wait(fixture.store("orders", DAY).set_aside(&[dead_letter(0, "a", row_error("odd"))])).unwrap();
+    let timeout = std::time::Duration::from_millis(500);
+    let mut store = fixture.store("orders", DAY).with_timeout(timeout);
+    let error = fixture.wait(store.inventory()).unwrap_err();
     assert!(matches!(error, DlqError::Read(ReadError::Hidden { offset: 0, .. })), "{error:?}");
-    assert_eq!(error.remedy(), None, "it is tried again");
+    assert_eq!(error.remedy(), None, "the error is retried");
     neighbour.commit().unwrap();
-    assert_eq!(shelf.wait(shelf.store("orders", DAY).inventory()).unwrap().letters, 1);
+    assert_eq!(fixture.wait(fixture.store("orders", DAY).inventory()).unwrap().letters, 1);
 }
 
 #[test]
-fn a_letter_of_three_megabytes_lies_in_several_records_and_is_whole_again() {
-    let shelf = Shelf::new("large");
-    let mut store = shelf.store("orders", DAY);
+fn large_entry_is_split_across_records_and_reassembled() {
+    let fixture = TopicFixture::new("large");
+    let mut store = fixture.store("orders", DAY);
     let payload: Vec<u8> = "größe ✓ ".bytes().cycle().take(3_000_000).collect();
-    let mut large = letter(1, "a", bad("too large"));
+    let mut large = dead_letter(1, "a", row_error("too large"));
     large.row = row("event-1", Some(b"a"), Some(&payload));
     large.record.iter_mut().for_each(|record| record.value = Some(Bytes::from(payload.clone())));
-    let letters = [letter(0, "a", bad("odd")), large, letter(2, "a", Cause::Parked)];
-    assert_eq!(shelf.wait(store.set_aside(&letters)).unwrap(), [true, true, true]);
-    let records = shelf.records();
+    let entries = [dead_letter(0, "a", row_error("odd")), large, dead_letter(2, "a", Cause::Parked)];
+    assert_eq!(fixture.wait(store.set_aside(&entries)).unwrap(), [true, true, true]);
+    let records = fixture.records();
     assert!(records.len() > 6, "{} records", records.len());
     assert!(records.iter().all(|record| record.value.as_ref().is_some_and(|value| value.len() <= 1_000_000)));
-    let mut desk =
-        shelf.wait(walpost_kafka::DlqAdmin::open(&settings(shared_kafka()), "orders", &shelf.topic)).unwrap();
-    let ids: Vec<i64> = desk.list(&Default::default(), -1).iter().map(|listed| listed.id).collect();
+    let mut admin =
+        fixture.wait(walpost_kafka::DlqAdmin::open(&settings(shared_kafka()), "orders", &fixture.topic)).unwrap();
+    let ids: Vec<i64> = admin.list(&Default::default(), -1).iter().map(|listed| listed.id).collect();
     assert_eq!(ids[..2], [0, 1]);
-    for (id, letter) in ids.iter().zip(&letters) {
-        assert_eq!(shelf.wait(desk.show(*id)).unwrap().unwrap().1, *letter);
+    for (id, entry) in ids.iter().zip(&entries) {
+        assert_eq!(fixture.wait(admin.show(*id)).unwrap().unwrap().1, *entry);
     }
-    // A tool that knows nothing of walpost puts the parts together.
+    // Any tool can reassemble the entry by concatenating the parts.
     let text: String = records[1..records.len() - 1].iter().map(|record| record.value_text()).collect();
     let document: Value = serde_json::from_str(&text).unwrap();
     assert_eq!(document["record"]["payload"].as_str().map(str::len), Some(payload.len()));
 }
 
 #[test]
-fn ended_letters_are_tidied_away_by_tombstones_for_all_their_keys() {
-    let shelf = Shelf::new("tidied");
-    let mut store = shelf.store("orders", std::time::Duration::ZERO);
-    shelf.wait(store.set_aside(&[letter(0, "a", bad("odd")), letter(1, "b", bad("odd"))])).unwrap();
+fn purge_writes_tombstones_for_every_key_of_an_ended_entry() {
+    let fixture = TopicFixture::new("tidied");
+    let mut store = fixture.store("orders", std::time::Duration::ZERO);
+    fixture
+        .wait(store.set_aside(&[dead_letter(0, "a", row_error("odd")), dead_letter(1, "b", row_error("odd"))]))
+        .unwrap();
     let id = DeadLetterId(0);
-    shelf.wait(store.conclude(&[(id, Conclusion::Dropped)])).unwrap();
-    eventually("the ended letter to go", || {
-        let mut store = shelf.store("orders", std::time::Duration::ZERO);
-        shelf.wait(store.inventory()).unwrap();
-        shelf.records().iter().any(|record| record.value.is_none())
+    fixture.wait(store.conclude(&[(id, Conclusion::Dropped)])).unwrap();
+    eventually("the ended entry to be purged", || {
+        let mut store = fixture.store("orders", std::time::Duration::ZERO);
+        fixture.wait(store.inventory()).unwrap();
+        fixture.records().iter().any(|record| record.value.is_none())
     });
     let mut last = std::collections::BTreeMap::new();
-    for record in shelf.records() {
+    for record in fixture.records() {
         last.insert(record.key_text(), record.value.is_some());
     }
     let alive: BTreeSet<bool> =
         last.iter().filter(|(key, _)| key.contains(":0:800000000123456:")).map(|(_, is)| *is).collect();
     assert_eq!(alive, BTreeSet::from([false]), "{last:?}");
-    let desk = shelf.wait(walpost_kafka::DlqAdmin::open(&settings(shared_kafka()), "orders", &shelf.topic)).unwrap();
-    assert_eq!(desk.count(&Default::default()), 1);
+    let admin =
+        fixture.wait(walpost_kafka::DlqAdmin::open(&settings(shared_kafka()), "orders", &fixture.topic)).unwrap();
+    assert_eq!(admin.count(&Default::default()), 1);
 }
 
-/// The same letters in the table and in a topic, under the same numbers.
-struct Both {
-    table: Desk,
+/// A table and a topic that hold the same dead letters under the same ids.
+struct BothStores {
+    table: TableFixture,
     topic: Walpost,
-    shelf: Shelf,
+    fixture: TopicFixture,
     store: DlqTopic,
 }
 
-impl Both {
+impl BothStores {
     fn new(label: &str) -> Self {
-        let mut table = Desk::new(label);
+        let mut table = TableFixture::new(label);
         two_queues(&mut table);
-        let shelf = Shelf::new(label);
+        let fixture = TopicFixture::new(label);
         let config = Config::new(&table.database.url(), table.database.name())
             .kafka(shared_kafka().bootstrap())
             .outbox("public.outbox", &[])
             .set("dead_letter", "store", &toml_string("kafka"))
-            .set("dead_letter", "topic", &toml_string(&shelf.topic));
+            .set("dead_letter", "topic", &toml_string(&fixture.topic));
         let mut topic = Walpost::new(WALPOST.as_str(), &config).unwrap();
         topic.set_variable("USER", "alice");
-        // The table counts from 1.
-        shelf.wait(shelf.store("another", DAY).set_aside(&[letter(0, "z", bad("theirs"))])).unwrap();
-        let mut store = shelf.store(table.database.name(), DAY);
-        let keyless = DeadLetter { parking_key: None, ..letter(5, "", bad("without key")) };
-        let letters = [
-            letter(0, "a", bad("the record is too large")),
-            letter(1, "a", Cause::Parked),
-            letter(2, "a", Cause::Parked),
-            letter(3, "b", Cause::Route("the topic is missing".to_owned())),
-            letter(4, "b", Cause::Parked),
+        // Fill offset 0, because the table's ids start at 1.
+        fixture.wait(fixture.store("another", DAY).set_aside(&[dead_letter(0, "z", row_error("theirs"))])).unwrap();
+        let mut store = fixture.store(table.database.name(), DAY);
+        let keyless = DeadLetter { parking_key: None, ..dead_letter(5, "", row_error("without key")) };
+        let entries = [
+            dead_letter(0, "a", row_error("the record is too large")),
+            dead_letter(1, "a", Cause::Parked),
+            dead_letter(2, "a", Cause::Parked),
+            dead_letter(3, "b", Cause::Route("the topic is missing".to_owned())),
+            dead_letter(4, "b", Cause::Parked),
             keyless,
         ];
-        shelf.wait(store.set_aside(&letters)).unwrap();
-        Self { table, topic, shelf, store }
+        fixture.wait(store.set_aside(&entries)).unwrap();
+        Self { table, topic, fixture, store }
     }
 
-    /// The numbers of what a relay would do next.
+    /// Returns the ids that the relay would process next, and asserts that both stores agree.
     #[track_caller]
     fn next(&mut self) -> Vec<i64> {
-        let of_topic = self.shelf.wait(self.store.marked(100, false)).unwrap();
+        let of_topic = self.fixture.wait(self.store.marked(100, false)).unwrap();
         let of_topic: Vec<i64> = of_topic.iter().map(|marked| marked.id.0).collect();
         assert_eq!(of_topic, self.table.next());
         of_topic
     }
 
-    /// The numbers of either begin alike, and marks and states lie between those of later letters alone.
+    /// Concludes the entry in both stores. The ids match because the topic's marks and states come after all the
+    /// entries.
     fn conclude(&mut self, id: i64, end: &Conclusion) {
         self.table.conclude(id, end.clone());
-        self.shelf.wait(self.store.conclude(&[(DeadLetterId(id), end.clone())])).unwrap();
+        self.fixture.wait(self.store.conclude(&[(DeadLetterId(id), end.clone())])).unwrap();
     }
 
-    /// What both say, once what differs from one moment to the next, or between a database and a broker, is taken out.
+    /// Runs `walpost dlq` on both stores and returns the output. Asserts that the exit codes and the normalized outputs
+    /// are equal.
     #[track_caller]
-    fn say(&self, arguments: &[&str]) -> String {
+    fn compare(&self, arguments: &[&str]) -> String {
         let table = self.table.dlq(arguments);
         let topic = self.topic.call(&[&["dlq"], arguments].concat()).unwrap();
         assert_eq!(topic.code(), table.code(), "{arguments:?}: {topic:?}");
-        assert_eq!(timeless(&topic.output), timeless(&table.output), "{arguments:?}");
+        assert_eq!(normalize(&topic.output), normalize(&table.output), "{arguments:?}");
         topic.output
     }
 }
 
-/// Without times, and who marked.
-fn timeless(output: &str) -> String {
-    let timeless = |line: &str| match serde_json::from_str::<Value>(line) {
+/// Removes the details that differ between runs or stores: times, sizes and who marked an entry.
+fn normalize(output: &str) -> String {
+    let normalize = |line: &str| match serde_json::from_str::<Value>(line) {
         Ok(Value::Object(mut fields)) => {
             for name in ["first_at", "last_at", "marked_at", "ended_at", "marked_by", "bytes"] {
                 let is_there = fields.get(name).is_some_and(|value| !value.is_null());
@@ -314,10 +334,10 @@ fn timeless(output: &str) -> String {
         _ if wording::DLQ_TIME_LABELS.iter().any(|label| line.starts_with(label)) => {
             line.split(':').next().unwrap_or_default().to_owned()
         }
-        // The age is among the columns of the list.
+        // One column of the list is the age.
         _ => line.split_whitespace().filter(|word| !is_age(word)).collect::<Vec<_>>().join(" "),
     };
-    output.lines().map(timeless).collect::<Vec<_>>().join("\n")
+    output.lines().map(normalize).collect::<Vec<_>>().join("\n")
 }
 
 fn is_age(word: &str) -> bool {
@@ -325,10 +345,10 @@ fn is_age(word: &str) -> bool {
 }
 
 #[test]
-fn an_operator_is_told_the_same_by_the_topic_as_by_the_table() {
-    let mut both = Both::new("both");
-    let listed = both.say(&["list"]);
-    assert!(listed.contains(&wording::letters(6)), "{listed}");
+fn commands_print_the_same_for_topic_and_table() {
+    let mut both = BothStores::new("both");
+    let listed = both.compare(&["list"]);
+    assert!(listed.contains(&wording::dead_letters(6)), "{listed}");
     for arguments in [
         &["list", "--json"][..],
         &["list", "--limit", "2"],
@@ -372,7 +392,7 @@ fn an_operator_is_told_the_same_by_the_topic_as_by_the_table() {
         &["list"],
         &["show", "1", "--json"],
     ] {
-        both.say(arguments);
+        both.compare(arguments);
     }
     both.next();
     for (id, end) in [(1, Conclusion::Sent), (6, Conclusion::Dropped), (4, Conclusion::Returned("closed".to_owned()))] {
@@ -386,17 +406,17 @@ fn an_operator_is_told_the_same_by_the_topic_as_by_the_table() {
         &["drop", "--id", "1", "--yes"],
         &["drop", "--id", "4", "--yes"],
     ] {
-        both.say(arguments);
+        both.compare(arguments);
     }
     both.conclude(4, &Conclusion::Dropped);
-    both.say(&["list"]);
+    both.compare(&["list"]);
 }
 
 #[test]
-fn what_goes_by_itself_is_told_the_same_by_the_topic_as_by_the_table() {
-    let mut both = Both::new("follow");
-    both.say(&["drop", "--id", "1,4", "--yes"]);
-    both.say(&["list"]);
+fn automatic_marks_are_the_same_for_topic_and_table() {
+    let mut both = BothStores::new("follow");
+    both.compare(&["drop", "--id", "1,4", "--yes"]);
+    both.compare(&["list"]);
     for id in [1, 4] {
         both.conclude(id, &Conclusion::Dropped);
     }
@@ -408,28 +428,28 @@ fn what_goes_by_itself_is_told_the_same_by_the_topic_as_by_the_table() {
         &["drop", "--key", "a", "--state", "waiting,replay"],
         &["replay", "--all"],
     ] {
-        both.say(arguments);
+        both.compare(arguments);
     }
     assert_eq!(both.next(), [2, 3, 5]);
-    // One fails by itself, and an operator has another wait.
+    // One entry fails again, and an operator unmarks another.
     both.conclude(2, &Conclusion::Returned("odd".to_owned()));
-    both.say(&["show", "2"]);
-    both.say(&["unmark", "--id", "5", "--yes"]);
-    both.say(&["list", "--key", "b"]);
+    both.compare(&["show", "2"]);
+    both.compare(&["unmark", "--id", "5", "--yes"]);
+    both.compare(&["list", "--key", "b"]);
     assert_eq!(both.next(), [0; 0]);
-    both.say(&["replay", "--id", "5", "--yes"]);
-    // In the table the one behind it is marked still.
+    both.compare(&["replay", "--id", "5", "--yes"]);
+    // The outputs differ here, because the table still has the parked entry marked.
     both.table.dlq(&["replay", "--id", "2", "--yes"]).assert_success();
     both.topic.call(&["dlq", "replay", "--id", "2", "--yes"]).unwrap().assert_success();
     assert_eq!(both.next(), [2, 3, 5]);
     for id in [2, 3, 5] {
         both.conclude(id, &Conclusion::Sent);
     }
-    both.say(&["list", "--json", "--state", "sent,dropped", "--id", "1,2,4,5"]);
+    both.compare(&["list", "--json", "--state", "sent,dropped", "--id", "1,2,4,5"]);
 }
 
-/// A relay that keeps its letters in a topic, whose other topics take small records only.
-pub(super) fn narrow(kafka: &KafkaEndpoint, label: &str) -> Rig {
+/// Returns a rig with a DLQ topic, whose event topics accept only small records.
+pub(super) fn small_topics_rig(kafka: &KafkaEndpoint, label: &str) -> Rig {
     let mut rig = Rig::with_tables_on(shared_postgres(), kafka, label, &["public.outbox"]);
     let topic = format!("letters-{}", rig.database.name());
     rig.configure(|config| {
@@ -452,7 +472,7 @@ pub(crate) fn insert_large(rig: &Rig, key: &str, seq: i64, bytes: usize) {
     ));
 }
 
-/// The open letters, an object each.
+/// Returns the JSON objects from `walpost dlq list`, which lists the open dead letters by default.
 #[track_caller]
 pub(crate) fn open(rig: &Rig, options: &[&str]) -> Vec<Value> {
     let listed = rig.call(&[&["dlq", "list", "--json", "--limit", "100000"], options].concat());
@@ -462,7 +482,7 @@ pub(crate) fn open(rig: &Rig, options: &[&str]) -> Vec<Value> {
 
 #[track_caller]
 pub(crate) fn wait_for_open(rig: &Rig, expected: usize) {
-    eventually(&format!("{expected} open letters"), || open(rig, &[]).len() == expected);
+    eventually(&format!("{expected} open dead letters"), || open(rig, &[]).len() == expected);
 }
 
 pub(crate) fn stop(relay: Relay) {
@@ -470,8 +490,8 @@ pub(crate) fn stop(relay: Relay) {
 }
 
 #[test]
-fn a_row_too_large_is_set_aside_in_the_topic_and_sent_in_order_once_its_topic_is_mended() {
-    let mut rig = narrow(shared_kafka(), "topicmended");
+fn oversized_row_is_dead_lettered_and_replayed_in_order() {
+    let mut rig = small_topics_rig(shared_kafka(), "topicmended");
     rig.call(&["check"]).assert_said(5, &["[topic_missing]", "walpost init"]);
     rig.init();
     rig.call(&["check"]).assert_said(0, &[wording::CHECK_PASSED]);
@@ -489,17 +509,17 @@ fn a_row_too_large_is_set_aside_in_the_topic_and_sent_in_order_once_its_topic_is
     insert_large(&rig, "c", 0, 9_000);
     rig.insert("b", 0, 20);
     wait_for_open(&rig, 5);
-    eventually("nothing to be owed", || value(&relay, "walpost_owed_records", &[]) == 0.0);
+    eventually("nothing to be pending", || value(&relay, "walpost_owed_records", &[]) == 0.0);
     wait_until_ready(&relay);
     wait_for_value(&relay, "walpost_dead_letters_open", &[], 5.0);
     wait_for_value(&relay, "walpost_parked_keys", &[], 2.0);
-    let causes: Vec<_> = open(&rig, &["--key", "a"]).iter().map(|letter| letter["cause"].clone()).collect();
+    let causes: Vec<_> = open(&rig, &["--key", "a"]).iter().map(|entry| entry["cause"].clone()).collect();
     assert_eq!(causes, ["row", "parked", "parked", "parked"]);
     let status: Value = serde_json::from_str(&rig.call(&["status", "--json"]).output).unwrap();
-    let told = &status["dead_letters"];
-    assert_eq!((&told["letters"], &told["roots"], &told["keys"]), (&5.into(), &2.into(), &2.into()), "{told}");
+    let counts = &status["dead_letters"];
+    assert_eq!((&counts["letters"], &counts["roots"], &counts["keys"]), (&5.into(), &2.into(), &2.into()), "{counts}");
 
-    // The next relay knows the keys from the first frame on.
+    // A restarted relay knows the parked keys before it reads the first row.
     stop(relay);
     let relay = rig.start_streaming();
     rig.insert("a", 5, 2);
@@ -509,19 +529,19 @@ fn a_row_too_large_is_set_aside_in_the_topic_and_sent_in_order_once_its_topic_is
     rig.limit_records(1_000_000);
     rig.call(&["dlq", "replay", "--key", "a", "--yes"]).assert_said(0, &[&wording::marked(6)]);
     wait_for_open(&rig, 0);
-    eventually("the keys to be let go", || value(&relay, "walpost_parked_keys", &[]) == 0.0);
+    eventually("the keys to be unparked", || value(&relay, "walpost_parked_keys", &[]) == 0.0);
     rig.insert("a", 7, 3);
     rig.sql("DELETE FROM outbox WHERE aggregateid = 'c'");
     rig.assert_delivered(Repeats::Allowed);
     let ended = open(&rig, &["--state", "sent,dropped"]);
-    assert_eq!(ended.iter().filter(|letter| letter["state"] == "dropped").count(), 1);
-    assert!(ended.iter().all(|letter| letter["marked_by"].as_str().is_some_and(|by| by.starts_with("walpost ("))));
+    assert_eq!(ended.iter().filter(|entry| entry["state"] == "dropped").count(), 1);
+    assert!(ended.iter().all(|entry| entry["marked_by"].as_str().is_some_and(|by| by.starts_with("walpost ("))));
     stop(relay);
 }
 
 #[test]
-fn a_row_of_three_megabytes_is_set_aside_where_records_of_one_are_taken_and_is_sent_once_they_may_be_larger() {
-    let mut rig = narrow(shared_kafka(), "topiclarge");
+fn row_larger_than_the_dlq_topic_limit_is_stored_and_replayed() {
+    let mut rig = small_topics_rig(shared_kafka(), "topiclarge");
     rig.init();
     let relay = rig.start_streaming();
     insert_large(&rig, "a", 0, 3_000_000);
@@ -542,8 +562,8 @@ fn a_row_of_three_megabytes_is_set_aside_where_records_of_one_are_taken_and_is_s
 
 #[test]
 #[ignore = "slow: restarts the relay or a server many times"]
-fn a_relay_that_is_killed_while_it_writes_to_the_topic_and_replays_from_it_loses_nothing() {
-    let mut rig = narrow(shared_kafka(), "topickilled");
+fn kills_during_dlq_writes_and_replays_lose_nothing() {
+    let mut rig = small_topics_rig(shared_kafka(), "topickilled");
     rig.configure(|config| config.set("checkpoint", "interval_ms", "100").set("dead_letter", "flood_limit", "100000"));
     rig.init();
     let running =
@@ -552,7 +572,7 @@ fn a_relay_that_is_killed_while_it_writes_to_the_topic_and_replays_from_it_loses
     for kill in 0..6 {
         let relay = rig.start();
         let before = count(&rig, "waiting");
-        eventually("more letters", || count(&rig, "waiting") > before);
+        eventually("more dead letters", || count(&rig, "waiting") > before);
         let_pass(std::time::Duration::from_millis(37 * kill));
         relay.kill9().unwrap();
     }
@@ -561,13 +581,13 @@ fn a_relay_that_is_killed_while_it_writes_to_the_topic_and_replays_from_it_loses
         let relay = rig.start();
         rig.call(&["dlq", "replay", "--all", "--yes"]).assert_success();
         let before = count(&rig, "sent");
-        eventually("more letters to be sent", || count(&rig, "sent") > before || open(&rig, &[]).is_empty());
+        eventually("more dead letters to be sent", || count(&rig, "sent") > before || open(&rig, &[]).is_empty());
         let_pass(std::time::Duration::from_millis(23 * kill));
         relay.kill9().unwrap();
     }
     let relay = rig.start();
     let _ = running.stop();
-    eventually("all letters to be sent", || {
+    eventually("all dead letters to be sent", || {
         rig.call(&["dlq", "replay", "--all", "--yes"]);
         open(&rig, &[]).is_empty()
     });
@@ -577,15 +597,18 @@ fn a_relay_that_is_killed_while_it_writes_to_the_topic_and_replays_from_it_loses
 }
 
 #[test]
-fn while_the_topic_takes_nothing_the_row_stays_owed_and_the_relay_says_so() {
+fn row_stays_pending_while_the_dlq_topic_rejects_writes() {
     let kafka = breakable_kafka();
-    let mut rig = narrow(kafka.endpoint(), "topicshut");
+    let mut rig = small_topics_rig(kafka.endpoint(), "topicshut");
     rig.configure(|config| config.set("http", "stalled_after_ms", "2000"));
     rig.init();
     let relay = rig.start_streaming();
-    let letters = format!("letters-{}", rig.database.name());
-    kafka.endpoint().configure_topic(&letters, &[("cleanup.policy", "compact"), ("max.message.bytes", "100")]).unwrap();
-    // Brokers keep the order of a producer's records from the first that they took.
+    let dlq_topic = format!("letters-{}", rig.database.name());
+    kafka
+        .endpoint()
+        .configure_topic(&dlq_topic, &[("cleanup.policy", "compact"), ("max.message.bytes", "100")])
+        .unwrap();
+    // Deliver one record first, because a broker enforces a producer's order only after accepting a record from it.
     rig.insert("a", 0, 1);
     eventually("the first record", || value(&relay, "walpost_delivered_records_total", &[]) >= 1.0);
     insert_large(&rig, "a", 1, 9_000);
@@ -594,7 +617,7 @@ fn while_the_topic_takes_nothing_the_row_stays_owed_and_the_relay_says_so() {
     wait_until_unready(&relay, "holding", "[dlq_store_failed] … topic");
     assert!(open(&rig, &[]).is_empty());
     let truth = rig.truth();
-    kafka.endpoint().configure_topic(&letters, &[("cleanup.policy", "compact")]).unwrap();
+    kafka.endpoint().configure_topic(&dlq_topic, &[("cleanup.policy", "compact")]).unwrap();
     wait_for_open(&rig, 2);
     wait_until_ready(&relay);
     rig.limit_records(1_000_000);
@@ -605,8 +628,8 @@ fn while_the_topic_takes_nothing_the_row_stays_owed_and_the_relay_says_so() {
 }
 
 #[test]
-fn letters_that_the_open_transaction_of_a_neighbour_hides_are_not_overtaken_by_a_relay_that_starts() {
-    let rig = narrow(shared_kafka(), "hiddenletter");
+fn starting_relay_does_not_overtake_entries_hidden_by_an_open_transaction() {
+    let rig = small_topics_rig(shared_kafka(), "hiddenletter");
     rig.init();
     let relay = rig.start_streaming();
     let topic = format!("letters-{}", rig.database.name());
@@ -614,8 +637,8 @@ fn letters_that_the_open_transaction_of_a_neighbour_hides_are_not_overtaken_by_a
     let neighbour = OpenTransaction::begin(shared_kafka().bootstrap(), &id, &[&topic]).unwrap();
     insert_large(&rig, "a", 0, 9_000);
     rig.insert("a", 1, 1);
-    eventually("two letters", || value(&relay, "walpost_dead_letters_open", &[]) == 2.0);
-    eventually("nothing to be owed", || value(&relay, "walpost_owed_records", &[]) == 0.0);
+    eventually("two dead letters", || value(&relay, "walpost_dead_letters_open", &[]) == 2.0);
+    eventually("nothing to be pending", || value(&relay, "walpost_owed_records", &[]) == 0.0);
     stop(relay);
 
     let listing = rig.walpost.begin(&["dlq", "list"]).unwrap();
@@ -625,28 +648,28 @@ fn letters_that_the_open_transaction_of_a_neighbour_hides_are_not_overtaken_by_a
     let words = [wording::DLQ_NO_MATCH, "[dlq_list_incomplete] … 0", "[topic_blocked_by_transaction]"];
     listing.wait(LIMIT).unwrap().assert_said(0, &words);
     assert!(relay.is_running(), "{}", relay.log());
-    assert_eq!(rig.consumer().read_to_end(LIMIT).unwrap().len(), 0, "nobody knows what may be sent");
+    assert_eq!(rig.consumer().read_to_end(LIMIT).unwrap().len(), 0, "the parked keys are still unknown");
     neighbour.commit().unwrap();
     rig.consumer().read_count(1, LIMIT).unwrap();
     wait_for_open(&rig, 3);
     rig.limit_records(1_000_000);
     rig.call(&["dlq", "replay", "--all", "--yes"]).assert_success();
     wait_for_open(&rig, 0);
-    // The checker looks at the order of each key.
+    // This also checks the order within each key.
     rig.assert_delivered(Repeats::Forbidden);
     stop(relay);
 }
 
 #[test]
-fn a_letter_that_a_newer_walpost_wrote_keeps_the_relay_from_starting_until_it_is_given_up() {
-    let rig = narrow(shared_kafka(), "newerletter");
+fn entry_in_a_newer_format_prevents_a_start_until_it_is_dropped() {
+    let rig = small_topics_rig(shared_kafka(), "newerletter");
     rig.init();
     let relay = rig.start_streaming();
     insert_large(&rig, "a", 0, 9_000);
     wait_for_open(&rig, 1);
     stop(relay);
     let topic = format!("letters-{}", rig.database.name());
-    // As if compaction had passed, so that of the key there is only what is newer.
+    // Replace the entry with a tombstone and a newer format, as if compaction had removed the original.
     let mut consumer = Consumer::of_topics(shared_kafka().bootstrap(), &[&topic]).unwrap();
     let written = consumer.read_to_end(LIMIT).unwrap()[0].clone();
     let text = String::from_utf8(written.value.clone().unwrap()).unwrap();
@@ -675,8 +698,8 @@ fn a_letter_that_a_newer_walpost_wrote_keeps_the_relay_from_starting_until_it_is
     stop(relay);
 }
 
-/// Writes these values under the key and the headers of a record.
-fn rewrite(topic: &str, like: &walpost_testkit::consumer::Received, values: &[Option<String>]) {
+/// Writes these values with the key and headers of an existing record.
+fn rewrite(topic: &str, template: &walpost_testkit::consumer::Received, values: &[Option<String>]) {
     use walpost_core::port::{Sink as _, Ticket};
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let header = |(name, value): &(String, Option<Vec<u8>>)| Header {
@@ -689,13 +712,13 @@ fn rewrite(topic: &str, like: &walpost_testkit::consumer::Received, values: &[Op
         for (ticket, value) in (0..).zip(values) {
             let record = Record {
                 topic: topic.into(),
-                key: like.key.clone().map(Bytes::from),
+                key: template.key.clone().map(Bytes::from),
                 value: value.clone().map(Bytes::from),
-                headers: like.headers.iter().map(header).collect(),
-                timestamp_ms: like.timestamp_ms.unwrap(),
+                headers: template.headers.iter().map(header).collect(),
+                timestamp_ms: template.timestamp_ms.unwrap(),
                 is_dated_by_row: false,
                 partition: Some(0),
-                ..letter(0, "k", Cause::Parked).record.unwrap()
+                ..dead_letter(0, "k", Cause::Parked).record.unwrap()
             };
             while producer.publish(Ticket(ticket), &record).is_err() {
                 producer.next_deliveries(&mut done).await;

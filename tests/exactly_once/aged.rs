@@ -1,5 +1,5 @@
-//! Topics of checkpoints and letters that have grown: what a start and a takeover read of them, counted on the wire, and in how much memory;
-//! and what the broker's cleaner leaves of them.
+//! Checkpoint and DLQ topics that have grown large. The tests measure the network traffic and memory of a start and a
+//! takeover, and check that log compaction loses nothing.
 
 use walpost_testkit::proxy::Direction;
 
@@ -8,14 +8,14 @@ use crate::dead_letters::{insert_large, stop, wait_for_open};
 use crate::telemetry::wait_for_value;
 use crate::wording;
 
-/// Bytes of each record that others leave in a topic.
-const OTHERS_BYTES: u64 = 1_000;
+/// The size of each record from another relay.
+const OTHER_RECORD_BYTES: u64 = 1_000;
 
-/// Has other relays write so many records into the topic of checkpoints.
-fn let_others_write(stage: &Stage, settings: &Settings, records: u64) {
-    let value = Some(Bytes::from(vec![b'x'; usize::try_from(OTHERS_BYTES).unwrap()]));
-    let record = Record { topic: stage.checkpoints.as_str().into(), value, ..stage.record(0) };
-    stage.runtime.block_on(async {
+/// Writes records to the checkpoint topic, as other relays would.
+fn write_other_records(fixture: &Fixture, settings: &Settings, records: u64) {
+    let value = Some(Bytes::from(vec![b'x'; usize::try_from(OTHER_RECORD_BYTES).unwrap()]));
+    let record = Record { topic: fixture.checkpoints.as_str().into(), value, ..fixture.record(0) };
+    fixture.runtime.block_on(async {
         let (mut producer, mut done) = (walpost_kafka::Producer::new(settings.clone()).unwrap(), Vec::new());
         for number in 0..records {
             while let Err(refusal) = producer.publish(Ticket(number), &record) {
@@ -30,38 +30,38 @@ fn let_others_write(stage: &Stage, settings: &Settings, records: u64) {
 
 #[test]
 #[ignore = "slow: fills topics with many megabytes"]
-fn a_checkpoint_is_found_however_far_from_the_end_it_lies_and_what_lies_before_it_is_not_read() {
-    const OTHERS: u64 = 10_000;
-    let (kafka, stage) = (breakable_kafka(), Stage::new("aged"));
+fn finds_the_latest_checkpoint_at_any_depth_without_reading_earlier_records() {
+    const OTHER_RECORDS: u64 = 10_000;
+    let (kafka, fixture) = (breakable_kafka(), Fixture::new("aged"));
     let address = kafka.network().address().to_string();
     let given = [("bootstrap.servers", address.as_str()), ("compression.type", "none")];
     let settings = Settings::from_properties(given, Limits { records: 10_000, bytes: 16 << 20 }).unwrap();
-    let store = || CheckpointTopic::new(settings.clone(), &stage.relay, &stage.checkpoints);
+    let store = || CheckpointTopic::new(settings.clone(), &fixture.relay, &fixture.checkpoints);
     let position = || {
-        stage.runtime.block_on(store().await_open_transactions(LIMIT)).unwrap();
-        stage.runtime.block_on(store().load()).unwrap().map(|checkpoint| checkpoint.position.get())
+        fixture.runtime.block_on(store().await_open_transactions(LIMIT)).unwrap();
+        fixture.runtime.block_on(store().load()).unwrap().map(|checkpoint| checkpoint.position.get())
     };
-    stage.runtime.block_on(store().create()).unwrap();
-    stage.runtime.block_on(store().replace(&stage.checkpoint(5))).unwrap();
-    let_others_write(&stage, &settings, OTHERS);
+    fixture.runtime.block_on(store().create()).unwrap();
+    fixture.runtime.block_on(store().replace(&fixture.checkpoint(5))).unwrap();
+    write_other_records(&fixture, &settings, OTHER_RECORDS);
     assert_eq!(position(), Some(5));
-    stage.runtime.block_on(store().replace(&stage.checkpoint(7))).unwrap();
+    fixture.runtime.block_on(store().replace(&fixture.checkpoint(7))).unwrap();
     let before = kafka.network().bytes(Direction::ToClient);
     assert_eq!(position(), Some(7));
     let read = kafka.network().bytes(Direction::ToClient) - before;
-    assert!(read < OTHERS * OTHERS_BYTES / 4, "{read} bytes");
-    assert!(stage.runtime.block_on(store().forget()).unwrap());
-    let_others_write(&stage, &settings, 1_000);
-    assert_eq!(position(), None, "no older one stands in for one that was forgotten");
+    assert!(read < OTHER_RECORDS * OTHER_RECORD_BYTES / 4, "{read} bytes");
+    assert!(fixture.runtime.block_on(store().forget()).unwrap());
+    write_other_records(&fixture, &settings, 1_000);
+    assert_eq!(position(), None, "an older checkpoint must not replace a deleted one");
 }
 
 #[test]
 #[ignore = "slow: fills topics with many megabytes"]
-fn a_second_instance_reads_the_letters_while_it_stands_by_in_little_memory_and_not_again_when_it_takes_over() {
-    const LETTERS: u32 = 2_000;
+fn standby_reads_the_dlq_once_in_bounded_memory() {
+    const ENTRIES: u32 = 2_000;
     const PAYLOAD: u64 = 20_000;
-    // A letter has it twice: in its record, and in its row.
-    let bytes = 2 * PAYLOAD * u64::from(LETTERS);
+    // A dead letter holds the payload twice: in its record and in its row.
+    let bytes = 2 * PAYLOAD * u64::from(ENTRIES);
     let kafka = breakable_kafka();
     let read = || kafka.network().bytes(Direction::ToClient);
     let mut rig = Rig::with_tables_on(shared_postgres(), kafka.endpoint(), "along", &["public.outbox"]);
@@ -72,7 +72,7 @@ fn a_second_instance_reads_the_letters_while_it_stands_by_in_little_memory_and_n
     insert_large(&rig, "a", 0, 2_000_000);
     rig.sql(&format!(
         "INSERT INTO outbox SELECT gen_random_uuid(), 'order', 'a', 'Made', to_jsonb(repeat('x', {PAYLOAD})), n \
-         FROM generate_series(1, {LETTERS}) AS n"
+         FROM generate_series(1, {ENTRIES}) AS n"
     ));
     rig.insert("b", 0, 1);
     let mut consumer = rig.consumer();
@@ -80,16 +80,16 @@ fn a_second_instance_reads_the_letters_while_it_stands_by_in_little_memory_and_n
     rig.reach_kafka_by_network(&kafka);
     let before = read();
     let second = rig.start();
-    eventually("the letters to be read", || read() - before > bytes);
+    eventually("the dead letters to be read", || read() - before > bytes);
     first.kill9().unwrap();
-    wait_for_value(&second, "walpost_dead_letters_open", &[], f64::from(LETTERS + 1));
+    wait_for_value(&second, "walpost_dead_letters_open", &[], f64::from(ENTRIES + 1));
     assert!(read() - before < 2 * bytes, "{} bytes", read() - before);
     let peak = second.peak_memory().unwrap();
     assert!(peak < bytes, "{peak} bytes");
     stop(second);
 }
 
-/// The offsets of the records of a topic behind which stands another of their key.
+/// Returns the offsets of the records that a later record with the same key supersedes.
 fn superseded(topic: &str) -> Vec<i64> {
     let mut consumer = Consumer::of_topics(shared_kafka().bootstrap(), &[topic]).unwrap();
     let mut last = std::collections::BTreeMap::new();
@@ -98,10 +98,10 @@ fn superseded(topic: &str) -> Vec<i64> {
 
 #[test]
 #[ignore = "slow: fills topics with many megabytes"]
-fn checkpoint_letters_and_their_order_outlast_the_brokers_cleaner_and_a_kill() {
+fn checkpoint_and_dlq_survive_compaction_and_a_kill() {
     let mut rig = Rig::with_tables("cleaned", &["public.outbox"]);
     rig.keep_all_in_kafka();
-    // So a letter has several parts.
+    // This limit splits each dead letter into several parts.
     rig.configure(|config| config.set("sink.kafka", "message.max.bytes", r#""20000""#));
     rig.call(&["init"]).assert_said(0, &[wording::INIT_DLQ_TOPIC_CREATED]);
     let relay = rig.start_streaming();
@@ -109,22 +109,22 @@ fn checkpoint_letters_and_their_order_outlast_the_brokers_cleaner_and_a_kill() {
     insert_large(&rig, "dropped", 0, 50_000);
     rig.insert("dropped", 1, 3);
     wait_for_open(&rig, 5);
-    eventually("both to come back twice", || {
+    eventually("both replays to fail twice", || {
         rig.call(&["dlq", "replay", "--cause", "row", "--yes"]).assert_success();
         crate::telemetry::value(&relay, "walpost_dead_letters_ended_total", &[("outcome", "returned")]) >= 4.0
     });
-    let given_up = ["dlq", "drop", "--key", "dropped", "--cause", "row", "--state", "waiting,replay", "--yes"];
-    rig.call(&given_up).assert_success();
+    let drop = ["dlq", "drop", "--key", "dropped", "--cause", "row", "--state", "waiting,replay", "--yes"];
+    rig.call(&drop).assert_success();
     wait_for_open(&rig, 1);
     let eager = [("cleanup.policy", "compact"), ("segment.ms", "100"), ("min.cleanable.dirty.ratio", "0")];
     let topics = ["checkpoint", "letters"].map(|name| format!("{name}-{}", rig.database.name())).map(|topic| {
-        let last = superseded(&topic).into_iter().max().expect("there is something to clean");
+        let last = superseded(&topic).into_iter().max().expect("the topic has superseded records");
         shared_kafka().configure_topic(&topic, &eager).unwrap();
         (topic, last)
     });
     let mut parked = 0;
-    eventually("the cleaner to have been there", || {
-        // It leaves the newest segment alone, and only a record begins another.
+    eventually("the topics to be compacted", || {
+        // The log cleaner skips the active segment, and only a new record rolls it.
         parked += 1;
         rig.insert("kept", parked, 1);
         topics.iter().all(|(topic, last)| superseded(topic).iter().all(|offset| offset > last))

@@ -1,12 +1,12 @@
-//! Transactions of many rows, which may not be given up for ever for the sake of a few of them.
+//! A large transaction must eventually commit, even if some of its rows time out or are rejected.
 
 use super::*;
 
-/// How old a transaction of the sink may become. Sent one at a time, thousands of rows would take longer.
+/// The sink's `transaction.timeout.ms`. Sending thousands of rows one at a time would exceed it.
 const TIMEOUT: &str = "10000";
 
-/// Batches that are full, and that a topic takes unless a row of [`insert_too_large`] is among them.
-fn in_large_batches(rig: &mut Rig) {
+/// Configures full batches that the topic accepts unless they contain an oversized row from [`insert`].
+fn use_large_batches(rig: &mut Rig) {
     rig.configure(|config| {
         config.set("sink.kafka", "transaction.timeout.ms", TIMEOUT).set("sink.kafka", "batch.num.messages", "2000").set(
             "sink.kafka",
@@ -14,12 +14,12 @@ fn in_large_batches(rig: &mut Rig) {
             r#""none""#,
         )
     });
-    rig.limit_records(LIMIT_OF_TOPIC);
+    rig.limit_records(TOPIC_LIMIT);
 }
 
-const LIMIT_OF_TOPIC: u32 = 700_000;
+const TOPIC_LIMIT: u32 = 700_000;
 
-/// So many rows of many keys, and behind them some that no topic takes, in one transaction.
+/// Inserts `rows` rows with distinct keys, followed by `too_large` oversized rows, in one transaction.
 fn insert(rig: &Rig, rows: u32, too_large: u32) {
     rig.sql(&format!(
         "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, seq) \
@@ -30,7 +30,7 @@ fn insert(rig: &Rig, rows: u32, too_large: u32) {
 
 #[test]
 #[ignore = "slow: very large transactions"]
-fn a_large_transaction_passes_whose_rows_have_timed_out_with_a_broker_that_was_away() {
+fn large_transaction_commits_after_timing_out_in_a_broker_outage() {
     let kafka = breakable_kafka();
     let endpoint = kafka.endpoint().clone();
     let mut rig = rig(&endpoint, "largeoutage");
@@ -40,7 +40,7 @@ fn a_large_transaction_passes_whose_rows_have_timed_out_with_a_broker_that_was_a
     rig.consumer().read_ids(&rig.committed(), LIMIT).unwrap();
     kafka.sigstop().unwrap();
     insert(&rig, 25_000, 0);
-    // It is said before it happens.
+    // The warning comes before the timeout.
     let warning = relay.wait_for_log("[transaction_old]", LIMIT).unwrap();
     assert!(warning.contains("WARN") && warning.contains(&format!("timeout_ms={TIMEOUT}")), "{warning}");
     let timed_out = "Local: Message timed out";
@@ -55,23 +55,23 @@ fn a_large_transaction_passes_whose_rows_have_timed_out_with_a_broker_that_was_a
 
 #[test]
 #[ignore = "slow: very large transactions"]
-fn a_row_at_the_end_of_a_large_transaction_that_no_topic_takes_is_set_aside_and_the_rest_passes() {
-    let mut rig = narrow("largebad");
-    in_large_batches(&mut rig);
+fn oversized_last_row_is_dead_lettered_and_the_rest_commits() {
+    let mut rig = small_topics_rig("largebad");
+    use_large_batches(&mut rig);
     let relay = rig.start_streaming();
     insert(&rig, 25_000, 1);
-    assert_mended_and_sent(&rig, relay);
+    assert_replayed_once(&rig, relay);
 }
 
 #[test]
 #[ignore = "slow: very large transactions"]
-fn many_rows_of_one_transaction_that_no_topic_takes_are_set_aside_without_waits_that_grow() {
-    let mut rig = narrow("manybad");
-    in_large_batches(&mut rig);
-    // Each of them takes its group with it, and after ten waits that double nobody would be here any more.
+fn many_oversized_rows_are_dead_lettered_without_growing_backoff() {
+    let mut rig = small_topics_rig("manybad");
+    use_large_batches(&mut rig);
+    // Each oversized row aborts its Kafka transaction. If the backoff doubled ten times, the test would time out.
     rig.configure(|config| config.set("retry", "max_ms", "60000"));
     let relay = rig.start_streaming();
     insert(&rig, 10, 10);
-    eventually("the letters", || letters(&rig, "waiting") == 10);
+    eventually("the dead letters", || count_entries(&rig, "waiting") == 10);
     relay.stop(LIMIT).unwrap().assert_success();
 }

@@ -1,19 +1,19 @@
-//! The disk of the broker is full.
+//! The broker's disk is full.
 
 use walpost_testkit::checker::Repeats;
 use walpost_testkit::servers::{Kafka, SmallDisk, shared_postgres};
 
 use super::broker::UNACKNOWLEDGED;
-use super::{assert_over, assert_seen, start_ready};
-use crate::telemetry::value;
+use super::{assert_recovered, assert_reported, start_ready};
 use crate::rig::{LIMIT, Rig, eventually};
+use crate::telemetry::value;
 
 /// Enough for a broker with a few topics.
 const MEGABYTES: u32 = 64;
 
 #[test]
 #[ignore = "slow: starts its own broker, and needs root to mount a file system"]
-fn a_broker_whose_disk_is_full_ends_and_gets_everything_once_when_it_has_room_and_is_started() {
+fn broker_receives_every_record_once_after_its_disk_was_full() {
     let disk = SmallDisk::mount(MEGABYTES).unwrap().expect("cannot mount a tmpfs; run this test as root");
     let mut kafka = Kafka::builder().start_on(&disk).unwrap();
     let mut rig = Rig::ready_on(shared_postgres(), kafka.endpoint(), "broker_disk", &["public.outbox"]);
@@ -22,16 +22,16 @@ fn a_broker_whose_disk_is_full_ends_and_gets_everything_once_when_it_has_room_an
     running.wait_for_more_rows(100, LIMIT).unwrap();
     let broker = kafka.identity().unwrap();
     disk.fill().unwrap();
-    eventually("the end of the broker", || !broker.is_alive());
+    eventually("the broker to exit", || !broker.is_alive());
     assert!(kafka.log().contains("No space left on device"), "{}", kafka.log());
-    assert_seen(&rig, &relay, &UNACKNOWLEDGED);
+    assert_reported(&rig, &relay, &UNACKNOWLEDGED);
     relay.wait_for_log("[kafka_unreachable]", LIMIT).unwrap();
     running.wait_for_more_rows(20, LIMIT).unwrap();
     disk.empty().unwrap();
     kafka.start_again().unwrap();
     running.wait_for_more_rows(20, LIMIT).unwrap();
     let _ = running.stop();
-    assert_over(&rig, &relay);
+    assert_recovered(&rig, &relay);
     relay.wait_for_log("[kafka_recovered]", LIMIT).unwrap();
     rig.assert_delivered(Repeats::Forbidden);
     assert_eq!(value(&relay, "walpost_dead_letters_total", &[("cause", "own")]), 0.0);

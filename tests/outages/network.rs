@@ -1,4 +1,5 @@
-//! The network between relay and broker: cut anywhere, stalled, slow, half-open, refused, or deaf in one direction.
+//! Network faults between the relay and the broker: connections that are cut, stalled, slow, half-open or refused, or
+//! that lose traffic in one direction.
 
 use std::time::{Duration, Instant};
 
@@ -6,28 +7,28 @@ use walpost_testkit::checker::Repeats;
 use walpost_testkit::proxy::{Cut, Direction, Proxy};
 use walpost_testkit::servers::shared_postgres;
 
-use super::{Sign, assert_over, assert_seen, start_ready, start_ready_with};
+use super::{Symptom, assert_recovered, assert_reported, start_ready, start_ready_with};
 use crate::exactly_once;
-use crate::telemetry::{readiness, value};
 use crate::rig::{BreakableKafka, LIMIT, Rig, breakable_kafka, eventually};
+use crate::telemetry::{readiness, value};
 
-/// What is seen when records are on their way and nothing comes back.
-const UNACKNOWLEDGED: Sign<'_> = Sign {
+/// The symptom of records in flight that get no response.
+const UNACKNOWLEDGED: Symptom<'_> = Symptom {
     state: "streaming",
     reason: "[sink_stalled]",
-    figure: ("walpost_unacknowledged_seconds", &[]),
+    metric: ("walpost_unacknowledged_seconds", &[]),
     at_least: 1.0,
 };
 
-/// A relay that reaches this broker by the network that fails, and gives a request up soon.
-fn by_network(kafka: &BreakableKafka, label: &str) -> Rig {
+/// Returns a rig that connects to the broker through its proxy, with a short request timeout.
+fn proxied_rig(kafka: &BreakableKafka, label: &str) -> Rig {
     let mut rig = Rig::ready_on(shared_postgres(), kafka.endpoint(), label, &["public.outbox"]);
     rig.reach_kafka_by_network(kafka);
     rig.configure(|config| config.set("sink.kafka", "socket.timeout.ms", "\"2000\""));
     rig
 }
 
-/// What the network does, and how it is told to.
+/// A fault's name, and the function that injects it.
 type Fault = (&'static str, fn(&Proxy));
 
 const FAULTS: [Fault; 4] = [
@@ -42,32 +43,32 @@ const FAULTS: [Fault; 4] = [
 
 #[test]
 #[ignore = "slow: waits out a series of outages"]
-fn a_network_that_fails_in_any_way_is_noticed_and_nothing_is_lost_or_repeated() {
+fn network_faults_are_detected_and_cause_no_loss_or_duplicates() {
     let kafka = breakable_kafka();
     let network = kafka.network();
-    let mut rig = by_network(&kafka, "network");
+    let mut rig = proxied_rig(&kafka, "network");
     let relay = start_ready(&mut rig);
     for (key, fail) in FAULTS {
         let lines = relay.log_lines();
         fail(network);
         rig.insert(key, 0, 20);
-        assert_seen(&rig, &relay, &UNACKNOWLEDGED);
-        // A request that is not answered ends its connection.
+        assert_reported(&rig, &relay, &UNACKNOWLEDGED);
+        // The client closes a connection when a request times out.
         relay.wait_for_log_since(lines, "[kafka_unreachable]", LIMIT).unwrap();
-        // What hangs there, acknowledgements too, is never heard of again.
+        // Discard everything that the proxy holds, including acknowledgements.
         network.cut(Cut::Reset);
         network.pass();
-        assert_over(&rig, &relay);
+        assert_recovered(&rig, &relay);
         relay.wait_for_log_since(lines, "[kafka_recovered]", LIMIT).unwrap();
     }
-    // The broker knows what it has: what is sent again within the same process is no repeat.
+    // The producer is idempotent, so the broker deduplicates retries from the same process.
     rig.assert_delivered(Repeats::Forbidden);
     relay.stop(LIMIT).unwrap().assert_success();
 }
 
 #[test]
 #[ignore = "slow: waits out a series of outages"]
-fn with_exactly_once_a_network_or_a_broker_that_fails_is_told_as_well_and_each_event_is_seen_once() {
+fn exactly_once_reports_and_survives_network_and_broker_faults() {
     let kafka = breakable_kafka();
     let network = kafka.network();
     let mut rig = exactly_once::rig(kafka.endpoint(), "groupnetwork");
@@ -76,24 +77,24 @@ fn with_exactly_once_a_network_or_a_broker_that_fails_is_told_as_well_and_each_e
     let relay = start_ready(&mut rig);
     network.mute();
     rig.insert("muted", 0, 20);
-    assert_seen(&rig, &relay, &UNACKNOWLEDGED);
+    assert_reported(&rig, &relay, &UNACKNOWLEDGED);
     network.cut(Cut::Reset);
     network.pass();
-    assert_over(&rig, &relay);
+    assert_recovered(&rig, &relay);
     kafka.sigstop().unwrap();
     rig.insert("frozen", 0, 20);
-    assert_seen(&rig, &relay, &UNACKNOWLEDGED);
+    assert_reported(&rig, &relay, &UNACKNOWLEDGED);
     kafka.sigcont().unwrap();
-    assert_over(&rig, &relay);
+    assert_recovered(&rig, &relay);
     relay.stop(LIMIT).unwrap().assert_success();
     exactly_once::assert_exactly_once(&rig, kafka.endpoint());
 }
 
 #[test]
-fn a_connection_to_the_broker_that_is_cut_at_any_byte_costs_nothing() {
+fn broker_connection_cut_at_any_byte_causes_no_loss_or_duplicates() {
     let kafka = breakable_kafka();
     let network = kafka.network();
-    let mut rig = by_network(&kafka, "cut_broker");
+    let mut rig = proxied_rig(&kafka, "cut_broker");
     let relay = start_ready(&mut rig);
     let running = rig.workload().payload_bytes(20_000).pause(Duration::from_millis(2)).start();
     let directions = [Direction::ToServer, Direction::ToClient].into_iter().cycle();
@@ -104,17 +105,17 @@ fn a_connection_to_the_broker_that_is_cut_at_any_byte_costs_nothing() {
         running.wait_for_more_rows(20, LIMIT).unwrap();
     }
     let _ = running.stop();
-    assert_over(&rig, &relay);
+    assert_recovered(&rig, &relay);
     rig.assert_delivered(Repeats::Forbidden);
     relay.stop(LIMIT).unwrap().assert_success();
 }
 
 #[test]
-fn a_slow_network_to_the_broker_delays_and_is_no_fault_while_acknowledgements_come() {
+fn slow_network_only_causes_lag() {
     let kafka = breakable_kafka();
     let network = kafka.network();
-    let mut rig = by_network(&kafka, "slow_broker");
-    // What takes longer than that to pass would never pass.
+    let mut rig = proxied_rig(&kafka, "slow_broker");
+    // Use the default request timeout, because a slow request would never finish within the short one.
     rig.configure(|config| {
         config.unset("sink.kafka", "socket.timeout.ms").set("sink.kafka", "compression.type", r#""none""#)
     });
@@ -122,24 +123,25 @@ fn a_slow_network_to_the_broker_delays_and_is_no_fault_while_acknowledgements_co
     network.slow(200_000);
     let since = Instant::now();
     rig.workload().keys(1, 0).payload_bytes(100_000).transactions(10).run(LIMIT).unwrap();
-    eventually("more than nothing to be behind", || value(&relay, "walpost_behind_seconds", &[]) >= 1.0);
+    eventually("the lag to reach one second", || value(&relay, "walpost_behind_seconds", &[]) >= 1.0);
     rig.assert_delivered(Repeats::Forbidden);
     assert!(since.elapsed() > Duration::from_secs(2), "the network was not slow: {:?}", since.elapsed());
     network.pass();
-    assert_over(&rig, &relay);
+    assert_recovered(&rig, &relay);
     relay.stop(LIMIT).unwrap().assert_success();
 }
 
 #[test]
-fn connections_that_the_broker_hangs_up_because_they_are_idle_are_no_outage() {
+fn closed_idle_connections_are_not_an_outage() {
     let kafka = breakable_kafka();
     let network = kafka.network();
-    let mut rig = by_network(&kafka, "reaped");
+    let mut rig = proxied_rig(&kafka, "reaped");
     // `walpost_sink_away_seconds` shows an outage whatever this limit is.
     let relay = start_ready_with(&mut rig, "120000");
     rig.insert("key", 0, 10);
     rig.assert_delivered(Repeats::Forbidden);
-    // As a broker does after connections.max.idle.ms. It is asked at most every two seconds, and each time at another connection.
+    // Close the connections as a broker does after `connections.max.idle.ms`. The relay probes the broker at most every
+    // two seconds, each time on a new connection.
     for _ in 0..3 {
         let accepted = network.accepted();
         network.cut(Cut::Close);
@@ -151,6 +153,6 @@ fn connections_that_the_broker_hangs_up_because_they_are_idle_are_no_outage() {
             network.accepted() > accepted
         });
     }
-    assert_over(&rig, &relay);
+    assert_recovered(&rig, &relay);
     relay.stop(LIMIT).unwrap().assert_success();
 }

@@ -1,17 +1,17 @@
-//! Too few replicas are in step with the leader for the topic's `min.insync.replicas`.
+//! The topic has fewer in-sync replicas than `min.insync.replicas`.
 
 use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::Says;
 use walpost_testkit::servers::{Kafka, shared_postgres};
 
 use super::broker::UNACKNOWLEDGED;
-use super::{assert_over, assert_seen, start_ready};
-use crate::telemetry::{value, wait_for_value};
+use super::{assert_recovered, assert_reported, start_ready};
 use crate::rig::{LIMIT, PARTITIONS, Rig, breakable_kafka};
+use crate::telemetry::{value, wait_for_value};
 
 #[test]
 #[ignore = "slow: starts its own broker"]
-fn what_too_few_replicas_would_keep_is_held_and_not_set_aside_until_they_are_enough() {
+fn too_few_in_sync_replicas_hold_records_without_dead_lettering() {
     let kafka = breakable_kafka();
     let mut second = Kafka::builder().beside(&kafka).start().unwrap();
     let mut rig = Rig::ready_on(shared_postgres(), kafka.endpoint(), "replicas", &["public.outbox"]);
@@ -20,7 +20,7 @@ fn what_too_few_replicas_would_keep_is_held_and_not_set_aside_until_they_are_eno
         kafka.endpoint().delete_topic(topic).unwrap();
         kafka.endpoint().create_replicated_topic(topic, PARTITIONS, 2).unwrap();
     }
-    let want_in_step = |replicas: &str| {
+    let set_min_insync = |replicas: &str| {
         for topic in &topics {
             kafka.endpoint().configure_topic(topic, &[("min.insync.replicas", replicas)]).unwrap();
         }
@@ -31,16 +31,16 @@ fn what_too_few_replicas_would_keep_is_held_and_not_set_aside_until_they_are_eno
     second.stop(LIMIT).unwrap();
     rig.insert("one", 0, 10);
     rig.assert_delivered(Repeats::Forbidden);
-    want_in_step("2");
+    set_min_insync("2");
     let lines = relay.log_lines();
     rig.insert("refused", 0, 10);
-    assert_seen(&rig, &relay, &UNACKNOWLEDGED);
+    assert_reported(&rig, &relay, &UNACKNOWLEDGED);
     let line = relay.wait_for_log_since(lines, UNACKNOWLEDGED.reason, LIMIT).unwrap();
     assert!(line.says("[delivery_stalled]"), "{line}");
     wait_for_value(&relay, "walpost_owed_records", &[], 10.0);
     assert_eq!(rig.value("SELECT count(*) FROM walpost.dead_letter"), "0");
-    want_in_step("1");
-    assert_over(&rig, &relay);
+    set_min_insync("1");
+    assert_recovered(&rig, &relay);
     relay.wait_for_log("[delivery_resumed]", LIMIT).unwrap();
     rig.assert_delivered(Repeats::Forbidden);
     assert_eq!(value(&relay, "walpost_dead_letters_total", &[("cause", "own")]), 0.0);

@@ -1,25 +1,26 @@
-//! The broker is there and does not take what it took before: the topic is gone, a right or a password was taken away.
+//! The broker is up but rejects records that it used to accept: the topic is deleted, the records are too old, an ACL
+//! is revoked, or the password changes.
 
 use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::Relay;
 use walpost_testkit::servers::{KafkaUser, Operation, Resource, Right, shared_kafka, shared_postgres};
 
-use super::{Figure, STALLED_AFTER, Sign, assert_over, assert_seen, start_ready};
-use crate::telemetry::{status, value, wait_until_unready};
+use super::{Metric, STALLED_AFTER, Symptom, assert_recovered, assert_reported, start_ready};
 use crate::rig::{LIMIT, PARTITIONS, Rig, eventually};
 use crate::security::{guarded_kafka, log_in};
+use crate::telemetry::{status, value, wait_until_unready};
 use crate::{exactly_once, wording};
 
 const PASSWORD: &str = "first-pearl";
 const NEXT_PASSWORD: &str = "second-pearl";
 
-/// What is seen of a route that is closed. The reason is the topic's name, or more.
-fn closed(reason: &str) -> Sign<'_> {
-    Sign { state: "holding", reason, figure: ("walpost_held_seconds", &[("class", "route")]), at_least: 1.0 }
+/// Returns the symptom of an unavailable topic. `reason` includes at least the topic's name.
+fn held_route(reason: &str) -> Symptom<'_> {
+    Symptom { state: "holding", reason, metric: ("walpost_held_seconds", &[("class", "route")]), at_least: 1.0 }
 }
 
 #[test]
-fn a_topic_that_is_deleted_under_a_running_relay_holds_the_stream_until_it_is_made_again() {
+fn deleted_topic_holds_delivery_until_it_is_recreated() {
     let mut rig = Rig::ready("deleted", &["public.outbox"]);
     let relay = start_ready(&mut rig);
     rig.insert("before", 0, 10);
@@ -28,29 +29,30 @@ fn a_topic_that_is_deleted_under_a_running_relay_holds_the_stream_until_it_is_ma
     for topic in &topics {
         shared_kafka().delete_topic(topic).unwrap();
     }
-    // What the topic had went with it, by the will of whoever deleted it.
+    // The earlier records were deleted with the topic, so do not expect them.
     rig.sql("DELETE FROM outbox");
     rig.insert("after", 0, 10);
     let end = rig.value("SELECT pg_current_wal_flush_lsn()");
     let topic = rig.truth().rows().next().unwrap().topic.clone();
-    assert_seen(&rig, &relay, &closed(&topic));
+    assert_reported(&rig, &relay, &held_route(&topic));
     let servers = shared_kafka().bootstrap();
     let command = format!("kafka-topics.sh --bootstrap-server {servers} --create --topic {topic}");
     relay.wait_for_log(&command, LIMIT).unwrap();
-    assert_eq!(rig.slot(&format!("confirmed_flush_lsn >= '{end}'")), "f", "what is not delivered is owed");
+    assert_eq!(rig.slot(&format!("confirmed_flush_lsn >= '{end}'")), "f", "the slot must not pass undelivered rows");
     for topic in &topics {
         shared_kafka().create_topic(topic, PARTITIONS).unwrap();
     }
-    assert_over(&rig, &relay);
+    assert_recovered(&rig, &relay);
     rig.assert_delivered(Repeats::Forbidden);
     relay.stop(LIMIT).unwrap().assert_success();
 }
 
-/// Rows that were committed longer ago than their topics take, so many milliseconds. Answers the log's end behind them.
+/// Limits the age of records to `limit` milliseconds, inserts rows, and waits until they are too old. Returns the WAL
+/// position after them.
 #[track_caller]
 fn insert_too_old(rig: &Rig, limit: &str) -> String {
     for topic in rig.outboxes[0].topics() {
-        // Once the broker goes by the other limit, it goes by this one too.
+        // `configure_topic` waits until the broker applies the size limit, and the broker applies both limits together.
         let limits = [("message.timestamp.before.max.ms", limit), ("max.message.bytes", "1000000")];
         shared_kafka().configure_topic(&topic, &limits).unwrap();
     }
@@ -63,26 +65,26 @@ fn insert_too_old(rig: &Rig, limit: &str) -> String {
     end.to_owned()
 }
 
-/// The rows are as good as ever, and none may lie among the dead letters.
+/// Asserts that the relay holds the old rows and does not dead-letter them, because the rows themselves are valid.
 #[track_caller]
-fn assert_held_for_their_time(rig: &mut Rig, relay: &Relay, state: &str) {
+fn assert_held_as_too_old(rig: &mut Rig, relay: &Relay, state: &str) {
     let topic = rig.truth().rows().next().unwrap().topic.clone();
     let limit = format!("--entity-name {topic} --add-config message.timestamp.before.max.ms=");
-    let figure: Figure<'_> = ("walpost_undelivered_records_total", &[("class", "route")]);
+    let metric: Metric<'_> = ("walpost_undelivered_records_total", &[("class", "route")]);
     wait_until_unready(relay, state, &limit);
-    // Over several attempts, of which most are those of a record that was sent alone.
-    eventually("more refusals", || value(relay, figure.0, figure.1) >= 5.0);
-    // A relay that has just ended its stream says so for a moment.
-    eventually("status to say so", || status(rig, relay)["findings"].to_string().contains(&limit));
+    // Wait for several attempts. Most of them send a single record.
+    eventually("more refusals", || value(relay, metric.0, metric.1) >= 5.0);
+    // Retry, because a relay that has just closed its stream briefly reports that instead.
+    eventually("status to report the limit", || status(rig, relay)["findings"].to_string().contains(&limit));
     relay
         .wait_for_log("[record_timestamp_refused] … message.timestamp.before.max.ms=9223372036854775807", LIMIT)
         .unwrap();
     rig.call(&["dlq", "list"]).assert_said(0, &[wording::DLQ_NO_MATCH]);
 }
 
-/// What the topics take by default.
+/// Restores the topics' default limits.
 #[track_caller]
-fn let_any_age_pass(rig: &Rig) {
+fn allow_any_age(rig: &Rig) {
     for topic in rig.outboxes[0].topics() {
         let any = [("message.timestamp.before.max.ms", "9223372036854775807"), ("max.message.bytes", "1048588")];
         shared_kafka().configure_topic(&topic, &any).unwrap();
@@ -90,37 +92,38 @@ fn let_any_age_pass(rig: &Rig) {
 }
 
 #[test]
-fn rows_that_are_too_old_for_their_topic_are_no_bad_rows_and_hold_the_stream_until_it_takes_them() {
+fn rows_too_old_for_the_topic_hold_delivery_without_dead_lettering() {
     let mut rig = Rig::ready("aged", &["public.outbox"]);
     insert_too_old(&rig, "1");
     rig.configure(|config| config.set("http", "stalled_after_ms", STALLED_AFTER).unset("log", "level"));
     let relay = rig.start_streaming();
-    assert_held_for_their_time(&mut rig, &relay, "holding");
-    let_any_age_pass(&rig);
-    assert_over(&rig, &relay);
+    assert_held_as_too_old(&mut rig, &relay, "holding");
+    allow_any_age(&rig);
+    assert_recovered(&rig, &relay);
     rig.assert_delivered(Repeats::Forbidden);
     relay.stop(LIMIT).unwrap().assert_success();
 }
 
 #[test]
 #[ignore = "slow: repeats a default test with another store"]
-fn with_transactions_too_rows_that_are_too_old_for_their_topic_are_no_bad_rows() {
+fn exactly_once_holds_rows_too_old_for_the_topic() {
     let mut rig = exactly_once::rig(shared_kafka(), "agedonce");
     rig.follow_idle_log();
-    // A broker holds the markers that end a transaction to the limit too, and one that it refuses leaves the transaction open for ever.
+    // Use a longer limit, because the broker also applies it to transaction markers. A rejected marker leaves the
+    // transaction open forever.
     let end = insert_too_old(&rig, "10000");
     rig.configure(|config| config.set("http", "stalled_after_ms", STALLED_AFTER).unset("log", "level"));
     let relay = rig.start_streaming();
-    assert_held_for_their_time(&mut rig, &relay, "reconnecting");
-    let_any_age_pass(&rig);
-    // Between two tries nothing is owed either.
+    assert_held_as_too_old(&mut rig, &relay, "reconnecting");
+    allow_any_age(&rig);
+    // Wait for the slot first, because nothing is pending between two attempts either.
     eventually("the rows to be committed", || rig.slot(&format!("confirmed_flush_lsn >= '{end}'")) == "t");
-    assert_over(&rig, &relay);
+    assert_recovered(&rig, &relay);
     relay.stop(LIMIT).unwrap().assert_success();
     exactly_once::assert_exactly_once(&rig, shared_kafka());
 }
 
-/// Gives or takes the right to produce to the topics, and waits until the broker goes by it.
+/// Grants or revokes the ACLs to produce to the topics, and waits until the broker applies the change.
 #[track_caller]
 fn allow_to_produce(rig: &Rig, user: &KafkaUser<'_>, is_allowed: bool) {
     let prefix = rig.topic("");
@@ -130,7 +133,7 @@ fn allow_to_produce(rig: &Rig, user: &KafkaUser<'_>, is_allowed: bool) {
     }
 }
 
-/// A relay of a user of its own on the guarded broker, who may produce to its topics.
+/// Returns a rig on the broker with ACLs, and its own user, who may produce to the rig's topics.
 fn restricted(label: &str) -> (Rig, KafkaUser<'static>) {
     let mut rig = Rig::ready_on(shared_postgres(), guarded_kafka().endpoint(), label, &["public.outbox"]);
     let name = rig.database.name().to_owned();
@@ -142,7 +145,7 @@ fn restricted(label: &str) -> (Rig, KafkaUser<'static>) {
 
 #[test]
 #[ignore = "slow: starts its own broker"]
-fn a_right_that_is_taken_away_holds_the_stream_until_it_is_given_back() {
+fn revoked_acl_holds_delivery_until_it_is_restored() {
     let (mut rig, user) = restricted("forbidden");
     let relay = start_ready(&mut rig);
     rig.insert("before", 0, 10);
@@ -150,41 +153,41 @@ fn a_right_that_is_taken_away_holds_the_stream_until_it_is_given_back() {
     allow_to_produce(&rig, &user, false);
     rig.insert("after", 0, 10);
     let topic = rig.truth().rows().next().unwrap().topic.clone();
-    // The topic is closed, and once the last topic is, the brokers refuse the producer as a whole: it is held either way.
+    // The broker rejects the topic, or the whole producer once it has lost its last topic ACL. Both hold delivery.
     let reason = format!("--producer --topic {topic}");
-    let figure: Figure<'_> = ("walpost_undelivered_records_total", &[("class", "route")]);
-    assert_seen(&rig, &relay, &Sign { state: "holding", reason: &reason, figure, at_least: 1.0 });
+    let metric: Metric<'_> = ("walpost_undelivered_records_total", &[("class", "route")]);
+    assert_reported(&rig, &relay, &Symptom { state: "holding", reason: &reason, metric, at_least: 1.0 });
     let servers = guarded_kafka().sasl_bootstrap().unwrap();
     relay.wait_for_log(&format!("kafka-acls.sh --bootstrap-server {servers} --add --allow-principal"), LIMIT).unwrap();
-    // Over several attempts.
-    let before = value(&relay, figure.0, figure.1);
-    eventually("more refusals", || value(&relay, figure.0, figure.1) >= before + 5.0);
-    assert_seen(&rig, &relay, &Sign { state: "holding", reason: &reason, figure, at_least: 5.0 });
+    // The hold lasts across several attempts.
+    let before = value(&relay, metric.0, metric.1);
+    eventually("more refusals", || value(&relay, metric.0, metric.1) >= before + 5.0);
+    assert_reported(&rig, &relay, &Symptom { state: "holding", reason: &reason, metric, at_least: 5.0 });
     allow_to_produce(&rig, &user, true);
-    assert_over(&rig, &relay);
+    assert_recovered(&rig, &relay);
     rig.assert_delivered(Repeats::Forbidden);
     relay.stop(LIMIT).unwrap().assert_success();
 }
 
 #[test]
 #[ignore = "slow: starts its own broker"]
-fn a_password_that_is_changed_under_a_running_relay_is_told_and_waited_for_until_it_is_put_back() {
+fn changed_password_is_reported_and_retried_until_it_is_restored() {
     let (mut rig, mut user) = restricted("rotated");
     let relay = start_ready(&mut rig);
     rig.insert("before", 0, 10);
     rig.assert_delivered(Repeats::Forbidden);
-    // The broker asks for it again every few seconds.
+    // The broker requires reauthentication every few seconds.
     user.set_password(NEXT_PASSWORD).unwrap();
     relay.wait_for_log("[kafka_login_failed]", LIMIT).unwrap();
-    let (state, away) = ("streaming", "[sink_unreachable]");
-    let figure: Figure<'_> = ("walpost_sink_away_seconds", &[]);
-    assert_seen(&rig, &relay, &Sign { state, reason: away, figure, at_least: 1.0 });
+    let (state, unreachable) = ("streaming", "[sink_unreachable]");
+    let metric: Metric<'_> = ("walpost_sink_away_seconds", &[]);
+    assert_reported(&rig, &relay, &Symptom { state, reason: unreachable, metric, at_least: 1.0 });
     rig.insert("after", 0, 10);
     let unacknowledged = "[sink_stalled]";
-    let figure: Figure<'_> = ("walpost_unacknowledged_seconds", &[]);
-    assert_seen(&rig, &relay, &Sign { state, reason: unacknowledged, figure, at_least: 1.0 });
+    let metric: Metric<'_> = ("walpost_unacknowledged_seconds", &[]);
+    assert_reported(&rig, &relay, &Symptom { state, reason: unacknowledged, metric, at_least: 1.0 });
     user.set_password(PASSWORD).unwrap();
-    assert_over(&rig, &relay);
+    assert_recovered(&rig, &relay);
     relay.wait_for_log("[kafka_recovered]", LIMIT).unwrap();
     rig.assert_delivered(Repeats::Forbidden);
     relay.stop(LIMIT).unwrap().assert_success();
@@ -192,7 +195,7 @@ fn a_password_that_is_changed_under_a_running_relay_is_told_and_waited_for_until
 
 #[test]
 #[ignore = "slow: starts its own broker"]
-fn a_rotated_kafka_password_file_is_used_without_a_restart() {
+fn rotated_password_file_is_used_without_a_restart() {
     let (mut rig, mut user) = restricted("password_file");
     let path = rig.walpost.folder().join("kafka-password");
     std::fs::write(&path, format!("{PASSWORD}\n")).unwrap();

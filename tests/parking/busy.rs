@@ -1,4 +1,5 @@
-//! A key that has events all the time leaves parking by one command, and by that alone: what is set aside behind a letter that goes follows by itself.
+//! One replay command unparks a key that receives events continuously, because the relay automatically marks the rows
+//! parked behind a replayed entry.
 
 use std::thread;
 
@@ -6,13 +7,13 @@ use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::toml_string;
 use walpost_testkit::servers::{shared_kafka, shared_postgres};
 
-use super::{LARGE, SMALL, insert_large, narrow, stop};
-use crate::telemetry::value;
+use super::{LARGE, SMALL, insert_large, small_topics_rig, stop};
 use crate::rig::{Rig, eventually, processors};
+use crate::telemetry::value;
 use crate::wording;
 
-/// Rows of one key, a transaction each, until somebody lays the pen down. Between two is less time than it takes to store a letter, find it and
-/// send it, so that there is always a next one.
+/// Writes rows of one key, one per transaction, until the table `stop_writing` exists. The pause between rows is
+/// shorter than the time to store, find and send a dead letter, so another row is always parked.
 const WRITE: &str = "
 DO $$ BEGIN
     FOR seq IN 2..30000 LOOP
@@ -20,12 +21,12 @@ DO $$ BEGIN
         VALUES (gen_random_uuid(), 'order', 'a', 'Changed', jsonb_build_object('seq', seq), seq);
         COMMIT;
         PERFORM pg_sleep(0.002);
-        EXIT WHEN to_regclass('public.pen_down') IS NOT NULL OR clock_timestamp() > statement_timestamp() + interval '4 minutes';
+        EXIT WHEN to_regclass('public.stop_writing') IS NOT NULL OR clock_timestamp() > statement_timestamp() + interval '4 minutes';
     END LOOP;
 END $$";
 
-fn leaves_parking(rig: &Rig) {
-    let _processors = processors();
+fn assert_one_replay_unparks(rig: &Rig) {
+    let _cpus = processors();
     let relay = rig.start_streaming();
     let parked = || value(&relay, "walpost_dead_letters_total", &[("cause", "parked")]);
     let delivered = || value(&relay, "walpost_delivered_records_total", &[]);
@@ -34,34 +35,34 @@ fn leaves_parking(rig: &Rig) {
     thread::scope(|scope| {
         let database = &rig.database;
         let writer = scope.spawn(|| database.psql(WRITE).unwrap());
-        eventually("rows to wait behind the letter", || parked() >= 100.0);
+        eventually("rows to be parked", || parked() >= 100.0);
         rig.limit_records(LARGE);
-        // A broker takes a moment to heed that. Only what came back is marked again.
+        // The broker applies the new limit after a short delay. Mark again only after a failed replay.
         let mut marked_after = None;
-        eventually("the key to leave parking while it is written", || {
+        eventually("the key to be unparked during the writes", || {
             let returned = value(&relay, "walpost_dead_letters_ended_total", &[("outcome", "returned")]);
             if marked_after != Some(returned) {
                 let marked = rig.call(&["dlq", "replay", "--cause", "row", "--yes"]);
                 marked.assert_success();
-                // A return is counted a moment before it can be read.
+                // The metric counts a failed replay shortly before the store shows it.
                 marked_after = marked.output.contains(wording::DLQ_REPLAY_REQUESTED).then_some(returned);
             }
             value(&relay, "walpost_parked_keys", &[]) == 0.0
         });
-        assert!(!writer.is_finished(), "it was let go for want of rows");
+        assert!(!writer.is_finished(), "the key was unparked only because the writer finished");
         let (parked_before, delivered_before) = (parked(), delivered());
         eventually("rows to go straight to the broker", || delivered() >= delivered_before + 200.0);
         assert_eq!((parked(), value(&relay, "walpost_dead_letters_open", &[])), (parked_before, 0.0));
-        assert!(!writer.is_finished(), "nobody wrote any more");
-        rig.sql("CREATE TABLE pen_down ()");
+        assert!(!writer.is_finished(), "the writer finished too early");
+        rig.sql("CREATE TABLE stop_writing ()");
     });
     rig.call(&["dlq", "list"]).assert_said(0, &[wording::DLQ_NO_MATCH]);
     rig.assert_delivered(Repeats::Forbidden);
     stop(relay);
 }
 
-/// With letters in a topic.
-pub(super) fn narrow_of_topic(label: &str, change: impl FnOnce(&mut Rig, &str)) -> Rig {
+/// Returns a rig with a DLQ topic, whose event topics accept only small records.
+pub(super) fn kafka_dlq_rig(label: &str, change: impl FnOnce(&mut Rig, &str)) -> Rig {
     let mut rig = Rig::with_tables_on(shared_postgres(), shared_kafka(), label, &["public.outbox"]);
     let name = rig.database.name().to_owned();
     rig.configure(|config| {
@@ -77,7 +78,7 @@ pub(super) fn narrow_of_topic(label: &str, change: impl FnOnce(&mut Rig, &str)) 
     rig
 }
 
-/// With the checkpoint in a topic as well.
+/// Stores the checkpoint in a topic too, which enables exactly-once delivery.
 pub(super) fn exactly_once(rig: &mut Rig, name: &str) {
     let topic = toml_string(&format!("checkpoint-{name}"));
     rig.configure(|config| config.set("checkpoint", "store", r#""kafka""#).set("checkpoint", "topic", &topic));
@@ -85,18 +86,18 @@ pub(super) fn exactly_once(rig: &mut Rig, name: &str) {
 
 #[test]
 #[ignore = "slow: needs the CPUs to itself to outrun a writer"]
-fn a_key_with_events_all_the_time_leaves_parking_by_one_replay_of_its_letter_in_the_table() {
-    leaves_parking(&narrow("busy"));
+fn one_replay_unparks_a_busy_key_with_the_table_store() {
+    assert_one_replay_unparks(&small_topics_rig("busy"));
 }
 
 #[test]
 #[ignore = "slow: needs the CPUs to itself to outrun a writer"]
-fn a_key_with_events_all_the_time_leaves_parking_by_one_replay_of_its_letter_in_a_topic() {
-    leaves_parking(&narrow_of_topic("busytopic", |_, _| {}));
+fn one_replay_unparks_a_busy_key_with_the_topic_store() {
+    assert_one_replay_unparks(&kafka_dlq_rig("busytopic", |_, _| {}));
 }
 
 #[test]
 #[ignore = "slow: needs the CPUs to itself to outrun a writer"]
-fn a_key_with_events_all_the_time_leaves_parking_by_one_replay_of_its_letter_exactly_once() {
-    leaves_parking(&narrow_of_topic("busyonce", exactly_once));
+fn one_replay_unparks_a_busy_key_with_exactly_once() {
+    assert_one_replay_unparks(&kafka_dlq_rig("busyonce", exactly_once));
 }

@@ -1,16 +1,18 @@
-//! Rows that are refused as the first of their partition, of which a broker knows nothing that they could be held against.
+//! The broker rejects the first record of a partition. It has no producer sequence number for that partition yet, so it
+//! cannot reject later records as out of order.
 
 use walpost_testkit::servers::shared_kafka;
 
 use super::{SMALL, count, stop};
-use crate::telemetry::value;
 use crate::rig::{LIMIT, Rig, eventually};
+use crate::telemetry::value;
 
 const TOPICS: usize = 10;
 const ROWS: usize = 6;
 
-/// A batch for each record, and several on their way at once, to fresh topics that take small records only.
-fn fresh(label: &str) -> Rig {
+/// Returns a rig with new topics that accept only small records. Each record has its own batch, and several batches are
+/// in flight at once.
+fn new_topics_rig(label: &str) -> Rig {
     let mut rig = Rig::empty(label);
     for number in 0..TOPICS {
         let limit = [("max.message.bytes", SMALL.to_string())].map(|(name, value)| (name, value.leak() as &str));
@@ -36,16 +38,17 @@ fn delivered(rig: &Rig) -> Vec<String> {
 }
 
 #[test]
-fn nothing_of_its_key_overtakes_a_row_that_is_refused_as_the_first_of_its_partition() {
-    let rig = fresh("firsts");
+fn rejected_first_record_of_a_partition_is_not_overtaken() {
+    let rig = new_topics_rig("firsts");
     let relay = rig.start_streaming();
-    // Of each topic a row that is too large, and behind it small ones of its key. One topic after the other: of several, only first records would be on their way.
+    // Each topic gets an oversized row, then small rows with the same key. Use one topic at a time, because with
+    // several only their first records would be in flight.
     for topic in 0..TOPICS {
         rig.sql(&format!(
             "INSERT INTO outbox SELECT {topic} * {ROWS} + seq, 't{topic}', 'k', repeat('x', CASE seq WHEN 0 THEN 2 * {SMALL} ELSE 1 END) \
              FROM generate_series(0, {ROWS} - 1) AS seq ORDER BY seq"
         ));
-        eventually("every row to be set aside or delivered", || {
+        eventually("every row to be dead-lettered or delivered", || {
             let delivered = value(&relay, "walpost_delivered_records_total", &[]);
             count(&rig, "true") as f64 + delivered >= ((topic + 1) * ROWS) as f64
         });

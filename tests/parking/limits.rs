@@ -1,23 +1,24 @@
-//! How much may lie there: beyond it the relay holds, says so, and goes on as soon as there is room.
+//! Limits on the DLQ's size. At a limit, the relay holds delivery and reports it, then resumes as soon as there is
+//! room.
 
 use walpost_testkit::checker::Repeats;
 
 use super::{
-    LARGE, count, delivered, insert_large, narrow, status_of, stop, wait_for_delivered, wait_for_open,
+    LARGE, count, delivered, insert_large, small_topics_rig, status_of, stop, wait_for_delivered, wait_for_open,
     wait_until_all_are_sent,
 };
-use crate::telemetry::{value, wait_until_ready, wait_until_unready};
 use crate::rig::{LIMIT, eventually};
+use crate::telemetry::{value, wait_until_ready, wait_until_unready};
 
 #[test]
-fn beyond_the_flood_limit_the_relay_holds_and_says_so_until_a_letter_is_dropped() {
-    let mut rig = narrow("flood");
+fn flood_limit_holds_delivery_until_an_entry_is_dropped() {
+    let mut rig = small_topics_rig("flood");
     rig.configure(|config| config.set("dead_letter", "flood_limit", "3"));
     let relay = rig.start_streaming();
     for number in 0..4 {
         insert_large(&rig, &format!("bad-{number}"), number);
     }
-    // Behind the hold: what was with the broker before would pass.
+    // Wait for the hold first, because a record that is already in flight would be delivered.
     wait_until_unready(&relay, "holding", "[dlq_flood_limit] … dead_letter.flood_limit … 3");
     rig.insert("good", 4, 1);
     status_of(&mut rig, &relay)
@@ -28,12 +29,13 @@ fn beyond_the_flood_limit_the_relay_holds_and_says_so_until_a_letter_is_dropped(
     wait_for_delivered(&rig, "good", &[4]);
     wait_for_open(&rig, 3);
     wait_until_ready(&relay);
-    // What only waits behind another does not count.
+    // Parked entries do not count toward the limit.
     rig.insert("bad-1", 5, 20);
     wait_for_open(&rig, 23);
     rig.insert("good", 25, 1);
     wait_for_delivered(&rig, "good", &[4, 25]);
-    // Beyond it once more, and this time the topic is mended: the row that is held goes by itself, and the letters when they are asked to.
+    // Reach the limit again, then raise the topic's size limit. The held row is sent automatically, and the dead
+    // letters after a replay.
     insert_large(&rig, "bad-4", 26);
     rig.insert("good", 27, 1);
     wait_until_unready(&relay, "holding", "[dlq_flood_limit] … dead_letter.flood_limit … 3");
@@ -49,8 +51,8 @@ fn beyond_the_flood_limit_the_relay_holds_and_says_so_until_a_letter_is_dropped(
 }
 
 #[test]
-fn beyond_the_bytes_that_may_be_parked_the_relay_holds_and_says_so_until_there_is_room() {
-    let mut rig = narrow("parked");
+fn parked_bytes_limit_holds_delivery_until_there_is_room() {
+    let mut rig = small_topics_rig("parked");
     rig.configure(|config| config.set("dead_letter", "parked_bytes", "1024").set("http", "stalled_after_ms", "2000"));
     let relay = rig.start_streaming();
     insert_large(&rig, "a", 0);
@@ -63,8 +65,8 @@ fn beyond_the_bytes_that_may_be_parked_the_relay_holds_and_says_so_until_there_i
     assert!((2..30).contains(&parked), "{parked}");
     assert_eq!(delivered(&rig, "b"), Vec::<i64>::new());
     rig.limit_records(LARGE);
-    // A broker takes a moment to heed that. What comes behind the first letter goes by itself.
-    eventually("all of it to be sent", || {
+    // The broker applies the new limit after a short delay. The parked entries follow the first one automatically.
+    eventually("all rows to be sent", || {
         rig.call(&["dlq", "replay", "--key", "a", "--cause", "row", "--yes"]).assert_success();
         delivered(&rig, "b") == [0] && count(&rig, "state NOT IN ('sent', 'dropped')") == 0
     });
@@ -75,16 +77,16 @@ fn beyond_the_bytes_that_may_be_parked_the_relay_holds_and_says_so_until_there_i
 }
 
 #[test]
-fn letters_that_ended_long_ago_are_deleted_also_while_none_is_open() {
-    let rig = narrow("tidied");
+fn expired_entries_are_purged_while_none_is_open() {
+    let rig = small_topics_rig("tidied");
     let relay = rig.start_streaming();
     insert_large(&rig, "a", 0);
-    // More than a start deletes.
+    // More entries than the purge at startup deletes.
     rig.insert("a", 1, 1_100);
     wait_for_open(&rig, 1_101);
     stop(relay);
     rig.sql("UPDATE walpost.dead_letter SET state = 'dropped', ended_at = now() - interval '1 year'");
     let relay = rig.start_streaming();
-    eventually("all of them to be deleted", || count(&rig, "true") == 0);
+    eventually("all entries to be deleted", || count(&rig, "true") == 0);
     stop(relay);
 }

@@ -1,15 +1,16 @@
-//! Rows of which no record can be made, or whose route is closed.
+//! Rows that cannot be converted to a valid record, and rows whose topic is unavailable.
 
 use walpost_testkit::relay::Says;
 use walpost_testkit::servers::shared_kafka;
 
 use super::{stop, wait_for_open};
-use crate::telemetry::{value, wait_for_value, wait_until_ready, wait_until_unready};
 use crate::rig::{LIMIT, Rig, eventually};
+use crate::telemetry::{value, wait_for_value, wait_until_ready, wait_until_unready};
 use crate::wording;
 
-/// Four outboxes of one relay: no topic, no text for the key, no such partition, and one without a fault.
-fn faulty(label: &str) -> Rig {
+/// Returns a rig with four outboxes. `routed` gets invalid topics, `keyed` unconvertible keys, `placed` missing
+/// partitions, and `plain` valid rows.
+fn four_outboxes(label: &str) -> Rig {
     let mut rig = Rig::empty(label);
     let route = rig.topic("${routedByValue}");
     shared_kafka().create_topic(&rig.topic("order"), 3).unwrap();
@@ -26,7 +27,7 @@ fn faulty(label: &str) -> Rig {
         ));
         rig.configure(|config| config.outbox(&format!("public.{table}"), &[&route, options].concat()));
         if table == "keyed" {
-            // It has no form for what is no number, and without a default nothing stands in for it.
+            // The converter cannot represent NaN, and without a default it has no substitute.
             rig.sql("ALTER TABLE keyed ALTER amount DROP DEFAULT");
             let converter = [("key.converter", "JsonConverter"), ("key.converter.schemas.enable", "false")];
             rig.configure(|config| config.connect(&converter));
@@ -45,17 +46,18 @@ fn delivered(rig: &Rig) -> Vec<i32> {
 }
 
 #[test]
-fn a_row_of_which_no_record_can_be_made_is_set_aside_with_its_reason_and_only_its_own_key_waits() {
-    let rig = faulty("misfits");
+fn invalid_row_is_dead_lettered_with_its_reason_and_parks_only_its_key() {
+    let rig = four_outboxes("misfits");
     let relay = rig.start_streaming();
-    // For each outbox the bad row, one behind it of its key and route, and one of another key. The first is so before the client knows its topic.
+    // Each outbox gets a bad row, a later row with the same key and route, and an unrelated row. The first bad row
+    // arrives before the client has the topic's metadata.
     rig.sql(
         "INSERT INTO placed VALUES (21, 'order', 'k', 'p', 1, 99), (22, 'order', 'k', 'p', 1, 0), (23, 'order', 'l', 'p', 1, 1);
          INSERT INTO routed VALUES (1, 'no topic', 'k', 'p'), (2, 'no topic', 'k', 'p'), (4, NULL, 'k', 'p');
          INSERT INTO keyed VALUES (11, 'order', 'k', 'p', 'NaN'), (12, 'order', 'k', 'p', 'NaN'), (13, 'order', 'k', 'p', 2);
          INSERT INTO plain VALUES (31, 'order', 'k', 'p'), (32, 'order', 'NaN', 'p')",
     );
-    eventually("the rows without fault", || delivered(&rig) == [13, 23, 31, 32]);
+    eventually("the valid rows", || delivered(&rig) == [13, 23, 31, 32]);
     wait_for_open(&rig, 7);
     let found = rig.sql(
         "SELECT event_id, outbox_table, cause, coalesce(route, '-'), key, coalesce(topic, '-'), coalesce(reason, '-') \
@@ -77,14 +79,14 @@ fn a_row_of_which_no_record_can_be_made_is_set_aside_with_its_reason_and_only_it
     }
     wait_until_ready(&relay);
     wait_for_value(&relay, "walpost_parked_keys", &[], 4.0);
-    // What can never be sent comes back, and can be dropped; what it held up goes.
+    // The replay of an invalid row fails. Dropping it releases the rows parked behind it.
     rig.call(&["dlq", "replay", "--all", "--yes"]).assert_success();
-    eventually("the bad ones to come back", || {
+    eventually("the replays of the invalid rows to fail", || {
         rig.value("SELECT count(*) FROM walpost.dead_letter WHERE state = 'waiting' AND attempts = 2") == "4"
     });
     rig.call(&["dlq", "drop", "--outbox", "public.placed", "--cause", "row", "--yes"]).assert_success();
-    eventually("the row behind it", || delivered(&rig) == [13, 22, 23, 31, 32]);
-    // Those behind are marked still.
+    eventually("the parked row", || delivered(&rig) == [13, 22, 23, 31, 32]);
+    // The other parked entries are still marked.
     rig.call(&["dlq", "drop", "--state", "waiting,replay", "--yes"]).assert_said(0, &[&wording::marked(5)]);
     wait_for_open(&rig, 0);
     eventually("no key to be parked", || value(&relay, "walpost_parked_keys", &[]) == 0.0);
@@ -92,7 +94,7 @@ fn a_row_of_which_no_record_can_be_made_is_set_aside_with_its_reason_and_only_it
 }
 
 #[test]
-fn a_row_whose_own_timestamp_is_refused_is_set_aside_and_one_that_brings_none_is_not() {
+fn rejected_timestamp_dead_letters_the_row_but_null_does_not() {
     let mut rig = Rig::empty("dated");
     let route = rig.topic("${routedByValue}");
     rig.sql(
@@ -114,7 +116,7 @@ fn a_row_whose_own_timestamp_is_refused_is_set_aside_and_one_that_brings_none_is
         "INSERT INTO dated VALUES (1, 'order', 'k', 'p', now()), (2, 'order', 'k', 'p', '2001-01-01'), (3, 'order', 'k', 'p', NULL), \
          (4, 'order', 'k', 'p', now())",
     );
-    eventually("the rows without fault", || delivered(&rig) == [1, 3, 4]);
+    eventually("the valid rows", || delivered(&rig) == [1, 3, 4]);
     wait_for_open(&rig, 1);
     let found = rig.sql("SELECT event_id, cause, reason FROM walpost.dead_letter");
     assert_eq!((&*found[0][0], &*found[0][1]), ("2", "row"), "{found:?}");
@@ -124,7 +126,7 @@ fn a_row_whose_own_timestamp_is_refused_is_set_aside_and_one_that_brings_none_is
     wait_until_ready(&relay);
     let any = [("message.timestamp.before.max.ms", "9223372036854775807")];
     shared_kafka().configure_topic(&topic, &any).unwrap();
-    eventually("the letter to be sent", || {
+    eventually("the dead letter to be sent", || {
         rig.call(&["dlq", "replay", "--all", "--yes"]).assert_success();
         delivered(&rig) == [1, 2, 3, 4]
     });
@@ -132,14 +134,14 @@ fn a_row_whose_own_timestamp_is_refused_is_set_aside_and_one_that_brings_none_is
 }
 
 #[test]
-fn a_bad_row_whose_key_is_null_holds_nothing_up() {
-    let rig = faulty("keyless");
+fn bad_row_with_a_null_key_parks_nothing() {
+    let rig = four_outboxes("keyless");
     let relay = rig.start_streaming();
     rig.sql(
         "INSERT INTO placed VALUES (1, 'order', NULL, 'p', 1, 99), (2, 'order', NULL, 'p', 1, 0), (3, 'order', NULL, 'p', 1, 99), \
          (4, 'order', NULL, 'p', 1, 1)",
     );
-    eventually("the rows without fault", || delivered(&rig) == [2, 4]);
+    eventually("the valid rows", || delivered(&rig) == [2, 4]);
     wait_for_open(&rig, 2);
     let found = rig.sql("SELECT event_id, cause, queue IS NULL FROM walpost.dead_letter ORDER BY id");
     assert_eq!(found, [["1", "row", "t"], ["3", "row", "t"]]);
@@ -149,9 +151,9 @@ fn a_bad_row_whose_key_is_null_holds_nothing_up() {
 }
 
 #[test]
-fn a_closed_route_holds_unless_its_rows_are_to_be_set_aside() {
+fn missing_topic_holds_delivery_unless_configured_to_dead_letter() {
     for is_hold in [true, false] {
-        let mut rig = faulty("closed");
+        let mut rig = four_outboxes("closed");
         rig.configure(|config| config.set("stop", "timeout_ms", "1000"));
         if !is_hold {
             rig.configure(|config| config.set("dead_letter", "on_closed_route", r#""dead_letter""#));
@@ -161,10 +163,10 @@ fn a_closed_route_holds_unless_its_rows_are_to_be_set_aside() {
         rig.sql("INSERT INTO plain VALUES (1, 'missing', 'k', 'p'), (2, 'missing', 'k', 'p'), (3, 'order', 'k', 'p')");
         if is_hold {
             wait_until_unready(&relay, "holding", &missing);
-            // What was on its way beside them may be there.
+            // Row 3 may have been delivered, if it was already in flight.
             assert!(delivered(&rig).iter().all(|id| *id == 3));
             assert_eq!(rig.value("SELECT count(*) FROM walpost.dead_letter"), "0");
-            // It ends in time, and says what is so: nothing of the two was sent.
+            // The relay exits in time and reports the unsent rows.
             let words = ["[stop_incomplete]"];
             relay.stop(LIMIT).unwrap().assert_said(9, &words);
             continue;
@@ -176,7 +178,7 @@ fn a_closed_route_holds_unless_its_rows_are_to_be_set_aside() {
         assert!(found[0][3].contains("kafka-topics.sh") && found[0][3].contains(&missing), "{found:?}");
         wait_until_ready(&relay);
         shared_kafka().create_topic(&missing, 1).unwrap();
-        eventually("the letters to be sent", || {
+        eventually("the dead letters to be sent", || {
             rig.call(&["dlq", "replay", "--topic", &missing, "--yes"]).assert_success();
             delivered(&rig) == [1, 2, 3]
         });
@@ -186,8 +188,8 @@ fn a_closed_route_holds_unless_its_rows_are_to_be_set_aside() {
 }
 
 #[test]
-fn letters_go_again_as_the_corrected_router_sends_them() {
-    let mut rig = faulty("corrected");
+fn replay_uses_the_corrected_router() {
+    let mut rig = four_outboxes("corrected");
     rig.configure(|config| config.set("dead_letter", "on_closed_route", r#""dead_letter""#));
     let relay = rig.start_streaming();
     rig.sql("INSERT INTO plain VALUES (1, 'missing', 'k', 'p'), (2, 'missing', 'k', 'p'), (3, 'order', 'k', 'p')");
@@ -198,7 +200,7 @@ fn letters_go_again_as_the_corrected_router_sends_them() {
     rig.configure(|config| config.outbox("public.plain", &[("route.topic.replacement", &topic)]));
     let relay = rig.start_streaming();
     rig.call(&["dlq", "replay", "--all", "--yes"]).assert_said(0, &[&wording::marked(2)]);
-    eventually("the letters to be sent", || delivered(&rig) == [1, 2, 3]);
+    eventually("the dead letters to be sent", || delivered(&rig) == [1, 2, 3]);
     wait_for_open(&rig, 0);
     stop(relay);
 }

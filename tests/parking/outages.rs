@@ -1,21 +1,21 @@
-//! The relay, or the database that keeps the letters, fails while rows are set aside and sent again: nothing is lost, and the order of each key
-//! holds.
+//! The relay or the DLQ's database fails while rows are dead-lettered and replayed. Nothing is lost, and each key keeps
+//! its order.
 
 use std::time::Duration;
 
 use walpost_testkit::checker::Repeats;
 
-use super::{LARGE, SMALL, count, delivered, insert_large, narrow, stop, wait_for_delivered, wait_for_open};
-use crate::telemetry::{assert_told, value, wait_until_ready, wait_until_unready};
+use super::{LARGE, SMALL, count, delivered, insert_large, small_topics_rig, stop, wait_for_delivered, wait_for_open};
 use crate::rig::{LIMIT, Rig, eventually, let_pass, while_locked};
+use crate::telemetry::{assert_told, value, wait_until_ready, wait_until_unready};
 use crate::wording;
 
-/// How often the relay is killed in each part.
+/// The number of kills in each phase.
 const KILLS: u64 = 8;
 
 #[test]
 #[ignore = "slow: restarts the relay or a server many times"]
-fn a_relay_that_is_killed_while_it_sets_aside_parks_and_replays_loses_nothing_and_keeps_the_order_of_each_key() {
+fn kills_during_parking_and_replay_lose_nothing_and_keep_the_order() {
     let mut rig = Rig::ready("killed", &["public.outbox", "public.other_outbox"]);
     rig.limit_records(SMALL);
     rig.configure(|config| {
@@ -30,7 +30,7 @@ fn a_relay_that_is_killed_while_it_sets_aside_parks_and_replays_loses_nothing_an
     for kill in 0..KILLS {
         let relay = rig.start();
         let before = count(&rig, "true");
-        eventually("more letters", || count(&rig, "true") > before);
+        eventually("more dead letters", || count(&rig, "true") > before);
         let_pass(Duration::from_millis(37 * kill));
         relay.kill9().unwrap();
     }
@@ -41,13 +41,15 @@ fn a_relay_that_is_killed_while_it_sets_aside_parks_and_replays_loses_nothing_an
         let before = count(&rig, "state = 'sent'");
         rig.call(&["dlq", "replay", "--all", "--yes"]);
         let is_open = "state NOT IN ('sent', 'dropped')";
-        eventually("more letters to be sent", || count(&rig, "state = 'sent'") > before || count(&rig, is_open) == 0);
+        eventually("more dead letters to be sent", || {
+            count(&rig, "state = 'sent'") > before || count(&rig, is_open) == 0
+        });
         let_pass(Duration::from_millis(23 * kill));
         relay.kill9().unwrap();
     }
     let relay = rig.start();
     let _ = running.stop();
-    eventually("all letters to be sent", || {
+    eventually("all dead letters to be sent", || {
         rig.call(&["dlq", "replay", "--all", "--yes"]);
         count(&rig, "state NOT IN ('sent', 'dropped')") == 0
     });
@@ -58,8 +60,8 @@ fn a_relay_that_is_killed_while_it_sets_aside_parks_and_replays_loses_nothing_an
 }
 
 #[test]
-fn while_the_table_is_locked_other_keys_go_on_and_the_row_stays_owed_and_the_relay_says_so() {
-    let mut rig = narrow("locked");
+fn locked_dlq_table_keeps_the_row_pending_while_other_keys_flow() {
+    let mut rig = small_topics_rig("locked");
     rig.configure(|config| config.set("http", "stalled_after_ms", "2000"));
     let relay = rig.start_streaming();
     while_locked(&rig.database, "LOCK TABLE walpost.dead_letter", || {
@@ -68,18 +70,18 @@ fn while_the_table_is_locked_other_keys_go_on_and_the_row_stays_owed_and_the_rel
         rig.insert("a", 1, 1);
         rig.insert("b", 0, 10);
         wait_for_delivered(&rig, "b", &(0..10).collect::<Vec<_>>());
-        // Others flow all the while, and yet it does not pass for well.
+        // The relay reports the stall although other keys are delivered.
         assert_told(&rig, &relay, "streaming", "[dlq_writer_stalled]");
         for seq in 10..20 {
             rig.insert("b", seq, 1);
-            assert_eq!(rig.slot(&format!("confirmed_flush_lsn >= '{end}'")), "f", "the row is owed");
+            assert_eq!(rig.slot(&format!("confirmed_flush_lsn >= '{end}'")), "f", "the row is still pending");
         }
         wait_for_delivered(&rig, "b", &(0..20).collect::<Vec<_>>());
         assert_eq!(delivered(&rig, "a"), Vec::<i64>::new());
     });
     wait_for_open(&rig, 2);
     wait_until_ready(&relay);
-    eventually("nothing to be owed", || value(&relay, "walpost_owed_records", &[]) == 0.0);
+    eventually("nothing to be pending", || value(&relay, "walpost_owed_records", &[]) == 0.0);
     rig.limit_records(LARGE);
     rig.call(&["dlq", "replay", "--all", "--yes"]).assert_success();
     rig.assert_delivered(Repeats::Allowed);
@@ -88,19 +90,19 @@ fn while_the_table_is_locked_other_keys_go_on_and_the_row_stays_owed_and_the_rel
 
 #[test]
 #[ignore = "slow: restarts the relay or a server many times"]
-fn sessions_that_are_terminated_while_rows_are_set_aside_and_sent_again_cost_nothing() {
-    let mut rig = narrow("severed");
+fn terminated_dlq_sessions_lose_nothing() {
+    let mut rig = small_topics_rig("severed");
     rig.configure(|config| config.set("dead_letter", "flood_limit", "100000"));
     let relay = rig.start_streaming();
     let running = rig.workload().keys(40, 400).largest_payload(60_000).pause(Duration::from_millis(10)).start();
-    // The stream and the session beside it live on: only that of the letters is ended.
-    let sever = "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE datname = current_database() \
+    // Terminate only the DLQ's session, not the replication stream or its SQL session.
+    let terminate = "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE datname = current_database() \
                  AND pid <> pg_backend_pid() AND (query LIKE '%walpost.dead_letter%' OR query LIKE '%outbox_schema%')";
     let end_a_session = || {
-        eventually("a session of the letters to end", || rig.value(sever) != "0");
+        eventually("a DLQ session to be terminated", || rig.value(terminate) != "0");
         running.wait_for_more_rows(200, LIMIT).unwrap();
     };
-    // Once all letters are sent nobody needs such a session, so more rows are set aside each time.
+    // Dead-letter more rows in each round, because the relay does not need that session once all entries are sent.
     for _ in 0..3 {
         rig.limit_records(SMALL);
         end_a_session();
@@ -109,7 +111,7 @@ fn sessions_that_are_terminated_while_rows_are_set_aside_and_sent_again_cost_not
         end_a_session();
     }
     let _ = running.stop();
-    eventually("all letters to be sent", || {
+    eventually("all dead letters to be sent", || {
         rig.call(&["dlq", "replay", "--all", "--yes"]);
         count(&rig, "state NOT IN ('sent', 'dropped')") == 0
     });
@@ -119,8 +121,8 @@ fn sessions_that_are_terminated_while_rows_are_set_aside_and_sent_again_cost_not
 }
 
 #[test]
-fn while_marks_cannot_be_read_all_else_goes_on_and_a_letter_that_is_damaged_holds_its_key_alone() {
-    let mut rig = narrow("unread");
+fn unreadable_marks_do_not_stop_delivery_and_a_damaged_entry_blocks_only_its_key() {
+    let mut rig = small_topics_rig("unread");
     rig.configure(|config| config.set("http", "stalled_after_ms", "1000"));
     let relay = rig.start_streaming();
     insert_large(&rig, "a", 0);
@@ -133,7 +135,7 @@ fn while_marks_cannot_be_read_all_else_goes_on_and_a_letter_that_is_damaged_hold
     assert!(value(&relay, "walpost_marks_unread_seconds", &[]) >= 1.0);
     rig.insert("c", 0, 5);
     wait_for_delivered(&rig, "c", &(0..5).collect::<Vec<_>>());
-    // What has to be written is another matter.
+    // A row that must be written to the DLQ does hold delivery.
     insert_large(&rig, "d", 0);
     let reason = "[dlq_store_failed] … [dlq_table_missing] … walpost init";
     assert_told(&rig, &relay, "holding", reason);
@@ -146,7 +148,7 @@ fn while_marks_cannot_be_read_all_else_goes_on_and_a_letter_that_is_damaged_hold
     rig.call(&["dlq", "replay", "--all", "--yes"]).assert_said(0, &[&wording::marked(4)]);
     wait_for_delivered(&rig, "b", &[0]);
     wait_for_delivered(&rig, "d", &[0]);
-    eventually("the damaged one to come back", || {
+    eventually("the replay of the damaged entry to fail", || {
         count(&rig, "state = 'waiting' AND reason LIKE '%column headers%'") == 1
     });
     rig.insert("a", 2, 1);
@@ -159,37 +161,37 @@ fn while_marks_cannot_be_read_all_else_goes_on_and_a_letter_that_is_damaged_hold
     stop(relay);
 }
 
-/// The number of the open letter of a key.
-fn letter_of(rig: &Rig, key: &str) -> String {
+/// Returns the id of a key's first waiting dead letter.
+fn entry_id(rig: &Rig, key: &str) -> String {
     rig.value(&format!("SELECT min(id) FROM walpost.dead_letter WHERE key = '{key}' AND state = 'waiting'"))
 }
 
 #[test]
-fn a_letter_whose_key_nobody_knows_any_more_keeps_a_relay_from_starting_until_it_is_given_up() {
-    let rig = narrow("keyless");
+fn damaged_key_prevents_a_start_until_the_entry_is_dropped() {
+    let rig = small_topics_rig("keyless");
     let relay = rig.start_streaming();
     for key in ["a", "b"] {
         insert_large(&rig, key, 0);
     }
     wait_for_open(&rig, 2);
     stop(relay);
-    let (first, second) = (letter_of(&rig, "a"), letter_of(&rig, "b"));
+    let (first, second) = (entry_id(&rig, "a"), entry_id(&rig, "b"));
     rig.sql(&format!(r"UPDATE walpost.dead_letter SET key = '\q' WHERE id = {first}"));
     let drop = ["dlq", "drop", "--yes", "--id"];
     let command = format!("walpost dlq drop --id {first} --yes");
-    let said = [&format!("[dlq_key_damaged] … {first} … key"), "walpost.dead_letter", &command];
-    rig.start().wait(LIMIT).unwrap().assert_said(11, &said);
+    let expected = [&format!("[dlq_key_damaged] … {first} … key"), "walpost.dead_letter", &command];
+    rig.start().wait(LIMIT).unwrap().assert_said(11, &expected);
     rig.call(&[&drop as &[_], &[first.as_str()]].concat()).assert_said(0, &[&wording::marked(1)]);
     let relay = rig.start_streaming();
     wait_for_open(&rig, 1);
     rig.insert("a", 1, 2);
     wait_for_delivered(&rig, "a", &[1, 2]);
-    // Under a running relay, which knows the key still, until it is given up.
+    // A running relay remembers the key of a damaged entry until the entry is dropped.
     rig.sql(&format!(r"UPDATE walpost.dead_letter SET route = '\q' WHERE id = {second}"));
     rig.insert("b", 1, 1);
     wait_for_open(&rig, 2);
     rig.call(&[&drop as &[_], &[second.as_str()]].concat()).assert_said(0, &[&wording::marked(1)]);
-    // The one behind it follows by itself.
+    // The parked entry follows automatically.
     wait_for_open(&rig, 0);
     wait_for_delivered(&rig, "b", &[1]);
     eventually("no key to be parked", || value(&relay, "walpost_parked_keys", &[]) == 0.0);
@@ -200,8 +202,8 @@ fn a_letter_whose_key_nobody_knows_any_more_keeps_a_relay_from_starting_until_it
 }
 
 #[test]
-fn what_somebody_made_of_a_letters_row_or_time_comes_back_or_is_sent_and_never_ends_the_relay() {
-    let rig = narrow("oddletters");
+fn edited_entries_are_sent_or_fail_without_stopping_the_relay() {
+    let rig = small_topics_rig("oddletters");
     let relay = rig.start_streaming();
     let changes = [
         "relation_message = ''",
@@ -225,11 +227,11 @@ fn what_somebody_made_of_a_letters_row_or_time_comes_back_or_is_sent_and_never_e
     }
     rig.limit_records(LARGE);
     rig.call(&["dlq", "replay", "--all", "--yes"]).assert_success();
-    eventually("all letters to be sent or to come back", || count(&rig, "state = 'replay'") == 0);
+    eventually("every replay to succeed or fail", || count(&rig, "state = 'replay'") == 0);
     wait_for_delivered(&rig, "well", &[0]);
     assert!(relay.is_running(), "{}", relay.log());
     stop(relay);
-    // Nor is a start kept.
+    // The entries do not prevent a start either.
     let relay = rig.start_streaming();
     rig.call(&["dlq", "drop", "--all", "--yes"]).assert_success();
     wait_for_open(&rig, 0);

@@ -1,93 +1,94 @@
-//! A letter that is sent again and fails again: what was to follow it waits behind it once more, wherever letters lie and whoever looks after them next.
+//! When a replay fails, later rows with the same key stay parked. This holds for every store, and across restarts.
 
 use serde_json::Value;
 
-use super::busy::{exactly_once, narrow_of_topic};
-use super::{LARGE, insert_large, narrow, stop, wait_for_delivered};
+use super::busy::{exactly_once, kafka_dlq_rig};
+use super::{LARGE, insert_large, small_topics_rig, stop, wait_for_delivered};
 use crate::rig::{Rig, eventually};
 use crate::wording;
 
-/// The letters that are open, as an operator sees them.
+/// Returns the open dead letters from `walpost dlq list`.
 fn open(rig: &Rig) -> Vec<Value> {
     let listed = rig.call(&["dlq", "list", "--json", "--state", "waiting,replay,drop"]);
     listed.assert_success();
     listed.output.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
-/// Waits until the first of so many letters has come back, and answers its number.
-fn wait_for_return(rig: &Rig, letters: usize) -> String {
+/// Waits until this many dead letters are open and the replay of the first has failed. Returns that entry's id.
+fn wait_for_failed_replay(rig: &Rig, open_count: usize) -> String {
     let mut id = String::new();
-    eventually("the first letter to have come back", || {
+    eventually("the replay of the first entry to fail", || {
         let open = open(rig);
         let has_failed =
-            |letter: &&Value| letter["state"] == "waiting" && letter["cause"] == "row" && letter["attempts"] == 2;
-        let first = open.first().filter(has_failed).filter(|_| open.len() == letters);
-        id = first.map(|letter| letter["id"].to_string()).unwrap_or_default();
+            |entry: &&Value| entry["state"] == "waiting" && entry["cause"] == "row" && entry["attempts"] == 2;
+        let first = open.first().filter(has_failed).filter(|_| open.len() == open_count);
+        id = first.map(|entry| entry["id"].to_string()).unwrap_or_default();
         !id.is_empty()
     });
     id
 }
 
-/// A row of the key and one of another, which is published: by then the first lies there.
-fn insert_beside(rig: &Rig, seq: i64, letters: usize) {
+/// Inserts a row with the parked key and one with another key, then waits until this many dead letters are open.
+fn insert_both_keys(rig: &Rig, seq: i64, open_count: usize) {
     rig.insert("a", seq, 1);
     rig.insert("b", seq, 1);
-    eventually(&format!("row {seq} to wait"), || open(rig).len() == letters);
+    eventually(&format!("row {seq} to be parked"), || open(rig).len() == open_count);
 }
 
-fn waits_behind_what_came_back(rig: &Rig) {
+fn assert_key_stays_parked(rig: &Rig) {
     let relay = rig.start_streaming();
     insert_large(rig, "a", 0);
     rig.insert("a", 1, 1);
     insert_large(rig, "a", 2);
     rig.insert("a", 3, 1);
-    eventually("the letters", || open(rig).len() == 4);
+    eventually("the dead letters", || open(rig).len() == 4);
     rig.call(&["dlq", "replay", "--key", "a", "--yes"]).assert_said(0, &[&wording::marked(4)]);
-    let first = wait_for_return(rig, 4);
-    insert_beside(rig, 4, 5);
+    let first = wait_for_failed_replay(rig, 4);
+    insert_both_keys(rig, 4, 5);
     wait_for_delivered(rig, "b", &[4]);
     wait_for_delivered(rig, "a", &[]);
     relay.kill9().unwrap();
 
-    // The next relay knows by the store alone. What is given up lets the next go, which had no reason of its own until it was tried.
+    // The next relay has only the store to go by. Dropping the first entry releases the second, and then the third
+    // fails.
     let relay = rig.start_streaming();
-    insert_beside(rig, 5, 6);
+    insert_both_keys(rig, 5, 6);
     wait_for_delivered(rig, "b", &[4, 5]);
     wait_for_delivered(rig, "a", &[]);
     rig.call(&["dlq", "drop", "--id", &first, "--yes"]).assert_success();
     wait_for_delivered(rig, "a", &[1]);
-    wait_for_return(rig, 4);
+    wait_for_failed_replay(rig, 4);
     stop(relay);
 
     let relay = rig.start_streaming();
-    insert_beside(rig, 6, 5);
+    insert_both_keys(rig, 6, 5);
     wait_for_delivered(rig, "b", &[4, 5, 6]);
     wait_for_delivered(rig, "a", &[1]);
     rig.limit_records(LARGE);
-    eventually("all letters to be sent", || {
-        let is_over = open(rig).is_empty();
-        if !is_over {
+    eventually("all dead letters to be sent", || {
+        let is_done = open(rig).is_empty();
+        if !is_done {
             rig.call(&["dlq", "replay", "--cause", "row", "--yes"]).assert_success();
         }
-        is_over
+        is_done
     });
     wait_for_delivered(rig, "a", &[1, 2, 3, 4, 5, 6]);
     stop(relay);
 }
 
 #[test]
-fn behind_a_letter_of_the_table_that_failed_again_its_key_waits_over_a_kill_and_a_stop() {
-    waits_behind_what_came_back(&narrow("cameback"));
+fn key_stays_parked_across_restarts_with_the_table_store() {
+    assert_key_stays_parked(&small_topics_rig("cameback"));
 }
 
 #[test]
 #[ignore = "slow: restarts the relay or a server many times"]
-fn behind_a_letter_of_a_topic_that_failed_again_its_key_waits_over_a_kill_and_a_stop() {
-    waits_behind_what_came_back(&narrow_of_topic("camebacktopic", |_, _| {}));
+fn key_stays_parked_across_restarts_with_the_topic_store() {
+    assert_key_stays_parked(&kafka_dlq_rig("camebacktopic", |_, _| {}));
 }
 
 #[test]
 #[ignore = "slow: restarts the relay or a server many times"]
-fn behind_a_letter_that_failed_again_its_key_waits_over_a_kill_and_a_stop_exactly_once() {
-    waits_behind_what_came_back(&narrow_of_topic("camebackonce", exactly_once));
+fn key_stays_parked_across_restarts_with_exactly_once() {
+    assert_key_stays_parked(&kafka_dlq_rig("camebackonce", exactly_once));
 }
