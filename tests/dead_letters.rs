@@ -2,17 +2,17 @@
 //!
 //! The fixtures in this file build dead letters directly, as a relay would, and publish nothing.
 
+mod acls;
 mod commands;
 mod damaged;
 mod deadlocks;
-mod group;
 mod recovery;
 mod references;
-mod rights;
 mod safe_output;
 mod stale_statistics;
 mod store;
 mod topic;
+mod transactions;
 
 use std::future::Future;
 

@@ -1,7 +1,7 @@
 //! Exactly-once delivery to Kafka: what a `read_committed` consumer sees when producers, relays and brokers fail.
 
-mod aged;
-mod large;
+mod large_topics;
+mod large_transactions;
 
 use std::cell::Cell;
 use std::collections::BTreeSet;

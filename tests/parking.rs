@@ -2,12 +2,12 @@
 //! and drop, and what consumers receive.
 
 mod busy;
-mod firsts;
+mod failed_replay;
+mod first_record;
+mod invalid_rows;
 mod limits;
-mod misfits;
 mod outages;
 mod renamed;
-mod returned;
 
 use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::{Ended, Relay, Says};
