@@ -1,10 +1,6 @@
-//! The integration tests: the real binary, and what belongs to it.
+//! Integration tests that run the walpost binary and its adapters against real servers.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    reason = "a test fails by panicking, also in the functions that its tests share"
-)]
+#![allow(clippy::unwrap_used, clippy::panic, reason = "tests and their shared helpers fail by panicking")]
 
 mod bench;
 mod bounds;
@@ -42,6 +38,9 @@ mod shards;
 mod slot;
 mod takeover;
 mod telemetry;
+<<<<<<< HEAD
 mod tutorial;
+=======
+>>>>>>> wording-tests1
 mod values;
 mod wording;
