@@ -15,7 +15,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use walpost_testkit::servers::{Need, Scratch, install};
 
 use crate::steps::{run_cargo, workspace};
@@ -36,13 +36,8 @@ const DOCUMENTS: &[&str] = &["README.md", "CHANGELOG.md", "LICENSE-APACHE", "LIC
 
 const SHELLS: &[(&str, &str)] = &[("bash", "walpost.bash"), ("zsh", "_walpost"), ("fish", "walpost.fish")];
 
-/// Builds the archive and, unless disabled, runs the smoke tests.
-pub(crate) fn run(options: &[&str]) -> Result<()> {
-    let run_smoke_tests = match options {
-        [] => true,
-        ["--no-smoke"] => false,
-        _ => bail!("`cargo xtask dist` takes --no-smoke or nothing"),
-    };
+/// Builds the archive and optionally runs the smoke tests.
+pub(crate) fn run(run_smoke_tests: bool) -> Result<()> {
     step("Building walpost for release, with vendored OpenSSL");
     install(&[Need::Build, Need::Vendored])?;
     let program = build()?;

@@ -18,29 +18,18 @@ use crate::steps::{cargo, host, workspace};
 const COVERAGE: &str = "--cfg fuzzing -Ccodegen-units=1 -Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 \
                         -Cllvm-args=-sanitizer-coverage-inline-8bit-counters -Cllvm-args=-sanitizer-coverage-pc-table \
                         -Cllvm-args=-sanitizer-coverage-trace-compares";
-/// How long a target runs unless told otherwise.
-const SECONDS: u32 = 60;
 /// The limits for one input: time in seconds, and memory in MiB.
 const LIMITS: [&str; 2] = ["-timeout=10", "-rss_limit_mb=2048"];
 
-/// What is asked for.
-#[derive(Debug, PartialEq, Eq)]
-struct Options {
-    seconds: u32,
-    /// Empty for all.
-    targets: Vec<String>,
-}
-
-/// Runs the targets in sequence and stops at the first failing input.
-pub(crate) fn run(arguments: &[&str]) -> Result<()> {
-    let options = Options::parse(arguments)?;
+/// Runs each selected target for `seconds`, or every target if none is selected. Stops at the first failing input.
+pub(crate) fn run(selected: &[String], seconds: u32) -> Result<()> {
     let known = targets()?;
-    if let Some(unknown) = options.targets.iter().find(|target| !known.contains(target)) {
+    if let Some(unknown) = selected.iter().find(|target| !known.contains(target)) {
         bail!("unknown fuzz target `{unknown}`; choose from {}", known.join(", "));
     }
     let programs = build()?;
-    for target in if options.targets.is_empty() { &known } else { &options.targets } {
-        say!("==> {target}, {} s", options.seconds);
+    for target in if selected.is_empty() { &known[..] } else { selected } {
+        say!("==> {target}, {seconds} s");
         let artifacts = workspace().join("target/fuzz/artifacts").join(target);
         let found = workspace().join("target/fuzz/corpus").join(target);
         for directory in [&artifacts, &found] {
@@ -48,33 +37,12 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
         }
         let mut command = Command::new(programs.join(target));
         command.arg(found).arg(workspace().join("fuzz/corpus").join(target)).args(LIMITS);
-        command.arg(format!("-max_total_time={}", options.seconds));
+        command.arg(format!("-max_total_time={seconds}"));
         command.arg(format!("-artifact_prefix={}/", artifacts.display()));
         let status = interrupt::run(&mut command)?;
         ensure!(status.success(), "{target} failed: {status}; the failing input is in {}", artifacts.display());
     }
     Ok(())
-}
-
-impl Options {
-    fn parse(arguments: &[&str]) -> Result<Self> {
-        let mut options = Self { seconds: SECONDS, targets: Vec::new() };
-        let mut arguments = arguments.iter();
-        while let Some(argument) = arguments.next() {
-            match *argument {
-                "--seconds" => {
-                    let seconds = arguments.next().context("--seconds needs a number")?;
-                    options.seconds =
-                        seconds.parse().with_context(|| format!("--seconds: `{seconds}` is no number"))?;
-                }
-                unknown if unknown.starts_with('-') => {
-                    bail!("`fuzz` has no option `{unknown}`: `cargo xtask help` lists them")
-                }
-                target => options.targets.push(target.to_owned()),
-            }
-        }
-        Ok(options)
-    }
 }
 
 /// Returns the names of the targets, sorted.
@@ -104,19 +72,8 @@ fn build() -> Result<PathBuf> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Options, SECONDS, targets};
+    use super::targets;
     use crate::steps::workspace;
-
-    #[test]
-    fn without_arguments_all_targets_run_for_a_minute() {
-        let all = Options { seconds: SECONDS, targets: Vec::new() };
-        assert_eq!(Options::parse(&[]).unwrap(), all);
-        let one = Options { seconds: 300, targets: vec!["frame".to_owned()] };
-        assert_eq!(Options::parse(&["frame", "--seconds", "300"]).unwrap(), one);
-        for wrong in [&["--seconds"][..], &["--seconds", "x"], &["--second", "1"]] {
-            assert!(Options::parse(wrong).is_err(), "{wrong:?}");
-        }
-    }
 
     #[test]
     fn every_target_has_a_binary_and_a_corpus() {

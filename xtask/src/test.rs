@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 use std::thread;
 
-use anyhow::{Context as _, Result, anyhow, bail};
+use anyhow::{Context as _, Result, anyhow};
 use walpost_testkit::servers::{
     KAFKA_VARIABLE, Kafka, Need, PROGRAMS_VARIABLE, install, postgres_of, postgres_versions,
 };
@@ -31,52 +31,21 @@ const WITH_SLOW: &[&str] = &["--include-ignored", "--skip", SOAK];
 const ON_OTHER_VERSIONS: &[&str] =
     &["delivery::", "describing::the_catalogue", "slot::", "--skip", "events_arrive_by_every_codec"];
 
-/// The parsed command line.
-#[derive(Debug, Default, PartialEq, Eq)]
-struct Options<'a> {
-    /// Run only the tests whose names contain one of these, slow tests included.
-    filters: Vec<&'a str>,
-    /// Run the integration tests on these PostgreSQL versions instead of all tests on the installed version.
-    versions: Vec<u32>,
-    /// Add the slow tests, cargo-deny, the mutants and the other PostgreSQL versions.
-    is_full: bool,
-}
-
-impl<'a> Options<'a> {
-    fn parse(arguments: &[&'a str]) -> Result<Self> {
-        let mut options = Self::default();
-        let mut arguments = arguments.iter();
-        while let Some(argument) = arguments.next() {
-            match *argument {
-                "--full" => options.is_full = true,
-                "--all-versions" => options.versions.extend(postgres_versions()),
-                "--postgres" => {
-                    let major = arguments.next().and_then(|major| major.parse().ok());
-                    options.versions.push(major.context("--postgres takes a major version, such as 17")?);
-                }
-                option if option.starts_with("--") => bail!("cargo xtask test has no option {option}"),
-                filter => options.filters.push(filter),
-            }
-        }
-        Ok(options)
-    }
-}
-
-/// Runs the tests that the arguments select; without filters or versions, the checks as well.
-pub(crate) fn run(arguments: &[&str]) -> Result<()> {
-    let Options { filters, versions, is_full } = Options::parse(arguments)?;
+/// Runs the tests whose names contain one of `filters`, slow tests included. With `versions`, runs only the integration
+/// tests, on each of those PostgreSQL versions. With neither, runs the checks and the default or the full suite.
+pub(crate) fn run(filters: &[&str], versions: &[u32], is_full: bool) -> Result<()> {
     let mut steps = Steps::default();
     if filters.is_empty() && versions.is_empty() {
         return run_suite(&mut steps, is_full);
     }
-    install_all(&mut steps, &versions)?;
+    install_all(&mut steps, versions)?;
     compile(&mut steps)?;
     let kafka = start_kafka(&mut steps)?;
-    let selection = [WITH_SLOW, &filters].concat();
+    let selection = [WITH_SLOW, filters].concat();
     if versions.is_empty() {
         return test(&kafka, Target::default(), TESTS, &selection);
     }
-    for major in versions {
+    for &major in versions {
         test_on(major, &kafka, &mut steps, &selection)?;
     }
     steps.ensure_passed()
@@ -205,39 +174,4 @@ fn test(kafka: &Kafka, target: Target<'_>, arguments: &[&str], filters: &[&str])
 /// number of CPUs. The upper bound limits the load on the shared broker.
 fn threads() -> usize {
     (thread::available_parallelism().map_or(2, std::num::NonZero::get) * 3).clamp(4, 12)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn words_are_filters_and_versions_are_taken_one_by_one_or_all() {
-        let of = |filters: &[&'static str], versions: &[u32]| Options {
-            filters: filters.into(),
-            versions: versions.into(),
-            is_full: false,
-        };
-        for (arguments, options) in [
-            (&[][..], of(&[], &[])),
-            (&["crash::", "slot"], of(&["crash::", "slot"], &[])),
-            (&["--postgres", "17", "slot", "--postgres", "18"], of(&["slot"], &[17, 18])),
-            (&["--full"], Options { is_full: true, ..Options::default() }),
-            (&["--all-versions"], of(&[], &[14, 16, 17, 18])),
-        ] {
-            assert_eq!(Options::parse(arguments).unwrap(), options, "{arguments:?}");
-        }
-    }
-
-    #[test]
-    fn what_is_no_option_is_refused_by_its_name() {
-        for (arguments, word) in [
-            (&["--postgres"][..], "major version"),
-            (&["--postgres", "new"], "major version"),
-            (&["--all"], "no option --all"),
-        ] {
-            let refusal = Options::parse(arguments).unwrap_err().to_string();
-            assert!(refusal.contains(word), "{refusal}");
-        }
-    }
 }

@@ -163,7 +163,7 @@ mod tests {
 
     #[test]
     fn xtask_help_lists_every_option_workload_and_contestant() {
-        let help = std::fs::read_to_string(workspace().join("xtask/src/main.rs")).unwrap();
+        let help = std::fs::read_to_string(workspace().join("xtask/src/cli.rs")).unwrap();
         let command = Options::command();
         let options = command.get_arguments().map(|option| format!("--{}", option.get_long().unwrap()));
         let values = Workload::value_variants()
