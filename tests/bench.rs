@@ -51,7 +51,7 @@ fn small_run_reports_every_metric_of_every_workload() {
         }
         assert!(page.contains(&format!("| `{name}` | rounds |")), "{name}: {page}");
     }
-    assert!(page.contains("### Targets") && !page.contains("| not measured |"), "{page}");
+    assert!(page.contains("### Columns") && page.contains("| slot lag s | maximum age"), "{page}");
     for chart in ["drain", "cpu", "memory", "latency"].map(|name| format!("benchmarks/{name}.svg")) {
         assert!(page.contains(&chart) && read(&chart).contains("walpost, Kafka"), "{chart}");
     }

@@ -6,7 +6,6 @@ mod chart;
 mod metric;
 mod page;
 mod spread;
-mod targets;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -141,7 +140,7 @@ mod tests {
     use crate::contestant::Contestant::{Kafka, Null, PgRecvlogical};
 
     /// Builds a contest from `(contestant, round, value)` triples of one metric.
-    pub(super) fn contest(workload: Workload, metric: Metric, turns: &[(Contestant, usize, f64)]) -> Contest {
+    fn contest(workload: Workload, metric: Metric, turns: &[(Contestant, usize, f64)]) -> Contest {
         let turn = |&(contestant, round, value)| Turn {
             contestant,
             round,

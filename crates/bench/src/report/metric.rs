@@ -50,10 +50,44 @@ impl Metric {
         self.column().1
     }
 
+    /// Returns the explanation for the page's table of columns.
+    pub(super) fn description(self) -> &'static str {
+        match self {
+            Self::EventsPerSecond => {
+                "drain rate from the first event to process exit, or for Debezium to the last broker timestamp"
+            }
+            Self::SecondHalfPerSecond => {
+                "drain rate from the middle event on, when a JVM has done much of its JIT compilation"
+            }
+            Self::CpuUs => "the contestant's user and system CPU time per event",
+            Self::PostgresCpuUs => "CPU time per event of the walsender and the session that writes checkpoints",
+            Self::BrokerCpuUs => "Kafka's CPU time per event",
+            Self::P50Ms => "median latency from just before the INSERT to the consumer",
+            Self::P99Ms => "99th percentile of that latency",
+            Self::P999Ms => "99.9th percentile of that latency; the maximum if there are fewer than 1,000 events",
+            Self::InsertP50Ms => "median time until the writer's commit returns",
+            Self::InsertP99Ms => "99th percentile of that time",
+            Self::WrittenPerSecond => "achieved write rate; a shortfall means that the machine was overloaded",
+            Self::CpuPercent => "the relay's share of one CPU",
+            Self::BrokerCpuPercent => "Kafka's share of one CPU",
+            Self::SlotBehindSeconds => "maximum age of the WAL that the slot had not confirmed, sampled every 100 ms",
+            Self::PeakMb => "peak resident memory (`VmHWM`) in millions of bytes",
+            Self::FirstEventMs => "time from process start to the first event",
+            Self::WholeSeconds => "time from process start to exit, or for Debezium until all events have arrived",
+            Self::BusyElsewhere => "CPUs busy with other work; more than a few tenths makes a run unreliable",
+            Self::FirstNewEventMs => "time from the restart to the first event that consumers did not already have",
+            Self::Repeats => "records that consumers received again",
+            Self::EventsBeforeKill => "events delivered before the kill",
+            Self::InstructionsSingles => "instructions per event, with one event per transaction",
+            Self::InstructionsFifties => "instructions per event, with 50 events per transaction",
+        }
+    }
+
+    /// Returns the heading and the number of decimals.
     fn column(self) -> (&'static str, usize) {
         match self {
             Self::EventsPerSecond => ("events/s", 0),
-            Self::SecondHalfPerSecond => ("second half/s", 0),
+            Self::SecondHalfPerSecond => ("second-half events/s", 0),
             Self::CpuUs => ("CPU µs", 1),
             Self::PostgresCpuUs => ("walsender µs", 1),
             Self::BrokerCpuUs => ("broker µs", 1),
@@ -62,17 +96,17 @@ impl Metric {
             Self::P999Ms => ("p99.9 ms", 1),
             Self::InsertP50Ms => ("INSERT p50 ms", 1),
             Self::InsertP99Ms => ("INSERT p99 ms", 1),
-            Self::WrittenPerSecond => ("written/s", 0),
+            Self::WrittenPerSecond => ("writes/s", 0),
             Self::CpuPercent => ("CPU %", 1),
-            Self::BrokerCpuPercent => ("broker %", 0),
-            Self::SlotBehindSeconds => ("slot behind s", 1),
+            Self::BrokerCpuPercent => ("broker CPU %", 0),
+            Self::SlotBehindSeconds => ("slot lag s", 1),
             Self::PeakMb => ("peak MB", 1),
             Self::FirstEventMs => ("first event ms", 0),
-            Self::WholeSeconds => ("whole s", 1),
-            Self::BusyElsewhere => ("others", 1),
+            Self::WholeSeconds => ("total s", 1),
+            Self::BusyElsewhere => ("other CPUs", 1),
             Self::FirstNewEventMs => ("first new event ms", 0),
-            Self::Repeats => ("repeats", 0),
-            Self::EventsBeforeKill => ("out before the kill", 0),
+            Self::Repeats => ("duplicates", 0),
+            Self::EventsBeforeKill => ("events before kill", 0),
             Self::InstructionsSingles => ("singles", 0),
             Self::InstructionsFifties => ("fifties", 0),
         }

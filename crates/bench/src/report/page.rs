@@ -1,17 +1,21 @@
 //! Renders the generated part of `docs/benchmarks.md`.
 
 use std::collections::BTreeSet;
-use std::fmt;
+use std::{fmt, iter};
 
 use anyhow::{Context as _, Result};
 
 use super::spread::Spread;
-use super::{Contest, DIRECTORY, FIGURES, Metric, PAGE, Report, chart, targets};
+use super::{Contest, DIRECTORY, FIGURES, Metric, PAGE, Report, chart};
 use crate::contestant::Contestant;
 use crate::workload::Task;
 
-const BEGIN: &str = "<!-- The benchmark writes what follows. -->";
-const END: &str = "<!-- The benchmark has written up to here. -->";
+const BEGIN: &str = "<!-- Begin generated results. Do not edit. -->";
+const END: &str = "<!-- End generated results. -->";
+
+/// The heading and description of the only column that is not a [`Metric`].
+const RATIO: (&str, &str) =
+    ("ratio", "events/s relative to pg_recvlogical in the same round, or for shards to one relay");
 
 /// Returns the page with the report between its markers.
 pub(super) fn fill(page: &str, report: &Report) -> Result<String> {
@@ -25,16 +29,21 @@ pub(super) fn fill(page: &str, report: &Report) -> Result<String> {
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { command, minutes, .. } = self;
-        writeln!(f, "## Figures\n")?;
-        writeln!(f, "By `{command}`, in {minutes} min. Every single turn is in [{FIGURES}]({DIRECTORY}/{FIGURES}).\n")?;
+        writeln!(f, "## Results\n")?;
+        writeln!(f, "Measured with `{command}` in {minutes} minutes.")?;
+        writeln!(f, "[{FIGURES}]({DIRECTORY}/{FIGURES}) has the raw results of every round.\n")?;
         let facts = self.facts.iter().cloned().chain(self.peer.clone().map(|peer| ("Debezium".to_owned(), peer)));
-        table(f, &["", ""], facts.map(|(name, fact)| vec![name, fact]))?;
+        table(f, &["environment", "details"], facts.map(|(name, fact)| vec![name, fact]))?;
         for chart in chart::ALL.iter().filter(|chart| chart.draw(self).is_some()) {
             writeln!(f, "![{}]({DIRECTORY}/{})\n", chart.title, chart.file)?;
         }
-        writeln!(f, "### Targets\n")?;
-        table(f, &["workload", "figure", "target", "measured", ""], targets::rows(self))?;
-        self.contests.iter().try_for_each(|contest| contest.fmt(f))
+        self.contests.iter().try_for_each(|contest| contest.fmt(f))?;
+        let turns = self.contests.iter().flat_map(|contest| &contest.turns);
+        let metrics: BTreeSet<Metric> = turns.flat_map(|turn| turn.figures.known()).collect();
+        let columns = metrics.into_iter().map(|metric| (metric.heading(), metric.description()));
+        let rows = iter::once(RATIO).chain(columns).map(|(heading, meaning)| vec![heading.into(), meaning.into()]);
+        writeln!(f, "### Columns\n")?;
+        table(f, &["column", "meaning"], rows)
     }
 }
 
@@ -49,7 +58,7 @@ impl fmt::Display for Contest {
         };
         let name = format!("`{}`", self.workload);
         let mut headings = vec![name.as_str(), "rounds"];
-        headings.extend(baseline.map(|_| "ratio"));
+        headings.extend(baseline.map(|_| RATIO.0));
         headings.extend(metrics.iter().map(|metric| metric.heading()));
         let row = |contestant: Contestant| {
             let rounds = self.turns.iter().filter(|turn| turn.contestant == contestant).count();
@@ -64,7 +73,7 @@ impl fmt::Display for Contest {
 }
 
 /// Formats a table cell, which is empty if nothing was measured.
-pub(super) fn cell(spread: Option<Spread>, decimals: usize) -> String {
+fn cell(spread: Option<Spread>, decimals: usize) -> String {
     spread.map(|spread| spread.show(decimals)).unwrap_or_default()
 }
 
