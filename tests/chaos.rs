@@ -70,7 +70,7 @@ fn the_proxy_counts_the_records_that_a_refusal_leaves_unacknowledged() {
     let network = kafka.network();
     network.listen_to_kafka();
     let mut rig = Rig::ready_on(shared_postgres(), kafka.endpoint(), "abandoned", &["public.outbox"]);
-    rig.reach_kafka_by_network(&kafka);
+    rig.connect_through_proxy(&kafka);
     let _relay = rig.start_streaming();
     rig.insert("key", 0, 1);
     rig.assert_delivered(Repeats::Forbidden);

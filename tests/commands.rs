@@ -348,7 +348,7 @@ fn check_reports_all_findings_by_severity() {
 #[test]
 fn check_tests_kafka_when_postgres_is_unreachable() {
     let mut rig = Rig::ready("unasked", &["public.outbox"]);
-    rig.reach_by_port(1);
+    rig.connect_to_port(1);
     rig.configure(|config| config.set("sink.kafka", "bootstrap.servers", r#""127.0.0.1:1""#));
     rig.call(&["check"])
         .assert_said(5, &["[postgres_unreachable] … source.url … refused", "[kafka_unreachable] … bootstrap.servers"]);

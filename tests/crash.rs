@@ -188,7 +188,7 @@ fn stop_times_out_on_a_stuck_sink_and_the_next_relay_resends() {
     // No part of the transaction was checkpointed, so all of it is sent again.
     all.extend(relay.wait_for_output(5_000, LIMIT).unwrap());
     relay.stop(LIMIT).unwrap().assert_success();
-    let verdict = check(&rig.truth_of_lines(), &all);
+    let verdict = check(&rig.stdout_truth(), &all);
     verdict.assert_clean(Repeats::Allowed);
     assert!(!verdict.repeated.is_empty(), "{verdict}");
 }

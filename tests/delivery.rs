@@ -18,7 +18,7 @@ fn committed_events_arrive_once_and_rolled_back_events_do_not() {
     let ended = relay.stop(LIMIT).unwrap();
     ended.assert_success();
     rig.assert_delivered(Repeats::Forbidden);
-    // A healthy first start logs no warning, except about two settings of the shared test server.
+    // A healthy first start logs no warning, except that the shared test server runs without fsync.
     let is_about_server = |line: &str| line.says("[fsync_off]");
     let warnings: Vec<_> = ended.log.lines().filter(|line| line.contains(" WARN ") && !is_about_server(line)).collect();
     assert!(warnings.is_empty(), "{warnings:#?}");
@@ -55,7 +55,7 @@ fn added_partitions_are_used_without_a_restart() {
     // Nothing is written during the change, as `docs/limits.md` advises.
     relay.wait_for_log("[topic_partitions_changed]", LIMIT).unwrap();
     insert("after");
-    rig.verdict(&rig.truth_of_lines()).assert_clean(Repeats::Forbidden);
+    rig.verdict(&rig.stdout_truth()).assert_clean(Repeats::Forbidden);
     let mut consumer = rig.consumer();
     let records = consumer.read_to_end(LIMIT).unwrap();
     let keys = records.iter().filter_map(|record| Some((record.key.as_deref()?, record.partition)));

@@ -12,7 +12,7 @@ use walpost_testkit::checker::{Repeats, Truth};
 use walpost_testkit::relay::Says;
 use walpost_testkit::servers::shared_postgres;
 
-use crate::rig::{LIMIT, Rig, eventually, let_pass};
+use crate::rig::{LIMIT, Rig, eventually, sleep_for};
 
 /// Logged each time the relay reads a table's description.
 const DESCRIBED: &str = "[outbox_described]";
@@ -92,7 +92,7 @@ fn stream_stays_connected_and_resumes_after_failed_queries() {
     for part in ["public.outbox", "too many connections", "[SQLSTATE 53300]"] {
         assert!(refused.says(part), "{refused}");
     }
-    let_pass(Duration::from_secs(7));
+    sleep_for(Duration::from_secs(7));
     assert_eq!(rig.walsender(), walsender, "the walsender must outlast twice wal_sender_timeout: {}", relay.log());
     assert!(!relay.log().says(DESCRIBED));
     rig.sql(&format!("ALTER ROLE {role} CONNECTION LIMIT -1"));

@@ -21,11 +21,7 @@ use walpost_testkit::relay::{Relay, Says};
 use walpost_testkit::servers::{KafkaEndpoint, kafka_tool, shared_kafka, shared_postgres};
 
 use crate::rig::{LIMIT, PARTITIONS, Rig, breakable_kafka, eventually};
-<<<<<<< HEAD
 use crate::telemetry::{assert_reported, value, wait_until_ready, wait_until_unready};
-=======
-use crate::telemetry::{assert_told, value, wait_until_ready, wait_until_unready};
->>>>>>> wording-tests1
 use crate::wording;
 
 /// One test's topics and relay name.
@@ -356,7 +352,7 @@ fn delivers_exactly_once_across_relay_and_broker_kills() {
 #[test]
 fn frozen_relay_stands_by_after_a_takeover_and_takes_over_again() {
     let mut rig = rig(shared_kafka(), "slept");
-    rig.give_up_sleepers();
+    rig.disconnect_frozen_relays();
     let running = rig.workload().pause(Duration::from_millis(10)).start();
     let mut consumer = rig.consumer();
     let first = rig.start_streaming();
@@ -501,15 +497,9 @@ fn rejected_dlq_write_retries_the_transaction_without_exiting() {
          jsonb_build_object('seq', 0, 'filling', repeat('0123456789', 900)), 0",
     );
     rig.insert("b", 1, 3);
-<<<<<<< HEAD
-    let said = relay.wait_for_log("[dlq_write_failed]", LIMIT).unwrap();
-    assert!(said.contains(&topic), "{said}");
-    assert_reported(&rig, &relay, "reconnecting", "[dlq_write_failed]");
-=======
     let line = relay.wait_for_log("[dlq_write_failed]", LIMIT).unwrap();
     assert!(line.contains(&topic), "{line}");
-    assert_told(&rig, &relay, "reconnecting", "[dlq_write_failed]");
->>>>>>> wording-tests1
+    assert_reported(&rig, &relay, "reconnecting", "[dlq_write_failed]");
     assert!(relay.is_running(), "{}", relay.log());
     shared_kafka().configure_topic(&topic, &[("max.message.bytes", "1048588")]).unwrap();
     assert_replayed_once(&rig, relay);

@@ -8,7 +8,7 @@ use walpost_testkit::proxy::{Cut, Direction, Proxy};
 use walpost_testkit::relay::Says;
 use walpost_testkit::servers::{Postgres, Stop, shared_kafka, shared_postgres};
 
-use crate::rig::{LIMIT, Rig, breakable_kafka, eventually, let_pass};
+use crate::rig::{LIMIT, Rig, breakable_kafka, eventually, sleep_for};
 
 /// The pause between a writer's transactions, which keeps the load moderate.
 const PAUSE: Duration = Duration::from_millis(5);
@@ -65,7 +65,7 @@ fn ten_second_sink_stall_keeps_the_postgres_connection() {
     // Insert far more than the in-flight limit, so that the relay stops reading. Then write slowly throughout.
     rig.insert("key", 0, 20_000);
     let running = rig.workload().writers(1).pause(Duration::from_millis(100)).start();
-    let_pass(Duration::from_secs(10));
+    sleep_for(Duration::from_secs(10));
     assert_eq!(rig.walsender(), walsender, "{}", relay.log());
     kafka.sigcont().unwrap();
     let _ = running.stop();
@@ -160,7 +160,7 @@ fn terminated_sessions_are_replaced() {
 fn behind_a_proxy(label: &str) -> (Proxy, Rig) {
     let proxy = Proxy::to_port(shared_postgres().port()).unwrap();
     let mut rig = Rig::ready(label, &["public.outbox"]);
-    rig.reach_by_port(proxy.port());
+    rig.connect_to_port(proxy.port());
     rig.configure(|config| {
         config.set("source", "wal_sender_timeout_ms", "2000").set("source", "connect_timeout_ms", "2000")
     });

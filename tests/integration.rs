@@ -38,9 +38,6 @@ mod shards;
 mod slot;
 mod takeover;
 mod telemetry;
-<<<<<<< HEAD
 mod tutorial;
-=======
->>>>>>> wording-tests1
 mod values;
 mod wording;

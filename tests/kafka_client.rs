@@ -7,7 +7,7 @@ use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::toml_string;
 use walpost_testkit::servers::{Certificates, Kafka, Scratch, shared_postgres};
 
-use crate::rig::{LIMIT, Rig, breakable_kafka, eventually, let_pass};
+use crate::rig::{LIMIT, Rig, breakable_kafka, eventually, sleep_for};
 use crate::security::{guarded_kafka, log_in};
 use crate::telemetry::{assert_reported, value, wait_until_ready, wait_until_unready};
 
@@ -24,9 +24,9 @@ fn an_idle_relay_recreates_no_deleted_topic() {
     // The relay probes every two seconds.
     let two_probes = Duration::from_secs(5);
 
-    let_pass(two_probes);
+    sleep_for(two_probes);
     endpoint.delete_topic("foreign").unwrap();
-    let_pass(two_probes);
+    sleep_for(two_probes);
     assert!(!topics().contains(&"foreign".to_owned()));
 
     rig.insert("key", 0, 1);
@@ -34,7 +34,7 @@ fn an_idle_relay_recreates_no_deleted_topic() {
     for own in topics() {
         endpoint.delete_topic(&own).unwrap();
     }
-    let_pass(two_probes);
+    sleep_for(two_probes);
     assert_eq!(topics(), [""; 0]);
     wait_until_ready(&relay);
     relay.stop(LIMIT).unwrap().assert_success();

@@ -38,7 +38,7 @@ fn wait_until_confirmed(rig: &Rig, limit: Duration) {
 #[ignore = "slow: rows at the size limit"]
 fn row_of_200_mb_needs_at_most_three_times_its_size() {
     let mut rig = Rig::ready("row_200_mb", &["public.outbox"]);
-    rig.follow_idle_log();
+    rig.follow_idle_wal();
     rig.configure(|config| config.stdout().set("sink", "type", r#""null""#));
     let relay = rig.start_streaming();
     insert_large(&rig, "large", LARGE_ROW_BYTES);
@@ -53,7 +53,7 @@ fn row_of_200_mb_needs_at_most_three_times_its_size() {
 #[ignore = "slow: rows at the size limit"]
 fn oversized_row_of_200_mb_is_dead_lettered_without_blocking_others() {
     let mut rig = Rig::ready("letter_200_mb", &["public.outbox"]);
-    rig.follow_idle_log();
+    rig.follow_idle_wal();
     let relay = rig.start_streaming();
     insert_large(&rig, "large", LARGE_ROW_BYTES);
     rig.insert("small", 0, 10);
@@ -80,7 +80,7 @@ fn oversized_row_of_200_mb_is_dead_lettered_without_blocking_others() {
 #[ignore = "slow: rows at the size limit"]
 fn row_of_20_mb_goes_to_the_dlq_topic_in_bounded_memory() {
     let mut rig = Rig::with_tables("letter_20_mb", &["public.outbox"]);
-    rig.follow_idle_log();
+    rig.follow_idle_wal();
     let topic = format!("letters-{}", rig.database.name());
     rig.configure(|config| {
         config.set("dead_letter", "store", r#""kafka""#).set("dead_letter", "topic", &format!("{topic:?}"))

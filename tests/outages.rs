@@ -18,11 +18,7 @@ mod routes;
 use walpost_testkit::relay::Relay;
 
 use crate::rig::{Rig, eventually};
-<<<<<<< HEAD
-use crate::telemetry::{assert_reported, value, wait_for_status, wait_until_ready, wait_until_unready};
-=======
-use crate::telemetry::{assert_told, value, wait_for_status, wait_until_ready, wait_until_unready};
->>>>>>> wording-tests1
+use crate::telemetry::{self, value, wait_for_status, wait_until_ready, wait_until_unready};
 
 /// The `http.stalled_after_ms` of these tests: how long delivery may stall, or the sink be unreachable, before the
 /// relay reports it.
@@ -63,7 +59,7 @@ fn assert_reported(rig: &Rig, relay: &Relay, symptom: &Symptom<'_>) {
     let Symptom { state, reason, metric: (name, labels), at_least } = *symptom;
     wait_until_unready(relay, state, reason);
     eventually(&format!("{name} {labels:?} to be {at_least}"), || value(relay, name, labels) >= at_least);
-    assert_reported(rig, relay, state, reason);
+    telemetry::assert_reported(rig, relay, state, reason);
 }
 
 /// Waits until the relay is healthy again and nothing is pending.

@@ -51,7 +51,7 @@ impl CaseResult {
 
 #[test]
 fn every_recorded_case_matches_debezium() {
-    let _cpus = crate::rig::processors();
+    let _cpus = crate::rig::lock_cpus();
     let all = Case::read_all().unwrap();
     let names: BTreeSet<&str> = all.iter().map(|case| case.name.as_str()).collect();
     assert_eq!(names.len(), all.len(), "two cases have the same name");

@@ -116,17 +116,10 @@ fn oversized_row_parks_its_key_and_replay_keeps_the_order() {
     wait_for_value(&relay, "walpost_dead_letters_total", &[("cause", "parked")], 3.0);
     wait_for_value(&relay, "walpost_parked_keys", &[], 1.0);
     let last = rig.value("SELECT max(commit_lsn) FROM walpost.dead_letter");
-<<<<<<< HEAD
-    eventually("the slot to pass the letters", || rig.slot(&format!("confirmed_flush_lsn > '{last}'")) == "t");
-    rig.call(&["dlq", "list"]).assert_said(0, &[&wording::dead_letters(4), wording::DLQ_PARKED]);
-    let root = rig.value("SELECT min(id) FROM walpost.dead_letter");
-    rig.call(&["dlq", "show", &root])
-=======
     eventually("the slot to pass the dead letters", || rig.slot(&format!("confirmed_flush_lsn > '{last}'")) == "t");
     rig.call(&["dlq", "list"]).assert_said(0, &[&wording::dead_letters(4), wording::DLQ_PARKED]);
     let first_id = rig.value("SELECT min(id) FROM walpost.dead_letter");
     rig.call(&["dlq", "show", &first_id])
->>>>>>> wording-tests1
         .assert_said(0, &[&format!("[record_too_large] … max.message.bytes = {SMALL}"), "waiting"]);
 
     // A restarted relay knows the parked key before it reads the first row.

@@ -195,7 +195,7 @@ fn recreate_with_accept_gap_resumes_after_gap() {
         .assert_said(0, &[wording::REPAIR_LOSES, wording::REPAIR_PREVIEW]);
     rig.call(&["repair", "--recreate", "--accept-gap", "--yes"])
         .assert_said(0, &[wording::REPAIR_RECREATED, "walpost run"]);
-    rig.assert_goes_on_after_the_gap();
+    rig.assert_resumes_after_the_gap();
 }
 
 #[test]
@@ -332,7 +332,7 @@ fn adopting_slot_on_restored_server_loses_nothing() {
     // Write more WAL than the restored copy can write on its own.
     rig.sql("CREATE TABLE other AS SELECT md5(random()::text) FROM generate_series(1, 100000)");
     publish_and_stop(&rig, rig.start_streaming(), 10);
-    rig.reach_by_port(backup.endpoint().port());
+    rig.connect_to_port(backup.endpoint().port());
     rig.call(&["repair"]).assert_said(30, &["future", wording::REPAIR_LOSSLESS, "--since TIME"]);
     rig.call(&["repair", "--adopt-slot", "--yes"]).assert_said(0, &[wording::CHECKPOINT_ADOPTED]);
     let relay = rig.start();
@@ -368,7 +368,7 @@ fn restored_server_without_slot_is_filled_since_restore() {
     };
     insert(0);
     backup.psql(&name, &format!("SELECT pg_drop_replication_slot('{name}')")).unwrap();
-    rig.reach_by_port(backup.endpoint().port());
+    rig.connect_to_port(backup.endpoint().port());
     rig.call(&["repair", "--fill"]).assert_said(4, &["[fill_since_needed]", "--since TIME"]);
     rig.call(&["repair", "--fill", "--since", &restored, "--yes"]).assert_said(0, &[&wording::published(10)]);
     let relay = rig.start();

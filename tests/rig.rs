@@ -37,13 +37,13 @@ pub(crate) fn eventually(what: &str, condition: impl FnMut() -> bool) {
 }
 
 /// Sleeps. Use it only where elapsed time is the subject of the test.
-pub(crate) fn let_pass(duration: Duration) {
+pub(crate) fn sleep_for(duration: Duration) {
     let since = Instant::now();
     eventually("time to pass", || since.elapsed() >= duration);
 }
 
 /// Locks the CPUs. Tests that saturate them take this lock, and so do tests in which the relay must outrun a writer.
-pub(crate) fn processors() -> MutexGuard<'static, ()> {
+pub(crate) fn lock_cpus() -> MutexGuard<'static, ()> {
     static CPUS: Mutex<()> = Mutex::new(());
     CPUS.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -75,7 +75,7 @@ const BROKER_WAIT: Duration = Duration::from_secs(1800);
 const STARTED: &str = "`breakable_kafka` starts the broker";
 
 impl BreakableKafka {
-    /// Returns the proxy that relays use after [`Rig::reach_kafka_by_network`].
+    /// Returns the proxy that relays use after [`Rig::connect_through_proxy`].
     pub(crate) fn network(&self) -> &Proxy {
         &self.0.as_ref().expect(STARTED).1
     }
@@ -229,14 +229,14 @@ impl Rig {
     }
 
     /// Makes the slot advance past the WAL of other tables within a second, however little there is.
-    pub(crate) fn follow_idle_log(&mut self) {
+    pub(crate) fn follow_idle_wal(&mut self) {
         self.configure(|config| {
             config.set("checkpoint", "idle_interval_ms", "500").set("checkpoint", "idle_max_age_ms", "1000")
         });
     }
 
     /// Sets a `wal_sender_timeout` that soon disconnects a frozen relay, but not one that a busy machine slows down.
-    pub(crate) fn give_up_sleepers(&mut self) {
+    pub(crate) fn disconnect_frozen_relays(&mut self) {
         self.configure(|config| config.set("source", "wal_sender_timeout_ms", "8000"));
     }
 
@@ -258,13 +258,13 @@ impl Rig {
     }
 
     /// Makes the relay connect to PostgreSQL on another local port.
-    pub(crate) fn reach_by_port(&mut self, port: u16) {
+    pub(crate) fn connect_to_port(&mut self, port: u16) {
         let url = format!("postgres://postgres@127.0.0.1:{port}/{}", self.database.name());
         self.configure(|config| config.set("source", "url", &format!("{url:?}")));
     }
 
     /// Makes the relay connect to the broker through its proxy.
-    pub(crate) fn reach_kafka_by_network(&mut self, kafka: &BreakableKafka) {
+    pub(crate) fn connect_through_proxy(&mut self, kafka: &BreakableKafka) {
         self.configure(|config| config.kafka(&kafka.network().address().to_string()));
     }
 
@@ -375,11 +375,11 @@ impl Rig {
 
     /// Returns the records that Kafka must receive for the reference outbox tables.
     pub(crate) fn truth(&self) -> Truth {
-        self.with_partitions(self.truth_of_lines())
+        self.with_partitions(self.stdout_truth())
     }
 
     /// Returns the records that the `stdout` sink must print. That sink has no partitions.
-    pub(crate) fn truth_of_lines(&self) -> Truth {
+    pub(crate) fn stdout_truth(&self) -> Truth {
         let mut truth = Truth::new();
         for outbox in &self.outboxes {
             truth.extend(&self.database.url(), &outbox.truth()).unwrap();
@@ -404,7 +404,7 @@ impl Rig {
 
     /// Starts a relay and asserts that it delivers every row except those with the key `lost`, which fell into a gap.
     #[track_caller]
-    pub(crate) fn assert_goes_on_after_the_gap(&self) {
+    pub(crate) fn assert_resumes_after_the_gap(&self) {
         let relay = self.start_streaming();
         self.insert("found", 0, 10);
         let accepted = format!("{} WHERE aggregateid <> 'lost'", self.outboxes[0].truth());

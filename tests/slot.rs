@@ -97,7 +97,7 @@ fn refuses_missing_slot_until_gap_is_accepted() {
     assert_refused(&rig, 21, &[name, "[slot_missing]", "walpost checkpoint forget", "walpost init"]);
     rig.call(&["checkpoint", "forget"]).assert_success();
     rig.init();
-    rig.assert_goes_on_after_the_gap();
+    rig.assert_resumes_after_the_gap();
 }
 
 #[test]
@@ -109,7 +109,7 @@ fn refuses_advanced_slot_until_adopted() {
     let confirmed = rig.slot("confirmed_flush_lsn");
     assert_refused(&rig, 24, &[name, &confirmed, "walpost checkpoint adopt-slot"]);
     rig.call(&["checkpoint", "adopt-slot"]).assert_success();
-    rig.assert_goes_on_after_the_gap();
+    rig.assert_resumes_after_the_gap();
 }
 
 #[test]
@@ -203,7 +203,7 @@ fn refuses_standby_and_resumes_after_promotion() {
     standby.stop(Stop::Fast, LIMIT).unwrap();
     std::fs::write(standby.data().join("standby.signal"), "").unwrap();
     standby.start_again().unwrap();
-    rig.reach_by_port(standby.endpoint().port());
+    rig.connect_to_port(standby.endpoint().port());
     assert_refused(&rig, 35, &["standby", "pg_promote"]);
     let name = rig.database.name();
     let on_standby = |query: &str| standby.endpoint().value(name, query).unwrap();
@@ -269,9 +269,9 @@ fn refuses_server_restored_from_older_data() {
     // Write more WAL than the restored copy can write on its own.
     rig.sql("CREATE TABLE other AS SELECT md5(random()::text) FROM generate_series(1, 100000)");
     publish_and_stop(&rig, rig.start_streaming(), 10);
-    rig.reach_by_port(backup.endpoint().port());
+    rig.connect_to_port(backup.endpoint().port());
     assert_refused(&rig, 30, &["[position_beyond_wal]", "walpost checkpoint forget"]);
-    rig.reach_by_port(postgres.endpoint().port());
+    rig.connect_to_port(postgres.endpoint().port());
     publish_and_stop(&rig, rig.start_streaming(), 20);
 }
 
@@ -290,6 +290,6 @@ fn refuses_checkpoint_of_another_cluster() {
     let system = |postgres: &Postgres| {
         postgres.endpoint().value("postgres", "SELECT system_identifier FROM pg_control_system()").unwrap()
     };
-    rig.reach_by_port(other.endpoint().port());
+    rig.connect_to_port(other.endpoint().port());
     assert_refused(&rig, 33, &[&system(&postgres), &system(&other), "walpost checkpoint forget"]);
 }

@@ -108,9 +108,9 @@ fn instance_that_wakes_after_deadline_purges_its_queue() {
     let network = kafka.network();
     let mut rig = Rig::ready_on(shared_postgres(), kafka.endpoint(), "woken", &["public.outbox"]);
     let direct = kafka.bootstrap().to_owned();
-    rig.give_up_sleepers();
+    rig.disconnect_frozen_relays();
     rig.configure(|config| config.set("sink.kafka", "batch.num.messages", &toml_string(&BATCH.to_string())));
-    rig.reach_kafka_by_network(&kafka);
+    rig.connect_through_proxy(&kafka);
     let first = rig.start_streaming();
     wait_until_ready(&first);
     let start = rig.value("SELECT pg_current_wal_lsn()");
@@ -153,12 +153,12 @@ fn open_transaction_of_fenced_instance_stays_invisible() {
     network.listen_to_kafka();
     let endpoint = kafka.endpoint().clone();
     let mut rig = exactly_once::rig(&endpoint, "woken_fenced");
-    rig.give_up_sleepers();
+    rig.disconnect_frozen_relays();
     // Small, uncompressed requests make the transaction last long on a slow network.
     rig.configure(|config| {
         config.set("sink.kafka", "batch.num.messages", r#""10""#).set("sink.kafka", "compression.type", r#""none""#)
     });
-    rig.reach_kafka_by_network(&kafka);
+    rig.connect_through_proxy(&kafka);
     let first = rig.start_streaming();
     rig.insert("before", 0, 10);
     let mut consumer = rig.consumer();

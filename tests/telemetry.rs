@@ -185,7 +185,7 @@ fn standby_relay_is_live_and_names_the_slot_holder_until_it_takes_over() {
 fn lost_connection_is_reported_and_counted() {
     let proxy = Proxy::to_port(shared_postgres().port()).unwrap();
     let mut rig = Rig::ready("parting", &["public.outbox"]);
-    rig.reach_by_port(proxy.port());
+    rig.connect_to_port(proxy.port());
     let relay = rig.start_streaming();
     wait_until_ready(&relay);
     proxy.refuse();
@@ -281,7 +281,7 @@ fn status_reports_problems_and_exits_with_10() {
 fn status_reports_an_unreachable_database() {
     let proxy = Proxy::to_port(shared_postgres().port()).unwrap();
     let mut rig = Rig::ready("unasked", &["public.outbox"]);
-    rig.reach_by_port(proxy.port());
+    rig.connect_to_port(proxy.port());
     rig.configure(|config| config.set("source", "connect_timeout_ms", "2000"));
     proxy.refuse();
     rig.call(&["status"]).assert_said(10, &["[database_unavailable]"]);

@@ -42,11 +42,7 @@ pub(crate) const DLQ_TRIED_ONCE: &str = "tried once";
 pub(crate) const DLQ_UNREADABLE_DELETED: &str = "deleted 1 dead letter that could not be read";
 pub(crate) const STATUS_UNHEALTHY: &str = "problem:";
 
-<<<<<<< HEAD
-/// A number of dead letters.
-=======
 /// Formats a count of dead letters.
->>>>>>> wording-tests1
 pub(crate) fn dead_letters(count: u32) -> String {
     format!("{count} {}", if count == 1 { "dead letter" } else { "dead letters" })
 }

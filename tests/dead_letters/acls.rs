@@ -5,17 +5,10 @@ use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::{Relay, Says, toml_string};
 use walpost_testkit::servers::{KafkaUser, Operation, Resource};
 
-<<<<<<< HEAD:tests/dead_letters/rights.rs
-use super::topic::{insert_large, narrow, open, stop, wait_for_open};
-use crate::rig::{LIMIT, Rig, eventually};
-use crate::security::{guarded_kafka, log_in};
-use crate::telemetry::{assert_reported, readiness, value, wait_until_ready, wait_until_unready};
-=======
 use super::topic::{insert_large, open, small_topics_rig, stop, wait_for_open};
 use crate::rig::{LIMIT, Rig, eventually};
 use crate::security::{guarded_kafka, log_in};
-use crate::telemetry::{assert_told, readiness, value, wait_until_ready, wait_until_unready};
->>>>>>> wording-tests1:tests/dead_letters/acls.rs
+use crate::telemetry::{assert_reported, readiness, value, wait_until_ready, wait_until_unready};
 
 const PASSWORD: &str = "letter-pearl";
 
@@ -174,17 +167,10 @@ fn exactly_once_retries_the_transaction_until_the_write_acl_is_restored() {
     acls.revoke(&[Operation::Write]);
     insert_large(&rig, "b", 1, 9_000);
     rig.insert("c", 3, 5);
-<<<<<<< HEAD:tests/dead_letters/rights.rs
     assert_reported(&rig, &relay, "reconnecting", "[dlq_write_failed]");
-    let said = relay.wait_for_log("[dlq_write_failed]", LIMIT).unwrap();
-    for word in [&rights.letters as &str, "Topic authorization failed", "walpost check"] {
-        assert!(said.says(word), "{word} in {said}");
-=======
-    assert_told(&rig, &relay, "reconnecting", "[dlq_write_failed]");
     let report = relay.wait_for_log("[dlq_write_failed]", LIMIT).unwrap();
     for word in [&acls.dlq_topic as &str, "Topic authorization failed", "walpost check"] {
         assert!(report.says(word), "{word} in {report}");
->>>>>>> wording-tests1:tests/dead_letters/acls.rs
     }
     assert!(relay.is_running(), "{}", relay.log());
     acls.grant(&[Operation::Write]);

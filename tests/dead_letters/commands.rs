@@ -53,17 +53,6 @@ fn piped_list_prints_one_line_with_the_full_reason_per_entry() {
 }
 
 #[test]
-<<<<<<< HEAD
-fn a_long_list_comes_in_pages_and_is_whole() {
-    let mut desk = Desk::new("pages");
-    let letters: Vec<_> = (0..2500).map(|ordinal| letter(ordinal, "a", bad("odd"))).collect();
-    desk.set_aside(&letters);
-    assert_eq!(fitting(&desk, &["--limit", "100000"]), (1..=2500).collect::<Vec<_>>());
-    assert_eq!(fitting(&desk, &["--limit", "2000"]), (1..=2000).collect::<Vec<_>>());
-    assert_eq!(fitting(&desk, &[]).len(), 100);
-    desk.dlq(&["list", "--help"]).assert_said(0, &["[default: 100]"]);
-    let all = desk.dlq(&["list", "--limit", "2500"]);
-=======
 fn long_list_is_complete_across_pages() {
     let mut fixture = TableFixture::new("pages");
     let entries: Vec<_> = (0..2500).map(|ordinal| dead_letter(ordinal, "a", row_error("odd"))).collect();
@@ -73,7 +62,6 @@ fn long_list_is_complete_across_pages() {
     assert_eq!(matching_ids(&fixture, &[]).len(), 100);
     fixture.dlq(&["list", "--help"]).assert_said(0, &["[default: 100]"]);
     let all = fixture.dlq(&["list", "--limit", "2500"]);
->>>>>>> wording-tests1
     all.assert_said(0, &[&format!("\n{}", wording::dead_letters(2500))]);
     assert_eq!(all.output.lines().filter(|line| line.starts_with("ID ")).count(), 1);
     fixture.dlq(&["list", "--limit", "2499"]).assert_said(0, &["2499 … 2500 … --limit"]);

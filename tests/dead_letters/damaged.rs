@@ -102,17 +102,10 @@ fn damaged_column_is_named_and_the_entry_can_be_dropped() {
             QueueUnknown(_) => assert!(fixture.start().is_err(), "{change}"),
             _ => assert_eq!(fixture.start(), Ok(vec![2]), "{change}: the parked entry supplies the key"),
         }
-<<<<<<< HEAD
-        desk.dlq(&["list"]).assert_said(0, &[&wording::dead_letters(2)]);
-        let damage = match shows {
-            Nothing => None,
-            Unsent(column) | Keyless(column) | Queueless(column) => Some(*column),
-=======
         fixture.dlq(&["list"]).assert_said(0, &[&wording::dead_letters(2)]);
         let damage = match effect {
             Harmless => None,
             Unsendable(column) | KeyUnknown(column) | QueueUnknown(column) => Some(*column),
->>>>>>> wording-tests1
         };
         let shown = fixture.dlq(&["show", "1"]);
         match damage {

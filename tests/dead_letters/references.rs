@@ -7,11 +7,7 @@ use walpost_testkit::consumer::Consumer;
 use walpost_testkit::relay::Says;
 use walpost_testkit::servers::shared_kafka;
 
-<<<<<<< HEAD
-use super::topic::{insert_large, narrow, open, stop, wait_for_open};
-=======
 use super::topic::{insert_large, open, small_topics_rig, stop, wait_for_open};
->>>>>>> wording-tests1
 use crate::rig::{LIMIT, Rig, eventually};
 use crate::telemetry::wait_until_ready;
 use crate::wording;

@@ -119,11 +119,7 @@ fn dead_letters_round_trip_in_other_database_encodings() {
         for entry in edge_cases().into_iter().filter(|entry| entry.table == outbox()) {
             assert_eq!(round_trip(&mut fixture, &entry), entry, "{encoding}");
         }
-<<<<<<< HEAD
-        let listed = desk.dlq(&["list", "--state", "sent", "--key", "größe 東京 ✓"]);
-=======
         let listed = fixture.dlq(&["list", "--state", "sent", "--key", "größe 東京 ✓"]);
->>>>>>> wording-tests1
         listed.assert_said(0, &["größe 東京 ✓", &wording::dead_letters(1)]);
     }
 }
@@ -528,14 +524,8 @@ fn damaged_entry_is_reported_blocks_only_its_key_and_can_be_dropped() {
         mark("drop");
         let marked = fixture.marked(false);
         assert_eq!((marked.len(), marked[0].request), (6, Request::Drop), "{column}");
-<<<<<<< HEAD
-        desk.conclude(1, Conclusion::Dropped);
-        assert_eq!(desk.next(), [2, 3, 4, 5, 6], "{column}");
-        desk.dlq(&["list", "--state", "dropped"]).assert_said(0, &[&wording::dead_letters(1)]);
-=======
         fixture.conclude(1, Conclusion::Dropped);
         assert_eq!(fixture.next(), [2, 3, 4, 5, 6], "{column}");
         fixture.dlq(&["list", "--state", "dropped"]).assert_said(0, &[&wording::dead_letters(1)]);
->>>>>>> wording-tests1
     }
 }

@@ -13,7 +13,7 @@ use walpost_testkit::relay::{Relay, Says, toml_string};
 use walpost_testkit::servers::{KafkaEndpoint, shared_kafka};
 
 use super::*;
-use crate::rig::{LIMIT, Rig, breakable_kafka, eventually, let_pass};
+use crate::rig::{LIMIT, Rig, breakable_kafka, eventually, sleep_for};
 use crate::telemetry::{value, wait_for_value, wait_until_ready, wait_until_unready};
 use crate::wording;
 
@@ -345,15 +345,9 @@ fn is_age(word: &str) -> bool {
 }
 
 #[test]
-<<<<<<< HEAD
-fn an_operator_is_told_the_same_by_the_topic_as_by_the_table() {
-    let mut both = Both::new("both");
-    let listed = both.say(&["list"]);
-=======
 fn commands_print_the_same_for_topic_and_table() {
     let mut both = BothStores::new("both");
     let listed = both.compare(&["list"]);
->>>>>>> wording-tests1
     assert!(listed.contains(&wording::dead_letters(6)), "{listed}");
     for arguments in [
         &["list", "--json"][..],
@@ -579,7 +573,7 @@ fn kills_during_dlq_writes_and_replays_lose_nothing() {
         let relay = rig.start();
         let before = count(&rig, "waiting");
         eventually("more dead letters", || count(&rig, "waiting") > before);
-        let_pass(std::time::Duration::from_millis(37 * kill));
+        sleep_for(std::time::Duration::from_millis(37 * kill));
         relay.kill9().unwrap();
     }
     rig.limit_records(1_000_000);
@@ -588,7 +582,7 @@ fn kills_during_dlq_writes_and_replays_lose_nothing() {
         rig.call(&["dlq", "replay", "--all", "--yes"]).assert_success();
         let before = count(&rig, "sent");
         eventually("more dead letters to be sent", || count(&rig, "sent") > before || open(&rig, &[]).is_empty());
-        let_pass(std::time::Duration::from_millis(23 * kill));
+        sleep_for(std::time::Duration::from_millis(23 * kill));
         relay.kill9().unwrap();
     }
     let relay = rig.start();

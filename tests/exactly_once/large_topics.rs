@@ -77,7 +77,7 @@ fn standby_reads_the_dlq_once_in_bounded_memory() {
     rig.insert("b", 0, 1);
     let mut consumer = rig.consumer();
     consumer.read_count(1, LIMIT).unwrap();
-    rig.reach_kafka_by_network(&kafka);
+    rig.connect_through_proxy(&kafka);
     let before = read();
     let second = rig.start();
     eventually("the dead letters to be read", || read() - before > bytes);

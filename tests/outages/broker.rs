@@ -4,11 +4,7 @@ use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::Says;
 use walpost_testkit::servers::{shared_kafka, shared_postgres};
 
-<<<<<<< HEAD
-use super::{Sign, assert_over, assert_seen, start_ready};
-=======
 use super::{Symptom, assert_recovered, assert_reported, start_ready};
->>>>>>> wording-tests1
 use crate::rig::{LIMIT, Rig, breakable_kafka, eventually};
 use crate::telemetry::{readiness, value, wait_for_value};
 

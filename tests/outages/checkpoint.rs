@@ -8,11 +8,7 @@ use std::process::Command;
 use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::{Relay, Says, toml_string};
 
-<<<<<<< HEAD
-use super::{Sign, assert_over, assert_seen, start_ready};
-=======
 use super::{Symptom, assert_recovered, assert_reported, start_ready};
->>>>>>> wording-tests1
 use crate::rig::{LIMIT, Rig, WALPOST, eventually};
 use crate::telemetry::value;
 
@@ -143,11 +139,7 @@ fn damaged_or_foreign_checkpoint_file_prevents_a_start_until_fixed() {
     let adopt = |rig: &Rig| rig.call(&["checkpoint", "adopt-slot"]).assert_success();
     let good = fs::read_to_string(&path).unwrap();
     fs::write(&path, good.replacen("\"position\"", "\"positron\"", 1)).unwrap();
-<<<<<<< HEAD
-    assert_refused_and_mended(
-=======
     assert_refused_until_fixed(
->>>>>>> wording-tests1
         &mut rig,
         "corrupted",
         11,
@@ -156,22 +148,14 @@ fn damaged_or_foreign_checkpoint_file_prevents_a_start_until_fixed() {
     );
     let good = fs::read(&path).unwrap();
     fs::write(&path, &good[..good.len() / 2]).unwrap();
-<<<<<<< HEAD
-    assert_refused_and_mended(
-=======
     assert_refused_until_fixed(
->>>>>>> wording-tests1
         &mut rig,
         "truncated",
         11,
         &["[checkpoint_damaged]", "walpost checkpoint adopt-slot"],
         adopt,
     );
-<<<<<<< HEAD
-    let (other, elsewhere) = with_a_file("damaged_other");
-=======
     let (other, elsewhere) = file_store_rig("damaged_other");
->>>>>>> wording-tests1
     let good = fs::read(&path).unwrap();
     fs::copy(&elsewhere, &path).unwrap();
     let other_name = other.database.name().to_owned();

@@ -92,7 +92,7 @@ fn revoked_checkpoint_topic_acls_hold_delivery_until_restored() {
 #[test]
 fn relay_waits_for_a_deleted_checkpoint_topic_and_exits_if_it_returns_empty() {
     let (mut rig, topic) = transactional(shared_kafka(), "checkpointless");
-    rig.follow_idle_log();
+    rig.follow_idle_wal();
     let relay = start_ready(&mut rig);
     rig.insert("before", 0, 10);
     rig.assert_delivered(Repeats::Forbidden);

@@ -4,11 +4,7 @@ use walpost_testkit::checker::Repeats;
 use walpost_testkit::servers::{Kafka, SmallDisk, shared_postgres};
 
 use super::broker::UNACKNOWLEDGED;
-<<<<<<< HEAD
-use super::{assert_over, assert_seen, start_ready};
-=======
 use super::{assert_recovered, assert_reported, start_ready};
->>>>>>> wording-tests1
 use crate::rig::{LIMIT, Rig, eventually};
 use crate::telemetry::value;
 

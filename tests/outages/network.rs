@@ -23,7 +23,7 @@ const UNACKNOWLEDGED: Symptom<'_> = Symptom {
 /// Returns a rig that connects to the broker through its proxy, with a short request timeout.
 fn proxied_rig(kafka: &BreakableKafka, label: &str) -> Rig {
     let mut rig = Rig::ready_on(shared_postgres(), kafka.endpoint(), label, &["public.outbox"]);
-    rig.reach_kafka_by_network(kafka);
+    rig.connect_through_proxy(kafka);
     rig.configure(|config| config.set("sink.kafka", "socket.timeout.ms", "\"2000\""));
     rig
 }
@@ -72,7 +72,7 @@ fn exactly_once_reports_and_survives_network_and_broker_faults() {
     let kafka = breakable_kafka();
     let network = kafka.network();
     let mut rig = exactly_once::rig(kafka.endpoint(), "groupnetwork");
-    rig.reach_kafka_by_network(&kafka);
+    rig.connect_through_proxy(&kafka);
     rig.configure(|config| config.set("sink.kafka", "socket.timeout.ms", "\"2000\""));
     let relay = start_ready(&mut rig);
     network.mute();

@@ -5,12 +5,8 @@ use std::time::Duration;
 use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::Says;
 
-<<<<<<< HEAD
-use super::{assert_over, start_ready};
-=======
 use super::{assert_recovered, start_ready};
->>>>>>> wording-tests1
-use crate::rig::{LIMIT, Rig, eventually, let_pass};
+use crate::rig::{LIMIT, Rig, eventually, sleep_for};
 use crate::telemetry::{status, value};
 
 /// The writers' pause between transactions, which keeps the load light.
@@ -45,7 +41,7 @@ fn status_reports_a_frozen_relay_which_reconnects_when_resumed() {
     assert!(report["findings"].to_string().says("[relay_unresponsive]"), "{report}");
     // Keep the relay frozen until the server's timeout, and so the relay's own, has passed.
     eventually("the server to disconnect the relay", || rig.walsender().is_none());
-    let_pass(Duration::from_millis(500));
+    sleep_for(Duration::from_millis(500));
     let lines = relay.log_lines();
     relay.sigcont().unwrap();
     relay.wait_for_log_since(lines, "[streaming]", LIMIT).unwrap();

@@ -5,11 +5,7 @@ use walpost_testkit::relay::Says;
 use walpost_testkit::servers::{Kafka, shared_postgres};
 
 use super::broker::UNACKNOWLEDGED;
-<<<<<<< HEAD
-use super::{assert_over, assert_seen, start_ready};
-=======
 use super::{assert_recovered, assert_reported, start_ready};
->>>>>>> wording-tests1
 use crate::rig::{LIMIT, PARTITIONS, Rig, breakable_kafka};
 use crate::telemetry::{value, wait_for_value};
 

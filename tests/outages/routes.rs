@@ -5,11 +5,7 @@ use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::Relay;
 use walpost_testkit::servers::{KafkaUser, Operation, Resource, Right, shared_kafka, shared_postgres};
 
-<<<<<<< HEAD
-use super::{Figure, STALLED_AFTER, Sign, assert_over, assert_seen, start_ready};
-=======
 use super::{Metric, STALLED_AFTER, Symptom, assert_recovered, assert_reported, start_ready};
->>>>>>> wording-tests1
 use crate::rig::{LIMIT, PARTITIONS, Rig, eventually};
 use crate::security::{guarded_kafka, log_in};
 use crate::telemetry::{status, value, wait_until_unready};
@@ -112,7 +108,7 @@ fn rows_too_old_for_the_topic_hold_delivery_without_dead_lettering() {
 #[ignore = "slow: repeats a default test with another store"]
 fn exactly_once_holds_rows_too_old_for_the_topic() {
     let mut rig = exactly_once::rig(shared_kafka(), "agedonce");
-    rig.follow_idle_log();
+    rig.follow_idle_wal();
     // Use a longer limit, because the broker also applies it to transaction markers. A rejected marker leaves the
     // transaction open forever.
     let end = insert_too_old(&rig, "10000");

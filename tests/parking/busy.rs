@@ -7,12 +7,8 @@ use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::toml_string;
 use walpost_testkit::servers::{shared_kafka, shared_postgres};
 
-<<<<<<< HEAD
-use super::{LARGE, SMALL, insert_large, narrow, stop};
-=======
 use super::{LARGE, SMALL, insert_large, small_topics_rig, stop};
->>>>>>> wording-tests1
-use crate::rig::{Rig, eventually, processors};
+use crate::rig::{Rig, eventually, lock_cpus};
 use crate::telemetry::value;
 use crate::wording;
 
@@ -30,7 +26,7 @@ DO $$ BEGIN
 END $$";
 
 fn assert_one_replay_unparks(rig: &Rig) {
-    let _cpus = processors();
+    let _cpus = lock_cpus();
     let relay = rig.start_streaming();
     let parked = || value(&relay, "walpost_dead_letters_total", &[("cause", "parked")]);
     let delivered = || value(&relay, "walpost_delivered_records_total", &[]);

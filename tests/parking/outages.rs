@@ -5,15 +5,9 @@ use std::time::Duration;
 
 use walpost_testkit::checker::Repeats;
 
-<<<<<<< HEAD
-use super::{LARGE, SMALL, count, delivered, insert_large, narrow, stop, wait_for_delivered, wait_for_open};
-use crate::rig::{LIMIT, Rig, eventually, let_pass, while_locked};
-use crate::telemetry::{assert_reported, value, wait_until_ready, wait_until_unready};
-=======
 use super::{LARGE, SMALL, count, delivered, insert_large, small_topics_rig, stop, wait_for_delivered, wait_for_open};
-use crate::rig::{LIMIT, Rig, eventually, let_pass, while_locked};
-use crate::telemetry::{assert_told, value, wait_until_ready, wait_until_unready};
->>>>>>> wording-tests1
+use crate::rig::{LIMIT, Rig, eventually, sleep_for, while_locked};
+use crate::telemetry::{assert_reported, value, wait_until_ready, wait_until_unready};
 use crate::wording;
 
 /// The number of kills in each phase.
@@ -37,7 +31,7 @@ fn kills_during_parking_and_replay_lose_nothing_and_keep_the_order() {
         let relay = rig.start();
         let before = count(&rig, "true");
         eventually("more dead letters", || count(&rig, "true") > before);
-        let_pass(Duration::from_millis(37 * kill));
+        sleep_for(Duration::from_millis(37 * kill));
         relay.kill9().unwrap();
     }
     assert!(count(&rig, "cause = 'row'") > 0 && count(&rig, "cause = 'parked'") > 0);
@@ -50,7 +44,7 @@ fn kills_during_parking_and_replay_lose_nothing_and_keep_the_order() {
         eventually("more dead letters to be sent", || {
             count(&rig, "state = 'sent'") > before || count(&rig, is_open) == 0
         });
-        let_pass(Duration::from_millis(23 * kill));
+        sleep_for(Duration::from_millis(23 * kill));
         relay.kill9().unwrap();
     }
     let relay = rig.start();
@@ -76,13 +70,8 @@ fn locked_dlq_table_keeps_the_row_pending_while_other_keys_flow() {
         rig.insert("a", 1, 1);
         rig.insert("b", 0, 10);
         wait_for_delivered(&rig, "b", &(0..10).collect::<Vec<_>>());
-<<<<<<< HEAD
-        // Others flow all the while, and yet it does not pass for well.
-        assert_reported(&rig, &relay, "streaming", "[dlq_writer_stalled]");
-=======
         // The relay reports the stall although other keys are delivered.
-        assert_told(&rig, &relay, "streaming", "[dlq_writer_stalled]");
->>>>>>> wording-tests1
+        assert_reported(&rig, &relay, "streaming", "[dlq_writer_stalled]");
         for seq in 10..20 {
             rig.insert("b", seq, 1);
             assert_eq!(rig.slot(&format!("confirmed_flush_lsn >= '{end}'")), "f", "the row is still pending");

@@ -25,11 +25,7 @@ fn rename_with_open_entries(rig: &mut Rig) {
     rig.insert("a", 1, 1);
     rig.insert("b", 0, 1);
     wait_for_delivered(rig, "b", &[0]);
-<<<<<<< HEAD
-    eventually("the letters", || rig.call(&["dlq", "list"]).output.contains(&wording::dead_letters(2)));
-=======
     eventually("the dead letters", || rig.call(&["dlq", "list"]).output.contains(&wording::dead_letters(2)));
->>>>>>> wording-tests1
     relay.stop(LIMIT).unwrap().assert_success();
     rig.insert("a", 2, 1);
     set_name(rig, "later");
@@ -50,13 +46,7 @@ fn renamed_relay_refuses_to_start_until_it_takes_over_the_table_entries() {
     assert_eq!(statement, "UPDATE walpost.dead_letter SET relay = 'later' WHERE relay = 'former'");
     rig.sql(&statement);
     let relay = rig.start_streaming();
-<<<<<<< HEAD
-    eventually("the row behind them to wait too", || {
-        rig.call(&["dlq", "list"]).output.contains(&wording::dead_letters(3))
-    });
-=======
     eventually("the next row to be parked", || rig.call(&["dlq", "list"]).output.contains(&wording::dead_letters(3)));
->>>>>>> wording-tests1
     rig.limit_records(LARGE);
     super::wait_until_all_are_sent(&rig);
     wait_for_delivered(&rig, "a", &[0, 1, 2]);

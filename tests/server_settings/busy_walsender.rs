@@ -5,7 +5,7 @@ use std::time::Duration;
 use walpost_testkit::checker::Repeats;
 use walpost_testkit::servers::{Postgres, shared_kafka};
 
-use crate::rig::{LIMIT, Rig, eventually, let_pass, while_locked};
+use crate::rig::{LIMIT, Rig, eventually, sleep_for, while_locked};
 use crate::telemetry::metrics;
 
 #[test]
@@ -24,7 +24,7 @@ fn relay_keeps_a_silent_walsender_that_waits_for_a_lock() {
         );
         let waits = format!("SELECT count(*) FROM pg_locks WHERE pid = {walsender} AND NOT granted");
         eventually("the walsender to wait for the lock", || rig.value(&waits) == "1");
-        let_pass(Duration::from_secs(6));
+        sleep_for(Duration::from_secs(6));
     });
     rig.assert_delivered(Repeats::Forbidden);
     assert_eq!(rig.walsender(), Some(walsender), "{}", relay.log());

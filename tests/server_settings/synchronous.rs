@@ -5,7 +5,7 @@ use walpost_testkit::relay::{Relay, toml_string};
 use walpost_testkit::servers::{Postgres, Stop, shared_kafka};
 
 use super::use_plain_role;
-use crate::rig::{LIMIT, Rig, eventually, let_pass};
+use crate::rig::{LIMIT, Rig, eventually, sleep_for};
 use crate::telemetry::{readiness, value, wait_until_ready, wait_until_unready};
 
 fn set_standby_names(rig: &Rig, names: &str) {
@@ -100,7 +100,7 @@ fn with_a_real_standby(is_plain: bool) {
     let walsender = rig.walsender();
     rig.insert("key", 20, 10);
     rig.assert_delivered(Repeats::Forbidden);
-    let_pass(std::time::Duration::from_secs(2));
+    sleep_for(std::time::Duration::from_secs(2));
     assert_eq!(rig.walsender(), walsender, "{}", relay.log());
 
     // The standby stops, so the relay would take its place.

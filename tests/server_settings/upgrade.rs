@@ -35,7 +35,7 @@ fn documented_upgrade_steps_cause_no_loss_or_duplicates() {
     new.stop(Stop::Fast, LIMIT).unwrap();
     pg_upgrade(&old, &new);
     new.start_again().unwrap();
-    rig.reach_by_port(new.endpoint().port());
+    rig.connect_to_port(new.endpoint().port());
     rig.call(&["run"]).assert_said(33, &[]);
     rig.call(&["checkpoint", "forget"]).assert_success();
     rig.init();

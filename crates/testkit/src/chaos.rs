@@ -53,7 +53,7 @@ use stage::{MAX_DUPLICATES, PARTITIONS, Stage};
 use supervisor::{RelayExit, Supervisor};
 
 use crate::checker::{Audit, Repeats, Verdict, Window, excuse, for_each_row};
-use crate::clock::{let_pass, now_ms};
+use crate::clock::{now_ms, sleep_for};
 pub use crate::failure::Error;
 use crate::servers::{Scratch, tail, wait_until};
 use crate::workload::{Misfit, Outbox, Running};
@@ -247,7 +247,7 @@ impl Run {
 
     /// Injects one fault, heals it, and waits for the relay to recover.
     fn run_step(&mut self, step: Step) -> Result<Act, Error> {
-        let_pass(step.pause);
+        sleep_for(step.pause);
         self.wait_for_low_lag();
         self.phase.advance();
         let (checkpoint_ms, struck_ms) = (self.supervisor.checkpoint_ms(), now_ms());

@@ -11,7 +11,7 @@ pub(crate) fn now_ms() -> i64 {
 }
 
 /// Sleeps for `time`. Use it only where the delay itself is the injected fault.
-pub(crate) fn let_pass(time: Duration) {
+pub(crate) fn sleep_for(time: Duration) {
     let since = Instant::now();
     // This wait never times out.
     let _ = wait_until("time to pass", time + Duration::from_secs(60), || since.elapsed() >= time);

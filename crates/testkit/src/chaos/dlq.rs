@@ -17,7 +17,7 @@ use tokio_postgres::Client;
 use super::Error;
 use super::probe::{LIMIT, consumer_of};
 use crate::checker::{Census, Letter, LetterState, Letters};
-use crate::clock::{let_pass, unix_ms};
+use crate::clock::{sleep_for, unix_ms};
 use crate::consumer;
 use crate::relay::Walpost;
 use crate::servers::wait_until;
@@ -62,7 +62,7 @@ impl DlqWatcher {
                     drop(census);
                     thread_polls.fetch_add(1, Ordering::Relaxed);
                 }
-                let_pass(POLL_INTERVAL);
+                sleep_for(POLL_INTERVAL);
             }
         });
         Ok(Self { polls, is_stopping, thread: Some(thread) })

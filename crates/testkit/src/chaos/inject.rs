@@ -11,7 +11,7 @@ mod processes;
 use std::time::Duration;
 
 use super::{Error, Fault, Run, Step, Store};
-use crate::clock::{let_pass, now_ms};
+use crate::clock::{now_ms, sleep_for};
 
 /// A timeout that no step reaches on a healthy machine, even a busy one.
 pub(super) const LIMIT: Duration = Duration::from_secs(90);
@@ -92,10 +92,10 @@ fn observe_stall(run: &Run, lasts: Duration, stops: Stops) -> Stall {
     // The records of a Kafka transaction become visible only when it commits, so allow them more time. This lengthens
     // the fault.
     let drain = if run.stage.store == Store::Kafka { 3 * DRAIN_TIME } else { DRAIN_TIME.min(lasts) };
-    let_pass(drain);
+    sleep_for(drain);
     run.reader.census().count_since(now_ms());
     let begun = run.counts();
-    let_pass(lasts.saturating_sub(DRAIN_TIME));
+    sleep_for(lasts.saturating_sub(DRAIN_TIME));
     let (ended, since) = (run.counts(), run.reader.census().since());
     let delivered = match stops {
         Stops::Wal => since,

@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use super::Error;
 use super::inject::LIMIT;
-use crate::clock::let_pass;
+use crate::clock::sleep_for;
 use crate::relay::Walpost;
 use crate::servers::{KafkaEndpoint, tail, wait_until};
 use crate::workload::NARROW_TOPIC;
@@ -179,7 +179,7 @@ impl Operator {
         loop {
             let (mut is_done, before) = (false, left);
             wait_until("dead letters to be replayed or dropped", LIMIT, || {
-                let_pass(POLL_INTERVAL);
+                sleep_for(POLL_INTERVAL);
                 let Some(open) = self.shared.list(&["--limit", NO_LIMIT]) else { return false };
                 (is_done, left) = (is_idle(&open), open.len());
                 is_done || left < before
@@ -217,11 +217,11 @@ impl Shared {
     }
 
     fn work(&self, seed: u64, is_stopping: &AtomicBool) {
-        let mut random = Random::of_writer(seed, u32::MAX - 1);
+        let mut random = Random::for_writer(seed, u32::MAX - 1);
         let mut round = Vec::new();
         while !is_stopping.load(Ordering::Relaxed) {
             let pause = PAUSE.start + random.below(PAUSE.end - PAUSE.start);
-            let_pass(Duration::from_millis(u64::from(pause)));
+            sleep_for(Duration::from_millis(u64::from(pause)));
             if round.is_empty() {
                 round = ACTIONS.to_vec();
             }
@@ -234,18 +234,6 @@ impl Shared {
     fn perform(&self, action: Action, random: &mut Random, is_stopping: &AtomicBool) {
         match action {
             // This fails while the broker is unreachable. A later round tries again.
-<<<<<<< HEAD
-            Deed::RaiseSizeLimit => {
-                drop(self.widen(WIDE_TOPIC).map(|()| self.mark(&["replay", "--reason", TOO_LARGE])))
-            }
-            Deed::LowerSizeLimit => drop(self.widen(NARROW_TOPIC)),
-            Deed::ReplayAll => self.mark(&["replay", "--all"]),
-            Deed::DropReason => self.mark(&["drop", "--reason", "topic_name_invalid"]),
-            Deed::Unmark => self.mark(&["unmark", "--all"]),
-            Deed::ReplayOne | Deed::ReplayKey | Deed::DropOne | Deed::DropKey => {
-                let Some(told) = self.list(&["--state", "waiting", "--cause", "row,route"]) else { return };
-                if told.len() > MANY {
-=======
             Action::RaiseSizeLimit => {
                 drop(self.set_size_limit(WIDE_TOPIC).map(|()| self.mark(&["replay", "--reason", TOO_LARGE])));
             }
@@ -256,7 +244,6 @@ impl Shared {
             Action::ReplayOne | Action::ReplayKey | Action::DropOne | Action::DropKey => {
                 let Some(entries) = self.list(&["--state", "waiting", "--cause", "row,route"]) else { return };
                 if entries.len() > MAX_FAILED {
->>>>>>> wording-kit2
                     self.mark(&["drop", "--cause", "row", "--limit", "20"]);
                 }
                 let chosen = usize::try_from(random.below(u32::try_from(entries.len()).unwrap_or(0))).unwrap_or(0);
@@ -293,7 +280,7 @@ impl Shared {
                 return;
             }
             self.mark(&[&["replay"], key].concat());
-            let_pass(Duration::from_millis(500));
+            sleep_for(Duration::from_millis(500));
         }
     }
 

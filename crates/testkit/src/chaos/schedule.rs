@@ -35,7 +35,7 @@ impl Schedule {
     /// Creates the schedule for a seed.
     #[must_use]
     pub fn of_seed(seed: u64, faults: &[Fault]) -> Self {
-        let random = Random::of_writer(seed, u32::MAX);
+        let random = Random::for_writer(seed, u32::MAX);
         Self { random, faults: faults.to_vec(), round: Vec::new(), number: 0, longest: Duration::from_secs(6) }
     }
 

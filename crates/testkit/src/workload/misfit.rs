@@ -82,7 +82,7 @@ mod tests {
 
     #[test]
     fn draws_every_kind_and_favours_the_fixable_one() {
-        let mut random = Random::of_writer(1, 1);
+        let mut random = Random::for_writer(1, 1);
         let drawn: Vec<Misfit> = (0..600).map(|_| Misfit::random(&mut random)).collect();
         let count = |kind| drawn.iter().filter(|drawn| **drawn == kind).count();
         assert!(Misfit::ALL.iter().all(|kind| count(*kind) > 20), "{drawn:?}");

@@ -8,7 +8,7 @@ pub(crate) struct Random {
 
 impl Random {
     /// Creates the generator for one writer.
-    pub(crate) fn of_writer(seed: u64, writer: u32) -> Self {
+    pub(crate) fn for_writer(seed: u64, writer: u32) -> Self {
         let mut random = Self { state: seed ^ u64::from(writer).wrapping_mul(0x9e6c_63d0_676a_9a99) };
         random.next();
         random
@@ -36,7 +36,7 @@ mod tests {
     #[test]
     fn sequence_depends_only_on_seed_and_writer() {
         let draw = |writer| {
-            let mut random = Random::of_writer(7, writer);
+            let mut random = Random::for_writer(7, writer);
             (0..20).map(|_| random.below(1_000)).collect::<Vec<_>>()
         };
         assert_eq!(draw(1), draw(1));
@@ -45,7 +45,7 @@ mod tests {
 
     #[test]
     fn below_covers_exactly_its_range() {
-        let mut random = Random::of_writer(1, 1);
+        let mut random = Random::for_writer(1, 1);
         let mut seen = [false; 5];
         (0..500).for_each(|_| seen[random.below(5) as usize] = true);
         assert_eq!(seen, [true; 5]);

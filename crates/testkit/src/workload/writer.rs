@@ -87,7 +87,7 @@ struct PendingCommit {
 
 /// Runs transactions until the workload ends.
 pub(super) async fn write(state: Arc<State>, number: u32) {
-    let mut random = Random::of_writer(state.workload.seed, number);
+    let mut random = Random::for_writer(state.workload.seed, number);
     let (mut writer, mut pending) = (None, None);
     while let Some(transaction) = state.next_transaction() {
         if writer.is_none() {

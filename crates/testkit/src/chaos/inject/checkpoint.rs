@@ -4,7 +4,7 @@ use std::fs;
 
 use super::{Effect, LIMIT};
 use crate::chaos::{Error, Fault, Run, Step};
-use crate::clock::{let_pass, now_ms};
+use crate::clock::{now_ms, sleep_for};
 use crate::servers::wait_until;
 
 /// Makes the checkpoint disk full or read-only. The relay must keep publishing while the checkpoint cannot advance.
@@ -21,7 +21,7 @@ pub(super) fn deny_writing(run: &mut Run, step: &Step) -> Result<Effect, Error> 
     }
     let before = run.counts();
     let original = fs::read(run.stage.checkpoint()).ok();
-    let_pass(step.lasts + std::time::Duration::from_secs(1));
+    sleep_for(step.lasts + std::time::Duration::from_secs(1));
     let after = run.counts();
     let is_unchanged = original == fs::read(run.stage.checkpoint()).ok();
     if is_full {
@@ -45,11 +45,11 @@ pub(super) fn fill_and_kill_relay(run: &mut Run, step: &Step) -> Result<Effect, 
     disk.fill()?;
     let original = fs::read(run.stage.checkpoint()).ok();
     let delivered = run.counts().delivered;
-    let_pass(step.lasts / 2);
+    sleep_for(step.lasts / 2);
     let (pending, delivered) = (run.wait_for_pending_rows()?, run.counts().delivered - delivered);
     let exit = run.supervisor.kill(step.fault.name())?;
     run.supervisor.wait_until_running()?;
-    let_pass(step.lasts / 2);
+    sleep_for(step.lasts / 2);
     let is_unchanged = original == fs::read(run.stage.checkpoint()).ok();
     disk.empty()?;
     run.supervisor.set_store_unwritable(false);

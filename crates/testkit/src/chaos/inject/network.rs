@@ -2,7 +2,7 @@
 
 use super::{Effect, LIMIT, Stops, observe_stall};
 use crate::chaos::{Error, Run, Step, Store};
-use crate::clock::let_pass;
+use crate::clock::sleep_for;
 use crate::proxy::{Cut, Direction, Exchanges, Proxy};
 use crate::servers::wait_until;
 
@@ -61,7 +61,7 @@ pub(super) fn slow(run: &mut Run, step: &Step) -> Result<Effect, Error> {
     let rows = if is_source(step) { Direction::ToClient } else { Direction::ToServer };
     let bytes = proxy.bytes(rows);
     proxy.slow(rate);
-    let_pass(step.lasts);
+    sleep_for(step.lasts);
     let (bytes, after) = (proxy.bytes(rows) - bytes, run.counts());
     proxy.pass();
     let pending = before.pending().max(after.pending());
@@ -138,7 +138,7 @@ fn mute_once(run: &Run, step: &Step) -> Result<Withheld, Error> {
     run.wait_for_pending_rows()?;
     let (records, forwarded, kept_back) = (run.reader.written(), broker.bytes(Direction::ToClient), broker.kept_back());
     broker.mute();
-    let_pass(step.lasts);
+    sleep_for(step.lasts);
     run.reader.read_to_end(LIMIT)?;
     Ok(Withheld {
         written: run.reader.written() - records,

@@ -6,7 +6,7 @@ use super::{Effect, LIMIT, Stall, Stops, observe_stall};
 use crate::chaos::stage::{IN_FLIGHT, WAL_SENDER_TIMEOUT};
 use crate::chaos::{Error, Fault, Run, Step};
 use crate::checker::Window;
-use crate::clock::{let_pass, now_ms};
+use crate::clock::{now_ms, sleep_for};
 use crate::servers::{Identity, Signal, Stop};
 
 /// How much longer than planned a freeze may last on a busy machine.
@@ -76,7 +76,7 @@ pub(super) fn restart_broker(run: &mut Run, step: &Step) -> Result<Effect, Error
         Fault::BrokerKill => run.stage.kafka.kill9()?,
         _ => drop(run.stage.kafka.stop(LIMIT)?),
     }
-    let_pass(step.lasts);
+    sleep_for(step.lasts);
     let pending = pending.max(run.counts().pending());
     run.stage.kafka.start_again()?;
     let after = pid_of(run.stage.kafka.identity());
@@ -180,7 +180,7 @@ pub(super) fn restart_postgres(run: &mut Run, step: &Step) -> Result<Effect, Err
         // The short timeout catches a relay that delays a fast shutdown, which would be a bug.
         _ => drop(run.stage.postgres.stop(Stop::Fast, Duration::from_secs(20))?),
     }
-    let_pass(step.lasts / 2);
+    sleep_for(step.lasts / 2);
     let interrupted = run.counts().interrupted - interrupted;
     run.stage.postgres.start_again()?;
     let after = pid_of(run.stage.postgres.identity());
@@ -198,7 +198,7 @@ pub(super) fn kill_relay_and_postgres(run: &mut Run, step: &Step) -> Result<Effe
     run.stage.postgres.kill9()?;
     run.supervisor.release();
     run.supervisor.wait_until_running()?;
-    let_pass(step.lasts / 2);
+    sleep_for(step.lasts / 2);
     run.stage.postgres.start_again()?;
     let (before, after) = (pid_of(before), pid_of(run.stage.postgres.identity()));
     let evidence = format!("the relay {}; postmaster {before:?}, then {after:?}", describe_exit(exit.code));
