@@ -5,7 +5,7 @@
 //! - [`CheckpointTopic`] implements [`walpost_core::port::Checkpoints`].
 //! - [`DlqTopic`] implements [`walpost_core::port::DeadLetters`].
 //! - [`Settings`] validates the client properties.
-//! - [`check`] inspects brokers and topics before anything is sent.
+//! - [`check()`] inspects brokers and topics before anything is sent.
 //!
 //! One module maps Kafka errors to a [`walpost_core::diagnostics::failure::Class`]. No Kafka error type leaves this
 //! crate.

@@ -22,7 +22,7 @@ pub struct Finding {
     pub severity: Severity,
     /// The affected object, as the configuration, the server or the broker names it.
     pub subject: String,
-    /// The description of the problem. It starts with a [code](crate::diagnostics::code).
+    /// The description of the problem. It starts with a [code].
     pub sentence: String,
     /// The next step, or an empty string if no action is needed.
     pub remedy: String,

@@ -198,7 +198,7 @@ impl std::fmt::Display for Plan {
     }
 }
 
-/// Reads what [`plan`] needs.
+/// Reads what [`plan()`] needs.
 ///
 /// # Errors
 /// The session has ended.

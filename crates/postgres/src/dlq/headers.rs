@@ -65,7 +65,7 @@ fn from_hex(text: &str) -> Option<Vec<u8>> {
     rest.is_empty().then(|| pairs.iter().map(byte).collect())?
 }
 
-/// Parses the output of [`write`]. Returns `None` for any other input.
+/// Parses the output of [`write()`]. Returns `None` for any other input.
 pub(super) fn read(json: &str) -> Option<Headers> {
     let Value::Array(pairs) = serde_json::from_str(json).ok()? else { return None };
     pairs.iter().map(header).collect()

@@ -47,7 +47,7 @@ fn escape(text: &mut String, bytes: &[u8]) {
     }
 }
 
-/// Reverses [`write`]. Returns `None` if the text has an invalid escape.
+/// Reverses [`write()`]. Returns `None` if the text has an invalid escape.
 pub(super) fn read(text: &str) -> Option<Vec<u8>> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text;
