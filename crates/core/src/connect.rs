@@ -8,7 +8,7 @@
 //! - One converter writes a `Decimal` as bytes, and another writes it as digits.
 //! - A column's DEFAULT is part of its schema and replaces NULL.
 //!
-//! [`column`] parses column text into this model, and [`convert`]
+//! [`mod@column`] parses column text into this model, and [`convert`]
 //! serializes it.
 //!
 //! Most rows have a text key, value and headers. Those rows bypass this module, because their table's binding passes

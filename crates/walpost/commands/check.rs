@@ -42,7 +42,8 @@ pub async fn check(settings: Settings) -> Outcome {
     }
     let errors = findings.iter().filter(|finding| finding.severity == Severity::Error).count();
     if errors > 0 {
-        say!("check failed: fix {errors} of {} findings before starting the relay", findings.len());
+        let noun = if errors == 1 { "error" } else { "errors" };
+        say!("check failed: fix {errors} {noun} before starting the relay");
         return Ok(Exit::Findings);
     }
     say!("check passed: relay {:?} is ready to run", settings.name());
