@@ -9,6 +9,9 @@
 //! | [`DeadLetters`] | stores rows that cannot be published (the DLQ) |
 //! | [`Describe`] | reads table definitions from the system catalogs |
 //!
+//! A *session* is the state machine for one replication connection. A row is *settled* once the broker has acknowledged
+//! its record or the DLQ has stored it.
+//!
 //! No trait depends on a specific broker or client library. Another broker needs a [`Sink`], and also its settings,
 //! checks and backend selection in the binary; see `docs/architecture.md`.
 
@@ -39,10 +42,11 @@ pub trait Source {
 
     /// Queues a standby status update, which allows the server to discard WAL before the confirmed position.
     ///
-    /// Must not block. The update must be sent promptly, even if no frame arrives.
+    /// Must not block. The update must be sent promptly, even if no frame arrives or the caller is not reading. Updates
+    /// that are still queued may be merged into one.
     ///
     /// # Errors
-    /// Fails if the stream has ended.
+    /// May fail if the stream has ended. A source may instead return `Ok` and report the cause from `next_frames`.
     fn confirm(&mut self, status: StatusUpdate) -> Result<(), Self::Error>;
 
     /// Sends the last queued status update and closes the stream. Must return within a few seconds.
@@ -53,8 +57,9 @@ pub trait Source {
 
 /// Identifies a record from the moment it is queued until it is settled.
 ///
-/// Tickets increase in WAL order and are never reused within a process, so a late delivery report cannot be mistaken
-/// for the report of another record.
+/// Tickets increase in the order in which records are queued, which is WAL order except for DLQ replays. A retry within
+/// a session keeps its ticket. No other record gets the same ticket within a process, so a late delivery report cannot
+/// be mistaken for the report of another record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 
@@ -87,8 +92,8 @@ pub enum Refusal {
 ///   order. Never report a refused record.
 /// - Report success only when the record is durable at the broker, because the relay then checkpoints past it.
 /// - Within a partition, write records in the order in which they were accepted.
-/// - Let no record overtake a failed one. A record accepted after the failed one must either be delivered already or be
-///   reported as failed too.
+/// - Let no record overtake a failed one. After a failure, write no later record until the reset. Report each later
+///   record as failed too, unless the broker has already written it.
 /// - Give each failure the right [`Class`](crate::diagnostics::failure::Class). A record that failed only because of
 ///   another record or a reset is `Withdrawn`.
 ///
@@ -108,12 +113,14 @@ pub trait Sink {
 
     /// Returns a fatal error that prevents the sink from ever delivering any record, such as a wrong password.
     ///
-    /// This lets a sink report such an error before the first record is published.
+    /// This lets a sink report such an error before the first record is published. The caller checks it each time
+    /// `next_deliveries` returns, and stops the session if there is one.
     fn verdict(&self) -> Option<Failure> {
         None
     }
 
-    /// Returns the reason why the broker is unreachable, if the sink knows of one while no record is in flight.
+    /// Returns why the broker is unreachable, or `None` if the sink knows of no outage. The caller uses this only to
+    /// report the relay's status. It lets an outage show even while no record is in flight.
     ///
     /// A sink may find out by probing the broker periodically while the caller awaits
     /// [`next_deliveries`](Self::next_deliveries).
@@ -122,11 +129,12 @@ pub trait Sink {
     }
 
     /// Abandons all records that were accepted but not yet reported, and makes a report for each available to
-    /// [`next_deliveries`](Self::next_deliveries). The sink then accepts records again, in any order.
+    /// [`next_deliveries`](Self::next_deliveries). The sink then accepts records again, including earlier tickets. A
+    /// `TransactionalSink` may refuse them until it is reopened.
     ///
-    /// After a reset, the sink must not send any record that it accepted earlier. As with any client, the broker may
-    /// still write a request that is already on the wire. That creates a duplicate of a retried record, but first
-    /// occurrences stay in order.
+    /// After a reset, the sink must not send any record that it accepted earlier. The broker may still write a request
+    /// that is already on the wire. The retry then creates a duplicate, but the first copies of all records stay in
+    /// order.
     ///
     /// Need not be cancel-safe. If the caller drops the future, it must call `reset` again before any other method.
     ///
@@ -135,18 +143,24 @@ pub trait Sink {
     fn reset(&mut self) -> impl Future<Output = Result<(), Failure>>;
 }
 
-/// A broker that commits records and the checkpoint after them atomically, for exactly-once delivery.
+/// A broker that commits records and their checkpoint in one transaction, for exactly-once delivery.
 ///
 /// Everything written since the last commit belongs to one open transaction. A successful delivery report does not make
 /// a record visible; only [`commit`](Self::commit) does. [`Sink::reset`] aborts the open transaction.
 ///
 /// The sink also stores dead letters, so that they commit with the records.
+///
+/// Opening the sink, which fences earlier writers and begins the first transaction, is outside this trait. The binary
+/// does it before each session, because a reset or a failed commit may leave the sink closed.
 pub trait TransactionalSink: Sink {
-    /// Commits everything written since the last commit, together with `checkpoint`. Success settles all of it.
+    /// Commits everything written since the last commit, together with `checkpoint`, and begins the next transaction.
+    /// Success settles all of its rows.
+    ///
+    /// The caller may drop the future when the session ends. The outcome is then unknown.
     ///
     /// # Errors
-    /// Fails if the transaction was not committed or its outcome is unknown. The caller reads the stored checkpoint
-    /// again and publishes from there.
+    /// Fails if the transaction was not committed or its outcome is unknown. The session ends, and the next one reads
+    /// the stored checkpoint and publishes from there.
     fn commit(&mut self, checkpoint: &Checkpoint) -> impl Future<Output = Result<(), Failure>>;
 
     /// Adds a dead letter to the open transaction. It becomes visible together with the transaction's records and
@@ -170,6 +184,9 @@ pub trait TransactionalSink: Sink {
 ///
 /// A relay calls [`claim`](Self::claim) before it calls [`save`](Self::save). The epoch from the claim is a fencing
 /// token: it stops an earlier instance that is still running from overwriting the checkpoint.
+///
+/// The store that uses the slot's confirmed position is an exception to these rules. It writes nothing and relies on
+/// the slot for fencing, and its position can move back if the server crashes.
 pub trait Checkpoints {
     /// The error of a failed operation.
     type Error: std::error::Error + Send + Sync + 'static;
@@ -183,7 +200,8 @@ pub trait Checkpoints {
     /// Makes this instance the only writer: stores `checkpoint` under the next epoch and returns that epoch. From then
     /// on, writes by earlier instances must fail.
     ///
-    /// A claim must not move the stored position backwards. [`Checkpoint::claimed`] computes the value to store.
+    /// A claim must not move the stored position backwards, unless that position belongs to another cluster or slot.
+    /// [`Checkpoint::claimed`] computes the value to store.
     ///
     /// # Errors
     /// Fails if the store cannot be written.
@@ -194,20 +212,21 @@ pub trait Checkpoints {
     /// Must return only when the checkpoint is durable, because the relay then confirms the position to the server.
     ///
     /// # Errors
-    /// Fails if the store cannot be written, or if another writer has claimed it since.
+    /// Fails if the store cannot be written, this instance has not claimed it, another writer has claimed it since, or
+    /// the position is before the stored one.
     fn save(&mut self, checkpoint: &Checkpoint) -> impl Future<Output = Result<(), Self::Error>>;
 }
 
 /// The DLQ store: durable storage for rows that cannot be published.
 ///
-/// The relay writes dead letters and records their outcomes. An operator only marks them for replay or drop. A dead
-/// letter is *open* until it is sent or dropped. The open dead letters of one [`ParkingKey`](crate::dlq::ParkingKey)
-/// form a queue, in the order in which they were written.
+/// The relay writes dead letters and records their outcomes. An operator only *marks* them, which requests a replay or
+/// a drop. A dead letter is *open* until it is sent or dropped. The open dead letters of one
+/// [`ParkingKey`](crate::dlq::ParkingKey) form a queue, in the order in which they were written.
 ///
-/// A [parked](crate::dlq::Cause::Parked) dead letter needs no operator. The store must treat it as marked for replay
-/// once every earlier dead letter of its key is sent, dropped or marked for replay, unless an operator has unmarked it.
-/// If its replay fails, it counts as a [root](crate::dlq::Cause::is_root) from then on, and later dead letters of its
-/// key wait for it.
+/// A [parked](crate::dlq::Cause::Parked) dead letter has not failed. It only waits behind an earlier one with the same
+/// key, and needs no operator. The store must treat it as marked for replay once every earlier dead letter of its key
+/// is sent, dropped or marked for replay, unless an operator has unmarked it. If its replay fails, it becomes a
+/// [root](crate::dlq::Cause::is_root): it needs an operator, and later dead letters of its key wait for it.
 pub trait DeadLetters {
     /// The error of a failed operation.
     type Error: std::error::Error + Send + Sync + 'static;
@@ -219,18 +238,20 @@ pub trait DeadLetters {
     /// Fails if the store cannot be read.
     fn inventory(&mut self) -> impl Future<Output = Result<Inventory, Self::Error>>;
 
-    /// Writes dead letters atomically, durably and in the given order. Returns for each whether it is new, so that the
-    /// caller counts nothing twice.
+    /// Writes dead letters durably and in the given order. Returns for each whether it is new, so that the caller
+    /// counts nothing twice.
     ///
-    /// Must be idempotent by [`DeadLetter::identity`], because rows are read again after a crash. Writing an open dead
-    /// letter again counts as another attempt and keeps its place in the queue. Writing one that was sent or dropped
-    /// changes nothing.
+    /// Must be idempotent by [`DeadLetter::identity`], because rows are read again after a crash. Writing an open
+    /// dead letter again counts as another attempt and keeps its place in the queue. Writing one that was sent or
+    /// dropped changes nothing, until the cleanup deletes it.
     ///
     /// # Errors
-    /// Fails if the write failed or its outcome is unknown. The rows stay pending, and the caller writes them again.
+    /// Fails if the write failed or its outcome is unknown. The write need not be atomic, so some dead letters may have
+    /// been stored. All the rows stay pending, and the caller writes them again.
     fn set_aside(&mut self, dead_letters: &[DeadLetter]) -> impl Future<Output = Result<Vec<bool>, Self::Error>>;
 
-    /// Returns up to `limit` marked dead letters in ID order, including parked ones that count as marked.
+    /// Returns up to `limit` marked dead letters in ID order, including parked ones that count as marked. A store may
+    /// return fewer, for example to limit their size, so only an empty result means that none is ready.
     ///
     /// For each key, the result starts at the first open dead letter and stops before the first unmarked one. If
     /// `is_overtaking` is set, unmarked dead letters do not block later ones.
@@ -241,15 +262,16 @@ pub trait DeadLetters {
     /// Fails if the store cannot be read.
     fn marked(&mut self, limit: usize, is_overtaking: bool) -> impl Future<Output = Result<Vec<Marked>, Self::Error>>;
 
-    /// Stores the outcomes of marked dead letters, atomically and durably. Must be idempotent: a dead letter that is
-    /// already sent or dropped stays unchanged.
+    /// Stores the outcomes of marked dead letters durably. Must be idempotent: a dead letter that is already sent or
+    /// dropped stays unchanged. After a failed replay, the dead letter stays open and its mark is cleared.
     ///
     /// # Errors
-    /// Fails if the store cannot be written.
+    /// Fails if the store cannot be written. The write need not be atomic, so some outcomes may have been stored. The
+    /// caller writes them all again.
     fn conclude(&mut self, conclusions: &[(DeadLetterId, Conclusion)])
     -> impl Future<Output = Result<(), Self::Error>>;
 
-    /// Deletes a batch of dead letters that were sent or dropped long ago, if a cleanup is due.
+    /// Deletes a batch of sent or dropped dead letters whose retention period has expired, if a cleanup is due.
     ///
     /// The caller calls this when it has no other work for the store. Errors are not returned; a later call retries.
     fn tidy(&mut self) -> impl Future<Output = ()>;
@@ -265,6 +287,7 @@ pub trait Describe {
     /// Must be cancel-safe: dropping the future must not affect the next call.
     ///
     /// # Errors
-    /// Fails if the catalogs cannot be read. The caller retries later.
+    /// Fails if the catalogs cannot be read. The caller retries with backoff, and reconnects if the server stays
+    /// silent.
     fn describe(&mut self, relation: u32) -> impl Future<Output = Result<Description, Self::Error>>;
 }

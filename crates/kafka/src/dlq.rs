@@ -302,8 +302,8 @@ impl DeadLetters for DlqTopic {
         }
     }
 
-    /// Catches up first, so that an existing dead letter only gets another attempt counted. Rewriting it would change
-    /// its position.
+    /// Reads the topic to its end first, so that an existing dead letter is recognized and only its attempt count
+    /// increases. Rewriting it would change its place in the queue.
     async fn set_aside(&mut self, dead_letters: &[DeadLetter]) -> Result<Vec<bool>, DlqError> {
         self.catch_up().await?;
         let (now, failed) = (now(), self.write_error());
@@ -347,8 +347,8 @@ impl DeadLetters for DlqTopic {
         Ok(marked)
     }
 
-    /// Normally skips catching up, because only this relay ends its dead letters. It catches up if an id is unknown, or
-    /// if an earlier call already tried to conclude it, whatever the outcome.
+    /// Normally does not read the topic first, because only this relay sends or drops its dead letters. It does so if
+    /// an id is unknown, or if an earlier call already tried to store an outcome for that id.
     async fn conclude(&mut self, conclusions: &[(DeadLetterId, Conclusion)]) -> Result<(), DlqError> {
         let is_new = |id: &DeadLetterId| !self.concluding.contains(id) && self.reader.index().get(*id).is_some();
         if !conclusions.iter().all(|(id, _)| is_new(id)) {

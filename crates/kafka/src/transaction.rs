@@ -466,7 +466,7 @@ pub(crate) fn transactional_id(relay: &str) -> String {
     format!("walpost-{relay}")
 }
 
-/// Returns the timestamp for a checkpoint record. It serves only people who inspect the topic.
+/// Returns the timestamp for a checkpoint record. It is only informational.
 fn now_ms() -> i64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)

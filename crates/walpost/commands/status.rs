@@ -48,7 +48,7 @@ struct Status {
     relay: Readiness,
     /// One message per problem. Empty if the relay is healthy.
     findings: Vec<String>,
-    /// Settings that are harmless if they are intentional.
+    /// Warnings that do not affect the exit code, currently the publications' row filters.
     notes: Vec<String>,
 }
 
@@ -56,10 +56,13 @@ struct Status {
 struct Database {
     usage: Usage,
     server: ServerState,
+    /// The stored checkpoint, or why it cannot be read.
     stored: Result<Option<Checkpoint>, String>,
     /// Why a newer checkpoint than `stored` may exist.
     stale_warning: Option<String>,
+    /// Where the checkpoint is stored.
     store: String,
+    /// The state that a starting relay would find, or `None` if the checkpoint cannot be read.
     start: Option<StartState>,
     /// Why outbox rows would not reach the relay through the publications.
     publication_problem: Option<String>,
@@ -67,7 +70,7 @@ struct Database {
     schema_mismatches: Vec<String>,
     /// The row filters of the outboxes.
     filters: Vec<String>,
-    /// Why the role cannot replicate.
+    /// The error message if the database role may not use replication.
     role: Option<String>,
     dlq: DlqStatus,
 }
@@ -93,8 +96,8 @@ async fn query_database(settings: &Settings) -> Result<Database, Error> {
     let source = settings.source();
     let sql = sql::Session::connect(source.connection(), STATEMENT_TIMEOUT).await?;
     let mut store = crate::backends::factory::store(settings);
-    // Read the slot, the checkpoint and the server in the same order as the relay does. A position that a running relay
-    // advances in the meantime is then read later, so the slot does not appear to be ahead.
+    // Read the slot first, then the checkpoint, then the server's WAL position, as the relay does. All three advance
+    // while a relay runs, so in another order the slot could appear to be ahead of the checkpoint.
     let slot = inspect::slot_state(&sql, source.slot()).await?;
     let peeked = store.peek().await.map_err(|error| events::with_remedy(&error.message(), error.remedy().as_deref()));
     let (stored, stale_warning) =

@@ -1,4 +1,4 @@
-//! Tracks since when the server has had WAL that the relay has not received.
+//! Tracks how long the server has had WAL that the relay has not received.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -4,7 +4,7 @@
 //! eight hours of lag, and a stalled stream would look like an idle one. The lag is therefore the longest of:
 //!
 //! 1. The time since the commit of the oldest received transaction that is not fully settled. This compares the
-//!    server's clock with ours.
+//!    server's clock with the local one.
 //! 2. The time since the server was first seen with WAL that the relay has not received.
 //! 3. While there is no stream, the time since it went down, because any rows may have been committed since.
 //!

@@ -1,6 +1,6 @@
-//! Reports which lock a slow start or command is waiting for, and who holds it.
+//! Reports the PostgreSQL lock that is delaying relay startup or a command, and the processes that block it.
 //!
-//! A blocked session cannot run a query, so a second session does. It is opened only when the work is already slow.
+//! A blocked session cannot run a query, so this module opens a second session, but only once the operation is slow.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -18,7 +18,8 @@ const INTERVAL: Duration = Duration::from_secs(2);
 
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Runs `work`, and calls `report` once for each lock that blocks a session that `work` has opened.
+/// Runs `work`. If a lock blocks one of the SQL sessions that `work` opens, calls `report`, and calls it again whenever
+/// the locked table or the blocking processes change.
 pub(crate) async fn reporting<T>(
     connection: &ConnectionSettings,
     report: impl Fn(&LockWait),
@@ -31,7 +32,7 @@ pub(crate) async fn reporting<T>(
     }
 }
 
-/// Logs a relay's wait and shows it in `/readyz` and `walpost status`.
+/// Logs that the relay is waiting for a lock, and shows the wait in `/readyz` and `walpost status`.
 pub(crate) fn record(status: &SharedStatus, wait: &LockWait) {
     let table = wait.relation.as_ref().map(ToString::to_string);
     let message = wait.to_string();
@@ -50,7 +51,7 @@ async fn watch(connection: &ConnectionSettings, started: Instant, report: impl F
     let mut reported = None;
     loop {
         sleep(INTERVAL).await;
-        // If the server is unreachable, the work itself reports that.
+        // Errors are ignored. If the server is unreachable, the watched operation reports that itself.
         if let Ok(Some(wait)) = check(connection, started).await
             && reported.as_ref() != Some(&wait)
         {
@@ -62,6 +63,7 @@ async fn watch(connection: &ConnectionSettings, started: Instant, report: impl F
 
 async fn check(connection: &ConnectionSettings, started: Instant) -> Result<Option<LockWait>, Error> {
     let session = sql::Session::connect(connection, STATEMENT_TIMEOUT).await?;
-    // The margin covers the time that the query takes to reach the server.
+    // Consider only sessions opened since `started`. Adding `INTERVAL` allows for the time that this query takes to
+    // reach the server.
     inspect::lock_wait(&session, started.elapsed() + INTERVAL).await
 }

@@ -103,7 +103,7 @@ impl Recorder {
         }
     }
 
-    /// Records why and since when DLQ replay requests have been unreadable, or `None` if they are readable.
+    /// Records the cause and start time of a failure to read DLQ replay requests, or `None` if they are readable.
     pub fn marks_unread(&mut self, unread: Option<(Option<Arc<str>>, Moment)>) {
         self.unreadable_requests = unread;
     }

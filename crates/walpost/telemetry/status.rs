@@ -62,7 +62,7 @@ pub struct Snapshot {
     pub server: ServerSnapshot,
     /// Why the sink is unreachable, and when that was first detected.
     pub sink_away: Option<(String, Moment)>,
-    /// Why DLQ replay requests are unreadable, if the error is known, and since when.
+    /// While DLQ replay requests cannot be read: the error, if known, and the time when the failure began.
     pub marks_unread: Option<(Option<Arc<str>>, Moment)>,
     /// The DLQ counts, once a session has started.
     pub letters: Option<DlqSnapshot>,

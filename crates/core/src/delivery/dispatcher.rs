@@ -69,7 +69,7 @@ pub(crate) struct Dispatcher<P> {
 struct HeldRow {
     ticket: Ticket,
     limit_error: Failure,
-    /// Set if the sink rejected the record: the cause, and when to try again in case the sink accepts it by then.
+    /// If the sink rejected the record, the cause and the time of the next retry.
     retry: Option<(Cause, Moment)>,
 }
 

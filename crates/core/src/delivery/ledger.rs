@@ -21,7 +21,7 @@ use crate::time::Timestamp;
 /// The position before which all rows are settled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Watermark<P> {
-    /// Everything before it is settled.
+    /// The position. All rows before it are settled.
     pub position: P,
     /// The commit time of the last transaction before the position, if known.
     pub commit_time: Option<Timestamp>,

@@ -176,8 +176,8 @@ impl StatusUpdate {
 
     /// Appends the message as a CopyData body. The server uses `client_time` only for statistics.
     ///
-    /// The written, flushed and applied positions are all `confirmed`. The relay confirms only what it has delivered,
-    /// so it has no position that is written but could still be lost.
+    /// The written, flushed and applied positions are all `confirmed`. The relay confirms a position only once all rows
+    /// before it are settled, so it has no position that is written but could still be lost.
     pub fn encode(&self, client_time: Timestamp, into: &mut BytesMut) {
         into.reserve(Self::LENGTH);
         into.put_u8(STATUS_UPDATE);

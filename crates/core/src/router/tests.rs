@@ -1,4 +1,5 @@
-//! Helpers for the tests that compare the router with Debezium's, including on rows that fail Debezium's task.
+//! Helpers for the router tests. The tests check that the router behaves like Debezium's, including for rows that make
+//! a Debezium connector fail.
 
 mod envelopes;
 mod errors;

@@ -18,8 +18,8 @@ pub(super) struct Routes {
     replacement: Result<Replacement, String>,
     /// The default pattern needs no regex engine: it matches and captures any value that has no line terminator.
     is_default: bool,
-    /// The topic of every value without a line terminator, if the pattern is the default and the replacement refers to
-    /// no group.
+    /// The fixed topic, if the pattern is the default and the replacement refers to no capture group. A value that
+    /// contains a line terminator does not match the pattern, so it does not go to this topic.
     only: Option<Arc<str>>,
 }
 
@@ -54,7 +54,7 @@ impl Routes {
         self.only.as_deref()
     }
 
-    /// Returns a warning if the replacement is invalid, but only some values need it.
+    /// Returns a warning if the replacement is invalid. `new` allows that when the pattern matches only some values.
     pub(super) fn warning(&self) -> Option<String> {
         let reason = self.replacement.as_ref().err()?;
         Some(format!(
@@ -94,7 +94,8 @@ impl Routes {
     /// Returns the topic for a value, from the cache if possible.
     ///
     /// # Errors
-    /// Returns why the value has no valid topic, in the form that `Column::error` expects.
+    /// Returns why the value has no valid topic, as a `[code]` and a phrase without a subject. `Column::error` inserts
+    /// the column's name as the subject.
     pub(super) fn topic(&self, value: &[u8], cache: &mut TopicCache) -> Result<Arc<str>, String> {
         if let Some(only) = &self.only
             && value.is_ascii()

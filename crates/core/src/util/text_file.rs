@@ -1,4 +1,5 @@
-//! Decodes text files as people save them: UTF-8 or UTF-16, with or without a byte order mark.
+//! Decodes text files in the encodings that editors and shells write: UTF-8 or UTF-16, with or without a byte order
+//! mark.
 
 /// Converts UTF-16 to UTF-8 and removes a byte order mark. Other bytes are returned as they are. Windows PowerShell 5
 /// writes UTF-16 for `> file`.

@@ -224,8 +224,9 @@ impl Catalog {
 
 /// Returns whether the description has every column of the relation, with the same name and type.
 ///
-/// It may not if the table was dropped, if the OID belongs to another table in a copied database, or if a column's type
-/// was dropped. The row could then not be converted as it originally was.
+/// A column can be missing or different if the table was dropped, if the OID belongs to another table in a copied
+/// database, or if the column's type was dropped. Converting the row could then give a different result than the first
+/// time.
 fn is_described(relation: &Relation<'_>, description: &Description) -> bool {
     let is_known = |column: &Column<'_>| {
         description.column(column.name).is_some_and(|described| described.type_id == column.type_id)

@@ -11,22 +11,24 @@ use crate::protocol::lsn::Lsn;
 use crate::table::TableName;
 use crate::time::Timestamp;
 
-/// The starting state of a session.
+/// The starting state of a session. A row is *settled* once the broker has acknowledged it or the DLQ has stored it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Start {
-    /// Everything before it is settled.
+    /// The position to resume from. All rows before it are settled.
     pub position: Lsn,
-    /// The position in the checkpoint store. It is lower than `position` if the previous connection was lost before its
-    /// last checkpoint.
+    /// The position in the checkpoint store. It is lower than `position` if the previous session lost its connection
+    /// before it could write its last checkpoint.
     pub checkpointed: Lsn,
     /// The server's timeline.
     pub timeline: Timeline,
     /// The commit time of the last settled transaction, if known.
     pub commit_time: Option<Timestamp>,
-    /// Set if the stream starts at the slot's confirmed position, given here, instead of at `position`. The session
-    /// then checks that the WAL in between has not [diverged](crate::wal::session::Diverged). Requires `commit_time`.
+    /// The slot's confirmed position, if the stream starts there instead of at `position`. The session rereads the WAL
+    /// between the two positions to check that it has not [diverged](crate::wal::session::Diverged), as it can after a
+    /// restore from backup. Requires `commit_time`.
     pub retraces_from: Option<Lsn>,
-    /// The current OID of each outbox. Needed because the WAL has the name that a table had when a row was written.
+    /// The outbox tables by their current OID. A name is not enough to recognize a renamed table, because the WAL has
+    /// the name from the time when the row was written.
     pub relations: BTreeMap<u32, TableName>,
     /// The first row after `position` that the previous session of this process did not settle, if known. Earlier rows
     /// of the same transaction are not published again.
@@ -34,9 +36,11 @@ pub struct Start {
     /// Rows after `first_owed` that earlier sessions of this process settled, in WAL order. They are not published
     /// again either.
     pub settled_ahead: Arc<[Identity]>,
-    /// Rows after `position` that a previous relay published.
+    /// The leading rows of a transaction after `position` that a previous relay has published, according to the
+    /// checkpoint.
     pub settled_rows: Option<SettledRows>,
-    /// The bisection state from earlier sessions of this process. Used only in exactly-once mode.
+    /// The progress that earlier sessions of this process made in finding the bad record of a rejected batch. Used only
+    /// in exactly-once mode.
     pub lessons: Bisection,
     /// The open dead letters.
     pub inventory: Inventory,

@@ -306,7 +306,8 @@ impl ClientContext for Context {
             ErrorKind::Unreachable if code == Code::AllBrokersDown => {
                 warn!(code = "kafka_unreachable", "{}", self.outage_message());
             }
-            // In these three events the field `code` is librdkafka's error code, so ours starts the message.
+            // In these three events the `code` field holds librdkafka's error code, so walpost's code goes at the start
+            // of the message.
             ErrorKind::Unreachable => {
                 warn!(?code, "[kafka_unreachable] {}: {reason}", self.outage_message());
             }

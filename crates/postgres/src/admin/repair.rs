@@ -114,7 +114,7 @@ pub async fn outbox(session: &Session, name: &TableName) -> Result<Option<Outbox
     }))
 }
 
-/// Returns whether the server tracks commit timestamps, and since when.
+/// Returns whether the server tracks commit timestamps and, if so, the oldest one that it has.
 ///
 /// # Errors
 /// The session has ended.

@@ -49,7 +49,8 @@ pub struct Endpoint {
     pub host: Host,
     /// The port. For a Unix-domain socket, it is the number in the file name.
     pub port: u16,
-    /// A name from the server's certificate, if the certificate does not match the host, which `verify-ca` allows.
+    /// A name from the server's certificate, set by the SQL session if the certificate does not match the host, as
+    /// `verify-ca` allows. The `pgwire-replication` engine uses it as the TLS server name.
     pub(crate) certificate_name: Option<String>,
     /// The address to connect to instead of resolving the host name (`hostaddr`).
     pub(crate) address: Option<IpAddr>,
@@ -202,7 +203,7 @@ impl ConnectionSettings {
     /// `overrides` is called with the names of libpq's variables.
     ///
     /// # Errors
-    /// As [`from_url`](Self::from_url).
+    /// Fails in the same cases as [`from_url`](Self::from_url).
     pub fn from_url_with_overrides(
         url: &str,
         overrides: impl Fn(&str) -> Option<String>,
@@ -233,7 +234,7 @@ impl ConnectionSettings {
     }
 
     /// Calls `reload` before each connection to get the current password. If it returns an error message, walpost logs
-    /// the message and uses the password that was set before. The function does not take part in comparisons.
+    /// the message and uses the password that was set before. `PartialEq` ignores `reload`.
     #[must_use]
     pub fn with_password_reload(
         mut self,
@@ -325,7 +326,7 @@ impl ConnectionSettings {
         &self.application_name
     }
 
-    /// Returns the configured server options, followed by `ours`.
+    /// Returns the configured server options, followed by walpost's own (`ours`), which therefore take precedence.
     pub(crate) fn options_with(&self, ours: &str) -> String {
         match &self.options {
             Some(options) => format!("{options} {ours}"),
@@ -340,7 +341,7 @@ impl ConnectionSettings {
     }
 }
 
-/// Logs a warning once per process, because the relay reconnects often and the cause stays the same.
+/// Logs each distinct warning once per process, because the relay reconnects often and the cause stays the same.
 pub(crate) fn warn_once(code: &'static str, message: &str) {
     static LOGGED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     if LOGGED.lock().unwrap_or_else(PoisonError::into_inner).insert(message.to_owned()) {
@@ -446,7 +447,7 @@ pub enum SettingsError {
     /// No user is configured.
     #[error("no user is specified; write postgres://user@host/database or set PGUSER")]
     NoUser,
-    /// Only one of the client certificate and its key is configured.
+    /// A client certificate is configured without its key, or a key without its certificate.
     #[error("only one of sslcert and sslkey is set; set both")]
     HalfClientCertificate,
     /// The password file cannot be read.

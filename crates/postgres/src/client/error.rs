@@ -122,7 +122,8 @@ pub enum Error {
         /// The timeout.
         after: Duration,
     },
-    /// Either side closed the stream cleanly, or a cancelled read discarded the error that ended it.
+    /// The replication stream or SQL session ended without a known error. Either it was closed cleanly, or the error
+    /// was lost because a read was cancelled.
     #[error("[postgres_stream_ended] the replication stream has ended")]
     Ended,
     /// The server returned a value that walpost cannot interpret.

@@ -37,7 +37,7 @@ const INSUFFICIENT_PRIVILEGE: &str = "42501";
 #[derive(Debug)]
 pub struct RowReader {
     connection: ConnectionSettings,
-    /// Taken out during a query, so that the session is closed if the query fails or is canceled.
+    /// The idle session. A query takes ownership of it, so that a broken connection or a cancelled call closes it.
     session: Option<Session>,
 }
 
@@ -65,7 +65,8 @@ impl RowReader {
 
     /// Reads the current version of a row whose dead letter stores a full copy. `None` means that the row was deleted.
     ///
-    /// The row is found by its replica identity, or by `id_column` if the table has none.
+    /// The row is found by its replica identity key, or by `id_column` if the table has no such key or uses
+    /// `REPLICA IDENTITY FULL`.
     ///
     /// # Errors
     /// The database cannot be reached or did not answer in time.
@@ -110,6 +111,7 @@ impl RowReader {
         let after = STATEMENT_TIMEOUT;
         let read = tokio::time::timeout(after, read(&mut session, statement)).await;
         let rows = read.unwrap_or(Err(SqlError::Deadline { phase: Phase::Query, after }));
+        // Keep the session unless a large row has enlarged its buffers, or the error did not come from the server.
         let is_reusable = match &rows {
             Ok(rows) => rows.iter().all(|row| row.len() < LARGE_ROW),
             Err(error) => error.sqlstate().is_some(),
@@ -163,11 +165,13 @@ impl RowQuery {
         let (Ok(Message::Relation(relation)), Ok(Message::Insert(mut insert))) = (relation, insert) else {
             return None;
         };
-        // REPLICA IDENTITY FULL flags every column as part of the key, including the corrected one.
+        // REPLICA IDENTITY FULL flags every column as part of the key. That key would not find a row that an operator
+        // has corrected since it was dead-lettered.
         let has_key = relation.replica_identity != b'f' && relation.columns.iter().any(|column| column.flags & 1 == 1);
         for (column, cell) in relation.columns.iter().zip(&mut insert.new.cells) {
             let identifies = if has_key { column.flags & 1 == 1 } else { column.name == id_column };
             if !identifies {
+                // `statement` leaves `Unchanged` cells out of the WHERE clause.
                 *cell = Cell::Unchanged;
             }
         }
@@ -197,8 +201,9 @@ impl RowQuery {
     }
 }
 
-/// Builds the COPY statement. It selects an empty first field, so that a row without columns differs from a row with
-/// one empty column.
+/// Builds the COPY statement that selects the row by its text cells. Returns `None` if they do not form a usable key.
+///
+/// The statement selects an empty first field, so that a row without columns differs from a row with one empty column.
 fn statement(table: &TableName, relation: &Relation<'_>, insert: &Insert<'_>) -> Option<String> {
     let mut columns = String::from("''");
     let mut conditions = Vec::new();

@@ -250,8 +250,8 @@ impl DlqTable {
         }
     }
 
-    /// Sets whether an entry is durable only once the standbys in `synchronized_standby_slots` have it. Their copy of
-    /// the slot follows ours, so after a failover the row would otherwise be neither published nor in the DLQ.
+    /// Sets whether a write waits until the standbys in `synchronized_standby_slots` have the entry. Their copy of the
+    /// slot follows the primary's. Without the wait, a failover could leave the row neither published nor in the DLQ.
     #[must_use]
     pub fn for_standbys(self, is_for_standbys: bool) -> Self {
         Self { is_for_standbys, ..self }

@@ -85,7 +85,8 @@ fn age(stored: &Checkpoint) -> String {
     stored.commit_time.map(|time| age_of(time, wall_clock())).unwrap_or_default()
 }
 
-/// Formats the age of a commit. `time` comes from the server's clock and `now` from ours, so the age may be negative.
+/// Formats the age of a commit. `time` comes from the server's clock and `now` from the local one, so the age may be
+/// negative.
 fn age_of(time: Timestamp, now: Timestamp) -> String {
     let seconds = now.unix_micros().saturating_sub(time.unix_micros()) / 1_000_000;
     match seconds {

@@ -1,4 +1,7 @@
-//! Options for the database connection, the slot and publication, throughput and error handling.
+//! Debezium's connector options for the database connection, the slot and publication, throughput and error handling.
+//!
+//! Each entry lists the option's name, its default, the Debezium versions that have it, walpost's level of support (a
+//! `Support` variant) and a note.
 
 use super::{Group, entries};
 

@@ -32,7 +32,7 @@ pub struct Describer {
 #[derive(Debug)]
 struct Request {
     relation: u32,
-    /// For the log.
+    /// The table's name, used only in log messages.
     table: TableName,
 }
 

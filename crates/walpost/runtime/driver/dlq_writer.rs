@@ -47,7 +47,8 @@ pub struct DlqWriter {
     poll_interval: Duration,
     /// The delay before the next poll if the store returns stale results.
     stale_delay: Duration,
-    /// When outcomes were last recorded. Rows that are parked soon afterwards may be ready to follow those entries.
+    /// When outcomes were last stored. A row that is parked soon afterwards may be ready for automatic replay, so it
+    /// triggers a poll.
     ended_at: Option<Instant>,
     /// When the poll in progress started.
     polling_since: Option<Instant>,
@@ -267,7 +268,8 @@ impl DlqWriter {
         response
     }
 
-    /// Returns since when the marked entries have been unknown, if the last poll failed or a poll is in progress.
+    /// Returns when the current run of failed polls began, or else when the poll in progress began. Returns `None` if
+    /// the last poll succeeded and no other is running.
     pub(super) fn unread(&self) -> Option<UnreadableRequests> {
         self.unread.clone().or(self.polling_since.map(|since| UnreadableRequests { since, reason: None }))
     }

@@ -14,7 +14,7 @@ use crate::telemetry::events;
 /// records fail at once.
 pub(super) const FAILURE_LOG_LIMIT: u64 = 10;
 
-/// An event from anything but the sink, whose delivery reports arrive in batches.
+/// An event from any adapter, timer or signal except the sink. The sink's delivery reports go to `settle` instead.
 pub(super) enum Report<E> {
     /// The source has added frames to the batch, or has failed.
     Frames(Result<(), E>),
@@ -67,7 +67,7 @@ impl<S: Source> Driver<'_, S> {
 
     fn record_failure(&mut self, failure: &Failure) {
         self.recorder.undelivered(failure);
-        // A record is withdrawn because an earlier one failed, and that failure is logged.
+        // Withdrawn records are not logged. They failed only because of a reset or an earlier failure.
         if failure.class != Class::Withdrawn {
             self.failures += 1;
             if self.failures <= FAILURE_LOG_LIMIT {
@@ -124,6 +124,7 @@ impl<S: Source> Driver<'_, S> {
         }
     }
 
+    /// Passes the session the dead letters that a poll found marked for replay or drop.
     fn on_marked(&mut self, marked: Vec<Marked>) {
         if std::mem::take(&mut self.has_logged_poll_failure) {
             events::marks_read_again();
@@ -131,7 +132,7 @@ impl<S: Source> Driver<'_, S> {
         let has_found = !marked.is_empty();
         self.session.replay(marked);
         match self.dlq_writer.as_mut().filter(|_| has_found) {
-            // The session already knew every entry that the poll returned.
+            // The session still wants entries, so it already knew all that the poll returned. Back off.
             Some(writer) if self.session.wants_marked() => writer.on_stale_poll(),
             Some(writer) => writer.on_fresh_poll(),
             None => {}
@@ -159,7 +160,7 @@ impl<S: Source> Driver<'_, S> {
         }
     }
 
-    /// Records since when the marked entries have been unreadable.
+    /// Updates the status with the start time and cause of any current failure to read DLQ replay and drop requests.
     pub(super) fn record_unreadable_requests(&mut self) {
         let unread = self.dlq_writer.as_ref().and_then(DlqWriter::unread);
         let unread = unread.map(|UnreadableRequests { since, reason }| (reason, self.clock.moment_of(since)));

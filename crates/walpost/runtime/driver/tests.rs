@@ -170,7 +170,7 @@ fn patient_describer(catalog: FakeCatalog) -> Describer {
     retrying_describer(catalog, Duration::from_millis(1), Duration::MAX)
 }
 
-/// Returns a describer that retries after `wait` and gives up after `silence`.
+/// Returns a describer that retries after `wait`, and gives up once the server has been silent for `silence`.
 fn retrying_describer(catalog: FakeCatalog, wait: Duration, silence: Duration) -> Describer {
     let is_silence = |CatalogError { is_silent }: &CatalogError| *is_silent;
     Describer::start(catalog, DescribeTimeouts { backoff: Backoff::new(wait, wait, 0), silence, is_silence })

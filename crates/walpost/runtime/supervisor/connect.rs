@@ -148,8 +148,8 @@ impl Supervisor {
         let slot = inspect::slot_state(&sql, source.slot()).await.map_err(AttemptEnd::Postgres)?;
         let mut compared = self.compare(&sql, &mut store, slot.as_ref()).await?;
         if store.can_be_hidden() && may_depend_on_checkpoint(&compared.state) {
-            // Another relay's open transaction may hide our last checkpoint. Wait only in this case, because a
-            // transaction left by a killed relay of the same name is aborted when we initialize ours.
+            // Another relay's open transaction may hide this relay's last checkpoint. Wait only if the start depends on
+            // that checkpoint, because opening the sink aborts a transaction left by a killed relay of the same name.
             self.await_open_transactions(&store).await?;
             compared = self.compare(&sql, &mut store, slot.as_ref()).await?;
         }

@@ -89,7 +89,7 @@ impl Session {
             return;
         }
         if !self.wants_frames() {
-            // The session is not reading, so the server is not to blame for the silence.
+            // The session is not reading, so this time does not count toward the silence timeout.
             self.heard_at = now;
         } else if now.since(self.heard_at) >= self.settings.silence_timeout {
             self.end(Cause::Silent, now);

@@ -13,7 +13,7 @@ use crate::wal::traffic::Traffic;
 pub struct View {
     /// The end of the WAL that has been decoded.
     pub received: Lsn,
-    /// Everything before it is settled.
+    /// The position before which all rows are settled.
     pub watermark: Lsn,
     /// The position in the checkpoint store.
     pub checkpointed: Lsn,

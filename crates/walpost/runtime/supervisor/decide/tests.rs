@@ -1,4 +1,5 @@
-//! Tests of the decision and the message for each way in which an attempt can end.
+//! Tests what the supervisor does next, and what it reports, for each way in which a connection attempt or session can
+//! end.
 
 use std::io::ErrorKind;
 

@@ -47,11 +47,12 @@ struct Entry {
     was_unmarked: bool,
     /// Whether an operator ever marked the dead letter for dropping, even if the mark has since changed.
     was_drop_requested: bool,
-    /// Whether the dead letter was parked at first, and then its replay failed.
+    /// Whether the dead letter was parked at first and then failed on replay. Such dead letters may exceed the flood
+    /// limit.
     became_root: bool,
     is_open: bool,
-    /// The number of events that existed when an inventory first showed the dead letter as closed. Until then, it may
-    /// still park its key.
+    /// The number of simulated events at the time when the session first received an inventory in which this
+    /// dead letter was closed. Until that time, the session may still park new rows behind it.
     seen_closed_at: Option<usize>,
 }
 
@@ -250,13 +251,13 @@ impl DlqStore {
         true
     }
 
-    /// Checks that a row is parked only behind an older row, never because a newer one failed. Otherwise a published
-    /// row that is read again would end up as the last record of its key. On a new timeline, a row may be parked behind
-    /// its own dead letter.
+    /// Checks that a row is parked only behind an older row, never behind a newer one. Otherwise a row that was
+    /// published and then read again after a restart would be replayed after newer rows of its key. On a new timeline,
+    /// a row may be parked behind its own dead letter from the old timeline.
     ///
-    /// If the server's clock was set back between the two rows, their order is unknown, because LSNs of different
-    /// clusters are not comparable. A row that was already delivered may then be parked. An undelivered row is still
-    /// never parked behind a newer one.
+    /// There is one exception. The relay also compares commit times, because LSNs of different clusters are not
+    /// comparable. If the server's clock was set back between two rows, the relay cannot tell their order. It may then
+    /// park an already delivered row behind a newer one, but never an undelivered row.
     fn check_parking(&self, dead_letter: &DeadLetter, number: usize, oracle: &Oracle) {
         if dead_letter.cause != Cause::Parked {
             return;
@@ -330,7 +331,8 @@ fn check_order(number: usize, oracle: &Oracle) {
     assert_eq!(older, None, "event {number} was dead-lettered before an earlier event of its key was settled");
 }
 
-/// Checks that the cause is true, so that no good row is dead-lettered together with a bad one.
+/// Checks that the stated cause really applies to the event, so that no good row is dead-lettered together with a bad
+/// one.
 fn check_cause(cause: &Cause, number: usize, oracle: &Oracle) {
     let event = &oracle.events[number];
     match cause {

@@ -12,7 +12,8 @@ use tokio::net::unix::pipe::Receiver;
 const MAX_OUTPUT_BYTES: u16 = u16::MAX;
 const MAX_QUOTED_CHARACTERS: usize = 200;
 
-/// Returns the command's output without the final line break. An error completes "source.password_command …".
+/// Returns the command's output without the final line break. An error is a phrase such as "printed nothing", which the
+/// caller puts after "source.password_command".
 pub(super) async fn run(command: &str, limit: Duration) -> Result<String, String> {
     let (status, output, errors) = tokio::time::timeout(limit, capture(command))
         .await
@@ -45,7 +46,7 @@ async fn capture(command: &str) -> io::Result<(ExitStatus, Vec<u8>, Vec<u8>)> {
     let mut stdout = Receiver::from_owned_fd(stdout.into())?.take(u64::from(MAX_OUTPUT_BYTES));
     let mut stderr = Receiver::from_owned_fd(stderr.into())?.take(u64::from(MAX_OUTPUT_BYTES));
     let (mut output, mut errors) = (Vec::new(), Vec::new());
-    // The command's exit ends the wait, not end of file: an agent that it started may keep the pipes open.
+    // Wait for the command to exit, not for end of file, because a daemon that it started may keep the pipes open.
     loop {
         let status = running.0.try_wait()?;
         let read = async { tokio::try_join!(stdout.read_to_end(&mut output), stderr.read_to_end(&mut errors)) };
