@@ -350,7 +350,8 @@ fn documented_settings_exist() {
     let manual = reference::render();
     let sections = ["source", "outbox", "checkpoint", "sink", "limits", "retry", "stop", "http", "log"];
     let mut count = 0;
-    for (path, text) in documents() {
+    // The JSON fields in the CLI reference look like settings.
+    for (path, text) in documents().into_iter().filter(|(path, _)| !path.ends_with("cli.md")) {
         for span in code_spans(&text) {
             let is_setting = span.split_once('.').is_some_and(|(section, key)| {
                 sections.contains(&section) && key.chars().all(|c| c.is_ascii_lowercase() || c == '_')

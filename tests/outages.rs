@@ -1,8 +1,7 @@
 //! Faults of the broker, the network, the checkpoint store and the relay, as an operator sees them.
 //!
 //! Each fault must appear in the log and in a metric, and in `/readyz` and `walpost status` for as long as it lasts.
-//! The relay must then recover without losing a committed row. `docs/testing.md` lists the tests by fault, and
-//! `docs/runbook.md` describes the symptoms.
+//! The relay must then recover without losing a committed row. `docs/runbook.md` describes the symptoms.
 //!
 //! PostgreSQL faults are tested in `postgres_faults`, and bad rows in `parking`.
 

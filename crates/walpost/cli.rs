@@ -502,7 +502,8 @@ fn load(path: &Path) -> Option<Loaded> {
     match config::load(path, &Process) {
         Ok(loaded) => Some(loaded),
         Err(error @ Error::Unreadable { .. }) => {
-            output::error_line(&output::labelled("error", &format!("{:#}", anyhow::Error::from(error))));
+            let message = format!("{:#}; choose another file with -c or WALPOST_CONFIG", anyhow::Error::from(error));
+            output::error_line(&output::labelled("error", &message));
             None
         }
         Err(invalid) => {

@@ -9,10 +9,9 @@ macro_rules! say {
 
 /// Prints a line to standard error.
 macro_rules! complain {
-    ($($arguments:tt)*) => {{
-        use std::io::Write as _;
-        let _ = writeln!(std::io::stderr(), $($arguments)*);
-    }};
+    ($($arguments:tt)*) => {
+        $crate::output::error_line(&format!($($arguments)*))
+    };
 }
 
 mod check;

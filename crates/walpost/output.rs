@@ -4,7 +4,7 @@
 //! [`settled`] reports it at the end. A closed pipe, as with `| head`, is not an error.
 
 use std::fmt::Arguments;
-use std::io::{self, Write};
+use std::io::{self, IsTerminal as _, Write};
 use std::sync::{Mutex, PoisonError};
 
 use walpost_core::diagnostics::code;
@@ -16,12 +16,31 @@ static WRITE_ERROR: Mutex<Option<io::Error>> = Mutex::new(None);
 
 /// Prints a line.
 pub fn line(line: Arguments<'_>) {
-    keep(writeln!(io::stdout().lock(), "{line}"));
+    let mut stdout = io::stdout().lock();
+    // Redirected output may be SQL or data, and must stay exact.
+    keep(if stdout.is_terminal() {
+        writeln!(stdout, "{}", escaped(&line.to_string()))
+    } else {
+        writeln!(stdout, "{line}")
+    });
 }
 
 /// Prints a line to standard error. A failure to write it cannot be reported anywhere.
 pub(crate) fn error_line(line: &str) {
-    let _ = writeln!(io::stderr().lock(), "{line}");
+    let _ = writeln!(io::stderr().lock(), "{}", escaped(line));
+}
+
+/// Escapes the control characters that a terminal would act on, except newlines and tabs.
+fn escaped(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.chars() {
+        match character {
+            '\n' | '\t' => escaped.push(character),
+            _ if character.is_control() => escaped += &format!("\\u{:04x}", u32::from(character)),
+            _ => escaped.push(character),
+        }
+    }
+    escaped
 }
 
 /// Lays out a message of the form `what failed: cause; next step` on up to three labelled lines.
@@ -32,7 +51,9 @@ pub(crate) fn labelled(label: &str, message: &str) -> String {
     // A short prefix, such as a configuration key or an address, is context and not a statement of what failed.
     let (summary, cause) = split(problem, ": ", |before| code::split(before).1.split(' ').count() >= 3);
     let lines = [(label, Some(summary)), ("cause", cause), ("hint", hint)];
-    lines.iter().filter_map(|(label, text)| Some(format!("{label}: {}", (*text)?))).collect::<Vec<_>>().join("\n")
+    // The indentation keeps a newline in a value from passing as a labelled line.
+    let line = |(label, text): &(&str, Option<&str>)| Some(format!("{label}: {}", (*text)?.replace('\n', "\n  ")));
+    lines.iter().filter_map(line).collect::<Vec<_>>().join("\n")
 }
 
 /// Splits at the first top-level separator for which `accepts` approves of the preceding text.
@@ -79,12 +100,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn escapes_terminal_control_characters() {
+        assert_eq!(escaped("a\x1b[31m\u{9b}\r\n\t東"), "a\\u001b[31m\\u009b\\u000d\n\t東");
+    }
+
+    #[test]
     fn lays_out_error_cause_and_hint() {
         for (message, expected) in [
             ("[a] cannot read x: denied; run: y; z", "error: [a] cannot read x\ncause: denied\nhint: run: y; z"),
             ("[a] x is missing; create it", "error: [a] x is missing\nhint: create it"),
             ("[a] source.url: cannot parse it: bad port", "error: [a] source.url: cannot parse it\ncause: bad port"),
             ("[a] the key \"b: c; d\" is bad (e: f; g)", "error: [a] the key \"b: c; d\" is bad (e: f; g)"),
+            ("a\nhint: b", "error: a\n  hint: b"),
             ("", "error: "),
         ] {
             assert_eq!(labelled("error", message), expected);

@@ -43,7 +43,7 @@ pub async fn check(settings: Settings) -> Outcome {
     let errors = findings.iter().filter(|finding| finding.severity == Severity::Error).count();
     if errors > 0 {
         let noun = if errors == 1 { "error" } else { "errors" };
-        say!("check failed: fix {errors} {noun} before starting the relay");
+        say!("check failed: {errors} {noun} found");
         return Ok(Exit::Findings);
     }
     say!("check passed: relay {:?} is ready to run", settings.name());

@@ -71,7 +71,7 @@ async fn relay(settings: Settings, until: Option<Lsn>) -> Outcome {
     let (sink, outcome) = supervisor.run(on_first_stream).await;
     sink.close(CLOSE_TIMEOUT).await;
     if outcome.is_ok() {
-        tracing::info!(code = "stopped", "stopped; all received events are delivered and checkpointed");
+        tracing::info!(code = "stopped", "stopped; all received rows are published or dead-lettered, and checkpointed");
     }
     outcome
 }

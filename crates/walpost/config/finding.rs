@@ -116,10 +116,7 @@ impl Findings {
 #[non_exhaustive]
 pub enum Error {
     /// The file cannot be read.
-    #[error(
-        "[config_unreadable] cannot read the configuration file {} (choose another with -c or WALPOST_CONFIG)",
-        .path.display()
-    )]
+    #[error("[config_unreadable] cannot read the configuration file \"{}\"", .path.display())]
     Unreadable {
         /// The path of the file.
         path: PathBuf,

@@ -162,7 +162,7 @@ impl<S: Source> Driver<'_, S> {
             tokio::select! {
                 report = self.next_report(&mut inputs) => self.handle(report),
                 () = sink.next_deliveries(&mut deliveries) => {
-                    self.settle(&mut deliveries);
+                    self.apply_reports(&mut deliveries);
                     self.stop_on_fatal_error(sink.verdict());
                 }
             }

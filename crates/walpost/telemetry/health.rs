@@ -137,7 +137,7 @@ fn stall_reasons(snapshot: &Snapshot, stream: &StreamSnapshot, now: Moment, limi
     if let Some(age) = stalled(stream.acknowledged_at).filter(|_| stream.view.owed.records > 0) {
         let (age, records) = (age.as_secs(), stream.view.owed.records);
         reasons.push(format!(
-            "[sink_stalled] the sink has not acknowledged anything for {age} s, and {records} records are pending"
+            "[sink_stalled] the sink has not acknowledged anything for {age} s (pending records: {records})"
         ));
     }
     // An outage is detected some seconds after the last acknowledgement, but it explains a stall from the start.

@@ -176,7 +176,7 @@ impl std::fmt::Display for Plan {
         for step @ Step { kind, sql, reason } in &self.steps {
             let sql = sql.trim_end().trim_end_matches(';');
             match kind {
-                StepKind::Schema | StepKind::Slot => writeln!(f, "-- {reason}\n{sql};\n")?,
+                StepKind::Schema | StepKind::Slot => writeln!(f, "-- {}\n{sql};\n", commented(reason))?,
                 StepKind::Carry => {
                     writeln!(f, "-- {reason} (needs a connection with replication=database):\n-- {sql};\n")?;
                 }
@@ -189,13 +189,18 @@ impl std::fmt::Display for Plan {
             writeln!(f, "-- the database is already set up")?;
         }
         for Difference { sentence, sql } in &self.differences {
-            writeln!(f, "-- note: {sentence}")?;
+            writeln!(f, "-- note: {}", commented(sentence))?;
             if let Some(sql) = sql {
-                writeln!(f, "-- left unchanged; to change it, run: {sql};")?;
+                writeln!(f, "-- left unchanged; to change it, run: {};", commented(sql))?;
             }
         }
         Ok(())
     }
+}
+
+/// Continues an SQL comment after each line break, which a table name may contain.
+fn commented(text: &str) -> String {
+    text.replace(['\n', '\r'], "\n-- ")
 }
 
 /// Reads what [`plan()`] needs.

@@ -130,7 +130,7 @@ impl PostgresStore {
     }
 
     pub(super) fn place(&self) -> String {
-        format!("relay \"{}\" of table walpost.checkpoint in database {}", self.relay, self.connection.database())
+        format!("table walpost.checkpoint of database {} (relay \"{}\")", self.connection.database(), self.relay)
     }
 
     pub(super) async fn replace(&mut self, checkpoint: &Checkpoint) -> Result<Epoch, Error> {

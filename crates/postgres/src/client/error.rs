@@ -124,7 +124,7 @@ pub enum Error {
     },
     /// The replication stream or SQL session ended without a known error. Either it was closed cleanly, or the error
     /// was lost because a read was cancelled.
-    #[error("[postgres_stream_ended] the replication stream has ended")]
+    #[error("[postgres_stream_ended] the connection to PostgreSQL has ended")]
     Ended,
     /// The server returned a value that walpost cannot interpret.
     #[error("[postgres_unexpected_value] PostgreSQL returned an unexpected value: {what} is \"{value}\"")]

@@ -104,7 +104,7 @@ fn text(summary: &Summary) -> String {
     let size = bytes(u64::try_from(parked_bytes).unwrap_or_default());
     let oldest = age(oldest.unwrap_or_default());
     format!(
-        "{open} open ({failed} failed, {parked} parked using {size}), blocked keys {keys}, marked {marked}, oldest \
+        "{open} open ({failed} failed, {parked} parked using {size}), keys blocked: {keys}, marked for replay or drop: {marked}, oldest \
          {oldest}"
     )
 }
@@ -139,7 +139,8 @@ mod tests {
 
     #[test]
     fn formats_the_summary_as_text_and_json() {
-        let line = "5 open (2 failed, 3 parked using 1.5 KiB), blocked keys 2, marked 3, oldest 2h";
+        let line =
+            "5 open (2 failed, 3 parked using 1.5 KiB), keys blocked: 2, marked for replay or drop: 3, oldest 2h";
         let object = json!({
             "exists": true, "letters": 5, "roots": 2, "keys": 2, "parked_bytes": 1536, "marked": 3,
             "oldest_seconds": 7300

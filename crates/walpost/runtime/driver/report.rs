@@ -51,7 +51,7 @@ impl<S: Source> Driver<'_, S> {
         }
     }
 
-    pub(super) fn settle(&mut self, deliveries: &mut Vec<Delivery>) {
+    pub(super) fn apply_reports(&mut self, deliveries: &mut Vec<Delivery>) {
         let now = self.clock.now();
         for delivery in deliveries.drain(..) {
             match &delivery.outcome {

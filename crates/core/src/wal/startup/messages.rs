@@ -3,7 +3,7 @@
 use super::{Part, StartState};
 
 /// The remedy that skips the gap.
-const ACCEPT_GAP: &str = "to skip the rows in the gap, run: walpost checkpoint forget, then walpost init";
+const ACCEPT_GAP: &str = "to LOSE the rows in the gap instead, run: walpost checkpoint forget, then walpost init";
 
 /// Points to `walpost repair`, because a message has room for only some of the recovery options.
 const SEE_OPTIONS: &str = "to see the recovery options, including filling the gap from the table, run: walpost repair";
@@ -57,8 +57,8 @@ impl StartState {
                  and assuming that all earlier rows are settled"
             ),
             Self::CheckpointMissing { slot, confirmed } => format!(
-                "[checkpoint_missing] slot \"{slot}\" has no checkpoint: the checkpoint was lost, is in another store, \
-                 or nothing was ever published from this slot. Starting at the slot's confirmed position {confirmed} \
+                "[checkpoint_missing] slot \"{slot}\" has no checkpoint: either the checkpoint was lost or is in another \
+                 store, or nothing was ever published from this slot. Starting at the slot's confirmed position {confirmed} \
                  would duplicate any rows published after it, even for read_committed consumers"
             ),
             Self::SlotMissing { slot, position } => format!(
@@ -154,13 +154,13 @@ impl StartState {
             ),
             Self::SlotLost { slot, reason } => {
                 format!(
-                    "{}; {SEE_OPTIONS}; or drop the slot ({}) and, {ACCEPT_GAP}",
+                    "{}; {SEE_OPTIONS}; {ACCEPT_GAP}, after dropping the slot ({})",
                     prevention(reason),
                     drop_slot(slot)
                 )
             }
             Self::SlotAhead { .. } => {
-                format!("{SEE_OPTIONS}; to skip the rows in the gap, run: walpost checkpoint adopt-slot")
+                format!("{SEE_OPTIONS}; to LOSE the rows in the gap instead, run: walpost checkpoint adopt-slot")
             }
             Self::SlotUnfinished { slot } | Self::SlotPhysical { slot } | Self::WrongPlugin { slot, .. } => {
                 format!(
@@ -183,7 +183,7 @@ impl StartState {
                 format!("{SEE_OPTIONS}; to continue from this server's slot, run: walpost checkpoint adopt-slot")
             }
             Self::OtherSystem { .. } => {
-                format!("point source.url at the right server, or keep this server and, {ACCEPT_GAP}")
+                format!("point source.url at the right server; {ACCEPT_GAP}")
             }
             Self::OtherCheckpoint { .. } => "correct source.url, source.slot or the checkpoint's location; if the \
                  configuration is right, run: walpost checkpoint adopt-slot"

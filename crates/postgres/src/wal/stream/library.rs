@@ -1,4 +1,4 @@
-//! The engine based on `pgwire-replication`. It stays for one release, as a fallback in case the native engine fails.
+//! The engine based on `pgwire-replication`. It is a supported alternative to the native engine.
 //!
 //! The library owns the socket in its own task. This module works around the library's limitations:
 //!

@@ -333,6 +333,16 @@ fn upgrading_the_checkpoint_table_needs_no_create_privilege() {
 }
 
 #[test]
+fn line_breaks_in_names_stay_inside_sql_comments() {
+    let text = "a\nSELECT 1;\rSELECT 2;".to_owned();
+    let step = Step { kind: StepKind::Schema, sql: "CREATE TABLE t ()".to_owned(), reason: text.clone() };
+    let difference = Difference { sentence: text.clone(), sql: Some(text) };
+    let script = Plan { steps: vec![step], differences: vec![difference], ..Plan::default() }.to_string();
+    let code: Vec<_> = script.split(['\n', '\r']).filter(|line| !line.is_empty() && !line.starts_with("--")).collect();
+    assert_eq!(code, ["CREATE TABLE t ();"]);
+}
+
+#[test]
 fn creates_dlq_table_only_when_enabled() {
     for (with_dead_letter_table, has_dead_letter_table, expected) in
         [(true, false, &[DEAD_LETTER_TABLE][..]), (true, true, &[]), (false, false, &[])]
