@@ -5,6 +5,7 @@ use std::fs;
 use std::net::TcpListener;
 use std::process::Command;
 
+use walpost_testkit::relay::Says as _;
 use walpost_testkit::servers::{Postgres, Scratch, kafka_tool, shared_kafka};
 
 use crate::documentation::{blocks, read};
@@ -60,5 +61,8 @@ fn tutorial_delivers_its_event_without_warnings() {
     let (output, log) = (String::from_utf8_lossy(&result.stdout), String::from_utf8_lossy(&result.stderr));
     assert!(result.status.success(), "{output}\n{log}");
     assert!(!expected.is_empty() && output.contains(&expected), "{expected} is not in:\n{output}");
-    assert!(!log.contains(" WARN walpost"), "{log}");
+    // The test servers are not durable, which is worth a warning.
+    let durability = ["[fsync_off]", "[topic_single_replica]", "[topic_min_insync_one]"];
+    let is_unexpected = |line: &str| line.contains(" WARN walpost") && !durability.iter().any(|code| line.says(code));
+    assert!(!log.lines().any(is_unexpected), "{log}");
 }
