@@ -156,8 +156,8 @@ fn missing_config_file_is_named_and_exits_with_3() {
     let CommandOutput { code, errors, .. } = walpost(&["run", "-c", "/none/walpost.toml"], &[]);
     assert_eq!(code, 3);
     let labels: Vec<_> = errors.lines().map(|line| line.split(':').next().unwrap()).collect();
-    assert_eq!(labels, ["error", "cause"], "{errors}");
-    assert!(errors.says("[config_unreadable] … /none/walpost.toml … No such file"), "{errors}");
+    assert_eq!(labels, ["error", "cause", "hint"], "{errors}");
+    assert!(errors.says("[config_unreadable] … /none/walpost.toml … No such file … WALPOST_CONFIG"), "{errors}");
 }
 
 #[test]

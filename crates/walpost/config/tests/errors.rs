@@ -314,7 +314,7 @@ fn random_input_does_not_panic() {
 fn load_errors_name_the_file() {
     let error = load(Path::new("/none.toml"), &Fake::default()).unwrap_err();
     assert!(matches!(error, Error::Unreadable { .. }));
-    assert!(error.to_string().contains("/none.toml") && error.to_string().contains("WALPOST_CONFIG"), "{error}");
+    assert!(error.to_string().contains("/none.toml"), "{error}");
     let env = Fake::default().with_file("/x.toml", "[source]\nslto = 1\n");
     let error = load(Path::new("/x.toml"), &env).unwrap_err().to_string();
     let lines: Vec<_> = error.lines().collect();
