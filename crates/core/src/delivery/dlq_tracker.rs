@@ -26,13 +26,17 @@
 //! ignores their marks. The store returns marks in ID order, so the tracker can forget all IDs below the first one that
 //! a poll returns.
 
+mod limit_errors;
 mod open_entries;
+mod queue;
 mod unparking;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
+use limit_errors::{flood_limit_error, parked_limit_error};
 use open_entries::{Footprint, KeyEntries, OpenEntries};
+use queue::Queue;
 pub(crate) use unparking::KeyStatus;
 
 use crate::delivery::ledger::Ledger;
@@ -105,13 +109,6 @@ pub(crate) enum DlqCommand {
     Write(Ticket, Cause),
     Conclude(DeadLetterId, Conclusion),
     TakeInventory,
-}
-
-/// A queue of commands. The first `submitted` items have been sent to the store and await its answer.
-#[derive(Debug)]
-struct Queue<T> {
-    items: VecDeque<T>,
-    submitted: usize,
 }
 
 /// A row to write to the DLQ store.
@@ -615,77 +612,5 @@ impl DlqTracker {
     fn store_answered(&mut self) {
         self.stall_reason = None;
         self.backoff.reset();
-    }
-}
-
-impl<T> Queue<T> {
-    /// Marks the next item as submitted and returns it.
-    fn submit_next(&mut self) -> Option<&T> {
-        let next = self.items.get(self.submitted)?;
-        self.submitted += 1;
-        Some(next)
-    }
-
-    fn unsubmitted(&self) -> impl Iterator<Item = &T> {
-        self.items.iter().skip(self.submitted)
-    }
-
-    /// Inserts an item at this index among the unsubmitted items, or at the end.
-    fn insert(&mut self, index: Option<usize>, item: T) {
-        match index {
-            Some(index) => self.items.insert(self.submitted + index, item),
-            None => self.items.push_back(item),
-        }
-    }
-
-    /// Removes and returns the oldest submitted item, if it matches.
-    fn confirm(&mut self, is_match: impl FnOnce(&T) -> bool) -> Option<T> {
-        if self.submitted == 0 || !self.items.front().is_some_and(is_match) {
-            return None;
-        }
-        self.submitted -= 1;
-        self.items.pop_front()
-    }
-}
-
-impl<T> Default for Queue<T> {
-    fn default() -> Self {
-        Self { items: VecDeque::new(), submitted: 0 }
-    }
-}
-
-fn flood_limit_error(roots: u64, uncommitted_writes: u64, limit: u64, reason: &str) -> Failure {
-    Failure::new(
-        Class::Row,
-        format!(
-            "[dlq_flood_limit] delivery is held at a row that cannot be published: dead_letter.flood_limit is {limit} \
-             and the number of failed dead letters has reached {roots}; list them with `walpost dlq list` and replay \
-             or drop them, or raise dead_letter.flood_limit{} (the row's error: {reason})",
-            uncommitted_hint(uncommitted_writes)
-        ),
-    )
-}
-
-fn parked_limit_error(bytes: u64, uncommitted_writes: u64, limit: u64) -> Failure {
-    Failure::new(
-        Class::Row,
-        format!(
-            "[dlq_parked_limit] delivery is held at a row whose key is parked: dead_letter.parked_bytes is {limit} \
-             and parked dead letters already use {bytes} bytes; list them with `walpost dlq list` and replay or drop \
-             them, or raise dead_letter.parked_bytes{}",
-            uncommitted_hint(uncommitted_writes)
-        ),
-    )
-}
-
-/// Extends the hint when uncommitted dead letters count toward a limit. If one transaction exceeds the limit by itself,
-/// only a higher limit helps.
-fn uncommitted_hint(uncommitted_writes: u64) -> String {
-    match uncommitted_writes {
-        0 => String::new(),
-        count => format!(
-            ", which is the only option for dead letters in the same transaction ({count} so far) because they are \
-             not listed until it is published"
-        ),
     }
 }

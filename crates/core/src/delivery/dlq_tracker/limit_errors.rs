@@ -1,0 +1,39 @@
+//! The errors that explain why a full DLQ holds delivery.
+
+use crate::diagnostics::failure::{Class, Failure};
+
+pub(super) fn flood_limit_error(roots: u64, uncommitted_writes: u64, limit: u64, reason: &str) -> Failure {
+    Failure::new(
+        Class::Row,
+        format!(
+            "[dlq_flood_limit] delivery is held at a row that cannot be published: dead_letter.flood_limit is {limit} \
+             and the number of failed dead letters has reached {roots}; list them with `walpost dlq list` and replay \
+             or drop them, or raise dead_letter.flood_limit{} (the row's error: {reason})",
+            uncommitted_hint(uncommitted_writes)
+        ),
+    )
+}
+
+pub(super) fn parked_limit_error(bytes: u64, uncommitted_writes: u64, limit: u64) -> Failure {
+    Failure::new(
+        Class::Row,
+        format!(
+            "[dlq_parked_limit] delivery is held at a row whose key is parked: dead_letter.parked_bytes is {limit} \
+             and parked dead letters already use {bytes} bytes; list them with `walpost dlq list` and replay or drop \
+             them, or raise dead_letter.parked_bytes{}",
+            uncommitted_hint(uncommitted_writes)
+        ),
+    )
+}
+
+/// Extends the hint when uncommitted dead letters count toward a limit. If one transaction exceeds the limit by itself,
+/// only a higher limit helps.
+fn uncommitted_hint(uncommitted_writes: u64) -> String {
+    match uncommitted_writes {
+        0 => String::new(),
+        count => format!(
+            ", which is the only option for dead letters in the same transaction ({count} so far) because they are \
+             not listed until it is published"
+        ),
+    }
+}
