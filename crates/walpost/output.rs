@@ -30,13 +30,20 @@ pub(crate) fn error_line(line: &str) {
     let _ = writeln!(io::stderr().lock(), "{}", escaped(line));
 }
 
+/// Returns whether this is a control character, a line or paragraph separator, or a bidirectional formatting character.
+pub(crate) fn is_terminal_control(character: char) -> bool {
+    let is_format =
+        matches!(u32::from(character), 0x061C | 0x200E | 0x200F | 0x2028 | 0x2029 | 0x202A..=0x202E | 0x2066..=0x2069);
+    character.is_control() || is_format
+}
+
 /// Escapes the control characters that a terminal would act on, except newlines and tabs.
 fn escaped(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
         match character {
             '\n' | '\t' => escaped.push(character),
-            _ if character.is_control() => escaped += &format!("\\u{:04x}", u32::from(character)),
+            _ if is_terminal_control(character) => escaped += &format!("\\u{:04x}", u32::from(character)),
             _ => escaped.push(character),
         }
     }
@@ -101,7 +108,7 @@ mod tests {
 
     #[test]
     fn escapes_terminal_control_characters() {
-        assert_eq!(escaped("a\x1b[31m\u{9b}\r\n\t東"), "a\\u001b[31m\\u009b\\u000d\n\t東");
+        assert_eq!(escaped("a\x1b[31m\u{9b}\u{202e}\r\n\t東"), "a\\u001b[31m\\u009b\\u202e\\u000d\n\t東");
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Builds the commands that we print for the user to paste, and quotes their arguments for the shell.
 
+use crate::output::is_terminal_control;
 use std::path::Path;
 use std::sync::OnceLock;
 
@@ -41,13 +42,6 @@ fn escaped(character: char) -> String {
         _ if is_terminal_control(character) => format!("\\u{:04x}", u32::from(character)),
         _ => character.to_string(),
     }
-}
-
-/// Returns whether this is a control character, a line or paragraph separator, or a bidirectional formatting character.
-pub(super) fn is_terminal_control(character: char) -> bool {
-    let is_format =
-        matches!(u32::from(character), 0x061C | 0x200E | 0x200F | 0x2028 | 0x2029 | 0x202A..=0x202E | 0x2066..=0x2069);
-    character.is_control() || is_format
 }
 
 #[cfg(test)]

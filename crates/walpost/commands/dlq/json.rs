@@ -8,7 +8,7 @@ use walpost_core::dlq::admin::{Listed, Unreadable};
 use walpost_core::record::Record;
 
 use super::show;
-use crate::commands::hint::is_terminal_control;
+use crate::output::is_terminal_control;
 
 /// Serializes a value as one line with sorted keys. JSON allows DEL, C1 controls and bidirectional marks in strings;
 /// this escapes them too.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use unicode_width::UnicodeWidthChar as _;
 use walpost_core::dlq::admin::{Affected, Listed};
 
-use crate::commands::hint::is_terminal_control;
+use crate::output::is_terminal_control;
 
 /// The maximum width of a line.
 const WIDTH: usize = 120;
