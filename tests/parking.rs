@@ -98,7 +98,7 @@ fn stop(relay: Relay) {
 
 #[test]
 fn oversized_row_parks_its_key_and_replay_keeps_the_order() {
-    let rig = small_topics_rig("mended");
+    let rig = small_topics_rig("fixed");
     let relay = rig.start_streaming();
     rig.insert("a", 0, 1);
     insert_large(&rig, "a", 1);

@@ -114,7 +114,7 @@ fn refuses_advanced_slot_until_adopted() {
 
 #[test]
 fn refuses_recreated_slot() {
-    let rig = stopped("anew");
+    let rig = stopped("recreated");
     let name = rig.database.name();
     rig.sql(&format!("SELECT pg_drop_replication_slot('{name}')"));
     rig.insert("lost", 0, 10);

@@ -251,7 +251,7 @@ fn batch_is_stored_atomically() {
 
 #[test]
 fn reconnects_after_a_failure_and_commits_synchronously() {
-    let mut fixture = TableFixture::new("anew");
+    let mut fixture = TableFixture::new("reconnect");
     let name = fixture.database.name().to_owned();
     fixture.database.psql(&format!("ALTER DATABASE {name} SET synchronous_commit = off")).unwrap();
     fixture

@@ -47,7 +47,7 @@ fn delivered(rig: &Rig) -> Vec<i32> {
 
 #[test]
 fn invalid_row_is_dead_lettered_with_its_reason_and_parks_only_its_key() {
-    let rig = four_outboxes("misfits");
+    let rig = four_outboxes("invalid");
     let relay = rig.start_streaming();
     // Each outbox gets a bad row, a later row with the same key and route, and an unrelated row. The first bad row
     // arrives before the client has the topic's metadata.

@@ -298,7 +298,7 @@ fn exits_when_publication_is_dropped_and_fill_recovers() {
 
 #[test]
 fn reports_recreated_publication_and_fill_recovers() {
-    let watched = Watched::start(with_time_column("anew"));
+    let watched = Watched::start(with_time_column("recreated"));
     let stream_fails = fails_on_missing_publication(&watched);
     let Watched { rig, relay } = watched;
     rig.insert("key", 0, 10);

@@ -19,7 +19,7 @@ pub trait Says {
 
 impl Says for str {
     fn says(&self, pattern: &str) -> bool {
-        let text = self.replace("\ncause: ", ": ").replace("\nhint: ", "; ");
+        let text = rejoined(self);
         if pattern.contains(GAP) {
             return text.lines().any(|line| has_parts(line, pattern));
         }
@@ -27,7 +27,7 @@ impl Says for str {
     }
 
     fn count_lines(&self, pattern: &str) -> usize {
-        let text = self.replace("\ncause: ", ": ").replace("\nhint: ", "; ");
+        let text = rejoined(self);
         text.lines().filter(|line| line.says(pattern)).count()
     }
 }
@@ -37,6 +37,11 @@ pub(super) fn lacks_code(line: &str) -> bool {
     let is_message = ["error: ", "warning: ", "problem: "].iter().any(|start| line.starts_with(start))
         || [" ERROR walpost", " WARN walpost", " INFO walpost"].iter().any(|level| line.contains(level));
     is_message && !line.contains(" code=\"") && !line.split(' ').any(|word| code_in(word).is_some())
+}
+
+/// Puts each message back on one line with its cause and hint.
+fn rejoined(text: &str) -> String {
+    text.replace("\ncause: ", ": ").replace("\nhint: ", "; ")
 }
 
 fn code_in(part: &str) -> Option<&str> {
