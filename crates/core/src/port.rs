@@ -84,6 +84,36 @@ pub enum Refusal {
     Failed(#[from] Failure),
 }
 
+/// Limits on a number of records and on their total size.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Window {
+    /// The number of records.
+    pub records: usize,
+    /// Their size in bytes.
+    pub bytes: usize,
+}
+
+impl Window {
+    /// No limit.
+    pub const UNLIMITED: Self = Self { records: usize::MAX, bytes: usize::MAX };
+
+    /// Enough to keep a nearby sink with few partitions busy.
+    pub const SMALLEST: Self = Self { records: 5_000, bytes: 16 << 20 };
+
+    /// Returns [`SMALLEST`](Self::SMALLEST), scaled up to hold `records` records.
+    #[must_use]
+    pub fn for_records(records: usize) -> Self {
+        let bytes = records.saturating_mul(Self::SMALLEST.bytes / Self::SMALLEST.records);
+        Self { records: records.max(Self::SMALLEST.records), bytes: bytes.max(Self::SMALLEST.bytes) }
+    }
+
+    /// Returns the lower value of each limit.
+    #[must_use]
+    pub fn within(self, other: Self) -> Self {
+        Self { records: self.records.min(other.records), bytes: self.bytes.min(other.bytes) }
+    }
+}
+
 /// A broker that acknowledges each record separately. Delivery is at-least-once.
 ///
 /// An implementation must keep these rules:
@@ -108,8 +138,20 @@ pub trait Sink {
 
     /// Waits for at least one delivery report, then appends all available reports to `into`. Must be cancel-safe.
     ///
-    /// May return once without a report, to make the caller check [`verdict`](Self::verdict).
+    /// A sink may hold accepted records back until the caller waits here.
+    ///
+    /// May return without a report, to make the caller check [`verdict`](Self::verdict) and [`window`](Self::window).
     fn next_deliveries(&mut self, into: &mut Vec<Delivery>) -> impl Future<Output = ()>;
+
+    /// Returns how many pending records the sink needs to run at full speed. The caller reads no further ahead than
+    /// this or its own limits allow, which saves memory during a backlog.
+    fn window(&self) -> Window {
+        Window::UNLIMITED
+    }
+
+    /// Signals that no record will follow until earlier ones are reported. A sink that is waiting for more records to
+    /// fill a batch should stop waiting.
+    fn hurry(&mut self) {}
 
     /// Returns a fatal error that prevents the sink from ever delivering any record, such as a wrong password.
     ///

@@ -3,4 +3,5 @@
 pub mod backoff;
 pub mod nearest;
 pub mod options;
+pub(crate) mod slab;
 pub mod text_file;

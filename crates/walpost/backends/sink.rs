@@ -13,7 +13,7 @@ pub use null::Null;
 pub use stdout::Stdout;
 use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId};
-use walpost_core::port::{Delivery, Refusal, Sink, Ticket, TransactionalSink};
+use walpost_core::port::{Delivery, Refusal, Sink, Ticket, TransactionalSink, Window};
 use walpost_core::position::Checkpoint;
 use walpost_core::record::Record;
 #[cfg(feature = "kafka")]
@@ -24,6 +24,7 @@ use crate::exit::Exit;
 
 /// The configured sink. It is an enum rather than a trait object because the trait's futures are not boxed.
 #[derive(Debug)]
+#[allow(clippy::large_enum_variant, reason = "a process has one sink")]
 pub enum AnySink {
     /// Kafka, with at-least-once delivery.
     #[cfg(feature = "kafka")]
@@ -212,6 +213,26 @@ impl Sink for AnySink {
             Self::Transactional(sink) => sink.next_deliveries(into).await,
             Self::Stdout(sink) => sink.next_deliveries(into).await,
             Self::Null(sink) => sink.next_deliveries(into).await,
+        }
+    }
+
+    fn window(&self) -> Window {
+        match self {
+            #[cfg(feature = "kafka")]
+            Self::Kafka(sink) => sink.window(),
+            #[cfg(feature = "kafka")]
+            Self::Transactional(sink) => sink.window(),
+            Self::Stdout(_) | Self::Null(_) => Window::SMALLEST,
+        }
+    }
+
+    fn hurry(&mut self) {
+        match self {
+            #[cfg(feature = "kafka")]
+            Self::Kafka(sink) => sink.hurry(),
+            #[cfg(feature = "kafka")]
+            Self::Transactional(sink) => sink.hurry(),
+            Self::Stdout(_) | Self::Null(_) => {}
         }
     }
 

@@ -148,6 +148,7 @@ impl<S: Source> Driver<'_, S> {
     async fn run<K: TransactionalSink>(mut self, sink: &mut K, mut inputs: Inputs<'_>) -> Driven<S::Error> {
         let mut deliveries = Vec::new();
         loop {
+            self.session.set_window(sink.window());
             while let Some(operation) = self.advance(Some(sink)) {
                 self.run_sink_operation(operation, sink, &mut inputs).await;
             }
@@ -155,6 +156,9 @@ impl<S: Source> Driver<'_, S> {
             if let Some(end) = self.end.take() {
                 self.conclusion_log.flush();
                 return self.close(end).await;
+            }
+            if self.session.is_waiting_for_sink() {
+                sink.hurry();
             }
             self.recorder.sink_unreachable(sink.away());
             self.record_unreadable_requests();

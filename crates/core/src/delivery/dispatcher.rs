@@ -18,7 +18,6 @@ mod admission;
 mod replay;
 mod retry;
 
-pub(crate) use admission::Capacity;
 use retry::{FatalError, Flow};
 #[cfg(test)]
 pub(crate) use {admission::SPAN, replay::REPLAY_SPAN};
@@ -28,7 +27,7 @@ use super::dlq_tracker::{DlqCommand, DlqTracker, KeyStatus};
 use crate::delivery::ledger::{Item, Ledger, Origin, Report};
 use crate::diagnostics::failure::Failure;
 use crate::dlq::{Cause, Conclusion, DeadLetter, DeadLetterId, Marked, Request};
-use crate::port::{Delivery, Refusal, Ticket};
+use crate::port::{Delivery, Refusal, Ticket, Window};
 use crate::position::Identity;
 use crate::record::Record;
 use crate::time::Moment;
@@ -39,8 +38,10 @@ use crate::util::backoff::Backoff;
 pub(crate) struct Dispatcher<P> {
     pub(crate) ledger: Ledger<P>,
     pub(crate) dlq: DlqTracker,
-    capacity: Capacity,
-    /// An item that exceeds the capacity, and waits for pending records to settle.
+    /// The configured limits on pending items, and the lower ones that the sink asks for.
+    capacity: Window,
+    window: Window,
+    /// An item that exceeds the window, and waits for pending records to settle.
     overflow: Option<Item>,
     flow: Flow,
     backoff: Backoff,
@@ -88,11 +89,12 @@ enum Decision {
 const FULL_RETRY: std::time::Duration = std::time::Duration::from_millis(20);
 
 impl<P: Copy + Ord> Dispatcher<P> {
-    pub(crate) fn new(ledger: Ledger<P>, dlq: DlqTracker, backoff: Backoff, capacity: Capacity) -> Self {
+    pub(crate) fn new(ledger: Ledger<P>, dlq: DlqTracker, backoff: Backoff, capacity: Window) -> Self {
         Self {
             ledger,
             dlq,
             capacity,
+            window: capacity,
             overflow: None,
             flow: Flow::Normal,
             backoff,

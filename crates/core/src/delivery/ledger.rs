@@ -17,6 +17,7 @@ use crate::port::Ticket;
 use crate::position::Identity;
 use crate::record::Record;
 use crate::time::Timestamp;
+use crate::util::slab::Slab;
 
 /// The position before which all rows are settled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -100,6 +101,8 @@ pub struct Ledger<P> {
     /// replays at the back are removed at once, so that replays past a held row use no memory afterwards. Their ticket
     /// numbers are not reused.
     entries: VecDeque<Entry>,
+    /// The unsettled items. They are large, so they are stored apart from the entries, which may outlive them.
+    items: Slab<Item>,
     /// The ticket number of the first entry.
     head: u64,
     /// The next ticket number to issue.
@@ -126,7 +129,7 @@ struct ReplayCounts {
     waiting: usize,
 }
 
-/// An item and its state. Items are large, so they stay in one entry from issue to settlement and are never moved.
+/// The state of an item.
 #[derive(Debug)]
 struct Entry {
     number: u64,
@@ -135,8 +138,9 @@ struct Entry {
     /// The number of WAL rows before this entry.
     events: u64,
     state: State,
-    /// `None` once it is settled.
-    item: Option<Item>,
+    is_from_wal: bool,
+    /// The item's key in [`Ledger::items`], or `None` once it is settled.
+    item: Option<usize>,
 }
 
 /// The delivery state of an entry.
@@ -169,6 +173,7 @@ impl<P: Copy + Ord> Ledger<P> {
     pub fn new(first: Ticket, position: P, commit_time: Option<Timestamp>) -> Self {
         Self {
             entries: VecDeque::new(),
+            items: Slab::new(),
             head: first.0,
             next: first.0,
             first_pending: first.0,
@@ -204,7 +209,8 @@ impl<P: Copy + Ord> Ledger<P> {
         if self.entries.len() == self.entries.capacity() {
             self.entries.reserve_exact(self.entries.len() / 4 + 1);
         }
-        self.entries.push_back(Entry { number, identity, weight, events, state, item: Some(item) });
+        let item = Some(self.items.insert(item));
+        self.entries.push_back(Entry { number, identity, weight, events, state, is_from_wal: !is_replay, item });
         self.next += 1;
         if is_replay {
             self.advance();
@@ -248,10 +254,8 @@ impl<P: Copy + Ord> Ledger<P> {
         if self.replays.waiting == 0 {
             return None;
         }
-        let is_match = |ticket: &Ticket| {
-            let item = self.entry(*ticket).filter(|entry| entry.is_waiting()).and_then(|entry| entry.item.as_ref());
-            item.is_some_and(|item| !item.is_from_wal())
-        };
+        let is_match =
+            |ticket: &Ticket| self.entry(*ticket).is_some_and(|entry| entry.is_waiting() && entry.is_replay());
         (self.cursor..self.next_ticket().0).map(Ticket).find(is_match)
     }
 
@@ -259,8 +263,9 @@ impl<P: Copy + Ord> Ledger<P> {
     #[must_use]
     pub fn waiting_replay(&self, id: DeadLetterId) -> Option<Ticket> {
         let is_match = |entry: &&Entry| {
-            let origin = entry.item.as_ref().map(|item| &item.origin);
-            entry.is_waiting() && matches!(origin, Some(Origin::Letter(other)) if *other == id)
+            entry.is_waiting()
+                && entry.is_replay()
+                && self.item(Ticket(entry.number)).and_then(Item::replay_id) == Some(id)
         };
         self.entries.iter().find(is_match).map(|entry| Ticket(entry.number))
     }
@@ -304,7 +309,7 @@ impl<P: Copy + Ord> Ledger<P> {
     /// Returns the item of a ticket that is not settled.
     #[must_use]
     pub fn item(&self, ticket: Ticket) -> Option<&Item> {
-        self.entry(ticket)?.item.as_ref()
+        self.items.get(self.entry(ticket)?.item?)
     }
 
     /// Returns the record of a ticket that is not settled, if it has one.
@@ -452,15 +457,13 @@ impl<P: Copy + Ord> Ledger<P> {
     /// Returns the first waiting row from the WAL.
     #[cfg(test)]
     pub(crate) fn first_waiting(&self) -> Option<Identity> {
-        let waiting = self.entries.iter().filter(|entry| entry.is_waiting());
-        let mut rows = waiting.filter_map(|entry| entry.item.as_ref()).filter(|item| item.is_from_wal());
-        rows.next().map(|item| item.identity)
+        self.entries.iter().find(|entry| entry.is_waiting() && entry.is_pending()).map(|entry| entry.identity)
     }
 
     #[cfg(test)]
     pub(crate) fn dead_lettering(&self) -> impl Iterator<Item = Identity> {
         let dead_lettering = self.entries.iter().filter(|entry| entry.state == State::DeadLettering);
-        dead_lettering.filter_map(|entry| entry.item.as_ref()).map(|item| item.identity)
+        dead_lettering.map(|entry| entry.identity)
     }
 
     /// Moves a waiting entry to `state`. Returns `false` if it was not waiting.
@@ -476,10 +479,11 @@ impl<P: Copy + Ord> Ledger<P> {
 
     fn close(&mut self, ticket: Ticket) {
         let Some(entry) = self.entry_mut(ticket) else { return };
-        let Some(is_from_wal) = entry.item.as_ref().map(Item::is_from_wal) else { return };
-        entry.item = None;
+        let Some(item) = entry.item.take() else { return };
+        let is_from_wal = entry.is_from_wal;
         entry.state = if is_from_wal { State::Waiting } else { State::ReplayFinished };
         let weight = entry.weight;
+        self.items.remove(item);
         if is_from_wal {
             self.pending.records -= 1;
             self.pending.bytes -= weight;
@@ -547,11 +551,11 @@ impl Entry {
     }
 
     fn is_pending(&self) -> bool {
-        self.item.as_ref().is_some_and(Item::is_from_wal)
+        self.item.is_some() && self.is_from_wal
     }
 
     fn is_replay(&self) -> bool {
-        self.item.as_ref().is_some_and(|item| !item.is_from_wal())
+        self.item.is_some() && !self.is_from_wal
     }
 }
 

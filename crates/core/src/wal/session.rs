@@ -72,14 +72,14 @@ pub use divergence::Diverged;
 pub use status::View;
 
 pub use crate::delivery::bisection::Bisection;
-use crate::delivery::dispatcher::{Capacity, Dispatcher};
+use crate::delivery::dispatcher::Dispatcher;
 use crate::delivery::dlq_tracker::DlqTracker;
 use crate::delivery::ledger::Ledger;
 use crate::delivery::transaction::SinkTransaction;
 pub use crate::delivery::transaction::TransactionLimits;
 use crate::diagnostics::failure::Failure;
 use crate::dlq::{DeadLetterId, Inventory, Marked};
-use crate::port::{Delivery, Refusal, Ticket};
+use crate::port::{Delivery, Refusal, Ticket, Window};
 use crate::protocol::frame::Frame;
 use crate::protocol::lsn::Lsn;
 use crate::router::outbox::Outboxes;
@@ -127,7 +127,7 @@ impl Session {
         let backoff =
             |part| Backoff::new(settings.retry_initial, settings.retry_ceiling, start.seed.wrapping_add(part));
         let dlq = DlqTracker::new(settings.poison.clone(), inventory, backoff(2));
-        let capacity = Capacity { max_records: settings.max_records, max_bytes: settings.max_bytes };
+        let capacity = Window { records: settings.max_records, bytes: settings.max_bytes };
         let mut dispatcher = Dispatcher::new(ledger, dlq, backoff(0), capacity);
         if settings.grouping.is_some() {
             let mut bisection = std::mem::take(&mut start.lessons);
@@ -159,6 +159,19 @@ impl Session {
     #[must_use]
     pub fn wants_frames(&self) -> bool {
         self.is_reading() && self.dispatcher.has_room() && !self.decoder.is_awaiting_description()
+    }
+
+    /// Reads no further ahead than the [window](crate::port::Sink::window) that the sink asks for. The limits of the
+    /// [`Settings`] apply in any case.
+    pub fn set_window(&mut self, window: Window) {
+        self.dispatcher.set_window(window);
+    }
+
+    /// Returns whether the session cannot publish more until the sink reports earlier records. The driver then calls
+    /// [`Sink::hurry`](crate::port::Sink::hurry). Valid once [`poll`](Self::poll) has returned `None`.
+    #[must_use]
+    pub fn is_waiting_for_sink(&self) -> bool {
+        !self.wants_frames() || self.dispatcher.ledger.has_waiting()
     }
 
     /// Applies the next frame of the stream. A frame that cannot be applied ends the session with [`Cause::Broken`].

@@ -2,24 +2,26 @@
 
 use super::Dispatcher;
 use crate::delivery::ledger::Item;
+use crate::port::Window;
 
-/// While one partition is stalled, the others may get ahead by this multiple of [`Capacity::max_records`].
+/// While one partition is stalled, the others may get ahead until the ledger has this multiple of the window's records,
+/// but by no more than [`MAX_AHEAD`].
 ///
 /// A settled record keeps its ledger entry until all earlier records are settled, and the entries use memory too.
 pub(crate) const SPAN: usize = 4;
-
-/// The limits on pending records.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Capacity {
-    pub(crate) max_records: usize,
-    pub(crate) max_bytes: usize,
-}
+const MAX_AHEAD: usize = 50_000;
 
 impl<P: Copy + Ord> Dispatcher<P> {
     /// Whether the source may call [`admit`](Self::admit).
     pub(crate) fn has_room(&self) -> bool {
-        let has_entries = self.ledger.span() < self.max_span();
-        self.overflow.is_none() && self.ledger.pending().records < self.capacity.max_records && has_entries
+        let has_entries = self.ledger.span() < max_span(self.window);
+        self.overflow.is_none() && self.ledger.pending().records < self.window.records && has_entries
+    }
+
+    /// Limits the pending items to `window`, or to the capacity if that is smaller. Items that are already pending stay.
+    pub(crate) fn set_window(&mut self, window: Window) {
+        self.window = window.within(self.capacity);
+        self.admit_overflow();
     }
 
     /// Accepts the source's next item. An item that does not fit yet waits as the overflow.
@@ -43,15 +45,16 @@ impl<P: Copy + Ord> Dispatcher<P> {
         }
     }
 
-    pub(super) fn max_span(&self) -> usize {
-        self.capacity.max_records.saturating_mul(SPAN)
-    }
-
     /// A row larger than the whole budget fits when nothing else is pending.
     fn fits(&self, item: &Item) -> bool {
         let pending = self.ledger.pending();
         pending.records == 0
-            || (pending.records < self.capacity.max_records
-                && pending.bytes.saturating_add(item.weight()) <= self.capacity.max_bytes)
+            || (pending.records < self.window.records
+                && pending.bytes.saturating_add(item.weight()) <= self.window.bytes)
     }
+}
+
+/// Returns the most ledger entries for a window.
+pub(super) fn max_span(window: Window) -> usize {
+    window.records.saturating_add(window.records.saturating_mul(SPAN - 1).min(MAX_AHEAD))
 }

@@ -1,6 +1,7 @@
 //! Queues the dead letters that an operator marked for replay or for dropping.
 
 use super::Dispatcher;
+use super::admission::max_span;
 use crate::delivery::ledger::{Item, Origin};
 use crate::diagnostics::row_error::RowError;
 use crate::dlq::{DeadLetter, Marked, Request};
@@ -14,7 +15,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
     /// Accepts marked dead letters. Replays that find no room stay marked in the store, which returns them again.
     pub(crate) fn replay(&mut self, marked: Vec<Marked>, now: Moment) {
         self.dlq.on_poll_result(marked.iter().map(|marked| marked.id).min());
-        let has_entries = self.ledger.span() < self.max_span().saturating_add(REPLAY_SPAN);
+        let has_entries = self.ledger.span() < max_span(self.capacity).saturating_add(REPLAY_SPAN);
         for marked in marked.into_iter().filter(|marked| has_entries || marked.request == Request::Drop) {
             self.on_marked(marked);
         }

@@ -28,7 +28,7 @@ fn dispatcher_with(count: u64, policy: Policy) -> Dispatcher<Lsn> {
     }
     let backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(1), 0);
     let dlq = DlqTracker::new(policy, Inventory::default(), backoff.clone());
-    let mut dispatcher = Dispatcher::new(ledger, dlq, backoff, Capacity { max_records: 100, max_bytes: 1 << 20 });
+    let mut dispatcher = Dispatcher::new(ledger, dlq, backoff, Window { records: 100, bytes: 1 << 20 });
     assert_eq!(dispatcher.next_publication(NOW), Some(Ticket(0)));
     dispatcher
 }

@@ -104,6 +104,9 @@ impl World {
             18 => self.finish_reset(),
             _ => self.pass_time(Duration::MAX),
         }
+        if self.random.one_in(25) {
+            self.session.set_window(self.random.window());
+        }
         self.step_dlq();
         if self.random.one_in(self.rates.describe) {
             self.finish_describing();

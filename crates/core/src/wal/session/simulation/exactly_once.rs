@@ -265,6 +265,9 @@ impl World {
             17 => self.finish_commit(),
             _ => self.pass_time(),
         }
+        if self.random.one_in(25) {
+            self.session.set_window(self.random.window());
+        }
         self.describe();
         if self.random.one_in(4) {
             let limit = self.random.index(4) + 1;

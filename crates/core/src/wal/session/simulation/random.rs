@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crate::port::Window;
+
 /// A `SplitMix64` generator.
 #[derive(Debug)]
 pub(super) struct Random(u64);
@@ -33,6 +35,11 @@ impl Random {
     pub(super) fn jump(&mut self) -> Duration {
         let limit = self.pick(&[60, 3_600, 86_400, 864_000]);
         Duration::from_secs(self.between(1, limit))
+    }
+
+    /// Returns a window that a sink might ask for. It may be above or below the session's limits.
+    pub(super) fn window(&mut self) -> Window {
+        Window { records: self.pick(&[1, 3, 8, usize::MAX]), bytes: self.pick(&[700, 3_000, usize::MAX]) }
     }
 
     /// Returns an index into a slice of this length.

@@ -194,6 +194,18 @@ fn pauses_reading_at_record_limit() {
 }
 
 #[test]
+fn reads_ahead_as_far_as_the_window_and_the_limits_allow() {
+    let mut driver = Driver::with(Settings { max_records: 3, ..Settings::default() });
+    driver.session.set_window(crate::port::Window { records: 1, bytes: usize::MAX });
+    assert!(!driver.session.is_waiting_for_sink());
+    assert_eq!(driver.begin(0x2000).rows(1).poll_all(), publications([0]));
+    assert!(!driver.session.wants_frames() && driver.session.is_waiting_for_sink());
+    driver.session.set_window(crate::port::Window::UNLIMITED);
+    assert!(driver.rows(1).session.wants_frames());
+    assert!(!driver.rows(1).session.wants_frames());
+}
+
+#[test]
 fn row_over_byte_limit_waits_for_room() {
     let mut driver = Driver::with(Settings { max_bytes: 1000, ..Settings::default() });
     driver.begin(0x2000).row_of(100).row_of(500);
