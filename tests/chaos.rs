@@ -30,7 +30,8 @@ const EXACTLY_ONCE_FAULTS: [Fault; 4] =
 /// Injects the faults in order. Asserts that the run passes, and that it exercised every fault, rollbacks and the DLQ.
 #[track_caller]
 fn assert_run_passes(faults: &[Fault], store: Store, repeats: Repeats, pause: Duration) -> Outcome {
-    let options = Options { program: WALPOST.as_str().into(), seed: 1, store, repeats, pause };
+    let is_cluster = faults.iter().any(|fault| fault.needs_cluster());
+    let options = Options { program: WALPOST.as_str().into(), seed: 1, store, is_cluster, repeats, pause };
     let step = |(number, fault): (u32, &Fault)| {
         let (pause, lasts) = (Duration::from_millis(100), Duration::from_millis(900));
         Step { number, fault: *fault, pause, lasts, dice: 40_000 }
@@ -60,6 +61,13 @@ fn exactly_once_has_no_losses_or_duplicates() {
     // A debug build cannot keep up with a higher write rate, and the run would wait for it before each fault.
     let outcome = assert_run_passes(&EXACTLY_ONCE_FAULTS, Store::Kafka, Repeats::Forbidden, 8 * PAUSE);
     assert_eq!(outcome.repeats, 0, "{outcome}");
+}
+
+#[test]
+#[ignore = "slow: starts a cluster of three brokers"]
+fn exactly_once_survives_leader_and_coordinator_changes() {
+    let faults = [Fault::ClusterLeaderKill, Fault::ClusterCoordinator];
+    assert_run_passes(&faults, Store::Kafka, Repeats::Forbidden, 25 * PAUSE);
 }
 
 /// The chaos checker allows duplicates by the proxy's count, so that count must be right against a real broker.

@@ -92,6 +92,8 @@ pub struct Options {
     pub seed: u64,
     /// Where the relay keeps its checkpoint.
     pub store: Store,
+    /// Whether Kafka is a cluster of three brokers instead of a single one.
+    pub is_cluster: bool,
     /// Whether duplicates are allowed at all.
     pub repeats: Repeats,
     /// How long a writer waits between transactions. Use [`PAUSE`] to saturate the relay.
@@ -101,12 +103,16 @@ pub struct Options {
 /// The pause between a writer's transactions that saturates the relay.
 pub const PAUSE: Duration = Duration::from_millis(4);
 
-/// Returns the faults that can be injected with this store on this machine.
+/// Returns the faults that can be injected with this store and this kind of Kafka on this machine.
 #[must_use]
-pub fn faults_of(store: Store) -> Vec<Fault> {
+pub fn faults_of(store: Store, is_cluster: bool) -> Vec<Fault> {
     let has_disk = store == Store::File && has_disk();
-    let is_possible =
-        |fault: &Fault| (store == Store::File || !fault.needs_file()) && (has_disk || !fault.needs_disk());
+    let is_possible = |fault: &Fault| match fault {
+        Fault::RelayKill | Fault::RelayStop => true,
+        Fault::ClusterCoordinator => is_cluster && store == Store::Kafka,
+        _ if is_cluster || fault.needs_cluster() => is_cluster && fault.needs_cluster(),
+        _ => (store == Store::File || !fault.needs_file()) && (has_disk || !fault.needs_disk()),
+    };
     Fault::ALL.iter().copied().filter(is_possible).collect()
 }
 
@@ -192,7 +198,7 @@ fn signed(count: u64) -> i64 {
 impl Run {
     fn begin(options: &Options) -> Result<Self, Error> {
         let has_disk = options.store == Store::File && has_disk();
-        let stage = Stage::set(&options.program, options.store, has_disk)?;
+        let stage = Stage::set(options, has_disk)?;
         let reader = TopicReader::start(stage.kafka.bootstrap(), &stage.topics(), PARTITIONS)?;
         let supervisor = Supervisor::start(Arc::clone(&stage.walpost), stage.probe()?);
         supervisor.wait_until_running()?;
@@ -322,8 +328,10 @@ impl Run {
         exits.truncate(earlier_exits);
         violations.extend(supervisor.start_error());
         violations.extend(exits.iter().filter_map(violation));
-        let mut windows =
-            windows_of(&exits, [freeze_windows, refused_batches::windows(&acts, &stage.broker.abandoned())].concat());
+        let mut windows = windows_of(
+            &exits,
+            [freeze_windows, refused_batches::windows(&acts, &stage.kafka.proxy(1).abandoned())].concat(),
+        );
         let (census, dead_letters) = (reader.finish(), list_dead_letters(&stage.walpost)?);
         let (repeats, mut unexcused) = (census.repeats().len(), excuse(census.repeats(), &mut windows));
         let others = unexcused.len();

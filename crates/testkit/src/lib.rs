@@ -10,9 +10,13 @@ pub mod checker;
 #[cfg(feature = "clients")]
 mod clock;
 #[cfg(feature = "clients")]
+pub mod cluster;
+#[cfg(feature = "clients")]
 pub mod conformance;
 #[cfg(feature = "clients")]
 pub mod consumer;
+#[cfg(feature = "clients")]
+pub mod delay;
 #[cfg(feature = "clients")]
 pub mod exposition;
 #[cfg(feature = "clients")]
@@ -28,6 +32,8 @@ pub mod proxy;
 #[cfg(feature = "clients")]
 pub mod relay;
 pub mod servers;
+#[cfg(feature = "clients")]
+pub mod token_endpoint;
 #[cfg(feature = "clients")]
 pub mod walsender;
 #[cfg(feature = "clients")]

@@ -80,7 +80,7 @@ struct Shared {
     tracks_kafka: AtomicBool,
     requests: Mutex<Exchanges>,
     withheld: Mutex<Exchanges>,
-    producers: Mutex<produce::Producers>,
+    producers: Arc<Mutex<produce::Producers>>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -117,11 +117,26 @@ impl Proxy {
     ///
     /// If the proxy cannot listen on a port.
     pub fn start(upstream: SocketAddr) -> io::Result<Self> {
+        Self::start_with(upstream, Shared::default())
+    }
+
+    /// Starts a proxy for another broker of the same cluster. Both proxies report the same
+    /// [abandoned](Self::abandoned) producers. The caller must [set its upstream](Self::set_upstream).
+    ///
+    /// # Errors
+    ///
+    /// Same as [`Proxy::start`].
+    pub fn sibling(&self) -> io::Result<Self> {
+        let shared = Shared { producers: Arc::clone(&self.shared.producers), ..Shared::default() };
+        Self::start_with((Ipv4Addr::LOCALHOST, 0).into(), shared)
+    }
+
+    fn start_with(upstream: SocketAddr, shared: Shared) -> io::Result<Self> {
         let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         listener.set_nonblocking(true)?;
         let address = listener.local_addr()?;
         let (rules, watched) = watch::channel(Rules { behaviour: Behaviour::Pass, upstream, cuts: 0, cut: Cut::Reset });
-        let shared = Arc::new(Shared::default());
+        let shared = Arc::new(shared);
         let (shutdown, shutdown_requested) = oneshot::channel();
         let thread_shared = Arc::clone(&shared);
         let thread = thread::spawn(move || block_on(serve(listener, watched, thread_shared, shutdown_requested)));

@@ -21,6 +21,7 @@ mod error;
 mod install;
 mod jars;
 mod kafka;
+mod kdc;
 mod ports;
 mod postgres;
 mod process;
@@ -41,6 +42,7 @@ pub use jars::services_folder;
 pub use kafka::{Kafka, KafkaBuilder, KafkaEndpoint};
 #[cfg(feature = "clients")]
 pub use kafka::{KafkaUser, Operation, Resource, Right};
+pub use kdc::Kdc;
 pub use postgres::{Authentication, Database, Postgres, PostgresBuilder, PostgresEndpoint, Row, Stop};
 #[cfg(feature = "clients")]
 pub(crate) use process::tail;

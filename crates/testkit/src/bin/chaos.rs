@@ -10,7 +10,7 @@ use walpost_testkit::chaos::{Error, Fault, Options, PAUSE, Schedule, Store, faul
 use walpost_testkit::checker::Repeats;
 
 const USAGE: &str = "usage: chaos WALPOST [--minutes N] [--seed S] [--faults A,B] \
-                     [--store postgres|file | --exactly-once] [--pause-ms N] [--list]";
+                     [--store postgres|file | --exactly-once] [--cluster] [--pause-ms N] [--list]";
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -37,6 +37,7 @@ struct Args {
     store: Option<Store>,
     repeats: Repeats,
     pause: Duration,
+    is_cluster: bool,
     is_list: bool,
 }
 
@@ -48,17 +49,26 @@ fn run_command(arguments: &[String]) -> Result<bool, Error> {
         return Ok(true);
     }
     let seed = args.seed.unwrap_or_else(|| u64::from(std::process::id()));
-    let store = args.store.unwrap_or_else(|| store_for(seed, &args.faults));
-    let possible = faults_of(store);
+    let store =
+        args.store.unwrap_or_else(|| if args.is_cluster { Store::Postgres } else { store_for(seed, &args.faults) });
+    let possible = faults_of(store, args.is_cluster);
     let (faults, impossible): (Vec<Fault>, Vec<Fault>) =
         args.faults.iter().copied().partition(|fault| possible.contains(fault));
     if let Some(fault) = impossible.first() {
         return Err(Error::Options(format!(
-            "{fault} needs --store file; disk faults also need permission to mount a file system"
+            "{fault} is not possible with these options. Checkpoint faults need --store file, and disk faults also need \
+             permission to mount a file system. With --cluster, only cluster faults, relay-kill and relay-stop apply"
         )));
     }
     let faults = if faults.is_empty() { possible } else { faults };
-    let options = Options { program: args.program, seed, store, repeats: args.repeats, pause: args.pause };
+    let options = Options {
+        program: args.program,
+        seed,
+        store,
+        is_cluster: args.is_cluster,
+        repeats: args.repeats,
+        pause: args.pause,
+    };
     let outcome = run(&options, Schedule::of_seed(seed, &faults), Duration::from_secs(60 * args.minutes), print_line)?;
     print_line(&outcome.to_string());
     if !outcome.is_good() {
@@ -82,7 +92,17 @@ fn parse(arguments: &[String]) -> Result<Args, String> {
     let mut words = arguments.iter().map(String::as_str);
     let program = words.next().ok_or(USAGE)?.into();
     let (faults, repeats) = (Vec::new(), Repeats::Allowed);
-    let mut args = Args { program, minutes: 3, seed: None, faults, store: None, repeats, pause: PAUSE, is_list: false };
+    let mut args = Args {
+        program,
+        minutes: 3,
+        seed: None,
+        faults,
+        store: None,
+        repeats,
+        pause: PAUSE,
+        is_cluster: false,
+        is_list: false,
+    };
     while let Some(word) = words.next() {
         let mut value = || words.next().ok_or(format!("{word} needs a value"));
         let number = |text: &str| text.parse().map_err(|_| format!("{word}: {text:?} is not a number"));
@@ -93,6 +113,7 @@ fn parse(arguments: &[String]) -> Result<Args, String> {
             "--store" => args.store = Some(store(value()?)?),
             "--exactly-once" => args.repeats = Repeats::Forbidden,
             "--pause-ms" => args.pause = Duration::from_millis(number(value()?)?),
+            "--cluster" => args.is_cluster = true,
             "--list" => args.is_list = true,
             unknown => return Err(format!("unknown option {unknown}; {USAGE}")),
         }

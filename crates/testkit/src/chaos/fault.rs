@@ -67,6 +67,13 @@ faults! {
     AcksLostRelayKill = "acks-lost+relay-kill", "drop the broker's acknowledgements, then kill -9 the relay";
     BrokerFreezeRelayKill = "broker-freeze+relay-kill", "kill -9 the relay while the broker is frozen";
     PostgresKillRelayKill = "postgres-kill+relay-kill", "kill -9 PostgreSQL and the relay; restart the relay first";
+    ClusterLeaderKill = "cluster-leader-kill", "kill -9 a partition's leader, and restart it after the election";
+    ClusterLeaderFreeze = "cluster-leader-freeze", "SIGSTOP a partition's leader, and SIGCONT it after the election";
+    ClusterRollingRestart = "cluster-rolling-restart", "restart each broker cleanly, one after another";
+    ClusterReplicas = "cluster-too-few-replicas", "stop two brokers, so that too few replicas are in sync";
+    ClusterReassignment = "cluster-reassignment", "move every partition off its leader, then back to three replicas";
+    ClusterCoordinator = "cluster-coordinator-move", "kill -9 or stop the transaction coordinator; needs --exactly-once";
+    ClusterSlowBroker = "cluster-slow-broker", "throttle the connections to one partition's leader";
     CheckpointFull = "checkpoint-full", "fill the disk that holds the checkpoint file";
     CheckpointFullRelayKill = "checkpoint-full+relay-kill",
         "fill the checkpoint disk, then kill -9 the relay and restart it while the disk is still full";
@@ -84,6 +91,12 @@ impl Fault {
     #[must_use]
     pub fn needs_file(self) -> bool {
         self.name().starts_with("checkpoint-")
+    }
+
+    /// Returns whether the fault needs a cluster of three brokers.
+    #[must_use]
+    pub fn needs_cluster(self) -> bool {
+        self.name().starts_with("cluster-")
     }
 
     /// Returns whether the fault needs a separate file system, which only root can mount.

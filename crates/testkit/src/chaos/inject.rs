@@ -5,6 +5,7 @@
 //! or if the fault interrupts transactions.
 
 mod checkpoint;
+mod cluster;
 mod network;
 mod processes;
 
@@ -61,6 +62,13 @@ pub(super) fn inject(run: &mut Run, step: &Step) -> Result<Effect, Error> {
         Fault::SourceRefuse | Fault::BrokerRefuse => network::refuse(run, step),
         Fault::AcksLost => network::lose_acks(run, step),
         Fault::AcksLostRelayKill => network::lose_acks_and_kill_relay(run, step),
+        Fault::ClusterLeaderKill | Fault::ClusterLeaderFreeze | Fault::ClusterCoordinator => {
+            cluster::replace_leader(run, step)
+        }
+        Fault::ClusterRollingRestart => cluster::roll(run),
+        Fault::ClusterReplicas => cluster::stop_two(run, step),
+        Fault::ClusterReassignment => cluster::reassign(run),
+        Fault::ClusterSlowBroker => cluster::slow_broker(run, step),
         Fault::CheckpointFullRelayKill => checkpoint::fill_and_kill_relay(run, step),
         Fault::CheckpointFull | Fault::CheckpointReadOnly => checkpoint::deny_writing(run, step),
         Fault::CheckpointCorrupt | Fault::CheckpointTruncated | Fault::CheckpointForeign => {

@@ -1,24 +1,26 @@
 //! The servers of a run, the proxies in front of them, and the relay's configuration.
 
 use std::fs;
-use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::disk::Disk;
 use super::probe::{Location, Probe};
-use super::{Error, PAUSE, Store, dlq};
+use super::{Error, Options, PAUSE, Store, dlq};
+use crate::cluster::Cluster;
 use crate::failure::succeed;
 use crate::proxy::Proxy;
 use crate::relay::{Config, Walpost, toml_string};
-use crate::servers::{Kafka, Postgres, wait_until};
+use crate::servers::{Postgres, wait_until};
 use crate::workload::{NARROW_TOPIC, Outbox, Workload};
 
 /// The number of partitions in each topic.
 pub(super) const PARTITIONS: i32 = 3;
 /// The relay's `limits.in_flight_records`.
 pub(super) const IN_FLIGHT: usize = 2_000;
+/// The relay's `limits.in_flight_bytes`.
+const IN_FLIGHT_BYTES: u64 = 16 << 20;
 /// The relay's `source.wal_sender_timeout_ms`. The relay drops a stream that is silent for this long, and discards its
 /// in-flight records after being frozen for this long.
 pub(super) const WAL_SENDER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -37,9 +39,9 @@ const FLOOD_LIMIT: u32 = 400;
 const READ_AHEAD: u64 = 64 + 4;
 /// The upper bound on the memory of a relay process. It is the sum of:
 /// - the idle footprint of a debug build with its libraries and their allocators, plus a margin
-/// - three times the default `limits.in_flight_bytes`: as rows, as records and in librdkafka's send buffers
+/// - three times `limits.in_flight_bytes`: as rows, as records and in librdkafka's send buffers
 /// - the read-ahead, assuming that every row has the largest payload
-pub(super) const MAX_MEMORY: u64 = (64 << 20) + 3 * (16 << 20) + READ_AHEAD * LARGEST_PAYLOAD as u64;
+pub(super) const MAX_MEMORY: u64 = (64 << 20) + 3 * IN_FLIGHT_BYTES + READ_AHEAD * LARGEST_PAYLOAD as u64;
 /// The name of the database, the slot, the publication and the relay.
 const NAME: &str = "chaos";
 /// The checkpoint topic, if the store is Kafka.
@@ -56,21 +58,18 @@ pub(super) const MAX_DUPLICATES: usize = 2 * CHECKPOINT_EVENTS + IN_FLIGHT + LAR
 pub(super) struct Stage {
     pub(super) walpost: Arc<Walpost>,
     pub(super) source: Proxy,
-    pub(super) broker: Proxy,
     pub(super) disk: Option<Disk>,
     pub(super) outboxes: Vec<Outbox>,
-    pub(super) kafka: Kafka,
+    pub(super) kafka: Cluster,
     pub(super) postgres: Postgres,
     pub(super) store: Store,
 }
 
 impl Stage {
     /// Starts everything except the relay and the writers.
-    pub(super) fn set(program: &Path, store: Store, has_disk: bool) -> Result<Self, Error> {
-        let broker = Proxy::to_port(0).map_err(Error::io("listen for the relay's connections to the broker"))?;
-        broker.listen_to_kafka();
-        let kafka = Kafka::builder().proxied_by(broker.port()).start()?;
-        broker.set_upstream(loopback(kafka.proxied_port().unwrap_or(0)));
+    pub(super) fn set(options: &Options, has_disk: bool) -> Result<Self, Error> {
+        let (program, store) = (&options.program, options.store);
+        let kafka = if options.is_cluster { Cluster::start()? } else { Cluster::single()? };
         let postgres = Postgres::builder().setting("track_commit_timestamp", "on").start()?;
         let source = Proxy::to_port(postgres.endpoint().port());
         let source = source.map_err(Error::io("listen for the relay's connections to PostgreSQL"))?;
@@ -87,7 +86,7 @@ impl Stage {
         let directory = walpost.folder().join("checkpoint");
         fs::create_dir(&directory).map_err(Error::io("create the checkpoint directory"))?;
         let disk = has_disk.then(|| Disk::mount(&directory)).transpose()?;
-        let stage = Self { walpost: Arc::new(walpost), source, broker, disk, outboxes, kafka, postgres, store };
+        let stage = Self { walpost: Arc::new(walpost), source, disk, outboxes, kafka, postgres, store };
         stage.workload(0, PAUSE).create()?;
         stage.walpost.configure(&stage.config(&stage.url_with_port(stage.source.port()), &stage.checkpoint()))?;
         succeed(&stage.walpost, "init")?;
@@ -166,15 +165,12 @@ impl Stage {
         Ok(checkpoint)
     }
 
-    /// Restores both proxies, and resumes or restarts both servers.
+    /// Restores all proxies, and resumes or restarts all servers.
     pub(super) fn heal(&mut self) -> Result<(), Error> {
         self.source.pass();
-        self.broker.pass();
         self.postgres.sigcont()?;
-        self.kafka.sigcont()?;
         self.postgres.start_again()?;
-        self.kafka.start_again()?;
-        Ok(())
+        self.kafka.heal()
     }
 
     fn url_with_port(&self, port: u16) -> String {
@@ -185,7 +181,7 @@ impl Stage {
     /// faults and reconnects after others.
     fn config(&self, url: &str, checkpoint: &Path) -> Config {
         let mut config = Config::new(url, NAME)
-            .kafka(&format!("127.0.0.1:{}", self.broker.port()))
+            .kafka(&self.kafka.proxied_bootstrap())
             .set("", "name", &toml_string(NAME))
             .set("sink.kafka", "socket.timeout.ms", r#""4000""#)
             .set("source", "wal_sender_timeout_ms", &WAL_SENDER_TIMEOUT.as_millis().to_string())
@@ -193,6 +189,7 @@ impl Stage {
             .set("retry", "max_ms", "1000")
             .set("dead_letter", "flood_limit", &FLOOD_LIMIT.to_string())
             .set("limits", "in_flight_records", &IN_FLIGHT.to_string())
+            .set("limits", "in_flight_bytes", &IN_FLIGHT_BYTES.to_string())
             .set("checkpoint", "events", &CHECKPOINT_EVENTS.to_string());
         if self.store == Store::File {
             let path = toml_string(&checkpoint.display().to_string());
@@ -211,8 +208,4 @@ impl Stage {
         };
         self.outboxes.iter().fold(config, add)
     }
-}
-
-fn loopback(port: u16) -> SocketAddr {
-    (Ipv4Addr::LOCALHOST, port).into()
 }

@@ -28,6 +28,10 @@ pub enum Need {
     Kafka,
     /// Debezium's PostgreSQL connector in Kafka Connect.
     Debezium,
+    /// Compiling and testing the `kerberos` feature: Cyrus SASL with its GSSAPI module, `kinit`, and a KDC.
+    Kerberos,
+    /// Python with `venv`, for the reference signer of MSK tokens.
+    Python,
     /// Valgrind, for instruction counts.
     Valgrind,
 }
@@ -155,6 +159,17 @@ fn missing_packages(needs: &[Need]) -> Vec<&'static str> {
                 require(is_program("openssl"), "openssl");
                 require(is_program("setpriv"), "util-linux");
             }
+            Need::Kerberos => {
+                require(Path::new("/usr/include/sasl/sasl.h").is_file(), "libsasl2-dev");
+                require(has_gssapi_module(), "libsasl2-modules-gssapi-mit");
+                require(is_program("kinit"), "krb5-user");
+                require(Path::new("/usr/sbin/krb5kdc").is_file(), "krb5-kdc");
+                require(Path::new("/usr/sbin/kadmin.local").is_file(), "krb5-admin-server");
+            }
+            Need::Python => {
+                let python = Command::new("python3").args(["-c", "import ensurepip"]).stderr(Stdio::null()).status();
+                require(python.is_ok_and(|status| status.success()), "python3-venv");
+            }
             Need::Valgrind => require(is_program("valgrind"), "valgrind"),
             Need::Debezium => {
                 require(is_program("java"), "openjdk-17-jre-headless");
@@ -174,6 +189,11 @@ fn is_program(name: &str) -> bool {
 fn has_perl_modules() -> bool {
     let modules = ["-MIPC::Cmd", "-MFindBin", "-MFile::Compare", "-e1"];
     Command::new("perl").args(modules).stderr(Stdio::null()).status().is_ok_and(|status| status.success())
+}
+
+fn has_gssapi_module() -> bool {
+    let libraries = fs::read_dir("/usr/lib").into_iter().flatten().flatten().map(|entry| entry.path());
+    libraries.chain(["/usr/lib", "/usr/lib64"].map(PathBuf::from)).any(|dir| dir.join("sasl2/libgssapiv2.so").exists())
 }
 
 fn has_openssl_by_pkg_config() -> bool {

@@ -36,13 +36,20 @@ const READY: &str = "Kafka Server started";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KafkaEndpoint {
     bootstrap: String,
+    replicas: i32,
 }
 
 impl KafkaEndpoint {
     /// Creates an endpoint for the broker at `host:port`.
     #[must_use]
     pub fn at(bootstrap: &str) -> Self {
-        Self { bootstrap: bootstrap.to_owned() }
+        Self { bootstrap: bootstrap.to_owned(), replicas: 1 }
+    }
+
+    /// Makes the topics that this endpoint creates have this many replicas.
+    #[must_use]
+    pub fn replicated(self, replicas: i32) -> Self {
+        Self { replicas, ..self }
     }
 
     /// Returns the value for `bootstrap.servers`.

@@ -69,6 +69,9 @@ impl Stream {
         let current = connection.with_current_password(endpoint).await?;
         let config = config(&current, endpoint, settings)?;
         let failed = |error| Error::from_replication(error, Phase::Starting);
+        // rustls panics without a default provider if two are compiled in, as they are with the AWS SDK. The call fails
+        // only if there is a default already.
+        let _ = rustls::crypto::ring::default_provider().install_default();
         let mut client = ReplicationClient::connect(config).await.map_err(failed)?;
         let after = connection.connect_timeout();
         match tokio::time::timeout(after, client.wait_started()).await {

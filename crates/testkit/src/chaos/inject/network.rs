@@ -22,7 +22,7 @@ fn stops(step: &Step) -> Stops {
 }
 
 fn proxy<'a>(run: &'a Run, step: &Step) -> &'a Proxy {
-    if is_source(step) { &run.stage.source } else { &run.stage.broker }
+    if is_source(step) { &run.stage.source } else { run.stage.kafka.proxy(1) }
 }
 
 fn cut_of(step: &Step) -> Cut {
@@ -134,7 +134,7 @@ fn mute(run: &Run, step: &Step) -> Result<Withheld, Error> {
 }
 
 fn mute_once(run: &Run, step: &Step) -> Result<Withheld, Error> {
-    let broker = &run.stage.broker;
+    let broker = run.stage.kafka.proxy(1);
     run.wait_for_pending_rows()?;
     let (records, forwarded, kept_back) = (run.reader.written(), broker.bytes(Direction::ToClient), broker.kept_back());
     broker.mute();
@@ -151,7 +151,7 @@ fn mute_once(run: &Run, step: &Step) -> Result<Withheld, Error> {
 
 /// Discards the withheld responses, and waits until the relay sends another publish request.
 fn discard_responses(run: &Run) -> Result<Exchanges, Error> {
-    let broker = &run.stage.broker;
+    let broker = run.stage.kafka.proxy(1);
     let before = broker.asked();
     broker.cut(Cut::Reset);
     broker.pass();

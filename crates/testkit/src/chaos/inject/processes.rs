@@ -71,15 +71,15 @@ pub(super) fn stop_relay(run: &mut Run) -> Result<Effect, Error> {
 }
 
 pub(super) fn restart_broker(run: &mut Run, step: &Step) -> Result<Effect, Error> {
-    let (before, pending) = (pid_of(run.stage.kafka.identity()), run.wait_for_pending_rows()?);
+    let (before, pending) = (pid_of(run.stage.kafka.broker(1).identity()), run.wait_for_pending_rows()?);
     match step.fault {
-        Fault::BrokerKill => run.stage.kafka.kill9()?,
-        _ => drop(run.stage.kafka.stop(LIMIT)?),
+        Fault::BrokerKill => run.stage.kafka.broker(1).kill9()?,
+        _ => drop(run.stage.kafka.broker(1).stop(LIMIT)?),
     }
     sleep_for(step.lasts);
     let pending = pending.max(run.counts().pending());
-    run.stage.kafka.start_again()?;
-    let after = pid_of(run.stage.kafka.identity());
+    run.stage.kafka.broker(1).start_again()?;
+    let after = pid_of(run.stage.kafka.broker(1).identity());
     Ok(Effect::new(before != after, pending, format!("broker {before:?}, then {after:?}")))
 }
 
@@ -88,19 +88,19 @@ fn pid_of(process: Option<Identity>) -> Option<u32> {
 }
 
 pub(super) fn freeze_broker(run: &mut Run, step: &Step) -> Result<Effect, Error> {
-    run.stage.kafka.sigstop()?;
+    run.stage.kafka.broker(1).sigstop()?;
     let stall = observe_stall(run, step.lasts, Stops::Everything);
-    run.stage.kafka.sigcont()?;
+    run.stage.kafka.broker(1).sigcont()?;
     let evidence = format!("{} rows committed, {} delivered", stall.committed, stall.delivered);
     Ok(Effect::new(stall.delivered == 0, stall.pending, evidence))
 }
 
 pub(super) fn kill_relay_of_frozen_broker(run: &mut Run, step: &Step) -> Result<Effect, Error> {
-    run.stage.kafka.sigstop()?;
+    run.stage.kafka.broker(1).sigstop()?;
     let stall = observe_stall(run, step.lasts, Stops::Everything);
     run.supervisor.hold();
     let exit = run.supervisor.kill(step.fault.name());
-    run.stage.kafka.sigcont()?;
+    run.stage.kafka.broker(1).sigcont()?;
     let exit = exit?;
     run.supervisor.release();
     run.supervisor.wait_until_running()?;

@@ -55,6 +55,7 @@ pub struct KafkaBuilder {
     kept: Option<PathBuf>,
     /// The controller's port, if another broker is the controller.
     controller: Option<u16>,
+    is_controller_only: bool,
 }
 
 #[derive(Clone)]
@@ -74,6 +75,7 @@ impl fmt::Debug for KafkaBuilder {
             .field("proxy", &self.proxy)
             .field("kept", &self.kept)
             .field("controller", &self.controller)
+            .field("is_controller_only", &self.is_controller_only)
             .finish()
     }
 }
@@ -117,7 +119,14 @@ impl KafkaBuilder {
         self
     }
 
-    /// Joins the cluster of `first` as its second broker. `first` is the controller.
+    /// Makes the node a controller that serves no clients.
+    #[must_use]
+    pub fn controller_only(mut self) -> Self {
+        self.is_controller_only = true;
+        self
+    }
+
+    /// Joins the cluster of `first`, which is the controller. The default node id is 2.
     #[must_use]
     pub fn beside(mut self, first: &Kafka) -> Self {
         self.controller = Some(first.controller);
@@ -229,6 +238,12 @@ impl KafkaBuilder {
             }
         }
         lines.push(format!("advertised.listeners={advertised}"));
+        if self.is_controller_only {
+            lines.push("process.roles=controller".to_owned());
+            lines.extend(
+                ["listeners", "advertised.listeners"].map(|name| format!("{name}=CONTROLLER://127.0.0.1:{controller}")),
+            );
+        }
         lines.push(format!("controller.quorum.bootstrap.servers=127.0.0.1:{controller}"));
         lines.push(format!("log.dirs={}", layout.data.display()));
         if let Some(certificates) = certificates {
@@ -272,6 +287,8 @@ fn sasl_properties(certificates: &Certificates) -> Vec<String> {
         format!("listener.name.sasl.scram-sha-512.sasl.jaas.config={login}"),
         "listener.name.sasl.ssl.keystore.type=PEM".to_owned(),
         format!("listener.name.sasl.ssl.keystore.location={}", keystore(dir).display()),
+        "listener.name.sasl.ssl.truststore.type=PEM".to_owned(),
+        format!("listener.name.sasl.ssl.truststore.location={}", certificates.authority.display()),
     ]
 }
 

@@ -40,7 +40,7 @@ impl KafkaEndpoint {
     ///
     /// Same as [`KafkaEndpoint::create_topic`].
     pub fn create_topic_with(&self, name: &str, partitions: i32, configuration: &[(&str, &str)]) -> Result<()> {
-        let mut topic = NewTopic::new(name, partitions, TopicReplication::Fixed(1));
+        let mut topic = NewTopic::new(name, partitions, TopicReplication::Fixed(self.replicas));
         for (key, value) in configuration {
             topic = topic.set(key, value);
         }
@@ -53,7 +53,7 @@ impl KafkaEndpoint {
     ///
     /// Same as [`KafkaEndpoint::create_topic`], if any topic cannot be created.
     pub fn create_topics(&self, topics: &[(&str, i32)]) -> Result<()> {
-        let new = |&(name, partitions)| NewTopic::new(name, partitions, TopicReplication::Fixed(1));
+        let new = |&(name, partitions)| NewTopic::new(name, partitions, TopicReplication::Fixed(self.replicas));
         let names: Vec<&str> = topics.iter().map(|&(name, _)| name).collect();
         self.create(&topics.iter().map(new).collect::<Vec<_>>(), &names.join(", "))
     }
