@@ -28,6 +28,8 @@ const WORKLOADS: &[(&str, usize, &[&str])] = &[
     ("latency-500", 3, LATENCY_METRICS),
     ("latency-5000", 3, LATENCY_METRICS),
     ("other-wal-live", 1, &["cpu_percent", "slot_behind_seconds"]),
+    ("network", 2, &["events_per_second", "peak_mb", "full_speed_ms"]),
+    ("network-latency", 2, LATENCY_METRICS),
 ];
 
 #[test]
@@ -37,6 +39,7 @@ fn small_run_reports_every_metric_of_every_workload() {
     let only = WORKLOADS.iter().map(|(name, ..)| *name).collect::<Vec<_>>().join(",");
     let arguments =
         ["--scale=0.001", "--runs=1", "--only", &only, "--walpost", &WALPOST, "--out", out.path().to_str().unwrap()];
+    let arguments = arguments.into_iter().chain(["--round-trips=5", "--partitions=24"]);
     walpost_bench::run(&Options::from_arguments(arguments).unwrap()).unwrap();
 
     let read = |file: &str| fs::read_to_string(out.path().join(file)).unwrap();
@@ -49,7 +52,7 @@ fn small_run_reports_every_metric_of_every_workload() {
         for turn in turns {
             assert!(figures.iter().all(|figure| turn["figures"][figure].is_number()), "{name}: {turn}");
         }
-        assert!(page.contains(&format!("| `{name}` | rounds |")), "{name}: {page}");
+        assert!(page.contains(&format!("| `{name}` ")), "{name}: {page}");
     }
     assert!(page.contains("### Columns") && page.contains("| slot lag s | maximum age"), "{page}");
     for chart in ["drain", "cpu", "memory", "latency"].map(|name| format!("benchmarks/{name}.svg")) {

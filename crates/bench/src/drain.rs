@@ -10,6 +10,7 @@ use anyhow::{Context as _, Result};
 use crate::TIMEOUT;
 use crate::contestant::Contestant;
 use crate::meter::{Meter, Reading};
+use crate::network::Network;
 use crate::outbox::Backlog;
 use crate::report::{Measurements, Metric, milliseconds};
 use crate::running::{Log, Running};
@@ -28,13 +29,19 @@ struct Timeline {
     first: Duration,
     /// Known only for contestants that publish to Kafka.
     middle: Option<Duration>,
+    full_speed: Option<Duration>,
     last: Duration,
 }
 
 /// Measures a drain of the whole backlog, and verifies that it was complete.
-pub(crate) fn whole(testbed: &Testbed, backlog: &Backlog, contestant: Contestant) -> Result<Measurements> {
+pub(crate) fn whole(
+    testbed: &Testbed,
+    backlog: &Backlog,
+    contestant: Contestant,
+    network: Option<Network>,
+) -> Result<Measurements> {
     let events = backlog.shape.events;
-    let setup = Setup::prepare(testbed, &backlog.outbox, contestant, backlog.shape.topics)?;
+    let setup = Setup::prepare(testbed, &backlog.outbox, contestant, backlog.shape.topics, network)?;
     let mut meter = Meter::start(testbed)?;
     let running = setup.drain(&backlog.end)?;
     if contestant.is_peer() {
@@ -44,14 +51,19 @@ pub(crate) fn whole(testbed: &Testbed, backlog: &Backlog, contestant: Contestant
         meter.watch(&running, TIMEOUT + Duration::from_millis(events.into()))?;
     }
     let (reading, log) = meter.stop(running)?;
-    let Timeline { first, middle, last } =
+    let Timeline { first, middle, full_speed, last } =
         timeline(&setup, backlog, &reading, &log).context("the drain was incomplete")?;
     let rate =
         |events: u32, from| f64::from(events) / last.saturating_sub(from).max(TIMESTAMP_RESOLUTION).as_secs_f64();
     let cost = |cpu: Duration| cpu.as_secs_f64() * 1e6 / f64::from(events);
-    Ok(Measurements::default()
+    let rates = Measurements::default()
         .with(Metric::EventsPerSecond, rate(events, first))
-        .with(Metric::SecondHalfPerSecond, middle.map(|middle| rate(events / 2, middle)))
+        .with(Metric::SecondHalfPerSecond, middle.map(|middle| rate(events / 2, middle)));
+    if contestant.is_peer() && network.is_some() {
+        return Ok(rates);
+    }
+    Ok(rates
+        .with(Metric::FullSpeedMs, network.and(full_speed).map(milliseconds))
         .with(Metric::CpuUs, cost(reading.cpu))
         .with(Metric::PostgresCpuUs, cost(reading.postgres_cpu))
         .with(Metric::BrokerCpuUs, contestant.needs_broker().then(|| cost(reading.broker_cpu)))
@@ -66,11 +78,11 @@ fn timeline(setup: &Setup<'_>, backlog: &Backlog, reading: &Reading, log: &Log) 
     match setup.contestant {
         Contestant::PgRecvlogical => {
             setup.ensure_confirmed(&backlog.end)?;
-            Ok(Timeline { first: reading.first_output, middle: None, last: reading.wall })
+            Ok(Timeline { first: reading.first_output, middle: None, full_speed: None, last: reading.wall })
         }
         Contestant::Null => {
             log.ensure_count(backlog.shape.events)?;
-            Ok(Timeline { first: log.first_event()?, middle: None, last: reading.wall })
+            Ok(Timeline { first: log.first_event()?, middle: None, full_speed: None, last: reading.wall })
         }
         _ => {
             let consumed = setup.topics()?.consume(backlog.shape.events)?.without_duplicates()?;
@@ -81,9 +93,16 @@ fn timeline(setup: &Setup<'_>, backlog: &Backlog, reading: &Reading, log: &Log) 
             // As for contestants without a broker, walpost's time ends at exit. This includes the last exactly-once
             // commit.
             let last = if setup.contestant.is_peer() { last } else { reading.wall };
-            Ok(Timeline { first, middle: times.get(times.len() / 2).copied(), last })
+            Ok(Timeline { first, middle: times.get(times.len() / 2).copied(), full_speed: full_speed(&times), last })
         }
     }
+}
+
+/// Returns when the first run of a twentieth of the events ends that is at least as fast as the whole drain.
+fn full_speed(times: &[Duration]) -> Option<Duration> {
+    let whole = times.last()?.checked_sub(*times.first()?)?;
+    let mut runs = times.iter().zip(times.iter().skip(times.len() / 20));
+    runs.find(|(start, end)| end.saturating_sub(**start) * 20 <= whole).map(|(_, end)| *end)
 }
 
 /// Kills a contestant during a drain and restarts it. Measures the duplicates and the time to the first new event.
@@ -94,7 +113,7 @@ pub(crate) fn killed(
     round: usize,
 ) -> Result<Measurements> {
     let events = backlog.shape.events;
-    let setup = Setup::prepare(testbed, &backlog.outbox, contestant, backlog.shape.topics)?;
+    let setup = Setup::prepare(testbed, &backlog.outbox, contestant, backlog.shape.topics, None)?;
     let running = setup.follow()?;
     setup.wait_for_records(&running, events * KILL_PERCENTAGES[(round - 1) % KILL_PERCENTAGES.len()] / 100)?;
     let (restarted, running) = restart(&setup, running, &backlog.end)?;
@@ -127,4 +146,15 @@ fn restart(setup: &Setup<'_>, running: Running, end: &str) -> Result<(SystemTime
     }
     drop(running);
     Ok((wait_for_idle()?, setup.drain(end)?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn full_speed_follows_a_slow_start() {
+        let times: Vec<_> = (0..10).map(|n| n * 300).chain(3_000..3_990).map(Duration::from_millis).collect();
+        assert_eq!(full_speed(&times), Some(Duration::from_millis(3_050)));
+    }
 }

@@ -39,7 +39,7 @@ impl Backlogs {
 }
 
 fn count(testbed: &Testbed, backlog: &Backlog, contestant: Contestant) -> Result<f64> {
-    let mut setup = Setup::prepare(testbed, &backlog.outbox, contestant, backlog.shape.topics)?;
+    let mut setup = Setup::prepare(testbed, &backlog.outbox, contestant, backlog.shape.topics, None)?;
     let relay = setup.relays.first_mut().context("instructions can be counted only for walpost")?;
     relay.set_program("valgrind");
     let walpost = testbed.walpost.to_string_lossy();

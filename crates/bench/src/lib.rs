@@ -11,6 +11,7 @@ mod drain;
 mod instructions;
 mod machine;
 mod meter;
+mod network;
 mod options;
 mod outbox;
 mod peer;
@@ -28,6 +29,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use contestant::Contestant;
+use network::Network;
 pub use options::Options;
 use outbox::{Backlog, Outbox};
 use report::{Contest, Measurements, Report, Turn};
@@ -68,15 +70,20 @@ fn measure(options: &Options) -> Result<Report> {
     let testbed = Testbed::start(walpost, options.scale)?;
     let mut report = Report::new(options, &testbed)?;
     warm_up(&testbed, options.scale).context("cannot warm up the broker")?;
-    let mut failures = Vec::new();
+    let (mut failures, mut is_warm_for_network) = (Vec::new(), false);
+    let mut was_steady = false;
     for plan in options.plans() {
         if plan.workload == Workload::Shards && !testbed.has_row_filters()? {
             println!("==> Skipping the shards workload, which requires PostgreSQL 15 or later");
             continue;
         }
-        if plan.workload == Workload::Latency {
+        if plan.network.is_some() && !std::mem::replace(&mut is_warm_for_network, true) {
+            warm_up_for_network(&testbed, &plan, options.scale).context("cannot warm up for the network")?;
+        }
+        if matches!(plan.task, Task::Steady(_)) && !was_steady {
             warm_up_for_small_requests(&testbed, options.scale).context("cannot warm up the broker")?;
         }
+        was_steady = matches!(plan.task, Task::Steady(_));
         match run_workload(&testbed, &plan, options.peer_runs) {
             Ok(contest) => report.add(contest, &testbed, since.elapsed()),
             Err(error) => {
@@ -86,6 +93,7 @@ fn measure(options: &Options) -> Result<Report> {
         }
         report.write(&options.out())?;
     }
+    failures.dedup();
     ensure!(
         failures.is_empty(),
         "some workloads failed (see above); rerun them with --only {} --out DIR",
@@ -103,7 +111,7 @@ fn warm_up(testbed: &Testbed, scale: f64) -> Result<()> {
     let backlog = Outbox::create(testbed)?.load(Shape::singles(150_000).scaled(scale))?;
     let turns = if scale < 0.1 { 2 } else { WARM_UP_DRAINS };
     for contestant in [Contestant::ExactlyOnce, Contestant::Kafka].into_iter().cycle().take(turns) {
-        drain::whole(testbed, &backlog, contestant)?;
+        drain::whole(testbed, &backlog, contestant, None)?;
     }
     Ok(())
 }
@@ -111,14 +119,28 @@ fn warm_up(testbed: &Testbed, scale: f64) -> Result<()> {
 /// Warms up the broker for small requests. This is repeated after the drain workloads, because otherwise the first
 /// contestant would pay for the broker's recompilation.
 fn warm_up_for_small_requests(testbed: &Testbed, scale: f64) -> Result<()> {
-    steady::turn(testbed, Pace::new(2_000, 15).scaled(scale), Contestant::Producer).map(drop)
+    steady::turn(testbed, Pace::new(2_000, 15).scaled(scale), Contestant::Producer, None).map(drop)
+}
+
+/// Warms up the broker for many partitions, and starts and warms up Debezium's worker if it takes part.
+fn warm_up_for_network(testbed: &Testbed, plan: &Plan, scale: f64) -> Result<()> {
+    println!("==> Warming up for the network workloads");
+    let network = Network { round_trip_ms: 0, partitions: 240 };
+    let shape = Shape { topics: network.topics(), ..Shape::fifties(400_000) };
+    let backlog = Outbox::create(testbed)?.load(shape.scaled(scale))?;
+    for contestant in plan.contestants.repeat(2) {
+        let figures = drain::whole(testbed, &backlog, contestant, Some(network))?;
+        println!("    warm-up  {contestant:<22} {figures}");
+    }
+    Ok(())
 }
 
 /// Prepares a workload and runs all its turns.
 fn run_workload(testbed: &Testbed, plan: &Plan, peer_rounds: usize) -> Result<Contest> {
-    println!("==> {}", plan.task);
+    let network = plan.network;
+    println!("==> {}{}", plan.task, network.map(|network| format!(": {network}")).unwrap_or_default());
     let rounds = |turn: &dyn Fn(Contestant, usize) -> Result<Measurements>| take_turns(plan, peer_rounds, turn);
-    let drains = |backlog: Backlog| rounds(&|contestant, _| drain::whole(testbed, &backlog, contestant));
+    let drains = |backlog: Backlog| rounds(&|contestant, _| drain::whole(testbed, &backlog, contestant, network));
     let turns = match plan.task {
         Task::Drain(shape) => drains(Outbox::create(testbed)?.load(shape)?)?,
         Task::Shards(shape) => drains(Outbox::create_with_shards(testbed)?.load(shape)?)?,
@@ -126,13 +148,13 @@ fn run_workload(testbed: &Testbed, plan: &Plan, peer_rounds: usize) -> Result<Co
             let backlog = Outbox::create(testbed)?.load(shape)?;
             rounds(&|contestant, round| drain::killed(testbed, &backlog, contestant, round))?
         }
-        Task::Steady(pace) => rounds(&|contestant, _| steady::turn(testbed, pace, contestant))?,
+        Task::Steady(pace) => rounds(&|contestant, _| steady::turn(testbed, pace, contestant, network))?,
         Task::Instructions(events) => {
             let backlogs = instructions::Backlogs::load(testbed, events)?;
             rounds(&|contestant, _| backlogs.count(testbed, contestant))?
         }
     };
-    Ok(Contest { workload: plan.workload, task: plan.task, turns })
+    Ok(Contest { workload: plan.workload, task: plan.task, network, turns })
 }
 
 fn take_turns(

@@ -10,6 +10,7 @@ use clap::{Parser, ValueEnum};
 use walpost_testkit::servers::Need;
 
 use crate::contestant::Contestant;
+use crate::network::{self, Network};
 use crate::workload::{Plan, Workload};
 use crate::workspace;
 
@@ -27,6 +28,12 @@ pub struct Options {
     /// Run only these contestants, in the workloads that include them
     #[arg(long, value_delimiter = ',', value_name = "A,B")]
     contestants: Vec<Contestant>,
+    /// Round trips to the broker in the network workloads, in milliseconds
+    #[arg(long, value_delimiter = ',', value_name = "A,B")]
+    round_trips: Vec<u32>,
+    /// Partition counts in the network workloads
+    #[arg(long, value_delimiter = ',', value_name = "A,B", value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    partitions: Vec<u32>,
     /// Number of rounds per workload
     #[arg(long, value_name = "N")]
     runs: Option<NonZeroUsize>,
@@ -46,7 +53,7 @@ pub struct Options {
     #[arg(long)]
     pub(crate) publish: bool,
     /// Render the page and charts from this results file instead of measuring
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["peers", "only", "contestants", "runs", "peer_runs", "scale", "walpost"])]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["peers", "only", "contestants", "round_trips", "partitions", "runs", "peer_runs", "scale", "walpost"])]
     pub(crate) render: Option<PathBuf>,
 }
 
@@ -64,11 +71,25 @@ impl Options {
     pub(crate) fn plans(&self) -> impl Iterator<Item = Plan> {
         let selected =
             Workload::value_variants().iter().filter(|workload| self.only.is_empty() || self.only.contains(workload));
-        selected.map(|workload| self.plan(*workload)).filter(|plan| !plan.contestants.is_empty())
+        let plans = selected.flat_map(|workload| self.plans_of(*workload));
+        plans.map(|plan| self.adjust(plan)).filter(|plan| !plan.contestants.is_empty())
     }
 
-    fn plan(&self, workload: Workload) -> Plan {
-        let mut plan = workload.plan(self.scale);
+    /// Returns a workload's plan, or one for each cell of its network grid.
+    fn plans_of(&self, workload: Workload) -> Vec<Plan> {
+        let or = |given: &[u32], default: &[u32]| if given.is_empty() { default } else { given }.to_vec();
+        let partitions = match workload {
+            Workload::Network => or(&self.partitions, &network::PARTITIONS),
+            Workload::NetworkLatency => or(&self.partitions, &network::LATENCY_PARTITIONS),
+            _ => return vec![workload.plan(self.scale)],
+        };
+        let round_trips = or(&self.round_trips, &network::ROUND_TRIPS);
+        let row = |partitions| round_trips.iter().map(move |&round_trip_ms| Network { round_trip_ms, partitions });
+        partitions.into_iter().flat_map(row).map(|network| workload.plan_over(network, self.scale)).collect()
+    }
+
+    /// Applies the options for contestants and rounds.
+    fn adjust(&self, mut plan: Plan) -> Plan {
         plan.contestants.retain(|contestant| match self.contestants.as_slice() {
             [] => self.peers || !contestant.is_peer(),
             named => named.contains(contestant),
@@ -104,6 +125,8 @@ impl Options {
             self.peers.then(|| "--peers".to_owned()),
             list("--only", &self.only),
             list("--contestants", &self.contestants),
+            numbers("--round-trips", &self.round_trips),
+            numbers("--partitions", &self.partitions),
             self.runs.map(|runs| format!("--runs {runs}")),
             (self.peer_runs != 1).then(|| format!("--peer-runs {}", self.peer_runs)),
             (self.scale != 1.0).then(|| format!("--scale {}", self.scale)),
@@ -120,6 +143,11 @@ pub(crate) fn value_name(value: &impl ValueEnum) -> String {
 
 fn list(option: &str, values: &[impl ValueEnum]) -> Option<String> {
     (!values.is_empty()).then(|| format!("{option} {}", values.iter().map(value_name).collect::<Vec<_>>().join(",")))
+}
+
+fn numbers(option: &str, values: &[u32]) -> Option<String> {
+    (!values.is_empty())
+        .then(|| format!("{option} {}", values.iter().map(u32::to_string).collect::<Vec<_>>().join(",")))
 }
 
 fn parse_scale(text: &str) -> Result<f64, &'static str> {

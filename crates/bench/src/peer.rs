@@ -1,10 +1,12 @@
 //! Runs Debezium with its Outbox Event Router in a standalone Kafka Connect worker.
 
 use anyhow::{Context as _, Result};
-use walpost_testkit::servers::Debezium;
+use walpost_testkit::servers::{Connectors, Debezium};
 
 use crate::machine;
+use crate::network::Network;
 use crate::outbox::{PUBLICATION, TABLE};
+use crate::running::Running;
 use crate::setup::Setup;
 
 /// The JVM options of `connect-standalone.sh`.
@@ -31,10 +33,29 @@ const CONNECTOR: &[(&str, &str)] = &[
 pub(crate) enum Tuning {
     None,
     Throughput,
+    /// Throughput with enough buffer memory for a batch on each of a thousand partitions.
+    Network,
     Latency,
 }
 
+/// A connector in the shared worker. Dropping it deletes the connector.
+pub(crate) struct Connector {
+    connectors: Connectors,
+    name: String,
+}
+
+impl Drop for Connector {
+    fn drop(&mut self) {
+        // If this fails, the connector's session stays open, and the benchmark fails while waiting for it to end.
+        let _ = self.connectors.remove(&self.name);
+    }
+}
+
 impl Tuning {
+    pub(crate) fn for_drain(network: Option<Network>) -> Self {
+        network.map_or(Self::Throughput, |_| Self::Network)
+    }
+
     fn options(self) -> &'static [(&'static str, &'static str)] {
         match self {
             Self::None => &[],
@@ -46,13 +67,23 @@ impl Tuning {
                 ("producer.override.linger.ms", "20"),
                 ("producer.override.compression.type", "lz4"),
             ],
+            Self::Network => &[
+                ("poll.interval.ms", "5"),
+                ("max.batch.size", "8192"),
+                ("max.queue.size", "32768"),
+                ("producer.override.batch.size", "131072"),
+                ("producer.override.buffer.memory", "536870912"),
+                ("producer.override.linger.ms", "100"),
+                ("producer.override.compression.type", "lz4"),
+            ],
             Self::Latency => &[("poll.interval.ms", "5"), ("producer.override.linger.ms", "0")],
         }
     }
 }
 
-/// Starts a Kafka Connect worker whose connector immediately streams from the turn's slot.
-pub(crate) fn start(setup: &Setup<'_>, tuning: Tuning) -> Result<Debezium> {
+/// Starts a connector that immediately streams from the turn's slot. It gets a new worker, except in the network
+/// workloads.
+pub(crate) fn start(setup: &Setup<'_>, tuning: Tuning) -> Result<Running> {
     let database = &setup.outbox.database;
     let (slot, port, route) = (setup.slot(PUBLICATION), database.endpoint().port().to_string(), setup.route());
     let per_turn = [
@@ -65,14 +96,29 @@ pub(crate) fn start(setup: &Setup<'_>, tuning: Tuning) -> Result<Debezium> {
         ("transforms.outbox.route.topic.replacement", &route),
     ];
     let options = [CONNECTOR, &per_turn, tuning.options()].concat();
-    let debezium = Debezium::builder(setup.testbed.kafka.bootstrap()).jvm(JVM).connector(&options).start()?;
-    let pid = debezium.identity().context("Kafka Connect has exited")?.pid();
+    if setup.network.is_none() {
+        return Ok(Running::Peer(start_worker(setup, Some(&options))?.into()));
+    }
+    let worker = match setup.testbed.worker.get() {
+        Some(worker) => worker,
+        None => start_worker(setup, None).map(|worker| setup.testbed.worker.get_or_init(|| worker))?,
+    };
+    let connectors = worker.connectors();
+    connectors.put(&slot, &options)?;
+    Ok(Running::Connector(Connector { connectors, name: slot }))
+}
+
+fn start_worker(setup: &Setup<'_>, connector: Option<&[(&str, &str)]>) -> Result<Debezium> {
+    let builder = Debezium::builder(&setup.bootstrap()).jvm(JVM);
+    let worker = connector.into_iter().fold(builder, |builder, options| builder.connector(options)).start()?;
+    let pid = worker.identity().context("Kafka Connect has exited")?.pid();
     setup.testbed.peer.get_or_init(|| describe(pid));
-    Ok(debezium)
+    Ok(worker)
 }
 
 fn describe(pid: u32) -> String {
     let program = machine::java_program(pid, &["debezium-connector-postgres-", "connect-runtime-"]);
-    let [throughput, latency] = [Tuning::Throughput, Tuning::Latency].map(|tuning| machine::settings(tuning.options()));
-    format!("{program}. Tuned for throughput: {throughput}; for latency: {latency}")
+    let [throughput, network, latency] =
+        [Tuning::Throughput, Tuning::Network, Tuning::Latency].map(|tuning| machine::settings(tuning.options()));
+    format!("{program}. Tuned for throughput: {throughput}; for network drains: {network}; for latency: {latency}")
 }

@@ -4,6 +4,7 @@
 
 mod chart;
 mod metric;
+mod network;
 mod page;
 mod spread;
 
@@ -19,6 +20,7 @@ use spread::Spread;
 pub(crate) use spread::number;
 
 use crate::contestant::Contestant;
+use crate::network::Network;
 use crate::testbed::Testbed;
 use crate::workload::{Task, Workload};
 use crate::{Options, machine, workspace};
@@ -48,6 +50,8 @@ pub(crate) struct Report {
 pub(crate) struct Contest {
     pub(crate) workload: Workload,
     pub(crate) task: Task,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) network: Option<Network>,
     pub(crate) turns: Vec<Turn>,
 }
 
@@ -146,7 +150,7 @@ mod tests {
             round,
             figures: Measurements::default().with(metric, value),
         };
-        Contest { workload, task: workload.plan(1.0).task, turns: turns.iter().map(turn).collect() }
+        Contest { workload, task: workload.plan(1.0).task, network: None, turns: turns.iter().map(turn).collect() }
     }
 
     #[test]

@@ -10,6 +10,7 @@ use walpost_testkit::relay::Relay;
 use walpost_testkit::servers::{Debezium, Identity};
 
 use crate::TIMEOUT;
+use crate::peer::Connector;
 
 /// A running contestant. Dropping it kills its processes.
 pub(crate) enum Running {
@@ -17,6 +18,8 @@ pub(crate) enum Running {
     /// Empty for the direct producer, because the writers publish the events themselves.
     Relays(Vec<Relay>),
     Peer(Box<Debezium>),
+    /// Debezium in the shared worker, whose resource usage is not measured.
+    Connector(#[expect(dead_code, reason = "dropping it deletes the connector")] Connector),
 }
 
 /// A child process that is killed on drop.
@@ -32,13 +35,14 @@ impl Running {
             Self::Baseline(Program(child)) => vec![child.id()],
             Self::Relays(relays) => relays.iter().map(Relay::pid).collect(),
             Self::Peer(debezium) => debezium.identity().map(Identity::pid).into_iter().collect(),
+            Self::Connector(_) => Vec::new(),
         }
     }
 
     /// Returns the log so far, for use in an error message.
     pub(crate) fn log(&self) -> String {
         match self {
-            Self::Baseline(_) => String::new(),
+            Self::Baseline(_) | Self::Connector(_) => String::new(),
             Self::Relays(relays) => relays.iter().map(Relay::log).collect(),
             Self::Peer(debezium) => debezium.log(),
         }
@@ -49,7 +53,7 @@ impl Running {
         match self {
             Self::Baseline(program) => program.finish().map(Log),
             Self::Relays(relays) => relays.into_iter().map(finish).collect::<Result<_>>().map(Log),
-            Self::Peer(_) => Ok(Log::default()),
+            Self::Peer(_) | Self::Connector(_) => Ok(Log::default()),
         }
     }
 }

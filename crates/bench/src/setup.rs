@@ -12,6 +12,7 @@ use walpost_testkit::servers::{dependent, spawn_dependent, wait_until};
 
 use crate::TIMEOUT;
 use crate::contestant::Contestant;
+use crate::network::Network;
 use crate::outbox::{Outbox, PUBLICATION, SHARDS, TABLE};
 use crate::peer::{self, Tuning};
 use crate::running::Running;
@@ -21,11 +22,16 @@ use crate::topics::Topics;
 /// The interval between checks of a contestant's progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+/// With up to this many topics, each has three partitions. With more, each has one. The network grid has its own rule.
+const MAX_MULTI_PARTITION_TOPICS: u32 = 100;
+
 /// A contestant that is ready for one turn. Dropping it removes its slots and topics.
 pub(crate) struct Setup<'a> {
     pub(crate) testbed: &'a Testbed,
     pub(crate) outbox: &'a Outbox,
     pub(crate) contestant: Contestant,
+    /// The cell of the network grid, if any.
+    pub(crate) network: Option<Network>,
     /// Unique to this turn, because Kafka keeps state under a relay's name.
     name: String,
     topics: Option<Topics>,
@@ -39,12 +45,16 @@ impl<'a> Setup<'a> {
         outbox: &'a Outbox,
         contestant: Contestant,
         topics: u32,
+        network: Option<Network>,
     ) -> Result<Self> {
         static TURNS: AtomicU32 = AtomicU32::new(0);
         let name = format!("turn{}", TURNS.fetch_add(1, Ordering::Relaxed));
-        let topics =
-            contestant.needs_broker().then(|| Topics::create(testbed.kafka.endpoint(), &name, topics)).transpose()?;
-        let mut setup = Self { testbed, outbox, contestant, name, topics, relays: Vec::new() };
+        let partitions =
+            network.map_or(if topics <= MAX_MULTI_PARTITION_TOPICS { 3 } else { 1 }, Network::partitions_per_topic);
+        let create = || Topics::create(testbed.kafka.endpoint(), &name, topics, partitions.cast_signed());
+        let topics = contestant.needs_broker().then(create).transpose()?;
+        testbed.delay.set_round_trip(network.map_or(Duration::ZERO, Network::round_trip));
+        let mut setup = Self { testbed, outbox, contestant, network, name, topics, relays: Vec::new() };
         let publications: &[&str] = match contestant {
             Contestant::Producer => &[],
             Contestant::TwoShards => &SHARDS,
@@ -62,6 +72,14 @@ impl<'a> Setup<'a> {
 
     pub(crate) fn topics(&self) -> Result<&Topics> {
         self.topics.as_ref().with_context(|| format!("{} does not publish to Kafka", self.contestant))
+    }
+
+    /// Returns the broker's address for contestants, which in the network workloads is that of the delaying proxy.
+    pub(crate) fn bootstrap(&self) -> String {
+        match self.network {
+            Some(_) => self.testbed.delay.address().to_string(),
+            None => self.testbed.kafka.bootstrap().to_owned(),
+        }
     }
 
     /// Returns the value of the router's `route.topic.replacement`.
@@ -82,7 +100,7 @@ impl<'a> Setup<'a> {
     pub(crate) fn drain(&self, end: &str) -> Result<Running> {
         match self.contestant {
             Contestant::PgRecvlogical => Ok(Running::Baseline(spawn_dependent(self.pg_recvlogical(end))?.into())),
-            _ => self.start(&["run", "--until", end], Tuning::Throughput),
+            _ => self.start(&["run", "--until", end], Tuning::for_drain(self.network)),
         }
     }
 
@@ -93,8 +111,8 @@ impl<'a> Setup<'a> {
 
     fn start(&self, arguments: &[&str], tuning: Tuning) -> Result<Running> {
         Ok(match self.contestant {
-            Contestant::Debezium => Running::Peer(peer::start(self, Tuning::None)?.into()),
-            Contestant::DebeziumTuned => Running::Peer(peer::start(self, tuning)?.into()),
+            Contestant::Debezium => peer::start(self, Tuning::None)?,
+            Contestant::DebeziumTuned => peer::start(self, tuning)?,
             _ => Running::Relays(self.relays.iter().map(|relay| relay.begin(arguments)).collect::<Result<_, _>>()?),
         })
     }
@@ -119,7 +137,7 @@ impl<'a> Setup<'a> {
                 running.log()
             );
             // Kafka has to be polled for end offsets, and each poll takes CPU time from the contestant.
-            thread::sleep(POLL_INTERVAL);
+            thread::sleep(if self.network.is_some() { 5 * POLL_INTERVAL } else { POLL_INTERVAL });
         }
         Ok(())
     }
@@ -154,7 +172,7 @@ impl<'a> Setup<'a> {
             .set("log", "format", r#""json""#)
             .outbox(TABLE, &[("route.topic.replacement", &self.route())]);
         let Some(topics) = &self.topics else { return config.set("sink", "type", r#""null""#) };
-        let config = config.kafka(self.testbed.kafka.bootstrap());
+        let config = config.kafka(&self.bootstrap());
         if self.contestant != Contestant::ExactlyOnce {
             return config;
         }

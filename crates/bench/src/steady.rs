@@ -21,6 +21,7 @@ use traffic::Traffic;
 use crate::contestant::Contestant;
 use crate::joined;
 use crate::meter::{Load, peak_mb_of};
+use crate::network::Network;
 use crate::outbox::Outbox;
 use crate::report::{Measurements, Metric};
 use crate::running::Running;
@@ -33,13 +34,18 @@ use crate::workload::Pace;
 const PEER_WARM_UP_PER_SECOND: u32 = 5_000;
 
 /// Measures a contestant under steady writes, and verifies that each event arrived exactly once.
-pub(crate) fn turn(testbed: &Testbed, pace: Pace, contestant: Contestant) -> Result<Measurements> {
+pub(crate) fn turn(
+    testbed: &Testbed,
+    pace: Pace,
+    contestant: Contestant,
+    network: Option<Network>,
+) -> Result<Measurements> {
     let outbox = Outbox::create(testbed)?;
-    let setup = Setup::prepare(testbed, &outbox, contestant, 1)?;
+    let setup = Setup::prepare(testbed, &outbox, contestant, network.map_or(1, Network::topics), network)?;
     let running = setup.follow()?;
     setup.wait_until_streaming().with_context(|| running.log())?;
     // Warm-up events are not measured.
-    let first = if contestant.is_peer() { warm_up_peer(&setup, &running, pace)? } else { 0 };
+    let first = if matches!(running, Running::Peer(_)) { warm_up_peer(&setup, &running, pace)? } else { 0 };
     let warm_up = pace.events / 4;
     let (topics, counted_from, pids) = (setup.topics()?, first + warm_up, running.pids());
     let traffic = Traffic::new(&setup, first, Pace { events: warm_up + pace.events, ..pace })?;

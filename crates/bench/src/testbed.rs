@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use anyhow::{Context as _, Result};
-use walpost_testkit::servers::{Identity, Kafka, Postgres, wait_until};
+use walpost_testkit::delay::Delay;
+use walpost_testkit::servers::{Debezium, Identity, Kafka, Postgres, wait_until};
 
 use crate::{TIMEOUT, meter};
 
@@ -35,7 +36,11 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct Testbed {
     pub(crate) postgres: Postgres,
     pub(crate) kafka: Kafka,
+    /// The path to the broker in the network workloads.
+    pub(crate) delay: Delay,
     pub(crate) walpost: PathBuf,
+    /// The Kafka Connect worker of the network workloads. It keeps running between turns, so that its JVM stays warm.
+    pub(crate) worker: OnceCell<Debezium>,
     /// Debezium's versions and settings, recorded when it first runs.
     pub(crate) peer: OnceCell<String>,
     idle_timeout: Duration,
@@ -47,8 +52,12 @@ impl Testbed {
             POSTGRES_SETTINGS.iter().fold(Postgres::builder(), |builder, (name, value)| builder.setting(name, value));
         let kafka =
             KAFKA_PROPERTIES.iter().fold(Kafka::builder(), |builder, (name, value)| builder.property(name, value));
-        let (postgres, kafka) = (postgres.fsync(true).start()?, kafka.jvm(KAFKA_JVM).start()?);
-        Ok(Self { postgres, kafka, walpost, peer: OnceCell::new(), idle_timeout: IDLE_TIMEOUT.mul_f64(scale) })
+        let delay = Delay::start().context("cannot start the delaying proxy")?;
+        let kafka = kafka.jvm(KAFKA_JVM).proxied_by(delay.address().port());
+        let (postgres, kafka) = (postgres.fsync(true).start()?, kafka.start()?);
+        delay.set_upstream(kafka.proxied_port().context("the broker has no listener for the proxy")?);
+        let (worker, peer, idle_timeout) = (OnceCell::new(), OnceCell::new(), IDLE_TIMEOUT.mul_f64(scale));
+        Ok(Self { postgres, kafka, delay, walpost, worker, peer, idle_timeout })
     }
 
     pub(crate) fn postmaster(&self) -> Result<Identity> {

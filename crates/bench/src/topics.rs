@@ -14,9 +14,6 @@ use walpost_testkit::workload::connection::block_on;
 use crate::TIMEOUT;
 use crate::outbox::number_of;
 
-/// With up to this many topics, each has three partitions. With more, each has one.
-const MAX_MULTI_PARTITION_TOPICS: u32 = 100;
-
 /// The new topics of one turn. Dropping it deletes every topic with the turn's prefix.
 pub(crate) struct Topics {
     prefix: String,
@@ -53,10 +50,9 @@ struct Tally {
 
 impl Topics {
     /// Creates the topics and waits until every partition is available, so that their creation is not measured.
-    pub(crate) fn create(kafka: &KafkaEndpoint, turn: &str, count: u32) -> Result<Self> {
+    pub(crate) fn create(kafka: &KafkaEndpoint, turn: &str, count: u32, partitions: i32) -> Result<Self> {
         let prefix = format!("{turn}.");
         let names: Vec<String> = (0..count).map(|topic| format!("{prefix}order{topic}")).collect();
-        let partitions = if count <= MAX_MULTI_PARTITION_TOPICS { 3 } else { 1 };
         kafka.create_topics(&names.iter().map(|name| (name.as_str(), partitions)).collect::<Vec<_>>())?;
         let mut client = ClientConfig::new();
         client.set("bootstrap.servers", kafka.bootstrap());

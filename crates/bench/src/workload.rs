@@ -7,6 +7,7 @@ use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
 use crate::contestant::Contestant;
+use crate::network::Network;
 use crate::options::value_name;
 use crate::report::number;
 
@@ -33,6 +34,8 @@ pub(crate) enum Workload {
     #[value(name = "latency-5000")]
     BusyLatency,
     OtherWalLive,
+    Network,
+    NetworkLatency,
     Instructions,
 }
 
@@ -41,6 +44,8 @@ pub(crate) enum Workload {
 pub(crate) struct Plan {
     pub(crate) workload: Workload,
     pub(crate) task: Task,
+    /// The cell of the network grid. Without one, contestants connect to the broker directly.
+    pub(crate) network: Option<Network>,
     pub(crate) contestants: Vec<Contestant>,
     /// The minimum number of rounds, and the maximum if time allows.
     pub(crate) rounds: RangeInclusive<usize>,
@@ -63,7 +68,7 @@ pub(crate) enum Task {
 }
 
 /// The size and structure of a backlog.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Shape {
     pub(crate) events: u32,
     pub(crate) per_transaction: u32,
@@ -85,7 +90,17 @@ pub(crate) struct Pace {
 
 impl Workload {
     pub(crate) fn plan(self, scale: f64) -> Plan {
-        Plan { workload: self, task: self.task(scale), contestants: self.contestants(), rounds: self.rounds() }
+        let (contestants, rounds) = (self.contestants(), self.rounds());
+        Plan { workload: self, task: self.task(scale), network: None, contestants, rounds }
+    }
+
+    /// Returns the plan for one cell of the network grid.
+    pub(crate) fn plan_over(self, network: Network, scale: f64) -> Plan {
+        let task = match self.task(scale) {
+            Task::Drain(shape) => Task::Drain(Shape { topics: network.topics(), ..shape }.scaled(1.0)),
+            task => task,
+        };
+        Plan { task, network: Some(network), ..self.plan(scale) }
     }
 
     fn task(self, scale: f64) -> Task {
@@ -102,7 +117,8 @@ impl Workload {
             Self::ManyTopics => drain(Shape { topics: 500, ..Shape::fifties(200_000) }),
             Self::Shards => Task::Shards(Shape::singles(150_000).scaled(scale)),
             Self::Kill => Task::Kill(Shape::singles(200_000).scaled(scale)),
-            Self::Latency => steady(Pace::new(500, 8)),
+            Self::Network => drain(Shape::fifties(400_000)),
+            Self::Latency | Self::NetworkLatency => steady(Pace::new(500, 8)),
             Self::BusyLatency => steady(Pace::new(5_000, 6)),
             Self::OtherWalLive => steady(Pace { other_rows: 99, ..Pace::new(10, 20) }),
             Self::Instructions => Task::Instructions(scaled(20_000, scale)),
@@ -119,6 +135,7 @@ impl Workload {
             Self::Kill => vec![Kafka, ExactlyOnce, Debezium],
             Self::Latency | Self::BusyLatency => vec![Producer, Kafka, ExactlyOnce, DebeziumTuned, Debezium],
             Self::OtherWalLive => vec![Kafka],
+            Self::Network | Self::NetworkLatency => vec![Kafka, ExactlyOnce, DebeziumTuned, Debezium],
             Self::Instructions => vec![Null, Kafka],
         }
     }
@@ -127,7 +144,7 @@ impl Workload {
         match self {
             Self::Singles | Self::Fifties => 3..=5,
             Self::Shards | Self::Latency => 3..=3,
-            Self::Instructions => 1..=1,
+            Self::Network | Self::NetworkLatency | Self::Instructions => 1..=1,
             _ => 2..=2,
         }
     }

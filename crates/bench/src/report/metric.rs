@@ -28,6 +28,7 @@ pub(crate) enum Metric {
     SlotBehindSeconds,
     PeakMb,
     FirstEventMs,
+    FullSpeedMs,
     WholeSeconds,
     BusyElsewhere,
     FirstNewEventMs,
@@ -73,6 +74,9 @@ impl Metric {
             Self::SlotBehindSeconds => "maximum age of the WAL that the slot had not confirmed, sampled every 100 ms",
             Self::PeakMb => "peak resident memory (`VmHWM`) in millions of bytes",
             Self::FirstEventMs => "time from process start to the first event",
+            Self::FullSpeedMs => {
+                "time from process start until a twentieth of the events has arrived at the average rate or faster"
+            }
             Self::WholeSeconds => "time from process start to exit, or for Debezium until all events have arrived",
             Self::BusyElsewhere => "CPUs busy with other work; more than a few tenths makes a run unreliable",
             Self::FirstNewEventMs => "time from the restart to the first event that consumers did not already have",
@@ -102,6 +106,7 @@ impl Metric {
             Self::SlotBehindSeconds => ("slot lag s", 1),
             Self::PeakMb => ("peak MB", 1),
             Self::FirstEventMs => ("first event ms", 0),
+            Self::FullSpeedMs => ("full speed ms", 0),
             Self::WholeSeconds => ("total s", 1),
             Self::BusyElsewhere => ("other CPUs", 1),
             Self::FirstNewEventMs => ("first new event ms", 0),

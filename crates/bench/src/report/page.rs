@@ -6,7 +6,7 @@ use std::{fmt, iter};
 use anyhow::{Context as _, Result};
 
 use super::spread::Spread;
-use super::{Contest, DIRECTORY, FIGURES, Metric, PAGE, Report, chart};
+use super::{Contest, DIRECTORY, FIGURES, Metric, PAGE, Report, chart, network};
 use crate::contestant::Contestant;
 use crate::workload::Task;
 
@@ -14,8 +14,10 @@ const BEGIN: &str = "<!-- Begin generated results. Do not edit. -->";
 const END: &str = "<!-- End generated results. -->";
 
 /// The heading and description of the only column that is not a [`Metric`].
-const RATIO: (&str, &str) =
-    ("ratio", "events/s relative to pg_recvlogical in the same round, or for shards to one relay");
+const RATIO: (&str, &str) = (
+    "ratio",
+    "events/s relative to pg_recvlogical in the same round; for shards, to one relay; over a network, to the faster Debezium",
+);
 
 /// Returns the page with the report between its markers.
 pub(super) fn fill(page: &str, report: &Report) -> Result<String> {
@@ -37,7 +39,12 @@ impl fmt::Display for Report {
         for chart in chart::ALL.iter().filter(|chart| chart.draw(self).is_some()) {
             writeln!(f, "![{}]({DIRECTORY}/{})\n", chart.title, chart.file)?;
         }
-        self.contests.iter().try_for_each(|contest| contest.fmt(f))?;
+        for contests in self.contests.chunk_by(|one, next| one.workload == next.workload) {
+            match contests {
+                [contest @ Contest { network: None, .. }] => contest.fmt(f)?,
+                grid => network::write(f, grid)?,
+            }
+        }
         let turns = self.contests.iter().flat_map(|contest| &contest.turns);
         let metrics: BTreeSet<Metric> = turns.flat_map(|turn| turn.figures.known()).collect();
         let columns = metrics.into_iter().map(|metric| (metric.heading(), metric.description()));
@@ -73,11 +80,15 @@ impl fmt::Display for Contest {
 }
 
 /// Formats a table cell, which is empty if nothing was measured.
-fn cell(spread: Option<Spread>, decimals: usize) -> String {
+pub(super) fn cell(spread: Option<Spread>, decimals: usize) -> String {
     spread.map(|spread| spread.show(decimals)).unwrap_or_default()
 }
 
-fn table(f: &mut fmt::Formatter<'_>, headings: &[&str], rows: impl Iterator<Item = Vec<String>>) -> fmt::Result {
+pub(super) fn table(
+    f: &mut fmt::Formatter<'_>,
+    headings: &[&str],
+    rows: impl Iterator<Item = Vec<String>>,
+) -> fmt::Result {
     writeln!(f, "| {} |\n|{}", headings.join(" | "), "---|".repeat(headings.len()))?;
     for row in rows {
         writeln!(f, "| {} |", row.join(" | "))?;

@@ -9,6 +9,7 @@ use walpost_testkit::workload::connection::{block_on, connect};
 
 use crate::contestant::Contestant;
 use crate::joined;
+use crate::network::Network;
 use crate::outbox::{COLUMNS, TABLE, row};
 use crate::setup::Setup;
 use crate::workload::{Pace, Shape};
@@ -25,6 +26,8 @@ pub(super) struct Traffic {
     first: u32,
     pace: Pace,
     start: Instant,
+    /// The number of topics, and the name of the first.
+    topics: u32,
     topic: String,
     /// The direct producer, if the writers publish the events themselves. They share one producer with no linger, as
     /// the threads of one application would. It is not idempotent, because an idempotent producer spins while five
@@ -59,6 +62,7 @@ impl Traffic {
             first,
             pace,
             start: Instant::now() + LEAD,
+            topics: setup.network.map_or(1, Network::topics),
             topic: topics.name("order0"),
             producer,
         })
@@ -89,8 +93,8 @@ impl Traffic {
 
     async fn write_share(&self, transactions: impl Iterator<Item = u32>) -> Result<Vec<InsertTimes>> {
         let client = connect(&self.url).await?;
-        let insert = client.prepare(&insert_into(TABLE)).await?;
-        let other = client.prepare(&insert_into("other")).await?;
+        let insert = client.prepare(&insert_into(TABLE, self.topics)).await?;
+        let other = client.prepare(&insert_into("other", 1)).await?;
         let mut written = Vec::new();
         for transaction in transactions {
             tokio::time::sleep_until(self.due_of_transaction(transaction).into()).await;
@@ -111,7 +115,7 @@ impl Traffic {
     }
 }
 
-fn insert_into(table: &str) -> String {
-    let event = format!("SELECT {} FROM (SELECT $1::int AS n) AS event", row(Shape::PAYLOAD_BYTES, 1));
+fn insert_into(table: &str, topics: u32) -> String {
+    let event = format!("SELECT {} FROM (SELECT $1::int AS n) AS event", row(Shape::PAYLOAD_BYTES, topics));
     format!("INSERT INTO {table} ({COLUMNS}) {event} RETURNING aggregateid, payload::text")
 }
