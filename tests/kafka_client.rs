@@ -96,15 +96,3 @@ fn a_changed_tls_file_is_loaded_without_a_restart() {
     wait_until_ready(&relay);
     relay.stop(LIMIT).unwrap().assert_success();
 }
-
-#[test]
-fn config_check_refuses_kerberos_and_oidc() {
-    let mut rig = Rig::with_tables("sasl_mechanism", &["public.outbox"]);
-    rig.configure(|config| config.set("sink.kafka", "security.protocol", r#""sasl_ssl""#));
-    rig.call(&["config", "check"]).assert_said(3, &["sasl.mechanism", "GSSAPI"]);
-    for (mechanism, exit) in [("GSSAPI", 3), ("OAUTHBEARER", 3), ("SCRAM-SHA-512", 0)] {
-        rig.configure(|config| config.set("sink.kafka", "sasl.mechanism", &toml_string(mechanism)));
-        let named: &[&str] = if exit == 0 { &[] } else { &["sasl.mechanism", mechanism] };
-        rig.call(&["config", "check"]).assert_said(exit, named);
-    }
-}

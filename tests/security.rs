@@ -1,5 +1,7 @@
 //! Authentication and TLS for PostgreSQL and Kafka. No secret may appear in any output.
 
+mod kafka_features;
+mod kafka_tokens;
 mod leaks;
 mod libpq;
 mod rotation;
@@ -11,7 +13,7 @@ use std::process::Command;
 use std::sync::OnceLock;
 
 use walpost_testkit::checker::Repeats;
-use walpost_testkit::relay::{Ended, toml_string};
+use walpost_testkit::relay::{Config, Ended, toml_string};
 use walpost_testkit::servers::{Authentication, Certificates, Kafka, Postgres, Scratch, shared_kafka, shared_postgres};
 
 use crate::rig::{LIMIT, Rig, eventually};
@@ -355,8 +357,15 @@ fn neither_secrets_nor_payloads_are_logged_at_any_level() {
     assert_no_secret(&ended);
 }
 
+const PLAIN_MODULE: &str =
+    r#"org.apache.kafka.common.security.plain.PlainLoginModule required user_walpost="pearl-of-kafka";"#;
+const OAUTHBEARER_MODULE: &str = concat!(
+    "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required ",
+    r#"unsecuredLoginStringClaim_sub="broker";"#
+);
+
 /// Returns a shared broker that offers SASL over TLS. It has one superuser, and ACLs restrict the users that tests
-/// create. SCRAM-SHA-512 clients must reauthenticate every three seconds.
+/// create. SCRAM-SHA-512 and OAUTHBEARER clients must reauthenticate every three seconds.
 pub(crate) fn guarded_kafka() -> &'static Kafka {
     static BROKER: OnceLock<Kafka> = OnceLock::new();
     BROKER.get_or_init(|| {
@@ -365,6 +374,10 @@ pub(crate) fn guarded_kafka() -> &'static Kafka {
             .property("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
             .property("super.users", "User:ANONYMOUS;User:walpost")
             .property("listener.name.sasl.scram-sha-512.connections.max.reauth.ms", "3000")
+            .property("listener.name.sasl.oauthbearer.connections.max.reauth.ms", "3000")
+            .property("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512,OAUTHBEARER")
+            .property("listener.name.sasl.plain.sasl.jaas.config", PLAIN_MODULE)
+            .property("listener.name.sasl.oauthbearer.sasl.jaas.config", OAUTHBEARER_MODULE)
             .start()
             .unwrap()
     })
@@ -380,24 +393,47 @@ fn by_sasl(label: &str, mechanism: &str, password: &str) -> Rig {
 
 /// Configures the relay to connect to the guarded broker with SASL over TLS.
 pub(crate) fn log_in(rig: &mut Rig, user: &str, mechanism: &str, password: &str) {
-    let kafka = guarded_kafka();
+    let login = [("sasl.mechanism", mechanism), ("sasl.username", user), ("sasl.password", password)];
+    connect_securely(rig, guarded_kafka(), &login);
+}
+
+/// Configures the relay for a broker's TLS listener, with SASL unless `more` says otherwise.
+fn connect_securely(rig: &mut Rig, kafka: &Kafka, more: &[(&str, &str)]) {
     let authority = kafka.certificates().unwrap().authority.display().to_string();
-    rig.configure(|config| {
-        let properties = [
-            ("bootstrap.servers", kafka.sasl_bootstrap().unwrap()),
-            ("security.protocol", "SASL_SSL"),
-            ("sasl.mechanism", mechanism),
-            ("sasl.username", user),
-            ("sasl.password", password),
-            ("ssl.ca.location", &authority),
-        ];
-        properties.into_iter().fold(config, |config, (name, value)| config.set("sink.kafka", name, &toml_string(value)))
-    });
+    let listener = [
+        ("bootstrap.servers", kafka.sasl_bootstrap().unwrap()),
+        ("security.protocol", "SASL_SSL"),
+        ("ssl.ca.location", &authority),
+    ];
+    let set = |config: Config, (name, value): &(&str, &str)| config.set("sink.kafka", name, &toml_string(value));
+    rig.configure(|config| listener.iter().chain(more).fold(config, set));
+}
+
+#[test]
+#[ignore = "slow: starts its own broker"]
+fn events_arrive_by_client_certificate() {
+    let kafka = Kafka::builder()
+        .scram("unused", "unused")
+        .property("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SASL:SSL")
+        .property("listener.name.sasl.ssl.client.auth", "required")
+        .start()
+        .unwrap();
+    let mut rig = Rig::ready_on(shared_postgres(), kafka.endpoint(), "kafka_mtls", &["public.outbox"]);
+    connect_securely(&mut rig, &kafka, &[("security.protocol", "SSL")]);
+    rig.start().wait(LIMIT).unwrap().assert_said(6, &["[kafka_login_failed]"]);
+    let client = kafka.certificates().unwrap().client("walpost").unwrap();
+    let [certificate, key] = [&client.certificate, &client.key].map(|path| path.to_str().unwrap());
+    let tls = [("security.protocol", "SSL"), ("ssl.certificate.location", certificate), ("ssl.key.location", key)];
+    connect_securely(&mut rig, &kafka, &tls);
+    let relay = rig.start_streaming();
+    rig.insert("key", 0, 100);
+    rig.assert_delivered(Repeats::Forbidden);
+    relay.stop(LIMIT).unwrap().assert_success();
 }
 
 #[test]
 fn events_arrive_by_sasl_over_tls() {
-    for (label, mechanism) in [("scram256", "SCRAM-SHA-256"), ("scram512", "SCRAM-SHA-512")] {
+    for (label, mechanism) in [("sasl_plain", "PLAIN"), ("scram256", "SCRAM-SHA-256"), ("scram512", "SCRAM-SHA-512")] {
         let rig = by_sasl(label, mechanism, "pearl-of-kafka");
         let relay = rig.start_streaming();
         rig.insert("key", 0, 100);

@@ -8,9 +8,11 @@ Benchmark options:
   --peers            Also measure Debezium, with default and tuned settings
   --only A,B         Run only these workloads: singles, fifties, 2kb, 20kb, other-wal,
                      one-transaction, 20-topics, 500-topics, shards, kill, latency-500,
-                     latency-5000, other-wal-live, instructions
+                     latency-5000, other-wal-live, network, network-latency, instructions
   --contestants A,B  Run only these contestants: pg-recvlogical, producer, null, kafka,
                      exactly-once, two-shards, debezium, debezium-tuned
+  --round-trips A,B  Milliseconds to the broker in the network workloads [default: 0,2,5,20]
+  --partitions A,B   Partitions in the network workloads [default: 3,240,1000; for latency, 240]
   --runs N           Number of rounds per workload
   --peer-runs N      Number of rounds that include Debezium [default: 1]
   --scale F          Multiply all sizes and durations by this factor [default: 1]
@@ -27,6 +29,7 @@ Chaos options:
   --faults A,B           Inject only these faults
   --store postgres|file  Checkpoint store to use
   --exactly-once         Publish in Kafka transactions and allow no duplicates; excludes --store
+  --cluster              Use three brokers, and inject the cluster faults
   --pause-ms N           Pause between a writer's transactions [default: 4]
   --release              Use optimized builds, which skip debug assertions
   --list                 List the faults and exit";
@@ -62,8 +65,8 @@ pub(crate) enum Command {
         /// Run only the tests whose names contain one of these
         #[arg(value_name = "FILTER")]
         filters: Vec<String>,
-        /// Add the slow tests, the dependency rules, the mutants, and the version-dependent tests on PostgreSQL 14, 16,
-        /// 17 and 18
+        /// Add the slow tests, the dependency rules, the mutants, the optional features, and the version-dependent tests
+        /// on PostgreSQL 14, 16, 17 and 18
         #[arg(long)]
         full: bool,
         /// Run the integration tests on PostgreSQL 14, 16, 17 and 18 in turn
@@ -73,6 +76,8 @@ pub(crate) enum Command {
         #[arg(long, value_name = "MAJOR")]
         postgres: Vec<u32>,
     },
+    /// Build with the optional features msk-iam and kerberos, and run their tests
+    Features,
     /// Stream one transaction of five million rows
     Soak {
         /// Run the slow tests whose names contain one of these instead
@@ -85,7 +90,7 @@ pub(crate) enum Command {
     /// Benchmark throughput, CPU time, memory, recovery and latency
     ///
     /// Compares walpost with pg_recvlogical and a direct producer, and writes the results, a page and charts. Installs
-    /// the servers that it needs. Takes up to 40 minutes.
+    /// the servers that it needs. Takes up to an hour.
     #[command(after_help = BENCH_OPTIONS)]
     Bench {
         /// Benchmark options, listed below

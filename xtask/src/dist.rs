@@ -21,10 +21,14 @@ use walpost_testkit::servers::{Need, Scratch, install};
 use crate::steps::{run_cargo, workspace};
 use crate::{interrupt, test};
 
+/// The cargo features of a release build.
+const FEATURES: &str = "vendored,msk-iam";
+
 /// The smoke tests: TLS and SASL connections, every compression codec, delivery, completions and man pages. They fail
 /// if a library was not linked in.
 const SMOKE: &[&str] = &[
     "events_arrive_by_sasl_over_tls",
+    "oidc_tokens_are_renewed",
     "events_arrive_by_every_codec",
     "every_sslmode",
     "committed_events_arrive_once",
@@ -58,7 +62,7 @@ pub(crate) fn run(run_smoke_tests: bool) -> Result<()> {
 fn build() -> Result<PathBuf> {
     // Use a separate target directory, because vendored OpenSSL rebuilds every crate that depends on it.
     let target = workspace().join("target/vendored");
-    let arguments = ["build", "--quiet", "--locked", "--release", "--package", "walpost", "--features", "vendored"];
+    let arguments = ["build", "--quiet", "--locked", "--release", "--package", "walpost", "--features", FEATURES];
     run_cargo(&arguments, &[("CARGO_TARGET_DIR", &target.display().to_string())])?;
     Ok(target.join("release/walpost"))
 }

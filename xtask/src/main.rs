@@ -66,6 +66,7 @@ fn dispatch(command: Command) -> Result<()> {
             let versions: Vec<u32> = postgres_versions().filter(|_| all_versions).chain(postgres).collect();
             test::run(&as_strs(&filters), &versions, full)
         }
+        Command::Features => test::features(),
         Command::Soak { filters } => test::soak(&as_strs(&filters)),
         Command::Services(Services::Up { kafka }) => services::up(kafka),
         Command::Services(Services::Status) => services::status(),

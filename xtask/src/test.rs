@@ -31,6 +31,10 @@ const WITH_SLOW: &[&str] = &["--include-ignored", "--skip", SOAK];
 const ON_OTHER_VERSIONS: &[&str] =
     &["delivery::", "describing::catalog_", "slot::", "--skip", "events_arrive_by_every_codec"];
 
+/// The tests that depend on the optional features. TLS is among them, because the AWS SDK brings another TLS provider.
+const WITH_FEATURES: &[&str] =
+    &["kafka_features::", "sslmode", "oauth::", "settings::security::", "debezium::import::"];
+
 /// Runs the tests whose names contain one of `filters`, slow tests included. With `versions`, runs only the integration
 /// tests, on each of those PostgreSQL versions. With neither, runs the checks and the default or the full suite.
 pub(crate) fn run(filters: &[&str], versions: &[u32], is_full: bool) -> Result<()> {
@@ -59,6 +63,21 @@ pub(crate) fn on_program(program: &Path, filters: &[&str]) -> Result<()> {
     let kafka = start_kafka(&mut steps)?;
     let target = Target { program: Some(&program), ..Target::default() };
     test(&kafka, target, INTEGRATION, &[WITH_SLOW, filters].concat())
+}
+
+/// Runs the tests of the optional features.
+pub(crate) fn features() -> Result<()> {
+    let mut steps = Steps::default();
+    install_all(&mut steps, &[])?;
+    test_features(&start_kafka(&mut steps)?)
+}
+
+fn test_features(kafka: &Kafka) -> Result<()> {
+    install(&[Need::Kerberos])?;
+    let features = ["--features", "msk-iam,kerberos"];
+    let clippy = ["clippy", "--quiet", "--locked", "--all-targets", "--workspace"];
+    run_cargo(&[&clippy[..], &features, &["--", "-D", "warnings"]].concat(), &[])?;
+    test(kafka, Target::default(), &[TESTS, &features].concat(), WITH_FEATURES)
 }
 
 /// Runs the soak test, or the slow tests that the filters select.
@@ -91,6 +110,9 @@ fn run_suite(steps: &mut Steps, is_full: bool) -> Result<()> {
     for major in others {
         test_on(major, &kafka, steps, &[WITH_SLOW, ON_OTHER_VERSIONS].concat())?;
     }
+    if is_full {
+        steps.step("optional features", || test_features(&kafka))?;
+    }
     let selection = if is_full { WITH_SLOW } else { &[] };
     test(&kafka, Target::default(), TESTS, selection).and(steps.ensure_passed())
 }
@@ -118,6 +140,9 @@ fn check(steps: &mut Steps) -> Result<()> {
             &["clippy", "--quiet", "--locked", "-p", "walpost", "--no-default-features", "--", "-D", "warnings"],
             &[],
         )
+    })?;
+    steps.step("clippy with MSK IAM", || {
+        run_cargo(&[&clippy[..], &["--workspace", "--features", "msk-iam"], &deny].concat(), &[])
     })?;
     steps.step("documentation", || {
         run_cargo(&["doc", "--quiet", "--locked", "--workspace", "--no-deps"], &[("RUSTDOCFLAGS", "-D warnings")])

@@ -8,6 +8,7 @@ pub(crate) mod bootstrap;
 pub(crate) mod classify;
 pub(crate) mod context;
 pub(crate) mod inbox;
+pub(crate) mod message;
 pub(crate) mod raw;
 pub(crate) mod reload;
 pub(crate) mod token;
@@ -20,12 +21,15 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use rdkafka::admin::AdminClient;
+use rdkafka::client::DefaultClientContext;
 use rdkafka::error::KafkaError;
-use rdkafka::producer::BaseProducer;
+use rdkafka::producer::{BaseProducer, Producer as _};
 
 use crate::client::context::Context;
 use crate::client::raw::Handle;
 use crate::client::reload::FileVersions;
+use crate::oauth::Authenticated;
 use crate::settings::Settings;
 
 /// A shared handle to one client. Dropping the last clone blocks until the client's threads have exited.
@@ -46,7 +50,12 @@ impl Client {
         // Fail if a secret file is unreadable, so that a client with the startup password never replaces a working one.
         settings.with_current_secrets().map_err(KafkaError::ClientCreation)?;
         let (wakeup, wakeups) = sync_channel(1);
-        let handle = Arc::new(Handle::new(settings.client_config().create_with_context(context)?, wakeup));
+        let producer: BaseProducer<Context> = settings.producer_config().create_with_context(context)?;
+        let producer = Authenticated::new(settings, producer, |producer| producer.client().native_ptr())?;
+        let handle = Arc::new(Handle::new(producer, wakeup));
+        if !settings.limits_requests_per_connection() {
+            handle.raise_requests_per_connection();
+        }
         let is_stopping = Arc::<AtomicBool>::default();
         let thread = thread::Builder::new().name("kafka-events".to_owned()).spawn({
             let (handle, is_stopping) = (Arc::clone(&handle), Arc::clone(&is_stopping));
@@ -92,6 +101,11 @@ impl Drop for Inner {
         let _ = self.handle.wakeup().send(());
         let _ = self.thread.take().map(JoinHandle::join);
     }
+}
+
+/// Creates a client for admin requests.
+pub(crate) fn admin(settings: &Settings) -> Result<Authenticated<AdminClient<DefaultClientContext>>, KafkaError> {
+    Authenticated::new(settings, settings.client_config().create()?, |admin| admin.inner().native_ptr())
 }
 
 /// Returns the message for a failed client creation. The error's own text may contain a property's value.

@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 
 use rdkafka::admin::{AdminClient, AdminOptions, ConfigResource, NewTopic, ResourceSpecifier, TopicReplication};
 use rdkafka::client::DefaultClientContext;
-use rdkafka::config::FromClientConfig;
 use rdkafka::error::KafkaError;
 use rdkafka::types::RDKafkaErrorCode as Code;
 use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::diagnostics::finding::{Finding, Severity};
 
+use crate::oauth::Authenticated;
 use crate::producer::is_legal_topic;
 use crate::reader::{ReadError, check_partition};
 use crate::settings::Settings;
@@ -96,8 +96,8 @@ async fn create_with(
     Ok(is_new)
 }
 
-fn admin(settings: &Settings) -> Result<AdminClient<DefaultClientContext>, Failure> {
-    AdminClient::from_config(&settings.client_config())
+fn admin(settings: &Settings) -> Result<Authenticated<AdminClient<DefaultClientContext>>, Failure> {
+    crate::client::admin(settings)
         .map_err(|error: KafkaError| Failure::new(Class::Configuration, crate::client::creation_error_message(&error)))
 }
 

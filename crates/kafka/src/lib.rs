@@ -16,6 +16,7 @@ mod client;
 mod compat;
 mod dlq;
 mod internal_topic;
+mod oauth;
 mod producer;
 mod reader;
 mod settings;

@@ -18,8 +18,9 @@ use rdkafka::message::BorrowedMessage;
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 use tracing::debug;
 
-use crate::client::context::is_login_error;
+use crate::client::context::{effective_code, is_login_error};
 use crate::client::run_in_background;
+use crate::oauth::Authenticated;
 use crate::settings::{Settings, properties};
 
 /// How long a broker may take to respond.
@@ -212,7 +213,7 @@ fn first_partition<T>(partitions: Vec<T>, topic: &str) -> Result<T, ReadError> {
 
 /// Creates a `read_committed` consumer. It has not sent any request yet.
 pub(crate) fn connect(settings: &Settings, servers: Option<&str>, topic: &str) -> Result<Client, ReadError> {
-    create(&config(settings, servers), servers.unwrap_or_else(|| settings.servers()), topic)
+    create(settings, &config(settings, servers), servers.unwrap_or_else(|| settings.servers()), topic)
 }
 
 /// Creates a `read_uncommitted` consumer, which also sees the records of open transactions.
@@ -223,12 +224,16 @@ pub(crate) fn connect_uncommitted(
 ) -> Result<Client, ReadError> {
     let mut config = config(settings, servers);
     config.set("isolation.level", "read_uncommitted");
-    create(&config, servers.unwrap_or_else(|| settings.servers()), topic)
+    create(settings, &config, servers.unwrap_or_else(|| settings.servers()), topic)
 }
 
-fn create(config: &ClientConfig, servers: &str, topic: &str) -> Result<Client, ReadError> {
+fn create(settings: &Settings, config: &ClientConfig, servers: &str, topic: &str) -> Result<Client, ReadError> {
     let context = QuietContext { servers: servers.to_owned(), last: Mutex::new(None) };
-    config.create_with_context(context).map_err(|error| failed(topic, &error))
+    let consumer = config.create_with_context(context);
+    let consumer = consumer.and_then(|consumer| {
+        Authenticated::new(settings, consumer, |consumer: &BaseConsumer<_>| consumer.client().native_ptr())
+    });
+    consumer.map_err(|error| failed(topic, &error))
 }
 
 /// Returns the ids of the topic's partitions that pass the filter. Fails if there are none.
@@ -419,7 +424,7 @@ fn error_for_code(topic: &str, code: RDKafkaErrorCode, reason: &str) -> ReadErro
 }
 
 /// The consumer type for all reads.
-pub(crate) type Client = BaseConsumer<QuietContext>;
+pub(crate) type Client = Authenticated<BaseConsumer<QuietContext>>;
 
 /// A consumer context that logs client errors at debug level only. Real failures reach the caller as errors, and
 /// librdkafka also reports the end of a partition as an error.
@@ -432,7 +437,7 @@ pub(crate) struct QuietContext {
 impl ClientContext for QuietContext {
     fn error(&self, error: KafkaError, reason: &str) {
         debug!(%error, "{reason}");
-        let code = error.rdkafka_error_code().unwrap_or(RDKafkaErrorCode::Unknown);
+        let code = effective_code(error.rdkafka_error_code().unwrap_or(RDKafkaErrorCode::Unknown), reason);
         // `AllBrokersDown` follows the per-broker errors and would overwrite the real cause.
         if code != RDKafkaErrorCode::AllBrokersDown {
             *self.last.lock().unwrap_or_else(PoisonError::into_inner) = Some((code, extract_cause(reason).to_owned()));
@@ -477,7 +482,7 @@ fn config(settings: &Settings, servers: Option<&str>) -> ClientConfig {
 impl Settings {
     /// Returns the connection and authentication properties.
     fn connection_properties(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.properties().filter(|(name, _)| properties::is_connection_property(name))
+        self.native_properties().filter(|(name, _)| properties::is_connection_property(name))
     }
 }
 

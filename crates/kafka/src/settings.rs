@@ -4,17 +4,21 @@
 
 mod error;
 pub(crate) mod properties;
-mod secret_files;
+pub(crate) mod secret_files;
 mod security;
 mod servers;
 mod validation;
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::str::FromStr;
 use std::time::Duration;
 
 pub use error::SettingError;
 use rdkafka::config::{ClientConfig, RDKafkaLogLevel};
+use walpost_core::port::Window;
+
+use crate::oauth::{Tokens, source};
 
 /// The relay's limits on in-flight records. The producer's queue is sized so that it never fills first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,7 +36,9 @@ pub struct Settings {
     /// For each property that is read from a file, the file's path.
     secret_files: BTreeMap<String, String>,
     warnings: Vec<String>,
-    is_linger_fixed: bool,
+    /// The operator's `linger.ms`.
+    linger: Option<Duration>,
+    tokens: Tokens,
 }
 
 /// Default properties. The delivery guarantees depend on the first five.
@@ -48,8 +54,6 @@ const DEFAULTS: &[(&str, &str)] = &[
     // Matches Kafka's Java client, and therefore Debezium. librdkafka's default hashes keys differently, which would
     // break per-key order across a migration.
     ("partitioner", "murmur2_random"),
-    // Batches are flushed explicitly (see `producer::batching`), so this only limits the time to enqueue one.
-    ("linger.ms", "20"),
     ("compression.type", "lz4"),
     ("batch.size", "1000000"),
     ("batch.num.messages", "10000"),
@@ -64,6 +68,18 @@ const DEFAULTS: &[(&str, &str)] = &[
     // creation and its appearance in every broker's metadata.
     ("topic.metadata.propagation.max.ms", "5000"),
 ];
+
+/// The client's properties that differ from the operator's, because the producer does the batching itself.
+const BATCHING: &[(&str, &str)] = &[
+    // The producer flushes each batch, so this only limits the time to pass one to the client.
+    ("linger.ms", "20"),
+    // The producer enforces the operator's limits before a record reaches the client.
+    (MESSAGES, "2147483647"),
+    (KILOBYTES, "2147483647"),
+];
+
+/// More bytes than a request needs besides its records.
+const REQUEST_OVERHEAD: usize = 500;
 
 const TIMEOUT: &str = "transaction.timeout.ms";
 
@@ -87,11 +103,12 @@ impl Settings {
     ) -> Result<Self, Vec<SettingError>> {
         let (mut properties, mut errors) = validation::validate(given);
         let warnings = validation::warnings(&properties);
-        let is_linger_fixed = properties.contains_key("linger.ms");
+        let linger = parsed::<f64>(&properties, "linger.ms");
+        let linger = linger.and_then(|millis| Duration::try_from_secs_f64(millis / 1000.0).ok());
         add_defaults(&mut properties, limits);
         errors.extend(validation::queue_size_error(&properties));
         if errors.is_empty() {
-            Ok(Self { properties, secret_files: BTreeMap::new(), warnings, is_linger_fixed })
+            Ok(Self { properties, secret_files: BTreeMap::new(), warnings, linger, tokens: Tokens::default() })
         } else {
             Err(errors)
         }
@@ -160,20 +177,35 @@ impl Settings {
         self.properties.contains_key("transactional.id")
     }
 
-    /// Enables explicit batch flushing even if `linger.ms` is set.
-    #[cfg(test)]
-    pub(crate) fn with_batching(self) -> Self {
-        Self { is_linger_fixed: false, ..self }
+    /// Returns `linger.ms`, if the operator has set it.
+    pub(crate) fn linger(&self) -> Option<Duration> {
+        self.linger
     }
 
-    /// Whether the operator has set `linger.ms`.
-    pub(crate) fn is_linger_fixed(&self) -> bool {
-        self.is_linger_fixed
+    /// Returns the limits on the records that the producer holds.
+    pub(crate) fn capacity(&self) -> Window {
+        // librdkafka takes 0 as "no limit".
+        let records = Some(number(&self.properties, MESSAGES)).filter(|records| *records > 0).unwrap_or(usize::MAX);
+        Window { records, bytes: number(&self.properties, KILOBYTES).saturating_mul(1024) }
     }
 
-    /// Returns the capacity of the client's queue, in records.
-    pub(crate) fn queued_records(&self) -> usize {
-        number(&self.properties, MESSAGES)
+    /// Returns the limits of a batch that librdkafka sends as one request.
+    pub(crate) fn max_batch(&self) -> Window {
+        let bytes = number(&self.properties, "batch.size").min(self.max_record_bytes());
+        Window {
+            records: number(&self.properties, "batch.num.messages"),
+            bytes: bytes.saturating_sub(REQUEST_OVERHEAD),
+        }
+    }
+
+    /// Returns `message.max.bytes` as a number.
+    pub(crate) fn max_record_bytes(&self) -> usize {
+        number(&self.properties, "message.max.bytes")
+    }
+
+    /// Whether the operator allows fewer requests in flight than idempotence does.
+    pub(crate) fn limits_requests_per_connection(&self) -> bool {
+        number(&self.properties, "max.in.flight.requests.per.connection") < 5
     }
 
     /// Returns the name of the partitioner.
@@ -210,16 +242,42 @@ impl Settings {
     /// Returns the configuration for librdkafka.
     pub(crate) fn client_config(&self) -> ClientConfig {
         let mut config = ClientConfig::new();
-        config.extend(self.with_current_secrets().unwrap_or_else(|_| self.clone()).properties);
+        let current = self.with_current_secrets().unwrap_or_else(|_| self.clone());
+        config.extend(current.native_properties().map(|(name, value)| (name.to_owned(), value.to_owned())));
         // Otherwise rdkafka takes the level from the `log` crate, which is unaware of the `tracing` subscriber.
         let is_debugging = self.properties.contains_key("debug");
         config.set_log_level(if is_debugging { RDKafkaLogLevel::Debug } else { RDKafkaLogLevel::Info });
         config
     }
 
+    /// Returns the configuration for the client of a [`Producer`](crate::Producer).
+    pub(crate) fn producer_config(&self) -> ClientConfig {
+        let mut config = self.client_config();
+        config.extend(BATCHING.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())));
+        config
+    }
+
     /// Returns all properties, including the defaults.
     pub(crate) fn properties(&self) -> impl Iterator<Item = (&str, &str)> {
         self.properties.iter().map(|(name, value)| (name.as_str(), value.as_str()))
+    }
+
+    /// Returns the properties that librdkafka gets. walpost handles those of the token sources itself.
+    pub(crate) fn native_properties(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.properties().filter(|(name, _)| !source::PROPERTIES.contains(name)).map(|property| match property {
+            (name @ "sasl.mechanism", source::MSK_MECHANISM) => (name, "OAUTHBEARER"),
+            property => property,
+        })
+    }
+
+    /// Returns the token that the clients of these settings share.
+    pub(crate) fn tokens(&self) -> &Tokens {
+        &self.tokens
+    }
+
+    /// Returns a copy that does not keep the shared token alive.
+    pub(crate) fn without_tokens(&self) -> Self {
+        Self { tokens: Tokens::default(), ..self.clone() }
     }
 
     pub(crate) fn get(&self, name: &str) -> &str {
@@ -253,19 +311,25 @@ fn add_defaults(properties: &mut BTreeMap<String, String>, limits: Limits) {
     }
 }
 
+/// Returns a property's value as librdkafka parses it, which includes hexadecimal numbers. Returns `None` if the
+/// property is unset or invalid.
+fn parsed<T: FromStr>(properties: &BTreeMap<String, String>, name: &str) -> Option<T> {
+    ClientConfig::new().set(name, properties.get(name)?).create_native_config().ok()?.get(name).ok()?.parse().ok()
+}
+
 /// Returns the property as a number, or 0 if it is not one. librdkafka has already rejected such a value.
 fn number(properties: &BTreeMap<String, String>, name: &str) -> usize {
-    properties.get(name).and_then(|value| value.parse().ok()).unwrap_or(0)
+    parsed(properties, name).unwrap_or(0)
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
 
     pub(super) const LIMITS: Limits = Limits { records: 1000, bytes: 4 << 20 };
     pub(super) const SERVERS: (&str, &str) = ("bootstrap.servers", "127.0.0.1:9092");
 
-    pub(super) fn settings(given: &[(&str, &str)]) -> Settings {
+    pub(crate) fn settings(given: &[(&str, &str)]) -> Settings {
         Settings::from_properties(given.iter().copied().chain([SERVERS]), LIMITS).unwrap()
     }
 
@@ -284,7 +348,6 @@ mod tests {
             ("delivery.timeout.ms", "0"),
             ("partitioner", "murmur2_random"),
             ("allow.auto.create.topics", "false"),
-            ("linger.ms", "20"),
             ("compression.type", "lz4"),
             ("message.max.bytes", "1048576"),
             ("client.id", "walpost"),
@@ -317,7 +380,7 @@ mod tests {
         ] {
             assert_eq!(settings.get(name), value, "{name}");
         }
-        assert!(settings.is_linger_fixed());
+        assert_eq!(settings.linger(), Some(Duration::from_millis(30)));
         assert!(!settings.properties.contains_key("compression.codec"));
     }
 

@@ -27,12 +27,11 @@ use tokio::time::Instant;
 use tracing::debug;
 use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId};
-use walpost_core::port::{Delivery, Refusal, Sink, Ticket, TransactionalSink};
+use walpost_core::port::{Delivery, Refusal, Sink, Ticket, TransactionalSink, Window};
 use walpost_core::position::{Checkpoint, Identity, Timeline};
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::record::{Headers, Record};
 
-use crate::client::inbox::Tag;
 use crate::dlq::{DlqTopic, TransactionalDlq};
 use crate::internal_topic::{PARTITION, bootstrap_argument};
 use crate::producer::Producer;
@@ -44,11 +43,8 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long an abort may take. If it does not finish, the next `open` or the broker's timeout aborts the transaction.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long to wait before retrying when the producer queue is full.
-const QUEUE_FULL_BACKOFF: Duration = Duration::from_millis(20);
-
-/// The ticket of the checkpoint record. It is the highest that fits in a [`Tag`], and no session reaches it.
-const CHECKPOINT_TICKET: Ticket = Tag::LAST;
+/// The ticket of the checkpoint record. No session reaches it.
+const CHECKPOINT_TICKET: Ticket = Ticket(u64::MAX);
 
 /// The ticket shared by all DLQ records.
 const DLQ_TICKET: Ticket = Ticket(CHECKPOINT_TICKET.0 - 1);
@@ -188,7 +184,7 @@ impl Transactional {
             let context = self.producer.client.context();
             return Err(self.fence_or(context.failure(loss.code, &loss.record())));
         }
-        if !is_acknowledged || self.producer.outstanding > 0 {
+        if !is_acknowledged || self.producer.outstanding() > 0 {
             return Err(self.unacknowledged(is_acknowledged));
         }
         self.call(Call::Commit, self.timeout).await?;
@@ -223,12 +219,9 @@ impl Transactional {
         mut enqueue: impl FnMut(&mut Self) -> Result<(), Refusal>,
     ) -> Result<(), Failure> {
         loop {
-            let enqueued = enqueue(self);
-            self.producer.flush_batch();
-            match enqueued {
+            match enqueue(self) {
                 Ok(()) => return Ok(()),
-                // Poll for room. The only signal is the delivery reports, and those also belong to the session.
-                Err(Refusal::Full) if Instant::now() < deadline => tokio::time::sleep(QUEUE_FULL_BACKOFF).await,
+                Err(Refusal::Full) if Instant::now() < deadline => self.producer.collect_until(deadline).await,
                 Err(Refusal::Full) => return Err(Failure::new(Class::Sink, Refusal::Full.to_string())),
                 Err(Refusal::Failed(failure)) => return Err(self.fence_or(failure)),
             }
@@ -417,11 +410,19 @@ impl Sink for Transactional {
                     dlq.failed(failure);
                 }
             }
-            // Return if the producer woke us for a fatal error alone, or if there are reports for the session.
+            // Return if the producer returned without a report, or if there are reports for the session.
             if count == first || into.len() > first {
                 return;
             }
         }
+    }
+
+    fn window(&self) -> Window {
+        self.producer.window()
+    }
+
+    fn hurry(&mut self) {
+        self.producer.hurry();
     }
 
     fn verdict(&self) -> Option<Failure> {

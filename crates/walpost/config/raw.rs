@@ -296,7 +296,7 @@ section! {
         r#type: Option<SinkKind> = None, "\"null\"" | "\"stdout\"";
         /// librdkafka producer properties, passed through under their own names. `bootstrap.servers` is required.
         /// Configure TLS and SASL here too. If `linger.ms` is unset, batching adapts to the load: a single record is
-        /// sent immediately, and a busy stream is batched for 5 to 20 ms.
+        /// sent immediately, and a busy stream is batched for longer as its rate and its number of partitions grow.
         kafka: Properties<true> = Properties::default(),
             "{ \"bootstrap.servers\" = \"127.0.0.1:9092\" }" | "{ \"bootstrap.servers\" = \"127.0.0.1:9093\" }";
     }
@@ -388,16 +388,16 @@ section! {
 }
 
 section! {
-    /// Limits on the records in flight to the sink. They determine the relay's memory use.
+    /// Upper limits on the pending records, which walpost has read but the sink has not acknowledged. They bound the
+    /// relay's memory use. walpost reads only as far ahead as the sink needs: 5,000 records and 16 MiB at least, and more
+    /// for many partitions, for distant brokers, or while a partition has no leader.
     "[limits]" Limits {
-        /// The maximum number of records that the sink has accepted but not yet acknowledged. Each uses about 2 kB of
-        /// memory in addition to its data. It also caps the records per round trip to the brokers, and each partition
-        /// among them needs its own request. Raise it if broker latency is high, or if a backlog spans hundreds of
-        /// partitions.
-        in_flight_records: u64 = 5_000, "500" | "5000";
-        /// The maximum total size of the records in flight. A single record above this size is sent alone. Raise it
-        /// together with `in_flight_records` or for large records, and lower it to save memory.
-        in_flight_bytes: Size = Size::mib(16), "\"64MiB\"" | "\"16MiB\"";
+        /// The maximum number of pending records. Each uses about 1.5 kB of memory in addition to its data. Raise it if
+        /// a backlog spans thousands of partitions, or to keep other partitions going longer while one has no leader.
+        in_flight_records: u64 = 50_000, "500" | "50000";
+        /// The maximum total size of the pending records. A single record above this size is sent alone. Raise it
+        /// together with `in_flight_records`, and lower it to save memory.
+        in_flight_bytes: Size = Size::mib(32), "\"64MiB\"" | "\"32MiB\"";
     }
 }
 

@@ -51,7 +51,7 @@ fn minimal_configuration_uses_defaults() {
     );
     assert_eq!((checkpoint.idle().bytes(), checkpoint.idle().max_age()), (1 << 20, Duration::from_secs(300)));
     assert_eq!(settings.sink(), &Sink::Stdout);
-    assert_eq!((settings.limits().in_flight_records(), settings.limits().in_flight_bytes()), (5_000, 16 << 20));
+    assert_eq!((settings.limits().in_flight_records(), settings.limits().in_flight_bytes()), (50_000, 32 << 20));
     assert_eq!(
         (settings.retry().initial(), settings.retry().max()),
         (Duration::from_millis(100), Duration::from_secs(30))

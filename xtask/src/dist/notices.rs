@@ -26,7 +26,7 @@ pub(super) fn collect() -> Result<String> {
 /// Returns the output of `cargo metadata` with the features of a release build.
 fn metadata() -> Result<Value> {
     let mut command = cargo();
-    command.args(["metadata", "--locked", "--format-version=1", "--features=vendored"]);
+    command.args(["metadata", "--locked", "--format-version=1", "--features", super::FEATURES]);
     let output = command.output().context("cannot run cargo metadata")?;
     ensure!(output.status.success(), "cargo metadata: {}", String::from_utf8_lossy(&output.stderr).trim());
     serde_json::from_slice(&output.stdout).context("cannot parse the output of cargo metadata")

@@ -19,6 +19,7 @@ use crate::client::classify;
 use crate::client::classify::Undelivered;
 use crate::client::inbox::{DeliveryError, Inbox, Report, Tag};
 use crate::client::token::Token;
+use crate::oauth;
 use crate::settings::Settings;
 
 /// The state that one client's callbacks share with its producer.
@@ -47,6 +48,8 @@ struct Connectivity {
     rejection: Option<String>,
     /// The number of SASL and TLS errors. A single one may come from a broker that was shutting down.
     rejections: u32,
+    /// The token source has refused the credentials. The client then connects to no broker.
+    has_no_token: bool,
     /// The last error, because rdkafka reports every one twice.
     last: Option<(Code, String)>,
     /// The last error other than "all brokers are down".
@@ -163,7 +166,7 @@ impl Context {
 
 impl Connectivity {
     fn fatal_login_error(&self) -> Option<Failure> {
-        let is_final = self.rejections > 1 && self.is_all_down && !self.has_connected;
+        let is_final = (self.has_no_token || (self.rejections > 1 && self.is_all_down)) && !self.has_connected;
         let rejection = self.rejection.as_ref().filter(|_| is_final)?;
         Some(Failure::new(
             Class::Configuration,
@@ -195,12 +198,27 @@ impl Connectivity {
                 let is_known = self.rejection.as_deref() == Some(reason);
                 self.rejection = Some(reason.to_owned());
                 self.rejections += 1;
+                self.has_no_token = oauth::is_token_failure(reason);
                 if is_known { ErrorKind::Known } else { ErrorKind::Rejected }
             }
             // The client stops after a failed record, and that record's own report carries the error.
             Code::Fatal | Code::GaplessGuarantee => ErrorKind::Known,
             _ => ErrorKind::Other,
         }
+    }
+}
+
+/// Returns the code to treat a client's error by.
+///
+/// An outage of the token source counts as one of the brokers. With TLS 1.3, a broker rejects a client certificate only
+/// after the handshake, which librdkafka reports as a lost connection.
+pub(crate) fn effective_code(code: Code, reason: &str) -> Code {
+    let alert = reason.split_once("SSL alert number ").and_then(|(_, rest)| rest.split(' ').next()?.parse().ok());
+    match alert {
+        // The alerts from `bad_certificate` to `unknown_ca`, and `certificate_required` (RFC 8446, section 6).
+        Some(42..=46 | 48 | 116_u8) => Code::SSL,
+        _ if oauth::is_outage(reason) => Code::BrokerTransportFailure,
+        _ => code,
     }
 }
 
@@ -227,7 +245,7 @@ impl ProducerContext for Context {
     type DeliveryOpaque = Token;
 
     fn delivery(&self, result: &DeliveryResult<'_>, token: Token) {
-        let Tag { ticket, asks_for_partition, is_dated_by_row } = Tag::from_opaque(token.number);
+        let Tag { slot, asks_for_partition, is_dated_by_row } = Tag::from_opaque(token.number);
         let (Ok(message) | Err((_, message))) = result;
         let partition = message.partition();
         let outcome = match result {
@@ -236,7 +254,7 @@ impl ProducerContext for Context {
                     self.connectivity().has_delivered = true;
                     self.on_answer();
                 }
-                Ok(())
+                Ok(partition)
             }
             Err((error, _)) => {
                 self.is_shut.store(true, Ordering::Relaxed);
@@ -249,7 +267,7 @@ impl ProducerContext for Context {
                 }))
             }
         };
-        self.inbox.put(Report { ticket, partition, outcome });
+        self.inbox.put(Report { slot, outcome });
     }
 }
 
@@ -293,7 +311,7 @@ impl ClientContext for Context {
     }
 
     fn error(&self, error: KafkaError, reason: &str) {
-        let code = error.rdkafka_error_code().unwrap_or(Code::Unknown);
+        let code = effective_code(error.rdkafka_error_code().unwrap_or(Code::Unknown), reason);
         let (kind, is_fatal) = {
             let mut connectivity = self.connectivity();
             self.is_healthy.store(false, Ordering::Relaxed);

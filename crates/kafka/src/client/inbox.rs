@@ -6,10 +6,20 @@ use std::sync::{Mutex, PoisonError};
 
 use rdkafka::types::RDKafkaErrorCode;
 use tokio::sync::Notify;
-use walpost_core::port::Ticket;
 
 use crate::client::classify::Undelivered;
-use crate::client::token::Token;
+
+/// Identifies a record in flight: the producer's queue that it came from, and its position in that queue's batch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Slot {
+    pub(crate) queue: usize,
+    pub(crate) position: usize,
+}
+
+impl Slot {
+    /// The number of positions in a batch. On a 32-bit machine, this leaves room for 65,536 queues.
+    pub(crate) const POSITIONS: usize = 1 << 13;
+}
 
 /// The data that travels with a record through librdkafka and returns with its delivery report.
 ///
@@ -17,24 +27,21 @@ use crate::client::token::Token;
 /// row requested one. librdkafka does not know where the timestamp came from either.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Tag {
-    pub(crate) ticket: Ticket,
+    pub(crate) slot: Slot,
     pub(crate) asks_for_partition: bool,
     pub(crate) is_dated_by_row: bool,
 }
 
 impl Tag {
-    /// The highest ticket that fits in a tag.
-    pub(crate) const LAST: Ticket = Ticket((Token::MAX / 4) as u64);
-
-    /// Packs the tag into a number that fits in a [`Token`]. Returns `None` if the ticket is too large.
-    pub(crate) fn to_opaque(self) -> Option<usize> {
-        let ticket = usize::try_from(self.ticket.0).ok().filter(|_| self.ticket <= Self::LAST)?;
-        Some(ticket << 2 | usize::from(self.is_dated_by_row) << 1 | usize::from(self.asks_for_partition))
+    /// Packs the tag into a number that fits in a [`Token`](super::token::Token).
+    pub(crate) fn to_opaque(self) -> usize {
+        let slot = self.slot.queue * Slot::POSITIONS + self.slot.position;
+        slot << 2 | usize::from(self.is_dated_by_row) << 1 | usize::from(self.asks_for_partition)
     }
 
     pub(crate) fn from_opaque(opaque: usize) -> Self {
         Self {
-            ticket: Ticket((opaque / 4) as u64),
+            slot: Slot { queue: (opaque >> 2) / Slot::POSITIONS, position: (opaque >> 2) % Slot::POSITIONS },
             asks_for_partition: opaque & 1 == 1,
             is_dated_by_row: opaque & 2 == 2,
         }
@@ -44,10 +51,9 @@ impl Tag {
 /// The delivery report for one record.
 #[derive(Debug)]
 pub(crate) struct Report {
-    pub(crate) ticket: Ticket,
-    /// The record's partition, or a negative number if none was chosen.
-    pub(crate) partition: i32,
-    pub(crate) outcome: Result<(), Box<DeliveryError>>,
+    pub(crate) slot: Slot,
+    /// The partition that the record was written to, or the error.
+    pub(crate) outcome: Result<i32, Box<DeliveryError>>,
 }
 
 /// Why a record was not delivered, with the facts that the error message needs.
@@ -124,42 +130,36 @@ mod tests {
 
     use super::*;
 
-    fn report(ticket: u64) -> Report {
-        Report { ticket: Ticket(ticket), partition: 0, outcome: Ok(()) }
+    fn report(queue: usize) -> Report {
+        Report { slot: Slot { queue, position: 0 }, outcome: Ok(0) }
     }
 
-    fn tickets(reports: &[Report]) -> Vec<u64> {
-        reports.iter().map(|report| report.ticket.0).collect()
+    fn queues(reports: &[Report]) -> Vec<usize> {
+        reports.iter().map(|report| report.slot.queue).collect()
     }
 
     #[test]
-    fn tag_round_trips_up_to_the_last_ticket() {
-        let tag = |ticket, asks_for_partition, is_dated_by_row| Tag {
-            ticket: Ticket(ticket),
-            asks_for_partition,
-            is_dated_by_row,
-        };
-        for (asks, dated) in [(false, false), (true, false), (false, true), (true, true)] {
-            for ticket in [0, 1, 2, 3, Tag::LAST.0] {
-                let tag = tag(ticket, asks, dated);
-                assert_eq!(tag.to_opaque().map(Tag::from_opaque), Some(tag));
+    fn tag_round_trips() {
+        for (asks_for_partition, is_dated_by_row) in [(false, false), (true, false), (false, true), (true, true)] {
+            for (queue, position) in [(0, 0), (0, 1), (1, 0), (65_535, Slot::POSITIONS - 1)] {
+                let tag = Tag { slot: Slot { queue, position }, asks_for_partition, is_dated_by_row };
+                assert_eq!(Tag::from_opaque(tag.to_opaque()), tag);
             }
         }
-        assert_eq!(tag(Tag::LAST.0 + 1, false, false).to_opaque(), None);
     }
 
     #[tokio::test]
     async fn reports_come_out_once_and_in_order() {
         let inbox = Arc::new(Inbox::default());
         let sender = Arc::clone(&inbox);
-        let thread = std::thread::spawn(move || (0..10_000).for_each(|ticket| sender.put(report(ticket))));
+        let thread = std::thread::spawn(move || (0..10_000).for_each(|queue| sender.put(report(queue))));
         let mut taken = Vec::new();
         while taken.len() < 10_000 {
             inbox.arrived().await;
             inbox.take(&mut taken);
         }
         thread.join().unwrap();
-        assert_eq!(tickets(&taken), (0..10_000).collect::<Vec<_>>());
+        assert_eq!(queues(&taken), (0..10_000).collect::<Vec<_>>());
         assert_eq!(inbox.take(&mut taken), 0);
     }
 

@@ -9,7 +9,7 @@ use std::ffi::{CStr, CString, c_void};
 use std::ptr::{self, NonNull};
 use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use rdkafka::IntoOpaque;
@@ -17,18 +17,23 @@ use rdkafka::bindings::rd_kafka_vtype_t::*;
 use rdkafka::bindings::{self as c};
 use rdkafka::producer::{BaseProducer, Producer as _};
 use rdkafka::types::{RDKafkaErrorCode as Code, RDKafkaRespErr};
-use walpost_core::record::{Header, Record};
+use walpost_core::record::Header;
 
 use crate::client::context::Context;
+use crate::client::message::Message;
 use crate::client::token::Token;
+use crate::oauth::Authenticated;
 
 /// Values of at least this many bytes are passed to librdkafka without a copy. Shorter ones are copied into memory that
 /// librdkafka allocates for the message anyway.
 const ZERO_COPY_MIN_BYTES: usize = 1024;
 
+/// The requests in flight per connection. The producer has no more batches in flight than this.
+const REQUESTS_PER_CONNECTION: &CStr = c"100";
+
 /// A client and its event queue.
 pub(crate) struct Handle {
-    producer: BaseProducer<Context>,
+    producer: Authenticated<BaseProducer<Context>>,
     events: *mut c::rd_kafka_queue_t,
     wakeup: Arc<SyncSender<()>>,
 }
@@ -47,7 +52,7 @@ unsafe impl Sync for Topic {}
 
 impl Handle {
     /// Wraps a producer. `wakeup` receives a message whenever the event queue becomes non-empty.
-    pub(crate) fn new(producer: BaseProducer<Context>, wakeup: SyncSender<()>) -> Self {
+    pub(crate) fn new(producer: Authenticated<BaseProducer<Context>>, wakeup: SyncSender<()>) -> Self {
         unsafe extern "C" fn on_event(_: *mut c::rd_kafka_t, wakeup: *mut c_void) {
             // SAFETY: this is the pointer registered below. A full channel already holds a wakeup.
             let _ = unsafe { &*wakeup.cast::<SyncSender<()>>() }.try_send(());
@@ -73,6 +78,33 @@ impl Handle {
     pub(crate) fn has_events(&self) -> bool {
         // SAFETY: this handle owns its reference to the queue until `drop`.
         unsafe { c::rd_kafka_queue_length(self.events) > 0 }
+    }
+
+    /// Allows more than five requests in flight per connection. Call it right after creating the client, because a
+    /// connection reads the limit when it is established.
+    ///
+    /// A broker remembers a producer's last five batches *per partition*, so idempotence allows five requests per
+    /// partition. librdkafka enforces that (`rd_kafka_toppar_producer_serve`). When it creates a client, it also
+    /// rejects more than five per connection, like the Java client. But its requests carry only one partition each, so
+    /// a broker could then receive only five partitions' records per round trip.
+    ///
+    /// librdkafka does not promise that its configuration can change after creation. The test
+    /// `batches_of_many_partitions_share_a_round_trip` fails if a new version ignores the change.
+    pub(crate) fn raise_requests_per_connection(&self) {
+        let mut text = [0; 128];
+        // SAFETY: the configuration is a mutable part of the client. Setting this property stores one aligned `int` and
+        // allocates nothing. A broker thread that reads it meanwhile gets the old limit or the new one, and both are
+        // valid. If the call fails, the old limit stays.
+        unsafe {
+            let (config, name) = (c::rd_kafka_conf(self.native()).cast_mut(), c"max.in.flight.requests.per.connection");
+            c::rd_kafka_conf_set(
+                config,
+                name.as_ptr(),
+                REQUESTS_PER_CONNECTION.as_ptr(),
+                text.as_mut_ptr(),
+                text.len(),
+            );
+        }
     }
 
     /// Adds brokers to the client, without resolving names or waiting for a connection.
@@ -142,12 +174,12 @@ impl Topic {
         Ok(Self { topic, handle: Arc::clone(handle) })
     }
 
-    /// Queues a record for `partition`, or for one that the client chooses. The delivery report returns `number`, which
-    /// must be at most [`Token::MAX`].
+    /// Queues a record for `partition`, or for one that the client chooses. The delivery report returns `number`, whose
+    /// highest bit must be clear.
     ///
     /// A timestamp of 0 becomes 1 ms, because librdkafka treats 0 as "now" and a duplicate must carry the same
     /// timestamp.
-    pub(crate) fn produce(&self, record: &Record, partition: Option<i32>, number: usize) -> Result<(), Code> {
+    pub(crate) fn produce(&self, record: &Message, partition: Option<i32>, number: usize) -> Result<(), Code> {
         let retained = record.value.as_ref().filter(|value| value.len() >= ZERO_COPY_MIN_BYTES).cloned();
         let flags = if retained.is_some() { 0 } else { c::RD_KAFKA_MSG_F_COPY };
         let (value, key) = (parts(retained.as_ref().or(record.value.as_ref())), parts(record.key.as_ref()));
@@ -184,6 +216,57 @@ impl Drop for Topic {
         // SAFETY: this releases our only reference, and the client is still alive. In-flight records hold their own
         // references.
         unsafe { c::rd_kafka_topic_destroy(self.topic.as_ptr()) };
+    }
+}
+
+/// A client to set OAUTHBEARER tokens on. [`Authenticated`] creates it, and removes it before the client is destroyed.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct TokenReceiver(*mut c::rd_kafka_t);
+
+// SAFETY: the two functions below take the client's locks, and any thread may call them.
+unsafe impl Send for TokenReceiver {}
+unsafe impl Sync for TokenReceiver {}
+
+impl TokenReceiver {
+    pub(crate) fn new(client: *mut c::rd_kafka_t) -> Self {
+        Self(client)
+    }
+
+    /// Sets the token for new connections and reauthentications. An error is librdkafka's message.
+    pub(crate) fn set_token(
+        &self,
+        token: &str,
+        expires_at: SystemTime,
+        extensions: &[(String, String)],
+    ) -> Result<(), String> {
+        let c_string = |text: &str| CString::new(text).unwrap_or_default();
+        let extensions: Vec<CString> =
+            extensions.iter().flat_map(|(key, value)| [key, value]).map(|text| c_string(text)).collect();
+        let mut pointers: Vec<_> = extensions.iter().map(|text| text.as_ptr()).collect();
+        let expiry_ms = expires_at.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
+        let (token, mut text) = (c_string(token), [0; 256]);
+        // SAFETY: the client is alive, and copies the strings. It writes at most `text.len()` bytes, ending in a NUL.
+        // The principal's name appears only in librdkafka's debug output.
+        unsafe {
+            let error = c::rd_kafka_oauthbearer_set_token(
+                self.0,
+                token.as_ptr(),
+                i64::try_from(expiry_ms).unwrap_or(0),
+                c"walpost".as_ptr(),
+                pointers.as_mut_ptr(),
+                pointers.len(),
+                text.as_mut_ptr(),
+                text.len(),
+            );
+            outcome(error).map_err(|_| CStr::from_ptr(text.as_ptr()).to_string_lossy().into_owned())
+        }
+    }
+
+    /// Makes the client raise an authentication error with this reason, unless it is the same as the last one.
+    pub(crate) fn set_failure(&self, reason: &str) {
+        let reason = CString::new(reason.replace('\0', "")).unwrap_or_default();
+        // SAFETY: the client is alive, and copies the string.
+        unsafe { c::rd_kafka_oauthbearer_set_token_failure(self.0, reason.as_ptr()) };
     }
 }
 

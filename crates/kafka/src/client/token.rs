@@ -15,10 +15,6 @@ pub(crate) struct Token {
     pub(super) retained: Option<Bytes>,
 }
 
-impl Token {
-    pub(crate) const MAX: usize = usize::MAX >> 1;
-}
-
 impl IntoOpaque for Token {
     fn into_ptr(self) -> *mut c_void {
         match self.retained {

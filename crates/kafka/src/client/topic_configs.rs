@@ -2,16 +2,14 @@
 
 use std::time::Duration;
 
-use rdkafka::admin::{AdminClient, AdminOptions, ConfigResource, ResourceSpecifier};
-use rdkafka::client::DefaultClientContext;
-use rdkafka::config::FromClientConfig as _;
+use rdkafka::admin::{AdminOptions, ConfigResource, ResourceSpecifier};
 
 use crate::settings::Settings;
 
 /// Returns the configuration of each topic, or `None` if the request fails. A topic that the principal may not describe
 /// has no entries, because rdkafka drops the error of a single resource.
 pub(crate) async fn describe(settings: &Settings, topics: &[String], timeout: Duration) -> Option<Vec<ConfigResource>> {
-    let admin = AdminClient::<DefaultClientContext>::from_config(&settings.client_config()).ok()?;
+    let admin = super::admin(settings).ok()?;
     let resources: Vec<ResourceSpecifier<'_>> = topics.iter().map(|topic| ResourceSpecifier::Topic(topic)).collect();
     let described = admin.describe_configs(&resources, &AdminOptions::new().request_timeout(Some(timeout))).await;
     // Dropping the client joins its thread, which may sleep for 100 ms.

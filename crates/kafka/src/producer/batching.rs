@@ -1,177 +1,362 @@
-//! Adaptive batching: single records are sent at once, and records wait longer as the rate rises.
+//! Queues records by partition, and decides when to pass each queue to librdkafka as one batch. Does no I/O.
 //!
-//! librdkafka has one fixed `linger.ms`, so the producer flushes explicitly. All records that the session offers in one
-//! go form a batch. While a large batch is in flight, new records wait in the session and form the next batch.
+//! librdkafka sends a separate request for each partition, and a request costs far more than a record. Throughput
+//! therefore depends on large batches, and latency on not waiting for other partitions. Three rules give both:
 //!
-//! librdkafka sends no more to a partition that has five unacknowledged records anyway. But it busy-polls that
-//! condition (`rd_kafka_toppar_producer_serve`), so a broker that takes longer than `linger.ms` to answer would cost a
-//! whole CPU core.
+//! 1. A partition has at most one batch in flight. Its next records collect meanwhile, so a slow broker gets larger
+//!    batches. librdkafka would not send them earlier anyway: it holds back a partition that has five unacknowledged
+//!    records, and busy-polls that condition (`rd_kafka_toppar_producer_serve`).
+//! 2. Partitions send in the order of their oldest record, once that record has [lingered](pacing) long enough or
+//!    enough records are waiting.
+//! 3. At most [`MAX_BATCHES`] are in flight. An overdue batch does not count, so a partition without a leader blocks no
+//!    other.
 //!
-//! A leaderless partition must not block the others. While records are overdue, batching is off and librdkafka's
-//! `linger.ms` applies. Batching is always off if the operator sets `linger.ms`.
+//! A partition's first batch is a single record; [`queue`] explains why.
 
+mod pacing;
+mod queue;
+#[cfg(test)]
+mod simulation;
+#[cfg(test)]
+mod tests;
+mod topic;
+
+use std::cmp::Reverse;
+use std::collections::{BinaryHeap, VecDeque};
 use std::time::Duration;
 
+use pacing::Pacing;
+pub(crate) use queue::Entry;
+use queue::Queue;
 use tokio::time::Instant;
-use walpost_core::port::Ticket;
+pub(crate) use topic::Destination;
+use topic::Topic;
+use walpost_core::port::{Ticket, Window};
 
-/// With this many records in flight, the next batch waits (`RD_KAFKA_IDEMP_MAX_INFLIGHT`).
-const LARGE: usize = 5;
+use crate::client::inbox::Slot;
 
-/// In-flight records become overdue after this time.
-const LONGEST_WAIT: Duration = Duration::from_millis(250);
+/// The most batches in flight. It allows 5,000 requests per second at a round trip of 20 ms.
+pub(crate) const MAX_BATCHES: usize = 100;
 
-/// Decides when to flush and when to hold records back. It counts only the session's records, because no other report
-/// makes the session offer records again.
-#[derive(Debug)]
-pub(crate) struct Batcher {
-    /// The capacity of the client's queue. By default, this is the relay's in-flight limit.
-    window: usize,
-    in_flight: usize,
-    /// The highest ticket accepted so far.
-    highest: Ticket,
-    /// Whether a record has been held back since the last batch was flushed.
-    has_waited: bool,
-    state: State,
-}
+/// A batch is overdue after this time without an acknowledgement.
+const OVERDUE: Duration = Duration::from_millis(200);
 
+/// A partition is stalled once its batch has been in flight this long, and a newer batch was acknowledged.
+const STALLED: Duration = Duration::from_secs(1);
+
+/// The largest batch that librdkafka may split without holding back a part of it (`RD_KAFKA_IDEMP_MAX_INFLIGHT`).
+const SMALL_BATCH: usize = 5;
+
+/// The settings that batching depends on.
 #[derive(Debug, Clone, Copy)]
-enum State {
-    /// Records are accepted.
-    Collecting,
-    /// A large batch is in flight.
-    Awaiting { flushed_at: Instant, pause: Duration },
-    /// This many records, with tickets up to `last`, were not reported in time.
-    Overdue { records: usize, last: Ticket },
+pub(crate) struct Options {
+    /// The limits on all records that are waiting or in flight.
+    pub(crate) capacity: Window,
+    /// The limits of one batch. A larger record is sent alone.
+    pub(crate) max_batch: Window,
+    /// The operator's `linger.ms`, which replaces the adaptive one.
+    pub(crate) linger: Option<Duration>,
+    /// Whether the records belong to transactions, which need no first writes.
+    pub(crate) is_transactional: bool,
 }
 
-impl Batcher {
-    pub(crate) fn new(window: usize) -> Self {
-        Self { window, in_flight: 0, highest: Ticket(0), has_waited: false, state: State::Collecting }
-    }
+/// Records to pass to the client together.
+#[derive(Debug)]
+pub(crate) struct Batch<T> {
+    /// The queue to name in each record's [`Slot`].
+    pub(crate) queue: usize,
+    pub(crate) topic: usize,
+    /// `None` if the client has to find the partition.
+    pub(crate) partition: Option<i32>,
+    pub(crate) entries: VecDeque<Entry<T>>,
+}
 
-    /// Whether a record may be enqueued now. Reads the clock only while a large batch is in flight.
-    pub(crate) fn admits(&mut self, now: impl FnOnce() -> Instant) -> bool {
-        let State::Awaiting { flushed_at, .. } = self.state else { return true };
-        if now() < flushed_at + LONGEST_WAIT {
-            self.has_waited = true;
-            return false;
+/// A number of records and their total size.
+#[derive(Debug, Clone, Copy, Default)]
+struct Load {
+    records: usize,
+    bytes: usize,
+}
+
+/// The queues of one client. `T` is the record type.
+#[derive(Debug)]
+pub(crate) struct Batcher<T> {
+    options: Options,
+    pacing: Pacing,
+    topics: Vec<Topic>,
+    queues: Vec<Queue<T>>,
+    /// The queues that have records and no batch in flight, by their oldest record. May contain outdated entries.
+    ready: BinaryHeap<Reverse<(Instant, usize)>>,
+    /// The queues that have a batch in flight, oldest batch first. The first `overdue` of them are overdue.
+    in_flight: VecDeque<usize>,
+    overdue: usize,
+    /// The number of batches sent so far, and the number of the newest one that was acknowledged.
+    batches: u64,
+    newest_acknowledged: u64,
+    waiting: Load,
+    sent: Load,
+    /// Whether records skip the linger, until the next one is added.
+    is_urgent: bool,
+    /// Whether a partition was stalled at the last tick.
+    is_stalled: bool,
+    /// Whether a record has failed. No batch may follow it.
+    has_failed: bool,
+}
+
+impl<T> Batcher<T> {
+    pub(crate) fn new(options: Options, now: Instant) -> Self {
+        Self {
+            options,
+            pacing: Pacing::new(options, now),
+            topics: Vec::new(),
+            queues: Vec::new(),
+            ready: BinaryHeap::new(),
+            in_flight: VecDeque::new(),
+            overdue: 0,
+            batches: 0,
+            newest_acknowledged: 0,
+            waiting: Load::default(),
+            sent: Load::default(),
+            is_urgent: false,
+            is_stalled: false,
+            has_failed: false,
         }
-        self.state = State::Overdue { records: self.in_flight, last: self.highest };
-        true
     }
 
-    /// Counts a record that the client has accepted.
-    pub(crate) fn on_accepted(&mut self, ticket: Ticket) {
-        self.in_flight += 1;
-        self.highest = self.highest.max(ticket);
+    /// Returns the number of records that were added and are not reported yet.
+    pub(crate) fn outstanding(&self) -> usize {
+        self.waiting.records + self.sent.records
     }
 
-    /// Ends the current batch and returns whether to flush it.
-    pub(crate) fn end_batch(&mut self, now: Instant) -> bool {
-        if matches!(self.state, State::Collecting) {
-            // After a batch that fills much of the window, a pause could not collect a larger one.
-            let is_worth_a_pause = std::mem::take(&mut self.has_waited) && self.in_flight < self.window / 3;
-            let pause = if is_worth_a_pause { pause_after(self.in_flight) } else { Duration::ZERO };
-            if self.in_flight >= LARGE {
-                self.state = State::Awaiting { flushed_at: now, pause };
+    /// Returns whether any record is waiting for its batch.
+    pub(crate) fn has_waiting(&self) -> bool {
+        self.waiting.records > 0
+    }
+
+    /// Returns whether a failure has been reported, or no report is left that could be one.
+    pub(crate) fn has_failed_or_drained(&self) -> bool {
+        self.has_failed || self.sent.records == 0
+    }
+
+    /// Returns whether a record of this size is within the capacity. A single record always is.
+    pub(crate) fn has_room(&self, bytes: usize) -> bool {
+        let (Window { records: max_records, bytes: max_bytes }, records) = (self.options.capacity, self.outstanding());
+        records == 0 || (records < max_records && self.waiting.bytes + self.sent.bytes + bytes <= max_bytes)
+    }
+
+    /// Returns how many records the caller should keep pending. While some partitions are stalled and others are not,
+    /// there is no limit, so that the stalled records do not fill the window.
+    pub(crate) fn window(&self) -> Window {
+        if self.is_stalled { Window::UNLIMITED } else { self.pacing.window() }
+    }
+
+    /// Registers a topic, whose partition count is not known yet. Topics are numbered from 0.
+    pub(crate) fn add_topic(&mut self) {
+        self.topics.push(Topic::new(self.queues.len()));
+        self.queues.push(Queue::new(self.topics.len() - 1, None));
+    }
+
+    /// Applies the result of a partition count lookup. The caller must start one for each batch without a partition.
+    pub(crate) fn on_lookup(&mut self, topic: usize, count: Option<usize>) {
+        if let Some(count) = count {
+            self.topics[topic].set_partitions(topic, count, &mut self.queues);
+        }
+        let unassigned = self.topics[topic].unassigned();
+        self.queues[unassigned].on_lookup();
+        self.assign_partitions(topic);
+        self.mark_if_ready(unassigned);
+    }
+
+    /// Returns the queue for a topic's next record.
+    pub(crate) fn queue_for(&mut self, topic: usize, destination: Destination) -> usize {
+        let topic = &mut self.topics[topic];
+        // The record must not overtake one that still has no partition.
+        let has_unassigned = !self.queues[topic.unassigned()].is_idle();
+        let queue = if has_unassigned { None } else { topic.queue_for(destination, &self.queues) };
+        queue.unwrap_or_else(|| topic.unassigned())
+    }
+
+    /// Returns a queue's partition, or `None` for the queue of records that have no partition yet.
+    pub(crate) fn partition(&self, queue: usize) -> Option<i32> {
+        self.queues[queue].partition()
+    }
+
+    /// Returns whether the topic is known not to have the partition that a record names.
+    pub(crate) fn is_out_of_range(&self, topic: usize, destination: Destination) -> bool {
+        self.topics[topic].is_out_of_range(destination)
+    }
+
+    /// Returns whether a queue has no record waiting or in flight.
+    pub(crate) fn is_idle(&self, queue: usize) -> bool {
+        self.queues[queue].is_idle()
+    }
+
+    /// Adds a record to a queue. Reads the clock only if the queue is empty.
+    pub(crate) fn push(&mut self, queue: usize, entry: Entry<T>, now: impl FnOnce() -> Instant) {
+        self.waiting.records += 1;
+        self.waiting.bytes += entry.bytes;
+        self.is_urgent = false;
+        self.pacing.on_record();
+        self.append(queue, entry, now);
+    }
+
+    /// Registers a record that the caller has passed to the client itself, as position 0 of an idle queue.
+    pub(crate) fn on_sent_alone(&mut self, queue: usize, ticket: Ticket, bytes: usize, now: Instant) {
+        self.pacing.on_record();
+        self.on_sent(queue, [ticket].into_iter(), bytes, now);
+    }
+
+    /// Makes the waiting records due at once.
+    pub(crate) fn hurry(&mut self) {
+        self.is_urgent = true;
+    }
+
+    /// Runs the timers. Call it before [`next_batch`](Self::next_batch).
+    pub(crate) fn tick(&mut self, now: Instant) {
+        self.pacing.tick(now);
+        while self.next_overdue_at().is_some_and(|overdue_at| now >= overdue_at) {
+            self.overdue += 1;
+        }
+        self.is_stalled = self.stalled_at().is_some_and(|stalled_at| now >= stalled_at);
+    }
+
+    /// Returns the next batch that is due, and counts it as in flight.
+    ///
+    /// While the client `is_flushing`, it sends records as fast as they are passed in, which would split a batch. A
+    /// large batch therefore waits for the flush to end.
+    pub(crate) fn next_batch(&mut self, now: Instant, is_flushing: bool) -> Option<Batch<T>> {
+        self.next_due_at(is_flushing).filter(|due_at| now >= *due_at)?;
+        let Reverse((_, index)) = self.ready.pop()?;
+        let queue = &mut self.queues[index];
+        let is_first_write = !self.options.is_transactional && !queue.is_open(now);
+        let limit = match is_first_write || queue.partition().is_none() {
+            true => Window { records: 1, bytes: usize::MAX },
+            false => self.options.max_batch,
+        };
+        let (entries, bytes) = queue.take(limit);
+        let (topic, partition) = (queue.topic(), queue.partition());
+        self.waiting.records -= entries.len();
+        self.waiting.bytes -= bytes;
+        self.on_sent(index, entries.iter().map(|entry| entry.ticket), bytes, now);
+        Some(Batch { queue: index, topic, partition, entries })
+    }
+
+    /// Returns when [`next_batch`](Self::next_batch) or [`window`](Self::window) may change, unless a report, a lookup
+    /// or the end of a flush comes first.
+    pub(crate) fn deadline(&mut self, is_flushing: bool) -> Option<Instant> {
+        let overdue_at = self.next_overdue_at().filter(|_| self.is_saturated());
+        let stalled_at = self.stalled_at().filter(|_| !self.is_stalled);
+        self.next_due_at(is_flushing).into_iter().chain(overdue_at).chain(stalled_at).min()
+    }
+
+    /// Applies a delivery report and returns the record's ticket. `written_to` is `None` if the record failed.
+    pub(crate) fn on_report(&mut self, slot: Slot, written_to: Option<i32>, now: Instant) -> Option<Ticket> {
+        let queue = self.queues.get_mut(slot.queue)?;
+        let (ticket, is_last) = queue.on_report(slot.position)?;
+        self.sent.records -= 1;
+        self.has_failed |= written_to.is_none();
+        if is_last {
+            self.finish_batch(slot.queue, written_to, now);
+        }
+        Some(ticket)
+    }
+
+    /// Removes all waiting records, and returns the topic and ticket of each.
+    pub(crate) fn withdraw(&mut self) -> Vec<(usize, Ticket)> {
+        let mut withdrawn = Vec::new();
+        if std::mem::take(&mut self.waiting).records > 0 {
+            for queue in &mut self.queues {
+                withdrawn.extend(queue.take(Window::UNLIMITED).0.iter().map(|entry| (queue.topic(), entry.ticket)));
             }
         }
-        !matches!(self.state, State::Overdue { .. })
+        withdrawn
     }
 
-    /// Counts a delivery report. Ignores the sink's own records, whose tickets are above all of the session's.
-    pub(crate) fn on_report(&mut self, ticket: Ticket) {
-        if ticket > self.highest {
-            return;
+    fn append(&mut self, index: usize, entry: Entry<T>, now: impl FnOnce() -> Instant) {
+        let queue = &mut self.queues[index];
+        if queue.oldest().is_some() {
+            return queue.push(entry);
         }
-        self.in_flight = self.in_flight.saturating_sub(1);
-        self.state = match self.state {
-            _ if self.in_flight == 0 => State::Collecting,
-            State::Overdue { records: ..=1, last } if ticket <= last => State::Collecting,
-            State::Overdue { records, last } if ticket <= last => State::Overdue { records: records - 1, last },
-            state => state,
+        if queue.start(entry, now()) {
+            self.pacing.on_new_partition();
+        }
+        self.mark_if_ready(index);
+    }
+
+    fn mark_if_ready(&mut self, queue: usize) {
+        self.ready.extend(self.queues[queue].ready_since().map(|since| Reverse((since, queue))));
+    }
+
+    /// Returns when the first ready queue is due, or `None` if it cannot send.
+    fn next_due_at(&mut self, is_flushing: bool) -> Option<Instant> {
+        if self.has_failed || self.is_saturated() {
+            return None;
+        }
+        let (since, queue) = loop {
+            let Reverse((since, index)) = *self.ready.peek()?;
+            if self.queues[index].ready_since() == Some(since) {
+                break (since, &self.queues[index]);
+            }
+            self.ready.pop();
         };
+        let Window { records, bytes } = self.pacing.waiting_limit();
+        let is_full = self.waiting.records >= records || self.waiting.bytes >= bytes;
+        let due_at = if self.is_urgent || is_full { since } else { self.pacing.due_at(since) };
+        (!is_flushing || queue.len() <= SMALL_BATCH).then_some(due_at)
     }
 
-    /// Returns the time until which reports should stay uncollected, because they would release the next batch.
-    pub(crate) fn pauses_until(&self) -> Option<Instant> {
-        match self.state {
-            State::Awaiting { flushed_at, pause } if self.has_waited => Some(flushed_at + pause),
-            _ => None,
+    fn is_saturated(&self) -> bool {
+        self.in_flight.len() - self.overdue >= MAX_BATCHES
+    }
+
+    fn next_overdue_at(&self) -> Option<Instant> {
+        Some(self.queues[*self.in_flight.get(self.overdue)?].batch()?.sent_at + OVERDUE)
+    }
+
+    /// Returns when the oldest batch makes its partition count as stalled, if a newer batch was acknowledged.
+    fn stalled_at(&self) -> Option<Instant> {
+        let oldest = self.queues[*self.in_flight.front()?].batch()?;
+        (oldest.number < self.newest_acknowledged).then(|| oldest.sent_at + STALLED)
+    }
+
+    fn on_sent(&mut self, index: usize, tickets: impl ExactSizeIterator<Item = Ticket>, bytes: usize, now: Instant) {
+        self.batches += 1;
+        self.sent.records += tickets.len();
+        self.sent.bytes += bytes;
+        self.in_flight.push_back(index);
+        let queue = &mut self.queues[index];
+        queue.on_sent(self.batches, tickets.collect(), bytes, now);
+        self.topics[queue.topic()].on_sent(index);
+    }
+
+    fn finish_batch(&mut self, index: usize, written_to: Option<i32>, now: Instant) {
+        if let Some(position) = self.in_flight.iter().position(|queue| *queue == index) {
+            self.in_flight.remove(position);
+            self.overdue -= usize::from(position < self.overdue);
         }
-    }
-}
-
-/// Returns the pause after a batch of this size. A request costs a broker far more than a record does, so the producer
-/// sends less often than a fast broker could answer.
-///
-/// Each pause collects the next batch, whose size sets the next pause. Pauses shrink to zero below 2,000 records/s.
-/// Above that they settle at 5 ms, and they grow to 20 ms at the rates of a backlog.
-fn pause_after(records: usize) -> Duration {
-    let for_each = |micros| Duration::from_micros((records as u64).saturating_mul(micros));
-    for_each(500).min(Duration::from_millis(5)) + for_each(10).min(Duration::from_millis(15))
-}
-
-#[cfg(test)]
-mod tests {
-    use std::ops::Range;
-
-    use super::*;
-
-    /// Offers the records as one batch and returns whether it is flushed.
-    fn send(batcher: &mut Batcher, tickets: Range<u64>, now: Instant) -> bool {
-        for ticket in tickets {
-            assert!(batcher.admits(|| now), "{ticket} has to wait");
-            batcher.on_accepted(Ticket(ticket));
+        let queue = &mut self.queues[index];
+        let (topic, is_unassigned) = (queue.topic(), queue.partition().is_none());
+        let Some(batch) = queue.finish() else { return };
+        self.sent.bytes -= batch.bytes;
+        let Some(partition) = written_to else { return };
+        self.newest_acknowledged = self.newest_acknowledged.max(batch.number);
+        self.pacing.on_round_trip(now.saturating_duration_since(batch.sent_at));
+        self.topics[topic].on_acknowledged(topic, partition, now, &mut self.queues);
+        if is_unassigned {
+            self.assign_partitions(topic);
         }
-        batcher.end_batch(now)
+        self.mark_if_ready(index);
     }
 
-    fn report(batcher: &mut Batcher, tickets: Range<u64>) {
-        tickets.for_each(|ticket| batcher.on_report(Ticket(ticket)));
-    }
-
-    #[test]
-    fn waits_for_all_reports_once_five_records_are_in_flight() {
-        let (mut batcher, now) = (Batcher::new(1_000), Instant::now());
-        assert!((0..5).all(|ticket| send(&mut batcher, ticket..ticket + 1, now)));
-        report(&mut batcher, 0..4);
-        batcher.on_report(Ticket(u64::MAX));
-        assert!(!batcher.admits(|| now));
-        report(&mut batcher, 4..5);
-        assert!(batcher.admits(|| now));
-    }
-
-    #[test]
-    fn overdue_records_suspend_batching_until_their_last_report() {
-        let (mut batcher, now) = (Batcher::new(1_000), Instant::now());
-        send(&mut batcher, 0..10, now);
-        let late = now + LONGEST_WAIT;
-        assert!(!send(&mut batcher, 10..30, late));
-        report(&mut batcher, 1..30);
-        assert!(!send(&mut batcher, 30..40, late));
-        report(&mut batcher, 0..1);
-        assert!(send(&mut batcher, 40..50, late) && !batcher.admits(|| late));
-    }
-
-    #[test]
-    fn pauses_only_between_waiting_batches_and_if_the_window_has_room() {
-        let (mut batcher, now) = (Batcher::new(1_000), Instant::now());
-        for (tickets, millis) in [(0..100, 0), (100..200, 6), (200..700, 0)] {
-            send(&mut batcher, tickets.clone(), now);
-            assert_eq!(batcher.pauses_until(), None, "no record is waiting");
-            assert!(!batcher.admits(|| now));
-            assert_eq!(batcher.pauses_until(), Some(now + Duration::from_millis(millis)));
-            report(&mut batcher, tickets);
-        }
-    }
-
-    #[test]
-    fn pause_converges_for_each_rate() {
-        for (per_second, millis) in [(500, 0), (1_500, 0), (5_000, 5), (50_000, 10), (100_000, 20), (1_000_000, 20)] {
-            let next = |pause: Duration, _| pause_after(usize::try_from((pause * per_second).as_secs()).unwrap());
-            assert_eq!((0..100).fold(Duration::from_secs(1), next).as_millis(), millis, "{per_second}/s");
+    /// Moves a topic's unassigned records to their partitions, in order and as far as those are known.
+    fn assign_partitions(&mut self, topic: usize) {
+        let unassigned = self.topics[topic].unassigned();
+        while let Some(since) = self.queues[unassigned].ready_since()
+            && let Some(destination) = self.queues[unassigned].oldest().map(|entry| entry.destination)
+            && let Some(queue) = self.topics[topic].queue_for(destination, &self.queues)
+            && let Some(entry) = self.queues[unassigned].pop()
+        {
+            self.append(queue, entry, || since);
         }
     }
 }

@@ -25,10 +25,6 @@ impl<T> ByTopic<T> {
         self.values.get_mut(index)
     }
 
-    pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut T> {
-        self.values.iter_mut()
-    }
-
     /// Returns the index of a topic. For a new topic, `make` receives the index and creates the value.
     pub(crate) fn index_of<E>(
         &mut self,

@@ -1,46 +1,69 @@
-//! Computes a keyed record's partition as librdkafka does.
+//! Hashes a record's key as librdkafka does.
 //!
-//! The [first-write barrier](crate::producer::first_write) needs the partition in advance. The producer then passes it
-//! to librdkafka explicitly, because the two might disagree about the partition count. librdkafka still chooses the
-//! partition for records without a key.
+//! The [batcher](super::batching) needs each record's partition in advance. The producer then passes it to librdkafka
+//! explicitly, because the two might disagree about the partition count.
 
+use walpost_core::record::Record;
+
+use super::batching::Destination;
 use crate::settings::Settings;
 
-/// The values of librdkafka's `partitioner` property.
+/// The partition number that means "not chosen" to librdkafka.
+const UNASSIGNED: i32 = -1;
+
+/// A value of librdkafka's `partitioner` property.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Partitioner {
-    /// `murmur2` and `murmur2_random`, which differ only for records without a key.
+pub(crate) struct Partitioner {
+    /// `None` for `random`, which ignores keys.
+    hash: Option<Hash>,
+    /// Whether a record without a key may go to any partition. Otherwise it counts as having an empty key.
+    is_keyless_random: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Hash {
     Murmur2,
-    /// `consistent` and `consistent_random`. The latter treats an empty key as no key.
-    Crc32 { is_empty_a_key: bool },
-    /// `fnv1a` and `fnv1a_random`.
+    Crc32,
     Fnv1a,
-    /// `random`, which ignores keys.
-    Random,
 }
 
 impl Partitioner {
     pub(crate) fn of(settings: &Settings) -> Self {
-        match settings.partitioner() {
-            "murmur2" | "murmur2_random" => Self::Murmur2,
-            "consistent" => Self::Crc32 { is_empty_a_key: true },
-            "consistent_random" => Self::Crc32 { is_empty_a_key: false },
-            "fnv1a" | "fnv1a_random" => Self::Fnv1a,
+        Self::named(settings.partitioner())
+    }
+
+    fn named(name: &str) -> Self {
+        let hash = match name.trim_end_matches("_random") {
+            "murmur2" => Some(Hash::Murmur2),
+            "consistent" => Some(Hash::Crc32),
+            "fnv1a" => Some(Hash::Fnv1a),
             // librdkafka has validated the property, and accepts no other name.
-            _ => Self::Random,
+            _ => None,
+        };
+        Self { hash, is_keyless_random: name.ends_with("random") }
+    }
+
+    pub(crate) fn destination(self, record: &Record) -> Destination {
+        match record.partition {
+            None | Some(UNASSIGNED) => self.hash(record.key.as_deref()).map_or(Destination::Any, Destination::Hash),
+            Some(partition) => Destination::Partition(partition),
         }
     }
 
-    /// Returns the key's partition among `count` partitions, or `None` if any partition will do.
-    pub(crate) fn partition(self, key: &[u8], count: usize) -> Option<usize> {
-        let hash = match self {
-            Self::Murmur2 => murmur2(key) & 0x7fff_ffff,
-            Self::Crc32 { is_empty_a_key } if is_empty_a_key || !key.is_empty() => crc32(key),
-            Self::Fnv1a => fnv1a(key).cast_signed().unsigned_abs(),
-            Self::Crc32 { .. } | Self::Random => return None,
-        };
-        // C converts the signed partition count to unsigned for this division.
-        usize::try_from(hash).ok()?.checked_rem(count)
+    /// Returns the key's hash, or `None` if any partition will do.
+    fn hash(self, key: Option<&[u8]>) -> Option<u32> {
+        let hash = self.hash?;
+        // Only `consistent_random` treats an empty key as no key.
+        let is_keyless = key.is_none_or(|key| key.is_empty() && hash == Hash::Crc32);
+        if is_keyless && self.is_keyless_random {
+            return None;
+        }
+        let key = key.unwrap_or_default();
+        Some(match hash {
+            Hash::Murmur2 => murmur2(key) & 0x7fff_ffff,
+            Hash::Crc32 => crc32(key),
+            Hash::Fnv1a => fnv1a(key).cast_signed().unsigned_abs(),
+        })
     }
 }
 
@@ -108,16 +131,18 @@ mod tests {
     }
 
     #[test]
-    fn partition_needs_a_hashed_key_and_a_nonzero_count() {
-        for partitioner in [Partitioner::Murmur2, Partitioner::Crc32 { is_empty_a_key: false }, Partitioner::Fnv1a] {
-            assert!(partitioner.partition(b"a", 3).is_some_and(|partition| partition < 3), "{partitioner:?}");
-            assert_eq!(partitioner.partition(b"a", 0), None, "{partitioner:?}");
+    fn random_partitioners_spread_records_without_a_key() {
+        // Whether a key, an empty key and no key are hashed.
+        for (name, expected) in [
+            ("murmur2", [true, true, true]),
+            ("murmur2_random", [true, true, false]),
+            ("consistent", [true, true, true]),
+            ("consistent_random", [true, false, false]),
+            ("fnv1a_random", [true, true, false]),
+            ("random", [false, false, false]),
+        ] {
+            let keys = [Some(&b"a"[..]), Some(b""), None];
+            assert_eq!(keys.map(|key| Partitioner::named(name).hash(key).is_some()), expected, "{name}");
         }
-        for (partitioner, key) in
-            [(Partitioner::Crc32 { is_empty_a_key: false }, &b""[..]), (Partitioner::Random, b"a")]
-        {
-            assert_eq!(partitioner.partition(key, 3), None, "{partitioner:?}");
-        }
-        assert!(Partitioner::Crc32 { is_empty_a_key: true }.partition(b"", 3).is_some());
     }
 }

@@ -1,12 +1,11 @@
 //! Converts a record for the client, and rejects records that can never be sent.
 
 use rdkafka::types::RDKafkaErrorCode as Code;
-use walpost_core::diagnostics::failure::{Class, Failure};
-use walpost_core::port::Ticket;
+use walpost_core::diagnostics::failure::Failure;
 use walpost_core::record::Record;
 
 use crate::client::classify::Undelivered;
-use crate::client::inbox::Tag;
+use crate::client::message::Message;
 use crate::client::{Client, classify, raw};
 
 pub(super) fn undelivered(record: &Record) -> Undelivered<'_> {
@@ -26,20 +25,20 @@ pub(super) fn topic_of(client: &Client, record: &Record) -> Result<raw::Topic, F
     topic.map_err(|code| classify::failure(code, &undelivered(record)))
 }
 
-/// Returns the record's packed [`Tag`]. A negative timestamp is a row error, as it is in Kafka's Java client.
-pub(super) fn opaque_of(ticket: Ticket, record: &Record) -> Result<usize, Failure> {
+/// Returns the parts of a record that the client needs. A negative timestamp is a row error, as it is in Kafka's Java
+/// client.
+pub(super) fn message_of(record: &Record) -> Result<Message, Failure> {
     if record.timestamp_ms < 0 {
         return Err(classify::before_1970(&undelivered(record)));
     }
-    // On a 32-bit machine, tickets overflow the pointer after half a billion records in one process.
-    Tag { ticket, asks_for_partition: record.partition.is_some(), is_dated_by_row: record.is_dated_by_row }
-        .to_opaque()
-        .ok_or_else(|| {
-            Failure::new(
-                Class::Configuration,
-                "[unexpected] the producer has run out of ticket numbers; restart walpost",
-            )
-        })
+    Ok(Message {
+        key: record.key.clone(),
+        value: record.value.clone(),
+        headers: record.headers.iter().cloned().collect(),
+        timestamp_ms: record.timestamp_ms,
+        is_dated_by_row: record.is_dated_by_row,
+        partition: record.partition,
+    })
 }
 
 /// Applies Kafka's rule for topic names (`org.apache.kafka.common.internals.Topic.validate`). An invalid name would

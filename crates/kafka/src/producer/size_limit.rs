@@ -7,7 +7,7 @@ use rdkafka::types::RDKafkaErrorCode as Code;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use crate::client::inbox::Report;
+use super::Reported;
 use crate::client::topic_configs;
 use crate::settings::Settings;
 
@@ -33,7 +33,7 @@ struct Lookup {
 
 impl SizeLimit {
     /// Looks up the limit of the first topic that rejected one of these records for its size. Cancel-safe.
-    pub(super) async fn refresh(&mut self, settings: &Settings, reports: &[Report]) {
+    pub(super) async fn refresh(&mut self, settings: &Settings, reports: &[Reported]) {
         let mut errors = reports.iter().filter_map(|report| report.outcome.as_ref().err());
         let Some(error) = errors.find(|error| error.code == Code::MessageSizeTooLarge) else { return };
         let is_current =

@@ -3,7 +3,9 @@
 //! librdkafka itself validates names and values. These tables only improve the error messages, so a property that a
 //! later librdkafka adds works without a change here.
 
-/// Producer properties, without their aliases.
+use crate::oauth::source;
+
+/// The producer properties that librdkafka handles, without their aliases.
 pub(crate) const PRODUCER: &[&str] = &[
     "acks",
     "allow.auto.create.topics",
@@ -59,13 +61,7 @@ pub(crate) const PRODUCER: &[&str] = &[
     "sasl.kerberos.principal",
     "sasl.kerberos.service.name",
     "sasl.mechanism",
-    "sasl.oauthbearer.client.id",
-    "sasl.oauthbearer.client.secret",
     "sasl.oauthbearer.config",
-    "sasl.oauthbearer.extensions",
-    "sasl.oauthbearer.method",
-    "sasl.oauthbearer.scope",
-    "sasl.oauthbearer.token.endpoint.url",
     "sasl.password",
     "sasl.username",
     "security.protocol",
@@ -178,7 +174,10 @@ const JAVA: &[(&str, &str)] = &[
     ("max.request.size", "set message.max.bytes instead"),
     ("partitioner.class", "set partitioner instead (the default, murmur2_random, hashes keys like the Java client)"),
     ("partitioner.ignore.keys", "set partitioner = \"random\" instead"),
-    ("sasl.jaas.config", "set sasl.username and sasl.password instead"),
+    (
+        "sasl.jaas.config",
+        "set sasl.username and sasl.password instead, or the sasl.oauthbearer.* or sasl.kerberos.* properties",
+    ),
     ("sasl.login.callback.handler.class", "remove it, because walpost cannot load Java classes"),
     (
         "ssl.keystore.type",
@@ -230,6 +229,7 @@ pub(crate) fn is_secret(name: &str) -> bool {
         "sasl.oauthbearer.client.credentials.client.secret",
         "sasl.oauthbearer.config",
         "sasl.oauthbearer.extensions",
+        "sasl.oauthbearer.token.command",
     ];
     // Match unknown names too, because a password under a mistyped name is still a password.
     SECRET.contains(&name)
@@ -241,7 +241,7 @@ pub(crate) fn is_secret(name: &str) -> bool {
 
 /// Returns the most similar producer property, if one is close enough to suggest.
 pub(crate) fn nearest(name: &str) -> Option<&'static str> {
-    walpost_core::util::nearest::nearest(name, PRODUCER.iter().copied())
+    walpost_core::util::nearest::nearest(name, PRODUCER.iter().chain(source::PROPERTIES).copied())
 }
 
 #[cfg(test)]
@@ -265,7 +265,10 @@ mod tests {
         }
         assert!(!is_known("frobnicate"));
         for (alias, canonical) in ALIASES {
-            assert!(PRODUCER.contains(canonical), "{alias} stands for {canonical}");
+            assert!(
+                PRODUCER.contains(canonical) || source::PROPERTIES.contains(canonical),
+                "{alias} stands for {canonical}"
+            );
         }
     }
 

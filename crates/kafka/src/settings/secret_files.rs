@@ -1,8 +1,13 @@
 //! Properties whose values come from files. Each new client reads them again, so that a rotation needs no restart.
 
+use std::fs::File;
+use std::io::Read as _;
+
 use walpost_core::util::text_file::{to_utf8, without_final_newline};
 
 use super::Settings;
+
+const MAX_BYTES: u64 = 1 << 20;
 
 impl Settings {
     /// Makes each new client read the property's value from this file.
@@ -26,8 +31,14 @@ impl Settings {
     }
 }
 
-fn read(path: &str) -> Result<String, String> {
-    let bytes = to_utf8(std::fs::read(path).map_err(|error| error.to_string())?)?;
+/// Returns a file's text without its final line break.
+pub(crate) fn read(path: &str) -> Result<String, String> {
+    let mut bytes = Vec::new();
+    let length = File::open(path).and_then(|file| file.take(MAX_BYTES + 1).read_to_end(&mut bytes));
+    if length.map_err(|error| error.to_string())? as u64 > MAX_BYTES {
+        return Err("the file is larger than 1 MiB".to_owned());
+    }
+    let bytes = to_utf8(bytes)?;
     match without_final_newline(std::str::from_utf8(&bytes).map_err(|_| "the file is not UTF-8")?) {
         "" => Err("the file is empty".to_owned()),
         value => Ok(value.to_owned()),

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::validation::is_true;
 use super::{SettingError, Settings};
+use crate::oauth::source::{self, Source};
 
 const CA_LOCATION: &str = "ssl.ca.location";
 const MECHANISM: &str = "sasl.mechanism";
@@ -30,34 +31,38 @@ impl Settings {
     pub(crate) fn files(&self) -> impl Iterator<Item = &str> {
         let is_file = |name: &str| name.starts_with("ssl.") && name.ends_with(".location");
         let tls_files = self.properties().filter(move |(name, value)| is_file(name) && *value != PROBE);
-        tls_files.map(|(_, path)| path).chain(self.secret_files.values().map(String::as_str))
+        // The token thread reads its own files again for each token.
+        let secrets = self.secret_files.iter().filter(|(name, _)| !source::PROPERTIES.contains(&name.as_str()));
+        tls_files.map(|(_, path)| path).chain(secrets.map(|(_, path)| path.as_str()))
+    }
+
+    /// Returns the SASL mechanism, or `None` if the protocol has no SASL.
+    pub(crate) fn sasl_mechanism(&self) -> Option<&str> {
+        self.get("security.protocol").to_ascii_lowercase().starts_with("sasl").then(|| self.get(MECHANISM))
     }
 
     /// Checks that this build can log in with the SASL mechanism. librdkafka checks only when it creates a client.
     ///
     /// # Errors
-    /// The mechanism is missing or unknown, or needs Kerberos or OIDC, which are not compiled in.
+    /// The mechanism is missing, unknown or not compiled in, or its token source is incomplete.
     pub fn check_sasl_mechanism(&self) -> Result<(), SettingError> {
-        if !self.get("security.protocol").to_ascii_lowercase().starts_with("sasl") {
-            return Ok(());
-        }
-        let has_token_source =
-            is_true(self.get("enable.sasl.oauthbearer.unsecure.jwt")) || !self.get("plugin.library.paths").is_empty();
-        let cause = match self.get(MECHANISM) {
-            "PLAIN" | "SCRAM-SHA-256" | "SCRAM-SHA-512" => return Ok(()),
-            "OAUTHBEARER" if has_token_source => return Ok(()),
-            "OAUTHBEARER" => "OAUTHBEARER needs OIDC to get a token, and walpost is built without OIDC".to_owned(),
-            "GSSAPI" => "GSSAPI needs Kerberos, and walpost is built without Kerberos".to_owned(),
-            "" => "the mechanism is not set, and walpost is built without the default, GSSAPI (Kerberos)".to_owned(),
-            other => format!("{other:?} is not a supported mechanism (names are case-sensitive)"),
+        let has_token_source = Source::of(self)?.is_some()
+            || is_true(self.get("enable.sasl.oauthbearer.unsecure.jwt"))
+            || !self.get("plugin.library.paths").is_empty();
+        let remedy = "set it to PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER or AWS_MSK_IAM, or use a client \
+                      certificate with security.protocol = ssl";
+        let reason = match self.sasl_mechanism() {
+            None | Some("PLAIN" | "SCRAM-SHA-256" | "SCRAM-SHA-512" | source::MSK_MECHANISM) => return Ok(()),
+            Some("OAUTHBEARER") if has_token_source => return Ok(()),
+            Some("GSSAPI" | "") if cfg!(feature = "kerberos") => return Ok(()),
+            Some("OAUTHBEARER") => source::missing_source_message(),
+            Some("GSSAPI") => "this build has no GSSAPI (Kerberos); build walpost with --features kerberos".to_owned(),
+            Some("") => {
+                format!("the mechanism is not set, and this build lacks the default, GSSAPI (Kerberos); {remedy}")
+            }
+            Some(other) => format!("{other:?} is not a supported mechanism (names are case-sensitive); {remedy}"),
         };
-        Err(SettingError {
-            name: MECHANISM.to_owned(),
-            reason: format!(
-                "{cause}; set it to PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512, or use a client certificate with \
-                 security.protocol = ssl"
-            ),
-        })
+        Err(SettingError { name: MECHANISM.to_owned(), reason })
     }
 }
 
@@ -107,10 +112,10 @@ mod tests {
             (&[(MECHANISM, "SCRAM-SHA-512"), ("sasl.kerberos.service.name", "kafka")], true),
             (&[(MECHANISM, "OAUTHBEARER"), unsecured], true),
             (&[(MECHANISM, "OAUTHBEARER")], false),
-            (&[(MECHANISM, "GSSAPI")], false),
-            (&[(MECHANISM, "AWS_MSK_IAM")], false),
+            (&[(MECHANISM, "GSSAPI")], cfg!(feature = "kerberos")),
+            (&[(MECHANISM, "AWS_MSK_IAM"), ("sasl.aws.region", "eu-west-1")], cfg!(feature = "msk-iam")),
             (&[(MECHANISM, "plain")], false),
-            (&[("sasl.username", "app")], false),
+            (&[("sasl.username", "app")], cfg!(feature = "kerberos")),
         ] {
             let checked = settings(&[given, &[("security.protocol", "SASL_SSL")]].concat()).check_sasl_mechanism();
             assert_eq!(checked.is_ok(), is_accepted, "{given:?}: {checked:?}");

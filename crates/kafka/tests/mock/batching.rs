@@ -1,79 +1,96 @@
-//! The producer flushes records in batches, unless the operator has set `linger.ms`.
+//! The producer's batches, as the brokers see them.
 
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
-use walpost_core::port::{Refusal, Sink as _, Ticket};
+use walpost_core::port::{Sink as _, Ticket, Window};
 use walpost_core::record::Record;
-use walpost_kafka::Producer;
 
-use crate::cluster::{Cluster, Harness, TIMEOUT, cluster, record, settings};
+use crate::cluster::{Cluster, cluster, record};
 use crate::delivery::{delivered, producer};
 
-/// Sends a batch to a leaderless partition, then offers a record for a healthy topic, as the session does. Returns how
-/// long that record waited, and whether it was refused in the meantime.
-async fn publish_after_stuck_batch(more: &[(&str, &str)]) -> (Duration, bool) {
+fn to(topic: &str, partition: i32) -> Record {
+    Record { partition: Some(partition), ..record(topic, "") }
+}
+
+#[tokio::test]
+async fn leaderless_partition_blocks_no_other_and_lifts_the_window() {
     let cluster = Cluster::new(2).unwrap();
-    let mut harness = Harness::new(Producer::new(settings(&cluster, more)).unwrap());
-    let to = |topic| Record { partition: Some(0), ..record(topic, "") };
+    let mut harness = producer(&cluster, &[]);
     for (ticket, topic, leader) in [(0, "stuck", 1), (1, "healthy", 2)] {
         cluster.create_topic(topic, 1, 2).unwrap();
         cluster.partition_leader(topic, 0, Some(leader)).unwrap();
-        harness.offer(ticket, &to(topic)).await;
+        harness.offer(ticket, &to(topic, 0)).await;
         harness.deliveries(1).await;
     }
+    assert_eq!(harness.sink.window().records, Window::SMALLEST.records);
     cluster.broker_down(1).unwrap();
-    for ticket in 2..12 {
-        harness.offer(ticket, &to("stuck")).await;
+    (2..12).for_each(|ticket| harness.sink.publish(Ticket(ticket), &to("stuck", 0)).unwrap());
+    for ticket in 12..15 {
+        harness.sink.publish(Ticket(ticket), &to("healthy", 0)).unwrap();
+        assert_eq!(delivered(&harness.deliveries(1).await), [ticket]);
     }
-    let (since, mut was_refused) = (Instant::now(), false);
-    loop {
-        timeout(Duration::from_millis(5), harness.wait()).await.unwrap_err();
-        let Err(refusal) = harness.sink.publish(Ticket(12), &to("healthy")) else { break };
-        assert!(refusal == Refusal::Full && since.elapsed() < TIMEOUT, "{refusal}");
-        was_refused = true;
+    // The producer returns without a report when the window changes.
+    while harness.sink.window() != Window::UNLIMITED {
+        harness.wait().await;
     }
-    let waited = since.elapsed();
-    assert_eq!(delivered(&harness.deliveries(1).await), [12]);
-    assert_eq!(harness.sink.publish(Ticket(13), &to("healthy")), Ok(()), "a stuck batch delays others only once");
-    (waited, was_refused)
+    cluster.broker_up(1).unwrap();
+    assert_eq!(delivered(&harness.deliveries(10).await), (2..12).collect::<Vec<_>>());
+    assert_eq!(harness.sink.window().records, Window::SMALLEST.records);
 }
 
+/// Counts round trips, not speed: the broker delays each response by far more than the producer's own work takes.
 #[tokio::test]
-async fn leaderless_partition_delays_other_partitions_only_once() {
-    let (waited, _) = publish_after_stuck_batch(&[]).await;
-    assert!(waited >= Duration::from_millis(250), "{waited:?}");
-}
-
-#[tokio::test]
-async fn explicit_linger_ms_disables_waiting_for_batches() {
-    let (_, was_refused) = publish_after_stuck_batch(&[("linger.ms", "5")]).await;
-    assert!(!was_refused);
-}
-
-#[tokio::test]
-async fn pauses_between_backlog_batches_even_if_the_broker_is_fast() {
-    const BATCH: usize = 1_500;
-    let cluster = cluster(&["orders"]);
+async fn batches_of_many_partitions_share_a_round_trip() {
+    const PARTITIONS: i32 = 60;
+    const ROUND_TRIP: Duration = Duration::from_secs(1);
+    let cluster = cluster(&[]);
+    cluster.create_topic("orders", PARTITIONS, 1).unwrap();
     let mut harness = producer(&cluster, &[]);
-    let event = Record { partition: Some(0), ..record("orders", "") };
-    harness.offer(0, &event).await;
-    harness.deliveries(1).await;
-    let (mut tickets, mut waits) = ((1..).map(Ticket), Vec::new());
-    for _ in 0..9 {
-        tickets.by_ref().take(BATCH).for_each(|ticket| harness.sink.publish(ticket, &event).unwrap());
+    let mut took = Duration::ZERO;
+    for round_trip in [Duration::ZERO, ROUND_TRIP] {
+        cluster.broker_round_trip_time(1, round_trip).unwrap();
         let since = Instant::now();
-        // Starting to wait flushes the batch.
-        tokio::select! {
-            biased;
-            () = harness.wait() => {}
-            () = std::future::ready(()) => {}
+        for (ticket, partition) in (0..).zip(0..PARTITIONS) {
+            harness.sink.publish(Ticket(ticket), &to("orders", partition)).unwrap();
         }
-        // The record is refused, unless this thread was descheduled until the batch became overdue.
-        let is_accepted = harness.sink.publish(tickets.next().unwrap(), &event).is_ok();
-        harness.deliveries(BATCH + usize::from(is_accepted)).await;
-        waits.push(since.elapsed());
+        assert_eq!(delivered(&harness.deliveries(60).await).len(), 60);
+        took = since.elapsed();
     }
-    waits.sort_unstable();
-    assert!(waits[4] >= Duration::from_millis(20), "{waits:?}");
+    // Five requests at a time would take twelve round trips.
+    assert!(took < 6 * ROUND_TRIP, "{took:?}");
+}
+
+#[tokio::test]
+async fn explicit_linger_ms_holds_records_until_the_caller_hurries() {
+    let cluster = cluster(&["orders"]);
+    let mut harness = producer(&cluster, &[("linger.ms", "600000")]);
+    // A topic's first record does not linger.
+    harness.publish("orders", 0..1).await;
+    harness.deliveries(1).await;
+    harness.publish("orders", 1..3).await;
+    timeout(Duration::from_millis(300), harness.deliveries(2)).await.unwrap_err();
+    harness.sink.hurry();
+    assert_eq!(delivered(&harness.deliveries(2).await), [1, 2]);
+}
+
+#[tokio::test]
+async fn record_at_the_size_limit_is_sent_or_refused_without_a_reset() {
+    let cluster = cluster(&["orders"]);
+    let mut harness = producer(&cluster, &[("message.max.bytes", "0x7d0")]);
+    let (mut accepted, mut refused) = (0, 0);
+    for length in 1_940..2_010 {
+        harness.publish("orders", 0..3).await;
+        let large = record("orders", &"x".repeat(length));
+        let outcome = loop {
+            match harness.sink.publish(Ticket(3), &large) {
+                Err(walpost_core::port::Refusal::Full) => harness.wait().await,
+                outcome => break outcome,
+            }
+        };
+        let count = 3 + usize::from(outcome.is_ok());
+        assert_eq!(delivered(&harness.deliveries(count).await).len(), count, "{length}");
+        *if outcome.is_ok() { &mut accepted } else { &mut refused } += 1;
+    }
+    assert!(accepted > 0 && refused > 0, "{accepted} accepted, {refused} refused");
 }

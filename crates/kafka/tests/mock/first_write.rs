@@ -1,4 +1,4 @@
-//! The first-write barrier: a new client's first records are neither overtaken nor lost.
+//! A new client's first records are neither overtaken nor lost.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,13 +9,13 @@ use rdkafka::message::{DeliveryResult, Message as _};
 use rdkafka::producer::{BaseRecord, Producer as _, ProducerContext, ThreadedProducer};
 use rdkafka::types::{RDKafkaApiKey, RDKafkaRespErr};
 use walpost_core::diagnostics::failure::Class;
-use walpost_core::port::{Refusal, Sink, Ticket};
+use walpost_core::port::{Sink, Ticket};
 use walpost_core::record::Record;
 
 use crate::cluster::{TIMEOUT, cluster, record};
 use crate::delivery::{classes, consume, delivered, producer, values};
 
-/// One batch per record, with several batches in flight.
+/// One batch per record.
 const UNBATCHED: [(&str, &str); 2] = [("batch.num.messages", "1"), ("linger.ms", "0")];
 
 #[tokio::test]
@@ -29,21 +29,22 @@ async fn transient_error_does_not_lose_the_first_record() {
 }
 
 #[tokio::test]
-async fn first_record_in_flight_blocks_only_its_own_topic() {
-    let cluster = cluster(&["orders", "parcels"]);
-    let mut producer = producer(&cluster, &UNBATCHED);
-    for round in 0..3 {
+async fn rejected_first_record_is_not_overtaken() {
+    let cluster = cluster(&["orders"]);
+    let mut producer = producer(&cluster, &[]);
+    for _ in 0..3 {
         cluster.request_errors(RDKafkaApiKey::Produce, &[RDKafkaRespErr::RD_KAFKA_RESP_ERR_MSG_SIZE_TOO_LARGE]);
         producer.publish("orders", 0..1).await;
-        assert_eq!(producer.sink.publish(Ticket(1), &record("orders", "1")), Err(Refusal::Full), "{round}");
-        assert_eq!(classes(&producer.deliveries(1).await)[&0], Some(Class::Row), "{round}");
+        // The first record may have failed already, and then the second is refused.
+        let accepted = 1 + usize::from(producer.sink.publish(Ticket(1), &record("orders", "1")).is_ok());
+        let deliveries = producer.deliveries(accepted).await;
+        assert_eq!(deliveries[0].ticket, Ticket(0), "the cause is reported first");
+        let classes = classes(&deliveries);
+        assert_eq!(classes.into_values().collect::<Vec<_>>(), [Some(Class::Row), Some(Class::Withdrawn)][..accepted]);
         producer.reset().await;
     }
-    producer.publish("orders", 3..4).await;
-    assert_eq!(producer.sink.publish(Ticket(4), &record("orders", "4")), Err(Refusal::Full));
-    assert_eq!(producer.sink.publish(Ticket(9), &record("parcels", "9")), Ok(()), "other topics are not blocked");
-    producer.publish("orders", 4..6).await;
-    producer.deliveries(4).await;
+    producer.publish("orders", 3..6).await;
+    producer.deliveries(3).await;
     assert_eq!(values(&cluster, "orders", 3), [3, 4, 5]);
 }
 

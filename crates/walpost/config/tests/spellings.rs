@@ -3,6 +3,7 @@
 use super::*;
 
 #[test]
+#[cfg(not(feature = "kerberos"))]
 fn rejects_kerberos() {
     let kafka = "bootstrap.servers = 'h'\nsecurity.protocol = 'sasl_ssl'\nsasl.mechanism = 'GSSAPI'";
     let errors = parse_fake(&with("", &format!("[sink]\ntype = 'Kafka'\n[sink.kafka]\n{kafka}"))).unwrap_err();

@@ -1,0 +1,144 @@
+//! Sizes the window, and the time that a record lingers before its batch is sent.
+//!
+//! The window has two parts. One lets records wait until every partition in use has a useful batch, and the other holds
+//! the records of one round trip. It is no larger than that, because a backlog fills it and it then sets the memory use.
+//!
+//! The linger grows with the record rate and with the number of partitions. At a low rate it is zero.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+use walpost_core::port::Window;
+
+use super::Options;
+
+/// The smallest size of each part of the window.
+const SMALLEST_PART: usize = Window::SMALLEST.records / 2;
+
+/// The waiting records for each partition in use. A queue is half full on average, so a batch is twice as large.
+const RECORDS_PER_PARTITION: usize = 30;
+
+/// The records in flight for each millisecond of round trip, which allows 200,000 a second. There is a cap,
+/// because an overloaded broker looks like a distant one.
+const RECORDS_PER_MILLISECOND: usize = 200;
+const MAX_ROUND_TRIP_MILLIS: usize = 50;
+
+/// The round trip is unknown until this many batches were acknowledged. The first ones include connecting.
+const ROUND_TRIP_SAMPLES: u32 = 10;
+
+/// Below this many records per second, nothing lingers. Brokers easily take one request for each.
+const LOW_RATE: u64 = 2_000;
+
+/// The linger at 5,000 records per second and the smallest window. It is proportional to the rate, and to the waiting
+/// part of the window.
+const LINGER: Duration = Duration::from_millis(5);
+const LINGER_RATE: u64 = 5_000;
+
+/// The linger is at most a millisecond for each partition in use, within these bounds.
+const LINGER_LIMITS: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
+
+/// Lingering ends when no record has arrived for this long.
+const QUIET: Duration = Duration::from_millis(10);
+
+/// The rate is sampled at this interval, and averaged over about twice as long.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
+
+#[derive(Debug)]
+pub(super) struct Pacing {
+    options: Options,
+    partitions: usize,
+    /// The shortest time that a batch has taken, and the number of batches.
+    round_trip: Duration,
+    round_trips: u32,
+    /// Records per second.
+    rate: u64,
+    sample_start: Instant,
+    sample_records: u64,
+    /// Whether a record has arrived since the last tick, and the last tick at which one had.
+    has_new_record: bool,
+    last_record_at: Instant,
+}
+
+impl Pacing {
+    pub(super) fn new(options: Options, now: Instant) -> Self {
+        Self {
+            options,
+            partitions: 0,
+            round_trip: Duration::MAX,
+            round_trips: 0,
+            rate: 0,
+            sample_start: now,
+            sample_records: 0,
+            has_new_record: false,
+            last_record_at: now,
+        }
+    }
+
+    pub(super) fn on_record(&mut self) {
+        self.sample_records += 1;
+        self.has_new_record = true;
+    }
+
+    pub(super) fn on_new_partition(&mut self) {
+        self.partitions += 1;
+    }
+
+    pub(super) fn on_round_trip(&mut self, time: Duration) {
+        self.round_trip = self.round_trip.min(time);
+        self.round_trips = self.round_trips.saturating_add(1);
+    }
+
+    pub(super) fn tick(&mut self, now: Instant) {
+        if std::mem::take(&mut self.has_new_record) {
+            self.last_record_at = now;
+        }
+        let elapsed = now.saturating_duration_since(self.sample_start);
+        if elapsed >= SAMPLE_INTERVAL {
+            // The previous rate counts as if it had been measured over `history`.
+            let history = 2 * millis(SAMPLE_INTERVAL);
+            self.rate = (self.rate * history + self.sample_records * 1000) / (history + millis(elapsed));
+            (self.sample_start, self.sample_records) = (now, 0);
+        }
+    }
+
+    pub(super) fn window(&self) -> Window {
+        Window::for_records(self.waiting_part() + self.sent_part()).within(self.options.capacity)
+    }
+
+    /// Returns how much may wait before the oldest records are due, however briefly they have lingered.
+    pub(super) fn waiting_limit(&self) -> Window {
+        let (window, waiting) = (self.window(), self.waiting_part());
+        let percent = waiting * 100 / (waiting + self.sent_part());
+        let share = |limit: usize| limit.saturating_mul(percent) / 100;
+        Window { records: share(window.records), bytes: share(window.bytes) }
+    }
+
+    /// Returns when a record that has waited `since` is due.
+    pub(super) fn due_at(&self, since: Instant) -> Instant {
+        if let Some(linger) = self.options.linger {
+            return since + linger;
+        }
+        if self.rate < LOW_RATE {
+            return since;
+        }
+        let limit = Duration::from_millis(self.partitions as u64).clamp(LINGER_LIMITS.0, LINGER_LIMITS.1);
+        let factor = self.rate as f64 / LINGER_RATE as f64 * self.waiting_part() as f64 / SMALLEST_PART as f64;
+        // Consumers see a transaction's records only when it commits, so sending them early gains nothing.
+        let linger = if self.options.is_transactional { limit } else { LINGER.mul_f64(factor).min(limit) };
+        (since + linger).min(self.last_record_at + QUIET)
+    }
+
+    fn waiting_part(&self) -> usize {
+        (self.partitions * RECORDS_PER_PARTITION).max(SMALLEST_PART)
+    }
+
+    fn sent_part(&self) -> usize {
+        let round_trip = if self.round_trips >= ROUND_TRIP_SAMPLES { millis(self.round_trip) } else { 0 };
+        (usize::try_from(round_trip).unwrap_or(usize::MAX).min(MAX_ROUND_TRIP_MILLIS) * RECORDS_PER_MILLISECOND)
+            .max(SMALLEST_PART)
+    }
+}
+
+fn millis(time: Duration) -> u64 {
+    u64::from(u32::try_from(time.as_millis()).unwrap_or(u32::MAX))
+}

@@ -1,0 +1,171 @@
+//! The records of one partition: those that wait, and the batch in flight.
+//!
+//! # First writes
+//!
+//! A broker orders a producer's batches by per-partition sequence numbers. If it has no state for the producer on a
+//! partition, it accepts any sequence number as the first (KIP-360; `ProducerAppendInfo.checkSequence`). librdkafka may
+//! split a batch into several requests, and a broker that rejects the first of them may then accept the second:
+//!
+//! - After a permanent error, a row has overtaken an earlier row.
+//! - After a transient error, such as too few in-sync replicas, the first request is lost. librdkafka reports it as
+//!   delivered because a later one was (`rd_kafka_dr_implicit_ack`).
+//!
+//! A partition's first batch is therefore a single record. Once the broker has accepted it, the broker checks every
+//! later batch, and the partition is *open*. librdkafka requests a new producer id only after a failure that makes
+//! walpost replace the client. If librdkafka bumps the epoch itself, a broker that knew the old epoch accepts only
+//! sequence number 0.
+//!
+//! Transactions need no first write. A permanent error aborts the whole transaction, and brokers guard against the
+//! transient case since Kafka 3.6 (KIP-890).
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use walpost_core::port::{Ticket, Window};
+
+use super::Destination;
+
+/// A partition closes again after this long without an acknowledgement. Meanwhile its topic may have been recreated, or
+/// the broker may have forgotten the producer (`producer.id.expiration.ms`, one day by default).
+const OPEN_FOR: Duration = Duration::from_mins(5);
+
+/// A record that waits for its batch.
+#[derive(Debug)]
+pub(crate) struct Entry<T> {
+    pub(crate) ticket: Ticket,
+    pub(crate) destination: Destination,
+    /// An upper bound on the record's size in a request.
+    pub(crate) bytes: usize,
+    pub(crate) record: T,
+}
+
+/// A batch that the client has not fully reported.
+#[derive(Debug)]
+pub(super) struct SentBatch {
+    pub(super) number: u64,
+    pub(super) sent_at: Instant,
+    pub(super) bytes: usize,
+    tickets: Vec<Ticket>,
+    unreported: usize,
+}
+
+#[derive(Debug)]
+pub(super) struct Queue<T> {
+    topic: usize,
+    /// `None` for a topic's unassigned records.
+    partition: Option<i32>,
+    waiting: VecDeque<Entry<T>>,
+    /// When the queue last became non-empty. `None` if it has never had a record.
+    since: Option<Instant>,
+    batch: Option<SentBatch>,
+    acknowledged_at: Option<Instant>,
+    /// Whether unassigned records wait for the partition count, which saves sending them one by one.
+    awaits_lookup: bool,
+}
+
+impl<T> Queue<T> {
+    pub(super) fn new(topic: usize, partition: Option<i32>) -> Self {
+        let waiting = VecDeque::new();
+        Self { topic, partition, waiting, since: None, batch: None, acknowledged_at: None, awaits_lookup: false }
+    }
+
+    pub(super) fn topic(&self) -> usize {
+        self.topic
+    }
+
+    pub(super) fn partition(&self) -> Option<i32> {
+        self.partition
+    }
+
+    /// Returns the number of waiting records.
+    pub(super) fn len(&self) -> usize {
+        self.waiting.len()
+    }
+
+    pub(super) fn oldest(&self) -> Option<&Entry<T>> {
+        self.waiting.front()
+    }
+
+    /// Returns the batch in flight.
+    pub(super) fn batch(&self) -> Option<&SentBatch> {
+        self.batch.as_ref()
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.waiting.is_empty() && self.batch.is_none()
+    }
+
+    /// Returns since when records have been waiting, if there are any and they may be sent.
+    pub(super) fn ready_since(&self) -> Option<Instant> {
+        self.since.filter(|_| !self.waiting.is_empty() && self.batch.is_none() && !self.awaits_lookup)
+    }
+
+    pub(super) fn is_open(&self, now: Instant) -> bool {
+        self.acknowledged_at.is_some_and(|acknowledged_at| now < acknowledged_at + OPEN_FOR)
+    }
+
+    pub(super) fn open(&mut self, now: Instant) {
+        self.acknowledged_at = Some(now);
+    }
+
+    pub(super) fn close(&mut self) {
+        self.acknowledged_at = None;
+    }
+
+    /// Adds a record to the empty queue. Returns whether it is the first that a partition has ever had.
+    pub(super) fn start(&mut self, entry: Entry<T>, now: Instant) -> bool {
+        self.push(entry);
+        self.since.replace(now).is_none() && self.partition.is_some()
+    }
+
+    pub(super) fn push(&mut self, entry: Entry<T>) {
+        self.waiting.push_back(entry);
+    }
+
+    pub(super) fn pop(&mut self) -> Option<Entry<T>> {
+        let entry = self.waiting.pop_front()?;
+        if self.waiting.is_empty() {
+            self.waiting.shrink_to_fit();
+        }
+        Some(entry)
+    }
+
+    /// Removes as many records as fit in `limit`, but at least one, and returns them with their size. An emptied queue
+    /// keeps no memory, because there may be thousands.
+    pub(super) fn take(&mut self, limit: Window) -> (VecDeque<Entry<T>>, usize) {
+        let (mut records, mut bytes) = (0, 0);
+        for entry in &self.waiting {
+            if records > 0 && (records == limit.records || bytes + entry.bytes > limit.bytes) {
+                break;
+            }
+            (records, bytes) = (records + 1, bytes + entry.bytes);
+        }
+        match records == self.waiting.len() {
+            true => (std::mem::take(&mut self.waiting), bytes),
+            false => (self.waiting.drain(..records).collect(), bytes),
+        }
+    }
+
+    pub(super) fn on_sent(&mut self, number: u64, tickets: Vec<Ticket>, bytes: usize, now: Instant) {
+        debug_assert!(self.batch.is_none(), "a partition has at most one batch in flight");
+        self.batch = Some(SentBatch { number, sent_at: now, bytes, unreported: tickets.len(), tickets });
+        self.awaits_lookup = self.partition.is_none();
+    }
+
+    pub(super) fn on_lookup(&mut self) {
+        self.awaits_lookup = false;
+    }
+
+    /// Returns the ticket at this position of the batch, and whether the batch is now fully reported.
+    pub(super) fn on_report(&mut self, position: usize) -> Option<(Ticket, bool)> {
+        let batch = self.batch.as_mut()?;
+        let ticket = *batch.tickets.get(position)?;
+        batch.unreported -= 1;
+        Some((ticket, batch.unreported == 0))
+    }
+
+    pub(super) fn finish(&mut self) -> Option<SentBatch> {
+        self.batch.take()
+    }
+}

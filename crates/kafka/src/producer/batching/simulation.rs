@@ -1,0 +1,238 @@
+//! Runs the batcher against a simulated client and cluster, with a seeded random schedule.
+//!
+//! The client splits batches at random, as librdkafka may. The brokers stall, fail, and accept any first request of a
+//! producer, as real ones do. After a failure, the caller starts a new batcher and resends what was not acknowledged.
+//! Every record must arrive, and the first copies must be in order in each partition.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::*;
+
+const SEEDS: u64 = 2_000;
+const RECORDS: u64 = 150;
+
+/// A `SplitMix64` generator.
+struct Random(u64);
+
+impl Random {
+    fn below(&mut self, bound: usize) -> usize {
+        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
+        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
+        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
+        usize::try_from((mixed ^ (mixed >> 31)) % bound as u64).unwrap()
+    }
+}
+
+/// A topic's index and a partition.
+type Partition = (usize, i32);
+
+#[derive(Clone, Copy)]
+struct Event {
+    topic: usize,
+    destination: Destination,
+    bytes: usize,
+}
+
+struct World {
+    random: Random,
+    now: Instant,
+    options: Options,
+    batcher: Batcher<()>,
+    counts: Vec<usize>,
+    events: Vec<Event>,
+    /// The tickets that the current batcher has not been offered, and those that it has not reported.
+    unsent: BTreeSet<u64>,
+    outstanding: BTreeSet<u64>,
+    /// The client's requests, in order for each partition.
+    requests: BTreeMap<Partition, VecDeque<Vec<(Slot, Ticket)>>>,
+    /// The partitions whose broker knows the current producer, and those where it has rejected a request.
+    known: BTreeSet<Partition>,
+    rejected: BTreeSet<Partition>,
+    /// The topics whose partition count is being looked up.
+    lookups: BTreeSet<usize>,
+    logs: BTreeMap<Partition, Vec<u64>>,
+    /// A partition without a leader.
+    stalled: Option<Partition>,
+}
+
+impl World {
+    fn new(seed: u64, needs_first_write: bool) -> Self {
+        let (mut random, now) = (Random(seed), Instant::now());
+        let counts: Vec<usize> = (0..=random.below(3)).map(|_| 1 + random.below(5)).collect();
+        let mut event = |_| {
+            let topic = random.below(counts.len());
+            let destination = match random.below(5) {
+                0 => Destination::Any,
+                1 => Destination::Partition(random.below(counts[topic]).try_into().unwrap()),
+                _ => Destination::Hash(random.below(20).try_into().unwrap()),
+            };
+            Event { topic, destination, bytes: 1 + random.below(100) }
+        };
+        let events = (0..RECORDS).map(&mut event).collect();
+        let options = Options {
+            capacity: Window { records: 1 + random.below(60), bytes: 50 + random.below(5_000) },
+            max_batch: Window { records: 1 + random.below(20), bytes: 50 + random.below(1_000) },
+            linger: (random.below(2) == 0).then(|| Duration::from_millis(random.below(50) as u64)),
+            is_transactional: !needs_first_write,
+        };
+        let mut world = Self {
+            random,
+            now,
+            options,
+            batcher: Batcher::new(options, now),
+            counts,
+            events,
+            unsent: (0..RECORDS).collect(),
+            outstanding: BTreeSet::new(),
+            requests: BTreeMap::new(),
+            known: BTreeSet::new(),
+            rejected: BTreeSet::new(),
+            lookups: BTreeSet::new(),
+            logs: BTreeMap::new(),
+            stalled: None,
+        };
+        world.start_client();
+        world
+    }
+
+    fn start_client(&mut self) {
+        self.batcher = Batcher::new(self.options, self.now);
+        self.counts.iter().for_each(|_| self.batcher.add_topic());
+        self.lookups.clear();
+        self.known.clear();
+        self.rejected.clear();
+    }
+
+    /// Returns whether the first copies of the records are in order in every partition.
+    fn run(mut self) -> bool {
+        for _ in 0..100_000 {
+            if self.unsent.is_empty() && self.outstanding.is_empty() {
+                return self.check_logs();
+            }
+            self.step();
+        }
+        panic!("delivery has stopped");
+    }
+
+    fn step(&mut self) {
+        match self.random.below(12) {
+            0..3 => (0..self.random.below(8)).for_each(|_| self.offer()),
+            3..6 => self.send(),
+            6..9 => self.answer(),
+            9 => self.now += Duration::from_millis(self.random.below(120) as u64),
+            10 => {
+                if let Some(topic) = self.lookups.pop_first() {
+                    self.batcher.on_lookup(topic, (self.random.below(3) > 0).then_some(self.counts[topic]));
+                }
+            }
+            _ => self.stalled = self.busy_partition().filter(|_| self.random.below(2) == 0),
+        }
+        assert_eq!(self.batcher.outstanding(), self.outstanding.len());
+    }
+
+    fn offer(&mut self) {
+        let Some(&ticket) = self.unsent.first().filter(|_| self.rejected.is_empty()) else { return };
+        let Event { topic, destination, bytes } = self.events[usize::try_from(ticket).unwrap()];
+        if self.batcher.has_room(bytes) {
+            let queue = self.batcher.queue_for(topic, destination);
+            self.batcher.push(queue, Entry { ticket: Ticket(ticket), destination, bytes, record: () }, || self.now);
+            self.unsent.remove(&ticket);
+            self.outstanding.insert(ticket);
+            assert!(self.outstanding.len() <= self.options.capacity.records);
+        }
+    }
+
+    fn send(&mut self) {
+        let is_flushing = self.random.below(3) == 0;
+        self.batcher.tick(self.now);
+        while let Some(batch) = self.batcher.next_batch(self.now, is_flushing) {
+            assert!(self.rejected.is_empty(), "a batch follows a failure");
+            self.accept(&batch);
+        }
+        let deadline = self.batcher.deadline(is_flushing);
+        assert!(deadline.is_none_or(|deadline| deadline > self.now), "the producer would spin");
+        let will_wake =
+            deadline.is_some() || is_flushing || self.busy_partition().is_some() || !self.lookups.is_empty();
+        assert!(will_wake || !self.batcher.has_waiting() || !self.rejected.is_empty(), "the producer would hang");
+    }
+
+    /// Takes a batch as the client does, and splits it into requests.
+    fn accept(&mut self, Batch { queue, topic, partition, entries }: &Batch<()>) {
+        let (bytes, limit) = (entries.iter().map(|entry| entry.bytes).sum::<usize>(), self.options.max_batch);
+        assert!(entries.len() == 1 || (entries.len() <= limit.records && bytes <= limit.bytes));
+        let count = i32::try_from(self.counts[*topic]).unwrap();
+        let partition_of = |destination| match destination {
+            Destination::Partition(partition) => Some(partition),
+            Destination::Hash(hash) => Some(hash.cast_signed() % count),
+            Destination::Any => None,
+        };
+        self.lookups.extend(partition.is_none().then_some(*topic));
+        let partition = partition.or(partition_of(entries[0].destination)).unwrap_or(count - 1);
+        let requests = self.requests.entry((*topic, partition)).or_default();
+        assert!(requests.is_empty(), "a partition has two batches in flight");
+        for (position, entry) in entries.iter().enumerate() {
+            assert!(partition_of(entry.destination).is_none_or(|expected| expected == partition));
+            if position == 0 || self.random.below(3) == 0 {
+                requests.push_back(Vec::new());
+            }
+            requests.back_mut().unwrap().push((Slot { queue: *queue, position }, entry.ticket));
+        }
+    }
+
+    fn busy_partition(&mut self) -> Option<Partition> {
+        let busy: Vec<_> = self.requests.iter().filter(|(_, requests)| !requests.is_empty()).collect();
+        busy.get(self.random.below(busy.len().max(1))).map(|(partition, _)| **partition)
+    }
+
+    /// Answers one request, or resets the client once a failure has drained.
+    fn answer(&mut self) {
+        let Some(partition) = self.busy_partition() else { return self.reset_if_failed() };
+        if self.stalled == Some(partition) {
+            return;
+        }
+        let request = self.requests.get_mut(&partition).unwrap().pop_front().unwrap();
+        let is_out_of_sequence = self.rejected.contains(&partition) && self.known.contains(&partition);
+        let is_written = !is_out_of_sequence && self.random.below(25) > 0;
+        if is_written {
+            self.known.insert(partition);
+            self.logs.entry(partition).or_default().extend(request.iter().map(|(_, ticket)| ticket.0));
+        } else {
+            self.rejected.insert(partition);
+        }
+        for (slot, ticket) in request {
+            assert_eq!(self.batcher.on_report(slot, is_written.then_some(partition.1), self.now), Some(ticket));
+            assert!(self.outstanding.remove(&ticket.0), "{ticket:?} was reported twice");
+            self.unsent.extend((!is_written).then_some(ticket.0));
+        }
+    }
+
+    fn reset_if_failed(&mut self) {
+        if !self.rejected.is_empty() {
+            let withdrawn: BTreeSet<u64> = self.batcher.withdraw().into_iter().map(|(_, ticket)| ticket.0).collect();
+            assert_eq!(withdrawn, std::mem::take(&mut self.outstanding));
+            self.unsent.extend(withdrawn);
+            self.start_client();
+        }
+    }
+
+    fn check_logs(&self) -> bool {
+        let mut written: Vec<u64> = self.logs.values().flatten().copied().collect();
+        written.sort_unstable();
+        assert_eq!(written, (0..RECORDS).collect::<Vec<_>>());
+        // A record for any partition may move to another one when it is resent.
+        let has_order = |ticket: &&u64| self.events[usize::try_from(**ticket).unwrap()].destination != Destination::Any;
+        self.logs.values().all(|log| log.iter().filter(has_order).is_sorted())
+    }
+}
+
+#[test]
+fn every_record_arrives_in_order() {
+    for seed in 0..SEEDS {
+        assert!(World::new(seed, true).run(), "seed {seed}");
+    }
+}
+
+#[test]
+fn simulation_detects_reordering_without_first_writes() {
+    assert!((0..SEEDS).any(|seed| !World::new(seed, false).run()));
+}

@@ -1,0 +1,216 @@
+//! Tests of single rules. The [simulation](super::simulation) checks them together.
+
+use super::*;
+
+const MILLISECOND: Duration = Duration::from_millis(1);
+
+/// A batcher with one topic, and a clock.
+struct Fixture {
+    batcher: Batcher<()>,
+    now: Instant,
+    next_ticket: u64,
+}
+
+fn options() -> Options {
+    let max_batch = Window { records: 3_000, bytes: 1_000_000 };
+    Options { capacity: Window::UNLIMITED, max_batch, linger: None, is_transactional: false }
+}
+
+impl Fixture {
+    fn new(options: Options, partitions: usize) -> Self {
+        let now = Instant::now();
+        let mut batcher = Batcher::new(options, now);
+        batcher.add_topic();
+        if partitions > 0 {
+            batcher.on_lookup(0, Some(partitions));
+        }
+        Self { batcher, now, next_ticket: 0 }
+    }
+
+    /// Creates a fixture whose partitions need no first write.
+    fn opened(options: Options, partitions: usize) -> Self {
+        Self::new(Options { is_transactional: true, ..options }, partitions)
+    }
+
+    fn push(&mut self, destination: Destination) {
+        let entry = Entry { ticket: Ticket(self.next_ticket), destination, bytes: 100, record: () };
+        self.next_ticket += 1;
+        let queue = self.batcher.queue_for(0, destination);
+        self.batcher.push(queue, entry, || self.now);
+    }
+
+    fn push_to(&mut self, partitions: impl IntoIterator<Item = i32>) {
+        partitions.into_iter().for_each(|partition| self.push(Destination::Partition(partition)));
+    }
+
+    fn due(&mut self) -> Vec<Batch<()>> {
+        self.batcher.tick(self.now);
+        std::iter::from_fn(|| self.batcher.next_batch(self.now, false)).collect()
+    }
+
+    fn acknowledge(&mut self, batches: &[Batch<()>]) {
+        for Batch { queue, partition, entries, .. } in batches {
+            for position in 0..entries.len() {
+                self.batcher.on_report(Slot { queue: *queue, position }, partition.or(Some(0)), self.now).unwrap();
+            }
+        }
+    }
+
+    /// Spreads records over the partitions for five seconds, with a broker that answers within the millisecond. Returns
+    /// the average batch size of the last four seconds.
+    fn batch_size_at(&mut self, per_millisecond: u32) -> usize {
+        let (mut records, mut batches) = (0, 0);
+        for millisecond in 0..5_000 {
+            (0..per_millisecond)
+                .for_each(|record| self.push(Destination::Hash(millisecond * per_millisecond + record)));
+            let due = self.due();
+            self.now += MILLISECOND;
+            self.acknowledge(&due);
+            if millisecond >= 1_000 {
+                records += due.iter().map(|batch| batch.entries.len()).sum::<usize>();
+                batches += due.len();
+            }
+        }
+        records / batches
+    }
+}
+
+/// Returns each batch's partition and size.
+fn shapes(batches: &[Batch<()>]) -> Vec<(Option<i32>, usize)> {
+    batches.iter().map(|batch| (batch.partition, batch.entries.len())).collect()
+}
+
+#[test]
+fn batch_in_flight_holds_back_only_its_own_partition() {
+    let mut fixture = Fixture::new(options(), 2);
+    fixture.push_to([0]);
+    let first = fixture.due();
+    fixture.push_to([0, 1, 0]);
+    assert_eq!(shapes(&fixture.due()), [(Some(1), 1)]);
+    fixture.acknowledge(&first);
+    assert_eq!(shapes(&fixture.due()), [(Some(0), 2)]);
+}
+
+#[test]
+fn first_writes_open_all_partitions_in_one_round_trip() {
+    let mut fixture = Fixture::new(options(), 3);
+    for idle in [Duration::ZERO, Duration::from_hours(1)] {
+        fixture.now += idle;
+        fixture.push_to([0, 1, 2].repeat(10));
+        for size in [1, 9] {
+            let due = fixture.due();
+            assert_eq!(shapes(&due), [0, 1, 2].map(|partition| (Some(partition), size)));
+            fixture.acknowledge(&due);
+        }
+    }
+}
+
+#[test]
+fn topic_sends_single_records_until_its_partitions_are_known() {
+    let mut fixture = Fixture::new(options(), 0);
+    (0..6).for_each(|hash| fixture.push(Destination::Hash(hash)));
+    let first = fixture.due();
+    assert_eq!(shapes(&first), [(None, 1)]);
+    fixture.acknowledge(&first);
+    assert_eq!(shapes(&fixture.due()), [], "the count may arrive at any moment");
+    fixture.batcher.on_lookup(0, None);
+    let first = fixture.due();
+    assert_eq!(shapes(&first), [(None, 1)]);
+    fixture.batcher.on_lookup(0, Some(2));
+    fixture.push(Destination::Hash(6));
+    assert_eq!(shapes(&fixture.due()), [], "the first record may be in any partition");
+    fixture.acknowledge(&first);
+    assert_eq!(shapes(&fixture.due()), [(Some(0), 3), (Some(1), 1)]);
+}
+
+#[test]
+fn batches_grow_with_the_rate_and_do_not_shrink_with_many_partitions() {
+    for (partitions, per_millisecond, expected) in
+        [(3, 1, 1..=1), (240, 1, 1..=1), (3, 5, 5..=15), (3, 100, 600..=800), (1_000, 100, 50..=65)]
+    {
+        let size = Fixture::new(options(), partitions).batch_size_at(per_millisecond);
+        assert!(expected.contains(&size), "{size} at {per_millisecond} per ms over {partitions} partitions");
+    }
+}
+
+#[test]
+fn linger_ends_when_the_source_pauses_or_the_caller_waits() {
+    let mut fixture = Fixture::new(options(), 1_000);
+    fixture.batch_size_at(100);
+    assert_eq!(shapes(&fixture.due()), []);
+    let deadline = fixture.batcher.deadline(false).unwrap();
+    assert!(deadline <= fixture.now + 10 * MILLISECOND);
+    fixture.batcher.hurry();
+    assert_eq!(fixture.due().len(), MAX_BATCHES);
+}
+
+#[test]
+fn fixed_linger_replaces_the_adaptive_one() {
+    let mut fixture = Fixture::new(Options { linger: Some(70 * MILLISECOND), ..options() }, 1);
+    fixture.push_to([0]);
+    assert_eq!(shapes(&fixture.due()), []);
+    fixture.now += 70 * MILLISECOND;
+    assert_eq!(fixture.batcher.deadline(false), Some(fixture.now));
+    assert_eq!(shapes(&fixture.due()), [(Some(0), 1)]);
+}
+
+#[test]
+fn only_small_batches_are_sent_during_a_flush() {
+    let mut fixture = Fixture::opened(options(), 2);
+    fixture.push_to([0; SMALL_BATCH].into_iter().chain([1; SMALL_BATCH + 1]));
+    assert_eq!(fixture.batcher.next_batch(fixture.now, true).unwrap().partition, Some(0));
+    assert!(fixture.batcher.next_batch(fixture.now, true).is_none());
+    assert_eq!(shapes(&fixture.due()), [(Some(1), SMALL_BATCH + 1)]);
+}
+
+#[test]
+fn overdue_batches_make_room_for_other_partitions() {
+    let mut fixture = Fixture::new(options(), 101);
+    fixture.push_to(0..101);
+    assert_eq!(fixture.due().len(), MAX_BATCHES);
+    fixture.now = fixture.batcher.deadline(false).unwrap();
+    assert_eq!(shapes(&fixture.due()), [(Some(100), 1)]);
+}
+
+#[test]
+fn window_is_unlimited_only_while_some_partitions_are_stalled_and_others_are_not() {
+    let mut fixture = Fixture::new(options(), 2);
+    fixture.push_to([0, 1]);
+    let due = fixture.due();
+    fixture.now += STALLED;
+    fixture.due();
+    assert_eq!(fixture.batcher.window(), Window::SMALLEST, "the whole cluster may be down");
+    fixture.acknowledge(&due[1..]);
+    fixture.due();
+    assert_eq!(fixture.batcher.window(), Window::UNLIMITED);
+    fixture.acknowledge(&due[..1]);
+    fixture.due();
+    assert_eq!(fixture.batcher.window(), Window::SMALLEST);
+}
+
+#[test]
+fn window_grows_with_the_shortest_round_trip() {
+    let mut fixture = Fixture::new(options(), 1);
+    for round_trip in [500, 30, 80].repeat(4) {
+        fixture.push_to([0]);
+        let due = fixture.due();
+        fixture.now += round_trip * MILLISECOND;
+        fixture.acknowledge(&due);
+    }
+    assert_eq!(fixture.batcher.window().records, 8_500);
+}
+
+#[test]
+fn records_for_any_partition_take_turns_and_avoid_a_stalled_one() {
+    let mut fixture = Fixture::opened(options(), 3);
+    let mut used = Vec::new();
+    for round in 0..6 {
+        (0..2).for_each(|_| fixture.push(Destination::Any));
+        let due = fixture.due();
+        used.extend(shapes(&due));
+        if round > 0 {
+            fixture.acknowledge(&due);
+        }
+    }
+    assert_eq!(used, [0, 1, 2, 1, 2, 1].map(|partition| (Some(partition), 2)));
+}

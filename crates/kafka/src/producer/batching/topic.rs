@@ -1,0 +1,100 @@
+//! Maps a topic's records to the queues of its partitions.
+//!
+//! Until the partition count is known, records wait in the topic's *unassigned* queue. That queue sends one record for
+//! each lookup and lets librdkafka find the partition. librdkafka thus reports its usual errors for a missing topic, and
+//! creates the topic if it may.
+
+use tokio::time::Instant;
+
+use super::queue::Queue;
+
+/// How a record's partition is chosen.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Destination {
+    /// The row names the partition.
+    Partition(i32),
+    /// This hash of the key, modulo the partition count.
+    Hash(u32),
+    /// Any partition will do.
+    Any,
+}
+
+#[derive(Debug)]
+pub(super) struct Topic {
+    unassigned: usize,
+    /// The partition count, or 0 while it is unknown.
+    count: usize,
+    /// The queue of each partition. There may be more than `count`.
+    queues: Vec<usize>,
+    /// The partition that collects the records for any partition, until it sends its batch.
+    sticky: usize,
+}
+
+impl Topic {
+    pub(super) fn new(unassigned: usize) -> Self {
+        Self { unassigned, count: 0, queues: Vec::new(), sticky: 0 }
+    }
+
+    pub(super) fn unassigned(&self) -> usize {
+        self.unassigned
+    }
+
+    /// Sets the partition count. `index` is this topic's number.
+    pub(super) fn set_partitions<T>(&mut self, index: usize, count: usize, queues: &mut Vec<Queue<T>>) {
+        // A topic cannot shrink, so it was recreated.
+        if count < self.count {
+            self.queues.iter().for_each(|queue| queues[*queue].close());
+            self.sticky = 0;
+        }
+        self.count = count;
+        self.add_queues(index, count, queues);
+    }
+
+    /// Returns the queue of a record's partition, or `None` if only the client can find it.
+    pub(super) fn queue_for<T>(&mut self, destination: Destination, queues: &[Queue<T>]) -> Option<usize> {
+        let known = self.queues.get(..self.count)?;
+        let partition = match destination {
+            Destination::Partition(partition) => usize::try_from(partition).ok()?,
+            Destination::Hash(hash) => usize::try_from(hash).ok()?.checked_rem(self.count)?,
+            Destination::Any => {
+                // Skipping busy partitions also avoids those without a leader.
+                let mut in_turn = (self.sticky..self.count).chain(0..self.sticky);
+                let free = in_turn.find(|partition| queues[known[*partition]].batch().is_none());
+                self.sticky = free.unwrap_or(self.sticky);
+                self.sticky
+            }
+        };
+        known.get(partition).copied()
+    }
+
+    pub(super) fn is_out_of_range(&self, destination: Destination) -> bool {
+        let Destination::Partition(partition) = destination else { return false };
+        self.count > 0 && !usize::try_from(partition).is_ok_and(|partition| partition < self.count)
+    }
+
+    pub(super) fn on_sent(&mut self, queue: usize) {
+        if self.count > 0 && self.queues.get(self.sticky) == Some(&queue) {
+            self.sticky = (self.sticky + 1) % self.count;
+        }
+    }
+
+    /// Opens a partition that has acknowledged a batch.
+    pub(super) fn on_acknowledged<T>(
+        &mut self,
+        index: usize,
+        partition: i32,
+        now: Instant,
+        queues: &mut Vec<Queue<T>>,
+    ) {
+        let Ok(partition) = usize::try_from(partition) else { return };
+        self.add_queues(index, partition + 1, queues);
+        queues[self.queues[partition]].open(now);
+    }
+
+    fn add_queues<T>(&mut self, index: usize, count: usize, queues: &mut Vec<Queue<T>>) {
+        for partition in self.queues.len()..count {
+            self.queues.push(queues.len());
+            queues.push(Queue::new(index, i32::try_from(partition).ok()));
+        }
+    }
+}

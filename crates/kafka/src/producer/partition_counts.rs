@@ -1,0 +1,146 @@
+//! Looks up the partition counts of topics in the background.
+//!
+//! The producer chooses each record's partition itself, so it needs the counts. It fetches a topic's count with the
+//! first record, and then at librdkafka's metadata refresh interval. It also does so while idle, because that is when
+//! operators add partitions to topics whose order matters.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rdkafka::producer::Producer as _;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::time::Instant;
+use tracing::info;
+
+use crate::client::Client;
+
+/// The time limit for one lookup. A failed lookup is retried with the next record, or at the next refresh if a count is
+/// already known.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The number of lookups that run at once. Each takes a round trip and a thread. librdkafka's request for several
+/// topics is no alternative, because it may create any topic in its cache (`rd_kafka_metadata`).
+const THREADS: usize = 8;
+
+/// A topic's index, and its partition count if the lookup succeeded.
+pub(super) type Answer = (usize, Option<usize>);
+
+#[derive(Debug, Clone)]
+struct Topic {
+    index: usize,
+    name: Arc<str>,
+    count: Option<usize>,
+    is_lookup_pending: bool,
+}
+
+/// The known counts, and the lookups that are queued or running.
+#[derive(Debug)]
+pub(super) struct PartitionCounts {
+    topics: Vec<Topic>,
+    queued: Vec<Topic>,
+    /// The number of lookups that have started and whose answers have not been taken.
+    running: usize,
+    sender: UnboundedSender<Answer>,
+    answers: UnboundedReceiver<Answer>,
+    refresh_interval: Option<Duration>,
+    refresh_at: Option<Instant>,
+}
+
+impl PartitionCounts {
+    pub(super) fn new(refresh_interval: Option<Duration>) -> Self {
+        let refresh_at = refresh_interval.map(|interval| Instant::now() + interval);
+        let (sender, answers) = unbounded_channel();
+        Self { topics: Vec::new(), queued: Vec::new(), running: 0, sender, answers, refresh_interval, refresh_at }
+    }
+
+    /// Registers a topic. Topics are numbered from 0.
+    pub(super) fn add_topic(&mut self, name: Arc<str>) {
+        self.topics.push(Topic { index: self.topics.len(), name, count: None, is_lookup_pending: false });
+    }
+
+    pub(super) fn name(&self, topic: usize) -> &str {
+        &self.topics[topic].name
+    }
+
+    /// Queues a lookup, unless one is pending for this topic.
+    pub(super) fn request(&mut self, topic: usize) {
+        let topic = &mut self.topics[topic];
+        if !std::mem::replace(&mut topic.is_lookup_pending, true) {
+            self.queued.push(topic.clone());
+        }
+    }
+
+    /// Returns when the known counts are next refreshed.
+    pub(super) fn refresh_at(&self) -> Option<Instant> {
+        self.refresh_at
+    }
+
+    /// Queues a refresh if one is due, and starts the queued lookups unless earlier ones are still running.
+    pub(super) fn start_lookups(&mut self, client: &Client, now: Instant) {
+        if self.refresh_at.is_some_and(|refresh_at| now >= refresh_at) {
+            self.refresh_at = self.refresh_interval.map(|interval| now + interval);
+            for topic in 0..self.topics.len() {
+                if self.topics[topic].count.is_some() {
+                    self.request(topic);
+                }
+            }
+        }
+        if self.queued.is_empty() || self.running > 0 {
+            return;
+        }
+        let queued = std::mem::take(&mut self.queued);
+        self.running = queued.len();
+        for topics in queued.chunks(queued.len().div_ceil(THREADS)) {
+            let (client, topics, sender) = (client.clone(), topics.to_vec(), self.sender.clone());
+            tokio::task::spawn_blocking(move || look_up(&client, topics, &sender));
+        }
+    }
+
+    /// Returns the next answer, if one has arrived.
+    pub(super) fn try_next(&mut self) -> Option<Answer> {
+        let answer = if self.running > 0 { self.answers.try_recv().ok()? } else { return None };
+        Some(self.on_answer(answer))
+    }
+
+    /// Waits for the next answer. Cancel-safe.
+    pub(super) async fn next(&mut self) -> Answer {
+        let answer = if self.running > 0 { self.answers.recv().await } else { None };
+        match answer {
+            Some(answer) => self.on_answer(answer),
+            None => std::future::pending().await,
+        }
+    }
+
+    fn on_answer(&mut self, (index, count): Answer) -> Answer {
+        self.running -= 1;
+        let topic = &mut self.topics[index];
+        (topic.is_lookup_pending, topic.count) = (false, count.or(topic.count));
+        (index, count)
+    }
+}
+
+/// Looks up one topic after another, until the receiver is dropped.
+fn look_up(client: &Client, topics: Vec<Topic>, answers: &UnboundedSender<Answer>) {
+    for Topic { index, name: topic, count: known, .. } in topics {
+        let count = fetch_count(client, &topic);
+        if answers.send((index, count)).is_err() {
+            return;
+        }
+        // Log after sending, so that the message is already true for the next record.
+        if let Some((before, partitions)) = known.zip(count).filter(|(known, count)| known != count) {
+            info!(
+                code = "topic_partitions_changed",
+                %topic,
+                before,
+                partitions,
+                "the topic's partition count has changed, so keys now map to different partitions"
+            );
+        }
+    }
+}
+
+fn fetch_count(client: &Client, topic: &str) -> Option<usize> {
+    let metadata = client.client().fetch_metadata(Some(topic), TIMEOUT).ok()?;
+    let found = metadata.topics().iter().find(|found| found.name() == topic && found.error().is_none())?;
+    Some(found.partitions().len()).filter(|count| *count > 0)
+}

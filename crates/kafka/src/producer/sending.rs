@@ -1,0 +1,196 @@
+//! Moves records from the caller to the [batcher](super::batching), and batches from there to the client.
+//!
+//! librdkafka has no call that takes a whole batch with headers. The producer passes the records in one by one while
+//! the client's `linger.ms` holds them back, and then flushes.
+
+use std::time::Duration;
+
+use rdkafka::producer::Producer as _;
+use rdkafka::types::RDKafkaErrorCode as Code;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep_until};
+use walpost_core::diagnostics::failure::{Class, Failure};
+use walpost_core::port::{Refusal, Ticket};
+use walpost_core::record::Record;
+
+use super::batching::{Batch, Entry};
+use super::cause::PurgeCause;
+use super::record::{message_of, topic_of, undelivered};
+use super::{Producer, Reported};
+use crate::client::classify::{self, Undelivered};
+use crate::client::inbox::{DeliveryError, Report, Slot, Tag};
+use crate::client::message::Message;
+
+/// How long a flush lasts if records stay unacknowledged. It has to outlast the wakeup of the client's threads and, in
+/// a transaction, the registration of new partitions. A record that misses it waits for the client's `linger.ms`.
+const FLUSH_LIMIT: Duration = Duration::from_millis(10);
+
+impl Producer {
+    /// Accepts a record. It is sent once the caller waits for reports.
+    pub(crate) fn enqueue(&mut self, ticket: Ticket, record: &Record) -> Result<(), Refusal> {
+        if self.client.context().is_shut() {
+            return Err(self.shut_reason(&undelivered(record)).into());
+        }
+        let message = message_of(record)?;
+        let topic = self.topics.index_of(&record.topic, |_| {
+            let handle = topic_of(&self.client, record)?;
+            self.batcher.add_topic();
+            self.counts.add_topic(record.topic.clone());
+            Ok::<_, Failure>(handle)
+        })?;
+        let (data, bytes) = message.sizes();
+        if data > self.max_record_bytes {
+            return Err(self.refusal(Code::MessageSizeTooLarge, record));
+        }
+        if !self.batcher.has_room(bytes) {
+            return Err(Refusal::Full);
+        }
+        self.apply_counts();
+        let destination = self.partitioner.destination(record);
+        let queue = self.batcher.queue_for(topic, destination);
+        let (is_idle, was_idle) = (self.batcher.is_idle(queue), self.batcher.outstanding() == 0);
+        // If the client rejected a record from a queue, all later records would fail with it and need a reset. A record
+        // that it may reject therefore goes to the client now, and the caller gets the error.
+        let may_be_rejected = bytes > self.max_record_bytes || self.batcher.is_out_of_range(topic, destination);
+        if may_be_rejected && !is_idle {
+            return Err(Refusal::Full);
+        }
+        let partition = self.batcher.partition(queue);
+        if may_be_rejected || (is_idle && partition.is_none()) {
+            let produced = self.produce(topic, partition, Slot { queue, position: 0 }, &message);
+            produced.map_err(|code| self.refusal(code, record))?;
+            self.batcher.on_sent_alone(queue, ticket, bytes, Instant::now());
+        } else {
+            self.batcher.push(queue, Entry { ticket, destination, bytes, record: message }, Instant::now);
+        }
+        if was_idle {
+            self.probe.on_wait_start();
+        }
+        self.last = Some((ticket, record.timestamp_ms));
+        self.probe.set_topic(&record.topic);
+        Ok(())
+    }
+
+    /// Sends all waiting records as soon as their partitions allow it.
+    pub(crate) fn send_now(&mut self) {
+        self.batcher.hurry();
+        self.send_due();
+    }
+
+    /// Passes the batches that are due to the client, and starts the partition count lookups.
+    pub(super) fn send_due(&mut self) {
+        let now = Instant::now();
+        self.apply_counts();
+        self.batcher.tick(now);
+        self.flush.take_if(|flush| flush.is_finished());
+        while !self.client.context().is_shut()
+            && let Some(batch) = self.batcher.next_batch(now, self.flush.is_some())
+        {
+            self.send(batch);
+        }
+        // The failure that shut the client must be reported first, because the caller may act on the first one alone.
+        if self.client.context().is_shut() && self.batcher.has_failed_or_drained() {
+            self.withdraw_waiting();
+        }
+        self.counts.start_lookups(&self.client, now);
+        if std::mem::take(&mut self.is_unflushed) {
+            let client = self.client.clone();
+            self.flush = Some(tokio::task::spawn_blocking(move || client.raw().flush(FLUSH_LIMIT)));
+        }
+    }
+
+    /// Returns when [`send_due`](Self::send_due) has work again, unless another event comes first.
+    pub(super) fn next_send_at(&mut self) -> Option<Instant> {
+        self.batcher.deadline(self.flush.is_some()).into_iter().chain(self.counts.refresh_at()).min()
+    }
+
+    /// Reports the records that have not reached the client as withdrawn.
+    pub(super) fn withdraw_waiting(&mut self) {
+        for (topic, ticket) in self.batcher.withdraw() {
+            let topic = self.counts.name(topic).to_owned();
+            let error =
+                DeliveryError { code: Code::PurgeQueue, topic, size: 0, partition: None, is_dated_by_row: false };
+            self.reports.push(Reported { ticket, outcome: Err(Box::new(error)) });
+        }
+    }
+
+    /// Moves all reports from the inbox to `reports`.
+    pub(super) fn collect(&mut self) {
+        let now = Instant::now();
+        self.client.context().inbox().take(&mut self.collected);
+        for Report { slot, outcome } in self.collected.drain(..) {
+            let ticket = self.batcher.on_report(slot, outcome.as_ref().ok().copied(), now);
+            self.reports.extend(ticket.map(|ticket| Reported { ticket, outcome: outcome.map(drop) }));
+        }
+    }
+
+    /// Passes a batch to the client. If the client rejects a record, that record and all later ones fail.
+    fn send(&mut self, batch: Batch<Message>) {
+        let Batch { queue, topic, partition, entries } = batch;
+        let mut is_rejected = false;
+        for (position, Entry { record: message, .. }) in entries.into_iter().enumerate() {
+            let slot = Slot { queue, position };
+            let produced =
+                if is_rejected { Err(Code::PurgeQueue) } else { self.produce(topic, partition, slot, &message) };
+            if let Err(code) = produced {
+                is_rejected = true;
+                let error = message.error(code, self.counts.name(topic));
+                self.client.context().shut();
+                self.client.context().inbox().put(Report { slot, outcome: Err(Box::new(error)) });
+            }
+        }
+    }
+
+    fn produce(&mut self, topic: usize, partition: Option<i32>, slot: Slot, message: &Message) -> Result<(), Code> {
+        let tag =
+            Tag { slot, asks_for_partition: message.partition.is_some(), is_dated_by_row: message.is_dated_by_row };
+        let handle = self.topics.get_mut(topic).ok_or(Code::UnknownTopic)?;
+        handle.produce(message, partition.or(message.partition), tag.to_opaque())?;
+        self.is_unflushed = true;
+        if partition.is_none() {
+            self.counts.request(topic);
+        }
+        Ok(())
+    }
+
+    fn apply_counts(&mut self) {
+        while let Some((topic, count)) = self.counts.try_next() {
+            self.batcher.on_lookup(topic, count);
+        }
+    }
+
+    /// Converts the error of a failed produce call.
+    fn refusal(&self, code: Code, record: &Record) -> Refusal {
+        let details = undelivered(record);
+        match code {
+            Code::MessageSizeTooLarge => classify::too_large_for_producer(&details, self.settings.message_max_bytes()),
+            Code::Fatal => PurgeCause::of(&self.client).failure(&self.client, Code::Fatal, &details),
+            code => self.client.context().failure(code, &details),
+        }
+        .into()
+    }
+
+    /// Returns the reason why the client no longer accepts records.
+    fn shut_reason(&self, record: &Undelivered<'_>) -> Failure {
+        self.client.context().fatal_login_error().unwrap_or_else(|| {
+            Failure::new(
+                Class::Withdrawn,
+                format!(
+                    "[record_withdrawn] cannot send a record to topic \"{}\": an earlier record failed; the record \
+                     will be sent again",
+                    record.topic
+                ),
+            )
+        })
+    }
+}
+
+/// Waits until `send_at`, or until the end of the flush if records are waiting. Cancel-safe.
+pub(super) async fn send_is_due(send_at: Option<Instant>, flush: &mut Option<JoinHandle<bool>>, has_waiting: bool) {
+    let is_flushed = tokio::select! {
+        _ = async { flush.as_mut()?.await.ok() }, if has_waiting && flush.is_some() => true,
+        () = async { sleep_until(send_at.unwrap_or_else(Instant::now)).await }, if send_at.is_some() => false,
+        else => std::future::pending().await,
+    };
+    flush.take_if(|_| is_flushed);
+}

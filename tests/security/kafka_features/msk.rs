@@ -1,0 +1,120 @@
+//! Compares the token that walpost sends for MSK IAM with that of AWS's reference signer, which is written in Python.
+//!
+//! The credentials are dummies, and neither side may ask a metadata service.
+
+use std::io::{self, Read, Write};
+use std::net::TcpListener;
+use std::process::Command;
+use std::sync::mpsc::channel;
+use std::thread;
+
+use base64::Engine as _;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use openssl::ssl::{SslAcceptor, SslFiletype, SslMethod};
+use walpost_testkit::relay::toml_string;
+use walpost_testkit::servers::{Certificates, Need, install, services_folder};
+
+use crate::rig::{LIMIT, Rig};
+
+const SIGNER: &str = "aws-msk-iam-sasl-signer-python==1.0.2";
+
+const NO_CREDENTIALS: [(&str, &str); 3] = [
+    ("AWS_EC2_METADATA_DISABLED", "true"),
+    ("AWS_CONFIG_FILE", "/dev/null"),
+    ("AWS_SHARED_CREDENTIALS_FILE", "/dev/null"),
+];
+const CREDENTIALS: [(&str, &str); 3] = [
+    ("AWS_ACCESS_KEY_ID", "AKIDEXAMPLE"),
+    ("AWS_SECRET_ACCESS_KEY", "pearl/of+aws"),
+    ("AWS_SESSION_TOKEN", "session/token+with=signs"),
+];
+
+/// Prints the reference token for the signing time in the first argument.
+const REFERENCE: &str = "
+import datetime, sys, botocore.auth
+from aws_msk_iam_sasl_signer import MSKAuthTokenProvider
+botocore.auth.get_current_datetime = lambda: datetime.datetime.strptime(sys.argv[1], '%Y%m%dT%H%M%SZ')
+print(MSKAuthTokenProvider.generate_auth_token('eu-west-1')[0])
+";
+
+fn output_of(command: &mut Command) -> String {
+    let output = command.output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+fn reference_token(signed_at: &str) -> String {
+    install(&[Need::Python]).unwrap();
+    let venv = services_folder().join("msk-signer");
+    output_of(Command::new("python3").args(["-m", "venv"]).arg(&venv));
+    output_of(Command::new(venv.join("bin/pip")).args(["install", "--quiet", SIGNER]));
+    let mut python = Command::new(venv.join("bin/python"));
+    output_of(python.args(["-c", REFERENCE, signed_at]).env_clear().envs(NO_CREDENTIALS).envs(CREDENTIALS))
+}
+
+/// Returns the parts of a token's URL in sorted order, without the name of the signing library.
+fn parts(token: &str) -> Vec<String> {
+    let url = String::from_utf8(BASE64_URL_SAFE_NO_PAD.decode(token.trim()).unwrap()).unwrap();
+    let mut parts: Vec<String> = url.split(['?', '&']).map(str::to_owned).collect();
+    parts.retain(|part| !part.starts_with("User-Agent="));
+    parts.sort();
+    parts
+}
+
+/// Plays a broker up to the client's first SASL message, and returns that message.
+fn first_sasl_message(mut stream: impl Read + Write) -> io::Result<String> {
+    loop {
+        let mut length = [0; 4];
+        stream.read_exact(&mut length)?;
+        let mut request = vec![0; u32::from_be_bytes(length) as usize];
+        stream.read_exact(&mut request)?;
+        let body: &[u8] = match request[1] {
+            // ApiVersions v3: no error; ApiVersions 0-3, Metadata 0-1, SaslHandshake 0-1, SaslAuthenticate 0-1.
+            18 => &[
+                0, 0, 5, 0, 18, 0, 0, 0, 3, 0, 0, 3, 0, 0, 0, 1, 0, 0, 17, 0, 0, 0, 1, 0, 0, 36, 0, 0, 0, 1, 0, 0, 0,
+                0, 0, 0,
+            ],
+            // SaslHandshake: no error, one mechanism.
+            17 if request.ends_with(b"OAUTHBEARER") => b"\0\0\0\0\0\x01\0\x0bOAUTHBEARER",
+            _ => return Ok(String::from_utf8_lossy(&request).into_owned()),
+        };
+        stream.write_all(&[&u32::try_from(4 + body.len()).unwrap().to_be_bytes(), &request[4..8], body].concat())?;
+    }
+}
+
+#[test]
+fn msk_token_matches_the_reference_signer() {
+    let mut rig = Rig::ready("msk", &["public.outbox"]);
+    let certificates = Certificates::make(rig.walpost.folder()).unwrap();
+    let mut tls = SslAcceptor::mozilla_intermediate_v5(SslMethod::tls_server()).unwrap();
+    tls.set_certificate_chain_file(&certificates.certificate).unwrap();
+    tls.set_private_key_file(&certificates.key, SslFiletype::PEM).unwrap();
+    let (tls, listener, (sender, messages)) = (tls.build(), TcpListener::bind("127.0.0.1:0").unwrap(), channel());
+    let properties = [
+        ("bootstrap.servers", listener.local_addr().unwrap().to_string()),
+        ("security.protocol", "sasl_ssl".to_owned()),
+        ("ssl.ca.location", certificates.authority.display().to_string()),
+        ("sasl.mechanism", "AWS_MSK_IAM".to_owned()),
+        ("sasl.aws.region", "eu-west-1".to_owned()),
+    ];
+    for (name, value) in &properties {
+        rig.configure(|config| config.set("sink.kafka", name, &toml_string(value)));
+    }
+    thread::spawn(move || {
+        let mut streams = listener.incoming().filter_map(|socket| tls.accept(socket.ok()?).ok());
+        sender.send(streams.find_map(|stream| first_sasl_message(stream).ok()).unwrap())
+    });
+
+    NO_CREDENTIALS.into_iter().for_each(|(name, value)| rig.walpost.set_variable(name, value));
+    rig.start().wait_for_log("[kafka_unreachable] … cannot load AWS credentials", LIMIT).unwrap();
+
+    CREDENTIALS.into_iter().for_each(|(name, value)| rig.walpost.set_variable(name, value));
+    rig.configure(|config| config.set("log", "level", r#""trace""#));
+    let relay = rig.start();
+    let message = messages.recv_timeout(LIMIT).unwrap();
+    let token = message.split_once("auth=Bearer ").and_then(|(_, rest)| rest.split('\x01').next()).expect(&message);
+    let ours = parts(token);
+    let signed_at = ours.iter().find_map(|part| part.strip_prefix("X-Amz-Date=")).unwrap();
+    assert_eq!(ours, parts(&reference_token(signed_at)));
+    assert!(["pearl", "with=signs", token].iter().all(|secret| !relay.log().contains(secret)), "a secret was logged");
+}
