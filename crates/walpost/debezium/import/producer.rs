@@ -1,6 +1,7 @@
 //! Writes `[sink]` and `[sink.kafka]`, translating the Java producer's properties into librdkafka's.
 
 mod properties;
+mod sasl;
 mod security;
 
 pub(super) use properties::Properties;
@@ -27,7 +28,9 @@ pub(super) fn sink(mut properties: Properties, servers: Option<&str>, draft: &mu
     draft.key("type", "kafka");
     draft.section("[sink.kafka]");
     let name = properties.get("bootstrap.servers").map(|_| properties.full_name("bootstrap.servers"));
-    match properties.take("bootstrap.servers").as_deref().or(servers) {
+    let own_servers = properties.take("bootstrap.servers");
+    let servers = own_servers.as_deref().or(servers);
+    match servers {
         Some(servers) => {
             draft.comment(name.as_deref().unwrap_or("bootstrap.servers"));
             // The Java client ignores a listener name such as `PLAINTEXT://`.
@@ -47,6 +50,7 @@ pub(super) fn sink(mut properties: Properties, servers: Option<&str>, draft: &mu
          one.",
     );
     draft.option("allow.auto.create.topics", "true");
+    sasl::import(&mut properties, servers.unwrap_or_default(), draft);
     security::import(&mut properties, draft);
     compression_level(&mut properties, draft);
     let rest: Vec<(String, String)> =

@@ -98,8 +98,8 @@ pub(super) fn is_secret(name: &str) -> bool {
         "privatekey",
         "connectionstring",
     ];
-    // A token endpoint's URL and a token's buffer time are not secrets.
-    let is_public = name.ends_with("url") || name.ends_with("seconds") || name.ends_with(".ms");
+    // A token's endpoint, file name and buffer time are not secrets.
+    let is_public = ["url", "seconds", ".ms", "token.file"].iter().any(|end| name.ends_with(end));
     let is_named = parts.iter().any(|part| compact.contains(part)) || name.ends_with("keystore.key");
     (is_named && !is_public) || name.contains("user.info")
 }

@@ -13,14 +13,14 @@ pub(super) const PRODUCER: Group = Group {
         "client.id", "", "" .. "", Same: "set in `[sink.kafka]`.";
         "security.protocol", "PLAINTEXT", "" .. "", Same: "set in `[sink.kafka]`.";
         "sasl.mechanism", "GSSAPI", "" .. "", Same:
-            "set in `[sink.kafka]`. walpost supports only PLAIN, SCRAM-SHA-256 and SCRAM-SHA-512. With Kerberos \
-             (`GSSAPI`), `OAUTHBEARER` or `AWS_MSK_IAM` it rejects the imported file: use a SCRAM user or a client \
-             certificate.";
+            "set in `[sink.kafka]`. `GSSAPI` and `AWS_MSK_IAM` need [a build that has \
+             them](kafka.md).";
         "sasl.jaas.config", "", "" .. "", Same:
-            "becomes `sasl.username` and `sasl.password`, for the PLAIN and SCRAM login modules only. The password \
-             becomes a reference.";
-        "sasl.kerberos.service.name", "", "" .. "", Cannot: "walpost is built without Kerberos.";
-        "sasl.oauthbearer.token.endpoint.url", "", "" .. "", Cannot: "walpost is built without OIDC.";
+            "its options become `sasl.*` properties, for the PLAIN, SCRAM, OAUTHBEARER, Kerberos and IAM login \
+             modules. Secrets become references.";
+        "sasl.kerberos.service.name", "", "" .. "", Same: "set in `[sink.kafka]`.";
+        "sasl.oauthbearer.token.endpoint.url", "", "" .. "", Same:
+            "set in `[sink.kafka]`. A `file:` URL becomes `sasl.oauthbearer.token.file`.";
         "sasl.login.callback.handler.class", "", "" .. "", Cannot: "walpost cannot load Java classes.";
         "sasl.client.callback.handler.class", "", "" .. "", Cannot: "walpost cannot load Java classes.";
         "sasl.login.*", "", "" .. "", Cannot: "librdkafka handles the login itself.";

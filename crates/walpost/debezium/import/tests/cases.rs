@@ -73,11 +73,12 @@ pub(super) const CASES: &[Case] = &[
     (
         "msk.json",
         &[
-            "CHECK producer.override.sasl.mechanism = AWS_MSK_IAM",
+            "\"sasl.mechanism\" = \"AWS_MSK_IAM\"",
+            "\"sasl.aws.region\" = \"${KAFKA_SASL_AWS_REGION}\"",
             "\"security.protocol\" = \"SASL_SSL\"",
             "slot = \"s\"",
         ],
-        &["\"sasl.mechanism\""],
+        &["UNKNOWN:"],
     ),
     (
         "overrides.json",

@@ -157,10 +157,8 @@ fn config_check_rejects_import_that_cannot_replace_connector() {
         "database.user=\"cdc\"",
         "database.dbname=app # production",
         "plugin.name=${PLUGIN}",
-        sasl,
-        &format!("{sasl}\nproducer.override.sasl.mechanism=GSSAPI"),
         &format!("{sasl}\nproducer.override.sasl.mechanism=OAUTHBEARER"),
-        &format!("{sasl}\nproducer.override.sasl.mechanism=AWS_MSK_IAM"),
+        &format!("{sasl}\nproducer.override.sasl.mechanism=NTLM"),
     ]
     .map(|extra| properties() + extra);
     let strimzi = format!(
@@ -207,4 +205,44 @@ fn hides_password_in_converter_url() {
     everything.read("connector.properties", &(properties() + converter)).unwrap();
     let toml = connector::import(&everything.connectors[0], &everything, None).unwrap().toml;
     assert!(toml.contains("schema.registry.url") && !toml.contains("opal"), "{toml}");
+}
+
+#[test]
+fn carries_over_oauth_kerberos_and_iam_logins() {
+    let oauth = "sasl.mechanism=OAUTHBEARER\nsasl.jaas.config=a.OAuthBearerLoginModule required";
+    let url = "sasl.oauthbearer.token.endpoint.url";
+    for (given, is_built_in, expected) in [
+        (
+            format!(
+                "{oauth} clientId='app' clientSecret='hunter2' extension_logicalCluster='lkc-1';\n{url}=https://idp/t"
+            ),
+            true,
+            &[
+                r#"client.id" = "app""#,
+                r#"client.secret" = "${KAFKA_SASL_OAUTHBEARER_CLIENT_SECRET}""#,
+                r#"extensions" = "logicalCluster=lkc-1""#,
+                r#"endpoint.url" = "https://idp/t""#,
+            ] as &[_],
+        ),
+        (format!("{oauth} oauth.token.endpoint.uri='https://idp/t' oauth.client.id='app';"), true, &["CLIENT_SECRET}"]),
+        (format!("{oauth};\n{url}=file:///run/token"), true, &[r#"token.file" = "/run/token""#]),
+        (
+            format!("{oauth};\nsasl.login.callback.handler.class=a.IAMOAuthBearerLoginCallbackHandler"),
+            cfg!(feature = "msk-iam"),
+            &[r#""sasl.mechanism" = "AWS_MSK_IAM""#],
+        ),
+        (
+            "sasl.jaas.config=a.Krb5LoginModule required keyTab='/k' principal='app@REALM';".to_owned(),
+            cfg!(feature = "kerberos"),
+            &[r#""sasl.mechanism" = "GSSAPI""#, r#"keytab" = "/k""#, r#"principal" = "app@REALM""#],
+        ),
+    ] {
+        let lines =
+            given.lines().chain(["security.protocol=SASL_SSL"]).map(|line| format!("\nproducer.override.{line}"));
+        let imported = import(&(properties() + &lines.collect::<String>()));
+        let toml = &imported.toml;
+        assert!(expected.iter().all(|text| toml.contains(text)) && !toml.contains("hunter2"), "{toml}");
+        assert_eq!(imported.undecided.is_empty(), is_built_in, "{toml}");
+        assert_valid(&imported);
+    }
 }
