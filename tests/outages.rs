@@ -9,6 +9,7 @@ mod broker;
 mod checkpoint;
 mod checkpoint_topic;
 mod disk;
+mod leader;
 mod network;
 mod process;
 mod replicas;

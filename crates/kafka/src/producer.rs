@@ -84,6 +84,8 @@ pub struct Producer {
     is_unflushed: bool,
     /// The latest flush, while it may be running.
     flush: Option<JoinHandle<bool>>,
+    /// When a stalled partition was last logged.
+    stall_logged_at: Option<Instant>,
     probe: Box<Probe>,
     reload: Box<Reload>,
     size_limit: Box<size_limit::SizeLimit>,
@@ -134,6 +136,7 @@ impl Producer {
             collect_at: None,
             is_unflushed: false,
             flush: None,
+            stall_logged_at: None,
             last: None,
             is_purged: false,
             is_fatal_signaled: false,

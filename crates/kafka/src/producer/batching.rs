@@ -150,6 +150,12 @@ impl<T> Batcher<T> {
         if self.is_stalled { Window::UNLIMITED } else { self.pacing.window() }
     }
 
+    /// Returns the topic and the number of the partition that has been stalled for longest, and when it sent its batch.
+    pub(crate) fn stalled(&self) -> Option<(usize, i32, Instant)> {
+        let queue = &self.queues[*self.in_flight.front().filter(|_| self.is_stalled)?];
+        Some((queue.topic(), queue.partition()?, queue.batch()?.sent_at))
+    }
+
     /// Registers a topic, whose partition count is not known yet. Topics are numbered from 0.
     pub(crate) fn add_topic(&mut self) {
         self.topics.push(Topic::new(self.queues.len()));

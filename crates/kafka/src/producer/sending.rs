@@ -9,6 +9,7 @@ use rdkafka::producer::Producer as _;
 use rdkafka::types::RDKafkaErrorCode as Code;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
+use tracing::warn;
 use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::port::{Refusal, Ticket};
 use walpost_core::record::Record;
@@ -24,6 +25,10 @@ use crate::client::message::Message;
 /// How long a flush lasts if records stay unacknowledged. It has to outlast the wakeup of the client's threads and, in
 /// a transaction, the registration of new partitions. A record that misses it waits for the client's `linger.ms`.
 const FLUSH_LIMIT: Duration = Duration::from_millis(10);
+
+/// A stalled partition is logged after the first of these times, and then at the second as an interval.
+const STALL_LOG_DELAY: Duration = Duration::from_secs(5);
+const STALL_LOG_INTERVAL: Duration = Duration::from_mins(1);
 
 impl Producer {
     /// Accepts a record. It is sent once the caller waits for reports.
@@ -82,6 +87,7 @@ impl Producer {
         let now = Instant::now();
         self.apply_counts();
         self.batcher.tick(now);
+        self.log_stall(now);
         self.flush.take_if(|flush| flush.is_finished());
         while !self.client.context().is_shut()
             && let Some(batch) = self.batcher.next_batch(now, self.flush.is_some())
@@ -151,6 +157,21 @@ impl Producer {
             self.counts.request(topic);
         }
         Ok(())
+    }
+
+    fn log_stall(&mut self, now: Instant) {
+        let Some((topic, partition, sent_at)) = self.batcher.stalled() else { return };
+        if now >= sent_at + STALL_LOG_DELAY && self.stall_logged_at.is_none_or(|at| now >= at + STALL_LOG_INTERVAL) {
+            self.stall_logged_at = Some(now);
+            warn!(
+                code = "partition_stalled",
+                topic = self.counts.name(topic),
+                partition,
+                "a partition has not acknowledged its records for {} s, although others have; check its leader and \
+                 in-sync replicas",
+                (now - sent_at).as_secs()
+            );
+        }
     }
 
     fn apply_counts(&mut self) {

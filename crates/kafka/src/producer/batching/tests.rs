@@ -183,6 +183,7 @@ fn window_is_unlimited_only_while_some_partitions_are_stalled_and_others_are_not
     fixture.acknowledge(&due[1..]);
     fixture.due();
     assert_eq!(fixture.batcher.window(), Window::UNLIMITED);
+    assert_eq!(fixture.batcher.stalled(), Some((0, 0, fixture.now - STALLED)));
     fixture.acknowledge(&due[..1]);
     fixture.due();
     assert_eq!(fixture.batcher.window(), Window::SMALLEST);
