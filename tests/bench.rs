@@ -29,7 +29,7 @@ const WORKLOADS: &[(&str, usize, &[&str])] = &[
     ("latency-5000", 3, LATENCY_METRICS),
     ("other-wal-live", 1, &["cpu_percent", "slot_behind_seconds"]),
     ("network", 2, &["events_per_second", "peak_mb", "full_speed_ms"]),
-    ("network-latency", 2, LATENCY_METRICS),
+    ("network-latency", 3, LATENCY_METRICS),
 ];
 
 #[test]

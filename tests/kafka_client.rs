@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::toml_string;
-use walpost_testkit::servers::{Certificates, Kafka, Scratch, shared_postgres};
+use walpost_testkit::servers::{Certificates, Kafka, Scratch, shared_kafka, shared_postgres};
 
 use crate::rig::{LIMIT, Rig, breakable_kafka, eventually, sleep_for};
 use crate::security::{guarded_kafka, log_in};
-use crate::telemetry::{assert_reported, value, wait_until_ready, wait_until_unready};
+use crate::telemetry::{assert_reported, value, wait_for_value, wait_until_ready, wait_until_unready};
 
 #[test]
 #[ignore = "slow: starts a broker that creates topics automatically"]
@@ -95,4 +95,23 @@ fn a_changed_tls_file_is_loaded_without_a_restart() {
     rig.assert_delivered(Repeats::Forbidden);
     wait_until_ready(&relay);
     relay.stop(LIMIT).unwrap().assert_success();
+}
+
+#[test]
+fn row_may_name_a_partition_that_was_just_added() {
+    let mut rig = Rig::empty("added_partition");
+    rig.sql("CREATE TABLE placed (id int, aggregatetype text, aggregateid text, payload text, part int)");
+    let topic = rig.topic("placed");
+    shared_kafka().create_topic(&topic, 1).unwrap();
+    let router = [("route.topic.replacement", &*topic), ("table.fields.additional.placement", "part:partition")];
+    rig.configure(|config| config.outbox("public.placed", &router));
+    rig.init();
+    let relay = rig.start_streaming();
+    for (partition, delivered) in [(0, 1.0), (1, 2.0)] {
+        rig.sql(&format!("INSERT INTO placed VALUES ({partition}, 'order', 'key', 'x', {partition})"));
+        wait_for_value(&relay, "walpost_delivered_records_total", &[], delivered);
+        shared_kafka().widen_topic(&topic, partition + 2).unwrap();
+        // The relay trusts a partition count for a second.
+        sleep_for(Duration::from_secs(1));
+    }
 }

@@ -86,9 +86,9 @@ fn wrong_client_secret_or_untrusted_endpoint_exits_with_6() {
     let mut rig = rig("oidc_wrong");
     let endpoint = use_oidc(&mut rig, LONG);
     endpoint.state().client_secret = "another".to_owned();
-    assert_broker_rejects(&rig, &["[kafka_login_failed]", "401 … invalid_client"]);
+    assert_broker_rejects(&rig, &["[kafka_login_failed]", "401 … invalid_client", "sasl.oauthbearer.client.secret"]);
     rig.configure(|config| config.unset("sink.kafka", "https.ca.location"));
-    assert_broker_rejects(&rig, &["[kafka_login_failed]", "certificate … https.ca.location"]);
+    assert_broker_rejects(&rig, &["[kafka_login_failed]", "certificate", "https.ca.location"]);
 }
 
 #[test]
@@ -98,12 +98,14 @@ fn outage_of_the_token_endpoint_only_delays_events() {
     endpoint.state().is_down = true;
     let relay = rig.start();
     rig.insert("key", 0, 10);
-    relay.wait_for_log("[kafka_unreachable] … 503", LIMIT).unwrap();
+    relay.wait_for_log("[kafka_token_unavailable] … 503", LIMIT).unwrap();
     endpoint.state().is_down = false;
     rig.assert_delivered(Repeats::Forbidden);
+    let lines = relay.log_lines();
     endpoint.state().is_down = true;
     relay.wait_for_log("[kafka_token_renewal_failed] … 503", LIMIT).unwrap();
-    sleep_for(SHORT);
+    relay.wait_for_log_since(lines, "[kafka_token_unavailable] … 503", LIMIT).unwrap();
+    sleep_for(SHORT / 2);
     rig.insert("key", 10, 10);
     endpoint.state().is_down = false;
     rig.assert_delivered(Repeats::Forbidden);

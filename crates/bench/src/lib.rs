@@ -128,7 +128,7 @@ fn warm_up_for_network(testbed: &Testbed, plan: &Plan, scale: f64) -> Result<()>
     let network = Network { round_trip_ms: 0, partitions: 240 };
     let shape = Shape { topics: network.topics(), ..Shape::fifties(400_000) };
     let backlog = Outbox::create(testbed)?.load(shape.scaled(scale))?;
-    for contestant in plan.contestants.repeat(2) {
+    for contestant in plan.contestants.repeat(2).into_iter().filter(|contestant| *contestant != Contestant::Producer) {
         let figures = drain::whole(testbed, &backlog, contestant, Some(network))?;
         println!("    warm-up  {contestant:<22} {figures}");
     }

@@ -133,9 +133,11 @@ impl Workload {
             Self::VeryLarge | Self::OneTransaction | Self::ManyTopics => vec![PgRecvlogical, Kafka, ExactlyOnce],
             Self::Shards => vec![Kafka, TwoShards],
             Self::Kill => vec![Kafka, ExactlyOnce, Debezium],
-            Self::Latency | Self::BusyLatency => vec![Producer, Kafka, ExactlyOnce, DebeziumTuned, Debezium],
+            Self::Latency | Self::BusyLatency | Self::NetworkLatency => {
+                vec![Producer, Kafka, ExactlyOnce, DebeziumTuned, Debezium]
+            }
             Self::OtherWalLive => vec![Kafka],
-            Self::Network | Self::NetworkLatency => vec![Kafka, ExactlyOnce, DebeziumTuned, Debezium],
+            Self::Network => vec![Kafka, ExactlyOnce, DebeziumTuned, Debezium],
             Self::Instructions => vec![Null, Kafka],
         }
     }

@@ -109,6 +109,10 @@ fn cluster_id(client: &Client, deadline: Instant) -> Option<String> {
 
 fn unreachable(settings: &Settings, context: &Context) -> Finding {
     let servers = settings.servers();
+    if let Some(message) = context.token_failure() {
+        let (cause, remedy) = message.rsplit_once("; ").unwrap_or((&message, "check the token source"));
+        return Finding::new(Severity::Error, "brokers", format!("[kafka_login_failed] {cause}"), remedy);
+    }
     if let Some(failure) = context.fatal_login_error() {
         let remedy = format!("check which security settings {servers} requires");
         return Finding::new(Severity::Error, "brokers", failure.reason, remedy);

@@ -14,7 +14,7 @@ mod token;
 use std::ops::Deref;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::thread;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use rdkafka::bindings::rd_kafka_t;
 use rdkafka::error::KafkaError;
@@ -32,29 +32,41 @@ const FETCH_LIMIT: Duration = Duration::from_secs(8);
 const SHORTEST_WAIT: Duration = Duration::from_secs(1);
 const LONGEST_RETRY_WAIT: Duration = Duration::from_secs(30);
 
-/// How librdkafka's error for a missing token starts, and the text that marks the cause as temporary.
-const FAILURE_PREFIX: &str = "Failed to acquire SASL OAUTHBEARER token";
-const TEMPORARY: &str = "the token source is unavailable";
+/// If a token cannot be renewed, the clients learn of it this long before the token expires. They then report that
+/// cause before the brokers start to reject the token.
+const EXPIRY_MARGIN: Duration = Duration::from_secs(2);
 
-/// Why there is no token. The message never contains a token or a secret.
+/// How librdkafka's error for a missing token starts, and the text that marks the cause as temporary.
+const FAILURE_PREFIX: &str = "Failed to acquire SASL OAUTHBEARER token: ";
+const TEMPORARY: &str = "no OAuth token is available";
+
+/// Why there is no token. The message ends with a remedy. It never contains a token or the client secret, but it
+/// may quote a command's standard error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 enum TokenError {
     /// An outage, which a retry may outlast.
     #[error("{TEMPORARY}: {0}")]
     Unavailable(String),
     /// A wrong setting or credential. At startup it ends the relay, as a wrong password does.
-    #[error("{0}")]
+    #[error("cannot get an OAuth token: {0}")]
     Refused(String),
 }
 
-/// Returns whether a client's error says that it has no token.
-pub(crate) fn is_token_failure(reason: &str) -> bool {
-    reason.starts_with(FAILURE_PREFIX)
+impl TokenError {
+    fn message(&self) -> &str {
+        let (Self::Unavailable(message) | Self::Refused(message)) = self;
+        message
+    }
+}
+
+/// Returns the [`TokenError`]'s message, if a client's error says that it has no token.
+pub(crate) fn token_failure(reason: &str) -> Option<&str> {
+    reason.strip_prefix(FAILURE_PREFIX)
 }
 
 /// Returns whether a client's error says that the token source is unavailable for now.
 pub(crate) fn is_outage(reason: &str) -> bool {
-    is_token_failure(reason) && reason.contains(TEMPORARY)
+    token_failure(reason).is_some_and(|message| message.starts_with(TEMPORARY))
 }
 
 /// The token that all clones of one [`Settings`] share.
@@ -82,7 +94,8 @@ struct State {
 
 impl State {
     fn valid_token(&self) -> Option<&Token> {
-        self.token.as_ref().filter(|token| token.expires_at > SystemTime::now())
+        let margin = if self.error.is_some() { EXPIRY_MARGIN } else { Duration::ZERO };
+        self.token.as_ref().filter(|token| token.remaining() > margin)
     }
 
     /// Gives a client the token, or else the reason why there is none.
@@ -97,6 +110,12 @@ impl State {
         }
     }
 
+    /// Returns the time until the clients must learn that the token could not be renewed.
+    fn until_expiry(&self) -> Duration {
+        let token = self.valid_token().filter(|_| self.error.is_some());
+        token.map_or(Duration::MAX, |token| token.remaining().saturating_sub(EXPIRY_MARGIN))
+    }
+
     fn update(&mut self, fetched: Result<Token, TokenError>) {
         match fetched {
             Ok(token) => {
@@ -109,7 +128,8 @@ impl State {
                     let seconds = token.remaining().as_secs();
                     warn!(
                         code = "kafka_token_renewal_failed",
-                        "cannot renew the Kafka token: {error}; retrying while the current one lasts, {seconds} s more"
+                        "cannot renew the Kafka token, which expires in {seconds} s: {}",
+                        error.message()
                     );
                 }
                 self.error = Some(error);
@@ -177,6 +197,7 @@ fn start_thread(settings: Settings, state: Weak<Mutex<State>>) -> std::io::Resul
             let wait = fetched.as_ref().map_or(retry_wait, |token| token.renew_after.max(SHORTEST_WAIT));
             retry_wait = if fetched.is_ok() { SHORTEST_WAIT } else { (2 * retry_wait).min(LONGEST_RETRY_WAIT) };
             lock(&state).update(fetched);
+            let wait = wait.min(lock(&state).until_expiry());
             drop(state);
             thread::sleep(wait);
         }
@@ -190,7 +211,7 @@ fn fetch(settings: &Settings) -> Result<Token, TokenError> {
     match Source::of(&settings).map_err(|error| TokenError::Refused(error.to_string()))? {
         Some(Source::Oidc(endpoint)) => block_on(endpoint.to_string(), oidc::fetch(&endpoint)),
         Some(Source::File(path)) => Token::read(&path),
-        Some(Source::Command(command)) => command::fetch(&command, FETCH_LIMIT),
+        Some(Source::Command(command)) => block_on(source::TOKEN_COMMAND.to_owned(), command::fetch(&command)),
         #[cfg(feature = "msk-iam")]
         Some(Source::Msk { region }) => block_on("the AWS credential chain".to_owned(), msk::fetch(region)),
         None => Err(TokenError::Refused("no token source is configured".to_owned())),
@@ -204,5 +225,7 @@ fn block_on(what: String, request: impl Future<Output = Result<Token, TokenError
     let fetched = runtime.block_on(async { tokio::time::timeout(FETCH_LIMIT, request).await });
     // Dropping the runtime would wait for a DNS lookup that hangs.
     runtime.shutdown_background();
-    fetched.map_err(|_| TokenError::Unavailable(what + &format!(" did not answer within {FETCH_LIMIT:?}")))?
+    fetched.map_err(|_| {
+        TokenError::Unavailable(what + &format!(" did not answer within {FETCH_LIMIT:?}; check that it works"))
+    })?
 }

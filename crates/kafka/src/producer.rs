@@ -70,6 +70,8 @@ pub struct Producer {
     /// Topic handles of the current client. They keep that client alive.
     topics: Box<ByTopic<raw::Topic>>,
     counts: Box<PartitionCounts>,
+    /// Whether a record was refused until a lookup ends.
+    awaits_lookup: bool,
     batcher: Box<Batcher<Message>>,
     partitioner: Partitioner,
     /// `message.max.bytes`.
@@ -122,6 +124,7 @@ impl Producer {
         let client = connect(&settings, Context::new(&settings))?;
         Ok(Self {
             counts: Box::new(PartitionCounts::new(settings.metadata_refresh())),
+            awaits_lookup: false,
             batcher: Box::new(batcher(&settings)),
             partitioner: Partitioner::of(&settings),
             max_record_bytes: settings.max_record_bytes(),
@@ -193,7 +196,7 @@ impl Producer {
                 () = inbox.arrived() => {}
                 () = sleep_until(deadline) => return,
                 () = send_is_due(send_at, &mut self.flush, self.batcher.has_waiting()) => {}
-                (topic, count) = self.counts.next() => self.batcher.on_lookup(topic, count),
+                (topic, count) = self.counts.next() => self.on_lookup(topic, count),
                 never = self.probe.run(&self.client, true) => match never {},
             }
         }
@@ -311,6 +314,7 @@ impl Sink for Producer {
 
     async fn next_deliveries(&mut self, into: &mut Vec<Delivery>) {
         let was_unlimited = self.batcher.window() == Window::UNLIMITED;
+        let awaited_lookup = self.awaits_lookup;
         loop {
             self.send_due();
             if !self.reports.is_empty() {
@@ -323,7 +327,9 @@ impl Sink for Producer {
                 self.is_fatal_signaled = true;
                 return;
             }
-            if !was_unlimited && self.batcher.window() == Window::UNLIMITED {
+            // In both cases the caller can offer more records, although there is no report.
+            if (awaited_lookup && !self.awaits_lookup) || (!was_unlimited && self.batcher.window() == Window::UNLIMITED)
+            {
                 return;
             }
             let (send_at, collect_at) = (self.next_send_at(), self.collect_at);
@@ -338,7 +344,7 @@ impl Sink for Producer {
                     self.collect();
                 }
                 () = send_is_due(send_at, &mut self.flush, self.batcher.has_waiting()) => {}
-                (topic, count) = self.counts.next() => self.batcher.on_lookup(topic, count),
+                (topic, count) = self.counts.next() => self.on_lookup(topic, count),
                 () = self.reload.tick() => self.reload_files(),
                 never = self.probe.run(&self.client, outstanding > 0) => match never {},
             }

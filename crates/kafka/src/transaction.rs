@@ -410,7 +410,7 @@ impl Sink for Transactional {
                     dlq.failed(failure);
                 }
             }
-            // Return if the producer returned without a report, or if there are reports for the session.
+            // Without any report, the producer wants the caller to check `verdict` and `window`.
             if count == first || into.len() > first {
                 return;
             }

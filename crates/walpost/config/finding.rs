@@ -75,6 +75,11 @@ impl Findings {
         self.misspelled.contains(key) || self.errors.iter().any(|error| error.key == key)
     }
 
+    /// Returns whether a key that starts with `prefix` is invalid.
+    pub(super) fn has_error_under(&self, prefix: &str) -> bool {
+        self.errors.iter().any(|error| error.key.starts_with(prefix))
+    }
+
     pub(super) fn error(&mut self, key: impl Into<String>, place: Option<Place>, reason: impl Into<String>) {
         if self.errors.len() < MAX_ERRORS {
             let reason = code::or_default("config_invalid_value", &reason.into());

@@ -389,8 +389,9 @@ section! {
 
 section! {
     /// Upper limits on the pending records, which walpost has read but the sink has not acknowledged. They bound the
-    /// relay's memory use. walpost reads only as far ahead as the sink needs: 5,000 records and 16 MiB at least, and more
-    /// for many partitions, for distant brokers, or while a partition has no leader.
+    /// relay's memory use. walpost reads only as far ahead as the sink needs. That is 5,000 records, plus about 30 for
+    /// each partition beyond 80, plus up to 7,500 for distant brokers. While a partition has no leader, it uses the
+    /// whole limit.
     "[limits]" Limits {
         /// The maximum number of pending records. Each uses about 1.5 kB of memory in addition to its data. Raise it if
         /// a backlog spans thousands of partitions, or to keep other partitions going longer while one has no leader.

@@ -106,7 +106,7 @@ fn msk_token_matches_the_reference_signer() {
     });
 
     NO_CREDENTIALS.into_iter().for_each(|(name, value)| rig.walpost.set_variable(name, value));
-    rig.start().wait_for_log("[kafka_unreachable] … cannot load AWS credentials", LIMIT).unwrap();
+    rig.start().wait_for_log("[kafka_token_unavailable] … cannot load AWS credentials", LIMIT).unwrap();
 
     CREDENTIALS.into_iter().for_each(|(name, value)| rig.walpost.set_variable(name, value));
     rig.configure(|config| config.set("log", "level", r#""trace""#));

@@ -5,7 +5,7 @@ use std::fmt;
 use super::page::{cell, table};
 use super::spread::Spread;
 use super::{Contest, Metric, number};
-use crate::contestant::Contestant::{self, Debezium, DebeziumTuned, ExactlyOnce, Kafka};
+use crate::contestant::Contestant::{self, Debezium, DebeziumTuned, ExactlyOnce, Kafka, Producer};
 use crate::workload::{Shape, Task};
 
 /// What a column shows about a contestant.
@@ -31,7 +31,9 @@ const DRAIN: &[(&str, Contestant, Value)] = &[
 ];
 
 const LATENCY: &[(&str, Contestant, Value)] = &[
-    ("Debezium p50 ms", Debezium, Value::Of(Metric::P50Ms)),
+    ("direct producer p50 ms", Producer, Value::Of(Metric::P50Ms)),
+    ("p99", Producer, Value::Of(Metric::P99Ms)),
+    ("Debezium p50", Debezium, Value::Of(Metric::P50Ms)),
     ("p99", Debezium, Value::Of(Metric::P99Ms)),
     ("Debezium, tuned p50", DebeziumTuned, Value::Of(Metric::P50Ms)),
     ("p99", DebeziumTuned, Value::Of(Metric::P99Ms)),

@@ -26,9 +26,8 @@ pub(super) struct Traffic {
     first: u32,
     pace: Pace,
     start: Instant,
-    /// The number of topics, and the name of the first.
-    topics: u32,
-    topic: String,
+    /// Event `n` goes to topic `n`, modulo their number.
+    topics: Vec<String>,
     /// The direct producer, if the writers publish the events themselves. They share one producer with no linger, as
     /// the threads of one application would. It is not idempotent, because an idempotent producer spins while five
     /// records are in flight and would not be a lower bound.
@@ -53,6 +52,10 @@ impl Traffic {
         // Allow five requests in flight, as Kafka's Java client does. Without a limit, each record becomes its own
         // request, and thousands per second overload the broker.
         client.set("linger.ms", "0").set("max.in.flight", "5").set("socket.nagle.disable", "true");
+        if setup.network.is_some() {
+            // Over a network, five requests in flight would not keep up with the writers.
+            client.set("bootstrap.servers", setup.bootstrap()).set("max.in.flight", "100");
+        }
         let producer = (setup.contestant == Contestant::Producer)
             .then(|| client.create())
             .transpose()
@@ -62,8 +65,9 @@ impl Traffic {
             first,
             pace,
             start: Instant::now() + LEAD,
-            topics: setup.network.map_or(1, Network::topics),
-            topic: topics.name("order0"),
+            topics: (0..setup.network.map_or(1, Network::topics))
+                .map(|topic| topics.name(&format!("order{topic}")))
+                .collect(),
             producer,
         })
     }
@@ -93,7 +97,7 @@ impl Traffic {
 
     async fn write_share(&self, transactions: impl Iterator<Item = u32>) -> Result<Vec<InsertTimes>> {
         let client = connect(&self.url).await?;
-        let insert = client.prepare(&insert_into(TABLE, self.topics)).await?;
+        let insert = client.prepare(&insert_into(TABLE, u32::try_from(self.topics.len())?)).await?;
         let other = client.prepare(&insert_into("other", 1)).await?;
         let mut written = Vec::new();
         for transaction in transactions {
@@ -107,7 +111,9 @@ impl Traffic {
             let row = client.query_one(&insert, &[&number.cast_signed()]).await.context("an INSERT failed")?;
             written.push(InsertTimes { number, began, committed: Instant::now() });
             if let Some(producer) = &self.producer {
-                let record = BaseRecord::<str, str>::to(&self.topic).key(row.try_get(0)?).payload(row.try_get(1)?);
+                let record = BaseRecord::<str, str>::to(&self.topics[number as usize % self.topics.len()])
+                    .key(row.try_get(0)?)
+                    .payload(row.try_get(1)?);
                 producer.send(record).map_err(|(error, _)| error).context("cannot publish")?;
             }
         }

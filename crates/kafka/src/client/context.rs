@@ -48,8 +48,10 @@ struct Connectivity {
     rejection: Option<String>,
     /// The number of SASL and TLS errors. A single one may come from a broker that was shutting down.
     rejections: u32,
-    /// The token source has refused the credentials. The client then connects to no broker.
-    has_no_token: bool,
+    /// Why the client has no OAUTHBEARER token, with a remedy. It explains any login error that follows.
+    token_failure: Option<String>,
+    /// Whether that failure needs an operator.
+    is_token_refused: bool,
     /// The last error, because rdkafka reports every one twice.
     last: Option<(Code, String)>,
     /// The last error other than "all brokers are down".
@@ -117,7 +119,12 @@ impl Context {
     /// Returns the last connection error since a broker last answered.
     pub(crate) fn last_error(&self) -> Option<String> {
         let connectivity = self.connectivity();
-        connectivity.rejection.clone().or_else(|| connectivity.cause.clone())
+        [&connectivity.token_failure, &connectivity.rejection, &connectivity.cause].into_iter().find_map(Clone::clone)
+    }
+
+    /// Returns why the client has no OAUTHBEARER token, with a remedy.
+    pub(crate) fn token_failure(&self) -> Option<String> {
+        self.connectivity().token_failure.clone()
     }
 
     /// Returns the reason why the transaction must be aborted, if librdkafka has logged one.
@@ -166,7 +173,10 @@ impl Context {
 
 impl Connectivity {
     fn fatal_login_error(&self) -> Option<Failure> {
-        let is_final = (self.has_no_token || (self.rejections > 1 && self.is_all_down)) && !self.has_connected;
+        if let Some(message) = self.token_failure.as_ref().filter(|_| self.is_token_refused && !self.has_connected) {
+            return Some(Failure::new(Class::Configuration, format!("[kafka_login_failed] {message}")));
+        }
+        let is_final = self.rejections > 1 && self.is_all_down && !self.has_connected;
         let rejection = self.rejection.as_ref().filter(|_| is_final)?;
         Some(Failure::new(
             Class::Configuration,
@@ -186,6 +196,15 @@ impl Connectivity {
         if code != Code::AllBrokersDown {
             self.cause = Some(reason.to_owned());
         }
+        if let Some(message) = oauth::token_failure(reason) {
+            self.is_token_refused = !oauth::is_outage(reason);
+            self.is_unreachable = true;
+            let is_known = self.token_failure.replace(message.to_owned()).as_deref() == Some(message);
+            return if is_known { ErrorKind::Known } else { ErrorKind::NoToken };
+        }
+        if is_login_error(code) && self.token_failure.is_some() {
+            return ErrorKind::Known;
+        }
         match code {
             Code::BrokerTransportFailure | Code::Resolve | Code::OperationTimedOut | Code::AllBrokersDown => {
                 self.is_all_down |= code == Code::AllBrokersDown;
@@ -198,7 +217,6 @@ impl Connectivity {
                 let is_known = self.rejection.as_deref() == Some(reason);
                 self.rejection = Some(reason.to_owned());
                 self.rejections += 1;
-                self.has_no_token = oauth::is_token_failure(reason);
                 if is_known { ErrorKind::Known } else { ErrorKind::Rejected }
             }
             // The client stops after a failed record, and that record's own report carries the error.
@@ -210,7 +228,7 @@ impl Connectivity {
 
 /// Returns the code to treat a client's error by.
 ///
-/// An outage of the token source counts as one of the brokers. With TLS 1.3, a broker rejects a client certificate only
+/// An outage of the token source counts as a broker outage. With TLS 1.3, a broker rejects a client certificate only
 /// after the handshake, which librdkafka reports as a lost connection.
 pub(crate) fn effective_code(code: Code, reason: &str) -> Code {
     let alert = reason.split_once("SSL alert number ").and_then(|(_, rest)| rest.split(' ').next()?.parse().ok());
@@ -238,6 +256,8 @@ enum ErrorKind {
     Unreachable,
     /// A new SASL or TLS failure.
     Rejected,
+    /// A new failure of the token source.
+    NoToken,
     Other,
 }
 
@@ -330,6 +350,10 @@ impl ClientContext for Context {
                 warn!(?code, "[kafka_unreachable] {}: {reason}", self.outage_message());
             }
             ErrorKind::Rejected => error!(?code, "[kafka_login_failed] cannot log in to a broker: {reason}"),
+            ErrorKind::NoToken => {
+                let message = oauth::token_failure(reason).unwrap_or(reason);
+                error!(code = "kafka_token_unavailable", "cannot log in to Kafka: {message}");
+            }
             ErrorKind::Other => warn!(?code, "[kafka_client_error] {reason}"),
         }
         if is_fatal {

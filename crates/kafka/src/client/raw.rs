@@ -28,7 +28,7 @@ use crate::oauth::Authenticated;
 /// librdkafka allocates for the message anyway.
 const ZERO_COPY_MIN_BYTES: usize = 1024;
 
-/// The requests in flight per connection. The producer has no more batches in flight than this.
+/// The requests in flight per connection. It matches the producer's limit on batches.
 const REQUESTS_PER_CONNECTION: &CStr = c"100";
 
 /// A client and its event queue.

@@ -21,7 +21,9 @@ pub(super) async fn fetch(region: String) -> Result<Token, TokenError> {
     let (value, expiry_ms) = signing.await.map_err(|error| {
         let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |error| error.source());
         let cause = causes.last().map(ToString::to_string).unwrap_or_default();
-        TokenError::Unavailable(format!("cannot load AWS credentials: {cause}"))
+        TokenError::Unavailable(format!(
+            "cannot load AWS credentials ({cause}); give walpost an IAM role, or set AWS_PROFILE or an access key"
+        ))
     })?;
     let expires_at = UNIX_EPOCH + Duration::from_millis(expiry_ms.unsigned_abs());
     let lifetime = expires_at.duration_since(SystemTime::now()).unwrap_or_default();

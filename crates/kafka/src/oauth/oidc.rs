@@ -23,7 +23,7 @@ use tokio::net::TcpStream;
 use tokio_openssl::SslStream;
 
 use super::TokenError;
-use super::source::CA_LOCATION;
+use super::source::{CA_LOCATION, CLIENT_ID, CLIENT_SECRET, SCOPE, URL};
 use super::token::{MAX_BYTES, Token};
 
 const MAX_QUOTED_CHARACTERS: usize = 200;
@@ -53,7 +53,9 @@ impl Endpoint {
     }
 
     fn unavailable(&self, error: impl fmt::Display) -> TokenError {
-        TokenError::Unavailable(format!("the request to {self} failed: {error}"))
+        TokenError::Unavailable(format!(
+            "the request to {self} failed ({error}); check that it is reachable, and {URL}"
+        ))
     }
 
     /// Builds the request. Like Kafka's Java client and librdkafka, it does not form-encode the credentials.
@@ -92,11 +94,16 @@ impl Endpoint {
         let text: String = text.chars().take(MAX_QUOTED_CHARACTERS).collect();
         let message =
             format!("{self} answered {status}") + &if text.is_empty() { text } else { format!(" ({text:?})") };
-        match status {
-            StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS => TokenError::Unavailable(message),
-            _ if status.is_server_error() => TokenError::Unavailable(message),
-            _ => TokenError::Refused(message),
+        if status.is_server_error() || matches!(status, StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS) {
+            return TokenError::Unavailable(format!("{message}; check that service"));
         }
+        TokenError::Refused(match status {
+            _ if fields["error"] == "invalid_scope" => format!("{message}; correct {SCOPE}"),
+            StatusCode::BAD_REQUEST | StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
+                format!("{message}; check {CLIENT_ID}, {CLIENT_SECRET} and {SCOPE}")
+            }
+            _ => format!("{message}; correct {URL}"),
+        })
     }
 }
 
@@ -112,14 +119,19 @@ pub(super) async fn fetch(endpoint: &Endpoint) -> Result<Token, TokenError> {
     let (status, body) = response.map_err(|error| endpoint.unavailable(error))?;
     match String::from_utf8_lossy(&body) {
         body if !status.is_success() => Err(endpoint.rejection(status, &body)),
-        body if !body.trim_start().starts_with('{') => Err(TokenError::Refused(format!("{endpoint} returned no JSON"))),
-        body => Token::parse(&body).map_err(|what| TokenError::Refused(format!("{endpoint} returned {what}"))),
+        body if !body.trim_start().starts_with('{') => {
+            Err(TokenError::Refused(format!("{endpoint} returned no JSON; correct {URL}")))
+        }
+        body => {
+            Token::parse(&body).map_err(|what| TokenError::Refused(format!("{endpoint} returned {what}; check {URL}")))
+        }
     }
 }
 
 async fn start_tls(endpoint: &Endpoint, host: &str, socket: TcpStream) -> Result<SslStream<TcpStream>, TokenError> {
     let stream = endpoint.tls(host).and_then(|tls| SslStream::new(tls, socket));
-    let mut stream = stream.map_err(|error| TokenError::Refused(format!("cannot load {CA_LOCATION}: {error}")))?;
+    let mut stream = stream
+        .map_err(|error| TokenError::Refused(format!("cannot load the CA file ({error}); correct {CA_LOCATION}")))?;
     match (Pin::new(&mut stream).connect().await, stream.ssl().verify_result()) {
         (Ok(()), _) => Ok(stream),
         (Err(error), X509VerifyResult::OK) => Err(endpoint.unavailable(error)),

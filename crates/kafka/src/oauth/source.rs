@@ -12,10 +12,10 @@ use crate::settings::{SettingError, Settings};
 pub(crate) const MSK_MECHANISM: &str = "AWS_MSK_IAM";
 
 const METHOD: &str = "sasl.oauthbearer.method";
-const URL: &str = "sasl.oauthbearer.token.endpoint.url";
-const CLIENT_ID: &str = "sasl.oauthbearer.client.id";
-const CLIENT_SECRET: &str = "sasl.oauthbearer.client.secret";
-const SCOPE: &str = "sasl.oauthbearer.scope";
+pub(super) const URL: &str = "sasl.oauthbearer.token.endpoint.url";
+pub(super) const CLIENT_ID: &str = "sasl.oauthbearer.client.id";
+pub(super) const CLIENT_SECRET: &str = "sasl.oauthbearer.client.secret";
+pub(super) const SCOPE: &str = "sasl.oauthbearer.scope";
 const EXTENSIONS: &str = "sasl.oauthbearer.extensions";
 const REGION: &str = "sasl.aws.region";
 pub(super) const CA_LOCATION: &str = "https.ca.location";

@@ -37,7 +37,7 @@ impl Token {
 
     /// Parses a bare token, or a token response (RFC 6749, section 5.1). An error completes the phrase "X returned".
     pub(super) fn parse(text: &str) -> Result<Self, &'static str> {
-        let text = text.trim();
+        let text = text.trim_start_matches('\u{feff}').trim();
         let response = if text.starts_with('{') { text.parse().map_err(|_| "invalid JSON")? } else { Value::Null };
         let value = match &response {
             Value::Null => text,
@@ -50,10 +50,10 @@ impl Token {
         if value.len() > MAX_BYTES
             || !value.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._~+/=".contains(&byte))
         {
-            return Err("text that is not a bearer token; it must be the token alone, on one line");
+            return Err("text other than one bearer token");
         }
         match seconds(&response["expires_in"]).or_else(|| jwt_lifetime(value)).unwrap_or(DEFAULT_LIFETIME) {
-            Duration::ZERO => Err("a token that has expired; check its issuer and this machine's clock"),
+            Duration::ZERO => Err("a token that has expired by this machine's clock"),
             lifetime => Ok(Self::new(value.to_owned(), lifetime)),
         }
     }
@@ -62,9 +62,9 @@ impl Token {
         let text = secret_files::read(path).map_err(|cause| format!("cannot read {TOKEN_FILE} {path}: {cause}"));
         let token =
             text.and_then(|text| Self::parse(&text).map_err(|what| format!("{TOKEN_FILE} {path} holds {what}")));
-        token
-            .map(|token| Self { renew_after: token.renew_after.min(FILE_INTERVAL), ..token })
-            .map_err(TokenError::Refused)
+        token.map(|token| Self { renew_after: token.renew_after.min(FILE_INTERVAL), ..token }).map_err(|cause| {
+            TokenError::Refused(format!("{cause}; check the path, and the program that writes the file"))
+        })
     }
 
     pub(super) fn remaining(&self) -> Duration {

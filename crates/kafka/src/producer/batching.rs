@@ -4,12 +4,12 @@
 //! therefore depends on large batches, and latency on not waiting for other partitions. Three rules give both:
 //!
 //! 1. A partition has at most one batch in flight. Its next records collect meanwhile, so a slow broker gets larger
-//!    batches. librdkafka would not send them earlier anyway: it holds back a partition that has five unacknowledged
-//!    records, and busy-polls that condition (`rd_kafka_toppar_producer_serve`).
+//!    batches. librdkafka holds back a partition that has five unacknowledged records anyway, and busy-polls that
+//!    condition (`rd_kafka_toppar_producer_serve`).
 //! 2. Partitions send in the order of their oldest record, once that record has [lingered](pacing) long enough or
 //!    enough records are waiting.
-//! 3. At most [`MAX_BATCHES`] are in flight. An overdue batch does not count, so a partition without a leader blocks no
-//!    other.
+//! 3. At most [`MAX_BATCHES`] are in flight. An overdue batch does not count, so partitions without a leader leave
+//!    room for the others.
 //!
 //! A partition's first batch is a single record; [`queue`] explains why.
 
@@ -35,7 +35,7 @@ use walpost_core::port::{Ticket, Window};
 
 use crate::client::inbox::Slot;
 
-/// The most batches in flight. It allows 5,000 requests per second at a round trip of 20 ms.
+/// The most batches in flight that are not overdue. It allows 5,000 requests per second at a round trip of 20 ms.
 pub(crate) const MAX_BATCHES: usize = 100;
 
 /// A batch is overdue after this time without an acknowledgement.
@@ -44,7 +44,8 @@ const OVERDUE: Duration = Duration::from_millis(200);
 /// A partition is stalled once its batch has been in flight this long, and a newer batch was acknowledged.
 const STALLED: Duration = Duration::from_secs(1);
 
-/// The largest batch that librdkafka may split without holding back a part of it (`RD_KAFKA_IDEMP_MAX_INFLIGHT`).
+/// librdkafka sends all parts of a batch with this many records at once (`RD_KAFKA_IDEMP_MAX_INFLIGHT`). Such a batch may
+/// therefore be split: it can exceed the size of one request, and can be sent during a flush.
 const SMALL_BATCH: usize = 5;
 
 /// The settings that batching depends on.
@@ -52,7 +53,7 @@ const SMALL_BATCH: usize = 5;
 pub(crate) struct Options {
     /// The limits on all records that are waiting or in flight.
     pub(crate) capacity: Window,
-    /// The limits of one batch. A larger record is sent alone.
+    /// The limits of one request.
     pub(crate) max_batch: Window,
     /// The operator's `linger.ms`, which replaces the adaptive one.
     pub(crate) linger: Option<Duration>,
@@ -133,7 +134,7 @@ impl<T> Batcher<T> {
         self.waiting.records > 0
     }
 
-    /// Returns whether a failure has been reported, or no report is left that could be one.
+    /// Returns whether a failure has been reported, or no record is in flight.
     pub(crate) fn has_failed_or_drained(&self) -> bool {
         self.has_failed || self.sent.records == 0
     }
@@ -162,7 +163,8 @@ impl<T> Batcher<T> {
         self.queues.push(Queue::new(self.topics.len() - 1, None));
     }
 
-    /// Applies the result of a partition count lookup. The caller must start one for each batch without a partition.
+    /// Applies the result of a partition count lookup. The caller must start a lookup for each new topic, and
+    /// whenever it sends a batch that has no partition.
     pub(crate) fn on_lookup(&mut self, topic: usize, count: Option<usize>) {
         if let Some(count) = count {
             self.topics[topic].set_partitions(topic, count, &mut self.queues);
@@ -235,11 +237,10 @@ impl<T> Batcher<T> {
         let Reverse((_, index)) = self.ready.pop()?;
         let queue = &mut self.queues[index];
         let is_first_write = !self.options.is_transactional && !queue.is_open(now);
-        let limit = match is_first_write || queue.partition().is_none() {
-            true => Window { records: 1, bytes: usize::MAX },
-            false => self.options.max_batch,
+        let (entries, bytes) = match is_first_write || queue.partition().is_none() {
+            true => queue.take(1, Window { records: 1, bytes: 0 }),
+            false => queue.take(SMALL_BATCH, self.options.max_batch),
         };
-        let (entries, bytes) = queue.take(limit);
         let (topic, partition) = (queue.topic(), queue.partition());
         self.waiting.records -= entries.len();
         self.waiting.bytes -= bytes;
@@ -272,7 +273,7 @@ impl<T> Batcher<T> {
         let mut withdrawn = Vec::new();
         if std::mem::take(&mut self.waiting).records > 0 {
             for queue in &mut self.queues {
-                withdrawn.extend(queue.take(Window::UNLIMITED).0.iter().map(|entry| (queue.topic(), entry.ticket)));
+                withdrawn.extend(queue.take(0, Window::UNLIMITED).0.iter().map(|entry| (queue.topic(), entry.ticket)));
             }
         }
         withdrawn

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 /// The number of slots in the cache that is keyed by a name's address. The router reuses one `Arc` for each topic.
-pub(crate) const RECENT: usize = 64;
+pub(crate) const RECENT: usize = 1024;
 
 /// Values by topic name, indexed in insertion order.
 #[derive(Debug)]

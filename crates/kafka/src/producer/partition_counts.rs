@@ -22,6 +22,9 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// topics is no alternative, because it may create any topic in its cache (`rd_kafka_metadata`).
 const THREADS: usize = 8;
 
+/// How long a lookup's result counts as current when a row names a partition beyond it.
+const CURRENT_FOR: Duration = Duration::from_secs(1);
+
 /// A topic's index, and its partition count if the lookup succeeded.
 pub(super) type Answer = (usize, Option<usize>);
 
@@ -31,6 +34,7 @@ struct Topic {
     name: Arc<str>,
     count: Option<usize>,
     is_lookup_pending: bool,
+    answered_at: Option<Instant>,
 }
 
 /// The known counts, and the lookups that are queued or running.
@@ -40,6 +44,8 @@ pub(super) struct PartitionCounts {
     queued: Vec<Topic>,
     /// The number of lookups that have started and whose answers have not been taken.
     running: usize,
+    /// How many of them are for topics whose count is unknown.
+    running_for_new: usize,
     sender: UnboundedSender<Answer>,
     answers: UnboundedReceiver<Answer>,
     refresh_interval: Option<Duration>,
@@ -50,12 +56,23 @@ impl PartitionCounts {
     pub(super) fn new(refresh_interval: Option<Duration>) -> Self {
         let refresh_at = refresh_interval.map(|interval| Instant::now() + interval);
         let (sender, answers) = unbounded_channel();
-        Self { topics: Vec::new(), queued: Vec::new(), running: 0, sender, answers, refresh_interval, refresh_at }
+        Self {
+            topics: Vec::new(),
+            queued: Vec::new(),
+            running: 0,
+            running_for_new: 0,
+            sender,
+            answers,
+            refresh_interval,
+            refresh_at,
+        }
     }
 
-    /// Registers a topic. Topics are numbered from 0.
+    /// Registers a topic and queues its lookup. Topics are numbered from 0.
     pub(super) fn add_topic(&mut self, name: Arc<str>) {
-        self.topics.push(Topic { index: self.topics.len(), name, count: None, is_lookup_pending: false });
+        let index = self.topics.len();
+        self.topics.push(Topic { index, name, count: None, is_lookup_pending: false, answered_at: None });
+        self.request(index);
     }
 
     pub(super) fn name(&self, topic: usize) -> &str {
@@ -70,12 +87,22 @@ impl PartitionCounts {
         }
     }
 
+    /// Returns whether a lookup for the topic has just ended. If not, queues one.
+    pub(super) fn confirm(&mut self, topic: usize) -> bool {
+        let is_current = self.topics[topic].answered_at.is_some_and(|answered_at| answered_at.elapsed() < CURRENT_FOR);
+        if !is_current {
+            self.request(topic);
+        }
+        is_current
+    }
+
     /// Returns when the known counts are next refreshed.
     pub(super) fn refresh_at(&self) -> Option<Instant> {
         self.refresh_at
     }
 
-    /// Queues a refresh if one is due, and starts the queued lookups unless earlier ones are still running.
+    /// Queues a refresh if one is due, and starts the queued lookups. Lookups for new topics run one group at a time, which
+    /// bounds the number of threads.
     pub(super) fn start_lookups(&mut self, client: &Client, now: Instant) {
         if self.refresh_at.is_some_and(|refresh_at| now >= refresh_at) {
             self.refresh_at = self.refresh_interval.map(|interval| now + interval);
@@ -85,11 +112,12 @@ impl PartitionCounts {
                 }
             }
         }
-        if self.queued.is_empty() || self.running > 0 {
+        if self.queued.is_empty() || self.running_for_new > 0 {
             return;
         }
         let queued = std::mem::take(&mut self.queued);
-        self.running = queued.len();
+        self.running += queued.len();
+        self.running_for_new = queued.iter().filter(|topic| topic.count.is_none()).count();
         for topics in queued.chunks(queued.len().div_ceil(THREADS)) {
             let (client, topics, sender) = (client.clone(), topics.to_vec(), self.sender.clone());
             tokio::task::spawn_blocking(move || look_up(&client, topics, &sender));
@@ -114,6 +142,8 @@ impl PartitionCounts {
     fn on_answer(&mut self, (index, count): Answer) -> Answer {
         self.running -= 1;
         let topic = &mut self.topics[index];
+        self.running_for_new -= usize::from(topic.count.is_none());
+        topic.answered_at = Some(Instant::now());
         (topic.is_lookup_pending, topic.count) = (false, count.or(topic.count));
         (index, count)
     }

@@ -6,7 +6,7 @@
 //!
 //! With `allow.auto.create.topics`, a metadata request creates every topic that it names. So an idle producer names no
 //! topic: it asks one broker for the list of brokers. It lists all topics only to choose that broker, which happens at
-//! the start and when the broker stops answering. A producer with pending records names the topic of the last one,
+//! the start and when the broker stops answering. A producer with pending records names the topic of a recent one,
 //! which librdkafka requests anyway.
 
 use std::convert::Infallible;
@@ -42,7 +42,7 @@ pub(crate) struct Probe {
     servers: String,
     next_at: Instant,
     request: Option<JoinHandle<Answer>>,
-    /// The topic of the last record that the current client accepted.
+    /// The topic of a recent record of the current client.
     topic: Option<Arc<str>>,
     broker: Option<i32>,
     outage: Option<String>,
@@ -67,7 +67,7 @@ impl Probe {
         self.outage.as_deref()
     }
 
-    /// Remembers the topic of the last accepted record.
+    /// Remembers the topic of an accepted record.
     pub(crate) fn set_topic(&mut self, topic: &Arc<str>) {
         if !self.topic.as_ref().is_some_and(|last| Arc::ptr_eq(last, topic)) {
             self.topic = Some(Arc::clone(topic));

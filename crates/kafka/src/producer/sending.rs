@@ -26,8 +26,9 @@ use crate::client::message::Message;
 /// a transaction, the registration of new partitions. A record that misses it waits for the client's `linger.ms`.
 const FLUSH_LIMIT: Duration = Duration::from_millis(10);
 
-/// A stalled partition is logged after the first of these times, and then at the second as an interval.
+/// How long a partition must be stalled before it is logged.
 const STALL_LOG_DELAY: Duration = Duration::from_secs(5);
+/// The shortest time between two such log events.
 const STALL_LOG_INTERVAL: Duration = Duration::from_mins(1);
 
 impl Producer {
@@ -54,15 +55,20 @@ impl Producer {
         let destination = self.partitioner.destination(record);
         let queue = self.batcher.queue_for(topic, destination);
         let (is_idle, was_idle) = (self.batcher.is_idle(queue), self.batcher.outstanding() == 0);
+        // The partition that a row names may have been added since the last lookup.
+        let is_out_of_range = self.batcher.is_out_of_range(topic, destination);
+        if is_out_of_range && !self.counts.confirm(topic) {
+            self.awaits_lookup = true;
+            return Err(Refusal::Full);
+        }
         // If the client rejected a record from a queue, all later records would fail with it and need a reset. A record
         // that it may reject therefore goes to the client now, and the caller gets the error.
-        let may_be_rejected = bytes > self.max_record_bytes || self.batcher.is_out_of_range(topic, destination);
+        let may_be_rejected = bytes > self.max_record_bytes || is_out_of_range;
         if may_be_rejected && !is_idle {
             return Err(Refusal::Full);
         }
-        let partition = self.batcher.partition(queue);
-        if may_be_rejected || (is_idle && partition.is_none()) {
-            let produced = self.produce(topic, partition, Slot { queue, position: 0 }, &message);
+        if may_be_rejected {
+            let produced = self.produce(topic, self.batcher.partition(queue), Slot { queue, position: 0 }, &message);
             produced.map_err(|code| self.refusal(code, record))?;
             self.batcher.on_sent_alone(queue, ticket, bytes, Instant::now());
         } else {
@@ -72,7 +78,9 @@ impl Producer {
             self.probe.on_wait_start();
         }
         self.last = Some((ticket, record.timestamp_ms));
-        self.probe.set_topic(&record.topic);
+        if is_idle {
+            self.probe.set_topic(&record.topic);
+        }
         Ok(())
     }
 
@@ -176,8 +184,13 @@ impl Producer {
 
     fn apply_counts(&mut self) {
         while let Some((topic, count)) = self.counts.try_next() {
-            self.batcher.on_lookup(topic, count);
+            self.on_lookup(topic, count);
         }
+    }
+
+    pub(super) fn on_lookup(&mut self, topic: usize, count: Option<usize>) {
+        self.awaits_lookup = false;
+        self.batcher.on_lookup(topic, count);
     }
 
     /// Converts the error of a failed produce call.

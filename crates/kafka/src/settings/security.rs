@@ -46,16 +46,22 @@ impl Settings {
     /// # Errors
     /// The mechanism is missing, unknown or not compiled in, or its token source is incomplete.
     pub fn check_sasl_mechanism(&self) -> Result<(), SettingError> {
-        let has_token_source = Source::of(self)?.is_some()
-            || is_true(self.get("enable.sasl.oauthbearer.unsecure.jwt"))
-            || !self.get("plugin.library.paths").is_empty();
-        let remedy = "set it to PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER or AWS_MSK_IAM, or use a client \
-                      certificate with security.protocol = ssl";
+        let optional = [(cfg!(feature = "msk-iam"), ", AWS_MSK_IAM"), (cfg!(feature = "kerberos"), ", GSSAPI")];
+        let optional: String =
+            optional.into_iter().filter_map(|(is_built_in, name)| is_built_in.then_some(name)).collect();
+        let remedy = format!(
+            "set it to one of PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER{optional}, or use a client certificate \
+             with security.protocol = ssl"
+        );
+        let has_native_source =
+            is_true(self.get("enable.sasl.oauthbearer.unsecure.jwt")) || !self.get("plugin.library.paths").is_empty();
+        let source = Source::of(self);
         let reason = match self.sasl_mechanism() {
-            None | Some("PLAIN" | "SCRAM-SHA-256" | "SCRAM-SHA-512" | source::MSK_MECHANISM) => return Ok(()),
-            Some("OAUTHBEARER") if has_token_source => return Ok(()),
-            Some("GSSAPI" | "") if cfg!(feature = "kerberos") => return Ok(()),
-            Some("OAUTHBEARER") => source::missing_source_message(),
+            Some("OAUTHBEARER") if matches!(source, Ok(None)) && !has_native_source => source::missing_source_message(),
+            None | Some("PLAIN" | "SCRAM-SHA-256" | "SCRAM-SHA-512" | "OAUTHBEARER" | source::MSK_MECHANISM) => {
+                return source.map(drop);
+            }
+            Some("GSSAPI" | "") if cfg!(feature = "kerberos") => return source.map(drop),
             Some("GSSAPI") => "this build has no GSSAPI (Kerberos); build walpost with --features kerberos".to_owned(),
             Some("") => {
                 format!("the mechanism is not set, and this build lacks the default, GSSAPI (Kerberos); {remedy}")

@@ -259,6 +259,13 @@ pub(super) fn warnings(properties: &BTreeMap<String, String>) -> Vec<String> {
                 .to_owned(),
         );
     }
+    if is_set("sasl.oauthbearer.token.endpoint.url", |url| url.trim().to_ascii_lowercase().starts_with("http:")) {
+        warnings.push(
+            "[kafka_token_endpoint_unencrypted] sasl.oauthbearer.token.endpoint.url has no TLS: anyone on the network \
+             path can read the client secret and the tokens; use an https URL"
+                .to_owned(),
+        );
+    }
     warnings
 }
 

@@ -39,6 +39,18 @@ async fn leaderless_partition_blocks_no_other_and_lifts_the_window() {
     assert_eq!(harness.sink.window().records, Window::SMALLEST.records);
 }
 
+#[tokio::test]
+async fn first_record_of_a_topic_blocks_only_its_own_partition() {
+    let cluster = Cluster::new(2).unwrap();
+    cluster.create_topic("orders", 2, 2).unwrap();
+    cluster.partition_leader("orders", 0, None).unwrap();
+    let mut harness = producer(&cluster, &[]);
+    for (ticket, partition) in [(0, 0), (1, 1), (2, 1)] {
+        harness.offer(ticket, &to("orders", partition)).await;
+    }
+    assert_eq!(delivered(&harness.deliveries(2).await), [1, 2]);
+}
+
 /// Counts round trips, not speed: the broker delays each response by far more than the producer's own work takes.
 #[tokio::test]
 async fn batches_of_many_partitions_share_a_round_trip() {
@@ -65,9 +77,6 @@ async fn batches_of_many_partitions_share_a_round_trip() {
 async fn explicit_linger_ms_holds_records_until_the_caller_hurries() {
     let cluster = cluster(&["orders"]);
     let mut harness = producer(&cluster, &[("linger.ms", "600000")]);
-    // A topic's first record does not linger.
-    harness.publish("orders", 0..1).await;
-    harness.deliveries(1).await;
     harness.publish("orders", 1..3).await;
     timeout(Duration::from_millis(300), harness.deliveries(2)).await.unwrap_err();
     harness.sink.hurry();

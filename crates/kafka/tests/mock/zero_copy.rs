@@ -41,7 +41,10 @@ async fn releases_value_after_delivery_or_rejection() {
     producer.offer(0, &record_of(&value)).await;
     producer.deliveries(1).await;
     for refused in [record_of(&too_large), Record { partition: Some(9), ..record_of(&value) }] {
-        assert!(matches!(producer.sink.publish(Ticket(1), &refused), Err(Refusal::Failed(_))));
+        // A partition beyond the known count waits for a new lookup.
+        while let Err(Refusal::Full) = producer.sink.publish(Ticket(1), &refused).map(|()| unreachable!("accepted")) {
+            producer.wait().await;
+        }
     }
     producer.sink.close(TIMEOUT).await;
     assert_eq!((Arc::strong_count(&value), Arc::strong_count(&too_large)), (1, 1));

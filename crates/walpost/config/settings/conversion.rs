@@ -189,7 +189,13 @@ impl Conversion<'_> {
         let properties = &sink.kafka.value.0;
         let count = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
         let (records, bytes) = (count(limits.in_flight_records.value), count(limits.in_flight_bytes.value.0));
-        let validation = adapters::kafka(pairs(properties), records, bytes);
+        let mut validation = adapters::kafka(pairs(properties), records, bytes);
+        // A property whose reference cannot be expanded is left out, and must not also be reported as missing.
+        if let Err(errors) = &mut validation
+            && self.findings.has_error_under(&format!("{}.\"sasl.oauthbearer.", sink.kafka.key))
+        {
+            errors.retain(|issue| !issue.key.as_ref().is_some_and(|name| name.starts_with("sasl.")));
+        }
         let place = sink.kafka.place.or(sink.r#type.place);
         files::check_kafka_tls(&sink.kafka, self.env, self.findings);
         let settings = self.record(validation, &Field { value: (), key: sink.kafka.key.clone(), place }, properties);

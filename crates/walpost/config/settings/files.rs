@@ -41,7 +41,8 @@ pub(super) fn check_postgres_tls(
 pub(super) fn check_kafka_tls(section: &Field<Properties<true>>, env: &dyn Environment, findings: &mut Findings) {
     for Property { name, value, place, .. } in &section.value.0 {
         // The value "probe" is not a path. It makes librdkafka search the system's CA locations.
-        let is_file = name.starts_with("ssl.") && name.ends_with(".location") && value != "probe";
+        let is_file =
+            (name.starts_with("ssl.") || name.starts_with("https.")) && name.ends_with(".location") && value != "probe";
         let path = Path::new(value);
         if is_file && let Err(cause) = env.can_read(path) {
             findings.error(format!("{}.\"{name}\"", section.key), *place, unreadable(path, &cause));

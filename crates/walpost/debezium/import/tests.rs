@@ -54,6 +54,7 @@ fn environment() -> Fake {
         .with_variable("KAFKA_SSL_KEYSTORE_PASSWORD", "secret")
         .with_variable("KAFKA_SASL_OAUTHBEARER_CLIENT_SECRET", "secret")
         .with_variable("KAFKA_SASL_AWS_REGION", "eu-west-1")
+        .with_variable("KAFKA_SASL_OAUTHBEARER_CLIENT_ID", "app")
         .with_variable("API_SECRET", "secret")
         .with_variable("PGUSER_CDC", "cdc")
         .with_variable("PGPASSWORD", "secret")

@@ -15,7 +15,7 @@ use super::Options;
 /// The smallest size of each part of the window.
 const SMALLEST_PART: usize = Window::SMALLEST.records / 2;
 
-/// The waiting records for each partition in use. A queue is half full on average, so a batch is twice as large.
+/// The waiting records for each partition in use. Queues are half full on average, so a batch holds twice as many.
 const RECORDS_PER_PARTITION: usize = 30;
 
 /// The records in flight for each millisecond of round trip, which allows 200,000 a second. There is a cap,

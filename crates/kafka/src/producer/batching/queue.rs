@@ -60,14 +60,22 @@ pub(super) struct Queue<T> {
     since: Option<Instant>,
     batch: Option<SentBatch>,
     acknowledged_at: Option<Instant>,
-    /// Whether unassigned records wait for the partition count, which saves sending them one by one.
+    /// Whether unassigned records wait for the result of a partition count lookup.
     awaits_lookup: bool,
 }
 
 impl<T> Queue<T> {
     pub(super) fn new(topic: usize, partition: Option<i32>) -> Self {
         let waiting = VecDeque::new();
-        Self { topic, partition, waiting, since: None, batch: None, acknowledged_at: None, awaits_lookup: false }
+        Self {
+            topic,
+            partition,
+            waiting,
+            since: None,
+            batch: None,
+            acknowledged_at: None,
+            awaits_lookup: partition.is_none(),
+        }
     }
 
     pub(super) fn topic(&self) -> usize {
@@ -131,12 +139,12 @@ impl<T> Queue<T> {
         Some(entry)
     }
 
-    /// Removes as many records as fit in `limit`, but at least one, and returns them with their size. An emptied queue
+    /// Removes as many records as fit in `limit`, but at least `minimum`, and returns them with their size. An emptied queue
     /// keeps no memory, because there may be thousands.
-    pub(super) fn take(&mut self, limit: Window) -> (VecDeque<Entry<T>>, usize) {
+    pub(super) fn take(&mut self, minimum: usize, limit: Window) -> (VecDeque<Entry<T>>, usize) {
         let (mut records, mut bytes) = (0, 0);
         for entry in &self.waiting {
-            if records > 0 && (records == limit.records || bytes + entry.bytes > limit.bytes) {
+            if records >= minimum && (records >= limit.records || bytes + entry.bytes > limit.bytes) {
                 break;
             }
             (records, bytes) = (records + 1, bytes + entry.bytes);

@@ -98,7 +98,7 @@ impl World {
     fn start_client(&mut self) {
         self.batcher = Batcher::new(self.options, self.now);
         self.counts.iter().for_each(|_| self.batcher.add_topic());
-        self.lookups.clear();
+        self.lookups = (0..self.counts.len()).collect();
         self.known.clear();
         self.rejected.clear();
     }
@@ -159,7 +159,7 @@ impl World {
     /// Takes a batch as the client does, and splits it into requests.
     fn accept(&mut self, Batch { queue, topic, partition, entries }: &Batch<()>) {
         let (bytes, limit) = (entries.iter().map(|entry| entry.bytes).sum::<usize>(), self.options.max_batch);
-        assert!(entries.len() == 1 || (entries.len() <= limit.records && bytes <= limit.bytes));
+        assert!(entries.len() <= SMALL_BATCH || (entries.len() <= limit.records && bytes <= limit.bytes));
         let count = i32::try_from(self.counts[*topic]).unwrap();
         let partition_of = |destination| match destination {
             Destination::Partition(partition) => Some(partition),

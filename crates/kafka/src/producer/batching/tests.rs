@@ -106,9 +106,11 @@ fn first_writes_open_all_partitions_in_one_round_trip() {
 }
 
 #[test]
-fn topic_sends_single_records_until_its_partitions_are_known() {
+fn topic_sends_one_record_for_each_failed_lookup() {
     let mut fixture = Fixture::new(options(), 0);
     (0..6).for_each(|hash| fixture.push(Destination::Hash(hash)));
+    assert_eq!(shapes(&fixture.due()), [], "the first lookup is running");
+    fixture.batcher.on_lookup(0, None);
     let first = fixture.due();
     assert_eq!(shapes(&first), [(None, 1)]);
     fixture.acknowledge(&first);
@@ -152,6 +154,13 @@ fn fixed_linger_replaces_the_adaptive_one() {
     fixture.now += 70 * MILLISECOND;
     assert_eq!(fixture.batcher.deadline(false), Some(fixture.now));
     assert_eq!(shapes(&fixture.due()), [(Some(0), 1)]);
+}
+
+#[test]
+fn large_records_share_a_round_trip() {
+    let mut fixture = Fixture::opened(Options { max_batch: Window { records: 3_000, bytes: 150 }, ..options() }, 1);
+    fixture.push_to([0; 8]);
+    assert_eq!(shapes(&fixture.due()), [(Some(0), SMALL_BATCH)]);
 }
 
 #[test]

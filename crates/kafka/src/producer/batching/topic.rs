@@ -1,8 +1,8 @@
 //! Maps a topic's records to the queues of its partitions.
 //!
-//! Until the partition count is known, records wait in the topic's *unassigned* queue. That queue sends one record for
-//! each lookup and lets librdkafka find the partition. librdkafka thus reports its usual errors for a missing topic, and
-//! creates the topic if it may.
+//! Until the partition count is known, records wait in the topic's *unassigned* queue. Each time a lookup fails to place
+//! its first record, that queue sends the record and lets librdkafka find the partition. librdkafka thus reports its
+//! usual errors for a missing topic, and creates the topic if it may.
 
 use tokio::time::Instant;
 
@@ -57,10 +57,11 @@ impl Topic {
             Destination::Partition(partition) => usize::try_from(partition).ok()?,
             Destination::Hash(hash) => usize::try_from(hash).ok()?.checked_rem(self.count)?,
             Destination::Any => {
-                // Skipping busy partitions also avoids those without a leader.
+                // If all partitions are busy, the one with the newest batch is the least likely to be stalled.
+                let batch = |partition: &usize| queues[known[*partition]].batch().map(|batch| batch.number);
                 let mut in_turn = (self.sticky..self.count).chain(0..self.sticky);
-                let free = in_turn.find(|partition| queues[known[*partition]].batch().is_none());
-                self.sticky = free.unwrap_or(self.sticky);
+                let free = in_turn.find(|partition| batch(partition).is_none());
+                self.sticky = free.or_else(|| (0..self.count).max_by_key(batch))?;
                 self.sticky
             }
         };

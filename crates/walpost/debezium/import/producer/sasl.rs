@@ -8,6 +8,7 @@ use crate::debezium::import::text::has_reference;
 
 const MECHANISM: &str = "sasl.mechanism";
 const JAAS: &str = "sasl.jaas.config";
+const LOGIN_HANDLER: &str = "sasl.login.callback.handler.class";
 const MSK: &str = "AWS_MSK_IAM";
 const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
 const TOKEN_FILE: &str = "sasl.oauthbearer.token.file";
@@ -45,12 +46,24 @@ const PROPERTIES: &[(&str, &str)] = &[
 const MODULES: &[&str] =
     &["PlainLoginModule", "ScramLoginModule", "Krb5LoginModule", "OAuthBearerLoginModule", "IAMLoginModule"];
 
+/// The callback handlers whose work walpost does itself.
+const HANDLERS: &[&str] = &[
+    "OAuthBearerLoginCallbackHandler",
+    "JaasClientOauthLoginCallbackHandler",
+    "IAMClientCallbackHandler",
+    "IAMOAuthBearerLoginCallbackHandler",
+];
+
+/// Login options that need no equivalent.
+const IMPLIED_OPTIONS: &[&str] = &["useKeyTab", "storeKey"];
+
 /// The properties to write, by name.
 type Found = BTreeMap<&'static str, String>;
 
 /// Imports the mechanism and its credentials. `servers` is `bootstrap.servers`.
 pub(super) fn import(properties: &mut Properties, servers: &str, draft: &mut Draft) {
     let mechanism = mechanism(properties, draft);
+    let has_custom_handler = take_handlers(properties, draft);
     let mut found = Found::new();
     let is_readable = read_login(properties, &mut found, draft);
     for (java, name) in PROPERTIES {
@@ -60,7 +73,7 @@ pub(super) fn import(properties: &mut Properties, servers: &str, draft: &mut Dra
         }
     }
     let required: &[&str] = match mechanism.as_str() {
-        "OAUTHBEARER" => token_source(&mut found, draft),
+        "OAUTHBEARER" => token_source(&mut found, has_custom_handler, draft),
         MSK if servers.contains(".amazonaws.com") => &[],
         MSK => &["sasl.aws.region"],
         _ if is_readable => &[],
@@ -78,8 +91,8 @@ pub(super) fn import(properties: &mut Properties, servers: &str, draft: &mut Dra
 /// Writes and returns the mechanism. Blocks the file if this build lacks it.
 fn mechanism(properties: &mut Properties, draft: &mut Draft) -> String {
     let has_sasl = properties.get("security.protocol").unwrap_or_default().to_ascii_uppercase().starts_with("SASL_");
-    let handler = properties.get("sasl.login.callback.handler.class").unwrap_or_default();
-    let is_iam = handler.ends_with("IAMOAuthBearerLoginCallbackHandler");
+    let is_iam =
+        properties.get(LOGIN_HANDLER).is_some_and(|class| class.ends_with(".IAMOAuthBearerLoginCallbackHandler"));
     let mechanism = match properties.take(MECHANISM) {
         Some(_) if is_iam => MSK.to_owned(),
         Some(mechanism) => mechanism,
@@ -104,6 +117,21 @@ fn mechanism(properties: &mut Properties, draft: &mut Draft) -> String {
     mechanism
 }
 
+/// Omits the standard callback handlers. Returns whether the connector logs in with another one.
+fn take_handlers(properties: &mut Properties, draft: &mut Draft) -> bool {
+    for name in [LOGIN_HANDLER, "sasl.client.callback.handler.class"] {
+        let is_standard = properties.get(name).is_some_and(|class| HANDLERS.contains(&simple_name(class)));
+        if is_standard && let Some(class) = properties.take(name) {
+            draft.omit(Heading::Needless, &properties.full_name(name), &class, "walpost gets these tokens itself.");
+        }
+    }
+    properties.get(LOGIN_HANDLER).is_some()
+}
+
+fn simple_name(class: &str) -> &str {
+    class.rsplit('.').next().unwrap_or(class)
+}
+
 /// Adds the options of the JAAS configuration to `found`. Returns `false` if there is one that cannot be parsed.
 fn read_login(properties: &mut Properties, found: &mut Found, draft: &mut Draft) -> bool {
     let Some(jaas) = properties.take(JAAS) else { return true };
@@ -112,7 +140,7 @@ fn read_login(properties: &mut Properties, found: &mut Found, draft: &mut Draft)
         draft.check(&format!("{full}: the importer cannot read it; provide its credentials in the variables below."));
         return false;
     };
-    if !MODULES.contains(&module.rsplit('.').next().unwrap_or(&module)) {
+    if !MODULES.contains(&simple_name(&module)) {
         draft.omit(Heading::Cannot, &full, &jaas, &format!("walpost does not support {module}."));
         return true;
     }
@@ -121,23 +149,32 @@ fn read_login(properties: &mut Properties, found: &mut Found, draft: &mut Draft)
     let extension = |(option, value): (&String, _)| Some(format!("{}={value}", option.strip_prefix("extension_")?));
     let extensions: Vec<String> = options.iter().filter_map(extension).collect();
     found.extend((!extensions.is_empty()).then(|| ("sasl.oauthbearer.extensions", extensions.join(","))));
-    if options.contains_key("awsProfileName") || options.contains_key("awsRoleArn") {
-        draft.check("walpost uses the default AWS credential chain; select the profile or role with AWS_PROFILE.");
+    let is_known = |option: &&str| {
+        OPTIONS.iter().any(|(known, _)| known == option)
+            || IMPLIED_OPTIONS.contains(option)
+            || option.starts_with("extension_")
+    };
+    let others: Vec<&str> = options.keys().map(String::as_str).filter(|option| !is_known(option)).collect();
+    if !others.is_empty() {
+        draft.check(&format!("{full}: walpost has no equivalent of {}; see docs/kafka.md.", others.join(", ")));
     }
     true
 }
 
 /// Settles where OAUTHBEARER tokens come from, and returns the properties that this source requires.
-fn token_source(found: &mut Found, draft: &mut Draft) -> &'static [&'static str] {
+fn token_source(found: &mut Found, has_custom_handler: bool, draft: &mut Draft) -> &'static [&'static str] {
     // Kafka's Java client reads a token from a `file:` URL.
     if let Some(path) = found.get(TOKEN_URL).and_then(|url| url.strip_prefix("file:")) {
         found.insert(TOKEN_FILE, path.strip_prefix("//").unwrap_or(path).to_owned());
     }
     if found.contains_key(TOKEN_FILE) {
-        found.remove(TOKEN_URL);
-        return &[];
+        found.retain(|name, _| [TOKEN_FILE, "sasl.oauthbearer.extensions"].contains(name));
     }
-    if found.contains_key(TOKEN_URL) {
+    if has_custom_handler {
+        found.clear();
+    } else if found.contains_key(TOKEN_FILE) {
+        return &[];
+    } else if found.contains_key(TOKEN_URL) {
         return &["sasl.oauthbearer.client.id", "sasl.oauthbearer.client.secret"];
     }
     let why = format!(

@@ -225,6 +225,8 @@ fn carries_over_oauth_kerberos_and_iam_logins() {
             ] as &[_],
         ),
         (format!("{oauth} oauth.token.endpoint.uri='https://idp/t' oauth.client.id='app';"), true, &["CLIENT_SECRET}"]),
+        (format!("{oauth} oauth.audience='k';\n{url}=https://idp/t"), true, &["no equivalent of oauth.audience"]),
+        (format!("{oauth};\n{url}=https://idp/t\nsasl.login.callback.handler.class=a.Own"), false, &["DECIDE"]),
         (format!("{oauth};\n{url}=file:///run/token"), true, &[r#"token.file" = "/run/token""#]),
         (
             format!("{oauth};\nsasl.login.callback.handler.class=a.IAMOAuthBearerLoginCallbackHandler"),
