@@ -82,6 +82,10 @@ impl TopicReader {
                 let position = self.census().position(topic, *partition);
                 let is_past_last_record = || !self.peek.has_record_from(topic, *partition, position);
                 end.is_some_and(|end| position >= end || is_past_last_record())
+            })
+            .map_err(|error| {
+                let position = self.census().position(topic, *partition);
+                Error::Undone(format!("{error}; the reader is at offset {position}, and the end is {end:?}"))
             })?;
         }
         Ok(())

@@ -54,7 +54,10 @@ impl Client {
 
     /// Returns the offset after the last record of a partition.
     pub(crate) fn end_of(&self, topic: &str, partition: i32) -> KafkaResult<i64> {
-        self.with_retry(|| self.consumer.fetch_watermarks(topic, partition, REQUEST_TIMEOUT)).map(|(_, end)| end)
+        let fetch = || self.consumer.fetch_watermarks(topic, partition, REQUEST_TIMEOUT);
+        // The request goes to the cached leader, which may have changed.
+        let refresh = |_| self.consumer.fetch_metadata(Some(topic), REQUEST_TIMEOUT).and_then(|_| fetch());
+        self.with_retry(|| fetch().or_else(refresh)).map(|(_, end)| end)
     }
 
     fn with_retry<T>(&self, request: impl Fn() -> KafkaResult<T>) -> KafkaResult<T> {
