@@ -21,6 +21,8 @@ pub(super) async fn fetch(region: String) -> Result<Token, TokenError> {
     let (value, expiry_ms) = signing.await.map_err(|error| {
         let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |error| error.source());
         let cause = causes.last().map(ToString::to_string).unwrap_or_default();
+        // The SDK lists each provider of the chain on its own line.
+        let cause = cause.split_whitespace().collect::<Vec<_>>().join(" ");
         TokenError::Unavailable(format!(
             "cannot load AWS credentials ({cause}); give walpost an IAM role, or set AWS_PROFILE or an access key"
         ))
