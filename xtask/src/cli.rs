@@ -65,8 +65,8 @@ pub(crate) enum Command {
         /// Run only the tests whose names contain one of these
         #[arg(value_name = "FILTER")]
         filters: Vec<String>,
-        /// Add the slow tests, the dependency rules, the mutants, the optional features, and the version-dependent tests
-        /// on PostgreSQL 14, 16, 17 and 18
+        /// Add the slow tests, the dependency rules, the mutants, the optional features, and the version-dependent
+        /// tests on PostgreSQL 14, 16, 17 and 18
         #[arg(long)]
         full: bool,
         /// Run the integration tests on PostgreSQL 14, 16, 17 and 18 in turn

@@ -44,8 +44,8 @@ const OVERDUE: Duration = Duration::from_millis(200);
 /// A partition is stalled once its batch has been in flight this long, and a newer batch was acknowledged.
 const STALLED: Duration = Duration::from_secs(1);
 
-/// librdkafka sends all parts of a batch with this many records at once (`RD_KAFKA_IDEMP_MAX_INFLIGHT`). Such a batch may
-/// therefore be split: it can exceed the size of one request, and can be sent during a flush.
+/// librdkafka sends all parts of a batch with this many records at once (`RD_KAFKA_IDEMP_MAX_INFLIGHT`). Such a batch
+/// may therefore be split: it can exceed the size of one request, and can be sent during a flush.
 const SMALL_BATCH: usize = 5;
 
 /// The settings that batching depends on.

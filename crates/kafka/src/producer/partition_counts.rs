@@ -101,8 +101,8 @@ impl PartitionCounts {
         self.refresh_at
     }
 
-    /// Queues a refresh if one is due, and starts the queued lookups. Lookups for new topics run one group at a time, which
-    /// bounds the number of threads.
+    /// Queues a refresh if one is due, and starts the queued lookups. Lookups for new topics run one group at a time,
+    /// which bounds the number of threads.
     pub(super) fn start_lookups(&mut self, client: &Client, now: Instant) {
         if self.refresh_at.is_some_and(|refresh_at| now >= refresh_at) {
             self.refresh_at = self.refresh_interval.map(|interval| now + interval);

@@ -18,7 +18,8 @@ impl<P: Copy + Ord> Dispatcher<P> {
         self.overflow.is_none() && self.ledger.pending().records < self.window.records && has_entries
     }
 
-    /// Limits the pending items to `window`, or to the capacity if that is smaller. Items that are already pending stay.
+    /// Limits the pending items to `window`, or to the capacity if that is smaller. Items that are already pending
+    /// stay.
     pub(crate) fn set_window(&mut self, window: Window) {
         self.window = window.within(self.capacity);
         self.admit_overflow();

@@ -1,7 +1,8 @@
 //! Sizes the window, and the time that a record lingers before its batch is sent.
 //!
 //! The window has two parts. One lets records wait until every partition in use has a useful batch, and the other holds
-//! the records of one round trip. It is no larger than that, because a backlog fills it and it then sets the memory use.
+//! the records of one round trip. It is no larger than that, because a backlog fills it and it then sets the memory
+//! use.
 //!
 //! The linger grows with the record rate and with the number of partitions. At a low rate it is zero.
 

@@ -139,8 +139,8 @@ impl<T> Queue<T> {
         Some(entry)
     }
 
-    /// Removes as many records as fit in `limit`, but at least `minimum`, and returns them with their size. An emptied queue
-    /// keeps no memory, because there may be thousands.
+    /// Removes as many records as fit in `limit`, but at least `minimum`, and returns them with their size. An emptied
+    /// queue keeps no memory, because there may be thousands.
     pub(super) fn take(&mut self, minimum: usize, limit: Window) -> (VecDeque<Entry<T>>, usize) {
         let (mut records, mut bytes) = (0, 0);
         for entry in &self.waiting {

@@ -1,8 +1,8 @@
 //! Maps a topic's records to the queues of its partitions.
 //!
-//! Until the partition count is known, records wait in the topic's *unassigned* queue. Each time a lookup fails to place
-//! its first record, that queue sends the record and lets librdkafka find the partition. librdkafka thus reports its
-//! usual errors for a missing topic, and creates the topic if it may.
+//! Until the partition count is known, records wait in the topic's *unassigned* queue. Each time a lookup fails to
+//! place its first record, that queue sends the record and lets librdkafka find the partition. librdkafka thus reports
+//! its usual errors for a missing topic, and creates the topic if it may.
 
 use tokio::time::Instant;
 
