@@ -113,9 +113,12 @@ pub(super) fn extensions(settings: &Settings) -> Result<Vec<(String, String)>, S
         (is_key && is_value).then(|| (key.to_owned(), value.to_owned()))
     };
     let pairs = settings.get(EXTENSIONS).split(',').filter(|pair| !pair.trim().is_empty()).map(pair);
-    pairs
-        .collect::<Option<_>>()
-        .ok_or_else(|| error(EXTENSIONS, "the value is invalid; write KEY=VALUE,KEY=VALUE, with only letters in a key"))
+    pairs.collect::<Option<_>>().ok_or_else(|| {
+        error(
+            EXTENSIONS,
+            "the value is invalid; write KEY=VALUE pairs separated by commas, and use only a-z and A-Z in a key",
+        )
+    })
 }
 
 #[cfg(feature = "msk-iam")]

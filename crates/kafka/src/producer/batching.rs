@@ -35,7 +35,7 @@ use walpost_core::port::{Ticket, Window};
 
 use crate::client::inbox::Slot;
 
-/// The most batches in flight that are not overdue. It allows 5,000 requests per second at a round trip of 20 ms.
+/// The most batches in flight that are not overdue. This allows 5,000 requests per second at a round trip of 20 ms.
 pub(crate) const MAX_BATCHES: usize = 100;
 
 /// A batch is overdue after this time without an acknowledgement.

@@ -209,7 +209,7 @@ fn missing_servers_error(properties: &BTreeMap<String, String>, errors: &[Settin
     })
 }
 
-/// Rejects a queue that cannot hold the largest record, because it would report "full" for that record forever.
+/// Rejects a queue that cannot hold the largest record.
 pub(super) fn queue_size_error(properties: &BTreeMap<String, String>) -> Option<SettingError> {
     let record = number(properties, "message.max.bytes");
     let is_too_small = number(properties, KILOBYTES).saturating_mul(1024) < record;
