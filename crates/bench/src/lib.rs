@@ -80,6 +80,9 @@ fn measure(options: &Options) -> Result<Report> {
         if plan.network.is_some() && !std::mem::replace(&mut is_warm_for_network, true) {
             warm_up_for_network(&testbed, &plan, options.scale).context("cannot warm up for the network")?;
         }
+        if let (Workload::ManyTopics, Task::Drain(shape)) = (plan.workload, plan.task) {
+            warm_up_for_many_topics(&testbed, shape).context("cannot warm up for many topics")?;
+        }
         if matches!(plan.task, Task::Steady(_)) && !was_steady {
             warm_up_for_small_requests(&testbed, options.scale).context("cannot warm up the broker")?;
         }
@@ -120,6 +123,16 @@ fn warm_up(testbed: &Testbed, scale: f64) -> Result<()> {
 /// contestant would pay for the broker's recompilation.
 fn warm_up_for_small_requests(testbed: &Testbed, scale: f64) -> Result<()> {
     steady::turn(testbed, Pace::new(2_000, 15).scaled(scale), Contestant::Producer, None).map(drop)
+}
+
+/// Warms up the broker for many small batches. Until it has compiled that code, it uses several times the CPU time.
+fn warm_up_for_many_topics(testbed: &Testbed, shape: Shape) -> Result<()> {
+    let backlog = Outbox::create(testbed)?.load(shape)?;
+    for contestant in [Contestant::ExactlyOnce, Contestant::Kafka].repeat(2) {
+        let figures = drain::whole(testbed, &backlog, contestant, None)?;
+        println!("    warm-up  {contestant:<22} {figures}");
+    }
+    Ok(())
 }
 
 /// Warms up the broker for many partitions, and starts and warms up Debezium's worker if it takes part.

@@ -389,9 +389,9 @@ section! {
 
 section! {
     /// Upper limits on the pending records, which walpost has read but the sink has not acknowledged. They bound the
-    /// relay's memory use. walpost reads only as far ahead as the sink needs. That is 5,000 records, plus about 30 for
-    /// each partition beyond 80, plus up to 7,500 for distant brokers. While a partition has no leader, it uses the
-    /// whole limit.
+    /// relay's memory use. walpost reads only as far ahead as the sink needs. That is 5,000 records, plus up to
+    /// 27,500 for many partitions (60 for each), plus up to 7,500 for distant brokers. While a partition has no leader,
+    /// it uses the whole limit.
     "[limits]" Limits {
         /// The maximum number of pending records. Each uses about 1.5 kB of memory in addition to its data. Raise it if
         /// a backlog spans thousands of partitions, or to keep other partitions going longer while one has no leader.

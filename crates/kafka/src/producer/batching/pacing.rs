@@ -17,7 +17,10 @@ use super::Options;
 const SMALLEST_PART: usize = Window::SMALLEST.records / 2;
 
 /// The waiting records for each partition in use. Queues are half full on average, so a batch holds twice as many.
-const RECORDS_PER_PARTITION: usize = 30;
+const RECORDS_PER_PARTITION: usize = 60;
+
+/// The largest size of the waiting part, which keeps a relay with thousands of partitions below 100 MB.
+const LARGEST_WAITING_PART: usize = 30_000;
 
 /// The records in flight for each millisecond of round trip, which allows 200,000 a second. There is a cap,
 /// because an overloaded broker looks like a distant one.
@@ -130,7 +133,7 @@ impl Pacing {
     }
 
     fn waiting_part(&self) -> usize {
-        (self.partitions * RECORDS_PER_PARTITION).max(SMALLEST_PART)
+        (self.partitions * RECORDS_PER_PARTITION).clamp(SMALLEST_PART, LARGEST_WAITING_PART)
     }
 
     fn sent_part(&self) -> usize {
