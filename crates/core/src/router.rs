@@ -19,6 +19,8 @@ mod column;
 mod connector;
 mod converted;
 pub mod event;
+mod extensions;
+mod headers;
 mod options;
 pub mod outbox;
 mod placement;
@@ -29,15 +31,16 @@ use std::sync::Arc;
 use bytes::BytesMut;
 
 pub use self::binding::Binding;
-use self::binding::{Placed, Slot};
+use self::binding::{Placed, Route, Slot};
 use self::body::EnvelopeParts;
 use self::column::Column;
 pub use self::connector::Connector;
+pub use self::extensions::{Extensions, Input};
 pub use self::options::{
     EmptyArrayBehavior, FieldNameAdjustment, FormerName, InvalidOperation, Missing, NullBehavior, Options,
 };
 pub use self::placement::{Placement, Target};
-use self::topic::Routes;
+use self::topic::{Rename, Routes, uses_schema};
 use crate::connect::Value;
 use crate::diagnostics::row_error::RowError;
 use crate::dlq::RowLayout;
@@ -56,11 +59,12 @@ pub enum Routed {
 }
 
 /// The router of one outbox.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Router {
     options: Options,
     connector: Connector,
-    routes: Routes,
+    extensions: Extensions,
+    routes: Arc<Routes>,
 }
 
 impl Router {
@@ -79,14 +83,35 @@ impl Router {
     pub fn of_connector(options: Options, connector: Connector) -> Result<Self, Vec<OptionError>> {
         let mut errors = empty_column_errors(&options);
         errors.extend(envelope_errors(&options, &connector));
-        match Routes::new(&options) {
-            Ok(routes) if errors.is_empty() => Ok(Self { options, connector, routes }),
+        match Routes::new(&options, None) {
+            Ok(routes) if errors.is_empty() => {
+                Ok(Self { options, connector, extensions: Extensions::default(), routes: Arc::new(routes) })
+            }
             Ok(_) => Err(errors),
             Err(error) => {
                 errors.push(error);
                 Err(errors)
             }
         }
+    }
+
+    /// Replaces the router's extensions.
+    ///
+    /// # Errors
+    /// The `regex` or the `replacement` of the regex router is invalid.
+    pub fn with_extensions(mut self, extensions: Extensions) -> Result<Self, OptionError> {
+        if extensions.regex_router != self.extensions.regex_router {
+            let rename = extensions.regex_router.as_ref().map(|(regex, replacement)| Rename::new(regex, replacement));
+            let routes = Routes::new(&self.options, rename.transpose()?.map(Arc::new));
+            self.routes = Arc::new(routes.map_err(|error| OptionError::new("replacement", error.reason))?);
+        }
+        Ok(Self { extensions, ..self })
+    }
+
+    /// Returns the router's extensions.
+    #[must_use]
+    pub fn extensions(&self) -> &Extensions {
+        &self.extensions
     }
 
     /// Returns the connector settings that the router uses.
@@ -117,7 +142,9 @@ impl Router {
         columns.extend(options.table_field_event_timestamp.as_deref());
         columns.push(&options.table_field_event_id);
         columns.extend(additional.map(|placement| placement.column.as_str()));
-        columns.extend([options.table_field_event_key.as_str(), &options.route_by_field]);
+        columns.extend(self.extensions.headers_column.as_deref());
+        columns.push(&options.table_field_event_key);
+        columns.extend(self.routes.only_topic().is_none().then_some(options.route_by_field.as_str()));
         let mut seen = std::collections::BTreeSet::new();
         columns.retain(|column| seen.insert(*column));
         columns
@@ -126,7 +153,7 @@ impl Router {
     /// Returns the topic if the options send every row to the same one.
     #[must_use]
     pub fn only_topic(&self) -> Option<&str> {
-        self.routes.only_topic()
+        self.routes.only_topic().filter(|_| !uses_schema(&self.options)).map(|topic| &**topic)
     }
 
     /// Returns how the session must react to an UPDATE of an outbox row. DELETE and TRUNCATE are always ignored.
@@ -141,7 +168,7 @@ impl Router {
     /// incomplete.
     #[must_use]
     pub fn bind(&self, relation: &Relation<'_>, description: &Description) -> Binding {
-        Binding::new(&self.options, &self.connector, relation, description)
+        Binding::new(self, relation, description)
     }
 
     /// Returns the row layout shared by all dead letters of this relation.
@@ -186,10 +213,15 @@ impl Router {
         };
         let Placements { headers, partition, fields } = placements;
         let key = present(key)?.bytes(event)?;
-        let column = present(route)?;
-        let route =
-            column.route(event)?.ok_or_else(|| column.error("[route_null] is NULL, so the row has no topic"))?;
-        let topic = self.routes.topic(route, topics).map_err(|reason| column.error(&reason))?;
+        let (route, topic) = match present(route)? {
+            Route::Column(column, routes) => {
+                let route = column
+                    .route(event)?
+                    .ok_or_else(|| column.error("[route_null] is NULL, so the row has no topic"))?;
+                (route, routes.topic(route, topics).map_err(|reason| column.error(&reason))?)
+            }
+            Route::Fixed(topic) => (topic.as_bytes(), Arc::clone(topic)),
+        };
         let value = match body.is_plain() {
             true => body.plain(event)?,
             false => body.structured(event, EnvelopeParts { fields, route, version })?,
@@ -236,6 +268,8 @@ impl Placements {
             Placed::Header(name, slot) => {
                 self.headers.push(Header { name: Arc::clone(name), value: present(slot)?.bytes(event)? });
             }
+            Placed::Headers(slot) => headers::append(present(slot)?, event, &mut self.headers)?,
+            Placed::Constant(header) => self.headers.push(header.clone()),
             Placed::Partition(slot) => self.partition = present(slot)?.partition(event)?,
             Placed::Envelope(slot) => self.fields.push(present(slot)?.value(event)?),
         }

@@ -2,6 +2,8 @@
 
 pub mod catalog;
 pub mod feedback;
+pub mod inserts;
+pub mod preview;
 pub(crate) mod resume;
 pub mod session;
 pub mod startup;

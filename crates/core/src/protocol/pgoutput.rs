@@ -203,6 +203,14 @@ pub struct LogicalMessage<'a> {
     pub content: &'a [u8],
 }
 
+impl LogicalMessage<'_> {
+    /// Returns whether the message is part of a transaction, and is therefore sent only if that commits.
+    #[must_use]
+    pub const fn is_transactional(&self) -> bool {
+        self.flags & 1 != 0
+    }
+}
+
 /// The values of a row, in the order of the relation's columns.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tuple<'a> {

@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 use std::sync::Arc;
 
+use super::Router;
 use super::body::{Body, EnvelopeField};
 use super::checks::ValueChecks;
 use super::column::Column;
@@ -10,7 +11,7 @@ use super::connector::Connector;
 use super::converted::ConvertedColumn;
 use super::options::{Missing, Options};
 use super::placement::Target;
-use super::topic::TopicCache;
+use super::topic::{Routes, TopicCache, uses_schema};
 use crate::connect::column::{ColumnType, TextForm};
 use crate::connect::convert::Converter;
 use crate::connect::postgres_text::Kind;
@@ -38,7 +39,7 @@ pub struct Binding {
     /// The column that holds the version of the envelope's schema.
     pub(super) version: Option<Slot<Column>>,
     pub(super) key: Slot<ConvertedColumn>,
-    pub(super) route: Slot<Column>,
+    pub(super) route: Slot<Route>,
     pub(super) topics: TopicCache,
     pub(crate) checks: ValueChecks,
 }
@@ -46,27 +47,39 @@ pub struct Binding {
 /// A resolved role, or the error that every row will get.
 pub(super) type Slot<T> = Result<T, RowError>;
 
-/// A column that becomes a header, the partition or an envelope field.
+/// How a row's topic is chosen.
+#[derive(Debug)]
+pub(super) enum Route {
+    Column(Column, Arc<Routes>),
+    /// The topic is fixed, and the relation has no route column.
+    Fixed(Arc<str>),
+}
+
+/// A source of headers, of the partition or of an envelope field.
 #[derive(Debug)]
 pub(super) enum Placed {
     Header(Arc<str>, Slot<ConvertedColumn>),
+    /// A JSON object of headers.
+    Headers(Slot<Column>),
+    Constant(Header),
     Partition(Slot<Column>),
     Envelope(Slot<EnvelopeField>),
 }
 
 impl Binding {
-    pub(super) fn new(
-        options: &Options,
-        connector: &Connector,
-        relation: &Relation<'_>,
-        description: &Description,
-    ) -> Self {
+    pub(super) fn new(router: &Router, relation: &Relation<'_>, description: &Description) -> Self {
+        let Router { options, connector, extensions, routes } = router;
         let finder = Finder::new(relation, description, connector);
         let mut placed = vec![Placed::Header(Arc::from("id"), finder.header(&options.table_field_event_id, Role::ID))];
         placed.extend(finder.additional(options));
+        placed.extend(extensions.headers_column.iter().map(|name| Placed::Headers(finder.typed(name, Role::HEADERS))));
+        // Kafka's clients return the last header of a name, so a row's own headers cannot hide this one.
+        placed.extend(extensions.schema_header.iter().map(|name| {
+            Placed::Constant(Header { name: Arc::from(name.as_str()), value: Some(finder.schema.to_owned().into()) })
+        }));
         let fields = placed.iter().filter_map(|placed| match placed {
             Placed::Envelope(Ok(field)) => Some(field),
-            Placed::Envelope(Err(_)) | Placed::Header(..) | Placed::Partition(_) => None,
+            _ => None,
         });
         let is_enveloped = options.is_enveloped();
         let version = options.table_field_event_schema_version.as_ref().filter(|_| is_enveloped);
@@ -76,7 +89,7 @@ impl Binding {
             timestamp: options.table_field_event_timestamp.as_ref().map(|name| finder.typed(name, Role::TIMESTAMP)),
             version: version.map(|name| finder.typed(name, Role::VERSION)),
             key: finder.converted(&options.table_field_event_key, Role::KEY, &connector.key),
-            route: finder.typed(&options.route_by_field, Role::ROUTE),
+            route: finder.route(options, routes),
             context: connector.context.clone(),
             topics: TopicCache::default(),
             checks: ValueChecks::new(options, connector, relation, description),
@@ -103,7 +116,8 @@ impl Placed {
     fn error(&self) -> Option<&RowError> {
         match self {
             Self::Header(_, slot) => slot.as_ref().err(),
-            Self::Partition(slot) => slot.as_ref().err(),
+            Self::Headers(slot) | Self::Partition(slot) => slot.as_ref().err(),
+            Self::Constant(_) => None,
             Self::Envelope(slot) => slot.as_ref().err(),
         }
     }
@@ -136,6 +150,11 @@ impl Role {
         role: Self { option: "table.field.event.schema.version", purpose: "the schema version" },
         accepts: |kind, _| kind.is_integer(),
         accepted: "smallint, integer or bigint",
+    };
+    const HEADERS: TypedRole = TypedRole {
+        role: Self { option: "headers_column", purpose: "the headers" },
+        accepts: |kind, _| matches!(kind, Kind::Json | Kind::Jsonb | Kind::Text),
+        accepted: "json, jsonb or text",
     };
     const ROUTE: TypedRole = TypedRole {
         role: Self { option: "route.by.field", purpose: "the topic" },
@@ -199,6 +218,24 @@ impl<'r, 'a> Finder<'r, 'a> {
         Err(self.unusable(name, role, &format!("expected {accepted}, found {}", column.kind)))
     }
 
+    fn route(&self, options: &Options, routes: &Arc<Routes>) -> Slot<Route> {
+        let routes = match uses_schema(options) {
+            false => Arc::clone(routes),
+            true => Arc::new(routes.for_schema(options, self.schema).map_err(|error| {
+                RowError::new(format!("[topic_name_invalid] {} has no valid topic: {}", self.table, error.reason))
+            })?),
+        };
+        let name = &options.route_by_field;
+        match routes.only_topic().filter(|_| !self.has(name)) {
+            Some(topic) => Ok(Route::Fixed(Arc::clone(topic))),
+            None => Ok(Route::Column(self.typed(name, Role::ROUTE)?, routes)),
+        }
+    }
+
+    fn has(&self, name: &str) -> bool {
+        self.relation.columns.iter().any(|column| column.name == name)
+    }
+
     fn body<'f>(&self, options: &Options, fields: impl Iterator<Item = &'f EnvelopeField>) -> Slot<Body> {
         let name = &options.table_field_event_payload;
         let (column, column_type) = self.find(name, Role::PAYLOAD)?;
@@ -235,10 +272,9 @@ impl<'r, 'a> Finder<'r, 'a> {
     }
 
     fn additional(&self, options: &Options) -> Vec<Placed> {
-        let exists = |name: &str| self.relation.columns.iter().any(|column| column.name == name);
         let is_required = options.table_field_additional_missing == Missing::Error;
         let placements = options.table_fields_additional_placement.iter();
-        let placed = placements.filter(|placement| is_required || exists(&placement.column));
+        let placed = placements.filter(|placement| is_required || self.has(&placement.column));
         placed
             .map(|placement| match &placement.target {
                 Target::Header(name) => Placed::Header(Arc::clone(name), self.header(&placement.column, Role::HEADER)),

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use crate::router::Router;
+use crate::router::{Input, Router};
 use crate::table::TableName;
 
 /// One configured outbox: a table and the router of its rows.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Outbox {
-    /// The table. For a partitioned table, this is the root.
+    /// The table. For a partitioned table, this is the root. With another [`Input`], it is a pattern or the
+    /// [name for a message prefix](Self::name_for_messages).
     pub table: TableName,
     /// Turns the table's rows into records.
     pub router: Router,
@@ -16,3 +17,54 @@ pub struct Outbox {
 
 /// The configured outboxes, in configuration order. They outlive every session.
 pub type Outboxes = Arc<[Outbox]>;
+
+impl Outbox {
+    /// Returns the name that stands for a message prefix in logs, metrics and dead letters. No table can have it,
+    /// because PostgreSQL reserves the schemas that start with `pg_`.
+    #[must_use]
+    pub fn name_for_messages(prefix: &str) -> TableName {
+        TableName { schema: "pg_logical_emit_message".to_owned(), table: prefix.to_owned() }
+    }
+
+    /// Returns where the events come from.
+    #[must_use]
+    pub fn input(&self) -> Input {
+        self.router.extensions().input
+    }
+
+    /// Returns whether this outbox is a pattern that matches the table.
+    #[must_use]
+    pub fn matches(&self, schema: &str, table: &str) -> bool {
+        self.input() == Input::Pattern && matches(&self.table.schema, schema) && matches(&self.table.table, table)
+    }
+}
+
+/// Matches a name against a pattern in which `*` stands for any text.
+fn matches(pattern: &str, name: &str) -> bool {
+    let Some((start, pattern)) = pattern.split_once('*') else { return pattern == name };
+    let (middle, end) = pattern.rsplit_once('*').unwrap_or(("", pattern));
+    let rest = name.strip_prefix(start).and_then(|rest| rest.strip_suffix(end));
+    rest.and_then(|rest| middle.split('*').try_fold(rest, |rest, part| Some(rest.split_once(part)?.1))).is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::matches;
+
+    #[test]
+    fn star_matches_any_text() {
+        for (pattern, name, expected) in [
+            ("outbox", "outbox", true),
+            ("outbox", "outbox2", false),
+            ("*", "", true),
+            ("tenant_*", "tenant_7", true),
+            ("tenant_*", "tenant", false),
+            ("a*a", "a", false),
+            ("*b*c*", "abxcx", true),
+            ("*b*c*", "acb", false),
+            ("a**b", "ab", true),
+        ] {
+            assert_eq!(matches(pattern, name), expected, "{pattern} {name}");
+        }
+    }
+}

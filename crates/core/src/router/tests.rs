@@ -3,6 +3,7 @@
 
 mod envelopes;
 mod errors;
+mod extensions;
 mod records;
 mod topics;
 

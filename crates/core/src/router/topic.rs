@@ -10,9 +10,45 @@ use crate::util::options::OptionError;
 /// Kafka's maximum length for a topic name (`org.apache.kafka.common.internals.Topic`).
 const MAX_TOPIC_LENGTH: usize = 249;
 
+/// The reference to the table's schema in `route.topic.replacement`.
+const SCHEMA: &str = "${schema}";
+
+/// Returns whether the topic depends on the table's schema. A regex group of the same name takes precedence.
+pub(super) fn uses_schema(options: &Options) -> bool {
+    options.route_topic_replacement.contains(SCHEMA) && !options.route_topic_regex.contains("(?<schema>")
+}
+
+/// A compiled `RegexRouter`, which renames a routed topic.
+#[derive(Debug)]
+pub(super) struct Rename {
+    pattern: Pattern,
+    replacement: Replacement,
+}
+
+impl Rename {
+    pub(super) fn new(regex: &str, replacement: &str) -> Result<Self, OptionError> {
+        let error = |option, text, refusal| OptionError::new(option, invalid_option_message(text, &refusal));
+        let pattern = Pattern::new(regex).map_err(|refusal| error("regex", regex, refusal))?;
+        let replacement =
+            Replacement::new(replacement, &pattern).map_err(|refusal| error("replacement", replacement, refusal))?;
+        Ok(Self { pattern, replacement })
+    }
+
+    fn apply(&self, topic: String) -> Result<String, String> {
+        let failed =
+            |limit: StepLimit| format!("[route_regex_failed] has a topic that regex_router cannot match: {limit}");
+        if !self.pattern.matches(&topic).map_err(failed)? {
+            return Ok(topic);
+        }
+        let renamed = self.pattern.find(&topic).map_err(failed)?.map(|found| self.replacement.replace(&topic, &found));
+        Ok(renamed.unwrap_or(topic))
+    }
+}
+
 /// The compiled `route.topic.regex` and `route.topic.replacement`.
 #[derive(Debug)]
 pub(super) struct Routes {
+    rename: Option<Arc<Rename>>,
     pattern: Pattern,
     /// If the replacement is invalid, values that match the pattern fail with this message. Other values still route.
     replacement: Result<Replacement, String>,
@@ -24,12 +60,26 @@ pub(super) struct Routes {
 }
 
 impl Routes {
-    pub(super) fn new(options: &Options) -> Result<Self, OptionError> {
+    /// Compiles the routes. A sample name stands in for the schema, so they are valid for routing only if the topic
+    /// does not [use the schema](uses_schema).
+    pub(super) fn new(options: &Options, rename: Option<Arc<Rename>>) -> Result<Self, OptionError> {
+        Self::compile(options, rename, "schema")
+    }
+
+    /// Returns the routes for the tables of one schema.
+    pub(super) fn for_schema(&self, options: &Options, schema: &str) -> Result<Self, OptionError> {
+        Self::compile(options, self.rename.clone(), schema)
+    }
+
+    fn compile(options: &Options, rename: Option<Arc<Rename>>, schema: &str) -> Result<Self, OptionError> {
+        let literal = schema.replace('\\', r"\\").replace('$', r"\$");
+        let text = &options.route_topic_replacement;
+        let text = if uses_schema(options) { text.replace(SCHEMA, &literal) } else { text.clone() };
         let pattern = Pattern::new(&options.route_topic_regex).map_err(|refusal| OptionError {
             option: "route.topic.regex".into(),
             reason: invalid_option_message(&options.route_topic_regex, &refusal),
         })?;
-        let replacement = Replacement::new(&options.route_topic_replacement, &pattern)
+        let replacement = Replacement::new(&text, &pattern)
             .map_err(|refusal| invalid_option_message(&options.route_topic_replacement, &refusal));
         if let Err(reason) = &replacement
             && matches_everything(&pattern)
@@ -38,7 +88,8 @@ impl Routes {
         }
         let is_default = options.route_topic_regex == DEFAULT_REGEX;
         let fixed = replacement.as_ref().ok().and_then(Replacement::fixed).filter(|_| is_default);
-        let only = match fixed.map(|topic| (topic, broken_naming_rule(topic))) {
+        let fixed = fixed.and_then(|topic| renamed(rename.as_deref(), topic.to_owned()).ok());
+        let only = match fixed.as_deref().map(|topic| (topic, broken_naming_rule(topic))) {
             Some((topic, None)) => Some(Arc::from(topic)),
             Some((topic, Some(rule))) => {
                 let reason = format!("every row would go to the invalid topic \"{topic}\": {rule}");
@@ -46,12 +97,12 @@ impl Routes {
             }
             None => None,
         };
-        Ok(Self { pattern, replacement, is_default, only })
+        Ok(Self { rename, pattern, replacement, is_default, only })
     }
 
     /// Returns the topic if the options send every value to the same one.
-    pub(super) fn only_topic(&self) -> Option<&str> {
-        self.only.as_deref()
+    pub(super) fn only_topic(&self) -> Option<&Arc<str>> {
+        self.only.as_ref()
     }
 
     /// Returns a warning if the replacement is invalid. `new` allows that when the pattern matches only some values.
@@ -108,7 +159,7 @@ impl Routes {
         }
         let text = std::str::from_utf8(value)
             .map_err(|_| "[topic_name_invalid] is not valid UTF-8, so the row has no topic")?;
-        let topic = self.name(text)?;
+        let topic = renamed(self.rename.as_deref(), self.name(text)?)?;
         match broken_naming_rule(&topic) {
             None => Ok(cache.insert(value, topic)),
             Some(rule) => Err(format!(
@@ -116,6 +167,13 @@ impl Routes {
                 for_display(&topic)
             )),
         }
+    }
+}
+
+fn renamed(rename: Option<&Rename>, topic: String) -> Result<String, String> {
+    match rename {
+        Some(rename) => rename.apply(topic),
+        None => Ok(topic),
     }
 }
 
@@ -193,7 +251,7 @@ mod tests {
             route_topic_replacement: replacement.to_owned(),
             ..Options::default()
         };
-        Routes::new(&options).unwrap()
+        Routes::new(&options, None).unwrap()
     }
 
     #[test]
@@ -234,7 +292,7 @@ mod tests {
                 route_topic_replacement: "t.${nobody}".to_owned(),
                 ..Options::default()
             };
-            assert!(Routes::new(&options).is_err(), "{regex} matches every value");
+            assert!(Routes::new(&options, None).is_err(), "{regex} matches every value");
         }
     }
 

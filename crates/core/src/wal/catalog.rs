@@ -9,26 +9,30 @@
 //! [`Catalog::is_awaiting`]).
 //!
 //! The WAL has the name that a table had when the row was written. An outbox is therefore matched by name, or else by
-//! its current OID. This includes the rows written before the table was renamed or moved to another schema.
+//! its current OID. This includes the rows written before the table was renamed or moved to another schema. Patterns
+//! come last, so a table that has its own outbox never matches one.
 //!
 //! Before a `Relation` message, the server sends a `Type` message for each column type that is not built in. For a
 //! domain, that message names the base type, which the catalog uses if the domain has been dropped since.
 
+mod messages;
 mod shape;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use bytes::Bytes;
+use messages::MessageRouter;
 use shape::Shape;
 
 use crate::connect::postgres_text::oid;
 use crate::diagnostics::row_error::RowError;
-use crate::dlq::{DeadLetter, RowLayout};
+use crate::dlq::{DeadLetter, RowLayout, WalRow};
 use crate::protocol::pgoutput::{Column, Message, Relation, Type};
 use crate::record::Record;
 use crate::router::event::Event;
 use crate::router::outbox::{Outbox, Outboxes};
-use crate::router::{Binding, Routed};
+use crate::router::{Binding, Input, Routed};
 use crate::table::TableName;
 use crate::table::description::Description;
 
@@ -43,6 +47,8 @@ pub struct Catalog {
     bases: BTreeMap<u32, u32>,
     /// The outbox that awaits its description. There is at most one, because the stream pauses meanwhile.
     undescribed: Option<Undescribed>,
+    /// The outboxes that read logical decoding messages, each with its index in the configuration.
+    messages: Vec<(usize, MessageRouter)>,
 }
 
 /// A known relation.
@@ -83,7 +89,15 @@ impl Catalog {
     /// Creates a catalog that knows no relations yet.
     #[must_use]
     pub fn new(outboxes: Outboxes) -> Self {
-        Self { outboxes, names: BTreeMap::new(), relations: BTreeMap::new(), bases: BTreeMap::new(), undescribed: None }
+        let of_messages = outboxes.iter().enumerate().filter(|(_, outbox)| outbox.input() == Input::Messages);
+        Self {
+            messages: of_messages.map(|(index, outbox)| (index, MessageRouter::new(outbox))).collect(),
+            outboxes,
+            names: BTreeMap::new(),
+            relations: BTreeMap::new(),
+            bases: BTreeMap::new(),
+            undescribed: None,
+        }
     }
 
     /// Maps these OIDs to outboxes, regardless of the table names in the WAL.
@@ -103,14 +117,15 @@ impl Catalog {
         let is_named = |table: &TableName| table.schema == schema && table.table == relation.name;
         let current_name = self.names.get(&relation.id);
         let by_oid = || self.outboxes.iter().position(|outbox| Some(&outbox.table) == current_name);
-        match self.outboxes.iter().position(|outbox| is_named(&outbox.table)).or_else(by_oid) {
+        let by_pattern = || self.outboxes.iter().position(|outbox| outbox.matches(schema, relation.name));
+        match self.outboxes.iter().position(|outbox| is_named(&outbox.table)).or_else(by_oid).or_else(by_pattern) {
             Some(index) => {
                 self.relations.remove(&relation.id);
                 self.undescribed = Some(Undescribed { index, shape: Shape::of(relation), is_requested: false });
                 None
             }
             None => match self.relations.insert(relation.id, Entry::Other) {
-                Some(Entry::Outbox(index, ..)) => self.outboxes.get(index).map(|outbox| outbox.table.clone()),
+                Some(Entry::Outbox(_, _, head)) => Some(head.table.clone()),
                 Some(Entry::Other) | None => None,
             },
         }
@@ -151,7 +166,11 @@ impl Catalog {
         let message = self.with_base_types(shape.as_relation(), description);
         if let Some(outbox) = self.outboxes.get(index) {
             let binding = outbox.router.bind(&message, description);
-            let head = outbox.router.dead_letter_fields(outbox.table.clone(), &shape.as_relation());
+            let table = match outbox.input() {
+                Input::Pattern => TableName { schema: message.namespace.to_owned(), table: message.name.to_owned() },
+                Input::Table | Input::Messages => outbox.table.clone(),
+            };
+            let head = outbox.router.dead_letter_fields(table, &shape.as_relation());
             self.relations.insert(relation, Entry::Outbox(index, Box::new(binding), Arc::new(head)));
         }
     }
@@ -170,12 +189,20 @@ impl Catalog {
         let (Ok(Message::Relation(relation)), Ok(Message::Insert(insert))) = (relation, &insert) else {
             return fall_back("[dlq_entry_damaged] cannot parse the row stored in the dead letter".to_owned());
         };
-        let Some(outbox) = self.outboxes.iter().find(|outbox| outbox.table == dead_letter.table) else {
+        let TableName { schema, table } = &dead_letter.table;
+        let by_pattern = || self.outboxes.iter().find(|outbox| outbox.matches(schema, table));
+        let Some(outbox) = self.outboxes.iter().find(|outbox| outbox.table == dead_letter.table).or_else(by_pattern)
+        else {
             return fall_back(format!(
                 "[outbox_not_configured] {} is no longer a configured outbox",
                 dead_letter.table
             ));
         };
+        if outbox.input() == Input::Messages {
+            let content = insert.new.cells.last().and_then(|cell| cell.bytes()).unwrap_or_default();
+            let commit = (dead_letter.identity, dead_letter.commit_time);
+            return MessageRouter::new(outbox).route(outbox, (content, &dead_letter.row.insert), commit).0;
+        }
         if let Some(record) = &dead_letter.record
             && !is_described(&relation, description)
         {
@@ -190,6 +217,23 @@ impl Catalog {
         };
         let Routed::Record(record) = outbox.router.route(&mut binding, &event)?;
         Ok(record)
+    }
+
+    /// Returns the position among the message outboxes of the one with this prefix.
+    pub(crate) fn message_outbox(&self, prefix: &[u8]) -> Option<usize> {
+        let has_prefix = |outbox: &Outbox| outbox.table.table.as_bytes() == prefix;
+        self.messages.iter().position(|(index, _)| self.outboxes.get(*index).is_some_and(has_prefix))
+    }
+
+    /// Routes the `content` of a message, which is part of `frame`. Also returns the row for its dead letter.
+    pub(crate) fn route_message(
+        &mut self,
+        outbox: usize,
+        (content, frame): (&[u8], &Bytes),
+        commit: messages::Commit,
+    ) -> Option<(Result<Record, RowError>, WalRow)> {
+        let (index, router) = self.messages.get_mut(outbox)?;
+        Some(router.route(self.outboxes.get(*index)?, (content, frame), commit))
     }
 
     /// Handles a `Type` message, which names a type that is not built in, or the base type of a domain

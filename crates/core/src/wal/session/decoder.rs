@@ -12,7 +12,7 @@ use crate::dlq::{DeadLetter, OnBadRow, WalRow};
 use crate::position::{Identity, SettledRows, Timeline};
 use crate::protocol::frame::{Keepalive, XLogData};
 use crate::protocol::lsn::Lsn;
-use crate::protocol::pgoutput::{Begin, Commit, Insert, Message, ParseError};
+use crate::protocol::pgoutput::{Begin, Commit, Insert, LogicalMessage, Message, ParseError};
 use crate::record::Record;
 use crate::router::event::Event;
 use crate::router::outbox::Outboxes;
@@ -199,6 +199,8 @@ pub(super) struct Decoder {
     /// Enum labels that already caused a description. A label that was renamed since stays unknown.
     checked_labels: BTreeSet<(u32, Vec<u8>)>,
     lossy_values: LossyValues,
+    /// The messages with an outbox's prefix that were skipped because they are not transactional.
+    non_transactional: u64,
 }
 
 /// How many values the records did not preserve, by outbox and column name.
@@ -240,6 +242,7 @@ impl Decoder {
             deferred: None,
             checked_labels: BTreeSet::new(),
             lossy_values: LossyValues::new(),
+            non_transactional: 0,
         }
     }
 
@@ -258,7 +261,7 @@ impl Decoder {
                     self.on_removal(*relation, |counters| &mut counters.truncates)?;
                 }
             }
-            Ok(Message::Logical(_)) => self.counters.logical_messages += 1,
+            Ok(Message::Logical(message)) => return self.on_message(message, frame),
             Ok(Message::Type(message)) => self.catalog.learn_type(message),
             Ok(Message::Origin(_)) => {}
             Ok(Message::Unknown(tag)) => self.on_unknown(*tag),
@@ -333,6 +336,10 @@ impl Decoder {
 
     pub(super) fn take_lossy_values(&mut self) -> LossyValues {
         std::mem::take(&mut self.lossy_values)
+    }
+
+    pub(super) fn non_transactional_messages(&self) -> u64 {
+        self.non_transactional
     }
 
     /// Routes a dead letter's row with the current configuration. See [`Catalog::reroute`].
@@ -477,6 +484,7 @@ impl Decoder {
             return Err(ProtocolError::RowOutside.into());
         };
         let identity = Identity { timeline: self.timeline, commit_lsn: open.commit_lsn, ordinal: open.ordinal };
+        let is_settled = self.was_settled(identity, frame);
         let lookup = self.catalog.outbox_of(insert.relation).ok_or(ProtocolError::UnknownRelation(insert.relation))?;
         let Lookup::Outbox { outbox, binding, head } = lookup else {
             self.counters.other_inserts += u64::from(!open.is_skipped);
@@ -486,11 +494,7 @@ impl Decoder {
             self.divergence_check.iter_mut().for_each(|check| check.on_row(open.commit_time));
             return Ok(None);
         }
-        let is_settled = self.settled_rows.is_some_and(|rows| rows.contain(open.commit_lsn, frame.wal_start));
-        if is_settled
-            || self.first_pending.is_some_and(|first| is_settled_before(identity, first))
-            || self.settled_ahead.binary_search(&identity).is_ok()
-        {
+        if is_settled {
             self.counters.skipped_rows += 1;
             return Ok(None);
         }
@@ -506,15 +510,57 @@ impl Decoder {
             Err(error) => Err(error),
         };
         let row = WalRow { head: Arc::clone(head), commit_time: open.commit_time, insert: frame.data.clone() };
-        if let Err(fault) = &made {
+        self.count_event(identity, made.as_ref().err(), &row)?;
+        Ok(Some(Item { identity, made, origin: Origin::Log(row) }))
+    }
+
+    /// Handles a logical decoding message. One with an outbox's prefix takes an ordinal, like an insert.
+    #[inline(never)]
+    fn on_message(&mut self, message: &LogicalMessage<'_>, frame: &XLogData) -> Result<Option<Item>, SessionError> {
+        self.counters.logical_messages += 1;
+        let Some(outbox) = self.catalog.message_outbox(message.prefix) else { return Ok(None) };
+        if !message.is_transactional() {
+            self.non_transactional += 1;
+            return Ok(None);
+        }
+        let open = self.open.as_ref().ok_or(ProtocolError::RowOutside)?;
+        let identity = Identity { timeline: self.timeline, commit_lsn: open.commit_lsn, ordinal: open.ordinal };
+        let mut item = None;
+        if open.is_skipped {
+            self.divergence_check.iter_mut().for_each(|check| check.on_row(open.commit_time));
+        } else if self.was_settled(identity, frame) {
+            self.counters.skipped_rows += 1;
+        } else if let Some((made, row)) =
+            self.catalog.route_message(outbox, (message.content, &frame.data), (identity, open.commit_time))
+        {
+            self.count_event(identity, made.as_ref().err(), &row)?;
+            made.iter().for_each(|record| self.traffic.count(&row.head.table, record));
+            item = Some(Item { identity, made, origin: Origin::Log(row) });
+        }
+        self.open.iter_mut().for_each(|open| open.ordinal += 1);
+        Ok(item)
+    }
+
+    /// Returns whether an earlier session or a previous relay has settled this event.
+    #[inline]
+    fn was_settled(&self, identity: Identity, frame: &XLogData) -> bool {
+        self.settled_rows.is_some_and(|rows| rows.contain(identity.commit_lsn, frame.wal_start))
+            || self.first_pending.is_some_and(|first| is_settled_before(identity, first))
+            || self.settled_ahead.binary_search(&identity).is_ok()
+    }
+
+    /// Counts an event. Fails if it has a routing error and the policy is to stop.
+    #[inline]
+    fn count_event(&mut self, identity: Identity, error: Option<&RowError>, row: &WalRow) -> Result<(), SessionError> {
+        if let Some(fault) = error {
             if self.on_bad_row == OnBadRow::Stop {
-                let (table, event_id, fault) = (outbox.table.clone(), row.event_id(), fault.clone());
+                let (table, event_id, fault) = (row.head.table.clone(), row.event_id(), fault.clone());
                 return Err(SessionError::Row { table, identity, event_id, fault });
             }
             self.counters.bad_rows += 1;
         }
         self.counters.events += 1;
-        Ok(Some(Item { identity, made, origin: Origin::Log(row) }))
+        Ok(())
     }
 
     fn on_update(&mut self, relation: u32) -> Result<(), SessionError> {

@@ -79,6 +79,20 @@ impl Session {
         self.feedback.checkpointed_position()
     }
 
+    /// Returns a position before which a restart would publish no event again. It is the checkpoint, or the watermark
+    /// if no event lies between the two.
+    #[must_use]
+    pub fn durable_position(&self) -> Lsn {
+        let watermark = self.dispatcher.ledger.watermark();
+        if self.feedback.unsaved(watermark) == 0 { watermark.position } else { self.checkpointed_position() }
+    }
+
+    /// Returns how many messages with an outbox's prefix were skipped because they are not transactional.
+    #[must_use]
+    pub fn non_transactional_messages(&self) -> u64 {
+        self.decoder.non_transactional_messages()
+    }
+
     /// Returns the position last confirmed to the server.
     #[must_use]
     pub fn confirmed(&self) -> Lsn {

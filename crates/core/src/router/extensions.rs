@@ -1,0 +1,28 @@
+//! The router's settings that Debezium's router does not have.
+
+/// The kind of source that an outbox's events come from.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Input {
+    /// Inserts into one table.
+    #[default]
+    Table,
+    /// Inserts into every table that matches the outbox's name, in which `*` stands for any text.
+    Pattern,
+    /// Transactional logical decoding messages. See [`Outbox::name_for_messages`](super::outbox::Outbox).
+    Messages,
+}
+
+/// The router's settings that Debezium's router does not have.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Extensions {
+    /// Where the events come from.
+    pub input: Input,
+    /// The column that holds a JSON object, each member of which becomes a header.
+    pub headers_column: Option<String>,
+    /// The name of the header that holds the name of the table's schema.
+    pub schema_header: Option<String>,
+    /// The regex and the replacement of a Kafka Connect `RegexRouter`, which renames the routed topic.
+    pub regex_router: Option<(String, String)>,
+}

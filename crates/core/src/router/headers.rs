@@ -1,0 +1,33 @@
+//! Turns the members of a JSON column into headers.
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+
+use super::column::Column;
+use super::event::Event;
+use crate::diagnostics::row_error::RowError;
+use crate::record::{Header, Headers};
+use crate::util::json_object::{MAX_MEMBERS, members};
+
+/// Appends a header for each member. A member named `id` is skipped, because consumers detect duplicates by that
+/// header.
+#[inline(never)]
+pub(super) fn append(column: &Column, event: &Event<'_>, headers: &mut Headers) -> Result<(), RowError> {
+    let Some(text) = column.text(event)? else { return Ok(()) };
+    let members = members(text).ok_or_else(|| {
+        column.error(&format!("[headers_invalid] is not a JSON object with at most {MAX_MEMBERS} members"))
+    })?;
+    for (name, value) in members.into_iter().filter(|(name, _)| name != "id") {
+        // librdkafka's consumers would see the name truncated.
+        if name.contains('\0') {
+            return Err(column.error("[headers_invalid] has a member whose name contains a zero byte"));
+        }
+        let value = value.map(|value| match value {
+            Cow::Borrowed(value) => event.bytes_of(value),
+            Cow::Owned(value) => Bytes::from(value),
+        });
+        headers.push(Header { name: name.into(), value });
+    }
+    Ok(())
+}

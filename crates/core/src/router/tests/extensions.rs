@@ -1,0 +1,66 @@
+//! Tests of the features that Debezium's router does not have.
+
+use super::*;
+use crate::router::Extensions;
+
+fn extended(options: Pairs<'_>, extensions: Extensions, row: &[Field<'_>]) -> Result<Record, RowError> {
+    route_with(&router(options).with_extensions(extensions).unwrap(), &Description::default(), row)
+}
+
+fn with_headers(type_id: u32, text: Option<&str>) -> Result<Record, RowError> {
+    let extensions = Extensions { headers_column: Some("headers".to_owned()), ..Extensions::default() };
+    extended(&[], extensions, &order_with(&[("headers", type_id, text)]))
+}
+
+#[test]
+fn members_become_headers_but_cannot_replace_the_id() {
+    let record = with_headers(JSONB, Some(r#"{"id": "forged", "a": "x\"y", "n": 1.50, "o": {"k": []}, "z": null}"#));
+    let expected =
+        [("id", Some(U)), ("a", Some("x\"y")), ("n", Some("1.50")), ("o", Some(r#"{"k": []}"#)), ("z", None)];
+    assert_eq!(headers(&record.unwrap()), expected);
+    assert_eq!(headers(&with_headers(TEXT, None).unwrap()), [("id", Some(U))]);
+}
+
+#[test]
+fn headers_that_are_not_an_object_fail_without_showing_the_value() {
+    for text in ["null", "[\"secret\"]", "\"secret\"", "secret", r#"{"secret\u0000": 1}"#] {
+        let reason = with_headers(JSON, Some(text)).unwrap_err().reason;
+        assert!(reason.starts_with("[headers_invalid]") && !reason.contains("secret"), "{reason}");
+    }
+    assert!(with_headers(INT4, Some("1")).unwrap_err().reason.starts_with("[column_type_unusable]"));
+}
+
+#[test]
+fn fixed_topic_needs_no_route_column() {
+    let row: Vec<Field<'_>> = ORDER.into_iter().filter(|field| field.0 != "aggregatetype").collect();
+    let fixed = [("route.topic.replacement", "orders")];
+    assert_eq!(&*route(&fixed, &row).unwrap().topic, "orders");
+    assert!(!router(&fixed).required_columns().contains(&"aggregatetype"));
+    assert_eq!(&*route(&[("route.topic.replacement", "${schema}.all")], &row).unwrap().topic, "shop.all");
+    assert!(route(&[], &row).unwrap_err().reason.starts_with("[column_missing]"));
+}
+
+#[test]
+fn schema_reaches_the_topic_and_a_header() {
+    let options = [("route.topic.replacement", "${schema}.${routedByValue}")];
+    let extensions = Extensions { schema_header: Some("tenant".to_owned()), ..Extensions::default() };
+    let record = extended(&options, extensions, &ORDER).unwrap();
+    assert_eq!((&*record.topic, headers(&record)), ("shop.Order", vec![("id", Some(U)), ("tenant", Some("shop"))]));
+    assert_eq!(router(&[("route.topic.replacement", "${schema}")]).only_topic(), None);
+    let group = [("route.topic.regex", "(?<schema>.)(.*)"), ("route.topic.replacement", "${schema}")];
+    assert_eq!(&*published(&group, &[]).topic, "O");
+}
+
+#[test]
+fn regex_router_renames_only_matching_topics() {
+    let renaming = |regex: &str, replacement: &str| Extensions {
+        regex_router: Some((regex.to_owned(), replacement.to_owned())),
+        ..Extensions::default()
+    };
+    let topic = |options: Pairs<'_>, regex| extended(options, renaming(regex, "new.$1"), &ORDER).unwrap().topic;
+    assert_eq!(&*topic(&[], r"outbox\.event\.(.*)"), "new.Order");
+    assert_eq!(&*topic(&[], "event(.*)"), "outbox.event.Order");
+    assert_eq!(&*topic(&[("route.topic.replacement", "all")], "(.*)"), "new.all");
+    assert_eq!(router(&[]).with_extensions(renaming("(", "")).unwrap_err().option, "regex");
+    assert_eq!(router(&[]).with_extensions(renaming(".*", "$1")).unwrap_err().option, "replacement");
+}

@@ -1,0 +1,71 @@
+//! Shows the records that a stream would produce, without delivering or checkpointing anything.
+
+use bytes::Bytes;
+
+use super::catalog::{Catalog, Lookup};
+use crate::diagnostics::row_error::RowError;
+use crate::position::{Identity, NO_TIMELINE};
+use crate::protocol::lsn::Lsn;
+use crate::protocol::pgoutput::{Message, ParseError};
+use crate::record::Record;
+use crate::router::Routed;
+use crate::router::event::Event;
+use crate::router::outbox::Outboxes;
+use crate::table::description::Description;
+use crate::time::Timestamp;
+
+/// Routes the events of a stream.
+#[derive(Debug)]
+pub struct Preview {
+    catalog: Catalog,
+    commit: (Identity, Timestamp),
+}
+
+impl Preview {
+    /// Creates a preview that knows no relations yet.
+    #[must_use]
+    pub fn new(outboxes: Outboxes) -> Self {
+        let identity = Identity { timeline: NO_TIMELINE, commit_lsn: Lsn::INVALID, ordinal: 0 };
+        Self { catalog: Catalog::new(outboxes), commit: (identity, Timestamp::default()) }
+    }
+
+    /// Returns the OID of the outbox that must be [described](Self::described) before the next message.
+    #[must_use]
+    pub fn undescribed(&self) -> Option<u32> {
+        self.catalog.awaited().map(|(relation, _)| relation)
+    }
+
+    /// Supplies the description of an outbox.
+    pub fn described(&mut self, relation: u32, description: &Description) {
+        self.catalog.described(relation, description);
+    }
+
+    /// Applies a pgoutput message. If it is an event, returns its record or the reason why it has none.
+    ///
+    /// # Errors
+    /// The message is not valid pgoutput.
+    pub fn apply(&mut self, frame: &Bytes) -> Result<Option<Result<Record, RowError>>, ParseError> {
+        let (identity, commit_time) = self.commit;
+        match &Message::parse(frame)? {
+            Message::Begin(begin) => {
+                self.commit = (Identity { commit_lsn: begin.final_lsn, ..identity }, begin.commit_time);
+            }
+            Message::Relation(relation) => drop(self.catalog.learn(relation)),
+            Message::Type(message) => self.catalog.learn_type(message),
+            Message::Insert(insert) => {
+                if let Some(Lookup::Outbox { outbox, binding, .. }) = self.catalog.outbox_of(insert.relation) {
+                    let event = Event { identity, commit_time, cells: &insert.new.cells, frame };
+                    return Ok(Some(outbox.router.route(binding, &event).map(|Routed::Record(record)| record)));
+                }
+            }
+            Message::Logical(message) if message.is_transactional() => {
+                let outbox = self.catalog.message_outbox(message.prefix);
+                let routed =
+                    outbox.and_then(|at| self.catalog.route_message(at, (message.content, frame), self.commit));
+                return Ok(routed.map(|(record, _)| record));
+            }
+            _ => {}
+        }
+        Ok(None)
+    }
+}
