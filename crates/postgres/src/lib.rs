@@ -4,7 +4,8 @@
 //! - [`wal`] streams the WAL, and reads from the system catalogs the table details that the WAL omits.
 //! - [`checkpoint`] stores the relay's position.
 //! - [`dlq`] stores dead letters in a table.
-//! - [`snapshot`] reads outbox rows directly from their tables.
+//! - [`snapshot`] reads outbox rows directly from their tables, and [`backfill`] stores the progress of a backfill.
+//! - [`retention`] removes published rows.
 //! - [`admin`] inspects the server, runs preflight checks, creates missing objects and analyzes gaps after WAL was
 //!   lost.
 //!
@@ -12,10 +13,12 @@
 //! driver carries them out.
 
 pub mod admin;
+pub mod backfill;
 pub mod checkpoint;
 pub mod client;
 mod compat;
 pub mod dlq;
+pub mod retention;
 pub mod snapshot;
 pub mod wal;
 

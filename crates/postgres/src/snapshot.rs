@@ -1,4 +1,4 @@
-//! Reads outbox tables as if they were a replication stream, to fill a gap whose WAL is gone.
+//! Reads outbox tables as if they were a replication stream: to fill a gap whose WAL is gone, or for a backfill.
 //!
 //! A new slot exports the snapshot at which its stream starts ([`NewSlot`]), so every row is either visible in the
 //! snapshot or sent by the slot, and never both. [`Rows`] reads the tables under that snapshot and implements
@@ -14,7 +14,7 @@
 //!
 //! # Order and identity
 //!
-//! Rows are sorted by time: the commit timestamp if the server tracks it, otherwise a column. Rows with the same time
+//! A backfill is ordered by columns; see [`Ordered`]. The rows of a gap are sorted by time: the commit timestamp if the server tracks it, otherwise a column. Rows with the same time
 //! belong to one transaction, unless two transactions committed in the same microsecond. These rows are sorted by
 //! `cmin`, the statement number, which also orders them across tables. The rows of one statement are sorted by `ctid`,
 //! which is their insert order unless one found free space on an earlier page.
@@ -25,14 +25,19 @@
 //!
 //! This module does not check whether rows were deleted. See [`repair`](crate::admin::repair) for that.
 
+mod ordered;
 mod reader;
 mod rows;
+mod scan;
 
-use std::fmt::Write as _;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+pub use ordered::{
+    Cursor, Cursors, Ordered, RowFilter, Selection, has_duplicates, has_nulls, is_nondeterministic, validate,
+};
 pub use rows::{Rows, SkippedRows};
+pub use scan::Scan;
 #[cfg(doc)]
 use walpost_core::port::Source;
 use walpost_core::protocol::lsn::Lsn;
@@ -116,6 +121,16 @@ impl Time {
             }
         }
     }
+
+    /// Returns the SQL condition that the time of the row `o` compares with `time` as `operator` says. An index on the
+    /// column can answer it.
+    pub(crate) fn compared(&self, operator: &str, time: Timestamp) -> String {
+        let value = match self {
+            Self::Commit => "pg_xact_commit_timestamp(o.xmin)".to_owned(),
+            Self::Column(name) => format!("o.{}", quote_identifier(name)),
+        };
+        format!("{value} {operator} timestamptz '{}'", time.to_rfc3339())
+    }
 }
 
 /// A table to read, as its publication would describe it.
@@ -161,6 +176,22 @@ impl Table {
         format!("{} {joined} {} >= {}", self.source_clause(), self.time.sql(), since.postgres_micros())
     }
 
+    /// Like [`Self::source_clause`], but only for rows that also meet all these conditions.
+    pub(crate) fn source_where(&self, conditions: impl IntoIterator<Item = String>) -> String {
+        let mut source = self.source_clause();
+        for (index, condition) in conditions.into_iter().enumerate() {
+            let joined = if index > 0 || self.filter.is_some() { "AND" } else { "WHERE" };
+            // The line break ends a comment in an operator's condition.
+            source.push_str(&format!(" {joined} ({condition}\n)"));
+        }
+        source
+    }
+
+    /// Returns the published columns, each preceded by a comma.
+    fn column_list(&self) -> String {
+        self.columns.iter().fold(String::new(), |list, column| list + ", o." + &quote_identifier(&column.name))
+    }
+
     /// Returns the ORDER BY expressions.
     pub(crate) fn order(&self) -> [String; 4] {
         [self.time.sql(), "o.cmin::text::int8".to_owned(), "o.tableoid".to_owned(), "o.ctid".to_owned()]
@@ -172,16 +203,14 @@ impl Table {
         if let Some(serial) = serial {
             order.insert(1, format!("o.{}", quote_identifier(serial)));
         }
-        let mut columns = String::new();
-        for column in &self.columns {
-            // Writing to a `String` cannot fail.
-            let _ = write!(columns, ", o.{}", quote_identifier(&column.name));
-        }
+        let columns = self.column_list();
         let (time, from, order) = (self.time.sql(), self.source_since(since), order.join(", "));
         format!("COPY (SELECT {time}, o.cmin{columns} {from} ORDER BY {order}) TO STDOUT")
     }
 
-    fn relation(&self) -> Bytes {
+    /// Returns the `Relation` message that describes the published columns.
+    #[must_use]
+    pub fn relation(&self) -> Bytes {
         encoded(&Message::Relation(Relation {
             id: self.id,
             namespace: &self.name.schema,

@@ -3,3 +3,4 @@
 pub mod describe;
 pub(crate) mod slot;
 pub mod stream;
+pub mod temporary;

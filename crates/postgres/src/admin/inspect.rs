@@ -13,10 +13,13 @@ pub use crate::wal::slot::slot_state;
 pub use insert_path::{InsertPath, insert_paths};
 pub(crate) use insert_path::{Link, Target};
 pub use locks::{LockWait, Writer, describe_processes, lock_wait, writers};
-pub use publication::{Entry, LateMember, Publication, PublishedTable, late_members, publications};
+pub use publication::{Entry, LateMember, Publication, PublishedTable, late_members, publications, publications_of};
 pub(crate) use server::read_server;
 pub use server::{Role, Server, encoding, is_walsender_busy, role, server_state, verified_role, version};
-pub use table::{InspectedTable, OwnTable, Table, TableColumn, count_rows, inspect_table, missing_tables};
+pub use table::{
+    InspectedTable, OwnTable, Table, TableColumn, all_tables, count_rows, has_rows, inspect_table, may_write,
+    missing_tables,
+};
 use walpost_core::table::TableName;
 use walpost_core::wal::startup::SlotState;
 

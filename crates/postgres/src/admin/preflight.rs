@@ -317,15 +317,12 @@ fn publication(publication: &Publication, configured: &Subject, found: &mut Vec<
     let subject = format!("publication \"{}\"", publication.name);
     let name = quote_identifier(&publication.name);
     if publication.all_tables {
-        let message = "[publication_all_tables] the publication is FOR ALL TABLES, so the server sends the rows \
-                        of every table, and updates fail on tables without a replica identity";
         let tables: Vec<_> = configured.outboxes.iter().map(|outbox| &outbox.table).collect();
-        let sql = publication_sql::recreate(&publication.name, &tables);
-        found.push(Finding::error(
-            &subject,
-            message,
-            format!("recreate it under the same name in one transaction: {sql}"),
-        ));
+        let remedy = format!(
+            "if no other subscriber and no table_pattern needs it, recreate it in one transaction: {}",
+            publication_sql::recreate(&publication.name, &tables)
+        );
+        found.push(Finding::warning(&subject, publication_sql::ALL_TABLES_COST, remedy));
     }
     if !publication.inserts {
         let remedy = format!("run {}", publication.publish_inserts_sql());

@@ -36,3 +36,7 @@ pub(super) fn dropped_hint(name: &str, tables: &[TableName]) -> String {
 pub(super) fn table_list(tables: &[&TableName]) -> String {
     tables.iter().map(|table| quote_table(table)).collect::<Vec<_>>().join(", ")
 }
+
+/// The warning about a publication FOR ALL TABLES.
+pub(super) const ALL_TABLES_COST: &str = "[publication_all_tables] the publication is FOR ALL TABLES, so the server \
+     decodes and sends the changes of every table, which costs CPU time and bandwidth";

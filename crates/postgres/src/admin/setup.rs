@@ -8,12 +8,14 @@
 //! not exist. So the publication and tables are committed first, then the slot is created, and then the first
 //! checkpoint is written.
 
+mod additions;
 mod plan;
 mod review;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+pub use additions::{Additions, Need};
 pub(crate) use plan::slot_sql;
 pub use plan::{added_tables, plan, plan_for_database};
 pub use review::{reference_table, review};

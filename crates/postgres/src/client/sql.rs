@@ -14,16 +14,18 @@
 mod transport;
 
 use std::fmt::Display;
-use std::future::Future;
+use std::future::{Future, poll_fn};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_postgres::types::PgLsn;
 use walpost_core::protocol::lsn::Lsn;
 
+use futures_core::Stream as _;
 use tokio::sync::watch;
 use tokio_postgres::row::RowIndex;
 use tokio_postgres::types::{FromSql, ToSql};
-use tokio_postgres::{Client, Config, CopyOutStream, Row};
+use tokio_postgres::{Client, Config, CopyOutStream, Row, RowStream};
 
 use crate::client::connection::{ChannelBinding, ConnectionSettings, Endpoint, TEXT_FORMS, attempt};
 use crate::client::error::{Error, Phase};
@@ -34,6 +36,10 @@ const RESPONSE_GRACE: Duration = Duration::from_secs(5);
 /// Turns `transaction_timeout` off. Servers before PostgreSQL 17 reject the setting as a start-up option.
 pub(crate) const NO_TRANSACTION_TIMEOUT: &str = "SELECT pg_catalog.set_config('transaction_timeout', '0', false) \
      WHERE pg_catalog.current_setting('transaction_timeout', true) IS NOT NULL";
+
+/// The statement timeout of a session that reads whole tables or long stretches of WAL. TCP keepalives detect a dead
+/// server meanwhile.
+pub const BULK_TIMEOUT: Duration = Duration::from_hours(7 * 24);
 
 /// An open SQL session.
 pub struct Session {
@@ -146,6 +152,12 @@ impl Session {
         self.with_timeout(self.client.query(statement, parameters)).await
     }
 
+    /// Runs a statement and returns its rows as they arrive. The session runs nothing else until all are read.
+    pub(crate) async fn stream(&self, statement: &str, parameters: &[&(dyn ToSql + Sync)]) -> Result<Results, Error> {
+        let rows = self.with_timeout(self.client.query_raw(statement, parameters.iter().copied())).await?;
+        Ok(Results(Box::pin(rows)))
+    }
+
     /// Runs a statement that returns exactly one row.
     pub(crate) async fn query_one(&self, statement: &str, parameters: &[&(dyn ToSql + Sync)]) -> Result<Row, Error> {
         self.with_timeout(self.client.query_one(statement, parameters)).await
@@ -230,6 +242,16 @@ impl Session {
     /// Returns the underlying client, for callers that apply their own timeout.
     pub(crate) fn client_mut(&mut self) -> &mut Client {
         &mut self.client
+    }
+}
+
+/// The unread rows of a statement.
+pub(crate) struct Results(Pin<Box<RowStream>>);
+
+impl Results {
+    pub(crate) async fn next(&mut self) -> Result<Option<Row>, Error> {
+        let row = poll_fn(|context| self.0.as_mut().poll_next(context)).await;
+        row.transpose().map_err(|error| Error::from_sql(error, Phase::Query))
     }
 }
 

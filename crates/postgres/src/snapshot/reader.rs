@@ -1,5 +1,6 @@
 //! Reads one table under a snapshot, and parses the text format of COPY.
 
+use std::borrow::Cow;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::time::Duration;
@@ -11,6 +12,7 @@ use tokio_postgres::CopyOutStream;
 use walpost_core::protocol::pgoutput::{Cell, Insert, Message, Tuple};
 use walpost_core::time::Timestamp;
 
+use super::ordered::Grouping;
 use super::{Table, Time, encoded};
 use crate::client::connection::{ConnectionSettings, Endpoint};
 use crate::client::error::{Error, Phase};
@@ -39,6 +41,8 @@ pub(super) struct TableReader {
     pub(super) is_by_commit: bool,
     rows: Pin<Box<CopyOutStream>>,
     pub(super) head: Option<Row>,
+    /// Set if the rows are ordered by columns, and not by time.
+    pub(super) grouping: Option<Grouping>,
     is_done: bool,
     has_begun: bool,
     /// When the wait for the next row began. Time in which the caller does not ask, such as a broker outage, is not
@@ -57,23 +61,18 @@ impl TableReader {
         table: &Table,
         since: Timestamp,
     ) -> Result<Self, Error> {
-        let mut session = Session::connect_to(connection, endpoint, STATEMENT_TIMEOUT).await?;
-        // With `row_security` off, a policy causes an error instead of hiding rows. COPY has no statement timeout,
-        // because it runs only as fast as the broker accepts records.
-        session
-            .execute_batch(&format!(
-                "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET TRANSACTION SNAPSHOT {}; \
-                 SET LOCAL statement_timeout = 0; SET LOCAL lock_timeout = {}; SET LOCAL row_security = off; \
-                 SET LOCAL tcp_user_timeout = 0",
-                quote_literal(snapshot),
-                STATEMENT_TIMEOUT.as_millis()
-            ))
-            .await?;
+        let session = Session::connect_to(connection, endpoint, STATEMENT_TIMEOUT).await?;
+        begin(&session, Some(snapshot)).await?;
         let serial = match table.time {
             Time::Column(_) => serial_column(&session, table).await?,
             Time::Commit => None,
         };
-        let rows = session.copy_out(&table.copy(since, serial.as_deref())).await?;
+        Self::start(session, table, &table.copy(since, serial.as_deref())).await
+    }
+
+    /// Starts a COPY in a transaction that has [begun](begin).
+    pub(super) async fn start(mut session: Session, table: &Table, copy: &str) -> Result<Self, Error> {
+        let rows = session.copy_out(copy).await?;
         Ok(Self {
             id: table.id,
             relation: table.relation(),
@@ -81,6 +80,7 @@ impl TableReader {
             is_by_commit: table.time == Time::Commit,
             rows: Box::pin(rows),
             head: None,
+            grouping: None,
             is_done: false,
             has_begun: false,
             waits_since: None,
@@ -91,12 +91,15 @@ impl TableReader {
 
     /// Reads the next row into `head`, unless it already holds one. Cancel-safe.
     pub(super) async fn fill(&mut self) -> Result<(), Error> {
-        if self.head.is_some() || self.is_done {
-            return Ok(());
-        }
-        match self.line().await? {
-            None => self.is_done = true,
-            Some(line) => self.head = Some(parse_row(line)?),
+        while self.head.is_none() && !self.is_done {
+            match (self.line().await?, &mut self.grouping) {
+                (Some(line), Some(grouping)) => self.head = grouping.row(line)?,
+                (Some(line), None) => self.head = Some(parse_row(line)?),
+                (None, grouping) => {
+                    grouping.iter_mut().for_each(Grouping::close);
+                    self.is_done = true;
+                }
+            }
         }
         Ok(())
     }
@@ -116,11 +119,26 @@ impl TableReader {
     }
 }
 
+/// Begins a read-only transaction, under an exported snapshot if one is given.
+///
+/// With `row_security` off, a policy causes an error instead of hiding rows. COPY has no statement timeout, because it
+/// runs only as fast as the broker accepts records.
+pub(super) async fn begin(session: &Session, snapshot: Option<&str>) -> Result<(), Error> {
+    let snapshot =
+        snapshot.map(|name| format!("SET TRANSACTION SNAPSHOT {};", quote_literal(name))).unwrap_or_default();
+    let statements = format!(
+        "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; {snapshot} SET LOCAL statement_timeout = 0; \
+         SET LOCAL lock_timeout = {}; SET LOCAL row_security = off; SET LOCAL tcp_user_timeout = 0",
+        STATEMENT_TIMEOUT.as_millis()
+    );
+    session.execute_batch(&statements).await
+}
+
 /// Finds a serial or identity column that counts upwards.
 ///
 /// `now()` gives all rows of a transaction the same time, and an update changes a row's `cmin` and `ctid`. Only such a
 /// column still shows the order of the inserts.
-async fn serial_column(session: &Session, table: &Table) -> Result<Option<String>, Error> {
+pub(super) async fn serial_column(session: &Session, table: &Table) -> Result<Option<String>, Error> {
     const SERIAL: &str = "
 SELECT a.attname::text FROM pg_depend d JOIN pg_sequence s ON s.seqrelid = d.objid
 JOIN pg_attribute a ON a.attrelid = d.refobjid AND a.attnum = d.refobjsubid
@@ -153,15 +171,23 @@ fn parse_row(mut line: Bytes) -> Result<Row, Error> {
 
 /// Builds the `Insert` message from COPY fields, each of which is preceded by a tab.
 pub(super) fn insert(relation: u32, fields: &[u8]) -> Bytes {
-    let texts: Vec<Option<Vec<u8>>> = fields.split(|byte| *byte == b'\t').skip(1).map(unescaped).collect();
+    let texts = texts(fields);
     let cells = texts.iter().map(|text| text.as_ref().map_or(Cell::Null, |text| Cell::Text(text))).collect();
     encoded(&Message::Insert(Insert { relation, new: Tuple { cells } }))
 }
 
+/// Splits and unescapes COPY fields, each of which is preceded by a tab.
+pub(super) fn texts(fields: &[u8]) -> Vec<Option<Cow<'_, [u8]>>> {
+    fields.split(|byte| *byte == b'\t').skip(1).map(unescaped).collect()
+}
+
 /// Unescapes a COPY field. Returns `None` for NULL. See "File Formats" under COPY in the PostgreSQL manual.
-fn unescaped(field: &[u8]) -> Option<Vec<u8>> {
+pub(super) fn unescaped(field: &[u8]) -> Option<Cow<'_, [u8]>> {
     if field == br"\N" {
         return None;
+    }
+    if !field.contains(&b'\\') {
+        return Some(Cow::Borrowed(field));
     }
     let mut text = Vec::with_capacity(field.len());
     let mut bytes = field.iter();
@@ -180,7 +206,7 @@ fn unescaped(field: &[u8]) -> Option<Vec<u8>> {
             byte => *byte,
         });
     }
-    Some(text)
+    Some(Cow::Owned(text))
 }
 
 #[cfg(test)]

@@ -91,6 +91,8 @@ pub struct Rows {
     /// The rows to skip because they have dead letters.
     dead_lettered: Arc<SkippedRows>,
     is_placeholder_relation_sent: bool,
+    /// The size of the frames that were appended since a batch was last returned.
+    batch_bytes: usize,
     /// The end LSN of the last transaction that was returned.
     end: Lsn,
     /// Receives `end` when there are no more rows.
@@ -119,6 +121,14 @@ impl Rows {
         for table in tables {
             readers.push(TableReader::open(connection, endpoint, snapshot, table, since).await?);
         }
+        Ok(Self::of_readers(readers, skipped, dead_lettered))
+    }
+
+    pub(super) fn of_readers(
+        readers: Vec<TableReader>,
+        skipped: BTreeSet<Identity>,
+        dead_lettered: Arc<SkippedRows>,
+    ) -> (Self, oneshot::Receiver<Lsn>) {
         let (exhausted, is_exhausted) = oneshot::channel();
         let rows = Self {
             readers,
@@ -126,10 +136,11 @@ impl Rows {
             skipped,
             dead_lettered,
             is_placeholder_relation_sent: false,
+            batch_bytes: 0,
             end: Lsn::INVALID,
             exhausted: Some(exhausted),
         };
-        Ok((rows, is_exhausted))
+        (rows, is_exhausted)
     }
 
     /// Reads all rows only to match them with dead letters.
@@ -214,16 +225,19 @@ impl Source for Rows {
 
     /// Cancel-safe: a row that was read from a table stays in its reader until it is appended.
     async fn next_frames(&mut self, into: &mut Vec<Frame>) -> Result<(), Error> {
-        let mut bytes = 0;
-        while bytes < MAX_BATCH_BYTES {
+        while self.batch_bytes < MAX_BATCH_BYTES {
             match self.next_reader().await? {
-                Some(index) => bytes += self.push_row(index, into) + size_of::<Frame>(),
+                Some(index) => {
+                    let bytes = self.push_row(index, into);
+                    self.batch_bytes += bytes + size_of::<Frame>();
+                }
                 None => {
                     self.close(into);
                     break;
                 }
             }
         }
+        self.batch_bytes = 0;
         if into.is_empty() {
             if let Some(exhausted) = self.exhausted.take() {
                 // The receiver may have been dropped.
@@ -257,7 +271,7 @@ fn commit(time: Timestamp) -> Frame {
     frame(time, encoded(&Message::Commit(Commit { flags: 0, commit_lsn, end_lsn, commit_time: time })))
 }
 
-fn end_of(time: Timestamp) -> Lsn {
+pub(super) fn end_of(time: Timestamp) -> Lsn {
     Lsn::new(place_of(time).get() + 1)
 }
 

@@ -23,6 +23,12 @@ pub struct InsertPath {
 }
 
 impl InsertPath {
+    /// Returns the partitioned tables that the outbox is a partition of.
+    #[must_use]
+    pub fn ancestors(&self) -> &[TableName] {
+        &self.ancestors
+    }
+
     /// Returns the partitions of the outbox, at any depth.
     pub fn partitions(&self) -> impl Iterator<Item = &TableName> {
         self.targets.iter().filter(|target| target.link == Link::Partition).map(|target| &target.name)

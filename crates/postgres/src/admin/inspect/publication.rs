@@ -118,7 +118,7 @@ LEFT JOIN pg_namespace n ON n.nspname = t.schemaname
 LEFT JOIN pg_class c ON c.relnamespace = n.oid AND c.relname = t.tablename
 LEFT JOIN pg_publication_rel r ON r.prpubid = $2 AND r.prrelid = c.oid
 LEFT JOIN LATERAL (SELECT array_agg(DISTINCT member ORDER BY member) AS members FROM MEMBERS_OF($2, c.oid)) m ON true
-WHERE pubname::text = $1 ORDER BY 1, 2";
+WHERE pubname::text = $1 AND ($3::text[] IS NULL OR t.tablename::text = ANY ($3)) ORDER BY 1, 2";
 
 // A membership row depends on both the publication and its table or schema, so pg_depend covers pg_publication_rel as
 // well as pg_publication_namespace, which exists only from PostgreSQL 15. A dependency is written together with its
@@ -151,9 +151,23 @@ fn with_members(statement: &str, publication: &str) -> String {
 /// # Errors
 /// The session has ended.
 pub async fn publications(session: &Session, names: &[String]) -> Result<Vec<Publication>, Error> {
+    read(session, names, None).await
+}
+
+/// Like [`publications`], but a publication FOR ALL TABLES lists only the tables with these unqualified names. That is
+/// much cheaper in a large database.
+///
+/// # Errors
+/// The session has ended.
+pub async fn publications_of(session: &Session, names: &[String], tables: &[&str]) -> Result<Vec<Publication>, Error> {
+    read(session, names, Some(tables)).await
+}
+
+async fn read(session: &Session, names: &[String], tables: Option<&[&str]>) -> Result<Vec<Publication>, Error> {
     let mut publications = Vec::new();
     for row in session.query(PUBLICATIONS, &[&names]).await? {
-        publications.push(publication(session, &row).await?);
+        let is_for_all_tables: bool = field(&row, "puballtables")?;
+        publications.push(publication(session, &row, tables.filter(|_| is_for_all_tables)).await?);
     }
     Ok(publications)
 }
@@ -175,7 +189,7 @@ pub async fn late_members(
     rows.iter().map(late).collect()
 }
 
-async fn publication(session: &Session, row: &Row) -> Result<Publication, Error> {
+async fn publication(session: &Session, row: &Row, only: Option<&[&str]>) -> Result<Publication, Error> {
     let oid: u32 = field(row, "oid")?;
     let name: String = field(row, "name")?;
     let entry = Entry {
@@ -185,7 +199,7 @@ async fn publication(session: &Session, row: &Row) -> Result<Publication, Error>
         ..Entry::default()
     };
     let members = session.query(MEMBERS, &[&oid]).await?;
-    let published = session.query(&with_members(PUBLISHED, "$2"), &[&name, &oid]).await?;
+    let published = session.query(&with_members(PUBLISHED, "$2"), &[&name, &oid, &only]).await?;
     Ok(Publication {
         name,
         all_tables: field(row, "puballtables")?,

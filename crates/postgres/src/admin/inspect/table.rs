@@ -153,6 +153,38 @@ pub async fn count_rows(session: &Session, table: &TableName) -> Result<i64, Err
     field(&row, "count")
 }
 
+/// Returns whether a table has any row. Rows that row-level security may hide count too.
+///
+/// # Errors
+/// The table cannot be read.
+pub async fn has_rows(session: &Session, table: &TableName) -> Result<bool, Error> {
+    let table = quote_table(table);
+    let statement = format!("SELECT row_security_active($1::text) OR EXISTS (SELECT FROM {table})");
+    field(&session.query_one(&statement, &[&table]).await?, 0)
+}
+
+/// Returns the users' tables, without partitions and temporary tables.
+///
+/// # Errors
+/// The session has ended.
+pub async fn all_tables(session: &Session) -> Result<Vec<TableName>, Error> {
+    const ALL: &str = "
+SELECT n.nspname::text AS schema, c.relname::text AS name FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+WHERE c.relkind IN ('r', 'p', 'f') AND NOT c.relispartition AND c.relpersistence <> 't'
+  AND n.nspname NOT IN ('pg_catalog', 'information_schema', 'walpost') ORDER BY 1, 2";
+    let rows = session.query(ALL, &[]).await?;
+    rows.iter().map(|row| Ok(TableName { schema: field(row, "schema")?, table: field(row, "name")? })).collect()
+}
+
+/// Returns whether the role may read and write this table in the schema `walpost`, or `None` if it does not exist.
+///
+/// # Errors
+/// The session has ended.
+pub async fn may_write(session: &Session, name: &str) -> Result<Option<bool>, Error> {
+    let table = own_table(session, name, DEAD_LETTER_PRIVILEGES).await?;
+    Ok(table.map(|table| table.is_reachable && table.is_writable))
+}
+
 async fn table_from(session: &Session, row: &Row) -> Result<Table, Error> {
     let oid: u32 = field(row, "oid")?;
     let kind: String = field(row, "kind")?;

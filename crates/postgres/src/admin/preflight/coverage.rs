@@ -44,6 +44,17 @@ impl Coverage {
         self.0.iter().filter_map(|(table, entries)| Some((entries.first()?.relation?, table.clone()))).collect()
     }
 
+    /// Returns a text that changes whenever the catalog entries that publish this outbox do.
+    #[must_use]
+    pub fn fingerprint(&self, table: &TableName) -> String {
+        let text = |Entry { publication, writer, relation, members, restriction, .. }: &Entry| {
+            let members = members.iter().map(u32::to_string).collect::<Vec<_>>().join(",");
+            let (relation, restriction) = (relation.unwrap_or(0), restriction.as_deref().unwrap_or_default());
+            format!("{publication}/{writer}/{relation}/{members}/{restriction}")
+        };
+        self.0.get(table).into_iter().flatten().map(text).collect::<Vec<_>>().join(" ")
+    }
+
     /// Returns the outboxes that no longer have any of their earlier catalog entries unchanged.
     #[must_use]
     pub fn changes_since<'a>(&self, before: &'a Self) -> Vec<(&'a TableName, Change)> {

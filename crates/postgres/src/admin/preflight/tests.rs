@@ -166,7 +166,7 @@ fn reports_publication_and_table_problems_with_remedies() {
     use Severity::{Error, Note, Warning};
     assert_found(&[
         (|i| i.publications.clear(), Error, "[publication_missing]", "walpost init"),
-        (|i| i.publications[0].all_tables = true, Error, "FOR ALL TABLES", "DROP PUBLICATION \"walpost\""),
+        (|i| i.publications[0].all_tables = true, Severity::Warning, "FOR ALL TABLES", "DROP PUBLICATION \"walpost\""),
         (|i| i.publications[0].inserts = false, Error, "[publication_without_inserts]", "publish = 'insert'"),
         (|i| i.publications[0].updates = true, Warning, "also publishes update,", "publish = 'insert'"),
         (|i| i.publications[0].tables.clear(), Error, "[outbox_not_published]", "ADD TABLE \"public\".\"outbox\""),

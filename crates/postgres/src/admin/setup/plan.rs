@@ -13,9 +13,9 @@ use crate::client::identifier::{SlotName, quote_identifier, quote_literal, quote
 const CHECKPOINT_TABLE: &str = include_str!("../../../../../migrations/0001_checkpoint.sql");
 const SETTLED_ROWS: &str = include_str!("../../../../../migrations/0003_settled_rows.sql");
 const DEAD_LETTER_TABLE: &str = include_str!("../../../../../migrations/0004_dead_letter.sql");
-const OUTBOX_TABLE: &str = include_str!("../../../../../migrations/0002_outbox.sql");
+pub(super) const OUTBOX_TABLE: &str = include_str!("../../../../../migrations/0002_outbox.sql");
 /// The name that the reference table has in its migration.
-const OUTBOX_NAME: &str = "\"public\".\"outbox\"";
+pub(super) const OUTBOX_NAME: &str = "\"public\".\"outbox\"";
 
 /// New writers queue behind a waiting `LOCK TABLE`, so the wait is short. It is also below the default
 /// `deadlock_timeout`, so that this transaction gives up before the server aborts one of the application's.
@@ -160,12 +160,8 @@ fn check_publication(publication: &Publication, settings: &SetupSettings, facts:
     let Publication { name, .. } = publication;
     let quoted = quote_identifier(name);
     if publication.all_tables {
-        plan.obstacles.push(format!(
-            "[publication_all_tables] the publication \"{name}\" is FOR ALL TABLES; recreate it under the same name \
-             for the outboxes only, in one transaction so that no row commits without it: {}",
-            publication_sql::recreate(name, &settings.outboxes.iter().collect::<Vec<_>>())
-        ));
-        return;
+        let sql = publication_sql::recreate(name, &settings.outboxes.iter().collect::<Vec<_>>());
+        plan.difference(publication_sql::ALL_TABLES_COST.to_owned(), Some(sql));
     }
     if !publication.inserts {
         plan.obstacles.push(format!(

@@ -174,14 +174,17 @@ fn never_creates_publication_for_existing_slot() {
 }
 
 #[test]
-fn refuses_publication_for_all_tables_or_without_inserts() {
-    let all = Publication { all_tables: true, ..publication(Vec::new()) };
+fn refuses_publication_without_inserts() {
     let without = Publication { inserts: false, ..publication(settings().outboxes) };
-    for (publication, part) in [(all, "FOR ALL TABLES"), (without, "[publication_without_inserts]")] {
-        let facts = Facts { publications: vec![publication], ..fully_set_up() };
-        let plan = plan(&settings(), &facts, None);
-        assert!(plan.obstacles[0].contains(part) && plan.steps.is_empty(), "{plan:?}");
-    }
+    let plan = plan(&settings(), &Facts { publications: vec![without], ..fully_set_up() }, None);
+    assert!(plan.obstacles[0].contains("[publication_without_inserts]") && plan.steps.is_empty(), "{plan:?}");
+}
+
+#[test]
+fn accepts_publication_for_all_tables_with_a_note() {
+    let all = Publication { all_tables: true, ..publication(Vec::new()) };
+    let plan = plan(&settings(), &Facts { publications: vec![all], ..fully_set_up() }, None);
+    assert!(plan.is_empty() && plan.differences[0].sentence.contains("[publication_all_tables]"), "{plan:?}");
 }
 
 #[test]

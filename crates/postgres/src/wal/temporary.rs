@@ -1,0 +1,103 @@
+//! Reads the WAL through a temporary slot, which disturbs no relay and disappears with its session.
+
+use bytes::Bytes;
+
+use crate::client::connection::{ConnectionSettings, Endpoint};
+use crate::client::error::Error;
+use crate::client::identifier::{SlotName, quote_identifier};
+use crate::client::sql::{BULK_TIMEOUT, Results, Session, field};
+
+const NAME: &str = "'walpost_temporary_' || pg_backend_pid()";
+
+const OPTIONS: &str = "NULL, NULL, 'proto_version', '1', 'messages', 'true', 'publication_names', $1::text";
+
+// An asynchronous commit is visible before it is flushed, and decoding stops at the flushed position. The WAL writer
+// flushes it within three of its cycles ("Asynchronous Commit" in the PostgreSQL manual).
+const AWAIT_FLUSH: &str = "
+SELECT pg_sleep_for(3 * current_setting('wal_writer_delay')::interval)
+WHERE pg_current_wal_flush_lsn() < pg_current_wal_insert_lsn()";
+
+/// A temporary `pgoutput` slot. It counts toward `max_replication_slots`.
+#[derive(Debug)]
+pub struct TemporarySlot {
+    session: Session,
+    publications: String,
+}
+
+/// The pgoutput messages of one read.
+pub struct Changes(Results);
+
+impl TemporarySlot {
+    /// Creates a slot at the confirmed position of `original`. Without one, it waits for the running transactions and
+    /// starts after them.
+    ///
+    /// # Errors
+    /// The role cannot replicate, no slot is free, or `original` is missing or invalidated.
+    pub async fn create(
+        connection: &ConnectionSettings,
+        endpoint: &Endpoint,
+        publications: &[String],
+        original: Option<&SlotName>,
+    ) -> Result<Self, Error> {
+        let session = Session::connect_to(connection, endpoint, BULK_TIMEOUT).await?;
+        // Without this, the server would finish a long read, and keep the slot, after the client has gone.
+        session.execute_batch("SET client_connection_check_interval = 1000; SET tcp_user_timeout = 0").await?;
+        let create = match original {
+            Some(slot) => format!("SELECT pg_copy_logical_replication_slot('{slot}', {NAME}, true)::text"),
+            None => format!("SELECT pg_create_logical_replication_slot({NAME}, 'pgoutput', true)::text"),
+        };
+        session.query(&create, &[]).await?;
+        let publications = publications.iter().map(|name| quote_identifier(name)).collect::<Vec<_>>().join(",");
+        Ok(Self { session, publications })
+    }
+
+    /// Returns the messages of all transactions that have committed so far, and advances the slot past them.
+    ///
+    /// # Errors
+    /// The server cannot decode the WAL.
+    pub async fn read(&mut self) -> Result<Changes, Error> {
+        self.session.query(AWAIT_FLUSH, &[]).await?;
+        let read = format!("SELECT data FROM pg_logical_slot_get_binary_changes({NAME}, {OPTIONS})");
+        self.session.stream(&read, &[&self.publications]).await.map(Changes)
+    }
+
+    /// Returns a transaction ID such that every older transaction has ended, and is not waiting in the slot.
+    ///
+    /// # Errors
+    /// The server cannot decode the WAL.
+    pub async fn oldest_pending_xid(&self) -> Result<u32, Error> {
+        let (running, _) = crate::retention::oldest_running_xid(&self.session).await?;
+        self.session.query(AWAIT_FLUSH, &[]).await?;
+        // A Begin message ('B') has the ID of the top-level transaction, which is older than its subtransactions.
+        let oldest = format!(
+            "SELECT xid::text::int8 FROM (SELECT xid FROM pg_logical_slot_peek_binary_changes({NAME}, {OPTIONS}) \
+             WHERE get_byte(data, 0) = 66 UNION ALL SELECT '{running}'::xid) AS pending \
+             ORDER BY age(xid) DESC LIMIT 1"
+        );
+        crate::retention::xid(&self.session.query_one(&oldest, &[&self.publications]).await?, 0)
+    }
+
+    /// Drops the slot now. Otherwise the server drops it shortly after the session has ended.
+    ///
+    /// # Errors
+    /// The session has ended.
+    pub async fn close(self) -> Result<(), Error> {
+        self.session.query(&format!("SELECT pg_drop_replication_slot({NAME})"), &[]).await.map(drop)
+    }
+}
+
+impl Changes {
+    /// Returns the next message.
+    ///
+    /// # Errors
+    /// The server cannot decode the WAL, or the connection fails.
+    pub async fn next(&mut self) -> Result<Option<Bytes>, Error> {
+        self.0.next().await?.map(|row| field::<Vec<u8>>(&row, 0).map(Bytes::from)).transpose()
+    }
+}
+
+impl std::fmt::Debug for Changes {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Changes").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,14 @@
+-- The reference outbox table, with a partition for each UTC day.
+-- `walpost init --with-outbox --partitioned` creates it under the configured name if that table does not exist.
+CREATE TABLE "public"."outbox" (
+    id            uuid         NOT NULL DEFAULT gen_random_uuid(),
+    aggregatetype varchar(255) NOT NULL,
+    aggregateid   varchar(255) NOT NULL,
+    type          varchar(255) NOT NULL,
+    payload       jsonb,
+    created_at    timestamptz  NOT NULL DEFAULT now(),
+    -- The key of a partitioned table must include the partition column.
+    PRIMARY KEY (id, created_at)
+) PARTITION BY RANGE (created_at);
+
+COMMENT ON TABLE "public"."outbox" IS 'walpost maintains the daily partitions while this comment is unchanged.';
