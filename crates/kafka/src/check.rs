@@ -180,7 +180,9 @@ fn topic_error(settings: &Settings, subject: &str, topic: &str, error: RDKafkaRe
 }
 
 fn missing(settings: &Settings, subject: &str, topic: &str) -> Finding {
-    let (severity, message) = if settings.creates_topics() {
+    let (severity, message) = if settings.topic_creation().is_some() {
+        (Severity::Note, "[topic_missing] the topic does not exist, but walpost creates it for the first record")
+    } else if settings.creates_topics() {
         (
             Severity::Warning,
             "[topic_missing] the topic does not exist, but the first record creates it if the broker has \

@@ -23,7 +23,7 @@ use crate::reader::stable_offset::await_open_transactions;
 use crate::reader::{ReadError, read_last};
 use crate::settings::Settings;
 use crate::transaction::checkpoint_format::DecodeError;
-use crate::transaction::{Transactional, checkpoint_format};
+use crate::transaction::{Transactional, backfill_key, checkpoint_format};
 
 /// How long a writer waits for other producers' open transactions before it reads the stored checkpoint.
 const OPEN_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(70);
@@ -193,6 +193,22 @@ impl CheckpointTopic {
         Ok(had_one)
     }
 
+    /// Returns the last value that [`Transactional::commit_backfill`] has committed.
+    ///
+    /// # Errors
+    /// Fails if the topic cannot be read.
+    pub async fn load_backfill(&self) -> Result<Option<Vec<u8>>, CheckpointError> {
+        self.read(backfill_key(&self.relay)).await
+    }
+
+    async fn read(&self, key: String) -> Result<Option<Vec<u8>>, CheckpointError> {
+        let (settings, topic) = (self.settings.clone(), self.topic.clone());
+        let read = tokio::task::spawn_blocking(move || read_last(&settings, &topic, PARTITION, key.as_bytes())).await;
+        let task_failed =
+            |_| ReadError::Kafka { topic: self.topic.clone(), reason: "the reader task exited".to_owned() };
+        read.map_err(task_failed).flatten().map_err(CheckpointError::Read)
+    }
+
     /// Opens the writer, which ends any open transaction of this relay, then waits until the last checkpoint is
     /// readable.
     async fn open(&mut self) -> Result<(), CheckpointError> {
@@ -225,11 +241,7 @@ impl port::Checkpoints for CheckpointTopic {
 
     /// Returns the last committed checkpoint, without waiting for concurrent writes.
     async fn load(&mut self) -> Result<Option<Checkpoint>, CheckpointError> {
-        let (settings, topic, relay) = (self.settings.clone(), self.topic.clone(), self.relay.clone());
-        let read = tokio::task::spawn_blocking(move || read_last(&settings, &topic, PARTITION, relay.as_bytes())).await;
-        let task_failed =
-            |_| ReadError::Kafka { topic: self.topic.clone(), reason: "the reader task exited".to_owned() };
-        let Some(value) = read.map_err(task_failed).flatten().map_err(CheckpointError::Read)? else { return Ok(None) };
+        let Some(value) = self.read(self.relay.clone()).await? else { return Ok(None) };
         let checkpoint = checkpoint_format::decode(&value).map_err(|error| match error {
             DecodeError::Newer(found) => CheckpointError::NewerFormat { found },
             DecodeError::Damaged(reason) => {

@@ -5,6 +5,7 @@
 //! - [`CheckpointTopic`] implements [`walpost_core::port::Checkpoints`].
 //! - [`DlqTopic`] implements [`walpost_core::port::DeadLetters`].
 //! - [`Settings`] validates the client properties.
+//! - [`TopicReader`] reads the event topics, for comparisons.
 //! - [`check()`] inspects brokers and topics before anything is sent.
 //!
 //! One module maps Kafka errors to a [`walpost_core::diagnostics::failure::Class`]. No Kafka error type leaves this
@@ -20,6 +21,7 @@ mod oauth;
 mod producer;
 mod reader;
 mod settings;
+mod topic_creation;
 mod transaction;
 
 pub use check::check;
@@ -28,7 +30,9 @@ pub use checkpoint::{CheckpointError, CheckpointTopic};
 pub use compat::*;
 pub use dlq::{DlqAdmin, DlqCache, DlqError, DlqTopic};
 pub use producer::Producer;
+pub use reader::events::{Consumed, TopicReader};
 pub use reader::stable_offset::settle_topic;
 pub use reader::{LastValues, ReadError, read_topic};
 pub use settings::{Limits, SettingError, Settings};
+pub use topic_creation::TopicCreation;
 pub use transaction::Transactional;

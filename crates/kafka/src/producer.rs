@@ -123,7 +123,7 @@ impl Producer {
     pub fn new(settings: Settings) -> Result<Self, Failure> {
         let client = connect(&settings, Context::new(&settings))?;
         Ok(Self {
-            counts: Box::new(PartitionCounts::new(settings.metadata_refresh())),
+            counts: Box::new(PartitionCounts::new(&settings)),
             awaits_lookup: false,
             batcher: Box::new(batcher(&settings)),
             partitioner: Partitioner::of(&settings),
@@ -300,7 +300,7 @@ impl Producer {
         self.is_purged = false;
         self.is_fatal_signaled = false;
         self.probe.reset();
-        *self.counts = PartitionCounts::new(self.settings.metadata_refresh());
+        *self.counts = PartitionCounts::new(&self.settings);
         *self.batcher = batcher(&self.settings);
         self.reload.cancel();
         tokio::task::spawn_blocking(move || drop(old));

@@ -1,8 +1,9 @@
-//! Reads compacted topics: Kafka Connect offsets, checkpoints and dead letters.
+//! Reads topics: Kafka Connect offsets, checkpoints, dead letters and [events].
 //!
 //! The consumer joins no group and commits no offsets. It sees only committed records, and stops at the end offset that
 //! it found when it began.
 
+pub(crate) mod events;
 pub(crate) mod stable_offset;
 
 use std::collections::BTreeMap;

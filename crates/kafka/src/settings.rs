@@ -12,6 +12,7 @@ mod validation;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
+use std::sync::Arc;
 use std::time::Duration;
 
 pub use error::SettingError;
@@ -19,6 +20,7 @@ use rdkafka::config::{ClientConfig, RDKafkaLogLevel};
 use walpost_core::port::Window;
 
 use crate::oauth::{Tokens, source};
+use crate::topic_creation::TopicCreation;
 
 /// The relay's limits on in-flight records. The producer's queue is sized so that it never fills first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,6 +41,7 @@ pub struct Settings {
     /// The operator's `linger.ms`.
     linger: Option<Duration>,
     tokens: Tokens,
+    topic_creation: Option<Arc<TopicCreation>>,
 }
 
 /// Default properties. The delivery guarantees depend on the first five.
@@ -108,10 +111,28 @@ impl Settings {
         add_defaults(&mut properties, limits);
         errors.extend(validation::queue_size_error(&properties));
         if errors.is_empty() {
-            Ok(Self { properties, secret_files: BTreeMap::new(), warnings, linger, tokens: Tokens::default() })
+            let (secret_files, tokens) = (BTreeMap::new(), Tokens::default());
+            Ok(Self { properties, secret_files, warnings, linger, tokens, topic_creation: None })
         } else {
             Err(errors)
         }
+    }
+
+    /// Makes the producer create missing topics by these rules.
+    ///
+    /// # Errors
+    /// `allow.auto.create.topics` is set, so a broker would create the topics first.
+    pub fn with_topic_creation(self, rules: TopicCreation) -> Result<Self, SettingError> {
+        if self.creates_topics() {
+            let reason = "[config_conflict] the brokers would create topics with their own defaults first; remove \
+                          allow.auto.create.topics from [sink.kafka]";
+            return Err(SettingError { name: "default.partitions".to_owned(), reason: reason.to_owned() });
+        }
+        Ok(Self { topic_creation: Some(Arc::new(rules)), ..self })
+    }
+
+    pub(crate) fn topic_creation(&self) -> Option<&TopicCreation> {
+        self.topic_creation.as_deref()
     }
 
     /// Returns a warning for each property that is allowed but risky.

@@ -169,6 +169,19 @@ impl Transactional {
     /// Commits the records published since the last commit, together with the checkpoint. `None` deletes the
     /// checkpoint.
     pub(crate) async fn commit_with(&mut self, checkpoint: Option<&Checkpoint>) -> Result<(), Failure> {
+        self.commit_record(self.relay.clone(), checkpoint.map(checkpoint_format::encode)).await
+    }
+
+    /// Commits the records published since the last commit, together with the progress of a backfill in place of the
+    /// checkpoint. [`CheckpointTopic::load_backfill`](crate::CheckpointTopic::load_backfill) reads it.
+    ///
+    /// # Errors
+    /// Fails like [`TransactionalSink::commit`].
+    pub async fn commit_backfill(&mut self, progress: Vec<u8>) -> Result<(), Failure> {
+        self.commit_record(backfill_key(&String::from_utf8_lossy(&self.relay)).into(), Some(progress)).await
+    }
+
+    async fn commit_record(&mut self, key: Bytes, value: Option<Vec<u8>>) -> Result<(), Failure> {
         if !matches!(self.state, State::Begun { .. }) {
             return Err(self.closed_failure());
         }
@@ -176,7 +189,7 @@ impl Transactional {
         self.state = State::Committing;
         let deadline = Instant::now() + self.timeout;
         self.send_dlq_records(deadline).await?;
-        self.send_checkpoint(checkpoint, deadline).await?;
+        self.send_checkpoint(self.checkpoint_record(key, value), deadline).await?;
         self.producer.collect_until(deadline).await;
         self.take_dlq_reports()?;
         let is_acknowledged = self.take_checkpoint_report()?;
@@ -293,8 +306,7 @@ impl Transactional {
         }
     }
 
-    async fn send_checkpoint(&mut self, checkpoint: Option<&Checkpoint>, deadline: Instant) -> Result<(), Failure> {
-        let record = self.checkpoint_record(checkpoint);
+    async fn send_checkpoint(&mut self, record: Record, deadline: Instant) -> Result<(), Failure> {
         self.enqueue_with_retry(deadline, |sink| {
             sink.producer.enqueue(CHECKPOINT_TICKET, &record).map_err(|refusal| match refusal {
                 Refusal::Full => Refusal::Full,
@@ -304,13 +316,13 @@ impl Transactional {
         .await
     }
 
-    fn checkpoint_record(&self, checkpoint: Option<&Checkpoint>) -> Record {
+    fn checkpoint_record(&self, key: Bytes, value: Option<Vec<u8>>) -> Record {
         Record {
             // A placeholder: the record belongs to no row, and the producer does not read this field.
             identity: Identity { timeline: Timeline(0), commit_lsn: Lsn::new(0), ordinal: 0 },
             topic: Arc::clone(&self.topic),
-            key: Some(self.relay.clone()),
-            value: checkpoint.map(|checkpoint| Bytes::from(checkpoint_format::encode(checkpoint))),
+            key: Some(key),
+            value: value.map(Bytes::from),
             headers: Headers::new(),
             timestamp_ms: now_ms(),
             is_dated_by_row: false,
@@ -465,6 +477,11 @@ fn dlq_not_configured() -> Failure {
 /// Returns the relay's `transactional.id`. It is stable across restarts and unique among the relays of a cluster.
 pub(crate) fn transactional_id(relay: &str) -> String {
     format!("walpost-{relay}")
+}
+
+/// Returns the key of the record with a backfill's progress. No relay has this name, because of the slash.
+pub(crate) fn backfill_key(relay: &str) -> String {
+    format!("{relay}/backfill")
 }
 
 /// Returns the timestamp for a checkpoint record. It is only informational.

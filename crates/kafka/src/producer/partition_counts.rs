@@ -2,17 +2,20 @@
 //!
 //! The producer chooses each record's partition itself, so it needs the counts. It fetches a topic's count with the
 //! first record, and then at librdkafka's metadata refresh interval. It also does so while idle, because that is when
-//! operators add partitions to topics whose order matters.
+//! operators add partitions to topics whose order matters. A lookup also creates a missing topic, if so configured.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use rdkafka::producer::Producer as _;
+use rdkafka::types::RDKafkaErrorCode as Code;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::Instant;
 use tracing::info;
 
 use crate::client::Client;
+use crate::settings::Settings;
+use crate::topic_creation;
 
 /// The time limit for one lookup. A failed lookup is retried with the next record, or at the next refresh if a count is
 /// already known.
@@ -24,6 +27,9 @@ const THREADS: usize = 8;
 
 /// How long a lookup's result counts as current when a row names a partition beyond it.
 const CURRENT_FOR: Duration = Duration::from_secs(1);
+
+/// How often, and how many times, to look for a topic that was just created.
+const CREATION_POLLS: (Duration, usize) = (Duration::from_millis(50), 100);
 
 /// A topic's index, and its partition count if the lookup succeeded.
 pub(super) type Answer = (usize, Option<usize>);
@@ -50,10 +56,13 @@ pub(super) struct PartitionCounts {
     answers: UnboundedReceiver<Answer>,
     refresh_interval: Option<Duration>,
     refresh_at: Option<Instant>,
+    /// The settings, if missing topics are created.
+    creator: Option<Arc<Settings>>,
 }
 
 impl PartitionCounts {
-    pub(super) fn new(refresh_interval: Option<Duration>) -> Self {
+    pub(super) fn new(settings: &Settings) -> Self {
+        let refresh_interval = settings.metadata_refresh();
         let refresh_at = refresh_interval.map(|interval| Instant::now() + interval);
         let (sender, answers) = unbounded_channel();
         Self {
@@ -65,6 +74,7 @@ impl PartitionCounts {
             answers,
             refresh_interval,
             refresh_at,
+            creator: settings.topic_creation().map(|_| Arc::new(settings.clone())),
         }
     }
 
@@ -120,7 +130,8 @@ impl PartitionCounts {
         self.running_for_new = queued.iter().filter(|topic| topic.count.is_none()).count();
         for topics in queued.chunks(queued.len().div_ceil(THREADS)) {
             let (client, topics, sender) = (client.clone(), topics.to_vec(), self.sender.clone());
-            tokio::task::spawn_blocking(move || look_up(&client, topics, &sender));
+            let creator = self.creator.clone();
+            tokio::task::spawn_blocking(move || look_up(&client, creator.as_deref(), topics, &sender));
         }
     }
 
@@ -150,9 +161,14 @@ impl PartitionCounts {
 }
 
 /// Looks up one topic after another, until the receiver is dropped.
-fn look_up(client: &Client, topics: Vec<Topic>, answers: &UnboundedSender<Answer>) {
+fn look_up(client: &Client, creator: Option<&Settings>, topics: Vec<Topic>, answers: &UnboundedSender<Answer>) {
     for Topic { index, name: topic, count: known, .. } in topics {
-        let count = fetch_count(client, &topic);
+        let count = match (fetch_count(client, &topic), creator) {
+            (Err(Code::UnknownTopicOrPartition), Some(settings)) if topic_creation::create(settings, &topic) => {
+                await_count(client, &topic)
+            }
+            (count, _) => count.ok(),
+        };
         if answers.send((index, count)).is_err() {
             return;
         }
@@ -169,8 +185,21 @@ fn look_up(client: &Client, topics: Vec<Topic>, answers: &UnboundedSender<Answer
     }
 }
 
-fn fetch_count(client: &Client, topic: &str) -> Option<usize> {
-    let metadata = client.client().fetch_metadata(Some(topic), TIMEOUT).ok()?;
-    let found = metadata.topics().iter().find(|found| found.name() == topic && found.error().is_none())?;
-    Some(found.partitions().len()).filter(|count| *count > 0)
+/// Polls for a new topic, because Kafka does not signal when all brokers have learned of it.
+fn await_count(client: &Client, topic: &str) -> Option<usize> {
+    let (interval, polls) = CREATION_POLLS;
+    let poll = |_| {
+        std::thread::sleep(interval);
+        fetch_count(client, topic)
+    };
+    (0..polls).map(poll).find(|count| *count != Err(Code::UnknownTopicOrPartition))?.ok()
+}
+
+fn fetch_count(client: &Client, topic: &str) -> Result<usize, Code> {
+    let metadata = client.client().fetch_metadata(Some(topic), TIMEOUT).map_err(|_| Code::Unknown)?;
+    let found = metadata.topics().iter().find(|found| found.name() == topic).ok_or(Code::Unknown)?;
+    match found.error() {
+        Some(error) => Err(error.into()),
+        None => Some(found.partitions().len()).filter(|count| *count > 0).ok_or(Code::Unknown),
+    }
 }

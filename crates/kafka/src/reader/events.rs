@@ -1,0 +1,130 @@
+//! Reads the committed records of event topics, from a point in time.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use rdkafka::Message as _;
+use rdkafka::consumer::Consumer as _;
+use rdkafka::message::{BorrowedMessage, Headers as _, Timestamp};
+use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
+
+use super::{Client, RESPONSE_TIMEOUT, ReadError, connect, connect_uncommitted, end_offset, failed, partition_ids};
+use crate::settings::Settings;
+
+/// How long to wait for an open transaction that hides later records. Brokers abort one after a minute by default.
+const OPEN_TRANSACTION_LIMIT: Duration = Duration::from_secs(75);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// A record in a topic.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Consumed<'a> {
+    /// Its partition.
+    pub partition: i32,
+    /// Its offset.
+    pub offset: i64,
+    /// Its key.
+    pub key: Option<&'a [u8]>,
+    /// Its value.
+    pub value: Option<&'a [u8]>,
+    /// Its headers, in order.
+    pub headers: Vec<(&'a str, Option<&'a [u8]>)>,
+    /// Its timestamp in Unix milliseconds, or -1.
+    pub timestamp_ms: i64,
+    /// Whether the producer set the timestamp, and not the broker.
+    pub is_create_time: bool,
+}
+
+/// A consumer that joins no group and commits nothing. Its methods block.
+pub struct TopicReader {
+    committed: Client,
+    uncommitted: Client,
+    /// The next offset of each partition that has been read.
+    positions: BTreeMap<(String, i32), i64>,
+}
+
+impl TopicReader {
+    /// Creates a reader, which connects on first use.
+    ///
+    /// # Errors
+    /// librdkafka rejects the settings.
+    pub fn new(settings: &Settings) -> Result<Self, ReadError> {
+        let (committed, uncommitted) = (connect(settings, None, "")?, connect_uncommitted(settings, None, "")?);
+        Ok(Self { committed, uncommitted, positions: BTreeMap::new() })
+    }
+
+    /// Reads a topic to its current end, one partition after another. Each partition starts where the last call
+    /// stopped, or else at its first record with a timestamp of `since_ms` or later. A missing topic has no records.
+    ///
+    /// # Errors
+    /// The brokers are unreachable or deny access, or a transaction stays open.
+    pub fn read(&mut self, topic: &str, since_ms: i64, mut take: impl FnMut(&Consumed<'_>)) -> Result<(), ReadError> {
+        let partitions = match partition_ids(&self.uncommitted, topic, |_| true) {
+            Err(ReadError::Missing { .. }) => return Ok(()),
+            partitions => partitions?,
+        };
+        partition_ids(&self.committed, topic, |_| true)?;
+        for partition in partitions {
+            let (key, end) = ((topic.to_owned(), partition), end_offset(&self.uncommitted, topic, partition)?);
+            let start = match self.positions.get(&key) {
+                Some(position) => *position,
+                None => self.offset_at(topic, partition, since_ms)?.unwrap_or(end),
+            };
+            if start < end {
+                self.await_stable(topic, partition, end)?;
+                super::read_until(&self.committed, topic, (partition, Offset::Offset(start)), end, |message| {
+                    if message.topic() == topic && message.offset() < end {
+                        take(&consumed(message));
+                    }
+                    Ok(())
+                })?;
+            }
+            self.positions.insert(key, end.max(start));
+        }
+        Ok(())
+    }
+
+    fn offset_at(&self, topic: &str, partition: i32, since_ms: i64) -> Result<Option<i64>, ReadError> {
+        let mut query = TopicPartitionList::new();
+        let found = query
+            .add_partition_offset(topic, partition, Offset::Offset(since_ms.max(0)))
+            .and_then(|()| self.uncommitted.offsets_for_times(query, RESPONSE_TIMEOUT))
+            .map_err(|error| failed(topic, &error))?;
+        let Some(element) = found.find_partition(topic, partition) else { return Ok(None) };
+        element.error().map_err(|error| failed(topic, &error))?;
+        Ok(element.offset().to_raw().filter(|offset| *offset >= 0))
+    }
+
+    /// Waits until no record before `end` belongs to an open transaction.
+    fn await_stable(&self, topic: &str, partition: i32, end: i64) -> Result<(), ReadError> {
+        let since = Instant::now();
+        while let offset = end_offset(&self.committed, topic, partition)?
+            && offset < end
+        {
+            if since.elapsed() >= OPEN_TRANSACTION_LIMIT {
+                return Err(ReadError::Hidden { topic: topic.to_owned(), offset, waited: since.elapsed() });
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        Ok(())
+    }
+}
+
+impl std::fmt::Debug for TopicReader {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("TopicReader").field("positions", &self.positions).finish_non_exhaustive()
+    }
+}
+
+fn consumed<'a>(message: &'a BorrowedMessage<'_>) -> Consumed<'a> {
+    let headers = message.headers().into_iter().flat_map(|headers| headers.iter());
+    Consumed {
+        partition: message.partition(),
+        offset: message.offset(),
+        key: message.key(),
+        value: message.payload(),
+        headers: headers.map(|header| (header.key, header.value)).collect(),
+        timestamp_ms: message.timestamp().to_millis().unwrap_or(-1),
+        is_create_time: matches!(message.timestamp(), Timestamp::CreateTime(_)),
+    }
+}
