@@ -101,17 +101,6 @@ fn init_adds_outbox_while_relay_runs_without_duplicates() {
 }
 
 #[test]
-fn init_refuses_publication_for_all_tables() {
-    let rig = Rig::with_tables("all", &["public.outbox"]);
-    let name = rig.database.name();
-    rig.sql(&format!("CREATE PUBLICATION {name} FOR ALL TABLES"));
-    let before = created_objects(&rig);
-    rig.call(&["init"]).assert_said(4, &["FOR ALL TABLES", &format!("DROP PUBLICATION \"{name}\"")]);
-    assert_eq!(created_objects(&rig), before);
-    rig.call(&["check"]).assert_said(5, &["FOR ALL TABLES"]);
-}
-
-#[test]
 fn init_reports_rows_older_than_slot_and_relay_skips_them() {
     let rig = Rig::with_tables("before", &["public.outbox"]);
     rig.insert("old", 0, 3);

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "tests and their shared helpers fail by panicking")]
 
+mod adoption;
 mod bench;
 mod bounds;
 mod chaos;

@@ -1,9 +1,16 @@
 //! Selects and opens the configured sink, checkpoint store and DLQ store.
 
+pub(crate) mod backfill;
 pub mod checkpoint;
+pub(crate) mod coverage;
 pub mod dlq;
+pub(crate) mod dlq_admin;
 pub mod factory;
 pub mod orphaned_dlq;
+pub(crate) mod patterns;
+pub(crate) mod prune;
 pub mod schema_check;
 pub mod setup;
 pub mod sink;
+pub(crate) mod slot_copy;
+pub(crate) mod tables;

@@ -2,11 +2,14 @@
 //!
 //! Settings belong in the configuration file, not in flags, so that one file describes everything a relay does.
 
+#[cfg(feature = "kafka")]
+mod compare;
 mod dlq;
 mod leading_config;
 mod reference;
 #[cfg(test)]
 mod suggested_commands;
+mod tables;
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal as _};
@@ -20,9 +23,11 @@ use walpost_core::diagnostics::code;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::time::Timestamp;
 
+use crate::backends::setup::Extras;
 use crate::commands::{self, Outcome};
 use crate::config::raw::LogFormat;
 use crate::config::{self, Error, Loaded, Process, Settings};
+use crate::debezium::import::snapshot::Purpose;
 use crate::exit::{CommandError, Exit};
 use crate::telemetry::{self, log};
 use crate::{debezium, output};
@@ -39,7 +44,7 @@ For exit codes and JSON fields, run: walpost config cli";
 const REPAIR_EXAMPLES: &str = "\
 Examples:
   walpost repair                                    show the problem and the recovery options
-  walpost repair --fill                             preview a backfill from the outbox tables
+  walpost repair --fill                             preview a fill from the outbox tables
   walpost repair --fill --yes                       recreate the slot and publish the gap
   walpost repair --recreate --accept-gap --yes      recreate the slot and skip the gap";
 
@@ -88,7 +93,29 @@ enum Command {
     /// Inspect, replay or drop dead letters (undeliverable rows)
     #[command(subcommand)]
     Dlq(dlq::Dlq),
-    /// Validate the configuration, or print a reference page
+    /// Remove old outbox rows that are proven to be published
+    ///
+    /// Without --yes, only counts the rows. Keeps every row that the relay has not confirmed, that has an open dead
+    /// letter, or that the relay may never have seen. Works while the relay runs, and needs one free replication slot.
+    /// Removed rows are unavailable to `repair --fill` and `reconcile`. See docs/retention.md.
+    #[command(after_long_help = "Example:\n  walpost prune --older-than 7d --archive /srv/archive --yes")]
+    Prune(tables::Prune),
+    /// Compare the outbox tables with the topics; exits with 5 if they differ
+    ///
+    /// Reports missing, duplicated, unknown and altered events. Events that are in flight or in the DLQ are not
+    /// differences. Works while the relay runs, and needs one free replication slot. See docs/retention.md.
+    #[cfg(feature = "kafka")]
+    #[command(after_long_help = "Example:\n  walpost reconcile --since 1h")]
+    Reconcile(compare::Reconcile),
+    /// Compare with another relay, without publishing; exits with 5 if they differ
+    ///
+    /// Reads new transactions through a temporary slot, and compares the records that walpost would publish with those
+    /// that appear in the topics. Reports missing, extra, duplicated, altered and reordered events. Also exits with 5
+    /// if there was no event to compare. Leaves nothing behind. See docs/adopting.md.
+    #[cfg(feature = "kafka")]
+    #[command(after_long_help = "Example:\n  walpost shadow --duration 10m")]
+    Shadow(compare::Shadow),
+    /// Generate or validate the configuration, or print a reference page
     #[command(subcommand)]
     Config(Config),
     /// Convert a Debezium connector's configuration
@@ -139,12 +166,24 @@ struct Status {
 }
 
 #[derive(Debug, Args)]
+#[allow(clippy::struct_excessive_bools, reason = "they are flags")]
 struct Init {
     #[command(flatten)]
     config: ConfigFile,
     /// Also create the outbox tables, with the default columns
     #[arg(long)]
     with_outbox: bool,
+    /// Partition those tables by day; the relay maintains the partitions
+    #[arg(long, requires = "with_outbox")]
+    partitioned: bool,
+    /// Prepare for `walpost prune`, even without [retention]
+    ///
+    /// Creates the table walpost.coverage, on which pruning relies, if it is missing. With --grant-to, the role may also delete outbox rows.
+    #[arg(long)]
+    with_coverage: bool,
+    /// Grant this existing role everything that the relay needs
+    #[arg(long, value_name = "ROLE")]
+    grant_to: Option<String>,
     /// Print the SQL that is still needed, without running it
     #[arg(long)]
     dry_run: bool,
@@ -167,15 +206,15 @@ struct Repair {
     /// Confirm that --recreate loses the rows in the gap
     #[arg(long, requires = "recreate")]
     accept_gap: bool,
-    /// Start the backfill this long before the last checkpoint
+    /// Start the fill this long before the last checkpoint
     ///
     /// The margin counts back from the checkpoint's last commit. It must be longer than any commit takes or, with --by,
     /// than any transaction takes.
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = duration)]
     margin: Duration,
-    /// Start the backfill at this time or earlier
+    /// Start the fill at this time or earlier
     ///
-    /// Takes an RFC 3339 time or an age such as 3d. The backfill starts earlier if the checkpoint's last commit, minus
+    /// Takes an RFC 3339 time or an age such as 3d. The fill starts earlier if the checkpoint's last commit, minus
     /// the margin, is earlier.
     #[arg(long, value_name = "TIME", value_parser = time)]
     since: Option<Timestamp>,
@@ -187,9 +226,9 @@ struct Repair {
     /// Skip the check for rows deleted during the gap
     #[arg(long)]
     rows_are_kept: bool,
-    /// Log and skip unpublishable rows during the backfill
+    /// Log and skip unpublishable rows during the fill
     ///
-    /// By default such rows follow the dead-letter policy: they are dead-lettered, or the first one stops the backfill.
+    /// By default such rows follow the dead-letter policy: they are dead-lettered, or the first one stops the fill.
     #[arg(long, requires = "fill")]
     skip_bad: bool,
     /// Apply the recovery option instead of previewing it
@@ -333,10 +372,20 @@ struct ImportDebezium {
     /// other brokers).
     #[arg(long, value_name = "OFFSETS", group = "position")]
     offsets: Option<commands::Offsets>,
+    /// The connector has never run here, so convert snapshot.mode to a backfill
+    #[arg(long, conflicts_with = "position")]
+    first_start: bool,
 }
 
 #[derive(Debug, Subcommand)]
 enum Config {
+    /// Inspect an outbox table and print a configuration for it
+    ///
+    /// Guesses the columns for the ID, key, payload, topic and headers from their names. Changes nothing.
+    #[command(
+        after_long_help = "Example:\n  walpost config new --url postgres://walpost@db/shop --brokers kafka:9092 > walpost.toml"
+    )]
+    New(tables::NewConfig),
     /// Print every error in the configuration; connects to nothing
     Check(ConfigFile),
     /// Print the configuration reference as Markdown
@@ -382,9 +431,10 @@ fn config_flag_hint(error: &clap::Error) -> Option<String> {
 fn perform(command: Command) -> Exit {
     match command {
         Command::Run(Run { config, until }) => with_log(&config, |settings| commands::run(settings, until)),
-        Command::Init(Init { config, with_outbox, dry_run }) => {
+        Command::Init(Init { config, with_outbox, partitioned, with_coverage, grant_to, dry_run }) => {
             let options = commands::Init { with_outbox, is_dry_run: dry_run };
-            with_settings(&config, |settings| commands::init(settings, options))
+            let extras = Extras { is_partitioned: partitioned, with_coverage, grant_to };
+            with_settings(&config, |settings| commands::init_with(settings, options, extras))
         }
         Command::Check(config) => with_settings(&config, commands::check),
         Command::Checkpoint(action) => {
@@ -396,18 +446,18 @@ fn perform(command: Command) -> Exit {
             };
             with_settings(&config, |settings| commands::checkpoint(settings, action))
         }
-        Command::Repair(repair) => {
-            let (config, options) = repair.into_options();
-            with_settings(&config, |settings| commands::repair(settings, options))
-        }
+        Command::Repair(repair) => with_options(repair.into_options(), commands::repair),
+        Command::Prune(prune) => with_options(prune.into_options(), commands::prune),
+        #[cfg(feature = "kafka")]
+        Command::Reconcile(reconcile) => with_options(reconcile.into_options(), commands::reconcile),
+        #[cfg(feature = "kafka")]
+        Command::Shadow(shadow) => with_options(shadow.into_options(), commands::shadow),
         Command::Status(Status { config, json }) => {
             let form = if json { commands::StatusFormat::Json } else { commands::StatusFormat::Table };
             with_settings(&config, |settings| commands::status(settings, form))
         }
-        Command::Dlq(options) => {
-            let (config, action) = options.into_action();
-            with_settings(&config, |settings| commands::dlq(settings, action))
-        }
+        Command::Dlq(dlq) => with_options(dlq.into_action(), commands::dlq),
+        Command::Config(Config::New(new)) => finish(commands::config_new(new.into_options())),
         Command::Config(Config::Check(config)) => check_config(&config.path),
         Command::Config(Config::Reference) => print(&config::reference::render()),
         Command::Completions { shell } => write_out(&commands::completions(Cli::command(), shell)),
@@ -416,7 +466,7 @@ fn perform(command: Command) -> Exit {
         Command::Config(Config::Metrics) => print(&telemetry::reference::render()),
         Command::Config(Config::Debezium) => print(&debezium::page::render()),
         Command::Import(Import::Debezium(options)) => {
-            let ImportDebezium { files, output, config, debezium_version, checkpoint, offsets } = options;
+            let ImportDebezium { files, output, config, debezium_version, checkpoint, offsets, first_start } = options;
             let slot = checkpoint.then_some(commands::Position::Slot);
             let position = offsets.map(commands::Position::Offsets).or(slot);
             let into = match config {
@@ -427,7 +477,7 @@ fn perform(command: Command) -> Exit {
                 },
             };
             let import = commands::Import { files, folder: output, into, version: debezium_version, position };
-            finish(commands::import(import))
+            finish(commands::import_for(import, if first_start { Purpose::FirstStart } else { Purpose::Handover }))
         }
     }
 }
@@ -447,10 +497,22 @@ where
 {
     let Some(Loaded { settings, warnings }) = load(&config.path) else { return Exit::Configuration };
     for warning in warnings {
-        output::error_line(&format!("warning: {}: {warning}", config.path.display()));
+        output::error_line(&format!("warning: {}: {warning}", label(&config.path)));
     }
     commands::hint::set_config_file(&config.path);
     finish(command(settings))
+}
+
+fn with_options<O, F>((config, options): (ConfigFile, O), command: impl FnOnce(Settings, O) -> F) -> Exit
+where
+    F: Future<Output = Outcome>,
+{
+    with_settings(&config, |settings| command(settings, options))
+}
+
+/// Returns what messages call the configuration.
+fn label(path: &Path) -> std::path::Display<'_> {
+    if config::is_replaced_by_variables(path, &Process) { Path::new(config::VARIABLES) } else { path }.display()
 }
 
 /// Loads the configuration and runs a long-lived command, which reports everything through the log.
@@ -465,7 +527,7 @@ where
     for warning in warnings {
         let (code, reason) = code::split(&warning.reason);
         let uncoded = config::Finding { reason: reason.to_owned(), ..warning.clone() };
-        tracing::warn!(code, config = %config.path.display(), "{uncoded}");
+        tracing::warn!(code, config = %label(&config.path), "{uncoded}");
     }
     block_on(command(settings)).unwrap_or_else(|error| {
         for message in error.coded_messages() {
@@ -516,11 +578,10 @@ fn load(path: &Path) -> Option<Loaded> {
 fn check_config(path: &Path) -> Exit {
     let Some(Loaded { settings, warnings }) = load(path) else { return Exit::Configuration };
     for warning in warnings {
-        output::error_line(&format!("warning: {}: {warning}", path.display()));
+        output::error_line(&format!("warning: {}: {warning}", label(path)));
     }
-    let tables: Vec<_> = settings.outboxes().iter().map(|outbox| outbox.table.to_string()).collect();
-    let (tables, sink) = (tables.join(", "), settings.sink().place());
-    print(&format!("{}: valid; relay {:?} publishes {tables} to {sink}\n", path.display(), settings.name()))
+    let (tables, sink) = (settings.outbox_names(), settings.sink().place());
+    print(&format!("{}: valid; relay {:?} publishes {tables} to {sink}\n", label(path), settings.name()))
 }
 
 fn print(text: &str) -> Exit {

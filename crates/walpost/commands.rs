@@ -16,25 +16,44 @@ macro_rules! complain {
 
 mod check;
 mod checkpoint;
+mod config_new;
 mod dlq;
 pub(crate) mod hint;
 mod import;
 mod init;
 mod man_pages;
+mod prune;
+#[cfg(feature = "kafka")]
+mod reconcile;
 mod repair;
 mod run;
+#[cfg(feature = "kafka")]
+mod shadow;
 mod status;
 
 pub use check::check;
 pub use checkpoint::{Checkpoint, Target, checkpoint};
+pub(crate) use config_new::{NewConfig, config_new};
 pub use dlq::{Dlq, DlqFormat, Marking, dlq};
+pub(crate) use import::import_for;
 pub use import::{Import, Offsets, Position, Version, import};
+pub(crate) use init::init_with;
 pub use init::{Init, init};
 pub use man_pages::{completions, man};
+pub(crate) use prune::{Prune, prune};
+#[cfg(feature = "kafka")]
+pub(crate) use reconcile::{Reconcile, reconcile};
 pub use repair::{Fill, RecoveryOption, Repair, repair};
 pub use run::run;
+#[cfg(feature = "kafka")]
+pub(crate) use shadow::{Shadow, shadow};
 pub use status::{StatusFormat, status};
 
 #[doc(hidden)]
 pub use crate::compat::in_commands::*;
 pub use crate::exit::Outcome;
+
+/// Formats a count with its noun, whose plural must end in `s`.
+fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}

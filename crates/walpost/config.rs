@@ -12,12 +12,13 @@ mod field;
 mod finding;
 mod interpolate;
 pub(crate) mod log_filter;
+mod overrides;
 pub mod raw;
 mod reader;
 pub mod reference;
 pub mod settings;
 pub(crate) mod spelling;
-mod table_name;
+pub(crate) mod table_name;
 mod value;
 
 #[cfg(test)]
@@ -33,6 +34,7 @@ use std::path::Path;
 pub use environment::{Environment, Process};
 pub use finding::{Error, Finding, Place};
 use finding::{Findings, MAX_ERRORS};
+use overrides::Overrides;
 use raw::File;
 use reader::TomlReader;
 pub use settings::Settings;
@@ -60,11 +62,25 @@ pub struct Loaded {
     pub warnings: Vec<Finding>,
 }
 
-/// Reads and validates a configuration file.
+/// What messages call a configuration that has no file.
+pub(crate) const VARIABLES: &str = "environment";
+
+/// Returns whether environment variables stand in for a missing file. That is allowed only for the default paths, so
+/// that a mistyped path is still an error.
+pub(crate) fn is_replaced_by_variables(path: &Path, env: &dyn Environment) -> bool {
+    ["walpost.toml", "/etc/walpost/walpost.toml"].map(Path::new).contains(&path)
+        && overrides::define_an_outbox(env)
+        && env.can_read(path).is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound)
+}
+
+/// Reads and validates a configuration file, with the keys that environment variables set.
 ///
 /// # Errors
 /// Fails if the file cannot be read or is invalid. [`Error::Faulty`] lists all errors in the file.
 pub fn load(path: &Path, env: &dyn Environment) -> Result<Loaded, Error> {
+    if is_replaced_by_variables(path, env) {
+        return parse("", false, env).map_err(|errors| Error::Faulty { path: VARIABLES.into(), faults: errors });
+    }
     let text = env.read_configuration(path).map_err(|source| {
         let path = if input::looks_like_content(path) { input::shown(path).into() } else { path.to_owned() };
         Error::Unreadable { path, source }
@@ -80,12 +96,13 @@ pub fn load(path: &Path, env: &dyn Environment) -> Result<Loaded, Error> {
 /// # Errors
 /// Returns all errors in the text, in file order.
 pub fn parse(text: &str, is_public: bool, env: &dyn Environment) -> Result<Loaded, Vec<Finding>> {
-    let (root, syntax_errors) = DeTable::parse_recoverable(text);
+    let (mut root, syntax_errors) = DeTable::parse_recoverable(text);
     if !syntax_errors.is_empty() {
         return Err(
             detect_other_format(text).map_or_else(|| syntax_findings(text, &syntax_errors), |finding| vec![finding])
         );
     }
+    let overrides = Overrides::apply(root.get_mut(), text, env);
     let sections = raw::manual();
     let known = sections.iter().flat_map(|section| section.keys.iter().map(|key| (section.header, key.name)));
     let mut reader = TomlReader::new(text, env, known.collect());
@@ -98,8 +115,10 @@ pub fn parse(text: &str, is_public: bool, env: &dyn Environment) -> Result<Loade
     let has_errors = findings.has_errors();
     let (errors, warnings) = findings.into_sorted();
     match settings {
-        Some(settings) if !has_errors => Ok(Loaded { settings, warnings }),
-        _ => Err(errors),
+        Some(settings) if !has_errors => {
+            Ok(Loaded { settings, warnings: [overrides.locate(warnings), overrides.ignored].concat() })
+        }
+        _ => Err([overrides.locate(errors), overrides.ignored].concat()),
     }
 }
 
@@ -164,13 +183,12 @@ fn warn_about_secrets(file: &File, findings: &mut Findings) {
     let password = unexpanded.as_ref().and_then(|url| settings::password_of(url));
     let parameter =
         unexpanded.as_ref().and_then(|url| walpost_postgres::ConnectionSettings::parameter_in(url, "password"));
-    if password.or(parameter.as_deref()).is_some_and(is_literal) {
+    if password.or(parameter.as_deref()).is_some_and(is_literal) && !overrides::is_variable(url.place) {
         findings.warn(&url.key, url.place, WARNING);
     }
     let kafka = &file.sink.kafka;
-    for property in
-        kafka.value.0.iter().filter(|property| is_secret(&property.name) && is_literal(&property.unexpanded))
-    {
+    let in_file = kafka.value.0.iter().filter(|property| !overrides::is_variable(property.place));
+    for property in in_file.filter(|property| is_secret(&property.name) && is_literal(&property.unexpanded)) {
         findings.warn(format!("{}.\"{}\"", kafka.key, property.name), property.place, WARNING);
     }
 }

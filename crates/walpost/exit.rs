@@ -53,7 +53,7 @@ exits! {
     Configuration = 3,
     /// PostgreSQL rejected a request, and an operator must fix the cause
     SourceRefused = 4,
-    /// `walpost check` found a problem that prevents the relay from running
+    /// `walpost check` found a problem that prevents the relay from running, or `reconcile` or `shadow` a difference
     Findings = 5,
     /// Kafka rejected a request, and an operator must fix the cause
     SinkRefused = 6,

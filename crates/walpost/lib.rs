@@ -8,12 +8,15 @@ pub mod allocator;
 pub mod backends;
 pub mod cli;
 pub mod commands;
+#[cfg(feature = "kafka")]
+mod compare;
 mod compat;
 pub mod config;
 pub mod debezium;
 pub mod exit;
 mod input;
 pub mod output;
+mod progress;
 pub mod runtime;
 pub mod telemetry;
 

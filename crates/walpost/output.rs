@@ -57,7 +57,8 @@ pub(crate) fn labelled(label: &str, message: &str) -> String {
     let (problem, hint) = split(message, "; ", |_| true);
     // A short prefix, such as a configuration key or an address, is context and not a statement of what failed.
     let (summary, cause) = split(problem, ": ", |before| code::split(before).1.split(' ').count() >= 3);
-    let lines = [(label, Some(summary)), ("cause", cause), ("hint", hint)];
+    let lines =
+        [(label, Some(summary)), ("cause", cause), ("hint", hint.map(|hint| hint.trim_start_matches("hint: ")))];
     // The indentation keeps a newline in a value from passing as a labelled line.
     let line = |(label, text): &(&str, Option<&str>)| Some(format!("{label}: {}", (*text)?.replace('\n', "\n  ")));
     lines.iter().filter_map(line).collect::<Vec<_>>().join("\n")

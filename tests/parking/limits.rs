@@ -57,8 +57,9 @@ fn parked_bytes_limit_holds_delivery_until_there_is_room() {
     let relay = rig.start_streaming();
     insert_large(&rig, "a", 0);
     rig.insert("a", 1, 30);
-    rig.insert("b", 0, 1);
     wait_until_unready(&relay, "holding", "[dlq_parked_limit] … dead_letter.parked_bytes … 1024");
+    // Any earlier, this row could reach its partition before the broker has rejected the large one.
+    rig.insert("b", 0, 1);
     status_of(&mut rig, &relay).assert_said(10, &["[dlq_parked_limit] … dead_letter.parked_bytes … 1024"]);
     relay.wait_for_log("[dlq_parked_limit] … dead_letter.parked_bytes … 1024", LIMIT).unwrap();
     let parked = count(&rig, "cause = 'parked'");

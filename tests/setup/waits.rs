@@ -51,9 +51,7 @@ fn init_waits_for_open_writer_and_publishes_no_partial_transaction() {
         assert!(init.is_running());
         init
     });
-    init.wait(LIMIT)
-        .unwrap()
-        .assert_said(0, &["[rows_before_publication] … public.second … 3", "walpost repair --fill"]);
+    init.wait(LIMIT).unwrap().assert_said(0, &["[rows_before_publication] … public.second … 3", "[outbox.backfill]"]);
     rig.sql("INSERT INTO second VALUES (4, 'order', 'after', 'late')");
     let relay = rig.start();
     assert_eq!(relay.wait_for_output(1, LIMIT).unwrap()[0].key_text(), "after");

@@ -7,7 +7,7 @@ use walpost_core::diagnostics::failure::chain;
 use walpost_core::diagnostics::finding::Finding;
 use walpost_core::dlq::{Cause, Conclusion, DeadLetter, DeadLetterId, Inventory, Marked, Request};
 use walpost_core::port::DeadLetters;
-use walpost_core::table::TableName;
+use walpost_core::router::outbox::Outboxes;
 #[cfg(feature = "kafka")]
 use walpost_kafka::{DlqCache, DlqError, DlqTopic, ReadError};
 use walpost_postgres::client::error::Class;
@@ -31,8 +31,8 @@ const READ_ONLY_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5)
 pub struct AnyDlq {
     store: Store,
     rows: RowReader,
-    /// Each outbox and its `table.field.event.id` column, which identifies a row if the table has no primary key.
-    id_columns: Vec<(TableName, String)>,
+    /// An outbox's `table.field.event.id` column identifies a row if the table has no primary key.
+    outboxes: Outboxes,
 }
 
 #[derive(Debug)]
@@ -156,7 +156,11 @@ impl AnyDlq {
     /// store only reads them.
     #[must_use]
     pub fn of_sink(settings: &Settings, sink: &AnySink, cache: &AnyDlqCache) -> Self {
-        Self { store: Store::of_sink(settings, sink, cache), rows: reader(settings), id_columns: id_columns(settings) }
+        Self {
+            store: Store::of_sink(settings, sink, cache),
+            rows: reader(settings),
+            outboxes: settings.all_outboxes().clone(),
+        }
     }
 
     /// Opens the DLQ store for a caller without a sink that writes dead letters.
@@ -165,20 +169,20 @@ impl AnyDlq {
         Self {
             store: Store::with_cache(settings, &AnyDlqCache::new(settings)),
             rows: reader(settings),
-            id_columns: id_columns(settings),
+            outboxes: settings.all_outboxes().clone(),
         }
     }
 
     /// Opens the DLQ store for a read-only command, which waits only briefly for other producers' open transactions.
     #[must_use]
     pub fn with_short_timeout(settings: &Settings) -> Self {
-        let Self { store, rows, id_columns } = Self::new(settings);
+        let Self { store, rows, outboxes } = Self::new(settings);
         let store = match store {
             Store::Table(table) => Store::Table(table),
             #[cfg(feature = "kafka")]
             Store::Topic(topic) => Store::Topic(topic.with_timeout(READ_ONLY_TIMEOUT)),
         };
-        Self { store, rows, id_columns }
+        Self { store, rows, outboxes }
     }
 
     /// Creates the DLQ topic if the store needs one. Returns its description if this call created it.
@@ -239,7 +243,9 @@ impl AnyDlq {
     /// Reads the row again for `dlq replay --changed`. `None` means that the stored copy is sent.
     async fn fetch_current(&mut self, marked: &Marked) -> Result<Option<Fetched>, Error> {
         let Marked { id, letter: entry, .. } = marked;
-        let id_column = self.id_columns.iter().find(|(table, _)| *table == entry.table).map_or("id", |(_, name)| name);
+        let by_pattern = || self.outboxes.iter().find(|outbox| outbox.matches(&entry.table.schema, &entry.table.table));
+        let outbox = self.outboxes.iter().find(|outbox| outbox.table == entry.table).or_else(by_pattern);
+        let id_column = outbox.map_or("id", |outbox| &outbox.router.options().table_field_event_id);
         let cause = match self.rows.fetch_current(entry, id_column).await? {
             Some(Ok(row)) => return Ok(Some(Ok(row))),
             // A replay includes the parked rows, which the application may have deleted as usual.
@@ -253,11 +259,6 @@ impl AnyDlq {
             id.0
         ))))
     }
-}
-
-fn id_columns(settings: &Settings) -> Vec<(TableName, String)> {
-    let outboxes = settings.outboxes().iter();
-    outboxes.map(|outbox| (outbox.table.clone(), outbox.router.options().table_field_event_id.clone())).collect()
 }
 
 /// Counts the open dead letters of `relay` in the DLQ topic. Returns 0 if the topic is missing or forbidden.

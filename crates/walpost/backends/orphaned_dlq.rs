@@ -9,6 +9,7 @@ use walpost_postgres::dlq::orphaned;
 
 use crate::backends::dlq;
 use crate::config::settings::{DlqStoreKind, Settings, Store};
+use crate::exit::{CommandError, Exit};
 
 /// An error from the search for orphaned dead letters.
 #[derive(Debug)]
@@ -17,6 +18,16 @@ pub enum LookupError {
     Postgres(PostgresError),
     /// The DLQ store could not be read.
     Letters(dlq::Error),
+}
+
+/// Fails if any orphaned dead letters are open.
+pub(crate) async fn ensure_none(sql: &sql::Session, settings: &Settings) -> Result<(), CommandError> {
+    match letters(sql, settings).await {
+        Ok(None) => Ok(()),
+        Ok(Some(finding)) => Err(CommandError::with_message(Exit::CheckpointRefused, finding.without_severity())),
+        Err(LookupError::Postgres(error)) => Err(super::setup::postgres_error(&error)),
+        Err(LookupError::Letters(error)) => Err(error.into()),
+    }
 }
 
 /// Returns an error finding if any orphaned dead letters are open.

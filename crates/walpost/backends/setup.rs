@@ -1,6 +1,6 @@
 //! Creates what a relay needs: the publication, the slot, its own tables and topics, and the first checkpoint.
 
-mod writers;
+pub(super) mod writers;
 
 use std::time::Duration;
 
@@ -10,24 +10,28 @@ use walpost_core::diagnostics::finding::{Finding, Severity};
 use walpost_core::port::Checkpoints;
 use walpost_core::position::Checkpoint;
 use walpost_core::protocol::lsn::Lsn;
+use walpost_core::router::Input;
 use walpost_core::table::TableName;
 use walpost_core::wal::startup;
 use walpost_core::wal::startup::StartState;
 use walpost_postgres::Error as PostgresError;
-use walpost_postgres::admin::setup::{Applied, Difference, Facts, Plan, StepKind};
+use walpost_postgres::admin::setup::{Additions, Applied, Difference, Facts, Need, Plan, StepKind};
 use walpost_postgres::admin::{failover, inspect, patroni, setup};
 use walpost_postgres::checkpoint::{Error as StoreError, at_slot};
 use walpost_postgres::client::sql;
 
 use crate::backends::checkpoint::{AnyStore, Error as CheckpointError, SETTLE_LIMIT};
+use crate::backends::coverage::Occasion;
 use crate::backends::dlq::{AnyDlq, Error as DlqError};
-use crate::backends::{factory, schema_check};
+use crate::backends::{backfill, coverage, factory, patterns, schema_check};
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::telemetry::events;
 
 /// The timeout for each statement, except the one that creates the slot.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(60);
+
+const INSUFFICIENT_PRIVILEGE: &str = "42501";
 
 /// Creates the missing objects before a run with `source.create = true`, and logs each step.
 ///
@@ -65,13 +69,19 @@ async fn create_prepared(settings: &Settings, mut preparation: Preparation) -> R
         tracing::info!(code = "creating", sql = step.sql, reason = step.reason, "creating");
     }
     let (applied, _) = preparation.apply(settings).await?;
-    for unpublished in &applied.unpublished {
-        events::warning(&unpublished.to_string());
+    for warning in older_rows(settings, &applied) {
+        events::warning(&warning);
     }
     for warning in preparation.warnings(settings).await {
         events::warning(&warning);
     }
     Ok(())
+}
+
+/// Reports the rows that are older than a new slot, unless a backfill will publish them.
+pub(crate) fn older_rows(settings: &Settings, applied: &Applied) -> Vec<String> {
+    let without_backfill = applied.unpublished.iter().filter(|rows| !backfill::is_configured(settings, &rows.table));
+    without_backfill.map(|rows| format!("{rows}; {}", backfill::SUGGESTION)).collect()
 }
 
 /// An error from creating the objects that a relay needs.
@@ -144,11 +154,39 @@ pub(crate) enum Caller {
     Relay,
 }
 
+/// What an operator may ask `init` for, apart from the outbox tables.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Extras {
+    pub(crate) is_partitioned: bool,
+    pub(crate) with_coverage: bool,
+    pub(crate) grant_to: Option<String>,
+}
+
+impl Extras {
+    /// Returns the optional features to set up. An existing setup gets nothing that was not asked for.
+    fn additions(self, settings: &Settings, setup: &setup::SetupSettings, is_new: bool) -> Additions {
+        let has_schema = setup.with_checkpoint_table || setup.with_dead_letter_table;
+        let mut additions = Additions::default();
+        if !settings.backfills().is_empty() {
+            additions.backfill = Need::Required;
+        }
+        if self.with_coverage || self.is_partitioned || settings.retention().older_than.is_some() {
+            additions.coverage = Need::Required;
+        } else if is_new && has_schema && settings.checkpoint().is_beside_the_slot() {
+            additions.coverage = Need::Optional;
+        }
+        additions.needs_all_tables = settings.reads(Input::Pattern);
+        (additions.is_partitioned, additions.grant_to) = (self.is_partitioned, self.grant_to);
+        additions
+    }
+}
+
 /// The inspected state of the database, and the plan derived from it.
 pub(crate) struct Preparation {
     sql: sql::Session,
     pub(crate) store: AnyStore,
     setup: setup::SetupSettings,
+    additions: Additions,
     caller: Caller,
     facts: Facts,
     checkpoint: Option<Checkpoint>,
@@ -163,6 +201,14 @@ impl Preparation {
     pub(crate) async fn inspect(
         settings: &Settings,
         caller: Caller,
+        is_refused: fn(&StartState) -> bool,
+    ) -> Result<Self, SetupError> {
+        Self::inspect_with(settings, (caller, Extras::default()), is_refused).await
+    }
+
+    pub(crate) async fn inspect_with(
+        settings: &Settings,
+        (caller, extras): (Caller, Extras),
         is_refused: fn(&StartState) -> bool,
     ) -> Result<Self, SetupError> {
         let connection = settings.source().connection();
@@ -189,6 +235,8 @@ impl Preparation {
         if replaces_slot {
             patroni::replace_slot(&mut plan, &setup.slot);
         }
+        let additions = extras.additions(settings, &setup, facts.slot.is_none());
+        additions.extend(&sql, &mut plan, (&setup, &facts)).await?;
         let expected = factory::wanted(settings);
         let mut state = startup::compare(&server, facts.slot.as_ref(), checkpoint.as_ref(), &expected);
         if is_refused(&state) && store.can_be_hidden() && !is_topic_missing {
@@ -202,13 +250,20 @@ impl Preparation {
             return Err(CommandError::with_message(Exit::of_start(&state), message).into());
         }
         let has_checkpoint = checkpoint.as_ref().is_some_and(Checkpoint::has_begun);
-        Ok(Self { sql, store, setup, caller, facts, checkpoint, plan, has_checkpoint, is_topic_missing })
+        Ok(Self { sql, store, setup, additions, caller, facts, checkpoint, plan, has_checkpoint, is_topic_missing })
     }
 
     /// Adds to the plan the problems that applying it would leave: errors as obstacles, the rest as notes.
     pub(crate) async fn review(&mut self, settings: &Settings) -> Result<(), SetupError> {
         let mut findings = setup::review(&self.sql, &factory::subject(settings), &self.facts).await?;
         findings.extend(self.router_errors(settings));
+        findings.extend(patterns::uncovered(settings, &self.facts.publications));
+        if settings.reads(Input::Pattern) {
+            findings.retain(|finding| !patterns::is_cost_warning(finding));
+        }
+        if self.facts.tables.iter().all(|table| table.found.is_some()) {
+            findings.extend(backfill::pending(&self.sql, settings, true).await?.into_iter().filter_map(Result::err));
+        }
         for finding in findings {
             match finding.severity {
                 Severity::Error => self.plan.obstacles.push(finding.without_severity()),
@@ -232,7 +287,7 @@ impl Preparation {
         const FILL: &str = "stop the relay and run: walpost repair --fill --since TIME";
         let mut warnings = Vec::new();
         let added = setup::added_tables(&self.setup, &self.facts);
-        for table in &added {
+        for table in added.iter().filter(|table| !backfill::is_configured(settings, table)) {
             let rows = match inspect::count_rows(&self.sql, table).await {
                 Ok(0) => continue,
                 Ok(rows) => format!("the table holds {rows}"),
@@ -240,7 +295,8 @@ impl Preparation {
             };
             let message = format!(
                 "[rows_before_publication] rows committed to {table} before it was added to the publication are not \
-                 published ({rows}); to publish them, {FILL}"
+                 published ({rows}); {}",
+                backfill::SUGGESTION
             );
             warnings.push(message);
         }
@@ -266,6 +322,14 @@ impl Preparation {
             let added = setup::added_tables(&self.setup, &self.facts);
             match setup::apply(&mut self.sql, &self.plan, &self.setup).await {
                 Err(error) if !added.is_empty() && writers::is_lock_conflict(&error) => {}
+                Err(error) if error.sqlstate() == Some(INSUFFICIENT_PRIVILEGE) && self.publishes_all_tables() => {
+                    let message = format!(
+                        "[publication_all_tables] {}; run this command as a superuser, or as the administrator role \
+                         of a managed service",
+                        chain(&error)
+                    );
+                    return Err(CommandError::with_message(Exit::SourceRefused, message).into());
+                }
                 result => return Ok(result?),
             }
             let report = |message: &str| match self.caller {
@@ -276,8 +340,13 @@ impl Preparation {
             // Another instance may have applied the same plan in the meantime.
             self.facts = setup::facts(&self.sql, &self.setup).await?;
             self.plan = setup::plan(&self.setup, &self.facts, self.checkpoint.as_ref());
+            self.additions.extend(&self.sql, &mut self.plan, (&self.setup, &self.facts)).await?;
             self.check_obstacles()?;
         }
+    }
+
+    fn publishes_all_tables(&self) -> bool {
+        self.additions.needs_all_tables && self.facts.publications.is_empty()
     }
 
     /// Fails if no role could apply the plan. The error also lists any missing privileges.
@@ -306,10 +375,18 @@ impl Preparation {
         }
         self.create_checkpoint_topic().await?;
         if self.has_checkpoint || !self.store.keeps_a_checkpoint() {
+            // A relay that is reading the slot keeps the periods itself.
+            let is_idle = self.facts.slot.as_ref().is_none_or(|slot| slot.active_pid.is_none());
+            if let Some(checkpoint) = self.checkpoint.as_ref().filter(|_| is_idle) {
+                let occasion = Occasion::SetUp { position: checkpoint.position, is_first_checkpoint: false };
+                coverage::update(&self.sql, settings, occasion).await?;
+            }
             return Ok((applied, None));
         }
         let server = inspect::server_state(&self.sql, settings.source().connection()).await?;
         let first = at_slot(&server, &applied.slot, &factory::wanted(settings))?;
+        let occasion = Occasion::SetUp { position: first.position, is_first_checkpoint: true };
+        coverage::update(&self.sql, settings, occasion).await?;
         self.store.claim(&first).await?;
         Ok((applied, Some(first.position)))
     }

@@ -134,6 +134,16 @@ impl AnySink {
         }
     }
 
+    /// Commits the open transaction with the progress of a backfill.
+    #[cfg_attr(not(feature = "kafka"), allow(unused_variables, reason = "only the Kafka sink has transactions"))]
+    pub(crate) async fn commit_backfill(&mut self, progress: Vec<u8>) -> Result<(), Failure> {
+        match self {
+            #[cfg(feature = "kafka")]
+            Self::Transactional(sink) => sink.commit_backfill(progress).await,
+            _ => Err(Failure::new(Class::Configuration, "[unexpected] this sink has no transactions")),
+        }
+    }
+
     /// Commits a session's first checkpoint under the next epoch, and returns it as written.
     ///
     /// # Errors

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::diagnostics::finding::{Finding, Severity};
+use walpost_core::router::Input;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::wal::startup;
 use walpost_core::wal::startup::StartState;
@@ -18,7 +19,7 @@ use super::Outcome;
 use crate::backends::checkpoint::AnyStore;
 #[cfg(feature = "kafka")]
 use crate::backends::dlq::AnyDlq;
-use crate::backends::{factory, orphaned_dlq, schema_check};
+use crate::backends::{backfill, factory, orphaned_dlq, patterns, prune, schema_check};
 use crate::config::settings::{self, Settings, Sink};
 use crate::exit::Exit;
 use crate::telemetry::{events, lock_wait};
@@ -73,12 +74,15 @@ fn log_finding(mut finding: Finding) {
 /// Checks the source database. With `with_start`, also checks that the slot and the checkpoint allow a start.
 async fn source_findings(settings: &Settings, with_start: bool) -> Result<Vec<Finding>, PostgresError> {
     let connection = settings.source().connection();
+    let (configured, settings) = (settings, &patterns::expand(settings.clone()).await?);
     let subject = factory::subject(settings);
     let sql = sql::Session::connect(connection, STATEMENT_TIMEOUT).await?;
     let inspection = inspect::inspect(&sql, connection, &subject).await?;
     let mut findings = preflight::findings(&inspection, &subject);
     let outboxes = settings.outboxes().iter().zip(&inspection.tables);
     findings.extend(outboxes.flat_map(|outbox| schema_mismatches(outbox, &inspection.publications)));
+    findings.retain(|finding| !(settings.reads(Input::Pattern) && patterns::is_cost_warning(finding)));
+    findings.extend(patterns::uncovered(settings, &inspection.publications));
     let failover_state = failover::look(&sql, &subject.slot).await?;
     findings.extend(failover::findings(&failover_state, settings.source().is_for_standbys()));
     findings.extend(walpost_postgres::admin::synchronous::name_finding(&sql).await?);
@@ -90,6 +94,31 @@ async fn source_findings(settings: &Settings, with_start: bool) -> Result<Vec<Fi
         findings.extend(bypasses.filter(|bypass| !bypass.is_among_findings()).map(|bypass| bypass.finding));
         findings.extend(start_finding(settings, &sql, &inspection).await?);
         findings.extend(orphaned_dead_letters(settings, &sql).await);
+        findings.extend(patterns::unpublished(&sql, configured).await?);
+        findings.extend(backfill_findings(configured, &sql, &inspection).await?);
+        findings.extend(prune::findings(&sql, configured).await?);
+    }
+    Ok(findings)
+}
+
+/// Checks the configured backfills, and suggests one for existing rows until the relay has published an event.
+async fn backfill_findings(
+    settings: &Settings,
+    sql: &sql::Session,
+    inspection: &Inspection,
+) -> Result<Vec<Finding>, PostgresError> {
+    if inspection.tables.iter().any(|table| table.found.is_none()) {
+        return Ok(Vec::new());
+    }
+    let pending = backfill::pending(sql, settings, settings.source().may_create()).await?;
+    let mut findings: Vec<Finding> = pending.into_iter().filter_map(Result::err).collect();
+    let suggestions = backfill::suggestions(sql, settings).await;
+    let is_unused = async || {
+        let peeked = factory::store(settings).peek().await;
+        peeked.is_ok_and(|(stored, _)| stored.is_some_and(|stored| stored.commit_time.is_none()))
+    };
+    if !suggestions.is_empty() && (inspection.slot.is_none() || is_unused().await) {
+        findings.extend(suggestions);
     }
     Ok(findings)
 }
@@ -174,7 +203,7 @@ async fn sink_findings(settings: &Settings) -> Vec<Finding> {
         Sink::Stdout | Sink::Null => Vec::new(),
         #[cfg(feature = "kafka")]
         Sink::Kafka(kafka) => {
-            let only_topics = settings.outboxes().iter().filter_map(|outbox| outbox.router.only_topic());
+            let only_topics = settings.all_outboxes().iter().filter_map(|outbox| outbox.router.only_topic());
             let mut topics: Vec<String> = only_topics.map(str::to_owned).collect();
             topics.sort();
             topics.dedup();

@@ -10,8 +10,8 @@ use walpost_postgres::admin::inspect;
 use walpost_postgres::client::sql;
 
 use super::Outcome;
-use crate::backends::factory;
 use crate::backends::setup::{checkpoint_error, postgres_error};
+use crate::backends::{coverage, factory};
 use crate::config::Settings;
 use crate::config::settings::{Sink, Store as StoreKind};
 use crate::exit::{CommandError, Exit};
@@ -121,6 +121,7 @@ async fn adopt_slot(settings: &Settings) -> Outcome {
         let message = format!("[slot_missing] the slot {} does not exist; run: walpost init", settings.source().slot());
         return Err(CommandError::with_message(Exit::SourceRefused, message));
     };
+    coverage::connect_and_end_all(settings).await.map_err(|error| postgres_error(&error))?;
     let mut store = factory::store(settings);
     let adopted =
         store.adopt_slot(&server, &slot, &factory::wanted(settings)).await.map_err(|error| checkpoint_error(&error))?;

@@ -3,7 +3,6 @@
 //! This command never publishes, because only the relay can preserve the order within a key. A mark therefore takes
 //! effect only while a relay is running.
 
-pub(super) mod admin;
 mod json;
 mod queue;
 mod show;
@@ -12,7 +11,6 @@ mod table;
 use std::io::IsTerminal as _;
 use std::path::Path;
 
-use admin::AnyDlqAdmin;
 pub(super) use table::{age, printable};
 use walpost_core::dlq::DeadLetter;
 use walpost_core::dlq::admin::{Affected, Filter, Mark, Selection, State, TimeBound, Unreadable};
@@ -21,6 +19,7 @@ use walpost_postgres::dlq::RowReader;
 use super::Outcome;
 use super::hint::command;
 use crate::backends::dlq;
+use crate::backends::dlq_admin::AnyDlqAdmin;
 use crate::config::{Environment, Process, Settings};
 use crate::exit::{CommandError, Exit};
 use crate::output;

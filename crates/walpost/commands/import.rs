@@ -18,6 +18,7 @@ use super::Outcome;
 use crate::config::{self, Process, Settings};
 use crate::debezium::import::connector::Imported;
 use crate::debezium::import::given::InputFiles;
+use crate::debezium::import::snapshot::Purpose;
 pub use crate::debezium::import::version::Version;
 use crate::debezium::import::{connector, given};
 use crate::exit::{CommandError, Exit};
@@ -55,10 +56,15 @@ pub enum Position {
 /// # Errors
 /// A file cannot be read or written, or the files contain no connector that can be imported.
 pub async fn import(import: Import) -> Outcome {
+    import_for(import, Purpose::Handover).await
+}
+
+/// Imports connectors for a handover or for a first start.
+pub(crate) async fn import_for(import: Import, purpose: Purpose) -> Outcome {
     let everything = read(&import.files)?;
     let mut imported = Vec::new();
     for connector in &everything.connectors {
-        match connector::import(connector, &everything, import.version) {
+        match connector::import_for(connector, &everything, import.version, purpose) {
             Ok(done) => imported.push(done),
             Err(reason) => complain!(
                 "[import_connector_skipped] {}: skipping connector {:?}: {reason}",
@@ -105,6 +111,11 @@ async fn import_position(imported: &Imported, into: Option<Settings>, position: 
         Some(settings) => settings,
         None => generated_settings(imported)?,
     };
+    if !settings.backfills().is_empty() {
+        let message = "[import_position_refused] cannot take over the connector's position: a backfill would publish \
+                       the connector's events again; remove [outbox.backfill] from the configuration";
+        return Err(CommandError::with_message(Exit::Configuration, message));
+    }
     match position {
         Position::Slot => offsets::import_slot_position(&settings).await,
         Position::Offsets(from) => {

@@ -3,7 +3,7 @@
 use walpost_postgres::admin::setup::Plan;
 
 use super::hint;
-use crate::backends::setup::{Caller, Preparation, create_dlq_topic, needs_repair};
+use crate::backends::setup::{Caller, Extras, Preparation, create_dlq_topic, needs_repair, older_rows};
 use crate::config::Settings;
 use crate::exit::{Exit, Outcome};
 use crate::telemetry::lock_wait;
@@ -22,12 +22,18 @@ pub struct Init {
 /// # Errors
 /// The database is unreachable, the role lacks a privilege, or an existing object conflicts with the configuration.
 pub async fn init(settings: Settings, options: Init) -> Outcome {
-    lock_wait::reporting(settings.source().connection(), |wait| complain!("{wait}"), prepare(&settings, options)).await
+    init_with(settings, options, Extras::default()).await
 }
 
-async fn prepare(settings: &Settings, options: Init) -> Outcome {
-    let asker = Caller::Operator { with_outbox: options.with_outbox };
-    let mut preparation = Preparation::inspect(settings, asker, needs_repair).await?;
+/// Like [`init`], with the options that the public struct lacks.
+pub(crate) async fn init_with(settings: Settings, options: Init, extras: Extras) -> Outcome {
+    let prepare = prepare(&settings, options, extras);
+    lock_wait::reporting(settings.source().connection(), |wait| complain!("{wait}"), prepare).await
+}
+
+async fn prepare(settings: &Settings, options: Init, extras: Extras) -> Outcome {
+    let caller = Caller::Operator { with_outbox: options.with_outbox };
+    let mut preparation = Preparation::inspect_with(settings, (caller, extras), needs_repair).await?;
     preparation.review(settings).await?;
     preparation.check_obstacles()?;
     if options.is_dry_run {
@@ -42,7 +48,7 @@ async fn prepare(settings: &Settings, options: Init) -> Outcome {
         say!("{created}");
     }
     let (applied, position) = preparation.apply(settings).await?;
-    for unpublished in &applied.unpublished {
+    for unpublished in older_rows(settings, &applied) {
         say!("note: {unpublished}");
     }
     for warning in preparation.warnings(settings).await {
@@ -61,7 +67,7 @@ fn print_summary(plan: &Plan) {
     if plan.is_empty() {
         say!("the database is already set up");
     } else {
-        say!("setting up the database, which:");
+        say!("setting up the database; this command:");
     }
     for step in &plan.steps {
         say!("  - {}", step.reason);

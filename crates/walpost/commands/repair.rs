@@ -30,8 +30,8 @@ use walpost_postgres::client::sql;
 
 use super::Outcome;
 use crate::backends::checkpoint::AnyStore;
-use crate::backends::factory;
 use crate::backends::setup::{checkpoint_error, postgres_error};
+use crate::backends::{coverage, factory, patterns};
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 
@@ -93,6 +93,7 @@ pub async fn repair(settings: Settings, request: Repair) -> Outcome {
 }
 
 async fn run(settings: Settings, request: Repair) -> Outcome {
+    let settings = patterns::expand(settings).await.map_err(|error| postgres_error(&error))?;
     let mut diagnosis = Diagnosis::read(&settings).await?;
     match &diagnosis.stale_warning {
         Some(stale_warning) if request.way.is_some() => {
@@ -216,7 +217,8 @@ impl Diagnosis {
         }
     }
 
-    /// Takes the lock that excludes other repairs of this slot.
+    /// Takes the lock that excludes other repairs of this slot. Any repair may skip rows, so this also withdraws the
+    /// proof on which pruning relies.
     async fn lock(&self, settings: &Settings) -> Result<(), CommandError> {
         let slot = settings.source().slot();
         let locked =
@@ -227,7 +229,8 @@ impl Diagnosis {
                 Exit::SlotBusy,
                 format!("[repair_in_progress] another session{process} is repairing the slot \"{slot}\""),
             )
-        })
+        })?;
+        coverage::end_all(&self.sql, settings).await.map_err(|error| postgres_error(&error))
     }
 }
 

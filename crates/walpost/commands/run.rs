@@ -1,7 +1,5 @@
 //! `walpost run`: publishes events until stopped.
 
-use std::collections::hash_map::RandomState;
-use std::hash::{BuildHasher, Hasher};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -13,8 +11,10 @@ use super::{Outcome, check};
 use crate::backends::sink::AnySink;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::runtime::retention;
 use crate::runtime::signals::Stop;
 use crate::runtime::supervisor::Supervisor;
+use crate::runtime::table_session::seed;
 use crate::telemetry::clock::Clock;
 use crate::telemetry::health::Limits;
 use crate::telemetry::metrics::About;
@@ -41,13 +41,12 @@ pub async fn run(settings: Settings, until: Option<Lsn>) -> Outcome {
 
 async fn relay(settings: Settings, until: Option<Lsn>) -> Outcome {
     let clock = Clock::start();
-    let tables: Vec<_> = settings.outboxes().iter().map(|outbox| outbox.table.to_string()).collect();
     let source = settings.source();
     tracing::info!(
         code = "starting",
         version = env!("CARGO_PKG_VERSION"),
         relay = settings.name(),
-        outboxes = tables.join(", "),
+        outboxes = settings.outbox_names(),
         source = describe_database(source.connection()),
         slot = source.slot().as_str(),
         sink = settings.sink().place(),
@@ -59,6 +58,7 @@ async fn relay(settings: Settings, until: Option<Lsn>) -> Outcome {
     start_http(&settings, &status)?;
     let stop = Stop::listen().map_err(|error| CommandError::because(Exit::Unexpected, error))?;
     let sink = AnySink::open(&settings).map_err(|failure| CommandError::because(Exit::SinkRefused, failure))?;
+    retention::start(&settings, &status)?;
     let check_settings = settings.clone();
     let on_first_stream = move || {
         let check_settings = check_settings.clone();
@@ -120,9 +120,4 @@ fn cannot_listen(listen: SocketAddr, error: &std::io::Error) -> String {
              such as \"127.0.0.1:9464\", or \"off\""
         ),
     }
-}
-
-/// Returns a random seed for the retry jitter.
-fn seed() -> u64 {
-    RandomState::new().build_hasher().finish()
 }

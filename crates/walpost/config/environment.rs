@@ -16,6 +16,11 @@ pub trait Environment {
     /// Returns the value of an environment variable, or `None` if it is unset or not UTF-8.
     fn variable(&self, name: &str) -> Option<String>;
 
+    /// Returns the names of all environment variables.
+    fn variable_names(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Reads a text file.
     ///
     /// # Errors
@@ -73,6 +78,10 @@ pub struct Process;
 impl Environment for Process {
     fn variable(&self, name: &str) -> Option<String> {
         std::env::var(name).ok()
+    }
+
+    fn variable_names(&self) -> Vec<String> {
+        std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()).collect()
     }
 
     fn read(&self, path: &Path) -> io::Result<String> {

@@ -196,8 +196,32 @@ section! {
     "[[outbox]]" Outbox {
         /// The table name in SQL syntax: `schema.table`. Names are folded to lower case unless quoted
         /// (`'"Order"."Outbox"'`), and the schema defaults to `public`. For a partitioned table, name the root table.
-        /// Required.
+        /// Exactly one of `table`, `table_pattern` and `message_prefix` is required.
         table: Option<Text> = None, "\"public.outbox\"" | "'\"Order\".\"Outbox\"'";
+        /// A table name in which `*` stands for any text. Use it for a schema per tenant. New tables need no restart,
+        /// and the publication must be `FOR ALL TABLES`. `${schema}` in `route.topic.replacement` is the table's schema.
+        table_pattern: Option<Text> = None, "\"tenant_*.outbox\"" | "\"*.outbox\"";
+        /// The prefix of the transactional `pg_logical_emit_message` calls to publish. A message's content is a JSON
+        /// object whose members take the place of columns. By default, any role may emit messages.
+        message_prefix: Option<Text> = None, "\"outbox\"" | "\"events\"";
+        /// A `json`, `jsonb` or `text` column that holds an object. Each member becomes a header: a string as it is,
+        /// `null` as a null header, and any other value as JSON. A member named `id` is ignored. SQL NULL adds no
+        /// headers, and any other value that is not an object makes a dead letter.
+        headers_column: Option<Text> = None, "\"headers\"" | "\"metadata\"";
+        /// The name of a header that holds the name of the table's schema. Use it with `table_pattern`.
+        schema_header: Option<Text> = None, "\"tenant\"" | "\"schema\"";
+        /// The timestamp column that holds a row's insert time, for pruning and reconciliation. Defaults to the
+        /// router's `table.field.event.timestamp`, then to a column with a usual name such as `created_at`.
+        time_column: Option<Text> = None, "\"created_at\"" | "\"occurred_at\"";
+        /// Publishes the rows that the table already holds, once, before streaming starts. See `docs/adopting.md`.
+        ///
+        /// - `order_by` (required): the column, or a list of columns, whose order is that of the events. They must be
+        ///   integers, timestamps, UUIDs or text, without NULLs.
+        /// - `where`: an SQL condition that selects the rows, such as `published_at IS NULL`.
+        backfill: Properties<true> = Properties::default(), "{ order_by = \"created_at\" }" | "{ order_by = \"id\" }";
+        /// Renames each routed topic that matches `regex`, like Kafka Connect's `RegexRouter`.
+        regex_router: Properties<false> = Properties::default(),
+            "{ regex = \"outbox.event.(.*)\", replacement = \"$1-events\" }" | "{ regex = \"(.*)\", replacement = \"$1\" }";
         /// Options of Debezium's Outbox Event Router, under their Debezium names. Set them to change the topic names,
         /// or the columns that supply the key, payload and headers. Values may be strings or native TOML values,
         /// including lists. Write an environment variable as `${env:NAME}` here, because `${name}` refers to a regex
@@ -299,6 +323,12 @@ section! {
         /// sent immediately, and a busy stream is batched for longer as its rate and its number of partitions grow.
         kafka: Properties<true> = Properties::default(),
             "{ \"bootstrap.servers\" = \"127.0.0.1:9092\" }" | "{ \"bootstrap.servers\" = \"127.0.0.1:9093\" }";
+        /// Makes walpost create missing event topics. It takes Kafka Connect's `topic.creation.*` options without that
+        /// prefix: `default.partitions`, `default.replication.factor`, any topic setting such as
+        /// `default.retention.ms`, and further `groups` with their `include` and `exclude` patterns. Both counts default
+        /// to the brokers' settings.
+        topic_creation: Properties<true> = Properties::default(),
+            "{ \"default.partitions\" = 6 }" | "{ \"default.partitions\" = 3 }";
     }
 }
 
@@ -388,6 +418,25 @@ section! {
 }
 
 section! {
+    /// Removal of published rows from the outbox tables. See `docs/retention.md`. `walpost prune` also uses `archive`,
+    /// `batch_rows` and `pause_ms`.
+    "[retention]" Retention {
+        /// Makes the running relay remove published rows once they have this age, such as `"7d"`. With `"published"`,
+        /// it removes them as soon as it can. Removed rows are unavailable to `repair --fill` and `reconcile`.
+        older_than: Option<Text> = None, "\"7d\"" | "\"published\"";
+        /// An existing directory. Rows are written there as compressed JSON Lines before they are removed.
+        archive: Option<Text> = None, "\"/var/lib/walpost/archive\"" | "\"/srv/archive\"";
+        /// The time between two rounds of pruning; at least 1000. Defaults to a tenth of `older_than`, within ten
+        /// seconds and one hour. Without an index on the time column, each round reads the whole table.
+        interval_ms: Option<Millis> = None, "60000" | "10000";
+        /// The number of rows that one transaction deletes; at most 100,000.
+        batch_rows: u64 = 5_000, "1000" | "5000";
+        /// The pause between two batches. Raise it to put less load on the database and its standbys.
+        pause_ms: Millis = Millis(50), "500" | "50";
+    }
+}
+
+section! {
     /// Upper limits on the pending records, which walpost has read but the sink has not acknowledged. They bound the
     /// relay's memory use. walpost reads only as far ahead as the sink needs. That is 5,000 records, plus up to
     /// 27,500 for many partitions (60 for each), plus up to 7,500 for distant brokers. While a partition has no leader,
@@ -468,6 +517,7 @@ pub(super) struct File {
     pub(super) checkpoint: Checkpoint,
     pub(super) sink: Sink,
     pub(super) dead_letter: DeadLetter,
+    pub(super) retention: Retention,
     pub(super) limits: Limits,
     pub(super) retry: Retry,
     pub(super) stop: Stop,
@@ -476,8 +526,19 @@ pub(super) struct File {
 }
 
 impl File {
-    const SECTIONS: [&'static str; 10] =
-        ["source", "outbox", "checkpoint", "sink", "dead_letter", "limits", "retry", "stop", "http", "log"];
+    pub(super) const SECTIONS: [&'static str; 11] = [
+        "source",
+        "outbox",
+        "checkpoint",
+        "sink",
+        "dead_letter",
+        "retention",
+        "limits",
+        "retry",
+        "stop",
+        "http",
+        "log",
+    ];
 
     /// Reads the syntax tree and records errors in `reader`. An invalid key gets its default value.
     pub(super) fn read(root: &DeTable<'_>, reader: &mut TomlReader<'_>) -> Self {
@@ -499,6 +560,7 @@ impl File {
             checkpoint: read_section!(Checkpoint, "checkpoint"),
             sink: read_section!(Sink, "sink"),
             dead_letter: read_section!(DeadLetter, "dead_letter"),
+            retention: read_section!(Retention, "retention"),
             limits: read_section!(Limits, "limits"),
             retry: read_section!(Retry, "retry"),
             stop: read_section!(Stop, "stop"),
@@ -534,6 +596,7 @@ pub fn manual() -> Vec<Section> {
         Checkpoint::describe(),
         Sink::describe(),
         DeadLetter::describe(),
+        Retention::describe(),
         Limits::describe(),
         Retry::describe(),
         Stop::describe(),

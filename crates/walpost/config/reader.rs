@@ -7,6 +7,7 @@ use walpost_core::util::nearest::nearest;
 use super::environment::Environment;
 use super::finding::{Findings, Place};
 use super::interpolate::{self, ExpandError, expand};
+use super::overrides;
 
 /// The state of reading one file: its text, its environment and the findings so far.
 pub(super) struct TomlReader<'a> {
@@ -26,6 +27,9 @@ impl<'a> TomlReader<'a> {
     }
 
     pub(super) fn place<T>(&self, spanned: &Spanned<T>) -> Option<Place> {
+        if let Some(place) = overrides::place(spanned) {
+            return Some(place);
+        }
         let byte = spanned.span().start;
         let line = self.line_starts.partition_point(|start| *start <= byte);
         let start = *self.line_starts.get(line.checked_sub(1)?)?;
@@ -107,11 +111,17 @@ impl<'a> TomlReader<'a> {
 
     /// Expands the references in a string. Records an error for each one that fails.
     pub(super) fn expand<T>(&mut self, text: &str, key: &str, at: &Spanned<T>) -> Option<String> {
+        if overrides::place(at).is_some() {
+            return Some(text.to_owned());
+        }
         self.report(expand(text, self.env), key, at)
     }
 
     /// Expands only the `${env:…}` and `${file:…}` references, for a string under `[outbox.router]`.
     pub(super) fn expand_prefixed<T>(&mut self, text: &str, key: &str, at: &Spanned<T>) -> Option<String> {
+        if overrides::place(at).is_some() {
+            return Some(text.to_owned());
+        }
         self.report(interpolate::expand_prefixed(text, self.env), key, at)
     }
 

@@ -61,6 +61,24 @@ walpost expands these references in every string value:
 Substituted text is not expanded again. Under `[outbox.router]`, only `${env:…}` and `${file:…}` are expanded, because
 the router uses `$` for regex groups: `\"route.topic.replacement\" = \"${env:TOPIC_PREFIX}.${routedByValue}\"`.
 
+## Keys from the environment
+
+An environment variable can set any key, and overrides the file. Its name is `WALPOST_`, the section, two underscores and
+the key. walpost reads only names that contain `__`, and ignores empty values. Values are literal, without expansion.
+
+| variable | key |
+|---|---|
+| `WALPOST_SOURCE__URL` | `url` under `[source]` |
+| `WALPOST__NAME` | the top-level `name` |
+| `WALPOST_OUTBOX__TABLE`, `WALPOST_OUTBOX__1__TABLE` | `table` in the first and the second `[[outbox]]` |
+| `WALPOST_OUTBOX__BACKFILL__ORDER_BY` | `order_by` under the first `[outbox.backfill]`; separate list items with commas |
+| `WALPOST_OUTBOX__ROUTER__ROUTE_BY_FIELD` | `route.by.field` under the first `[outbox.router]` |
+| `WALPOST_SINK__TYPE` | `type` under `[sink]`, which is required |
+| `WALPOST_SINK__KAFKA__BOOTSTRAP_SERVERS` | `bootstrap.servers`; in the names of Kafka's and Debezium's options, `_` stands for a dot |
+
+If a variable defines an outbox, then `walpost.toml` and `/etc/walpost/walpost.toml` need not exist. A variable that the
+file refers to with `${…}` sets no key.
+
 ## Secrets
 
 A password can come from the URL, a file (`source.password_file`, or `${file:…}` in any value), an environment variable
@@ -95,7 +113,7 @@ fn render_key(page: &mut String, path: &str, key: &Key) {
     line(page, &format!("\n### `{full}`\n"));
     if key.kind == "section" {
         line(page, &format!("{}\n", markdown(key.doc)));
-        let pair = sample.trim_matches(['{', '}', ' ']);
+        let pair = sample.trim_matches(['{', '}', ' ']).replace("\", ", "\"\n");
         line(page, &format!("```toml\n[{full}]\n{pair}\n```"));
         if full == "outbox.router" {
             render_options(page, Options::known());

@@ -6,6 +6,8 @@
 mod adapters;
 mod conversion;
 mod files;
+mod outboxes;
+mod retention;
 mod rotation;
 mod router_checks;
 mod session;
@@ -15,10 +17,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 pub use adapters::KafkaSettings;
-pub(super) use conversion::{from_file, password_of};
+pub(super) use conversion::from_file;
+pub(crate) use conversion::password_of;
+pub(crate) use outboxes::Backfill;
+use outboxes::OutboxSettings;
+pub(crate) use retention::Retention;
 use walpost_core::dlq::{Keep, Policy};
 use walpost_core::protocol::lsn::Lsn;
-use walpost_core::router::outbox::{Outbox, Outboxes};
 use walpost_postgres::wal::stream::{Engine, StreamSettings};
 use walpost_postgres::{ConnectionSettings, SlotName};
 
@@ -31,10 +36,11 @@ pub use crate::compat::in_config_settings::*;
 pub struct Settings {
     name: String,
     source: Source,
-    outboxes: ComparableOutboxes,
+    outboxes: OutboxSettings,
     checkpoint: Checkpoint,
     sink: Sink,
     dead_letter: DeadLetter,
+    retention: Retention,
     limits: Limits,
     retry: Retry,
     stop_timeout: Duration,
@@ -55,12 +61,6 @@ impl Settings {
         &self.source
     }
 
-    /// Returns the outboxes in file order. There is at least one, and no table appears twice.
-    #[must_use]
-    pub fn outboxes(&self) -> &Outboxes {
-        &self.outboxes.0
-    }
-
     /// Returns the `[checkpoint]` settings.
     #[must_use]
     pub fn checkpoint(&self) -> &Checkpoint {
@@ -77,6 +77,11 @@ impl Settings {
     #[must_use]
     pub fn dead_letter(&self) -> &DeadLetter {
         &self.dead_letter
+    }
+
+    /// Returns the `[retention]` settings.
+    pub(crate) fn retention(&self) -> &Retention {
+        &self.retention
     }
 
     /// Returns the in-flight limits.
@@ -169,22 +174,6 @@ impl Source {
             .with_engine(self.engine)
     }
 }
-
-/// Makes the outboxes comparable. Two routers are equal if their options are equal.
-#[derive(Debug, Clone)]
-struct ComparableOutboxes(Outboxes);
-
-impl PartialEq for ComparableOutboxes {
-    fn eq(&self, other: &Self) -> bool {
-        let parts = |outbox: &Outbox| {
-            let router = &outbox.router;
-            (outbox.table.clone(), router.options().clone(), router.connector().options().clone())
-        };
-        self.0.iter().map(parts).eq(other.0.iter().map(parts))
-    }
-}
-
-impl Eq for ComparableOutboxes {}
 
 /// Where the checkpoint is stored and how often it is written.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -14,8 +14,8 @@ const DEFAULT_SCHEMA: &str = "public";
 
 /// A table name, and whether the input included its schema.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Parsed {
-    pub(super) name: TableName,
+pub(crate) struct Parsed {
+    pub(crate) name: TableName,
     pub(super) has_schema: bool,
 }
 
@@ -23,7 +23,7 @@ pub(super) struct Parsed {
 ///
 /// # Errors
 /// Returns a message that says why the name is invalid and how to fix it.
-pub(super) fn parse(text: &str) -> Result<Parsed, String> {
+pub(crate) fn parse(text: &str) -> Result<Parsed, String> {
     let mut parts = Vec::new();
     let mut rest = text;
     loop {
@@ -43,6 +43,18 @@ pub(super) fn parse(text: &str) -> Result<Parsed, String> {
         (Some(schema), Some(table), None) => Ok(Parsed { name: TableName { schema, table }, has_schema: true }),
         _ => Err(format!("`{text}` has more than two parts; use schema.table, and set the database in source.url")),
     }
+}
+
+/// Parses a table name in which `*` may appear anywhere.
+///
+/// # Errors
+/// Returns a message that says why the pattern is invalid and how to fix it.
+pub(super) fn parse_pattern(text: &str) -> Result<Parsed, String> {
+    // A private-use character, which needs no quotes, stands in for `*` during parsing.
+    const STAR: &str = "\u{E000}";
+    let restore = |text: String| text.replace(STAR, "*");
+    let Parsed { name: TableName { schema, table }, has_schema } = parse(&text.replace('*', STAR)).map_err(restore)?;
+    Ok(Parsed { name: TableName { schema: restore(schema), table: restore(table) }, has_schema })
 }
 
 /// Parses the identifier at the start of `rest`, and returns it with the remaining text.

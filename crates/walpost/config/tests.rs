@@ -2,6 +2,8 @@
 
 mod errors;
 mod keys;
+mod outboxes;
+mod overrides;
 mod spellings;
 
 use std::time::Duration;

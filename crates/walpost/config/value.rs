@@ -10,7 +10,7 @@ use walpost_core::util::nearest::nearest;
 
 use super::finding::Place;
 use super::reader::{TomlReader, type_name};
-use super::spelling;
+use super::{overrides, spelling};
 
 /// The most keys that one section of properties may have. librdkafka has about 200 properties.
 const MAX_PROPERTIES: usize = 1000;
@@ -212,6 +212,9 @@ impl Value for Names {
                 let names: Option<Vec<_>> = names.into_iter().collect();
                 Some(Self(names?.into_iter().map(|name| name.value).collect()))
             }
+            DeValue::String(list) if overrides::place(value).is_some() => {
+                Some(Self(list.split(',').map(|name| name.trim().to_owned()).collect()))
+            }
             _ => Text::read(value, key, reader).map(|name| Self(vec![name.value])),
         }
     }
@@ -291,7 +294,12 @@ impl<const INTERPOLATED: bool> Properties<INTERPOLATED> {
                 reader.expand_prefixed(&unexpanded, &key, value)
             };
             let Some(value) = expanded else { continue };
-            if self.0.iter().any(|earlier| earlier.name == name) {
+            // A variable overrides the file, even if the file spells the name as nested keys.
+            if overrides::place(toml_key).is_some() {
+                self.0.retain(|earlier| earlier.name != name);
+            } else if self.0.iter().any(|earlier| earlier.name == name && overrides::is_variable(earlier.place)) {
+                continue;
+            } else if self.0.iter().any(|earlier| earlier.name == name) {
                 reader.error(
                     &key,
                     toml_key,

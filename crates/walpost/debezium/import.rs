@@ -14,6 +14,7 @@ pub(crate) mod properties;
 pub(crate) mod router;
 pub(crate) mod script;
 pub(crate) mod section;
+pub(crate) mod snapshot;
 pub(crate) mod tables;
 #[cfg(test)]
 pub(crate) mod tests;

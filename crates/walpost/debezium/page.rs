@@ -45,8 +45,8 @@ The versions column shows which Debezium versions have the option, starting from
     | data loss must not go unnoticed |
 | snapshot \
     | `initial` publishes every row that is still in the table \
-    | takes none, and publishes the rows committed after the slot's position \
-    | if the slot exists, the older rows were already published |
+    | only with `[outbox.backfill]`, which publishes them in order and resumes after a crash \
+    | after a handover, the older rows were already published |
 | idle outbox \
     | the slot does not advance and WAL fills the disk, unless a heartbeat writes to a published table \
     | the slot follows the server's WAL while no records are pending \

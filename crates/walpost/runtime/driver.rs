@@ -105,6 +105,7 @@ where
         conclusion_log: ConclusionLog::default(),
         loss_log: LossLog::default(),
         has_logged_poll_failure: false,
+        has_logged_skipped_message: false,
         is_stopping: false,
         end: None,
     };
@@ -133,6 +134,7 @@ struct Driver<'a, S: Source> {
     loss_log: LossLog,
     /// Whether the failure to read replay requests has been logged.
     has_logged_poll_failure: bool,
+    has_logged_skipped_message: bool,
     is_stopping: bool,
     end: Option<End>,
 }
@@ -200,6 +202,15 @@ impl<S: Source> Driver<'_, S> {
             self.loss_log.record(lossy, now);
         }
         self.conclusion_log.tick(now);
+        if self.session.non_transactional_messages() > 0
+            && !std::mem::replace(&mut self.has_logged_skipped_message, true)
+        {
+            tracing::warn!(
+                code = "message_not_transactional",
+                "skipping non-transactional messages that have an outbox's prefix; pass true as the first argument of \
+                 pg_logical_emit_message"
+            );
+        }
     }
 
     fn set_timer(&self, mut timer: Pin<&mut Sleep>) {

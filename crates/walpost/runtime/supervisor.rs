@@ -1,14 +1,16 @@
 //! The reconnect loop, which runs until the relay is stopped or an error needs an operator.
 //!
 //! Each attempt [connects](connect), which acquires the slot and the checkpoint, and then [streams](stream) until the
-//! session ends. [`decide`](mod@decide) then chooses between another attempt and an exit. The sink and the last
+//! session ends, unless a [backfill] is due. [`decide`](mod@decide) then chooses between another attempt and an exit. The sink and the last
 //! session's [progress] carry over between attempts.
 
+mod backfill;
 mod busy;
 mod bypasses;
 mod connect;
 mod decide;
 mod login;
+mod maintenance;
 mod progress;
 mod publications;
 mod stream;
@@ -73,6 +75,7 @@ pub struct Supervisor {
     /// How the outboxes were published at the last check.
     coverage: Option<Coverage>,
     bypasses: bypasses::BypassWatch,
+    maintenance: maintenance::Maintenance,
     /// The PID of the walsender that last served this relay.
     walsender_pid: Option<u32>,
     /// Why and when the relay last closed its stream because it was a synchronous standby.
@@ -117,6 +120,7 @@ impl Supervisor {
             wait_reason: None,
             coverage: None,
             bypasses: bypasses::BypassWatch::default(),
+            maintenance: maintenance::Maintenance::default(),
             walsender_pid: None,
             last_conflict: None,
             busy_limit: busy::INITIAL_LIMIT,
@@ -137,6 +141,7 @@ impl Supervisor {
                     self.recorder.stopping();
                     return (self.sink, outcome);
                 }
+                Decision::Reconnect => {}
                 Decision::Retry(reason) => {
                     self.recorder.reconnecting(cause, &reason);
                     let wait = self.backoff.next_wait();
@@ -235,7 +240,10 @@ impl Supervisor {
             () = stop.asked() => Err(AttemptEnd::StoppedBefore(self.save_progress().await)),
         };
         match connected {
-            Ok(connection) => self.stream(connection, on_first_stream).await,
+            Ok(mut connection) => match connection.backfill.take() {
+                Some(pending) => Box::pin(self.backfill(connection, *pending)).await,
+                None => self.stream(connection, on_first_stream).await,
+            },
             Err(ending) => ending,
         }
     }

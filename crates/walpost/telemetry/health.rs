@@ -13,7 +13,7 @@ use std::time::Duration;
 use walpost_core::time::Moment;
 
 use super::recorder::class_label;
-use super::status::{Phase, Snapshot, StreamSnapshot};
+use super::status::{BACKFILLING, Phase, Snapshot, StreamSnapshot};
 use crate::config::Settings;
 
 /// How long the event loop may go without running before it counts as stuck. An idle loop runs every second.
@@ -109,6 +109,7 @@ fn phase_reason(snapshot: &Snapshot, now: Moment) -> Option<String> {
         Phase::Streaming => None,
         Phase::Starting => Some("[starting] the relay is starting and has not streamed yet".to_owned()),
         Phase::StandingBy(reason) => Some(format!("[standing_by] standing by: {reason}")),
+        Phase::Reconnecting(reason) if reason.starts_with(BACKFILLING) => Some(reason.clone()),
         Phase::Reconnecting(reason) => {
             let since = now.since(snapshot.down_since).as_secs();
             Some(format!("[reconnecting] the stream has been down for {since} s: {reason}"))

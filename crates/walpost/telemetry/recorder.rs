@@ -9,7 +9,7 @@ use walpost_core::time::Moment;
 use walpost_core::wal::session::{Counters, Session, View};
 use walpost_core::wal::traffic::Traffic;
 
-use super::status::{DlqSnapshot, Phase, SharedStatus, StreamSnapshot, Totals};
+use super::status::{BACKFILLING, DlqSnapshot, Phase, SharedStatus, StreamSnapshot, Totals};
 
 /// How often a running event loop updates the shared status.
 const COPY_INTERVAL: Duration = Duration::from_millis(100);
@@ -141,6 +141,7 @@ impl Recorder {
         self.past_traffic.absorb(session.traffic());
         self.status.lock().traffic = Arc::from(self.past_traffic.flows());
         self.stream = None;
+        self.status.set_durable(None);
         self.status.lock().link = None;
         // The reason may have been reported before the session finished draining.
         if !matches!(self.status.lock().phase, Phase::Reconnecting(_)) {
@@ -154,6 +155,11 @@ impl Recorder {
         *self.totals.reconnects.entry(cause).or_default() += 1;
         self.status.lock().totals.clone_from(&self.totals);
         self.enter(Phase::Reconnecting(reason.to_owned()));
+    }
+
+    /// Records the progress of a backfill.
+    pub(crate) fn backfilling(&mut self, progress: &str) {
+        self.enter(Phase::Reconnecting(format!("{BACKFILLING}streaming starts after the backfill: {progress}")));
     }
 
     /// Records that another process holds the slot.
@@ -188,6 +194,7 @@ impl Recorder {
             self.status.lock().traffic = Arc::from(all.flows());
         }
         let dlq = DlqSnapshot { open: session.open_dead_letters(), parked_keys: session.parked_keys() as u64 };
+        self.status.set_durable(Some((session.durable_position(), dlq.open)));
         let mut snapshot = self.status.lock();
         snapshot.letters = Some(dlq);
         snapshot.totals.clone_from(&self.totals);

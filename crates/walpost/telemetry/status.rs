@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use walpost_core::protocol::lsn::Lsn;
 use walpost_core::time::Moment;
 use walpost_core::wal::session::{Counters, View};
 use walpost_core::wal::traffic::Flow;
@@ -32,8 +33,14 @@ struct Shared {
     turned_at: AtomicU64,
     /// Values that records did not preserve, since the process started.
     lossy_values: AtomicU64,
+    /// While the relay streams: its durable position, and its number of open dead letters at that time.
+    durable: Mutex<Option<(Lsn, u64)>>,
     snapshot: Mutex<Snapshot>,
 }
+
+/// The start of a [`Phase::Reconnecting`] reason that stands for a running backfill. That enum is public and
+/// exhaustive, so it cannot gain a variant.
+pub(super) const BACKFILLING: &str = "[backfilling] ";
 
 /// The relay's status at one point in time.
 #[derive(Debug, Clone)]
@@ -75,7 +82,7 @@ pub enum Phase {
     Starting,
     /// Another process holds the slot, as the message explains.
     StandingBy(String),
-    /// The stream is down for the given reason, and the relay is reconnecting.
+    /// The stream is down for the given reason: the relay is reconnecting, or a backfill is running.
     Reconnecting(String),
     /// The relay is streaming.
     Streaming,
@@ -173,10 +180,8 @@ impl SharedStatus {
         let stamp = AtomicU64::new(millis(now));
         let turned_at = AtomicU64::new(millis(now));
         let lossy_values = AtomicU64::new(0);
-        Self {
-            clock,
-            shared: Arc::new(Shared { beat_at: stamp, turned_at, lossy_values, snapshot: Mutex::new(snapshot) }),
-        }
+        let (durable, snapshot) = (Mutex::default(), Mutex::new(snapshot));
+        Self { clock, shared: Arc::new(Shared { beat_at: stamp, turned_at, lossy_values, durable, snapshot }) }
     }
 
     /// Returns the clock that all times in the status refer to.
@@ -217,6 +222,15 @@ impl SharedStatus {
         self.shared.lossy_values.load(Ordering::Relaxed)
     }
 
+    /// Returns the streaming relay's durable position, and its number of open dead letters at that time.
+    pub(crate) fn durable(&self) -> Option<(Lsn, u64)> {
+        *self.shared.durable.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn set_durable(&self, durable: Option<(Lsn, u64)>) {
+        *self.shared.durable.lock().unwrap_or_else(PoisonError::into_inner) = durable;
+    }
+
     /// Records an iteration of a session's driver.
     pub(super) fn turn(&self, now: Moment) {
         self.shared.turned_at.store(millis(now), Ordering::Relaxed);
@@ -234,6 +248,7 @@ impl Phase {
         match self {
             Self::Starting => "starting",
             Self::StandingBy(_) => "standing_by",
+            Self::Reconnecting(reason) if reason.starts_with(BACKFILLING) => "backfilling",
             Self::Reconnecting(_) => "reconnecting",
             Self::Streaming => "streaming",
             Self::Stopping => "stopping",

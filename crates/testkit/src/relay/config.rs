@@ -14,6 +14,8 @@ pub struct Config {
 #[derive(Clone, Debug, Default)]
 struct Outbox {
     table: String,
+    /// Further keys, with TOML values.
+    keys: BTreeMap<String, String>,
     router: Vec<(String, String)>,
     connect: Vec<(String, String)>,
 }
@@ -34,6 +36,16 @@ impl Config {
     pub fn outbox(mut self, table: &str, router: &[(&str, &str)]) -> Self {
         self.outboxes.retain(|outbox| outbox.table != table);
         self.outboxes.push(Outbox { table: table.to_owned(), router: owned(router), ..Outbox::default() });
+        self
+    }
+
+    /// Sets a key of the most recently added outbox. `value` must be valid TOML. A `table_pattern` or `message_prefix`
+    /// replaces `table`.
+    #[must_use]
+    pub fn outbox_key(mut self, key: &str, value: &str) -> Self {
+        if let Some(outbox) = self.outboxes.last_mut() {
+            outbox.keys.insert(key.to_owned(), value.to_owned());
+        }
         self
     }
 
@@ -90,11 +102,15 @@ impl fmt::Display for Config {
 
 impl fmt::Display for Outbox {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "[[outbox]]")?;
+        if !self.keys.contains_key("table_pattern") && !self.keys.contains_key("message_prefix") {
+            writeln!(f, "\"table\" = {}", toml_string(&self.table))?;
+        }
+        self.keys.iter().try_for_each(|(key, value)| writeln!(f, "{key} = {value}"))?;
         let mut table = |name: &str, options: &[(String, String)]| {
             writeln!(f, "{name}")?;
             options.iter().try_for_each(|(name, value)| writeln!(f, "{} = {}", toml_string(name), toml_string(value)))
         };
-        table("[[outbox]]", &[("table".to_owned(), self.table.clone())])?;
         table("[outbox.router]", &self.router)?;
         if self.connect.is_empty() { Ok(()) } else { table("[outbox.connect]", &self.connect) }
     }

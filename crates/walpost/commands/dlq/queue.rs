@@ -2,8 +2,8 @@
 
 use walpost_core::dlq::admin::{Affected, Filter, Listed, State};
 
-use super::admin::AnyDlqAdmin;
 use crate::backends::dlq::Error;
+use crate::backends::dlq_admin::AnyDlqAdmin;
 use crate::commands::hint::quoted;
 
 /// Returns the options that select the open dead letters in the queue of `affected`.

@@ -33,8 +33,8 @@ use walpost_postgres::admin::inspect;
 use walpost_postgres::checkpoint;
 use walpost_postgres::client::sql;
 
-use crate::backends::factory;
 use crate::backends::setup::{checkpoint_error, create_for_another_checkpoint, postgres_error};
+use crate::backends::{coverage, factory};
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 
@@ -101,6 +101,7 @@ pub(super) async fn import_slot_position(settings: &Settings) -> Result<(), Comm
     let (server, slot) = server_and_idle_slot(settings).await?;
     // Create the checkpoint table, which the connector did not need. The slot and the publication are left unchanged.
     create_for_another_checkpoint(settings).await?;
+    coverage::connect_and_end_all(settings).await.map_err(|error| postgres_error(&error))?;
     let mut store = factory::store(settings);
     let adopted =
         store.adopt_slot(&server, &slot, &factory::wanted(settings)).await.map_err(|error| checkpoint_error(&error))?;
@@ -165,6 +166,7 @@ pub(super) async fn import_offset(settings: &Settings, from: &Offsets, owner: Ow
         epoch: Epoch(0),
         ..base
     };
+    coverage::connect_and_end_all(settings).await.map_err(|error| postgres_error(&error))?;
     let mut store = factory::store(settings);
     store.replace(&checkpoint).await.map_err(|error| checkpoint_error(&error))?;
     let (place, Checkpoint { relay, position, .. }) = (store.place(), &checkpoint);

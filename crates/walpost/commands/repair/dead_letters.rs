@@ -5,7 +5,7 @@ use walpost_core::dlq::DeadLetteredRows;
 use walpost_core::dlq::admin::{Filter, State};
 use walpost_core::position::{Identity, NO_TIMELINE};
 
-use crate::commands::dlq::admin::AnyDlqAdmin;
+use crate::backends::dlq_admin::AnyDlqAdmin;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 

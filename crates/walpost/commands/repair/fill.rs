@@ -9,30 +9,25 @@
 //!
 //! # Publishing
 //!
-//! The table rows are an ordinary [`Source`](walpost_core::port::Source), so the relay's own session and driver publish
-//! them, with the same router, limits, ordering, retries and handling of bad rows. Only checkpointing differs. Even if
-//! the relay would commit events and checkpoint in one Kafka transaction, a fill publishes without transactions, so any
-//! fill can produce duplicates.
+//! A [table session](table_session) publishes the rows. Even if the relay would commit events and checkpoint in one
+//! Kafka transaction, a fill publishes without transactions, so any fill can produce duplicates.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
-use std::hash::{BuildHasher as _, Hasher as _};
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use walpost_core::diagnostics::failure::{Class, chain};
 use walpost_core::dlq::{Inventory, OnBadRow, Policy};
-use walpost_core::port::{Checkpoints, DeadLetters as _, Sink as _};
-use walpost_core::position::{Checkpoint, Epoch, Identity, NO_TIMELINE};
+use walpost_core::port::{Checkpoints as _, DeadLetters as _, Sink as _};
+use walpost_core::position::{Identity, NO_TIMELINE};
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::time::Timestamp;
 use walpost_core::wal::session::{Cause, End, Session, SessionError};
 use walpost_core::wal::{feedback, session};
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::{inspect, repair};
-use walpost_postgres::client::sql;
 use walpost_postgres::snapshot::{NewSlot, Rows, SkippedRows, Table, place_of};
 
 use super::gap::{GapAnalysis, rows};
@@ -45,25 +40,14 @@ use crate::backends::{dlq, factory, orphaned_dlq};
 use crate::config::Settings;
 use crate::config::settings::Sink;
 use crate::exit::{CommandError, Exit};
-use crate::runtime::driver::{Checkpointer, Clock, DlqWriter, Signals, Workers, drive};
+use crate::runtime::driver::{Clock, DlqWriter, Workers};
 use crate::runtime::signals::Stop;
-use crate::telemetry::health::Limits;
-use crate::telemetry::recorder::Recorder;
+use crate::runtime::table_session::{self, Context, describe_cause, seed};
 use crate::telemetry::status::SharedStatus;
-use crate::telemetry::{events, log, stall};
-
-/// A timeout that never expires in practice, because the server may sort for a long time. A separate session checks
-/// that the server is alive.
-const NO_TIMEOUT: Duration = Duration::from_secs(366 * 24 * 3600);
-
-/// How often to ping the server.
-const PING_INTERVAL: Duration = Duration::from_secs(5);
+use crate::telemetry::{events, log};
 
 /// How often to log progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
-
-/// How often to check whether the last rows are settled.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How long to wait for the sink to close.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -172,9 +156,7 @@ impl<'a> Filling<'a> {
     /// Runs the fill. Returns the new checkpoint position and the commit time of the last published row.
     async fn run(&mut self) -> Result<(Lsn, Option<Timestamp>), CommandError> {
         // Check this before changing anything, because it can reject the fill.
-        if let Some(finding) = orphaned_dlq::letters(&self.diagnosis.sql, self.settings).await.map_err(lookup_error)? {
-            return Err(CommandError::with_message(Exit::CheckpointRefused, finding.without_severity()));
-        }
+        orphaned_dlq::ensure_none(&self.diagnosis.sql, self.settings).await?;
         let parked = self.open_dlq().await?.map(|(_, inventory)| inventory.parked).unwrap_or_default();
         self.dead_lettered = Arc::new(SkippedRows::new(dead_letters::rows(self.settings).await?));
         let refused = |error| postgres_error(&error);
@@ -283,12 +265,11 @@ impl<'a> Filling<'a> {
     /// published or parked.
     async fn locate_dead_letters(&self, slot: &NewSlot) -> Result<(), CommandError> {
         let (table_rows, _) = self.rows(slot, self.since).await?;
-        let (mut stop, mut watcher) = (self.stop.clone(), self.diagnosis.sql.watcher());
+        let mut stop = self.stop.clone();
         tokio::select! {
             result = table_rows.match_dead_letters() => result.map_err(|error| postgres_error(&error)),
             () = stop.asked() => Err(CommandError::with_message(Exit::ForcedStop, interrupted_message(0))),
-            error = watcher.ended() => Err(postgres_error(&error)),
-            never = ping_server(&self.diagnosis.sql, self.settings) => match never {},
+            error = table_session::server_gone(&self.diagnosis.sql, self.settings) => Err(postgres_error(&error)),
         }
     }
 
@@ -340,31 +321,14 @@ impl<'a> Filling<'a> {
         clock: Clock,
     ) -> Result<(End, Option<PostgresError>), CommandError> {
         let since = Timestamp::from_postgres_micros(i64::try_from(start.position.get()).unwrap_or(i64::MAX));
-        let (table_rows, exhausted) = self.rows(slot, since).await?;
+        let table_rows = self.rows(slot, since).await?;
         let workers = self.workers(&mut start).await?;
         let outboxes = self.settings.outboxes().clone();
         let mut session = Session::new(self.session_settings(), outboxes, start, clock.now());
-        let mut stop = self.stop.clone();
-        let mut watcher = self.diagnosis.sql.watcher();
-        let status = SharedStatus::new(clock);
-        let mut recorder = Recorder::new(status.clone());
-        let signals = Signals {
-            stop: async {
-                tokio::select! {
-                    () = all_settled(exhausted, &status) => {}
-                    () = stop.asked() => {}
-                }
-            },
-            server_gone: async { drop(watcher.ended().await) },
-            // A fill has no HTTP endpoint, so only the log reports its state.
-            recorder: &mut recorder,
-        };
-        let limits = Limits { silence_timeout: NO_TIMEOUT, ..Limits::of(self.settings) };
-        let driven = tokio::select! {
-            driven = drive(&mut session, table_rows, &mut self.sink, workers, signals, clock) => driven,
-            never = ping_server(&self.diagnosis.sql, self.settings) => match never {},
-            never = stall::tell(status.clone(), limits) => match never {},
-        };
+        let server_gone = async { drop(table_session::server_gone(&self.diagnosis.sql, self.settings).await) };
+        let (settings, status) = (self.settings, &SharedStatus::new(clock));
+        let context = Context { settings, status, stop: self.stop.clone(), server_gone };
+        let (driven, _) = table_session::publish(&mut session, table_rows, &mut self.sink, workers, context).await;
         self.count += session.counters().events.saturating_sub(u64::try_from(driven.end.unsettled).unwrap_or(u64::MAX));
         if let Some(failure) = driven.sink_verdict {
             return Err(CommandError::with_message(self.sink.exit(), failure.reason));
@@ -375,10 +339,9 @@ impl<'a> Filling<'a> {
     /// Returns the relay's session settings without the features that need a stream: the silence timeout and Kafka
     /// transactions.
     fn session_settings(&self) -> session::Settings {
-        let configured = self.settings.session();
+        let configured = table_session::session_settings(self.settings);
         session::Settings {
             poison: self.dlq_policy(),
-            silence_timeout: NO_TIMEOUT,
             feedback: feedback::Settings { checkpoint_interval: PROGRESS_INTERVAL, ..configured.feedback },
             grouping: None,
             ..configured
@@ -397,7 +360,11 @@ impl<'a> Filling<'a> {
         };
         let describer = crate::runtime::driver::describer_for(self.settings, self.diagnosis.sql.endpoint(), start.seed);
         let template = factory::checkpoint_at(self.settings, start.position, None, None, &self.diagnosis.server);
-        let checkpointer = Checkpointer::start(ProgressLog, template, |never| match *never {});
+        let checkpointer = table_session::progress_only(template, |checkpoint| {
+            if let Some(time) = checkpoint.commit_time {
+                tracing::info!(code = "fill_progress", until = time.to_rfc3339(), "filling");
+            }
+        });
         Ok(Workers { checkpointer, describer, letters: dlq_writer })
     }
 
@@ -434,75 +401,9 @@ impl<'a> Filling<'a> {
     }
 }
 
-/// Completes when the last row has been read and settled, and never if reading fails. A session that was stopped
-/// earlier would ignore DLQ marks, so it could never get past a DLQ limit.
-async fn all_settled(exhausted: oneshot::Receiver<Lsn>, status: &SharedStatus) {
-    let Ok(end) = exhausted.await else { return std::future::pending().await };
-    while status.read().last.is_none_or(|view| view.watermark < end) {
-        // `SharedStatus` has no change notification, so poll it.
-        sleep(POLL_INTERVAL).await;
-    }
-}
-
-/// Pings the server and abandons the SQL session if a ping times out. The sessions that copy rows cannot detect a dead
-/// server themselves, because a server that is sorting is silent too.
-async fn ping_server(sql: &sql::Session, settings: &Settings) -> Infallible {
-    let limit = settings.source().connection().connect_timeout();
-    loop {
-        sleep(PING_INTERVAL).await;
-        // The session's watcher reports any other failure.
-        if let Err(error @ PostgresError::Deadline { .. }) = sql.ping(limit).await {
-            sql.give_up(error);
-        }
-    }
-}
-
-fn lookup_error(error: orphaned_dlq::LookupError) -> CommandError {
-    match error {
-        orphaned_dlq::LookupError::Postgres(error) => postgres_error(&error),
-        orphaned_dlq::LookupError::Letters(error) => error.into(),
-    }
-}
-
 fn interrupted_message(count: u64) -> String {
     format!(
         "[fill_interrupted] the fill was stopped after {}; {RERUN_HINT}",
         rows(i64::try_from(count).unwrap_or(i64::MAX))
     )
-}
-
-fn describe_cause(cause: &Cause) -> String {
-    match cause {
-        Cause::Broken(error) => chain(error),
-        Cause::Undeliverable(_, failure) | Cause::Aborted(_, failure) => failure.reason.clone(),
-        Cause::SourceLost | Cause::Silent => "lost the connection to PostgreSQL".to_owned(),
-        Cause::Stopped => "stopped".to_owned(),
-    }
-}
-
-/// Returns a random seed for the jitter of retry delays.
-fn seed() -> u64 {
-    std::hash::RandomState::new().build_hasher().finish()
-}
-
-/// A checkpoint store that only logs progress. A fill has no partial checkpoint: it either completes or is rerun.
-struct ProgressLog;
-
-impl Checkpoints for ProgressLog {
-    type Error = Infallible;
-
-    async fn load(&mut self) -> Result<Option<Checkpoint>, Infallible> {
-        Ok(None)
-    }
-
-    async fn claim(&mut self, _: &Checkpoint) -> Result<Epoch, Infallible> {
-        Ok(Epoch(0))
-    }
-
-    async fn save(&mut self, checkpoint: &Checkpoint) -> Result<(), Infallible> {
-        if let Some(time) = checkpoint.commit_time {
-            tracing::info!(code = "fill_progress", until = time.to_rfc3339(), "filling");
-        }
-        Ok(())
-    }
 }

@@ -7,22 +7,21 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
-use walpost_core::connect::postgres_text::Kind;
 use walpost_core::diagnostics::finding::Finding;
+use walpost_core::router::Input;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
-use walpost_core::table::description::ColumnDescription;
 use walpost_core::time::Timestamp;
 use walpost_postgres::Error as PostgresError;
-use walpost_postgres::admin::inspect::{OutboxSubject, Publication};
+use walpost_postgres::admin::inspect::OutboxSubject;
 use walpost_postgres::admin::repair::{Tally, TracksCommits};
 use walpost_postgres::admin::{inspect, repair};
 use walpost_postgres::client::identifier::quote_identifier;
-use walpost_postgres::snapshot::{Table, TableColumn, Time};
+use walpost_postgres::snapshot::{Table, Time};
 
 use super::order::{BY_COMMIT, Candidate, Choice};
 use super::{Diagnosis, Fill, StartState};
-use crate::backends::schema_check;
+use crate::backends::{schema_check, tables};
 use crate::config::Settings;
 
 /// How many times to poll for up-to-date table statistics.
@@ -74,6 +73,12 @@ impl GapAnalysis {
                 requested.to_rfc3339(),
                 settled.to_rfc3339()
             ));
+        }
+        if settings.reads(Input::Messages) {
+            analysis.is_partial = true;
+            let risk = "[fill_messages_lost] logical decoding messages exist only in the WAL, so a fill cannot publish \
+                        those of the gap";
+            analysis.deletion_risks.push(risk.to_owned());
         }
         let tracked = repair::tracks_commits(&diagnosis.sql).await?;
         for outbox in settings.outboxes().iter() {
@@ -134,7 +139,8 @@ impl GapAnalysis {
             }
         };
         let Some(access) = access else { return Ok(None) };
-        let mut analyzed = OutboxAnalysis { table: table(outbox, &access, &shape, publications, time), tally: None };
+        let mut analyzed =
+            OutboxAnalysis { table: tables::describe(outbox, &access, &shape, publications, time), tally: None };
         let Some(since) = self.since else { return Ok(Some(analyzed)) };
         let id = &outbox.router.options().table_field_event_id;
         let mut tally = repair::tally(&diagnosis.sql, &analyzed.table, id, since).await?;
@@ -310,34 +316,7 @@ fn time_source(
 
 /// Returns the column as a source of row times, if it exists and has a timestamp type.
 fn time_column(name: &str, shape: &inspect::Table) -> Option<Time> {
-    let column = shape.description.column(name)?;
-    let kind = Kind::of(shape.description.base_of(column.type_id));
-    matches!(kind, Kind::Timestamp | Kind::Timestamptz).then(|| Time::Column(name.to_owned()))
-}
-
-/// Describes the outbox table as the replication stream would, with only its published columns and rows.
-fn table(
-    outbox: &Outbox,
-    access: &repair::Outbox,
-    shape: &inspect::Table,
-    publications: &[Publication],
-    time: Time,
-) -> Table {
-    let columns = shape.description.columns.iter();
-    let published = columns.filter(|column| schema_check::is_published(&column.name, outbox, shape, publications));
-    let column = |column: &ColumnDescription| TableColumn {
-        name: column.name.clone(),
-        type_id: column.type_id,
-        type_modifier: column.type_modifier,
-    };
-    Table {
-        name: outbox.table.clone(),
-        id: access.id,
-        is_partitioned: access.is_partitioned,
-        columns: published.map(column).collect(),
-        filter: filter(outbox, publications),
-        time,
-    }
+    tables::is_timestamp(shape, name).then(|| Time::Column(name.to_owned()))
 }
 
 /// Returns the start of the gap, minus the margin. Dropping the slot discards the WAL that it retains, so `--since`
@@ -390,17 +369,6 @@ fn unknown_start_reason(diagnosis: &Diagnosis) -> &'static str {
              no commit time"
         }
     }
-}
-
-/// Combines the row filters of the outbox's publications. A row is published if any publication includes it.
-fn filter(outbox: &Outbox, publications: &[Publication]) -> Option<String> {
-    let tables =
-        publications.iter().filter(|publication| publication.inserts).flat_map(|publication| &publication.tables);
-    let filters: Option<Vec<String>> = tables
-        .filter(|table| table.name == outbox.table)
-        .map(|table| table.row_filter.as_ref().map(|filter| format!("({filter})")))
-        .collect();
-    filters.filter(|filters| !filters.is_empty()).map(|filters| filters.join(" OR "))
 }
 
 /// Formats a row count, such as "1 row" or "2 rows".

@@ -14,7 +14,7 @@ use walpost_postgres::dlq::admin::{Summary, summary};
 use super::report::bytes;
 use crate::backends::dlq;
 use crate::backends::dlq::AnyDlq;
-use crate::commands::dlq::admin::AnyDlqAdmin;
+use crate::backends::dlq_admin::AnyDlqAdmin;
 use crate::commands::dlq::age;
 use crate::config::Settings;
 use crate::config::settings::DlqStoreKind;

@@ -164,6 +164,31 @@ pub(super) fn kafka<'a>(
     Ok((settings, warnings))
 }
 
+/// Validates the rules for creating topics, and adds them to the settings. The `reserved` topics are never created.
+#[cfg(feature = "kafka")]
+pub(super) fn topic_creation<'a>(
+    kafka: KafkaSettings,
+    pairs: impl Iterator<Item = (&'a str, &'a str)>,
+    reserved: Vec<String>,
+) -> Validation<KafkaSettings> {
+    let rules = walpost_kafka::TopicCreation::from_options(pairs, reserved);
+    match rules.and_then(|rules| kafka.with_topic_creation(rules).map_err(|error| vec![error])) {
+        Ok(kafka) => Ok((kafka, Vec::new())),
+        Err(errors) => Err(errors.into_iter().map(|error| Issue::for_option(error.name, error.reason)).collect()),
+    }
+}
+
+/// Cannot be called in a build without Kafka.
+#[cfg(not(feature = "kafka"))]
+#[expect(clippy::needless_pass_by_value, reason = "the signature is the same as with Kafka")]
+pub(super) fn topic_creation<'a>(
+    kafka: KafkaSettings,
+    _: impl Iterator<Item = (&'a str, &'a str)>,
+    _: Vec<String>,
+) -> Validation<KafkaSettings> {
+    match kafka {}
+}
+
 /// Checks that the producer properties allow Kafka transactions.
 #[cfg(feature = "kafka")]
 pub(super) fn transactions(kafka: &KafkaSettings, relay: &str) -> Validation<()> {

@@ -5,21 +5,21 @@
 
 mod checkpoint;
 mod dead_letter;
+mod outbox;
+mod retention;
 mod source;
 
 use std::time::Duration;
 
-pub(in crate::config) use source::password_of;
-use walpost_core::router::outbox::Outbox;
-use walpost_core::table::TableName;
+pub(crate) use source::password_of;
 
 use super::adapters::{Issue, Validation};
-use super::{ComparableOutboxes, Http, KafkaSettings, Limits, Log, Retry, Settings, Sink, adapters, files};
+use super::{Http, KafkaSettings, Limits, Log, Retry, Settings, Sink, adapters, files};
 use crate::config::environment::Environment;
 use crate::config::field::Field;
 use crate::config::finding::Findings;
 use crate::config::raw::{self, SinkKind};
-use crate::config::table_name::{self, MAX_NAME_BYTES};
+use crate::config::table_name::MAX_NAME_BYTES;
 use crate::config::value::{Millis, Property, Size, Text};
 use crate::config::{log_filter, spelling};
 
@@ -36,9 +36,10 @@ pub(in crate::config) fn from_file(
     let slot = conversion.slot(&file.source.slot);
     let name = conversion.name(&file.relay.name, &file.source.slot.value.value);
     let source = conversion.source(&file.source, slot, name.as_deref());
-    let outboxes = conversion.outboxes(&file.outboxes);
+    let outboxes = conversion.outboxes(file);
     let limits = conversion.limits(&file.limits);
-    let sink = conversion.sink(&file.sink, &file.limits);
+    let sink = conversion.sink(file);
+    let retention = conversion.retention(file);
     let dead_letter = conversion.dead_letter(file, sink.as_ref());
     let checkpoint = conversion.checkpoint(file, sink.as_ref(), name.as_deref());
     conversion.reject_postgres_dlq_with_transactions(file);
@@ -53,6 +54,7 @@ pub(in crate::config) fn from_file(
         checkpoint: checkpoint?,
         sink: sink?,
         dead_letter: dead_letter?,
+        retention: retention?,
         limits: limits?,
         retry: retry?,
         stop_timeout: stop_timeout?,
@@ -89,78 +91,8 @@ impl Conversion<'_> {
         None
     }
 
-    fn outboxes(&mut self, sections: &[raw::Outbox]) -> Option<ComparableOutboxes> {
-        if sections.is_empty() && self.findings.has_error_for("outbox") {
-            return None;
-        }
-        if sections.is_empty() {
-            let reason = "[config_missing_key] no outbox table is configured; \
-                          add an [[outbox]] section with table = \"public.outbox\"";
-            self.findings.error("outbox", None, reason);
-            return None;
-        }
-        let mut seen: Vec<TableName> = Vec::new();
-        let outboxes: Vec<_> = sections.iter().map(|outbox| self.outbox(outbox, &mut seen)).collect();
-        outboxes.into_iter().collect::<Option<Vec<_>>>().map(|outboxes| ComparableOutboxes(outboxes.into()))
-    }
-
-    fn outbox(&mut self, outbox: &raw::Outbox, seen: &mut Vec<TableName>) -> Option<Outbox> {
-        let table = self.table(outbox, seen);
-        let properties = &outbox.connect.value.0;
-        let validation = adapters::connector(pairs(properties), &self.env.run_id());
-        let connector = self.record(validation, &outbox.connect, properties);
-        let properties = &outbox.router.value.0;
-        // Validate the router even if its connector is invalid, so that all errors are reported at once.
-        let validation = adapters::router(pairs(properties), connector.clone().unwrap_or_default());
-        let router = self.record(validation, &outbox.router, properties).filter(|_| connector.is_some());
-        Some(Outbox { table: table?, router: router? })
-    }
-
-    fn table(&mut self, outbox: &raw::Outbox, seen: &mut Vec<TableName>) -> Option<TableName> {
-        let field = &outbox.table;
-        let Some(text) = &field.value else {
-            if !self.findings.has_error_for(&field.key) {
-                self.findings.error(
-                    &field.key,
-                    outbox.place,
-                    "[config_missing_key] the table name is missing; set it, as in table = \"public.outbox\"",
-                );
-            }
-            return None;
-        };
-        let parsed = match table_name::parse(&text.value) {
-            Ok(parsed) => parsed,
-            Err(reason) => {
-                self.error(field, reason);
-                return None;
-            }
-        };
-        if !parsed.has_schema {
-            self.warn(
-                field,
-                format!(
-                    "[config_schema_assumed] the table name has no schema, so walpost assumes {}; \
-                         add the schema to the name",
-                    parsed.name
-                ),
-            );
-        }
-        if seen.contains(&parsed.name) {
-            self.error(
-                field,
-                format!(
-                    "[config_duplicate] {} is configured twice, but a table can have only one router; \
-                         remove one [[outbox]] section",
-                    parsed.name
-                ),
-            );
-            return None;
-        }
-        seen.push(parsed.name.clone());
-        Some(parsed.name)
-    }
-
-    fn sink(&mut self, sink: &raw::Sink, limits: &raw::Limits) -> Option<Sink> {
+    fn sink(&mut self, file: &raw::File) -> Option<Sink> {
+        let sink = &file.sink;
         match sink.r#type.value {
             // The invalid or misspelled key has already been reported.
             None if self.findings.has_error_for(&sink.r#type.key) || self.findings.has_error_for("sink") => None,
@@ -170,14 +102,16 @@ impl Conversion<'_> {
                 self.findings.error(&sink.r#type.key, sink.place, reason);
                 None
             }
-            Some(SinkKind::Kafka) => self.kafka(sink, limits).map(Sink::Kafka),
-            Some(kind) if sink.kafka.is_set() => {
+            Some(SinkKind::Kafka) => {
+                self.kafka(sink, &file.limits).and_then(|kafka| self.topic_creation(kafka, file)).map(Sink::Kafka)
+            }
+            Some(kind) if sink.kafka.is_set() || sink.topic_creation.is_set() => {
                 let reason = format!(
                     "[config_conflict] this section does not apply to the {:?} sink; \
                      remove it, or set type = \"kafka\"",
                     kind.word()
                 );
-                self.error(&sink.kafka, reason);
+                self.error(if sink.kafka.is_set() { &sink.kafka } else { &sink.topic_creation }, reason);
                 None
             }
             Some(SinkKind::Stdout) => Some(Sink::Stdout),
@@ -200,6 +134,15 @@ impl Conversion<'_> {
         files::check_kafka_tls(&sink.kafka, self.env, self.findings);
         let settings = self.record(validation, &Field { value: (), key: sink.kafka.key.clone(), place }, properties);
         settings.map(|settings| super::rotation::apply_to_kafka(properties, settings))
+    }
+
+    fn topic_creation(&mut self, kafka: KafkaSettings, file: &raw::File) -> Option<KafkaSettings> {
+        let field = &file.sink.topic_creation;
+        if !field.is_set() {
+            return Some(kafka);
+        }
+        let reserved = [&file.checkpoint.topic, &file.dead_letter.topic].map(|topic| topic.value.value.clone());
+        self.record(adapters::topic_creation(kafka, pairs(&field.value.0), reserved.into()), field, &field.value.0)
     }
 
     fn topic(&mut self, field: &Field<Text>) -> Option<String> {

@@ -19,6 +19,7 @@ fn prerequisites(section: &str, key: &str) -> &'static [(&'static str, &'static 
             &[("[sink]", "type = \"kafka\""), ("[sink]", "kafka.\"bootstrap.servers\" = \"127.0.0.1:9092\"")]
         }
         ("[sink]", "kafka") => &[("[sink]", "type = \"kafka\"")],
+        ("[sink]", "topic_creation") => prerequisites("[dead_letter]", "store"),
         _ => &[],
     }
 }
@@ -39,7 +40,7 @@ fn sample(section: &Section, key: &Key, value: &str) -> String {
     if !names_sink {
         add("[sink]", "type = \"stdout\"".to_owned());
     }
-    if key.name != "table" {
+    if !["table", "table_pattern", "message_prefix"].contains(&key.name) {
         add("[[outbox]]", "table = \"public.outbox\"".to_owned());
     }
     lines.into_iter().map(|(header, lines)| format!("{header}\n{}\n", lines.join("\n"))).collect()

@@ -9,6 +9,7 @@ use super::outboxes::Plan;
 use super::producer::{self, Properties};
 use super::router::{self, Chain, Routing};
 use super::section::Section;
+use super::snapshot::{self, Purpose};
 use super::tables::{self, TableList};
 use super::text::{has_reference, is_secret, literal};
 use super::version::Version;
@@ -45,14 +46,20 @@ impl Imported {
     }
 }
 
+#[cfg(test)]
+pub(crate) fn import(connector: &Connector, files: &InputFiles, version: Option<Version>) -> Result<Imported, String> {
+    import_for(connector, files, version, Purpose::Handover)
+}
+
 /// Converts a connector into a walpost.toml.
 ///
 /// # Errors
 /// The connector is not a PostgreSQL connector, or has no outbox event router.
-pub(crate) fn import(
+pub(crate) fn import_for(
     connector: &Connector,
     everything: &InputFiles,
     version: Option<Version>,
+    purpose: Purpose,
 ) -> Result<Imported, String> {
     let mut options = connector.options.clone();
     let class = options.take("connector.class").unwrap_or_default();
@@ -84,7 +91,7 @@ pub(crate) fn import(
     block_unresolved(&merged, &mut connect);
     block_missing(&connector.options, &mut connect);
     block_omissions(&mut options, &connector.options, &mut connect);
-    outboxes(&mut options, &routings, connect, &mut draft);
+    outboxes(&mut options, (&routings, purpose), connect, &mut draft);
     sink(&mut options, &mut worker, connector.runtime, &mut draft);
     omit_remaining(&options, connector.runtime, version, &mut draft);
     omit_worker_options(&worker, &mut draft);
@@ -138,7 +145,7 @@ fn block_omissions(options: &mut OptionMap, all: &OptionMap, connect: &mut Secti
     type Applies<'a> = &'a dyn Fn(&str) -> bool;
     let rules: [(&str, Applies<'_>, &str); 3] = [
         ("skipped.operations", &|entry| entry == "c", "the connector skips inserts, and walpost publishes them."),
-        ("snapshot.mode", &|entry| entry == "initial_only", "the connector never streams, and walpost only streams."),
+        ("snapshot.mode", &|entry| entry == "initial_only", "the connector never streams, and walpost always does."),
         ("column.exclude.list", &excludes_routed, "if this excludes an outbox column, note that walpost publishes it."),
     ];
     for (name, applies, why) in rules {
@@ -191,7 +198,12 @@ fn block_missing(options: &OptionMap, connect: &mut Section) {
 }
 
 /// Writes an `[[outbox]]` section for each table of each router.
-fn outboxes(options: &mut OptionMap, routings: &[Routing], mut connect: Section, draft: &mut Draft) {
+fn outboxes(
+    options: &mut OptionMap,
+    (routings, purpose): (&[Routing], Purpose),
+    mut connect: Section,
+    draft: &mut Draft,
+) {
     let (name, list) = ["table.include.list", "table.whitelist"]
         .iter()
         .find_map(|name| options.take(name).map(|list| (*name, list)))
@@ -202,7 +214,7 @@ fn outboxes(options: &mut OptionMap, routings: &[Routing], mut connect: Section,
     if !plan.questions.is_empty() {
         connect.block(name, &list, &plan.questions.join(" "));
     }
-    let mut is_first = true;
+    let (snapshot_mode, mut is_first) = (snapshot::take_mode(options, purpose), true);
     for (routing, found) in routings.iter().zip(&plan.tables) {
         if found.is_empty() {
             let why = "it receives no table.";
@@ -218,6 +230,11 @@ fn outboxes(options: &mut OptionMap, routings: &[Routing], mut connect: Section,
             }
             draft.raw("table", &tables::as_sql(table));
             routing.section.write("[outbox.router]", index == 0, draft);
+            routing.rename.iter().for_each(|rename| rename.write("[outbox.regex_router]", index == 0, draft));
+            if let Some(mode) = &snapshot_mode {
+                let backfill = snapshot::backfill(mode, routing.section.get("table.field.event.timestamp"), options);
+                backfill.write("[outbox.backfill]", true, draft);
+            }
             connect.write("[outbox.connect]", is_first, draft);
             is_first = false;
         }
@@ -253,7 +270,13 @@ fn sink(options: &mut OptionMap, worker: &mut OptionMap, runtime: Runtime, draft
         Runtime::Server => "debezium.sink.kafka.producer.",
     };
     let properties = Properties::new(&worker.take_prefixed("producer."), options.take_prefixed(prefix), prefix);
-    producer::sink(properties, worker.take("bootstrap.servers").as_deref(), draft);
+    // Connect ignores these options unless the default group is complete.
+    let creates_topics = options.has("topic.creation.default.partitions")
+        && options.has("topic.creation.default.replication.factor")
+        && worker
+            .get("topic.creation.enable")
+            .is_none_or(|is_enabled| !is_enabled.trim().eq_ignore_ascii_case("false"));
+    producer::sink(properties, (worker.take("bootstrap.servers").as_deref(), creates_topics), draft);
     if let Some(kind) = options.take("debezium.sink.type").filter(|kind| runtime == Runtime::Server && kind != "kafka")
     {
         let why = "walpost publishes only to Kafka or standard output; configure [sink] for one of them.";
@@ -263,6 +286,14 @@ fn sink(options: &mut OptionMap, worker: &mut OptionMap, runtime: Runtime, draft
         let why = "Strimzi keeps the certificates and credentials in Secrets; add security.protocol and the ssl.* or \
                    sasl.* properties here.";
         draft.block(STRIMZI_SECURITY, &kind, why);
+    }
+    if creates_topics {
+        draft.section("[sink.topic_creation]");
+        for (name, value) in options.take_prefixed("topic.creation.") {
+            draft.comment(&format!("topic.creation.{name}"));
+            let translated = draft.translate(&value);
+            draft.option(&name, &translated);
+        }
     }
 }
 

@@ -164,14 +164,6 @@ fn slot(options: &mut OptionMap, draft: &mut Draft) {
     if plugin == "pgoutput" {
         draft.comment("slot.name; plugin.name = pgoutput");
         write_translated("slot", slot.trim(), draft);
-        let mode = options.get("publication.autocreate.mode").unwrap_or("all_tables").trim().to_lowercase();
-        if mode == "all_tables" {
-            draft.check(&format!(
-                "publication.autocreate.mode = all_tables (Debezium's default): if publication {publication} is FOR \
-                 ALL TABLES, recreate it in one transaction with only the outbox tables. `walpost check` prints the \
-                 SQL."
-            ));
-        }
         draft.comment("publication.name");
         write_translated("publication", &publication, draft);
         return;

@@ -23,7 +23,7 @@ const RENAMED: &[(&str, &str)] = &[
 ];
 
 /// Writes `[sink]` and `[sink.kafka]`. `servers` is the worker's `bootstrap.servers`.
-pub(super) fn sink(mut properties: Properties, servers: Option<&str>, draft: &mut Draft) {
+pub(super) fn sink(mut properties: Properties, (servers, creates_topics): (Option<&str>, bool), draft: &mut Draft) {
     draft.section("[sink]");
     draft.key("type", "kafka");
     draft.section("[sink.kafka]");
@@ -45,11 +45,13 @@ pub(super) fn sink(mut properties: Properties, servers: Option<&str>, draft: &mu
             draft.option("bootstrap.servers", "localhost:9092");
         }
     }
-    draft.comment(
-        "Connect lets the broker create missing topics. Once all topics exist, set false so that a typo cannot create \
-         one.",
-    );
-    draft.option("allow.auto.create.topics", "true");
+    if !creates_topics {
+        draft.comment(
+            "Connect lets the broker create missing topics. Once all topics exist, set false so that a typo cannot \
+             create one.",
+        );
+        draft.option("allow.auto.create.topics", "true");
+    }
     sasl::import(&mut properties, servers.unwrap_or_default(), draft);
     security::import(&mut properties, draft);
     compression_level(&mut properties, draft);

@@ -1,4 +1,5 @@
-//! Builds `[outbox.router]` from the transformation chain. Only the outbox event router can be imported.
+//! Builds `[outbox.router]` from the transformation chain. Only the outbox event router, and a `RegexRouter` after it,
+//! can be imported.
 
 use walpost_core::router::{FormerName, Options};
 
@@ -11,12 +12,14 @@ use super::version::Version;
 use crate::debezium::options::{self, Support, TRANSFORMS};
 
 const EVENT_ROUTER: &str = "io.debezium.transforms.outbox.EventRouter";
+const REGEX_ROUTER: &str = "org.apache.kafka.connect.transforms.RegexRouter";
 
 /// One outbox event router in the chain.
 #[derive(Debug)]
 pub(super) struct Routing {
     pub(super) section: Section,
     pub(super) predicate: Predicate,
+    pub(super) rename: Option<Section>,
 }
 
 /// A parsed transformation chain.
@@ -41,6 +44,8 @@ pub(super) fn chain(options: &mut OptionMap, prefix: &str, version: Version, dra
         let class = own.take("type").unwrap_or_default();
         if class.trim() == EVENT_ROUTER {
             chain.routings.push(routing(alias, own, (&predicates, &mut used), (prefix, &delimiter), version, draft));
+        } else if let Some(rename) = rename(alias, (&class, &own), &chain.routings, draft) {
+            chain.routings.iter_mut().for_each(|routing| routing.rename = Some(rename.clone()));
         } else {
             report_transformation(alias, &class, &own, &mut chain.undecided, draft);
         }
@@ -50,6 +55,20 @@ pub(super) fn chain(options: &mut OptionMap, prefix: &str, version: Version, dra
         draft.omit(Heading::Needless, &format!("predicates.{name}"), value, why);
     }
     chain
+}
+
+/// Imports a `RegexRouter`, if it is the first one after these routers and applies to every record.
+fn rename(alias: &str, (class, own): (&str, &OptionMap), routings: &[Routing], draft: &mut Draft) -> Option<Section> {
+    let is_first = !routings.is_empty() && routings.iter().all(|routing| routing.rename.is_none());
+    if class.trim() != REGEX_ROUTER || !is_first || own.has("predicate") {
+        return None;
+    }
+    let mut section = Section::default();
+    section.comment(&format!("transforms.{alias}: {REGEX_ROUTER}"));
+    for name in ["regex", "replacement"] {
+        section.pair(name, &with_references(own.get(name)?, draft)?);
+    }
+    Some(section)
 }
 
 /// Reports a transformation other than the router, together with the names of its options.
@@ -89,7 +108,7 @@ fn routing(
         Predicate::new(class, pattern, is_negated, prefix, delimiter)
     });
     import_options(alias, own, version, &mut section, draft);
-    Routing { section, predicate }
+    Routing { section, predicate, rename: None }
 }
 
 /// Imports the router's options, in the order of Debezium's documentation.

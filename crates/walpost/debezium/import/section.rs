@@ -40,6 +40,14 @@ impl Section {
         self.undecided((option, value), &format!("{DECIDE_PREFIX}{option}"), BLOCKED, why);
     }
 
+    /// Returns the value of an option.
+    pub(super) fn get(&self, option: &str) -> Option<&str> {
+        self.0.iter().find_map(|line| match line {
+            Line::Pair(name, value) if name == option => Some(value.as_str()),
+            _ => None,
+        })
+    }
+
     /// Appends the lines of `other`.
     pub(super) fn append(&mut self, other: Self) {
         self.0.extend(other.0);

@@ -64,12 +64,17 @@ fn plain(pattern: &str) -> Option<String> {
 
 /// Formats a table name as the TOML value of `outbox.table`, which is folded to lower case unless it is quoted.
 pub(super) fn as_sql(name: &str) -> String {
-    let parts = name.split('.').map(|part| {
+    quoted(&sql_name(name.split('.')))
+}
+
+/// Joins the parts of a name, and quotes those that need it.
+pub(crate) fn sql_name<'a>(parts: impl IntoIterator<Item = &'a str>) -> String {
+    let parts = parts.into_iter().map(|part| {
         let is_folded = part.chars().all(|ch| ch.is_ascii_lowercase() || ch.is_ascii_digit() || ch == '_')
             && part.starts_with(|first: char| first.is_ascii_lowercase() || first == '_');
-        if is_folded { part.to_owned() } else { format!("\"{part}\"") }
+        if is_folded { part.to_owned() } else { format!("\"{}\"", part.replace('"', "\"\"")) }
     });
-    quoted(&parts.collect::<Vec<_>>().join("."))
+    parts.collect::<Vec<_>>().join(".")
 }
 
 #[cfg(test)]

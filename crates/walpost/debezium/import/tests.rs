@@ -7,6 +7,7 @@ use cases::CASES;
 
 use super::connector::{self, Imported};
 use super::given::InputFiles;
+use super::snapshot::Purpose;
 use super::version::Version;
 use crate::config::fake::Fake;
 use crate::config::{self, Finding};
@@ -85,6 +86,10 @@ fn assert_valid(imported: &Imported) {
 }
 
 fn import_json(options: &str) -> Imported {
+    import_json_for(options, Purpose::Handover)
+}
+
+fn import_json_for(options: &str, purpose: Purpose) -> Imported {
     let mut everything = InputFiles::default();
     let text = format!(
         r#"{{"connector.class":"PostgresConnector","database.hostname":"db","database.user":"u","database.dbname":"app","plugin.name":"pgoutput",
@@ -92,7 +97,24 @@ fn import_json(options: &str) -> Imported {
              "transforms.outbox.type":"io.debezium.transforms.outbox.EventRouter"{options}}}"#
     );
     everything.read("f", &text).unwrap();
-    connector::import(&everything.connectors[0], &everything, None).unwrap()
+    connector::import_for(&everything.connectors[0], &everything, None, purpose).unwrap()
+}
+
+#[test]
+fn snapshot_becomes_a_backfill_only_for_a_first_start() {
+    let timestamp = r#","transforms.outbox.table.field.event.timestamp":"at""#;
+    for (options, purpose, order_by) in [
+        ("", Purpose::FirstStart, Some("created_at")),
+        (timestamp, Purpose::FirstStart, Some("at")),
+        (r#","snapshot.mode":"when_needed""#, Purpose::FirstStart, Some("created_at")),
+        (r#","snapshot.mode":"never""#, Purpose::FirstStart, None),
+        (r#","snapshot.mode":"initial""#, Purpose::Handover, None),
+    ] {
+        let imported = import_json_for(&format!("{PREFIX}{options}"), purpose);
+        assert_valid(&imported);
+        let found = imported.toml.lines().find_map(|line| line.strip_prefix("\"order_by\" = "));
+        assert_eq!(found.map(|column| column.trim_matches('"')), order_by, "{}", imported.toml);
+    }
 }
 
 /// Returns whether the output may leave an option unnamed, because it is implied or appears under another name.

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 /// Formats a value as a TOML string.
-pub(super) fn quoted(value: &str) -> String {
+pub(crate) fn quoted(value: &str) -> String {
     let is_plain = value.chars().all(|ch| !ch.is_control());
     if is_plain && value.contains(['\\', '"']) && !value.contains('\'') {
         return format!("'{value}'");
@@ -26,7 +26,7 @@ pub(super) fn quoted(value: &str) -> String {
 
 /// Escapes a value so that walpost finds no reference in it. walpost reads `$$` as one `$`, and needs the escape only
 /// before `{` or `$`.
-pub(super) fn literal(value: &str) -> String {
+pub(crate) fn literal(value: &str) -> String {
     let mut literal = String::with_capacity(value.len());
     let mut chars = value.chars().peekable();
     while let Some(ch) = chars.next() {

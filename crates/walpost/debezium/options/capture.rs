@@ -115,32 +115,32 @@ pub(super) const VALUES: Group = Group {
 pub(super) const SNAPSHOTS: Group = Group {
     title: "Snapshots",
     prefix: "",
-    about: "walpost publishes the rows committed after the slot's position and takes no snapshots. A snapshot of an \
-            outbox would publish every row still in the table, mostly as duplicates.",
+    about: "`[outbox.backfill]` takes the place of an initial snapshot. After a handover it would publish the \
+            connector's events again, so the importer writes it only with `--first-start`.",
     entries: entries! {
         "snapshot.mode", "initial", "0.9" .. "", Better:
-            "walpost takes no snapshots and starts at the slot's position. If the slot is lost, it reports that \
-             instead of republishing every row.";
-        "snapshot.mode.*", "", "2.6" .. "", Needless: "walpost takes no snapshots.";
-        "snapshot.locking.mode", "none", "2.6" .. "", Needless: "walpost takes no snapshots.";
-        "snapshot.locking.mode.custom.name", "", "2.6" .. "", Needless: "walpost takes no snapshots.";
-        "snapshot.query.mode", "select_all", "2.6" .. "", Needless: "walpost takes no snapshots.";
-        "snapshot.query.mode.custom.name", "", "2.6" .. "", Needless: "walpost takes no snapshots.";
-        "snapshot.isolation.mode", "serializable", "3.0" .. "", Needless: "walpost takes no snapshots.";
-        "snapshot.include.collection.list", "", "1.4" .. "", Needless: "walpost takes no snapshots.";
-        "snapshot.select.statement.overrides", "", "0.9" .. "", Needless: "walpost takes no snapshots.";
-        "snapshot.select.statement.overrides.*", "", "0.9" .. "", Needless: "walpost takes no snapshots.";
-        "snapshot.lock.timeout.ms", "10000", "0.9" .. "", Needless: "walpost takes no snapshots.";
-        "snapshot.delay.ms", "0", "0.9" .. "", Needless: "walpost takes no snapshots.";
-        "snapshot.fetch.size", "10240", "0.9" .. "", Needless: "walpost takes no snapshots.";
-        "snapshot.max.threads", "1", "1.4" .. "", Needless: "walpost takes no snapshots.";
-        "snapshot.max.threads.multiplier", "1", "3.5" .. "", Needless: "walpost takes no snapshots.";
-        "legacy.snapshot.max.threads", "false", "3.6" .. "", Needless: "walpost takes no snapshots.";
-        "internal.legacy.snapshot.max.threads", "false", "3.5" .. "3.6", Needless: "walpost takes no snapshots.";
-        "internal.snapshot.scan.all.columns.force", "false", "1.5" .. "", Needless: "walpost takes no snapshots.";
-        "snapshot.tables.order.by.row.count", "disabled", "2.2" .. "", Needless: "walpost takes no snapshots.";
-        "snapshot.custom.class", "", "0.9" .. "2.5", Needless: "walpost takes no snapshots.";
-        "query.fetch.size", "0", "1.3" .. "", Needless: "walpost takes no snapshots.";
+            "with `--first-start`, a mode that reads rows becomes `[outbox.backfill]`, which runs once. If the slot is \
+             lost, walpost reports that instead of republishing every row.";
+        "snapshot.mode.*", "", "2.6" .. "", Needless: "a backfill has no such setting.";
+        "snapshot.locking.mode", "none", "2.6" .. "", Needless: "a backfill has no such setting.";
+        "snapshot.locking.mode.custom.name", "", "2.6" .. "", Needless: "a backfill has no such setting.";
+        "snapshot.query.mode", "select_all", "2.6" .. "", Needless: "a backfill has no such setting.";
+        "snapshot.query.mode.custom.name", "", "2.6" .. "", Needless: "a backfill has no such setting.";
+        "snapshot.isolation.mode", "serializable", "3.0" .. "", Needless: "a backfill has no such setting.";
+        "snapshot.include.collection.list", "", "1.4" .. "", Needless: "a backfill has no such setting.";
+        "snapshot.select.statement.overrides", "", "0.9" .. "", Better: "use `where` under `[outbox.backfill]`.";
+        "snapshot.select.statement.overrides.*", "", "0.9" .. "", Better: "use `where` under `[outbox.backfill]`.";
+        "snapshot.lock.timeout.ms", "10000", "0.9" .. "", Needless: "a backfill has no such setting.";
+        "snapshot.delay.ms", "0", "0.9" .. "", Needless: "a backfill has no such setting.";
+        "snapshot.fetch.size", "10240", "0.9" .. "", Needless: "a backfill has no such setting.";
+        "snapshot.max.threads", "1", "1.4" .. "", Needless: "a backfill has no such setting.";
+        "snapshot.max.threads.multiplier", "1", "3.5" .. "", Needless: "a backfill has no such setting.";
+        "legacy.snapshot.max.threads", "false", "3.6" .. "", Needless: "a backfill has no such setting.";
+        "internal.legacy.snapshot.max.threads", "false", "3.5" .. "3.6", Needless: "a backfill has no such setting.";
+        "internal.snapshot.scan.all.columns.force", "false", "1.5" .. "", Needless: "a backfill has no such setting.";
+        "snapshot.tables.order.by.row.count", "disabled", "2.2" .. "", Needless: "a backfill has no such setting.";
+        "snapshot.custom.class", "", "0.9" .. "2.5", Needless: "a backfill has no such setting.";
+        "query.fetch.size", "0", "1.3" .. "", Needless: "a backfill has no such setting.";
         "incremental.snapshot.*", "", "1.6" .. "", Cannot:
             "walpost has no incremental snapshots. To send a row again, insert it again.";
     },
@@ -152,11 +152,11 @@ pub(super) const SIGNALS: Group = Group {
     about: "",
     entries: entries! {
         "signal.data.collection", "", "1.5" .. "", Needless:
-            "walpost has no signals and takes no snapshots. You can remove this table from the publication.";
+            "walpost has no signals. You can remove this table from the publication.";
         "signal.enabled.channels", "source", "2.3" .. "", Needless: "walpost has no signals.";
         "signal.*", "", "2.3" .. "", Needless: "walpost has no signals.";
         "notification.enabled.channels", "", "2.3" .. "", Needless:
-            "notifications are about snapshots, and walpost takes none.";
-        "notification.*", "", "2.3" .. "", Needless: "notifications are about snapshots, and walpost takes none.";
+            "a backfill reports its progress in the log and the status.";
+        "notification.*", "", "2.3" .. "", Needless: "a backfill reports its progress in the log and the status.";
     },
 };

@@ -32,9 +32,8 @@ pub(super) const FRAMEWORK: Group = Group {
         "transaction.boundary.interval.ms", "", "" .. "", Cannot:
             "with `checkpoint.store = \"kafka\"`, use `checkpoint.group_interval_ms`.";
         "offsets.storage.topic", "", "" .. "", Better: "use `[checkpoint]`. `--offsets` imports the stored offset.";
-        "topic.creation.*", "", "" .. "", Cannot:
-            "walpost does not create topics with custom settings. Create them in advance, or let the broker create \
-             them with its defaults.";
+        "topic.creation.*", "", "" .. "", Same:
+            "set in `[sink.topic_creation]`. Connect ignores these options unless the default group has both counts.";
         "producer.override.*", "", "" .. "", Same: "set in `[sink.kafka]`, under librdkafka's property names.";
         "consumer.override.*", "", "" .. "", Needless: "walpost needs no consumer settings.";
         "admin.override.*", "", "" .. "", Needless: "walpost does not create topics with custom settings.";
@@ -127,8 +126,8 @@ pub(super) const TRANSFORMS: Group = Group {
         "io.debezium.connector.mongodb.transforms.outbox.MongoEventRouter", "", "1.8" .. "", Cannot:
             "it is for the MongoDB connector.";
         "org.apache.kafka.connect.transforms.RegexRouter", "", "" .. "", Decide:
-            "walpost does not rename topics after routing; use route.topic.regex and route.topic.replacement, which \
-             take the same two expressions.";
+            "one RegexRouter that follows the outbox router and has no predicate becomes `[outbox.regex_router]`. \
+             walpost does not rename topics in any other way.";
         "io.debezium.transforms.ByLogicalTableRouter", "", "0.9" .. "", Cannot:
             "the router chooses the topic names. This transformation mostly serves to merge partitions: for that, name \
              the root table as the outbox.";
@@ -197,7 +196,7 @@ pub(super) const TRANSFORMS: Group = Group {
         "io.debezium.transforms.tracing.ActivateTracingSpan", "", "1.4" .. "", Cannot:
             "next to the router it does the same as the router's tracing options.";
         "io.debezium.connector.postgresql.transforms.DecodeLogicalDecodingMessageContent", "", "3.0" .. "", Decide:
-            "walpost does not publish logical decoding messages; insert a row into an outbox table instead.";
+            "replace `table` with `message_prefix` in `[[outbox]]`, which reads the same messages.";
         "io.debezium.connector.postgresql.transforms.timescaledb.TimescaleDb", "", "2.4" .. "", Cannot:
             "walpost does not publish hypertables.";
         "com.redhat.insights.expandjsonsmt.ExpandJSON$*", "", "" .. "", Decide: "use table.expand.json.payload.";

@@ -61,8 +61,8 @@ pub(super) const SLOT: Group = Group {
             "walpost only reads `pgoutput`. If the slot uses another plugin, you need a new slot.";
         "publication.name", "dbz_publication", "1.0" .. "", Same: "becomes `source.publication`.";
         "publication.autocreate.mode", "all_tables", "1.2" .. "", Better:
-            "if the publication is missing, `walpost init` creates it for inserts into the outbox tables only. A FOR \
-             ALL TABLES publication, Debezium's default, must be recreated first: see handover.md.";
+            "if the publication is missing, `walpost init` creates it for inserts into the outbox tables only. An \
+             existing FOR ALL TABLES publication works, but makes the server send the changes of every table.";
         "publish.via.partition.root", "false", "3.2" .. "", Better:
             "name the root of a partitioned table in `[[outbox]]`. A publication that walpost creates publishes via \
              the root.";
@@ -94,10 +94,10 @@ pub(super) const SLOT: Group = Group {
              gap.";
         "internal.create.slot.command.timeout", "90", "3.0" .. "", Needless: "the slot already exists.";
         "xmin.fetch.interval.ms", "0", "0.9" .. "", Needless: "records do not contain the slot's xmin.";
-        "message.prefix.include.list", "", "1.8" .. "", Cannot:
-            "walpost only publishes outbox rows, not logical decoding messages.";
+        "message.prefix.include.list", "", "1.8" .. "", Better:
+            "add an `[[outbox]]` with `message_prefix` for each prefix that carries outbox events.";
         "message.prefix.exclude.list", "", "1.8" .. "", Needless:
-            "walpost only publishes outbox rows, not logical decoding messages.";
+            "walpost only publishes the messages that a `message_prefix` names.";
         "read.only", "false", "2.7" .. "", Needless:
             "it only affects incremental snapshots, and walpost takes none. With `checkpoint.store = \"file\"`, the \
              checkpoint is not written to the database.";
@@ -145,7 +145,7 @@ pub(super) const FAILURES: Group = Group {
         "internal.custom.retriable.exception", "", "1.9" .. "", Needless: "walpost cannot load Java classes.";
         "executor.shutdown.timeout.ms", "4000", "3.2" .. "", Better:
             "use `stop.timeout_ms`. Before it exits, walpost delivers and checkpoints the records in flight.";
-        "streaming.delay.ms", "0", "2.7" .. "", Needless: "walpost has no snapshot to wait for.";
+        "streaming.delay.ms", "0", "2.7" .. "", Needless: "streaming starts as soon as a backfill has finished.";
         "custom.metric.tags", "", "2.4" .. "", Needless: "walpost has no JMX.";
         "custom.sanitize.pattern", "", "3.4" .. "", Better: "walpost never logs secrets.";
         "internal.advanced.metrics.enable", "false", "3.0" .. "", Needless: "walpost has no JMX.";

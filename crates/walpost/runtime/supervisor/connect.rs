@@ -23,10 +23,12 @@ use walpost_postgres::wal::stream::Stream;
 use super::decide::AttemptEnd;
 use super::progress::LastSession;
 use super::{Supervisor, publications, synchronous};
+use crate::backends::backfill::Pending;
 use crate::backends::checkpoint::AnyStore;
+use crate::backends::coverage::Occasion;
 use crate::backends::dlq::AnyDlq;
 use crate::backends::orphaned_dlq::LookupError;
-use crate::backends::{checkpoint, dlq, factory, orphaned_dlq, schema_check};
+use crate::backends::{backfill, checkpoint, coverage, dlq, factory, orphaned_dlq, patterns, schema_check};
 use crate::telemetry::events;
 
 /// The statement timeout of the SQL session that inspects the server.
@@ -44,6 +46,8 @@ pub(super) struct Connection {
     pub(super) checkpoint: Checkpoint,
     pub(super) beginning: session::Start,
     pub(super) server: ServerState,
+    /// The backfill that must finish before streaming starts.
+    pub(super) backfill: Option<Box<Pending>>,
 }
 
 /// The state that was read before anything was acquired.
@@ -106,6 +110,9 @@ impl Supervisor {
             (self.settings.source().connection().clone(), self.sink.is_transactional());
         let taken = {
             let mut take = std::pin::pin!(async {
+                // Before the claim, which would hide that there was no checkpoint.
+                let start = Occasion::Start { position: observed.position, has_checkpoint: observed.stored.is_some() };
+                coverage::update(&sql, &self.settings, start).await.map_err(AttemptEnd::Postgres)?;
                 let checkpoint = self.take_checkpoint(&mut observed).await?;
                 self.standby_dlq = None;
                 // After the claim, the DLQ includes the entries of other instances and of unanswered transactions.
@@ -126,7 +133,10 @@ impl Supervisor {
         let (stream, (checkpoint, (dlq_store, inventory))) = taken.map_err(|conflict| self.pause_for(conflict))?;
         let beginning = self.session_start(&observed, &checkpoint, inventory);
         let Observed { sql, store, server, .. } = observed;
-        Ok(Connection { sql, stream, store, dlq_store, checkpoint, beginning, server })
+        let pending = backfill::pending(&sql, &self.settings, false).await.map_err(AttemptEnd::Postgres)?;
+        let pending: Vec<Pending> = pending.into_iter().collect::<Result<_, _>>().map_err(AttemptEnd::Unpublished)?;
+        let backfill = pending.into_iter().next().map(Box::new);
+        Ok(Connection { sql, stream, store, dlq_store, checkpoint, beginning, server, backfill })
     }
 
     /// Creates the missing objects once, if `source.create` is set.
@@ -202,14 +212,14 @@ impl Supervisor {
     async fn check_outboxes(&mut self, observed: &Observed) -> Result<(), AttemptEnd> {
         let Observed { sql, known, .. } = observed;
         let source = self.settings.source();
-        let published = inspect::publications(sql, source.publications()).await.map_err(AttemptEnd::Postgres)?;
         let subject = factory::subject(&self.settings);
-        let missing = inspect::missing_tables(sql, &subject.outboxes).await.map_err(AttemptEnd::Postgres)?;
-        let paths = inspect::insert_paths(sql, &subject.outboxes).await.map_err(AttemptEnd::Postgres)?;
+        let (published, missing, paths) =
+            publications::read_catalog(sql, &subject).await.map_err(AttemptEnd::Postgres)?;
         if let Some(finding) = self.bypasses.check(paths, &published) {
-            return Err(AttemptEnd::Unpublished(finding));
+            return Err(AttemptEnd::Unpublished(publications::bypassed(sql, &self.settings, finding).await));
         }
-        if let Some(finding) = preflight::gap(&published, &missing, &subject) {
+        let uncovered = patterns::uncovered(&self.settings, &published);
+        if let Some(finding) = preflight::gap(&published, &missing, &subject).or(uncovered) {
             return Err(AttemptEnd::Unpublished(finding));
         }
         publications::report_changes(&mut self.coverage, &published, &self.settings, self.recorder.status());
@@ -310,7 +320,7 @@ impl Supervisor {
 
     /// Classifies a checkpoint store error. A store that worked before may come back, but one that never worked needs
     /// an operator.
-    fn classify_store_error(&self, error: checkpoint::Error) -> AttemptEnd {
+    pub(super) fn classify_store_error(&self, error: checkpoint::Error) -> AttemptEnd {
         if self.has_streamed && !error.is_retried() && error.is_retried_while_streaming() {
             return AttemptEnd::CheckpointUnavailable(error);
         }

@@ -73,6 +73,10 @@ pub(super) enum AttemptEnd {
     Sink(Failure),
     /// The setup for `source.create` was refused.
     SetupRefused(CommandError),
+    /// A backfill has finished.
+    Backfilled,
+    /// A backfill cannot go on without an operator.
+    BackfillFailed(CommandError),
     /// A session ended.
     Session { cause: Cause, unfinished: Unfinished, source_error: Option<PostgresError> },
 }
@@ -81,7 +85,7 @@ impl AttemptEnd {
     /// Returns the `cause` label for `walpost_reconnects_total`.
     pub(super) fn metric_label(&self) -> &'static str {
         match self {
-            Self::StoppedBefore(_) => "stopped",
+            Self::StoppedBefore(_) | Self::Backfilled | Self::BackfillFailed(_) => "stopped",
             Self::Postgres(_) => "postgres",
             Self::Checkpoint(_) | Self::CheckpointUnavailable(_) | Self::CheckpointGone { .. } => "checkpoint",
             Self::Fenced(_) => "fenced",
@@ -124,6 +128,8 @@ impl From<SetupError> for AttemptEnd {
 /// What the supervisor does next.
 #[derive(Debug)]
 pub(super) enum Decision {
+    /// Connect again at once.
+    Reconnect,
     /// Retry after the next backoff delay.
     Retry(String),
     /// Another process holds the slot: keep checking at short intervals. This is how a second instance stands by.
@@ -236,7 +242,8 @@ pub(super) fn decide(ending: AttemptEnd, relay: Relay<'_>) -> Decision {
         AttemptEnd::Fenced(failure) => Decision::StandBy(failure.reason),
         AttemptEnd::Transaction(failure) => transaction_failed(failure, sink_refusal),
         AttemptEnd::Dlq(error) => dlq_failed(&error, sink_refusal),
-        AttemptEnd::SetupRefused(error) => Decision::End(Err(error)),
+        AttemptEnd::SetupRefused(error) | AttemptEnd::BackfillFailed(error) => Decision::End(Err(error)),
+        AttemptEnd::Backfilled => Decision::Reconnect,
         AttemptEnd::Sink(failure) => Decision::end_with(sink_refusal, failure.reason),
         AttemptEnd::Undecodable { error, received, commit } => {
             Decision::end_with(Exit::SourceRefused, undecodable(&error, received, commit, relay))

@@ -22,7 +22,8 @@ use walpost_postgres::client::error::{Error, Phase};
 use walpost_postgres::client::sql;
 
 use super::bypasses::BypassWatch;
-use crate::backends::factory;
+use crate::backends::coverage::Occasion;
+use crate::backends::{coverage, factory, patterns};
 use crate::config::Settings;
 use crate::telemetry::events;
 use crate::telemetry::status::SharedStatus;
@@ -42,15 +43,28 @@ pub(super) async fn watch_for_gap(
     let subject = factory::subject(settings);
     loop {
         sleep(CHECK_INTERVAL).await;
-        match read_catalog(sql, settings, &subject).await {
+        // No lock can block a ping, so a live server responds to it within the connect timeout.
+        let read = async {
+            sql.ping(settings.source().connection().connect_timeout()).await?;
+            read_catalog(sql, &subject).await
+        };
+        match read.await {
             Ok((published, missing, paths)) => {
                 if let Some(finding) = bypasses.check(paths, &published) {
+                    return bypassed(sql, settings, finding).await;
+                }
+                let uncovered = patterns::uncovered(settings, &published);
+                if let Some(finding) = preflight::gap(&published, &missing, &subject).or(uncovered) {
                     return finding;
                 }
-                if let Some(finding) = preflight::gap(&published, &missing, &subject) {
-                    return finding;
-                }
+                let before = coverage.clone();
                 report_changes(coverage, &published, settings, status);
+                // Until this succeeds, pruning refuses to run.
+                if before != *coverage
+                    && let Err(error) = coverage::update(sql, settings, Occasion::Change).await
+                {
+                    tracing::debug!(reason = chain(&error), "cannot update walpost.coverage");
+                }
             }
             // The server did not respond at all, not even with a lock timeout.
             Err(error @ Error::Deadline { phase: Phase::Query, .. }) => sql.give_up(error),
@@ -60,17 +74,22 @@ pub(super) async fn watch_for_gap(
     }
 }
 
-/// Reads the publications, the missing outboxes and the insert paths. It pings first, because no lock can block a ping,
-/// so a live server responds within the connect timeout.
-async fn read_catalog(
+/// Records that rows may have missed the stream, so that they are not pruned once the cause is fixed.
+pub(super) async fn bypassed(sql: &sql::Session, settings: &Settings, finding: Finding) -> Finding {
+    if let Err(error) = coverage::end_all(sql, settings).await {
+        tracing::debug!(reason = chain(&error), "cannot update walpost.coverage");
+    }
+    finding
+}
+
+/// Reads the publications, the missing outboxes and the insert paths.
+pub(super) async fn read_catalog(
     sql: &sql::Session,
-    settings: &Settings,
     subject: &Subject,
 ) -> Result<(Vec<Publication>, Vec<TableName>, Vec<InsertPath>), Error> {
-    sql.ping(settings.source().connection().connect_timeout()).await?;
-    let published = inspect::publications(sql, &subject.publications).await?;
-    let missing = inspect::missing_tables(sql, &subject.outboxes).await?;
-    Ok((published, missing, inspect::insert_paths(sql, &subject.outboxes).await?))
+    let paths = inspect::insert_paths(sql, &subject.outboxes).await?;
+    let published = coverage::publications_on(sql, &subject.publications, &paths).await?;
+    Ok((published, inspect::missing_tables(sql, &subject.outboxes).await?, paths))
 }
 
 /// Logs each outbox that may have left its publications since the last check. The relay continues, because only the

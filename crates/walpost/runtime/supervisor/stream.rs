@@ -32,11 +32,15 @@ impl Supervisor {
     /// Streams until the session ends, and returns why it ended.
     pub(super) async fn stream(&mut self, connection: Connection, on_first_stream: &impl Fn()) -> AttemptEnd {
         self.announce(&connection, on_first_stream);
-        let Connection { sql, stream, store, dlq_store, checkpoint, beginning, server } = connection;
+        let Connection { sql, stream, store, dlq_store, checkpoint, beginning, server, .. } = connection;
         let (start, epoch) = (beginning.position, checkpoint.epoch);
         let workers = self.start_workers(&sql, store, checkpoint, dlq_store);
-        let mut session =
-            Session::new(self.session_settings.clone(), self.settings.outboxes().clone(), beginning, self.clock.now());
+        let mut session = Session::new(
+            self.session_settings.clone(),
+            self.settings.all_outboxes().clone(),
+            beginning,
+            self.clock.now(),
+        );
         self.recorder.streaming(&session);
         let (driven, gap, conflict) = self.drive(&mut session, stream, workers, &sql).await;
         let is_fenced = self.sink.is_fenced();
@@ -143,6 +147,7 @@ impl Supervisor {
                 finding = publications::watch_for_gap(sql, &self.settings, coverage, &mut self.bypasses, &status) => {
                     gap = Some(finding);
                 }
+                never = self.maintenance.run(sql, &self.settings) => match never {},
             }
         };
         let signals = Signals { stop: stopped_or_gap, server_gone, recorder: &mut self.recorder };
@@ -168,7 +173,7 @@ impl Supervisor {
 
     /// Resets the sink, which must succeed before the next session starts. After a stop request, gives up on a sink
     /// that is stuck, such as a pipe without a reader. Returns the failure if the sink has failed permanently.
-    async fn reset_sink(&mut self) -> Option<Failure> {
+    pub(super) async fn reset_sink(&mut self) -> Option<Failure> {
         let mut stop = self.stop.clone();
         loop {
             let given_up = async {
@@ -194,7 +199,7 @@ impl Supervisor {
 }
 
 /// Picks the main cause from everything that was reported when a session ended.
-fn main_cause(
+pub(super) fn main_cause(
     driven: Driven<PostgresError>,
     is_fenced: bool,
     lost_sink: Option<Failure>,

@@ -13,7 +13,8 @@ use crate::telemetry::status::StreamSnapshot;
 /// The values of `wal_status`, and `missing` for a slot that does not exist.
 const WAL_STATUSES: [&str; 5] = ["reserved", "extended", "unreserved", "lost", "missing"];
 
-const STATES: [&str; 6] = ["starting", "standing_by", "reconnecting", "streaming", "holding", "stopping"];
+const STATES: [&str; 7] =
+    ["starting", "standing_by", "reconnecting", "backfilling", "streaming", "holding", "stopping"];
 
 const RECONNECT_CAUSES: [&str; 13] = [
     "source_lost",

@@ -205,7 +205,7 @@ fn has_parameter(url: &str, parameter: &str) -> bool {
 }
 
 /// Returns the password in the URL's user information, still percent-encoded.
-pub(in crate::config) fn password_of(url: &str) -> Option<&str> {
+pub(crate) fn password_of(url: &str) -> Option<&str> {
     let (_, rest) = url.split_once("://")?;
     let authority = rest.split(['/', '?']).next()?;
     let (user, _) = authority.rsplit_once('@')?;

@@ -62,6 +62,7 @@ fn decided(ending: AttemptEnd) -> (String, String) {
 fn decided_with(ending: AttemptEnd, keeps_a_checkpoint: bool) -> (String, String) {
     let relay = Relay { slot: "orders", keeps_a_checkpoint, sink_refusal: Exit::SinkRefused };
     match decide(ending, relay) {
+        Decision::Reconnect => ("reconnect".to_owned(), String::new()),
         Decision::Retry(reason) => ("retry".to_owned(), reason),
         Decision::StandBy(reason) => ("stand by".to_owned(), reason),
         Decision::Linger(reason) => ("linger".to_owned(), reason),

@@ -1,18 +1,22 @@
 //! Administrative access to the DLQ, independent of its store.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use walpost_core::dlq::DeadLetter;
-use walpost_core::dlq::admin::{Affected, Filter, Listed, Mark, Selection, Unreadable};
+use walpost_core::dlq::admin::{Affected, Filter, Listed, Mark, Selection, State, Unreadable};
+use walpost_core::table::TableName;
 #[cfg(feature = "kafka")]
 use walpost_kafka::DlqAdmin as Topic;
 use walpost_postgres::dlq::admin::DlqAdmin as Table;
 
 use crate::backends::dlq::Error;
 use crate::config::settings::{DlqStoreKind, Settings};
+use crate::exit::{CommandError, Exit};
 
 /// The admin client for the configured DLQ store.
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant, reason = "a process creates only one")]
-pub(in crate::commands) enum AnyDlqAdmin {
+pub(crate) enum AnyDlqAdmin {
     /// The PostgreSQL table.
     Table(Table),
     /// The Kafka topic.
@@ -22,7 +26,7 @@ pub(in crate::commands) enum AnyDlqAdmin {
 
 impl AnyDlqAdmin {
     /// Connects to the configured store.
-    pub(in crate::commands) async fn open(settings: &Settings) -> Result<Self, Error> {
+    pub(crate) async fn open(settings: &Settings) -> Result<Self, Error> {
         match settings.dead_letter().store() {
             DlqStoreKind::Postgres => {
                 let admin = Table::connect(settings.source().connection(), settings.name()).await;
@@ -39,7 +43,7 @@ impl AnyDlqAdmin {
     }
 
     /// Returns warnings about records that a listing omits, because they cannot be parsed or are not visible yet.
-    pub(super) fn warnings(&self) -> Vec<String> {
+    pub(crate) fn warnings(&self) -> Vec<String> {
         match self {
             Self::Table(_) => Vec::new(),
             #[cfg(feature = "kafka")]
@@ -48,7 +52,7 @@ impl AnyDlqAdmin {
     }
 
     /// Returns the dead letters that cannot be decoded.
-    pub(in crate::commands) fn unreadable(&self) -> Vec<Unreadable> {
+    pub(crate) fn unreadable(&self) -> Vec<Unreadable> {
         match self {
             Self::Table(_) => Vec::new(),
             #[cfg(feature = "kafka")]
@@ -58,7 +62,7 @@ impl AnyDlqAdmin {
 
     /// Deletes the unreadable dead letters with these IDs, and returns how many it deleted.
     #[cfg_attr(not(feature = "kafka"), allow(unused_variables, reason = "only a topic can hold unreadable entries"))]
-    pub(super) async fn delete_unreadable(&mut self, ids: &[i64]) -> Result<usize, Error> {
+    pub(crate) async fn delete_unreadable(&mut self, ids: &[i64]) -> Result<usize, Error> {
         match self {
             Self::Table(_) => Ok(0),
             #[cfg(feature = "kafka")]
@@ -67,7 +71,7 @@ impl AnyDlqAdmin {
     }
 
     /// Returns the matching dead letters with IDs greater than `after_id`, in ID order.
-    pub(in crate::commands) async fn list(&self, filter: &Filter, after_id: i64) -> Result<Vec<Listed>, Error> {
+    pub(crate) async fn list(&self, filter: &Filter, after_id: i64) -> Result<Vec<Listed>, Error> {
         match self {
             Self::Table(admin) => Ok(admin.list(filter, after_id).await?),
             #[cfg(feature = "kafka")]
@@ -76,7 +80,7 @@ impl AnyDlqAdmin {
     }
 
     /// Counts the matching dead letters, ignoring the filter's limit.
-    pub(in crate::commands) async fn count(&self, filter: &Filter) -> Result<i64, Error> {
+    pub(crate) async fn count(&self, filter: &Filter) -> Result<i64, Error> {
         match self {
             Self::Table(admin) => Ok(admin.count(filter).await?),
             #[cfg(feature = "kafka")]
@@ -84,7 +88,7 @@ impl AnyDlqAdmin {
         }
     }
 
-    pub(in crate::commands) async fn show(&mut self, id: i64) -> Result<Option<(Listed, DeadLetter)>, Error> {
+    pub(crate) async fn show(&mut self, id: i64) -> Result<Option<(Listed, DeadLetter)>, Error> {
         match self {
             Self::Table(admin) => Ok(admin.show(id).await?),
             #[cfg(feature = "kafka")]
@@ -92,7 +96,7 @@ impl AnyDlqAdmin {
         }
     }
 
-    pub(super) async fn preview(&self, selection: &Selection) -> Result<Vec<Affected>, Error> {
+    pub(crate) async fn preview(&self, selection: &Selection) -> Result<Vec<Affected>, Error> {
         match self {
             Self::Table(admin) => Ok(admin.preview(selection).await?),
             #[cfg(feature = "kafka")]
@@ -100,11 +104,37 @@ impl AnyDlqAdmin {
         }
     }
 
-    pub(super) async fn mark(&mut self, selection: &Selection, mark: Mark, by: &str) -> Result<i64, Error> {
+    pub(crate) async fn mark(&mut self, selection: &Selection, mark: Mark, by: &str) -> Result<i64, Error> {
         match self {
             Self::Table(admin) => Ok(admin.mark(selection, mark, by).await?),
             #[cfg(feature = "kafka")]
             Self::Topic(admin) => Ok(admin.mark(selection, mark, by).await?),
+        }
+    }
+}
+
+/// The event IDs of dead letters, by outbox. A NULL is an empty ID, and a long one is truncated to 100 characters.
+pub(crate) type EventIds = BTreeMap<TableName, BTreeSet<String>>;
+
+/// Returns the event IDs of all dead letters in these states. Fails unless the whole DLQ is readable.
+pub(crate) async fn event_ids(settings: &Settings, states: &[State]) -> Result<EventIds, CommandError> {
+    let mut ids = EventIds::new();
+    if !settings.dead_letter().is_used() {
+        return Ok(ids);
+    }
+    let admin = AnyDlqAdmin::open(settings).await?;
+    if !admin.unreadable().is_empty() || !admin.warnings().is_empty() {
+        let message = "[dlq_entry_unreadable] cannot determine which rows are dead letters: part of the DLQ is \
+                       unreadable; for details, run: walpost dlq list";
+        return Err(CommandError::with_message(Exit::CheckpointRefused, message));
+    }
+    let (filter, mut after_id) = (Filter { states: states.to_vec(), limit: Some(10_000), ..Filter::default() }, -1);
+    loop {
+        let listed = admin.list(&filter, after_id).await?;
+        let Some(last) = listed.last() else { return Ok(ids) };
+        after_id = last.id;
+        for entry in listed {
+            ids.entry(entry.outbox).or_default().insert(entry.event_id.unwrap_or_default());
         }
     }
 }

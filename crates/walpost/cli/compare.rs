@@ -1,0 +1,113 @@
+//! The arguments of `reconcile` and `shadow`.
+
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use walpost_core::time::Timestamp;
+
+use super::{ConfigFile, duration, time};
+use crate::commands;
+use crate::compare::{Ignored, Kind, Part};
+
+#[derive(Debug, Args)]
+struct Comparison {
+    #[command(flatten)]
+    config: ConfigFile,
+    /// Also read this topic, although no event is routed to it
+    #[arg(long, value_name = "TOPIC", value_delimiter = ',', value_parser = topic)]
+    topic: Vec<String>,
+    /// Differences that do not count
+    #[arg(long, value_name = "WHAT", value_delimiter = ',')]
+    ignore: Vec<Ignore>,
+    /// Print one JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Ignore {
+    Duplicated,
+    Unknown,
+    Extra,
+    Key,
+    Value,
+    Headers,
+    Timestamp,
+}
+
+impl Comparison {
+    fn ignored(&self) -> Ignored {
+        let mut ignored = Ignored::default();
+        for ignore in &self.ignore {
+            match ignore {
+                Ignore::Duplicated => ignored.kinds.push(Kind::Duplicated),
+                Ignore::Unknown | Ignore::Extra => ignored.kinds.extend([Kind::Unknown, Kind::Extra]),
+                Ignore::Key => ignored.parts.push(Part::Key),
+                Ignore::Value => ignored.parts.push(Part::Value),
+                Ignore::Headers => ignored.parts.push(Part::Headers),
+                Ignore::Timestamp => ignored.parts.push(Part::Timestamp),
+            }
+        }
+        ignored
+    }
+}
+
+fn topic(text: &str) -> Result<String, &'static str> {
+    let is_legal =
+        (1..=249).contains(&text.len()) && text.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));
+    is_legal.then(|| text.to_owned()).ok_or("a topic name has 1 to 249 letters, digits, dots, underscores or hyphens")
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Reconcile {
+    /// The start of the period to compare: an age such as 1h, or an RFC 3339 time
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    since: Timestamp,
+    /// The timestamp column that gives a row's age [default: outbox.time_column]
+    #[arg(long, value_name = "COLUMN")]
+    by: Option<String>,
+    /// How far a row's time may be from its record's timestamp
+    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = duration)]
+    margin: Duration,
+    /// Preview publishing the missing events; they arrive out of order
+    #[arg(long, conflicts_with = "json")]
+    publish_missing: bool,
+    /// Publish them instead of previewing
+    #[arg(long, requires = "publish_missing")]
+    yes: bool,
+    #[command(flatten)]
+    comparison: Comparison,
+}
+
+impl Reconcile {
+    pub(super) fn into_options(self) -> (ConfigFile, commands::Reconcile) {
+        let Self { since, by, margin, publish_missing, yes, comparison } = self;
+        let (ignored, publishes) = (comparison.ignored(), publish_missing.then_some(yes));
+        let Comparison { config, topic: topics, json: is_json, .. } = comparison;
+        (config, commands::Reconcile { since, margin, by, topics, ignored, is_json, publishes })
+    }
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Shadow {
+    /// How long to watch for new events
+    #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = duration)]
+    duration: Duration,
+    /// Stop after this many events
+    #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1..=5_000_000))]
+    events: u64,
+    /// How long the other relay may take to publish the last event
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = duration)]
+    wait: Duration,
+    #[command(flatten)]
+    comparison: Comparison,
+}
+
+impl Shadow {
+    pub(super) fn into_options(self) -> (ConfigFile, commands::Shadow) {
+        let Self { duration, events, wait, comparison } = self;
+        let ignored = comparison.ignored();
+        let Comparison { config, topic: topics, json: is_json, .. } = comparison;
+        (config, commands::Shadow { duration, events, wait, topics, ignored, is_json })
+    }
+}

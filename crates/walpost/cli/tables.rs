@@ -1,0 +1,60 @@
+//! The arguments of `config new` and `prune`.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+
+use super::ConfigFile;
+use crate::commands;
+use crate::config::settings::Retention;
+
+#[derive(Debug, Args)]
+pub(super) struct NewConfig {
+    /// The database, as a URL or a connection string
+    ///
+    /// A password in it is used, but not printed. PGPASSWORD works too.
+    #[arg(long, value_name = "URL", env = "WALPOST_SOURCE__URL", hide_env_values = true)]
+    url: String,
+    /// The outbox table [default: the only one with "outbox" in its name]
+    #[arg(long, value_name = "SCHEMA.TABLE")]
+    table: Option<String>,
+    /// Kafka's bootstrap servers
+    #[arg(long, value_name = "HOST:PORT", default_value = "localhost:9092")]
+    brokers: String,
+    /// Also publish the rows that the table already holds
+    #[arg(long)]
+    backfill: bool,
+}
+
+impl NewConfig {
+    pub(super) fn into_options(self) -> commands::NewConfig {
+        let Self { url, table, brokers, backfill } = self;
+        commands::NewConfig { url, table, brokers, with_backfill: backfill }
+    }
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Prune {
+    #[command(flatten)]
+    config: ConfigFile,
+    /// An age such as 7d, or "published" for any age [default: retention.older_than]
+    #[arg(long, value_name = "AGE", value_parser = Retention::parse_age)]
+    older_than: Option<Duration>,
+    /// The timestamp column that gives a row's age [default: outbox.time_column]
+    #[arg(long, value_name = "COLUMN")]
+    by: Option<String>,
+    /// Write the rows to this directory first, as compressed JSON Lines
+    #[arg(long, value_name = "DIR")]
+    archive: Option<PathBuf>,
+    /// Remove the rows instead of counting them
+    #[arg(long)]
+    yes: bool,
+}
+
+impl Prune {
+    pub(super) fn into_options(self) -> (ConfigFile, commands::Prune) {
+        let Self { config, older_than, by, archive, yes } = self;
+        (config, commands::Prune { older_than, by, archive, is_agreed: yes })
+    }
+}

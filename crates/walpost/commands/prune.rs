@@ -1,0 +1,94 @@
+//! `walpost prune`: previews or removes the expired outbox rows that are proven to be published.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use walpost_core::dlq::admin::State;
+use walpost_core::router::Input;
+use walpost_postgres::client::sql;
+use walpost_postgres::retention::Tally;
+
+use super::counted;
+use crate::backends::prune::{self, Pruned, Request, Settled, Target};
+use crate::backends::setup::SetupError;
+use crate::backends::{dlq_admin, orphaned_dlq, slot_copy};
+use crate::config::Settings;
+use crate::exit::{CommandError, Exit, Outcome};
+use crate::progress;
+
+/// The options of `walpost prune`.
+#[derive(Debug)]
+pub(crate) struct Prune {
+    pub(crate) older_than: Option<Duration>,
+    pub(crate) by: Option<String>,
+    pub(crate) archive: Option<PathBuf>,
+    pub(crate) is_agreed: bool,
+}
+
+/// Prints what each outbox would lose and keep, and removes the rows if `--yes` was given.
+pub(crate) async fn prune(settings: Settings, options: Prune) -> Outcome {
+    let usage = |message| CommandError::with_message(Exit::Usage, message);
+    let older_than = options.older_than.or(settings.retention().older_than);
+    let older_than = older_than
+        .ok_or_else(|| usage("the age of the rows to remove is missing; add an option such as --older-than 7d"))?;
+    if settings.outboxes().is_empty() {
+        return Err(usage("there is no table to prune: walpost prunes only an [[outbox]] that has the key `table`"));
+    }
+    if settings.reads(Input::Pattern) {
+        say!("note: tables that match a table_pattern are not pruned");
+    }
+    let archive = options.archive.as_deref().or(settings.retention().archive.as_deref());
+    let request = Request { older_than, by: options.by.as_deref(), archive };
+    run(&settings, request, options.is_agreed).await?;
+    Ok(Exit::Success)
+}
+
+async fn run(settings: &Settings, request: Request<'_>, is_agreed: bool) -> Result<(), SetupError> {
+    let sql = sql::Session::connect(settings.source().connection(), sql::BULK_TIMEOUT).await?;
+    let spinner = progress::wait("finding the unconfirmed transactions");
+    let slot = slot_copy::create(&sql, settings).await?;
+    let horizon = slot.oldest_pending_xid().await?;
+    slot.close().await?;
+    orphaned_dlq::ensure_none(&sql, settings).await?;
+    let settled = Settled { horizon, dead_letters: dlq_admin::event_ids(settings, &State::OPEN).await? };
+    let targets = prune::targets(&sql, settings, request, &settled).await?;
+    drop(spinner);
+    // One refusal stops the command before it changes any table.
+    for target in targets.into_iter().collect::<Result<Vec<_>, _>>()? {
+        let spinner = progress::wait("counting the expired rows");
+        let tally = target.tally(&sql).await?;
+        drop(spinner);
+        print_tally(&target, &tally);
+        if is_agreed {
+            let bar = progress::start("removing rows", Some(tally.published.unsigned_abs()));
+            let Pruned { rows, partitions } = target.prune(&sql, settings, |done| bar.set_position(done.rows)).await?;
+            drop(bar);
+            let dropped = (partitions > 0).then(|| format!(", and dropped {}", counted(partitions, "partition")));
+            let archived = request.archive.map(|directory| format!(" after archiving them in {}", directory.display()));
+            say!("  removed {}{}{}", counted(rows, "row"), archived.unwrap_or_default(), dropped.unwrap_or_default());
+        }
+    }
+    if !is_agreed {
+        say!("dry run, nothing was changed; to apply, add --yes");
+    }
+    Ok(())
+}
+
+fn print_tally(target: &Target, tally: &Tally) {
+    let rows = |count: i64| counted(count.unsigned_abs(), "row");
+    let age = target.cutoff().map(|cutoff| format!(" and older than {}", cutoff.to_rfc3339())).unwrap_or_default();
+    say!("{}: {} to remove (published{age})", target.name(), rows(tally.published));
+    let unproven = format!(
+        "not proven to be published, because the relay has followed the table without a break only since {}; see docs/retention.md",
+        target.period.since.to_rfc3339()
+    );
+    let kept = [
+        (tally.unconfirmed, "not confirmed by the relay yet"),
+        (tally.dead_letters, "dead-lettered or parked"),
+        (tally.filtered, "excluded by the publication's row filter"),
+        (tally.unproven, unproven.as_str()),
+    ];
+    for (count, reason) in kept.into_iter().filter(|(count, _)| *count > 0) {
+        say!("  keeping {}: {reason}", rows(count));
+    }
+}

@@ -1,0 +1,140 @@
+//! Decides the outcome for each event, from the entries that share its identity.
+
+use std::collections::BTreeMap;
+
+use walpost_core::wal::inserts::RowKey;
+
+use super::Reconcile;
+use super::buckets::{self, Buckets, Entry, Source};
+use crate::backends::dlq_admin::EventIds;
+use crate::backends::tables::Readable;
+use crate::compare::{Difference, Kind, Report};
+use crate::exit::{CommandError, Exit};
+use crate::progress;
+
+const KINDS: [Kind; 8] = [
+    Kind::Matching,
+    Kind::InFlight,
+    Kind::DeadLettered,
+    Kind::Missing,
+    Kind::Duplicated,
+    Kind::Unknown,
+    Kind::Altered,
+    Kind::Unpublishable,
+];
+
+/// The most rows that may share a topic and an ID. It keeps the matching linear.
+const MAX_ROWS_PER_ID: usize = 100;
+
+pub(super) struct Matcher<'a> {
+    pub(super) tables: &'a [Readable],
+    pub(super) topics: BTreeMap<u32, String>,
+    pub(super) dead_letters: EventIds,
+    pub(super) options: &'a Reconcile,
+}
+
+pub(super) struct Matched {
+    pub(super) report: Report,
+    /// With `--publish-missing`, the missing rows by the index of their table.
+    pub(super) missing: BTreeMap<u32, Vec<RowKey>>,
+}
+
+impl Matcher<'_> {
+    pub(super) fn run(&self, buckets: &mut Buckets) -> Result<Matched, CommandError> {
+        let mut matched = Matched { report: Report::new(&KINDS, &self.options.ignored), missing: BTreeMap::new() };
+        matched.report.topics = self.topics.values().cloned().collect();
+        matched.report.topics.sort();
+        let _spinner = progress::wait("comparing");
+        for index in 0..buckets::COUNT {
+            for entries in buckets.load(index)?.chunk_by(|a, b| a.fingerprint.identity == b.fingerprint.identity) {
+                self.decide(entries, &mut matched)?;
+            }
+        }
+        Ok(matched)
+    }
+
+    fn decide(&self, entries: &[Entry], matched: &mut Matched) -> Result<(), CommandError> {
+        let has = |source| entries.iter().any(|entry| entry.source == source);
+        let (mut records, rows): (Vec<&Entry>, Vec<&Entry>) = entries
+            .iter()
+            .filter(|entry| !matches!(entry.source, Source::OtherRow | Source::InFlight))
+            .partition(|entry| matches!(entry.source, Source::Record { .. }));
+        if let Some(row) = rows.get(MAX_ROWS_PER_ID) {
+            let message = format!(
+                "[reconcile_id_not_unique] cannot match rows with records: over {MAX_ROWS_PER_ID} rows have the id \
+                 {:?}; set table.field.event.id to a unique column",
+                row.label
+            );
+            return Err(CommandError::with_message(Exit::Configuration, message));
+        }
+        if rows.is_empty() {
+            let needs_row = |record: &&Entry| matches!(record.source, Source::Record { needs_row: true, .. });
+            let is_known = has(Source::OtherRow) || has(Source::InFlight);
+            for record in records.into_iter().filter(|record| needs_row(record) && !is_known) {
+                matched.report.add(Kind::Unknown, || self.difference(None, Some(record)));
+            }
+            return Ok(());
+        }
+        // Each row first takes a record with its content, and only then any other.
+        let differences =
+            |row: &Entry, record: &Entry| row.fingerprint.differences(&record.fingerprint, &self.options.ignored);
+        let mut unmatched = Vec::new();
+        for row in &rows {
+            match records.iter().position(|record| differences(row, record).is_empty()) {
+                Some(index) => {
+                    records.remove(index);
+                    matched.report.add(Kind::Matching, Difference::default);
+                }
+                None => unmatched.push(*row),
+            }
+        }
+        let mut records = records.into_iter();
+        for row in unmatched {
+            match records.next() {
+                Some(record) => matched.report.add(Kind::Altered, || self.difference(Some(row), Some(record))),
+                None => self.without_record(row, has(Source::InFlight), matched),
+            }
+        }
+        for record in records {
+            let original = rows.iter().find(|row| differences(row, record).is_empty());
+            let kind = if original.is_some() { Kind::Duplicated } else { Kind::Altered };
+            matched.report.add(kind, || self.difference(original.or(rows.first()).copied(), Some(record)));
+        }
+        Ok(())
+    }
+
+    fn without_record(&self, row: &Entry, is_in_flight: bool, matched: &mut Matched) {
+        let ids = self.table_of(row).and_then(|readable| self.dead_letters.get(&readable.table.name));
+        let kind = match row.source {
+            _ if ids.is_some_and(|ids| ids.contains(&row.label)) => Kind::DeadLettered,
+            _ if is_in_flight => Kind::InFlight,
+            Source::Row { table, key } => {
+                matched.missing.entry(table).or_default().extend(self.options.publishes.map(|_| key));
+                Kind::Missing
+            }
+            _ => Kind::Unpublishable,
+        };
+        matched.report.add(kind, || self.difference(Some(row), None));
+    }
+
+    fn table_of(&self, row: &Entry) -> Option<&Readable> {
+        let (Source::Row { table, .. } | Source::BadRow { table }) = row.source else { return None };
+        self.tables.get(usize::try_from(table).ok()?)
+    }
+
+    fn difference(&self, row: Option<&Entry>, record: Option<&Entry>) -> Difference {
+        let parts =
+            |(row, record): (&Entry, &Entry)| row.fingerprint.differences(&record.fingerprint, &self.options.ignored);
+        let offset =
+            |record: &Entry| if let Source::Record { offset, .. } = record.source { Some(offset) } else { None };
+        Difference {
+            event_id: row.or(record).map(|entry| entry.label.clone()).unwrap_or_default(),
+            outbox: row.and_then(|row| self.table_of(row)).map(|readable| readable.table.name.to_string()),
+            topic: row.or(record).and_then(|entry| self.topics.get(&entry.topic)).cloned(),
+            partition: record.and_then(|record| record.fingerprint.partition),
+            offset: record.and_then(offset),
+            parts: row.zip(record).map(parts).unwrap_or_default(),
+            detail: None,
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! `walpost shadow`: compares what walpost would publish with what another relay publishes.
+//!
+//! It reads new transactions through a temporary slot, and the topics without a consumer group, so it leaves nothing
+//! behind however it ends.
+
+mod excerpt;
+mod tally;
+
+use std::time::Duration;
+
+use tally::Tally;
+use tokio::task::LocalSet;
+use tokio::time::{Instant, timeout};
+use walpost_core::wal::preview::Preview;
+use walpost_kafka::TopicReader;
+use walpost_postgres::admin::{inspect, preflight, repair};
+use walpost_postgres::client::sql;
+use walpost_postgres::wal::temporary::TemporarySlot;
+
+use super::counted;
+use crate::backends::setup::SetupError;
+use crate::backends::{coverage, factory};
+use crate::compare::{self, Ignored};
+use crate::config::Settings;
+use crate::exit::{CommandError, Exit, Outcome};
+use crate::progress;
+use crate::runtime::signals::Stop;
+
+/// The pause between two reads of the slot and the topics.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The options of `walpost shadow`.
+#[derive(Debug)]
+pub(crate) struct Shadow {
+    pub(crate) duration: Duration,
+    pub(crate) events: u64,
+    /// How long the other relay may take to publish the last event.
+    pub(crate) wait: Duration,
+    pub(crate) topics: Vec<String>,
+    pub(crate) ignored: Ignored,
+    pub(crate) is_json: bool,
+}
+
+/// Watches both relays' events, and prints the comparison.
+pub(crate) async fn shadow(settings: Settings, options: Shadow) -> Outcome {
+    let tally = LocalSet::new().run_until(watch(&settings, &options)).await?;
+    let (events, mut report) = (tally.events(), tally.into_report());
+    if events == 0 {
+        report.notes.push("no event was written to the outbox, so nothing was compared; raise --duration".to_owned());
+    }
+    if options.is_json {
+        report.print_json();
+    } else {
+        say!("compared {} with {}", counted(events, "event"), counted(report.topics.len() as u64, "topic"));
+        report.print();
+        match report.total() {
+            0 if events == 0 => {}
+            0 if options.ignored != Ignored::default() => say!("found no difference, apart from the ignored ones"),
+            0 => say!("walpost would have published the same records"),
+            total => say!("found {}", counted(total, "difference")),
+        }
+    }
+    Ok(if events == 0 { Exit::Findings } else { report.exit() })
+}
+
+async fn watch<'a>(settings: &Settings, options: &'a Shadow) -> Result<Tally<'a>, SetupError> {
+    let (source, reader) = (settings.source(), compare::topic_reader(settings)?);
+    let sql = sql::Session::connect(source.connection(), sql::BULK_TIMEOUT).await?;
+    let subject = factory::subject(settings);
+    let missing = inspect::missing_tables(&sql, &subject.outboxes).await?;
+    if let Some(mut finding) = preflight::gap(&coverage::publications(&sql, settings).await?, &missing, &subject) {
+        // The usual remedy repairs a relay's slot, and no such slot is involved.
+        "name the other relay's publication in source.publication, or create one with the SQL from: walpost init --dry-run"
+            .clone_into(&mut finding.remedy);
+        return Err(CommandError::with_message(Exit::SourceRefused, finding.without_severity()).into());
+    }
+    let spinner = progress::wait("creating a temporary slot, after the running transactions have ended");
+    let slot = TemporarySlot::create(source.connection(), sql.endpoint(), source.publications(), None).await?;
+    drop(spinner);
+    let tally =
+        Tally::new(repair::now(&sql).await?, compare::known_topics(settings, &options.topics), &options.ignored);
+    let preview = Preview::new(settings.all_outboxes().clone());
+    let mut watcher = Watcher { sql, slot, preview, reader, tally, limit: options.events };
+    let mut stop = Stop::listen().map_err(|error| CommandError::because(Exit::Unexpected, error))?;
+    let seconds = options.duration.as_secs_f64();
+    complain!(
+        "watching the outbox for {seconds} s or {}; press Ctrl-C to finish early",
+        counted(options.events, "event")
+    );
+    let (bar, since) = (progress::start("events seen", None), Instant::now());
+    while since.elapsed() < options.duration && watcher.tally.events() < options.events && !stop.is_asked() {
+        let _ = timeout(POLL_INTERVAL, stop.asked()).await;
+        watcher.read_slot().await?;
+        watcher.read_topics()?;
+        bar.set_position(watcher.tally.events());
+    }
+    drop(bar);
+    watcher.limit = 0;
+    let (_spinner, since) = (progress::wait("waiting for the other relay"), Instant::now());
+    loop {
+        // Reading the slot last explains every record that was read.
+        watcher.read_topics()?;
+        watcher.read_slot().await?;
+        if watcher.tally.is_complete() || since.elapsed() >= options.wait {
+            break;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    watcher.slot.close().await?;
+    Ok(watcher.tally)
+}
+
+struct Watcher<'a> {
+    sql: sql::Session,
+    slot: TemporarySlot,
+    preview: Preview,
+    reader: TopicReader,
+    tally: Tally<'a>,
+    /// Events past this number are not compared.
+    limit: u64,
+}
+
+impl Watcher<'_> {
+    async fn read_slot(&mut self) -> Result<(), SetupError> {
+        let mut changes = self.slot.read().await?;
+        while let Some(message) = changes.next().await? {
+            match compare::route(&mut self.preview, &self.sql, &message).await? {
+                Some(routed) if self.tally.events() < self.limit => self.tally.expect(routed),
+                Some(Ok(record)) => self.tally.exclude(&record),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn read_topics(&mut self) -> Result<(), CommandError> {
+        for (topic, since_ms) in self.tally.topics() {
+            let read = self.reader.read(&topic, since_ms, |record| self.tally.find(&topic, record));
+            read.map_err(|error| compare::read_error(&error))?;
+        }
+        Ok(())
+    }
+}

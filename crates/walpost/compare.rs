@@ -1,0 +1,175 @@
+//! Compares the records that walpost would publish with those in Kafka, for `walpost reconcile` and `walpost shadow`.
+//!
+//! An event is identified by its topic and its `id` header. Only hashes of its other parts are kept.
+
+mod report;
+
+use std::hash::{DefaultHasher, Hash, Hasher as _};
+
+use bytes::Bytes;
+pub(crate) use report::{Difference, Kind, Report};
+use serde::Serialize;
+use walpost_core::diagnostics::failure::chain;
+use walpost_core::diagnostics::row_error::RowError;
+use walpost_core::record::Record;
+use walpost_core::wal::preview::Preview;
+use walpost_kafka::{Consumed, ReadError, TopicReader};
+use walpost_postgres::Error as PostgresError;
+use walpost_postgres::client::error::Phase;
+use walpost_postgres::client::sql;
+use walpost_postgres::wal::describe::describe;
+
+use crate::config::settings::{Settings, Sink};
+use crate::exit::{CommandError, Exit};
+
+/// Differs between two runs of the same relay.
+const RUN_ID_HEADER: &str = "__debezium.context.runId";
+
+/// A part of a record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Part {
+    Key,
+    Value,
+    Headers,
+    Timestamp,
+    Partition,
+}
+
+/// What a comparison leaves out.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Ignored {
+    pub(crate) kinds: Vec<Kind>,
+    pub(crate) parts: Vec<Part>,
+}
+
+/// A record's identity, and a summary of its content.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Fingerprint {
+    pub(crate) identity: u128,
+    /// The hashes of the key, the value and the headers.
+    pub(crate) hashes: [u64; 3],
+    /// `None` unless a column supplies it, or the topic keeps the producer's timestamp.
+    pub(crate) timestamp_ms: Option<i64>,
+    /// `None` if the producer chooses it.
+    pub(crate) partition: Option<i32>,
+}
+
+impl Fingerprint {
+    pub(crate) fn expected(record: &Record) -> Self {
+        Self {
+            identity: identity((&*record.topic, id_of(&headers_of(record)))),
+            hashes: hashes(record.key.as_deref(), record.value.as_deref(), &headers_of(record)),
+            timestamp_ms: record.is_dated_by_row.then_some(record.timestamp_ms),
+            partition: record.partition,
+        }
+    }
+
+    pub(crate) fn found(topic: &str, record: &Consumed<'_>) -> Self {
+        let id = id_of(&record.headers);
+        Self {
+            // A record without the header matches no event.
+            identity: if id.is_some() {
+                identity((topic, id))
+            } else {
+                identity((topic, record.partition, record.offset))
+            },
+            hashes: hashes(record.key, record.value, &record.headers),
+            timestamp_ms: record.is_create_time.then_some(record.timestamp_ms),
+            partition: Some(record.partition),
+        }
+    }
+
+    /// Returns the parts that differ.
+    pub(crate) fn differences(&self, other: &Self, ignored: &Ignored) -> Vec<Part> {
+        let differs = [
+            (Part::Key, self.hashes[0] != other.hashes[0]),
+            (Part::Value, self.hashes[1] != other.hashes[1]),
+            (Part::Headers, self.hashes[2] != other.hashes[2]),
+            (Part::Timestamp, self.timestamp_ms.zip(other.timestamp_ms).is_some_and(|(a, b)| a != b)),
+            (Part::Partition, self.partition.zip(other.partition).is_some_and(|(a, b)| a != b)),
+        ];
+        differs
+            .into_iter()
+            .filter(|(part, differs)| *differs && !ignored.parts.contains(part))
+            .map(|(part, _)| part)
+            .collect()
+    }
+}
+
+/// A header's name and value.
+pub(crate) type Header<'a> = (&'a str, Option<&'a [u8]>);
+
+pub(crate) fn headers_of(record: &Record) -> Vec<Header<'_>> {
+    record.headers.iter().map(|header| (&*header.name, header.value.as_deref())).collect()
+}
+
+/// Returns the value of the `id` header, if there is such a header.
+#[allow(clippy::option_option, reason = "a header may be missing, or have a null value")]
+fn id_of<'a>(headers: &[Header<'a>]) -> Option<Option<&'a [u8]>> {
+    headers.iter().find(|(name, _)| *name == "id").map(|(_, value)| *value)
+}
+
+/// Returns the `id` header for a report.
+pub(crate) fn event_id(headers: &[Header<'_>]) -> String {
+    label(id_of(headers).flatten().unwrap_or_default())
+}
+
+/// Truncates an ID as a dead letter does.
+pub(crate) fn label(id: &[u8]) -> String {
+    String::from_utf8_lossy(&id[..id.len().min(400)]).chars().take(100).collect()
+}
+
+/// Returns the headers without the values that are expected to differ.
+pub(crate) fn comparable<'a>(headers: &[Header<'a>]) -> Vec<Header<'a>> {
+    headers.iter().map(|&(name, value)| (name, value.filter(|_| name != RUN_ID_HEADER))).collect()
+}
+
+fn hashes(key: Option<&[u8]>, value: Option<&[u8]>, headers: &[Header<'_>]) -> [u64; 3] {
+    [hash(key), hash(value), hash(comparable(headers))]
+}
+
+pub(crate) fn identity(value: impl Hash + Copy) -> u128 {
+    u128::from(hash((0_u8, value))) << 64 | u128::from(hash((1_u8, value)))
+}
+
+fn hash(value: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
+}
+
+/// Applies a pgoutput message, and returns its record if it is an event. Describes a new outbox from the catalog.
+pub(crate) async fn route(
+    preview: &mut Preview,
+    sql: &sql::Session,
+    message: &Bytes,
+) -> Result<Option<Result<Record, RowError>>, PostgresError> {
+    let routed = preview.apply(message);
+    if let Some(relation) = preview.undescribed() {
+        preview.described(relation, &describe(sql, relation).await?);
+    }
+    routed.map_err(|error| PostgresError::Protocol { phase: Phase::Query, reason: error.to_string() })
+}
+
+/// Returns a reader for the sink's topics.
+pub(crate) fn topic_reader(settings: &Settings) -> Result<TopicReader, CommandError> {
+    let Sink::Kafka(kafka) = settings.sink() else {
+        let message = "[config_conflict] there are no topics to compare with: sink.type is not \"kafka\"";
+        return Err(CommandError::with_message(Exit::Configuration, message));
+    };
+    TopicReader::new(kafka).map_err(|error| read_error(&error))
+}
+
+/// Returns the topics that do not depend on a row, and those that the operator has named.
+pub(crate) fn known_topics(settings: &Settings, named: &[String]) -> Vec<String> {
+    let fixed = settings.all_outboxes().iter().filter_map(|outbox| outbox.router.only_topic());
+    fixed.map(str::to_owned).chain(named.iter().cloned()).collect()
+}
+
+pub(crate) fn read_error(error: &ReadError) -> CommandError {
+    let hint =
+        if matches!(error, ReadError::Forbidden { .. }) { "; grant it Describe and Read on the topic" } else { "" };
+    let exit = if error.is_retried() { Exit::Unreachable } else { Exit::SinkRefused };
+    CommandError::with_message(exit, chain(error) + hint)
+}

@@ -1,0 +1,133 @@
+//! Applies environment variables such as `WALPOST_SOURCE__URL` to the syntax tree of the file.
+//!
+//! Each variable becomes a string value with a position past the end of any file. All later steps treat it like any
+//! other value, and the position turns back into the variable's name in their findings.
+
+use std::borrow::Cow;
+
+use toml::Spanned;
+use toml::de::{DeArray, DeTable, DeValue};
+
+use super::environment::Environment;
+use super::finding::{Finding, Place};
+use super::raw::File;
+
+const PREFIX: &str = "WALPOST_";
+const SEPARATOR: &str = "__";
+
+/// The byte offset and the line that stand for the first variable.
+const FIRST: usize = usize::MAX / 2;
+
+/// The highest index of an `[[outbox]]` that a variable may name.
+const MAX_OUTBOX: usize = 999;
+
+/// The sections whose keys have dots, which a variable's name cannot contain.
+const DOTTED: [&str; 4] = ["kafka", "router", "connect", "topic_creation"];
+
+/// Returns the position of a value that came from a variable.
+pub(super) fn place<T>(spanned: &Spanned<T>) -> Option<Place> {
+    Some(Place { line: spanned.span().start, column: 0 }).filter(|place| is_variable(Some(*place)))
+}
+
+/// Returns whether a position stands for a variable.
+pub(super) fn is_variable(place: Option<Place>) -> bool {
+    place.is_some_and(|place| place.line >= FIRST)
+}
+
+/// Returns whether the variables can replace the file.
+pub(super) fn define_an_outbox(env: &dyn Environment) -> bool {
+    env.variable_names().iter().any(|name| name.starts_with("WALPOST_OUTBOX__"))
+}
+
+/// The variables that were applied, in the order of their positions.
+#[derive(Default)]
+pub(super) struct Overrides {
+    names: Vec<String>,
+    /// Warnings about variables that name no section.
+    pub(super) ignored: Vec<Finding>,
+}
+
+impl Overrides {
+    /// Applies the variables to `root`, the syntax tree of `text`.
+    pub(super) fn apply(root: &mut DeTable<'_>, text: &str, env: &dyn Environment) -> Self {
+        let mut names = env.variable_names();
+        let is_referenced = |name: &str| {
+            ["{", ":"]
+                .iter()
+                .any(|before| ["}", ":"].iter().any(|after| text.contains(&format!("{before}{name}{after}"))))
+        };
+        names.retain(|name| name.starts_with(PREFIX) && name.contains(SEPARATOR) && !is_referenced(name));
+        names.sort();
+        let mut overrides = Self::default();
+        for name in names {
+            let Some(value) = env.variable(&name).filter(|value| !value.is_empty()) else { continue };
+            if set(root, &path_of(&name), value, FIRST + overrides.names.len()).is_some() {
+                overrides.names.push(name);
+            } else {
+                let reason = "[config_unknown_key] this variable names no section, so walpost ignores it; see \
+                              docs/configuration.md for the names";
+                overrides.ignored.push(Finding { key: name, place: None, reason: reason.to_owned() });
+            }
+        }
+        overrides
+    }
+
+    /// Makes each finding about a variable name it.
+    pub(super) fn locate(&self, mut findings: Vec<Finding>) -> Vec<Finding> {
+        for finding in &mut findings {
+            if let Some(name) = finding.place.and_then(|place| self.names.get(place.line.checked_sub(FIRST)?)) {
+                (finding.key, finding.place) = (format!("{} (from {name})", finding.key), None);
+            }
+        }
+        findings
+    }
+}
+
+/// Splits a variable's name into its sections and its key. The name of a top-level key has no section.
+fn path_of(name: &str) -> Vec<String> {
+    let name = name.to_ascii_lowercase();
+    let rest = name.strip_prefix("walpost__").unwrap_or(&name[PREFIX.len()..]);
+    let mut path: Vec<String> = rest.split(SEPARATOR).map(str::to_owned).collect();
+    if let [.., section, key] = path.as_mut_slice()
+        && DOTTED.contains(&section.as_str())
+    {
+        *key = key.replace('_', ".");
+    }
+    path
+}
+
+/// Sets a value, and creates the sections that lead to it. Returns `None` if the path names no section.
+fn set(root: &mut DeTable<'_>, path: &[String], value: String, position: usize) -> Option<()> {
+    let (key, mut sections) = path.split_last()?;
+    if !sections.first().map_or(key == "name", |section| File::SECTIONS.contains(&section.as_str())) {
+        return None;
+    }
+    let mut table = root;
+    if let Some(rest) = sections.strip_prefix(&["outbox".to_owned()]) {
+        let index = rest.first().and_then(|index| index.parse::<usize>().ok());
+        sections = &rest[usize::from(index.is_some())..];
+        table = outbox(table, Some(index.unwrap_or(0)).filter(|index| *index <= MAX_OUTBOX)?, position)?;
+    }
+    for name in sections {
+        let DeValue::Table(inner) = child(table, name, DeValue::Table(DeTable::new()), position) else { return None };
+        table = inner;
+    }
+    table.remove(key.as_str());
+    child(table, key, DeValue::String(Cow::Owned(value)), position);
+    Some(())
+}
+
+fn outbox<'t, 'i>(root: &'t mut DeTable<'i>, index: usize, position: usize) -> Option<&'t mut DeTable<'i>> {
+    let DeValue::Array(outboxes) = child(root, "outbox", DeValue::Array(DeArray::new()), position) else { return None };
+    while outboxes.len() <= index {
+        outboxes.push(Spanned::new(position..position, DeValue::Table(DeTable::new())));
+    }
+    let DeValue::Table(table) = outboxes.get_mut(index)?.get_mut() else { return None };
+    Some(table)
+}
+
+/// Returns the value of a key, after inserting `default` if there is none.
+fn child<'t, 'i>(table: &'t mut DeTable<'i>, key: &str, default: DeValue<'i>, position: usize) -> &'t mut DeValue<'i> {
+    let key = Spanned::new(position..position, Cow::Owned(key.to_owned()));
+    table.entry(key).or_insert(Spanned::new(position..position, default)).get_mut()
+}

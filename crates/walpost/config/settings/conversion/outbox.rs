@@ -1,0 +1,166 @@
+//! Validates the `[[outbox]]` sections.
+
+use walpost_core::router::outbox::Outbox;
+use walpost_core::router::{Extensions, Input, Router};
+use walpost_core::table::TableName;
+use walpost_postgres::snapshot::Selection;
+
+use super::super::{Backfill, OutboxSettings, adapters};
+use super::{Conversion, pairs};
+use crate::config::field::Field;
+use crate::config::raw::{self, Keep};
+use crate::config::table_name;
+use crate::config::value::{Properties, Text};
+
+type Key = Field<Option<Text>>;
+
+impl Conversion<'_> {
+    pub(super) fn outboxes(&mut self, file: &raw::File) -> Option<OutboxSettings> {
+        if file.outboxes.is_empty() {
+            if !self.findings.has_error_for("outbox") {
+                let reason = "[config_missing_key] no outbox table is configured; \
+                              add an [[outbox]] section with table = \"public.outbox\"";
+                self.findings.error("outbox", None, reason);
+            }
+            return None;
+        }
+        let (mut seen, mut outboxes, mut backfills, mut time_columns) =
+            (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        for section in &file.outboxes {
+            let source = self.input(section, &mut seen);
+            let input = source.as_ref().map_or(Input::Table, |(_, input)| *input);
+            if input == Input::Messages && file.dead_letter.keep.value == Keep::Reference {
+                let reason = "[config_conflict] a message has no row that a dead letter could reference; set \
+                              keep = \"row\" under [dead_letter]";
+                self.error(&section.message_prefix, reason);
+            }
+            let (router, selection) = (self.router(section, input), self.backfill(&section.backfill, input));
+            let (table, time_column) = (source.map(|(table, _)| table), self.column(&section.time_column));
+            backfills.extend(table.clone().zip(selection).map(|(table, selection)| Backfill { table, selection }));
+            time_columns.extend(table.clone().zip(time_column));
+            outboxes.push(table.zip(router).map(|(table, router)| Outbox { table, router }));
+        }
+        Some(OutboxSettings::new(outboxes.into_iter().collect::<Option<_>>()?, backfills, time_columns))
+    }
+
+    fn router(&mut self, section: &raw::Outbox, input: Input) -> Option<Router> {
+        let properties = &section.connect.value.0;
+        let validation = adapters::connector(pairs(properties), &self.env.run_id());
+        let connector = self.record(validation, &section.connect, properties);
+        let properties = &section.router.value.0;
+        // Validate the router even if its connector is invalid, so that all errors are reported at once.
+        let validation = adapters::router(pairs(properties), connector.clone().unwrap_or_default());
+        let router = self.record(validation, &section.router, properties).filter(|_| connector.is_some());
+        let mut extensions = Extensions::default();
+        extensions.input = input;
+        extensions.headers_column = self.column(&section.headers_column);
+        extensions.schema_header = self.column(&section.schema_header);
+        if extensions.schema_header.as_deref() == Some("id") {
+            self.error(
+                &section.schema_header,
+                "[config_conflict] the header \"id\" holds the event ID; choose another",
+            );
+        }
+        let [regex, replacement] = self.options(&section.regex_router, [("regex", true), ("replacement", true)]);
+        extensions.regex_router = regex.zip(replacement);
+        let extended = router?.with_extensions(extensions);
+        extended.map_err(|error| self.error(&section.regex_router, error.to_string())).ok()
+    }
+
+    /// Returns the outbox's name and the kind of its input.
+    fn input(&mut self, section: &raw::Outbox, seen: &mut Vec<TableName>) -> Option<(TableName, Input)> {
+        let keys = [
+            (&section.table, Input::Table),
+            (&section.table_pattern, Input::Pattern),
+            (&section.message_prefix, Input::Messages),
+        ];
+        let mut given = keys.iter().filter_map(|(key, input)| Some((*key, &key.value.as_ref()?.value, *input)));
+        let Some((key, text, input)) = given.next() else {
+            if !keys.iter().any(|(key, _)| self.findings.has_error_for(&key.key)) {
+                let reason = "[config_missing_key] the table name is missing; set it, as in table = \"public.outbox\"";
+                self.findings.error(&section.table.key, section.place, reason);
+            }
+            return None;
+        };
+        if let Some((other, ..)) = given.next() {
+            let reason = "[config_conflict] set only one of table, table_pattern and message_prefix in an [[outbox]]";
+            self.error(other, reason);
+        }
+        let name = self.outbox_name(key, text, input).map_err(|reason| self.error(key, reason)).ok()?;
+        if seen.contains(&name) {
+            let reason = format!(
+                "[config_duplicate] {name} is configured twice, but a table can have only one router; remove one \
+                 [[outbox]] section"
+            );
+            self.error(key, reason);
+            return None;
+        }
+        seen.push(name.clone());
+        Some((name, input))
+    }
+
+    fn outbox_name(&mut self, key: &Key, text: &str, input: Input) -> Result<TableName, String> {
+        let parsed = match input {
+            Input::Messages if text.is_empty() || text.contains('\0') => {
+                return Err("the prefix is empty or has a zero byte; use a word such as \"outbox\"".to_owned());
+            }
+            Input::Messages => return Ok(Outbox::name_for_messages(text)),
+            Input::Pattern if !text.contains('*') || text.contains(".*.") => {
+                return Err("a pattern uses * for any text, as in \"tenant_*.outbox\", and is not a regex".to_owned());
+            }
+            Input::Pattern => table_name::parse_pattern(text)?,
+            _ => table_name::parse(text)?,
+        };
+        if !parsed.has_schema {
+            let reason = format!(
+                "[config_schema_assumed] the table name has no schema, so walpost assumes {}; add the schema to the \
+                 name",
+                parsed.name
+            );
+            self.warn(key, reason);
+        }
+        Ok(parsed.name)
+    }
+
+    fn backfill(&mut self, section: &Field<Properties<true>>, input: Input) -> Option<Selection> {
+        let [order_by, condition] = self.options(section, [("order_by", true), ("where", false)]);
+        let order_by: Vec<String> = order_by?.split(',').map(|column| column.trim().to_owned()).collect();
+        if order_by.iter().any(String::is_empty) {
+            self.error(section, "order_by has an empty column name; set it, as in order_by = \"created_at\"");
+        }
+        if input != Input::Table {
+            self.error(section, "[config_conflict] a backfill needs an outbox with `table`; remove this section");
+        }
+        Some(Selection::new(order_by, condition.filter(|condition| !condition.trim().is_empty())))
+    }
+
+    /// Returns the values of a section whose keys are fixed. Each name comes with whether it is required.
+    fn options<const I: bool, const N: usize>(
+        &mut self,
+        section: &Field<Properties<I>>,
+        names: [(&str, bool); N],
+    ) -> [Option<String>; N] {
+        let properties = &section.value.0;
+        for property in properties.iter().filter(|property| names.iter().all(|(name, _)| *name != property.name)) {
+            let valid = names.map(|(name, _)| name).join(", ");
+            let reason = format!("[config_unknown_key] unknown key; the valid keys are {valid}");
+            self.findings.error(format!("{}.{}", section.key, property.name), property.place, reason);
+        }
+        names.map(|(name, is_required)| {
+            let value = properties.iter().find(|property| property.name == name);
+            if value.is_none() && is_required && section.is_set() && !self.findings.has_error_under(&section.key) {
+                self.error(section, format!("[config_missing_key] the key {name} is missing; add it to this section"));
+            }
+            value.map(|property| property.value.clone())
+        })
+    }
+
+    /// Returns the name of a column or header, if the key is set.
+    fn column(&mut self, key: &Key) -> Option<String> {
+        let name = &key.value.as_ref()?.value;
+        if name.is_empty() || name.contains('\0') {
+            self.error(key, "the name is empty or has a zero byte; correct it, or remove the key");
+        }
+        Some(name.clone())
+    }
+}

@@ -1,0 +1,102 @@
+//! The validated `[[outbox]]` sections.
+
+use walpost_core::router::Input;
+use walpost_core::router::outbox::{Outbox, Outboxes};
+use walpost_core::table::TableName;
+use walpost_postgres::snapshot::Selection;
+
+use super::Settings;
+
+/// An `[outbox.backfill]` section.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Backfill {
+    pub(crate) table: TableName,
+    pub(crate) selection: Selection,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct OutboxSettings {
+    all: Outboxes,
+    /// The outboxes that name one table.
+    tables: Outboxes,
+    backfills: Vec<Backfill>,
+    time_columns: Vec<(TableName, String)>,
+}
+
+impl OutboxSettings {
+    pub(super) fn new(all: Vec<Outbox>, backfills: Vec<Backfill>, time_columns: Vec<(TableName, String)>) -> Self {
+        let tables = all.iter().filter(|outbox| outbox.input() == Input::Table).cloned().collect();
+        Self { all: all.into(), tables, backfills, time_columns }
+    }
+}
+
+/// Two routers are equal if their options are equal.
+impl PartialEq for OutboxSettings {
+    fn eq(&self, other: &Self) -> bool {
+        let parts = |Outbox { table, router }: &Outbox| {
+            (table.clone(), router.options().clone(), router.connector().options().clone(), router.extensions().clone())
+        };
+        self.all.iter().map(parts).eq(other.all.iter().map(parts))
+            && (&self.backfills, &self.time_columns) == (&other.backfills, &other.time_columns)
+    }
+}
+
+impl Eq for OutboxSettings {}
+
+impl Settings {
+    /// Returns the outboxes that name one table, in file order. No table appears twice.
+    #[must_use]
+    pub fn outboxes(&self) -> &Outboxes {
+        &self.outboxes.tables
+    }
+
+    /// Returns all outboxes, including table patterns and message prefixes. There is at least one.
+    #[must_use]
+    pub fn all_outboxes(&self) -> &Outboxes {
+        &self.outboxes.all
+    }
+
+    /// Returns whether any outbox has this kind of input.
+    pub(crate) fn reads(&self, input: Input) -> bool {
+        self.all_outboxes().iter().any(|outbox| outbox.input() == input)
+    }
+
+    /// Lists the outboxes for people.
+    pub(crate) fn outbox_names(&self) -> String {
+        let name = |outbox: &Outbox| match outbox.input() {
+            Input::Messages => format!("messages with the prefix {:?}", outbox.table.table),
+            _ => outbox.table.to_string(),
+        };
+        self.all_outboxes().iter().map(name).collect::<Vec<_>>().join(", ")
+    }
+
+    pub(crate) fn backfills(&self) -> &[Backfill] {
+        &self.outboxes.backfills
+    }
+
+    /// Returns an outbox's `time_column`.
+    pub(crate) fn time_column(&self, table: &TableName) -> Option<&str> {
+        self.outboxes.time_columns.iter().find(|(name, _)| name == table).map(|(_, column)| column.as_str())
+    }
+
+    /// Returns the pattern that supplies this table's router, unless the table has its own outbox.
+    pub(crate) fn pattern_of(&self, table: &TableName) -> Option<&Outbox> {
+        let pattern = self.all_outboxes().iter().find(|outbox| outbox.matches(&table.schema, &table.table));
+        pattern.filter(|_| self.outboxes().iter().all(|outbox| outbox.table != *table))
+    }
+
+    /// Returns these settings with an outbox for each of these tables that matches a pattern.
+    pub(crate) fn with_matching(&self, tables: &[TableName]) -> Self {
+        let OutboxSettings { all, backfills, mut time_columns, .. } = self.outboxes.clone();
+        let mut all = all.to_vec();
+        for (table, pattern) in tables.iter().filter_map(|table| Some((table, self.pattern_of(table)?))) {
+            let mut extensions = pattern.router.extensions().clone();
+            extensions.input = Input::Table;
+            // Only a changed regex router can be rejected.
+            let router = pattern.router.clone().with_extensions(extensions);
+            all.extend(router.map(|router| Outbox { table: table.clone(), router }));
+            time_columns.extend(self.time_column(&pattern.table).map(|column| (table.clone(), column.to_owned())));
+        }
+        Self { outboxes: OutboxSettings::new(all, backfills, time_columns), ..self.clone() }
+    }
+}

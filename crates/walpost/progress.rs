@@ -1,0 +1,27 @@
+//! Progress bars for long commands. They appear only if standard error is a terminal.
+
+use std::time::Duration;
+
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+
+/// Starts a bar, or a counter if the total is unknown. It disappears when it is dropped.
+pub(crate) fn start(action: &'static str, total: Option<u64>) -> ProgressBar {
+    match total {
+        Some(total) => show(ProgressBar::new(total), action, "{msg} {wide_bar} {human_pos}/{human_len} ({eta} left)"),
+        None => show(ProgressBar::new_spinner(), action, "{spinner} {msg}: {human_pos} ({elapsed})"),
+    }
+}
+
+/// Starts a spinner for work that has nothing to count.
+pub(crate) fn wait(action: &'static str) -> ProgressBar {
+    show(ProgressBar::new_spinner(), action, "{spinner} {msg} ({elapsed})")
+}
+
+fn show(bar: ProgressBar, action: &'static str, template: &str) -> ProgressBar {
+    let style = ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar());
+    let bar = bar.with_style(style).with_message(action).with_finish(ProgressFinish::AndClear);
+    if !bar.is_hidden() {
+        bar.enable_steady_tick(Duration::from_millis(200));
+    }
+    bar
+}

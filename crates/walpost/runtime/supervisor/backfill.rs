@@ -1,0 +1,304 @@
+//! Publishes the rows that an outbox held before the stream's position, while the relay holds the slot.
+//!
+//! # The seam
+//!
+//! The checkpoint does not move during a backfill. Each attempt takes a new snapshot of the table, and then reads the
+//! stream from the checkpoint to a position after that snapshot, only to learn which rows it inserts. The backfill
+//! publishes all other rows. The stream later brings those rows, so none is lost, doubled or published early.
+//!
+//! Every attempt thus selects the same rows, apart from deleted ones, and resumes after the stored cursor.
+
+mod progress;
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use progress::{Progress, ProgressSink};
+use tokio::time::{Instant, sleep};
+use walpost_core::diagnostics::failure::Class;
+use walpost_core::port::Source as _;
+use walpost_core::position::NO_TIMELINE;
+use walpost_core::protocol::frame::Frame;
+use walpost_core::protocol::lsn::Lsn;
+use walpost_core::protocol::pgoutput::Message;
+use walpost_core::table::TableName;
+use walpost_core::time::Timestamp;
+use walpost_core::wal::inserts::{Inserts, RowSet};
+use walpost_core::wal::session;
+use walpost_core::wal::session::{Cause, Session, SessionError};
+use walpost_postgres::admin::repair;
+use walpost_postgres::admin::synchronous::Conflict;
+use walpost_postgres::client::error::Phase;
+use walpost_postgres::client::sql;
+use walpost_postgres::retention::coverage::Periods;
+use walpost_postgres::snapshot::{Cursor, Cursors, Ordered, RowFilter, place_of};
+use walpost_postgres::wal::stream::Stream;
+use walpost_postgres::{Error as PostgresError, backfill};
+
+use super::connect::Connection;
+use super::decide::AttemptEnd;
+use super::progress::Unfinished;
+use super::stream::main_cause;
+use super::{Supervisor, synchronous};
+use crate::backends::backfill::Pending;
+use crate::backends::checkpoint::AnyStore;
+use crate::backends::dlq;
+use crate::config::Settings;
+use crate::exit::{CommandError, Exit};
+use crate::runtime::driver::{Checkpointer, DlqWriter, Workers, describer_for};
+use crate::runtime::table_session::{self, Context};
+use crate::telemetry::health;
+use crate::telemetry::recorder::Recorder;
+use crate::telemetry::status::SharedStatus;
+
+const STATUS_INTERVAL: Duration = Duration::from_secs(1);
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// A reason to give up the connection.
+enum Interruption {
+    Lost(PostgresError),
+    Synchronous(Conflict),
+}
+
+/// A backfill whose rows are ready to be published.
+struct Opened {
+    read: Ordered,
+    streamed: RowSet,
+    claim: backfill::Claim,
+    started_at: Timestamp,
+    position: Lsn,
+}
+
+impl Supervisor {
+    /// Runs a backfill until it ends, and returns why it ended.
+    pub(super) async fn backfill(&mut self, mut connection: Connection, pending: Pending) -> AttemptEnd {
+        self.wait_reason = None;
+        self.recorder.backfilling(&format!("reading {}", pending.backfill.table));
+        let (sql, mut stop) = (Arc::clone(&connection.sql), self.stop.clone());
+        let opened = tokio::select! {
+            opened = self.open_backfill(&mut connection, &pending) => Ok(opened),
+            () = stop.asked() => return AttemptEnd::StoppedBefore(Unfinished::default()),
+            interruption = interrupted(&sql, &self.settings, self.walsender_pid) => Err(interruption),
+        };
+        match opened {
+            Ok(Ok(opened)) => self.publish_backfill(connection, &pending, opened).await,
+            Ok(Err(ending)) => ending,
+            Err(interruption) => self.end_by(interruption),
+        }
+    }
+
+    fn end_by(&mut self, interruption: Interruption) -> AttemptEnd {
+        match interruption {
+            Interruption::Lost(error) => AttemptEnd::Postgres(error),
+            Interruption::Synchronous(conflict) => self.pause_for(conflict),
+        }
+    }
+
+    /// Takes the snapshot, and finds the rows in it that the stream will bring.
+    async fn open_backfill(&self, connection: &mut Connection, pending: &Pending) -> Result<Opened, AttemptEnd> {
+        let Connection { sql, stream, store, beginning, .. } = connection;
+        let (table, selection) = (&pending.readable.table, &pending.backfill.selection);
+        let now = repair::now(sql).await.map_err(AttemptEnd::Postgres)?;
+        let started_at = pending.stored.as_ref().map_or(now, |stored| stored.started_at);
+        let cursor = self.resume_cursor(store, pending, now).await?;
+        let position = cursor.position;
+        tracing::info!(code = "backfill_started", table = %table.name, rows_before = cursor.rows, "starting the backfill");
+        let opened = async {
+            let read =
+                Ordered::open(self.settings.source().connection(), sql.endpoint(), table, selection, cursor).await?;
+            let claim = backfill::claim(sql, (self.settings.name(), &table.name), selection, started_at).await?;
+            let inserts =
+                Inserts::new((table.id, table.name.clone()), pending.readable.key_names(), beginning.position);
+            let streamed = read_inserts(stream, inserts, claim.position).await?;
+            Ok(Opened { read, streamed, claim, started_at, position })
+        };
+        opened.await.map_err(AttemptEnd::Postgres)
+    }
+
+    /// Returns where to resume.
+    ///
+    /// The position identifies the rows that follow. At least once, dead letters of earlier attempts may have any
+    /// position after the cursor's, so each attempt takes new positions from the clock. Exactly once, those attempts
+    /// were aborted, and the search for a rejected record needs the same positions in each attempt.
+    async fn resume_cursor(&self, store: &AnyStore, pending: &Pending, now: Timestamp) -> Result<Cursor, AttemptEnd> {
+        let Some(stored) = &pending.stored else { return Ok(Cursor::new(place_of(now), Vec::new(), 0)) };
+        let in_table = |time| Cursor::new(place_of(time), stored.last_key.clone(), stored.rows);
+        match store {
+            AnyStore::Own(_) => Ok(in_table(now)),
+            #[cfg(feature = "kafka")]
+            AnyStore::Kafka(topic) => {
+                let record = topic.load_backfill().await.map_err(|error| self.classify_store_error(error.into()))?;
+                let decode = |record: Vec<u8>| crate::backends::backfill::decode(stored.started_at, &record);
+                let committed = record.map_or(Ok(None), decode).map_err(|reason| {
+                    let message = format!(
+                        "[backfill_invalid] cannot read the backfill's progress in {}: {reason}; to start again, with \
+                         duplicates, delete its row from walpost.backfill",
+                        topic.place()
+                    );
+                    AttemptEnd::BackfillFailed(CommandError::with_message(Exit::CheckpointRefused, message))
+                })?;
+                Ok(committed.filter(|cursor| cursor.rows >= stored.rows).unwrap_or_else(|| in_table(stored.started_at)))
+            }
+        }
+    }
+
+    async fn publish_backfill(&mut self, connection: Connection, pending: &Pending, opened: Opened) -> AttemptEnd {
+        // The store stays open, because a checkpoint file is locked only as long as that.
+        let Connection { sql, mut stream, store: _store, dlq_store, checkpoint, beginning, .. } = connection;
+        let Opened { read, streamed, claim, started_at, position } = opened;
+        let (rows, exhausted, cursors) = read.into_rows(RowFilter::except(streamed, pending.readable.key.clone()));
+        let progress = Progress { sql: Arc::clone(&sql), claim, cursors: cursors.clone(), started_at };
+        let is_overtaking = !self.session_settings.poison.is_parking();
+        let workers = Workers {
+            checkpointer: Checkpointer::start(progress.clone(), checkpoint, progress::SaveError::is_final),
+            describer: describer_for(&self.settings, sql.endpoint(), self.seed),
+            letters: dlq_store.map(|store| DlqWriter::start(store, is_overtaking, dlq::Error::with_remedy)),
+        };
+        let (inventory, lessons, first_ticket) = (beginning.inventory, beginning.lessons, beginning.first_ticket);
+        let start =
+            session::Start { inventory, lessons, first_ticket, ..session::Start::at(position, NO_TIMELINE, self.seed) };
+        let (settings, status) = (&self.settings, &SharedStatus::new(self.clock));
+        let mut session = Session::new(
+            table_session::session_settings(settings),
+            settings.all_outboxes().clone(),
+            start,
+            self.clock.now(),
+        );
+        let (mut interruption, walsender) = (None, self.walsender_pid);
+        let server_gone = async {
+            interruption = Some(tokio::select! {
+                interruption = interrupted(&sql, settings, walsender) => interruption,
+                error = discard(&mut stream) => Interruption::Lost(error),
+            });
+        };
+        let context = Context { settings, status, stop: self.stop.clone(), server_gone };
+        let mut sink = ProgressSink { sink: &mut self.sink, progress: &progress };
+        let (driven, is_complete) = tokio::select! {
+            result = table_session::publish(&mut session, (rows, exhausted), &mut sink, workers, context) => result,
+            never = report(&mut self.recorder, (settings, status), &pending.backfill.table, &cursors) => match never {},
+        };
+        if session.checkpointed_position() > position || *driven.end.lessons != self.bisection {
+            self.backoff.reset();
+        }
+        self.bisection.clone_from(&driven.end.lessons);
+        self.next_ticket = driven.end.next_ticket;
+        let is_fenced = self.sink.is_fenced();
+        let lost_sink = if driven.end.needs_reset { self.reset_sink().await } else { None };
+        match (main_cause(driven, is_fenced, lost_sink, None), interruption) {
+            (AttemptEnd::Session { cause: Cause::Stopped, unfinished, .. }, _)
+                if is_complete && unfinished.is_empty() =>
+            {
+                let finished = finish(&progress, &self.settings, &pending.backfill.table).await;
+                stream.finish().await;
+                finished.unwrap_or_else(AttemptEnd::Postgres)
+            }
+            // Only a stop request may end the process.
+            (AttemptEnd::Session { cause: Cause::Stopped, .. }, _) if !self.stop.is_asked() => {
+                AttemptEnd::CheckpointMoved
+            }
+            (AttemptEnd::Session { cause: Cause::SourceLost, .. }, Some(interruption)) => self.end_by(interruption),
+            (ending, _) => without_slot_hint(ending),
+        }
+    }
+}
+
+/// Marks the backfill as finished.
+async fn finish(progress: &Progress, settings: &Settings, table: &TableName) -> Result<AttemptEnd, PostgresError> {
+    let Progress { sql, claim, cursors, started_at } = progress;
+    if !claim.is_partial
+        && let Some(periods) = Periods::open(sql, settings.name()).await?
+    {
+        periods.backfilled(table, *started_at).await?;
+    }
+    let cursor = cursors.advance_to(Lsn::new(u64::MAX));
+    if !claim.save(sql, &cursor, true).await? {
+        return Ok(AttemptEnd::CheckpointMoved);
+    }
+    tracing::info!(code = "backfill_finished", %table, rows = cursor.rows, "the backfill has finished");
+    Ok(AttemptEnd::Backfilled)
+}
+
+/// Replaces the error for a bad row, whose usual hint would advance the slot to a synthetic LSN.
+fn without_slot_hint(ending: AttemptEnd) -> AttemptEnd {
+    let cause = match &ending {
+        AttemptEnd::Session { cause: Cause::Broken(SessionError::Row { table, event_id, fault, .. }), .. } => {
+            format!("the row of {table} with the id {}: {}", event_id.as_deref().unwrap_or("NULL"), fault.reason)
+        }
+        AttemptEnd::Session { cause: Cause::Undeliverable(_, failure), .. }
+            if failure.class != Class::Configuration =>
+        {
+            format!("a row: {failure}")
+        }
+        _ => return ending,
+    };
+    let message = format!(
+        "[row_unpublishable] the backfill cannot publish {cause}; correct or delete the row, or exclude it with `where` \
+         under [outbox.backfill], and restart"
+    );
+    AttemptEnd::BackfillFailed(CommandError::with_message(Exit::BadRow, message))
+}
+
+/// Reads the stream until it has passed `until`, without confirming anything.
+async fn read_inserts(stream: &mut Stream, mut inserts: Inserts, until: Lsn) -> Result<RowSet, PostgresError> {
+    let mut frames = Vec::new();
+    loop {
+        stream.next_frames(&mut frames).await?;
+        for frame in frames.drain(..) {
+            let reached = match &frame {
+                Frame::Keepalive(keepalive) => Some(keepalive.wal_end).filter(|_| !inserts.is_in_transaction()),
+                Frame::XLogData(data) => {
+                    let broken =
+                        |error| PostgresError::Protocol { phase: Phase::Streaming, reason: format!("{error}") };
+                    let message = Message::parse(&data.data).map_err(broken)?;
+                    inserts.apply(&message);
+                    if let Message::Commit(commit) = &message { Some(commit.end_lsn) } else { None }
+                }
+            };
+            if reached.is_some_and(|reached| reached >= until) {
+                return Ok(inserts.finish());
+            }
+        }
+    }
+}
+
+/// Reads and discards the stream until it fails, which means that the relay has lost the slot.
+async fn discard(stream: &mut Stream) -> PostgresError {
+    let mut frames = Vec::new();
+    loop {
+        if let Err(error) = stream.next_frames(&mut frames).await {
+            return error;
+        }
+        frames.clear();
+    }
+}
+
+/// Completes when the server is gone, or has made the relay a synchronous standby.
+async fn interrupted(sql: &sql::Session, settings: &Settings, walsender: Option<u32>) -> Interruption {
+    tokio::select! {
+        error = table_session::server_gone(sql, settings) => {
+            Interruption::Lost(PostgresError::Connection { phase: Phase::Query, source: Box::new(error) })
+        }
+        conflict = synchronous::watch(sql, settings.source().connection(), walsender) => Interruption::Synchronous(conflict),
+    }
+}
+
+/// Shows the progress, and any reason for a stall, in the relay's status and its log.
+async fn report(
+    recorder: &mut Recorder,
+    (settings, status): (&Settings, &SharedStatus),
+    table: &TableName,
+    cursors: &Cursors,
+) -> Infallible {
+    let mut logged_at = Instant::now();
+    loop {
+        let rows = cursors.advance_to(Lsn::INVALID).rows;
+        let stalls = health::stalls(&status.read(), status.clock().now(), table_session::limits(settings));
+        recorder.backfilling(&[vec![format!("{rows} rows of {table} are done")], stalls].concat().join("; "));
+        if logged_at.elapsed() >= LOG_INTERVAL {
+            logged_at = Instant::now();
+            tracing::info!(code = "backfill_progress", %table, rows, "backfilling");
+        }
+        sleep(STATUS_INTERVAL).await;
+    }
+}

@@ -1,0 +1,75 @@
+//! Adopting an existing outbox, and looking after it: backfill, other shapes, setup, pruning and comparisons.
+
+mod backfill;
+mod prune;
+mod reconcile;
+mod setup;
+mod shadow;
+mod shapes;
+
+use walpost_testkit::consumer::Received;
+use walpost_testkit::relay::{Ended, Relay};
+
+use crate::rig::{LIMIT, Rig};
+
+/// Creates a table `events` with serial IDs and a time column, whose rows go to one topic. Returns that topic too.
+fn events_rig(label: &str) -> (Rig, String) {
+    let mut rig = Rig::empty(label);
+    rig.sql(
+        "CREATE TABLE events (id bigserial PRIMARY KEY, aggregateid text NOT NULL, payload text, headers json, \
+         created_at timestamptz NOT NULL DEFAULT now())",
+    );
+    let topic = rig.add_table("public.events", "events", &[]);
+    (rig, topic)
+}
+
+/// Inserts rows of one key into `events`, with a time that lies `age` in the past.
+#[track_caller]
+fn insert(rig: &Rig, key: &str, count: u32, age: &str) {
+    rig.sql(&format!(
+        "INSERT INTO events (aggregateid, payload, created_at) \
+         SELECT '{key}', 'payload ' || n, now() - interval '{age}' FROM generate_series(1, {count}) AS n"
+    ));
+}
+
+/// Runs the relay until it has published and confirmed everything committed so far.
+#[track_caller]
+fn catch_up(rig: &Rig) -> Ended {
+    let ended = rig.call(&["run", "--until", &rig.value("SELECT pg_current_wal_flush_lsn()")]);
+    ended.assert_success();
+    ended
+}
+
+#[track_caller]
+fn stop(relay: Relay) {
+    relay.stop(LIMIT).unwrap().assert_success();
+}
+
+/// Returns all records of the test's topics, ordered by their numeric IDs.
+#[track_caller]
+fn records(rig: &Rig) -> Vec<Received> {
+    let mut records = rig.consumer().read_to_end(LIMIT).unwrap().to_vec();
+    records.sort_by_key(|record| record.id().and_then(|id| id.parse::<i64>().ok()));
+    records
+}
+
+fn ids(records: &[Received]) -> Vec<&str> {
+    records.iter().map(|record| record.id().unwrap()).collect()
+}
+
+/// Returns the `counts` of a JSON report that are not zero, as `name=count`.
+#[track_caller]
+fn counts(ended: &Ended) -> String {
+    let report: serde_json::Value = serde_json::from_str(&ended.output).unwrap_or_else(|_| panic!("{ended:?}"));
+    let counts = report["counts"].as_object().unwrap().iter().filter(|(_, count)| **count != 0);
+    let mut counts: Vec<_> = counts.map(|(name, count)| format!("{name}={count}")).collect();
+    counts.sort();
+    counts.join(" ")
+}
+
+/// Asserts that no temporary slot remains in the test's database.
+#[track_caller]
+fn assert_no_temporary_slot(rig: &Rig) {
+    let query = "SELECT count(*) FROM pg_replication_slots WHERE temporary AND database = current_database()";
+    crate::rig::eventually("the temporary slot to disappear", || rig.value(query) == "0");
+}

@@ -1,0 +1,164 @@
+//! `[outbox.backfill]`: the seam with the stream, resuming, and invalid settings.
+
+use std::time::Duration;
+
+use walpost_testkit::checker::Repeats;
+use walpost_testkit::servers::shared_kafka;
+
+use super::{catch_up, events_rig, ids, insert, records, stop};
+use crate::rig::{LIMIT, PARTITIONS, Rig};
+
+const BY_SEQ: &str = r#"{ order_by = "seq" }"#;
+
+/// Inserts rows for 50 keys, in an order on disk that is the reverse of their sequence numbers.
+fn insert_old_rows(rig: &Rig, table: &str, per_key: u32) {
+    rig.sql(&format!(
+        "INSERT INTO {table} SELECT gen_random_uuid(), 'order', 'old-' || key, 'Changed', \
+         jsonb_build_object('seq', seq, 'text', E'a\\tb\\\\c\\n'), seq \
+         FROM generate_series({per_key} - 1, 0, -1) AS seq, generate_series(0, 49) AS key"
+    ));
+}
+
+#[test]
+fn publishes_old_rows_before_new_ones_without_gap_or_duplicate() {
+    let mut rig = Rig::with_tables("backfill_seam", &["public.outbox"]);
+    rig.configure(|config| config.outbox_key("backfill", BY_SEQ));
+    insert_old_rows(&rig, "outbox", 40);
+    let running = rig.workload().pause(Duration::from_millis(2)).start();
+    running.wait_for_rows(200, LIMIT).unwrap();
+    let init = rig.call(&["init"]);
+    init.assert_success();
+    assert!(!init.output.contains("rows_before"), "{}", init.output);
+    rig.insert("old-7", 40, 5);
+    running.wait_for_more_rows(200, LIMIT).unwrap();
+    let relay = rig.start_streaming();
+    running.wait_for_more_rows(200, LIMIT).unwrap();
+    let _ = running.stop();
+    rig.assert_delivered(Repeats::Forbidden);
+    stop(relay);
+    assert!(!catch_up(&rig).log.contains("backfill_started"));
+    rig.assert_delivered(Repeats::Forbidden);
+}
+
+fn survives_kills(mut rig: Rig, repeats: Repeats) {
+    // Without a timestamp column, a duplicate would have a later timestamp than the original.
+    rig.sql("ALTER TABLE outbox ADD at timestamptz NOT NULL DEFAULT now()");
+    let route = rig.outboxes[0].route();
+    rig.configure(|config| {
+        let config = config.set("checkpoint", "interval_ms", "50").set("limits", "in_flight_records", "200");
+        let router = [("route.topic.replacement", route.as_str()), ("table.field.event.timestamp", "at")];
+        config.outbox("public.outbox", &router).outbox_key("backfill", BY_SEQ)
+    });
+    insert_old_rows(&rig, "outbox", 400);
+    // The backfill cannot finish until this row's topic exists.
+    rig.sql("INSERT INTO outbox VALUES (gen_random_uuid(), 'gate', 'old-0', 'Changed', '{\"seq\": 400}', 400)");
+    rig.init();
+    let mut consumer = rig.consumer();
+    for (kill, count) in [(0, 4_000), (1, 10_000)] {
+        let relay = rig.start();
+        consumer.read_count(count, LIMIT).unwrap();
+        relay.kill9().unwrap();
+        rig.insert("old-3", 400 + kill, 1);
+    }
+    shared_kafka().create_topic(&route.replace("${routedByValue}", "gate"), PARTITIONS).unwrap();
+    let relay = rig.start_streaming();
+    assert!(!relay.wait_for_log("[backfill_started]", LIMIT).unwrap().contains("rows_before=0"));
+    rig.assert_delivered(repeats);
+    assert_eq!(rig.value("SELECT rows FROM walpost.backfill"), "20001");
+    stop(relay);
+}
+
+#[test]
+fn resumes_after_kill_9() {
+    survives_kills(Rig::with_tables("backfill_kill", &["public.outbox"]), Repeats::Allowed);
+}
+
+#[test]
+fn resumes_after_kill_9_without_duplicates_with_exactly_once() {
+    let mut rig = Rig::with_tables("backfill_once", &["public.outbox"]);
+    rig.keep_all_in_kafka();
+    survives_kills(rig, Repeats::Forbidden);
+}
+
+#[test]
+fn covers_an_outbox_that_is_added_later() {
+    let mut rig = Rig::ready("backfill_later", &["public.outbox"]);
+    rig.insert("first", 0, 10);
+    catch_up(&rig);
+    rig.add_outbox("public.second", &[]);
+    rig.workload().create().unwrap();
+    insert_old_rows(&rig, "second", 3);
+    rig.configure(|config| config.outbox_key("backfill", BY_SEQ));
+    rig.insert("first", 10, 10);
+    rig.init();
+    rig.sql("INSERT INTO second VALUES (gen_random_uuid(), 'order', 'old-1', 'Changed', '{\"seq\": 3}', 3)");
+    catch_up(&rig);
+    rig.assert_delivered(Repeats::Forbidden);
+}
+
+#[test]
+fn selects_rows_with_where_and_dead_letters_bad_ones() {
+    let (mut rig, _) = events_rig("backfill_where");
+    insert(&rig, "a", 5, "1 day");
+    rig.sql("UPDATE events SET headers = '[]', aggregateid = 'bad' WHERE id = 4");
+    rig.configure(|config| {
+        let backfill = r#"{ order_by = ["created_at", "id"], where = "id > 2 -- comment" }"#;
+        config.outbox_key("backfill", backfill).outbox_key("headers_column", r#""headers""#)
+    });
+    rig.init();
+    insert(&rig, "bad", 1, "0");
+    catch_up(&rig);
+    assert_eq!(ids(&records(&rig)), ["3", "5"]);
+    assert_eq!(rig.sql("SELECT event_id, cause FROM walpost.dead_letter ORDER BY id"), [["4", "row"], ["6", "parked"]]);
+}
+
+#[test]
+fn identifies_rows_by_event_id_without_a_primary_key() {
+    let (mut rig, _) = events_rig("backfill_no_key");
+    rig.sql("ALTER TABLE events DROP CONSTRAINT events_pkey; INSERT INTO events VALUES (1, 'a'), (1, 'twin')");
+    rig.configure(|config| config.outbox_key("backfill", r#"{ order_by = "id" }"#));
+    rig.call(&["init"]).assert_said(4, &["[backfill_invalid] … not unique"]);
+    rig.sql("DELETE FROM events WHERE aggregateid = 'twin'");
+    rig.init();
+    rig.sql("INSERT INTO events VALUES (2, 'a'); UPDATE events SET payload = 'sent'; ALTER TABLE events ADD v int DEFAULT 1");
+    catch_up(&rig);
+    assert_eq!(ids(&records(&rig)), ["1", "2"]);
+}
+
+#[test]
+fn is_suggested_for_existing_rows_and_validated_before_any_change() {
+    let (mut rig, _) = events_rig("backfill_invalid");
+    insert(&rig, "a", 2, "0");
+    rig.sql(
+        "UPDATE events SET payload = NULL WHERE id = 1; \
+         CREATE COLLATION any_case (provider = icu, locale = 'und-u-ks-level2', deterministic = false); \
+         ALTER TABLE events ALTER aggregateid TYPE text COLLATE any_case",
+    );
+    rig.call(&["check"]).assert_said(5, &["[outbox.backfill]"]);
+    for (backfill, cause) in [
+        (r#"{ order_by = "nope" }"#, "column \"nope\""),
+        (r#"{ order_by = "payload" }"#, "NULL"),
+        (r#"{ order_by = "aggregateid" }"#, "nondeterministic"),
+        (r#"{ order_by = "id", where = "sent IS NULL" }"#, "\"sent\" does not exist"),
+        (r#"{ order_by = "id", where = "true); DROP TABLE events; SELECT (1" }"#, "rejects the condition"),
+    ] {
+        rig.configure(|config| config.outbox_key("backfill", backfill));
+        rig.call(&["init"]).assert_said(4, &["[backfill_invalid]", cause]);
+    }
+    assert_eq!(rig.value("SELECT count(*) FROM pg_publication"), "0");
+    assert_eq!(rig.value("SELECT count(*) FROM events"), "2");
+}
+
+#[test]
+fn resumes_and_prunes_from_tables_of_format_1() {
+    let (mut rig, _) = events_rig("backfill_format");
+    insert(&rig, "a", 4, "1 day");
+    rig.configure(|config| config.outbox_key("backfill", r#"{ order_by = "id" }"#));
+    rig.init();
+    rig.sql(include_str!("../formats/backfill-and-coverage-1.sql"));
+    let period = rig.sql("SELECT setup, since FROM walpost.coverage");
+    catch_up(&rig);
+    assert_eq!(ids(&records(&rig)), ["3", "4"]);
+    assert_eq!(rig.sql("SELECT setup, since FROM walpost.coverage"), period);
+    rig.call(&["prune", "--older-than", "1h"]).assert_said(0, &["4 rows to remove"]);
+}

@@ -1,0 +1,90 @@
+//! `walpost shadow`, beside a scripted producer and beside a real Debezium.
+
+use walpost_testkit::consumer::Received;
+use walpost_testkit::producer::produce;
+use walpost_testkit::relay::{Ended, Relay};
+use walpost_testkit::servers::{Debezium, Task, shared_kafka};
+
+use super::{assert_no_temporary_slot, counts, events_rig, insert, records};
+use crate::rig::{LIMIT, Rig, eventually};
+
+fn begin(rig: &Rig, arguments: &[&str]) -> Relay {
+    let shadow = rig.walpost.begin(&[&["shadow"], arguments].concat()).unwrap();
+    shadow.wait_for_log("watching the outbox", LIMIT).unwrap();
+    shadow
+}
+
+#[test]
+fn reports_each_kind_of_difference_and_leaves_nothing_behind() {
+    let (rig, topic) = events_rig("shadow");
+    rig.call(&["shadow"]).assert_said(4, &["[publication_missing]"]);
+    rig.sql(&format!("CREATE PUBLICATION {} FOR ALL TABLES", rig.database.name()));
+    let shadow = begin(&rig, &["--events", "5", "--wait", "3s", "--json"]);
+    insert(&rig, "a", 6, "0");
+    let record = |id: u32, value: &str| Received {
+        topic: topic.clone(),
+        partition: 0,
+        offset: 0,
+        key: Some(b"a".to_vec()),
+        value: Some(format!("payload {value}").into_bytes()),
+        headers: vec![("id".to_owned(), Some(id.to_string().into_bytes()))],
+        timestamp_ms: None,
+    };
+    let published = [(0, "0"), (2, "2"), (1, "1"), (1, "1"), (3, "x"), (99, "99"), (5, "5"), (6, "6")];
+    produce(shared_kafka().bootstrap(), &published.map(|(id, value)| record(id, value))).unwrap();
+    let ended = shadow.wait(LIMIT).unwrap();
+    assert_eq!(counts(&ended), "altered=1 duplicated=1 extra=1 matching=3 missing=1 reordered=1");
+    assert_eq!(ended.code(), Some(5));
+    assert_eq!(records(&rig).len(), published.len());
+    assert_eq!(rig.value("SELECT to_regnamespace('walpost') IS NULL"), "t");
+    rig.call(&["shadow", "--duration", "0s"]).assert_said(5, &["nothing was compared"]);
+    begin(&rig, &[]).kill9().unwrap();
+    assert_no_temporary_slot(&rig);
+}
+
+#[test]
+#[ignore = "slow: starts Kafka Connect"]
+fn agrees_with_debezium_only_with_matching_settings() {
+    let mut rig = Rig::with_tables("shadow_debezium", &["public.outbox"]);
+    let (name, route) = (rig.database.name().to_owned(), rig.outboxes[0].route());
+    let (endpoint, debezium) =
+        (rig.database.endpoint().clone(), Debezium::builder(shared_kafka().bootstrap()).start().unwrap());
+    let port = endpoint.port().to_string();
+    let connector = [
+        ("connector.class", "io.debezium.connector.postgresql.PostgresConnector"),
+        ("database.hostname", endpoint.host()),
+        ("database.port", &port),
+        ("database.user", "postgres"),
+        ("database.password", "postgres"),
+        ("database.dbname", &name),
+        ("topic.prefix", &name),
+        ("plugin.name", "pgoutput"),
+        ("slot.name", &name),
+        ("publication.name", &name),
+        ("table.include.list", "public.outbox"),
+        ("snapshot.mode", "no_data"),
+        ("key.converter", "org.apache.kafka.connect.storage.StringConverter"),
+        ("value.converter", "org.apache.kafka.connect.storage.StringConverter"),
+        ("transforms", "outbox"),
+        ("transforms.outbox.type", "io.debezium.transforms.outbox.EventRouter"),
+        ("transforms.outbox.route.topic.replacement", &route),
+    ];
+    debezium.connectors().put(&name, &connector).unwrap();
+    assert!(!matches!(debezium.connectors().wait_for_task(&name, LIMIT).unwrap(), Task::Failed(_)));
+    eventually("Debezium to stream", || rig.walsender().is_some());
+    let mut compare = |router: &[(&str, &str)], wait: &str| -> Ended {
+        let router = [&[("route.topic.replacement", route.as_str())], router].concat();
+        let connect = [("topic.prefix", name.as_str()), ("extended.headers.enabled", "true")];
+        rig.configure(|config| config.outbox("public.outbox", &router).connect(&connect));
+        let shadow = begin(&rig, &["--events", "200", "--wait", wait]);
+        let running = rig.workload().pause(std::time::Duration::from_millis(20)).start();
+        let ended = shadow.wait(LIMIT).unwrap();
+        let _ = running.stop();
+        ended
+    };
+    compare(&[], "90s").assert_said(0, &["compared 200 events", "would have published the same records"]);
+    let mismatched =
+        [("table.field.event.key", "type"), ("table.fields.additional.placement", "type:header:eventType")];
+    compare(&mismatched, "90s").assert_said(5, &["different key, headers", "key from walpost: ", "eventType="]);
+    compare(&[("route.topic.replacement", "elsewhere")], "1s").assert_said(5, &["missing … 200"]);
+}
