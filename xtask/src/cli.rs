@@ -7,10 +7,10 @@ const BENCH_OPTIONS: &str = "\
 Benchmark options:
   --peers            Also measure Debezium, with default and tuned settings
   --only A,B         Run only these workloads: singles, fifties, 2kb, 20kb, other-wal,
-                     one-transaction, 20-topics, 500-topics, shards, kill, latency-500,
+                     one-transaction, 20-topics, 500-topics, shards, table, kill, latency-500,
                      latency-5000, other-wal-live, network, network-latency, instructions
   --contestants A,B  Run only these contestants: pg-recvlogical, producer, null, kafka,
-                     exactly-once, two-shards, debezium, debezium-tuned
+                     exactly-once, two-shards, backfill, reconcile, debezium, debezium-tuned
   --round-trips A,B  Milliseconds to the broker in the network workloads [default: 0,2,5,20]
   --partitions A,B   Partitions in the network workloads [default: 3,240,1000; for latency, 240]
   --runs N           Number of rounds per workload

@@ -21,6 +21,10 @@ pub(crate) enum Contestant {
     ExactlyOnce,
     /// Two walpost relays publishing to Kafka, each with half of the keys.
     TwoShards,
+    /// walpost publishing the same rows from the table, as a backfill.
+    Backfill,
+    /// `walpost reconcile`, comparing the table with the topics after a drain.
+    Reconcile,
     /// Debezium with its Outbox Event Router and default settings.
     Debezium,
     /// Debezium tuned for the workload.
@@ -33,7 +37,7 @@ impl Contestant {
     }
 
     pub(crate) fn is_walpost(self) -> bool {
-        matches!(self, Self::Null | Self::Kafka | Self::ExactlyOnce | Self::TwoShards)
+        !self.is_peer() && !matches!(self, Self::PgRecvlogical | Self::Producer)
     }
 
     /// Returns whether the contestant publishes to Kafka.
@@ -51,6 +55,8 @@ impl fmt::Display for Contestant {
             Self::Kafka => "walpost, Kafka",
             Self::ExactlyOnce => "walpost, exactly once",
             Self::TwoShards => "walpost, two shards",
+            Self::Backfill => "walpost, backfill",
+            Self::Reconcile => "walpost reconcile",
             Self::Debezium => "Debezium",
             Self::DebeziumTuned => "Debezium, tuned",
         })

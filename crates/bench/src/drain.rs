@@ -68,7 +68,7 @@ pub(crate) fn whole(
         .with(Metric::PostgresCpuUs, cost(reading.postgres_cpu))
         .with(Metric::BrokerCpuUs, contestant.needs_broker().then(|| cost(reading.broker_cpu)))
         .with(Metric::PeakMb, reading.peak_mb)
-        .with(Metric::FirstEventMs, milliseconds(first))
+        .with(Metric::FirstEventMs, (contestant != Contestant::Reconcile).then(|| milliseconds(first)))
         .with(Metric::WholeSeconds, reading.wall.as_secs_f64())
         .with(Metric::BusyElsewhere, reading.busy_elsewhere))
 }
@@ -79,6 +79,9 @@ fn timeline(setup: &Setup<'_>, backlog: &Backlog, reading: &Reading, log: &Log) 
         Contestant::PgRecvlogical => {
             setup.ensure_confirmed(&backlog.end)?;
             Ok(Timeline { first: reading.first_output, middle: None, full_speed: None, last: reading.wall })
+        }
+        Contestant::Reconcile => {
+            Ok(Timeline { first: Duration::ZERO, middle: None, full_speed: None, last: reading.wall })
         }
         Contestant::Null => {
             log.ensure_count(backlog.shape.events)?;

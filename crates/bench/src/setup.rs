@@ -100,6 +100,8 @@ impl<'a> Setup<'a> {
     pub(crate) fn drain(&self, end: &str) -> Result<Running> {
         match self.contestant {
             Contestant::PgRecvlogical => Ok(Running::Baseline(spawn_dependent(self.pg_recvlogical(end))?.into())),
+            // It exits with an error unless the topics match the table.
+            Contestant::Reconcile => self.start(&["reconcile", "--since", "1d"], Tuning::None),
             _ => self.start(&["run", "--until", end], Tuning::for_drain(self.network)),
         }
     }
@@ -161,7 +163,17 @@ impl<'a> Setup<'a> {
             // In exactly-once mode, walpost uses a slot that it did not create only after `adopt-slot`.
             succeed(&walpost, "checkpoint adopt-slot")?;
         }
+        let end = self.outbox.database.value("SELECT pg_current_wal_flush_lsn()")?;
+        if self.contestant == Contestant::Backfill {
+            self.outbox
+                .database
+                .psql(&format!("SELECT pg_replication_slot_advance(slot_name, '{end}') {}", self.slots()))?;
+        }
         succeed(&walpost, "init")?;
+        if self.contestant == Contestant::Reconcile {
+            let relay = walpost.begin(&["run", "--until", &end])?;
+            ensure!(relay.wait(10 * TIMEOUT)?.status.success(), "the drain before the comparison failed");
+        }
         Ok(walpost)
     }
 
@@ -173,6 +185,9 @@ impl<'a> Setup<'a> {
             .outbox(TABLE, &[("route.topic.replacement", &self.route())]);
         let Some(topics) = &self.topics else { return config.set("sink", "type", r#""null""#) };
         let config = config.kafka(&self.bootstrap());
+        if self.contestant == Contestant::Backfill {
+            return config.outbox_key("backfill", r#"{ order_by = "created_at" }"#);
+        }
         if self.contestant != Contestant::ExactlyOnce {
             return config;
         }

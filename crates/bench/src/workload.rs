@@ -28,6 +28,7 @@ pub(crate) enum Workload {
     #[value(name = "500-topics")]
     ManyTopics,
     Shards,
+    Table,
     Kill,
     #[value(name = "latency-500")]
     Latency,
@@ -108,7 +109,7 @@ impl Workload {
         let steady = |pace: Pace| Task::Steady(pace.scaled(scale));
         match self {
             Self::Singles => drain(Shape::singles(500_000)),
-            Self::Fifties => drain(Shape::fifties(1_000_000)),
+            Self::Fifties | Self::Table => drain(Shape::fifties(1_000_000)),
             Self::Large => drain(Shape { payload_bytes: 2_000, ..Shape::singles(60_000) }),
             Self::VeryLarge => drain(Shape { payload_bytes: 20_000, ..Shape::singles(10_000) }),
             Self::OtherWal => drain(Shape { other_rows: 99, ..Shape::singles(10_000) }),
@@ -132,6 +133,7 @@ impl Workload {
             Self::Large | Self::OtherWal | Self::SomeTopics => vec![PgRecvlogical, Kafka],
             Self::VeryLarge | Self::OneTransaction | Self::ManyTopics => vec![PgRecvlogical, Kafka, ExactlyOnce],
             Self::Shards => vec![Kafka, TwoShards],
+            Self::Table => vec![Kafka, Contestant::Backfill, Contestant::Reconcile],
             Self::Kill => vec![Kafka, ExactlyOnce, Debezium],
             Self::Latency | Self::BusyLatency | Self::NetworkLatency => {
                 vec![Producer, Kafka, ExactlyOnce, DebeziumTuned, Debezium]
