@@ -69,7 +69,7 @@ fn measure(options: &Options) -> Result<Report> {
     println!("==> Starting a temporary PostgreSQL server and Kafka broker");
     let testbed = Testbed::start(walpost, options.scale)?;
     let mut report = Report::new(options, &testbed)?;
-    warm_up(&testbed, options.scale).context("cannot warm up the broker")?;
+    warm_up(&testbed, options.scale.min(1.0)).context("cannot warm up the broker")?;
     let (mut failures, mut is_warm_for_network) = (Vec::new(), false);
     let mut was_steady = false;
     for plan in options.plans() {
