@@ -63,6 +63,8 @@ fn agrees_with_debezium_only_with_matching_settings() {
         ("publication.name", &name),
         ("table.include.list", "public.outbox"),
         ("snapshot.mode", "no_data"),
+        // The workload also emits logical messages.
+        ("message.prefix.exclude.list", ".*"),
         ("key.converter", "org.apache.kafka.connect.storage.StringConverter"),
         ("value.converter", "org.apache.kafka.connect.storage.StringConverter"),
         ("transforms", "outbox"),
@@ -72,19 +74,21 @@ fn agrees_with_debezium_only_with_matching_settings() {
     debezium.connectors().put(&name, &connector).unwrap();
     assert!(!matches!(debezium.connectors().wait_for_task(&name, LIMIT).unwrap(), Task::Failed(_)));
     eventually("Debezium to stream", || rig.walsender().is_some());
-    let mut compare = |router: &[(&str, &str)], wait: &str| -> Ended {
-        let router = [&[("route.topic.replacement", route.as_str())], router].concat();
+    let mut compare = |replacement: &str, router: &[(&str, &str)], wait: &str| -> Ended {
+        let router = [&[("route.topic.replacement", replacement)], router].concat();
         let connect = [("topic.prefix", name.as_str()), ("extended.headers.enabled", "true")];
         rig.configure(|config| config.outbox("public.outbox", &router).connect(&connect));
         let shadow = begin(&rig, &["--events", "200", "--wait", wait]);
         let running = rig.workload().pause(std::time::Duration::from_millis(20)).start();
         let ended = shadow.wait(LIMIT).unwrap();
         let _ = running.stop();
+        let task = debezium.connectors().task(&name).unwrap();
+        assert!(!matches!(task, Task::Failed(_)), "{task:?}");
         ended
     };
-    compare(&[], "90s").assert_said(0, &["compared 200 events", "would have published the same records"]);
+    compare(&route, &[], "90s").assert_said(0, &["compared 200 events", "would have published the same records"]);
     let mismatched =
         [("table.field.event.key", "type"), ("table.fields.additional.placement", "type:header:eventType")];
-    compare(&mismatched, "90s").assert_said(5, &["different key, headers", "key from walpost: ", "eventType="]);
-    compare(&[("route.topic.replacement", "elsewhere")], "1s").assert_said(5, &["missing … 200"]);
+    compare(&route, &mismatched, "90s").assert_said(5, &["different key, headers", "key from walpost: ", "eventType="]);
+    compare("elsewhere", &[], "1s").assert_said(5, &["missing … 200"]);
 }

@@ -6,13 +6,14 @@ use std::os::unix::fs::PermissionsExt;
 use walpost_testkit::relay::{Relay, toml_string};
 
 use super::{address, assert_no_secret, guarded, set_source_url};
-use crate::rig::{LIMIT, Rig};
+use crate::rig::{LIMIT, Rig, eventually};
 
 /// Cuts the stream while the credentials are wrong, calls `repair`, and expects the same process to publish again.
 pub(super) fn assert_recovers(rig: &Rig, relay: Relay, repair: impl FnOnce()) {
     rig.sql(&format!("SELECT pg_terminate_backend({})", rig.walsender().unwrap()));
     relay.wait_for_log("[login_failed]", LIMIT).unwrap();
-    assert_eq!(relay.get("/readyz", LIMIT).unwrap().status, 503);
+    // The background check can log that failure before the relay has noticed the end of its stream.
+    eventually("the relay to be unready", || relay.get("/readyz", LIMIT).unwrap().status == 503);
     assert_eq!(relay.get("/livez", LIMIT).unwrap().status, 200);
     rig.insert("key", 0, 1);
     repair();
