@@ -5,8 +5,10 @@
 #[cfg(feature = "kafka")]
 mod compare;
 mod dlq;
+mod import;
 mod leading_config;
 mod reference;
+mod repair;
 #[cfg(test)]
 mod suggested_commands;
 mod tables;
@@ -27,7 +29,6 @@ use crate::backends::setup::Extras;
 use crate::commands::{self, Outcome};
 use crate::config::raw::LogFormat;
 use crate::config::{self, Error, Loaded, Process, Settings};
-use crate::debezium::import::snapshot::Purpose;
 use crate::exit::{CommandError, Exit};
 use crate::telemetry::{self, log};
 use crate::{debezium, output};
@@ -40,13 +41,6 @@ Examples:
   walpost run -c walpost.toml              publish events until SIGTERM
 
 For exit codes and JSON fields, run: walpost config cli";
-
-const REPAIR_EXAMPLES: &str = "\
-Examples:
-  walpost repair                                    show the problem and the recovery options
-  walpost repair --fill                             preview a fill from the outbox tables
-  walpost repair --fill --yes                       recreate the slot and publish the gap
-  walpost repair --recreate --accept-gap --yes      recreate the slot and skip the gap";
 
 /// Publishes a PostgreSQL transactional outbox to Kafka, from the write-ahead log.
 #[derive(Debug, Parser)]
@@ -82,8 +76,8 @@ enum Command {
     /// `walpost run`.
     ///
     /// Choose a recovery option with its flag. Without --yes, the command only shows a preview.
-    #[command(after_long_help = REPAIR_EXAMPLES)]
-    Repair(Repair),
+    #[command(after_long_help = repair::EXAMPLES)]
+    Repair(repair::Repair),
     /// Show relay, slot and checkpoint status; exits with 10 if unhealthy
     ///
     /// Queries the database for the slot, checkpoint and publication, and queries the running relay at http.listen.
@@ -120,7 +114,7 @@ enum Command {
     Config(Config),
     /// Convert a Debezium connector's configuration
     #[command(subcommand)]
-    Import(Import),
+    Import(import::Import),
     /// Print a shell completion script
     #[command(after_help = "Example:\n  walpost completions bash > /etc/bash_completion.d/walpost")]
     Completions {
@@ -189,71 +183,6 @@ struct Init {
     dry_run: bool,
 }
 
-#[derive(Debug, Args)]
-#[allow(clippy::struct_excessive_bools, reason = "they are flags")]
-struct Repair {
-    #[command(flatten)]
-    config: ConfigFile,
-    /// Resume from the slot's position, ignoring the checkpoint
-    #[arg(long, group = "way")]
-    adopt_slot: bool,
-    /// Recreate the slot and skip the rows in the gap
-    #[arg(long, group = "way", requires = "accept_gap")]
-    recreate: bool,
-    /// Recreate the slot and publish the gap from the outbox tables
-    #[arg(long, group = "way")]
-    fill: bool,
-    /// Confirm that --recreate loses the rows in the gap
-    #[arg(long, requires = "recreate")]
-    accept_gap: bool,
-    /// Start the fill this long before the last checkpoint
-    ///
-    /// The margin counts back from the checkpoint's last commit. It must be longer than any commit takes or, with --by,
-    /// than any transaction takes.
-    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = duration)]
-    margin: Duration,
-    /// Start the fill at this time or earlier
-    ///
-    /// Takes an RFC 3339 time or an age such as 3d. The fill starts earlier if the checkpoint's last commit, minus
-    /// the margin, is earlier.
-    #[arg(long, value_name = "TIME", value_parser = time)]
-    since: Option<Timestamp>,
-    /// Select rows by this creation-time column instead of commit time
-    ///
-    /// Use --by xmin to keep commit order even though rows were updated.
-    #[arg(long, value_name = "COLUMN")]
-    by: Option<String>,
-    /// Skip the check for rows deleted during the gap
-    #[arg(long)]
-    rows_are_kept: bool,
-    /// Log and skip unpublishable rows during the fill
-    ///
-    /// By default such rows follow the dead-letter policy: they are dead-lettered, or the first one stops the fill.
-    #[arg(long, requires = "fill")]
-    skip_bad: bool,
-    /// Apply the recovery option instead of previewing it
-    #[arg(long, requires = "way")]
-    yes: bool,
-    /// Print the analysis as JSON
-    #[arg(long, conflicts_with = "way")]
-    json: bool,
-}
-
-impl Repair {
-    fn into_options(self) -> (ConfigFile, commands::Repair) {
-        let Self { config, adopt_slot, recreate, fill, margin, since, by, rows_are_kept, skip_bad, yes, json, .. } =
-            self;
-        let chosen = [
-            (adopt_slot, commands::RecoveryOption::AdoptSlot),
-            (recreate, commands::RecoveryOption::Recreate),
-            (fill, commands::RecoveryOption::Fill),
-        ];
-        let way = chosen.into_iter().find_map(|(is_chosen, way)| is_chosen.then_some(way));
-        let fill = commands::Fill { margin, since, by, rows_are_kept, skips_bad: skip_bad };
-        (config, commands::Repair { way, fill, is_json: json, is_agreed: yes })
-    }
-}
-
 /// Parses a number with a unit, such as `90s`.
 fn duration(text: &str) -> Result<Duration, String> {
     let millis = config::spelling::duration_millis(text).ok_or("expected a number with a unit: 90s, 5m, 2h or 1d")?;
@@ -319,62 +248,6 @@ impl FromStr for Target {
             _ => Err("expected postgres, kafka or file:PATH".to_owned()),
         }
     }
-}
-
-#[derive(Debug, Subcommand)]
-enum Import {
-    /// Convert a Debezium outbox connector to a walpost.toml
-    ///
-    /// Converts the configuration of a Debezium PostgreSQL connector that uses the Outbox Event Router. Every option
-    /// appears in the output, as a key or as a comment that explains why it has none. An unsupported option that would
-    /// change what consumers receive becomes a line that walpost rejects until you resolve it. Passwords are never
-    /// printed.
-    ///
-    /// A FILE can hold connectors as JSON (the Connect REST request, the bare map, or several of them), a connector or
-    /// worker as a properties file, or Debezium Server's application.properties. These may be inside a ConfigMap or a
-    /// curl script. Strimzi's KafkaConnector and KafkaConnect resources work too. Include the worker's file, because it
-    /// names the brokers and the converters.
-    ///
-    /// With --checkpoint or --offsets, the command also takes over the stopped connector's position, and creates the
-    /// same objects as `walpost init`. docs/handover.md describes the whole migration and how to roll it back.
-    #[command(
-        after_long_help = "Examples:\n  walpost import debezium orders.json connect-distributed.properties > walpost.toml\n  \
-                      walpost import debezium connectors.json worker.properties -o /etc/walpost\n  \
-                      curl -s connect:8083/connectors?expand=info | walpost import debezium - worker.properties -o /etc/walpost\n  \
-                      walpost import debezium orders.json connect-distributed.properties -c walpost.toml --offsets kafka:connect-offsets"
-    )]
-    Debezium(ImportDebezium),
-}
-
-#[derive(Debug, Args)]
-struct ImportDebezium {
-    /// Connector and worker configurations, or - for stdin
-    #[arg(required = true, value_name = "FILE")]
-    files: Vec<PathBuf>,
-    /// Write one file per connector into this directory
-    ///
-    /// Existing files are not overwritten. Without this option, the input must hold a single connector, whose
-    /// configuration goes to stdout.
-    #[arg(short = 'o', long, value_name = "DIR")]
-    output: Option<PathBuf>,
-    /// Store the checkpoint for this existing configuration instead of generating one
-    #[arg(short = 'c', long = "config", value_name = "CONFIG", requires = "position", conflicts_with = "output")]
-    config: Option<PathBuf>,
-    /// The Debezium version, such as 2.7, which determines the defaults
-    #[arg(long, value_name = "X.Y")]
-    debezium_version: Option<commands::Version>,
-    /// Start from the slot's position; may publish duplicates
-    #[arg(long, group = "position")]
-    checkpoint: bool,
-    /// Start from the offset that Connect stored, without duplicates
-    ///
-    /// Takes the offsets file of a standalone worker or of Debezium Server, or kafka:TOPIC (kafka:TOPIC@HOST:PORT for
-    /// other brokers).
-    #[arg(long, value_name = "OFFSETS", group = "position")]
-    offsets: Option<commands::Offsets>,
-    /// The connector has never run here, so convert snapshot.mode to a backfill
-    #[arg(long, conflicts_with = "position")]
-    first_start: bool,
 }
 
 #[derive(Debug, Subcommand)]
@@ -465,20 +338,7 @@ fn perform(command: Command) -> Exit {
         Command::Config(Config::Cli) => print(&reference::render(Cli::command())),
         Command::Config(Config::Metrics) => print(&telemetry::reference::render()),
         Command::Config(Config::Debezium) => print(&debezium::page::render()),
-        Command::Import(Import::Debezium(options)) => {
-            let ImportDebezium { files, output, config, debezium_version, checkpoint, offsets, first_start } = options;
-            let slot = checkpoint.then_some(commands::Position::Slot);
-            let position = offsets.map(commands::Position::Offsets).or(slot);
-            let into = match config {
-                None => None,
-                Some(path) => match load(&path) {
-                    Some(loaded) => Some(loaded.settings),
-                    None => return Exit::Configuration,
-                },
-            };
-            let import = commands::Import { files, folder: output, into, version: debezium_version, position };
-            finish(commands::import_for(import, if first_start { Purpose::FirstStart } else { Purpose::Handover }))
-        }
+        Command::Import(import::Import::Debezium(options)) => import::run(options),
     }
 }
 

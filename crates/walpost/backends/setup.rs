@@ -1,9 +1,11 @@
 //! Creates what a relay needs: the publication, the slot, its own tables and topics, and the first checkpoint.
 
+mod extras;
 pub(super) mod writers;
 
 use std::time::Duration;
 
+pub(crate) use extras::Extras;
 use tokio::time::Instant;
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::diagnostics::finding::{Finding, Severity};
@@ -15,7 +17,7 @@ use walpost_core::table::TableName;
 use walpost_core::wal::startup;
 use walpost_core::wal::startup::StartState;
 use walpost_postgres::Error as PostgresError;
-use walpost_postgres::admin::setup::{Additions, Applied, Difference, Facts, Need, Plan, StepKind};
+use walpost_postgres::admin::setup::{Additions, Applied, Difference, Facts, Plan, StepKind};
 use walpost_postgres::admin::{failover, inspect, patroni, setup};
 use walpost_postgres::checkpoint::{Error as StoreError, at_slot};
 use walpost_postgres::client::sql;
@@ -152,33 +154,6 @@ pub(crate) enum Caller {
     /// A starting relay. It waits for a free replication slot, because base backups and subscriptions use slots
     /// temporarily and the server reports when none is free.
     Relay,
-}
-
-/// What an operator may ask `init` for, apart from the outbox tables.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Extras {
-    pub(crate) is_partitioned: bool,
-    pub(crate) with_coverage: bool,
-    pub(crate) grant_to: Option<String>,
-}
-
-impl Extras {
-    /// Returns the optional features to set up. An existing setup gets nothing that was not asked for.
-    fn additions(self, settings: &Settings, setup: &setup::SetupSettings, is_new: bool) -> Additions {
-        let has_schema = setup.with_checkpoint_table || setup.with_dead_letter_table;
-        let mut additions = Additions::default();
-        if !settings.backfills().is_empty() {
-            additions.backfill = Need::Required;
-        }
-        if self.with_coverage || self.is_partitioned || settings.retention().older_than.is_some() {
-            additions.coverage = Need::Required;
-        } else if is_new && has_schema && settings.checkpoint().is_beside_the_slot() {
-            additions.coverage = Need::Optional;
-        }
-        additions.needs_all_tables = settings.reads(Input::Pattern);
-        (additions.is_partitioned, additions.grant_to) = (self.is_partitioned, self.grant_to);
-        additions
-    }
 }
 
 /// The inspected state of the database, and the plan derived from it.

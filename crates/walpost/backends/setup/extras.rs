@@ -1,0 +1,33 @@
+//! Chooses the optional features that setup prepares.
+
+use walpost_core::router::Input;
+use walpost_postgres::admin::setup::{Additions, Need, SetupSettings};
+
+use crate::config::Settings;
+
+/// What an operator may ask `init` for, apart from the outbox tables.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Extras {
+    pub(crate) is_partitioned: bool,
+    pub(crate) with_coverage: bool,
+    pub(crate) grant_to: Option<String>,
+}
+
+impl Extras {
+    /// Returns the optional features to set up. An existing setup gets nothing that was not asked for.
+    pub(super) fn additions(self, settings: &Settings, setup: &SetupSettings, is_new: bool) -> Additions {
+        let has_schema = setup.with_checkpoint_table || setup.with_dead_letter_table;
+        let mut additions = Additions::default();
+        if !settings.backfills().is_empty() {
+            additions.backfill = Need::Required;
+        }
+        if self.with_coverage || self.is_partitioned || settings.retention().older_than.is_some() {
+            additions.coverage = Need::Required;
+        } else if is_new && has_schema && settings.checkpoint().is_beside_the_slot() {
+            additions.coverage = Need::Optional;
+        }
+        additions.needs_all_tables = settings.reads(Input::Pattern);
+        (additions.is_partitioned, additions.grant_to) = (self.is_partitioned, self.grant_to);
+        additions
+    }
+}

@@ -1,0 +1,81 @@
+//! The arguments of `repair`.
+
+use std::time::Duration;
+
+use clap::Args;
+use walpost_core::time::Timestamp;
+
+use super::{ConfigFile, duration, time};
+use crate::commands;
+
+pub(super) const EXAMPLES: &str = "\
+Examples:
+  walpost repair                                    show the problem and the recovery options
+  walpost repair --fill                             preview a fill from the outbox tables
+  walpost repair --fill --yes                       recreate the slot and publish the gap
+  walpost repair --recreate --accept-gap --yes      recreate the slot and skip the gap";
+
+#[derive(Debug, Args)]
+#[allow(clippy::struct_excessive_bools, reason = "they are flags")]
+pub(super) struct Repair {
+    #[command(flatten)]
+    config: ConfigFile,
+    /// Resume from the slot's position, ignoring the checkpoint
+    #[arg(long, group = "way")]
+    adopt_slot: bool,
+    /// Recreate the slot and skip the rows in the gap
+    #[arg(long, group = "way", requires = "accept_gap")]
+    recreate: bool,
+    /// Recreate the slot and publish the gap from the outbox tables
+    #[arg(long, group = "way")]
+    fill: bool,
+    /// Confirm that --recreate loses the rows in the gap
+    #[arg(long, requires = "recreate")]
+    accept_gap: bool,
+    /// Start the fill this long before the last checkpoint
+    ///
+    /// The margin counts back from the checkpoint's last commit. It must be longer than any commit takes or, with --by,
+    /// than any transaction takes.
+    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = duration)]
+    margin: Duration,
+    /// Start the fill at this time or earlier
+    ///
+    /// Takes an RFC 3339 time or an age such as 3d. The fill starts earlier if the checkpoint's last commit, minus
+    /// the margin, is earlier.
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    since: Option<Timestamp>,
+    /// Select rows by this creation-time column instead of commit time
+    ///
+    /// Use --by xmin to keep commit order even though rows were updated.
+    #[arg(long, value_name = "COLUMN")]
+    by: Option<String>,
+    /// Skip the check for rows deleted during the gap
+    #[arg(long)]
+    rows_are_kept: bool,
+    /// Log and skip unpublishable rows during the fill
+    ///
+    /// By default such rows follow the dead-letter policy: they are dead-lettered, or the first one stops the fill.
+    #[arg(long, requires = "fill")]
+    skip_bad: bool,
+    /// Apply the recovery option instead of previewing it
+    #[arg(long, requires = "way")]
+    yes: bool,
+    /// Print the analysis as JSON
+    #[arg(long, conflicts_with = "way")]
+    json: bool,
+}
+
+impl Repair {
+    pub(super) fn into_options(self) -> (ConfigFile, commands::Repair) {
+        let Self { config, adopt_slot, recreate, fill, margin, since, by, rows_are_kept, skip_bad, yes, json, .. } =
+            self;
+        let chosen = [
+            (adopt_slot, commands::RecoveryOption::AdoptSlot),
+            (recreate, commands::RecoveryOption::Recreate),
+            (fill, commands::RecoveryOption::Fill),
+        ];
+        let way = chosen.into_iter().find_map(|(is_chosen, way)| is_chosen.then_some(way));
+        let fill = commands::Fill { margin, since, by, rows_are_kept, skips_bad: skip_bad };
+        (config, commands::Repair { way, fill, is_json: json, is_agreed: yes })
+    }
+}
