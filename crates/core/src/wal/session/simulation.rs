@@ -357,6 +357,13 @@ fn number_from_environment(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
+/// In this run, a row fails after a later row of its key was queued for the DLQ. None of the default seeds has that.
+#[test]
+fn invariants_hold_when_rows_fail_out_of_order() {
+    let violation = run(7405, None).err().map(|violation| violation.message);
+    assert!(violation.is_none(), "{violation:?}");
+}
+
 #[test]
 fn invariants_hold_for_every_seed() {
     let seeds = match number_from_environment("WALPOST_SEED") {
