@@ -141,8 +141,8 @@ fn ten_thousand_keys_in_five_hundred_topics_keep_their_order() {
         assert_eq!(order[record.header("id").unwrap()], position.to_string(), "{:?}", record.key);
         *position += 1;
     }
-    // Hundreds of partitions widen the window, up to the figure in docs/limits.md.
-    assert!(relay.peak_memory().unwrap() < 128_000_000, "{} bytes", relay.peak_memory().unwrap());
+    // Hundreds of partitions widen the window, so BASE_MEMORY does not apply.
+    assert!(relay.peak_memory().unwrap() < 100_000_000, "{} bytes", relay.peak_memory().unwrap());
     relay.stop(LIMIT).unwrap().assert_success();
 }
 

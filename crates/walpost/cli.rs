@@ -89,8 +89,8 @@ enum Command {
     Dlq(dlq::Dlq),
     /// Remove old outbox rows that are proven to be published
     ///
-    /// Without --yes, only counts the rows. Keeps every row that the relay has not confirmed, that has an open dead
-    /// letter, or that the relay may never have seen. Works while the relay runs, and needs one free replication slot.
+    /// Without --yes, only counts the rows. Keeps every row that is unconfirmed, has an open DLQ entry, or may have
+    /// missed the stream. Works while the relay runs, and needs one free replication slot.
     /// Removed rows are unavailable to `repair --fill` and `reconcile`. See docs/retention.md.
     #[command(after_long_help = "Example:\n  walpost prune --older-than 7d --archive /srv/archive --yes")]
     Prune(tables::Prune),

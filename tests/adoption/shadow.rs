@@ -43,7 +43,7 @@ fn reports_each_kind_of_difference_and_leaves_nothing_behind() {
 }
 
 #[test]
-#[ignore = "slow: starts Kafka Connect"]
+#[ignore = "slow: starts a Kafka Connect worker with Debezium, which takes half a minute; runs with --full"]
 fn agrees_with_debezium_only_with_matching_settings() {
     let mut rig = Rig::with_tables("shadow_debezium", &["public.outbox"]);
     let (name, route) = (rig.database.name().to_owned(), rig.outboxes[0].route());

@@ -85,6 +85,12 @@ impl Timestamp {
         u64::try_from(self.0.checked_sub(earlier.0)?).ok().map(Duration::from_micros)
     }
 
+    /// Returns the time that is `duration` earlier, or the earliest time if that is out of range.
+    #[must_use]
+    pub fn before(self, duration: Duration) -> Self {
+        Self(self.0.saturating_sub(i64::try_from(duration.as_micros()).unwrap_or(i64::MAX)))
+    }
+
     /// Formats the timestamp as RFC 3339 in UTC with six fractional digits: `2026-11-30T07:53:26.000001Z`. Years
     /// outside 0 to 9999 get a sign, as in ISO 8601.
     #[must_use]

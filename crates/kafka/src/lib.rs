@@ -30,6 +30,7 @@ pub use checkpoint::{CheckpointError, CheckpointTopic};
 pub use compat::*;
 pub use dlq::{DlqAdmin, DlqCache, DlqError, DlqTopic};
 pub use producer::Producer;
+pub use producer::record::is_legal_topic;
 pub use reader::events::{Consumed, TopicReader};
 pub use reader::stable_offset::settle_topic;
 pub use reader::{LastValues, ReadError, read_topic};

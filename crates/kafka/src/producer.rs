@@ -15,7 +15,7 @@ mod cause;
 mod partition_counts;
 pub(crate) mod partitioner;
 pub(crate) mod probe;
-mod record;
+pub(crate) mod record;
 mod sending;
 mod size_limit;
 

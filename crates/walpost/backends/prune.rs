@@ -33,6 +33,7 @@ use crate::exit::{CommandError, Exit};
 const SET_UP: &str = "run: walpost init --with-coverage (add --grant-to ROLE for another role), and restart the relay";
 
 const DAY: Duration = Duration::from_hours(24);
+const DAY_MICROS: i64 = 24 * 3600 * 1_000_000;
 
 /// Which rows to remove, and where to archive them.
 #[derive(Debug, Clone, Copy)]
@@ -163,8 +164,8 @@ impl Inspector<'_> {
         let is_maintained = table.time == Time::Column(partitions::COLUMN.to_owned())
             && partitions::is_maintained(sql, &table.name).await?;
         // Dropping a partition leaves no dead tuples, so its rows wait until the whole day has expired.
-        let unit = if is_maintained && request.older_than >= DAY { micros(DAY) } else { 1 };
-        let cutoff = self.now.postgres_micros() - micros(request.older_than);
+        let unit = if is_maintained && request.older_than >= DAY { DAY_MICROS } else { 1 };
+        let cutoff = self.now.before(request.older_than).postgres_micros();
         let cutoff = Timestamp::from_postgres_micros(cutoff - cutoff.rem_euclid(unit));
         let mut criteria = Criteria::default();
         criteria.cutoff = Some(cutoff).filter(|_| !request.older_than.is_zero());
@@ -191,10 +192,6 @@ impl Inspector<'_> {
         };
         Err(format!("[prune_unproven] cannot prove that the rows of {table} were published: {cause}; {remedy}"))
     }
-}
-
-fn micros(duration: Duration) -> i64 {
-    i64::try_from(duration.as_micros()).unwrap_or(i64::MAX)
 }
 
 impl Target {

@@ -53,9 +53,8 @@ impl Comparison {
 }
 
 fn topic(text: &str) -> Result<String, &'static str> {
-    let is_legal =
-        (1..=249).contains(&text.len()) && text.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));
-    is_legal.then(|| text.to_owned()).ok_or("a topic name has 1 to 249 letters, digits, dots, underscores or hyphens")
+    let remedy = "use 1 to 249 of the characters a-z, A-Z, 0-9, dot, underscore and hyphen";
+    walpost_kafka::is_legal_topic(text).then(|| text.to_owned()).ok_or(remedy)
 }
 
 #[derive(Debug, Args)]

@@ -54,7 +54,7 @@ pub(super) struct Repair {
     rows_are_kept: bool,
     /// Log and skip unpublishable rows during the fill
     ///
-    /// By default such rows follow the dead-letter policy: they are dead-lettered, or the first one stops the fill.
+    /// By default, dead_letter.on_bad_row decides whether such a row moves to the DLQ or stops the fill.
     #[arg(long, requires = "fill")]
     skip_bad: bool,
     /// Apply the recovery option instead of previewing it

@@ -84,7 +84,7 @@ fn print_tally(target: &Target, tally: &Tally) {
     );
     let kept = [
         (tally.unconfirmed, "not confirmed by the relay yet"),
-        (tally.dead_letters, "dead-lettered or parked"),
+        (tally.dead_letters, "waiting in the DLQ"),
         (tally.filtered, "excluded by the publication's row filter"),
         (tally.unproven, unproven.as_str()),
     ];

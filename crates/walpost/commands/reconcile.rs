@@ -145,8 +145,8 @@ fn unknown_since(settings: &Settings, options: &Reconcile, now: Timestamp) -> (O
     match settings.retention().older_than {
         _ if settings.reads(Input::Messages) => unchecked("logical messages leave no rows"),
         Some(age) if age <= options.margin => unchecked("the relay prunes rows soon after they are published"),
-        Some(age) if before(now, age.saturating_sub(options.margin)) > options.since => {
-            let kept = before(now, age.saturating_sub(options.margin));
+        Some(age) if now.before(age.saturating_sub(options.margin)) > options.since => {
+            let kept = now.before(age.saturating_sub(options.margin));
             (
                 Some(kept),
                 Some(format!(
@@ -157,11 +157,6 @@ fn unknown_since(settings: &Settings, options: &Reconcile, now: Timestamp) -> (O
         }
         _ => (Some(options.since), None),
     }
-}
-
-fn before(time: Timestamp, by: Duration) -> Timestamp {
-    let micros = i64::try_from(by.as_micros()).unwrap_or(i64::MAX);
-    Timestamp::from_postgres_micros(time.postgres_micros().saturating_sub(micros).max(0))
 }
 
 /// Writes an entry for each row, record and event in flight.
@@ -202,7 +197,7 @@ impl<'a> Collector<'a> {
             let id = &outbox.router.options().table_field_event_id;
             let id = readable.table.columns.iter().position(|column| column.name == *id);
             compare::route(&mut preview, self.sql, &readable.table.relation()).await?;
-            let first = since.map(|since| before(since, self.options.margin));
+            let first = since.map(|since| since.before(self.options.margin).max(Timestamp::default()));
             let mut scan = Scan::open(connection, self.sql.endpoint(), &readable.table, first).await?;
             while let Some((time, insert)) = scan.next().await? {
                 bar.inc(1);

@@ -43,7 +43,8 @@ pub(super) fn message_of(record: &Record) -> Result<Message, Failure> {
 
 /// Applies Kafka's rule for topic names (`org.apache.kafka.common.internals.Topic.validate`). An invalid name would
 /// break the metadata request that it shares with other topics.
-pub(crate) fn is_legal_topic(name: &str) -> bool {
+#[must_use]
+pub fn is_legal_topic(name: &str) -> bool {
     let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
     (1..=249).contains(&name.len()) && name != "." && name != ".." && name.bytes().all(is_legal)
 }

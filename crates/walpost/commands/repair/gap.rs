@@ -322,9 +322,8 @@ fn time_column(name: &str, shape: &inspect::Table) -> Option<Time> {
 /// Returns the start of the gap, minus the margin. Dropping the slot discards the WAL that it retains, so `--since`
 /// cannot move the start later than the checkpoint's time.
 fn since(diagnosis: &Diagnosis, fill: &Fill) -> Option<Timestamp> {
-    let Some(settled) = settled(diagnosis).map(Timestamp::postgres_micros) else { return fill.since };
-    let margin = i64::try_from(fill.margin.as_micros()).unwrap_or(i64::MAX);
-    let begins = Timestamp::from_postgres_micros(settled.saturating_sub(margin));
+    let Some(settled) = settled(diagnosis) else { return fill.since };
+    let begins = settled.before(fill.margin);
     match (fill.since, &diagnosis.state) {
         (Some(requested), _) => Some(requested.min(begins)),
         (
@@ -373,5 +372,5 @@ fn unknown_start_reason(diagnosis: &Diagnosis) -> &'static str {
 
 /// Formats a row count, such as "1 row" or "2 rows".
 pub(super) fn rows(count: i64) -> String {
-    if count == 1 { "1 row".to_owned() } else { format!("{count} rows") }
+    crate::commands::counted(count.unsigned_abs(), "row")
 }
