@@ -1,0 +1,54 @@
+-- Adds an event to the outbox in the caller's transaction, and returns its message ID. It runs with the caller's
+-- privileges, and works in WAL mode and in poll mode.
+-- `walpost init --with-enqueue` creates it, and adapts the INSERT to the configured table and its columns.
+CREATE SCHEMA IF NOT EXISTS walpost;
+
+CREATE OR REPLACE FUNCTION walpost.enqueue(
+    aggregate_type text,
+    aggregate_id   text,
+    event_type     text,
+    payload        jsonb,
+    headers        jsonb       DEFAULT NULL,
+    schema_version integer     DEFAULT NULL,
+    correlation_id text        DEFAULT NULL,
+    causation_id   text        DEFAULT NULL,
+    message_id     uuid        DEFAULT NULL,
+    -- Poll mode publishes the event no earlier than this. WAL mode ignores it.
+    not_before     timestamptz DEFAULT NULL,
+    -- Waits for other transactions that locked this key, so that the key's events are numbered in commit order.
+    lock_key       boolean     DEFAULT false
+) RETURNS uuid LANGUAGE plpgsql AS $enqueue$
+DECLARE
+    -- Kafka's clients accept 1,000,000 bytes by default. Change the limit with SET walpost.max_event_bytes.
+    max_bytes bigint := coalesce(nullif(current_setting('walpost.max_event_bytes', true), '')::bigint, 990000);
+    bytes bigint := octet_length(concat(aggregate_id, event_type, payload, headers, correlation_id, causation_id));
+    missing text := CASE
+        WHEN coalesce(aggregate_type, '') = '' THEN 'aggregate_type'
+        WHEN coalesce(aggregate_id, '') = '' THEN 'aggregate_id'
+        WHEN coalesce(event_type, '') = '' THEN 'event_type'
+        WHEN payload IS NULL THEN 'payload'
+    END;
+BEGIN
+    IF missing IS NOT NULL THEN
+        RAISE not_null_violation USING MESSAGE = format('walpost.enqueue: %s must not be NULL or empty', missing);
+    ELSIF jsonb_typeof(headers) <> 'object' THEN
+        RAISE invalid_parameter_value USING MESSAGE = 'walpost.enqueue: headers must be a JSON object';
+    ELSIF NOT isfinite(not_before) THEN
+        RAISE invalid_parameter_value USING MESSAGE = 'walpost.enqueue: not_before must be a finite time';
+    ELSIF bytes > max_bytes THEN
+        RAISE program_limit_exceeded USING
+            MESSAGE = format('walpost.enqueue: the event has %s bytes, but the limit is %s', bytes, max_bytes),
+            HINT = 'Send a reference to the data, or raise walpost.max_event_bytes and the limits of Kafka.';
+    END IF;
+    IF lock_key THEN
+        PERFORM pg_advisory_xact_lock(hashtext(aggregate_type), hashtext(aggregate_id));
+    END IF;
+    message_id := coalesce(message_id, gen_random_uuid());
+    -- The insert:
+    INSERT INTO "public"."outbox" (aggregate_type, aggregate_id, event_type, payload, headers, schema_version,
+        correlation_id, causation_id, message_id, next_attempt_at)
+    VALUES (aggregate_type, aggregate_id, event_type, payload, headers, coalesce(schema_version, 1),
+        correlation_id, causation_id, message_id, not_before);
+    RETURN message_id;
+END
+$enqueue$;
