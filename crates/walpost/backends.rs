@@ -8,6 +8,7 @@ pub(crate) mod dlq_admin;
 pub mod factory;
 pub mod orphaned_dlq;
 pub(crate) mod patterns;
+pub(crate) mod polled;
 pub(crate) mod prune;
 pub mod schema_check;
 pub mod setup;

@@ -175,6 +175,11 @@ struct Init {
     /// Creates the table walpost.coverage, on which pruning relies, if it is missing. With --grant-to, the role may also delete outbox rows.
     #[arg(long)]
     with_coverage: bool,
+    /// Create or replace the SQL function walpost.enqueue for the first outbox
+    ///
+    /// In poll mode, --with-outbox also creates it.
+    #[arg(long)]
+    with_enqueue: bool,
     /// Grant this existing role everything that the relay needs
     #[arg(long, value_name = "ROLE")]
     grant_to: Option<String>,
@@ -304,9 +309,9 @@ fn config_flag_hint(error: &clap::Error) -> Option<String> {
 fn perform(command: Command) -> Exit {
     match command {
         Command::Run(Run { config, until }) => with_log(&config, |settings| commands::run(settings, until)),
-        Command::Init(Init { config, with_outbox, partitioned, with_coverage, grant_to, dry_run }) => {
+        Command::Init(Init { config, with_outbox, partitioned, with_coverage, with_enqueue, grant_to, dry_run }) => {
             let options = commands::Init { with_outbox, is_dry_run: dry_run };
-            let extras = Extras { is_partitioned: partitioned, with_coverage, grant_to };
+            let extras = Extras { is_partitioned: partitioned, with_coverage, with_enqueue, grant_to };
             with_settings(&config, |settings| commands::init_with(settings, options, extras))
         }
         Command::Check(config) => with_settings(&config, commands::check),

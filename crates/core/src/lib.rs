@@ -13,12 +13,15 @@
 //!    [`connect::column::ColumnType::read`] parses it and [`connect::convert::Prepared::convert`] serializes it.
 //! 5. [`delivery::ledger::Ledger`] keeps the record until it is settled: acknowledged or dead-lettered.
 //! 6. [`wal::session::Session::poll`] returns the next action for the driver, such as publishing the record.
+//!
+//! In poll mode, [`poll::Poller`] takes the place of the session, and the router gets its rows from the table.
 
 mod compat;
 pub mod connect;
 pub mod delivery;
 pub mod diagnostics;
 pub mod dlq;
+pub mod poll;
 pub mod port;
 pub mod position;
 pub mod protocol;

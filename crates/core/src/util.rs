@@ -4,5 +4,7 @@ pub mod backoff;
 pub(crate) mod json_object;
 pub mod nearest;
 pub mod options;
+#[cfg(test)]
+pub(crate) mod random;
 pub(crate) mod slab;
 pub mod text_file;

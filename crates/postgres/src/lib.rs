@@ -5,6 +5,7 @@
 //! - [`checkpoint`] stores the relay's position.
 //! - [`dlq`] stores dead letters in a table.
 //! - [`snapshot`] reads outbox rows directly from their tables, and [`backfill`] stores the progress of a backfill.
+//! - [`poll`] reads and marks the rows of a polled outbox, and keeps the leases.
 //! - [`retention`] removes published rows.
 //! - [`admin`] inspects the server, runs preflight checks, creates missing objects and analyzes gaps after WAL was
 //!   lost.
@@ -18,6 +19,7 @@ pub mod checkpoint;
 pub mod client;
 mod compat;
 pub mod dlq;
+pub mod poll;
 pub mod retention;
 pub mod snapshot;
 pub mod wal;

@@ -3,11 +3,13 @@
 //! [`walpost_postgres::retention`] describes the proof.
 
 mod archive;
+mod poll;
 
 use std::path::Path;
 use std::time::Duration;
 
 use archive::Archive;
+pub(crate) use poll::PolledTarget;
 use tokio::time::sleep;
 use walpost_core::diagnostics::finding::{Finding, Severity};
 use walpost_core::router::outbox::Outbox;
@@ -20,7 +22,7 @@ use walpost_postgres::client::identifier::{quote_identifier, quote_table};
 use walpost_postgres::client::sql;
 use walpost_postgres::retention::coverage::{Period, Periods};
 use walpost_postgres::retention::partitions::{self, Partition};
-use walpost_postgres::retention::{Criteria, Pruner, Tally, may_delete};
+use walpost_postgres::retention::{Criteria, Pruner, Removed, Tally, may_delete};
 use walpost_postgres::snapshot::{Table, Time};
 
 use crate::backends::coverage;
@@ -124,20 +126,38 @@ async fn open(
     let usage = |message| CommandError::with_message(Exit::Usage, message);
     let readable = Readable::open(sql, outbox, publications).await?;
     let mut readable = readable.map_err(|finding| refused(finding.without_severity()))?;
-    if !may_delete(sql, readable.table.id).await? {
-        let (table, role) = (quote_table(&outbox.table), quote_identifier(&inspect::role(sql).await?.name));
-        let message = format!(
-            "[outbox_delete_denied] the role cannot delete the rows of {}; as the owner, run: GRANT DELETE ON {table} \
-             TO {role}",
-            outbox.table
-        );
-        return Err(refused(message).into());
-    }
+    require_delete(sql, outbox).await?;
     let has_time = readable.choose_time(settings, outbox, request.by).map_err(usage)?;
     if !has_time && !request.older_than.is_zero() {
         return Err(usage(readable.no_time_column()).into());
     }
     Ok((readable, has_time))
+}
+
+async fn require_delete(sql: &sql::Session, outbox: &Outbox) -> Result<(), SetupError> {
+    let Some(access) = repair::outbox(sql, &outbox.table).await? else { return Ok(()) };
+    if may_delete(sql, access.id).await? {
+        return Ok(());
+    }
+    let (table, role) = (quote_table(&outbox.table), quote_identifier(&inspect::role(sql).await?.name));
+    let message = format!(
+        "[outbox_delete_denied] the role cannot delete the rows of {}; as the owner, run: GRANT DELETE ON {table} TO \
+         {role}",
+        outbox.table
+    );
+    Err(CommandError::with_message(Exit::SourceRefused, message).into())
+}
+
+/// Reads all deleted rows, archives them if there is an archive, and returns their number.
+async fn consume(mut removed: Removed, archive: Option<&Archive>) -> Result<u64, SetupError> {
+    if let Some(archive) = archive {
+        return Ok(archive.write(removed).await?.rows);
+    }
+    let mut rows = 0;
+    while removed.next().await?.is_some() {
+        rows += 1;
+    }
+    Ok(rows)
 }
 
 struct Inspector<'a> {
@@ -227,15 +247,8 @@ impl Target {
             }
         }
         pruner.find().await?;
-        while let Some(mut removed) = pruner.delete(retention.batch_rows, self.archive.is_some()).await? {
-            match &self.archive {
-                Some(archive) => pruned.rows += archive.write(removed).await?.rows,
-                None => {
-                    while removed.next().await?.is_some() {
-                        pruned.rows += 1;
-                    }
-                }
-            }
+        while let Some(removed) = pruner.delete(retention.batch_rows, self.archive.is_some()).await? {
+            pruned.rows += consume(removed, self.archive.as_ref()).await?;
             pruner.commit().await?;
             report(pruned);
             sleep(retention.pause).await;

@@ -13,6 +13,7 @@ use walpost_core::port::Checkpoints;
 use walpost_core::position::Checkpoint;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::router::Input;
+use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 use walpost_core::wal::startup;
 use walpost_core::wal::startup::StartState;
@@ -251,7 +252,10 @@ impl Preparation {
     /// Checks each router against its table, or against the reference table if the plan creates it.
     fn router_errors(&self, settings: &Settings) -> Vec<Finding> {
         let reference = self.setup.with_outbox.then(setup::reference_table);
-        let outboxes = settings.outboxes().iter().zip(&self.facts.tables);
+        let is_checkable = |(outbox, inspected): &(&Outbox, &inspect::InspectedTable)| {
+            inspected.found.is_some() || !settings.has_walpost_layout(&outbox.table)
+        };
+        let outboxes = settings.outboxes().iter().zip(&self.facts.tables).filter(is_checkable);
         let tables =
             outboxes.filter_map(|(outbox, inspected)| Some((outbox, inspected.found.as_ref().or(reference.as_ref())?)));
         tables.flat_map(|(outbox, table)| schema_check::of_outbox(outbox, table, &self.facts.publications)).collect()

@@ -85,21 +85,7 @@ impl Readable {
         outbox: &Outbox,
         by: Option<&str>,
     ) -> Result<bool, String> {
-        let is_time = |name: &&str| is_timestamp(&self.shape, name);
-        let column = match by.or(settings.time_column(&outbox.table)) {
-            Some(name) if is_time(&name) => Some(name),
-            Some(name) => {
-                return Err(format!(
-                    "[time_column_invalid] {} has no column \"{name}\" of type timestamp or timestamptz; choose another \
-                     with --by COLUMN or outbox.time_column",
-                    outbox.table
-                ));
-            }
-            None => {
-                let routed = outbox.router.options().table_field_event_timestamp.as_deref();
-                routed.filter(is_time).or_else(|| usual_time_column(&self.shape))
-            }
-        };
+        let column = time_column(settings, outbox, &self.shape, by)?;
         self.table.time = column.map_or(Time::Commit, |name| Time::Column(name.to_owned()));
         Ok(self.table.time != Time::Commit)
     }
@@ -111,6 +97,28 @@ impl Readable {
              as created_at; name one with --by COLUMN or outbox.time_column",
             self.table.name
         )
+    }
+}
+
+/// Returns the column `by`, or the configured or usual column for the insert time.
+pub(crate) fn time_column<'a>(
+    settings: &'a Settings,
+    outbox: &'a Outbox,
+    shape: &'a inspect::Table,
+    by: Option<&'a str>,
+) -> Result<Option<&'a str>, String> {
+    let is_time = |name: &&str| is_timestamp(shape, name);
+    match by.or(settings.time_column(&outbox.table)) {
+        Some(name) if is_time(&name) => Ok(Some(name)),
+        Some(name) => Err(format!(
+            "[time_column_invalid] {} has no column \"{name}\" of type timestamp or timestamptz; choose another with \
+             --by COLUMN or outbox.time_column",
+            outbox.table
+        )),
+        None => {
+            let routed = outbox.router.options().table_field_event_timestamp.as_deref();
+            Ok(routed.filter(is_time).or_else(|| usual_time_column(shape)))
+        }
     }
 }
 

@@ -19,6 +19,7 @@ use super::Outcome;
 use crate::backends::checkpoint::AnyStore;
 #[cfg(feature = "kafka")]
 use crate::backends::dlq::AnyDlq;
+use crate::backends::polled::Polled;
 use crate::backends::{backfill, factory, orphaned_dlq, patterns, prune, schema_check};
 use crate::config::settings::{self, Settings, Sink};
 use crate::exit::Exit;
@@ -73,6 +74,9 @@ fn log_finding(mut finding: Finding) {
 
 /// Checks the source database. With `with_start`, also checks that the slot and the checkpoint allow a start.
 async fn source_findings(settings: &Settings, with_start: bool) -> Result<Vec<Finding>, PostgresError> {
+    if let Some(polled) = Polled::of(settings) {
+        return polled.findings(&polled.connect(STATEMENT_TIMEOUT).await?).await;
+    }
     let connection = settings.source().connection();
     let (configured, settings) = (settings, &patterns::expand(settings.clone()).await?);
     let subject = factory::subject(settings);

@@ -69,6 +69,7 @@ impl Target {
 /// # Errors
 /// A checkpoint store or the database is unreachable or rejects the request.
 pub async fn checkpoint(settings: Settings, action: Checkpoint) -> Outcome {
+    crate::backends::polled::require_wal(&settings, "walpost checkpoint")?;
     match action {
         Checkpoint::Show => show(&settings).await,
         Checkpoint::AdoptSlot => adopt_slot(&settings).await,

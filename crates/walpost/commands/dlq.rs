@@ -4,6 +4,7 @@
 //! effect only while a relay is running.
 
 mod json;
+mod poll;
 mod queue;
 mod show;
 mod table;
@@ -20,6 +21,7 @@ use super::Outcome;
 use super::hint::command;
 use crate::backends::dlq;
 use crate::backends::dlq_admin::AnyDlqAdmin;
+use crate::backends::polled::Polled;
 use crate::config::{Environment, Process, Settings};
 use crate::exit::{CommandError, Exit};
 use crate::output;
@@ -88,6 +90,10 @@ pub async fn dlq(settings: Settings, action: Dlq) -> Outcome {
         Dlq::List { filter, .. } => reject_empty_time_range(filter)?,
         Dlq::Mark(marking) => validate_marking(marking).and_then(|()| reject_empty_time_range(&marking.filter))?,
         Dlq::Show { .. } => {}
+    }
+    if let Some(polled) = Polled::of(&settings) {
+        poll::dlq(polled, action).await?;
+        return Ok(Exit::Success);
     }
     let mut admin = AnyDlqAdmin::open(&settings).await?;
     admin.warnings().iter().for_each(|warning| complain!("{}", printable(warning)));

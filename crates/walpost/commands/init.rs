@@ -1,8 +1,11 @@
 //! `walpost init`: creates the missing database objects and the first checkpoint.
 
+mod poll;
+
 use walpost_postgres::admin::setup::Plan;
 
 use super::hint;
+use crate::backends::polled::Polled;
 use crate::backends::setup::{Caller, Extras, Preparation, create_dlq_topic, needs_repair, older_rows};
 use crate::config::Settings;
 use crate::exit::{Exit, Outcome};
@@ -32,12 +35,20 @@ pub(crate) async fn init_with(settings: Settings, options: Init, extras: Extras)
 }
 
 async fn prepare(settings: &Settings, options: Init, extras: Extras) -> Outcome {
+    if let Some(polled) = Polled::of(settings) {
+        poll::prepare(polled, options, extras).await?;
+        return Ok(Exit::Success);
+    }
+    let with_enqueue = extras.with_enqueue;
     let caller = Caller::Operator { with_outbox: options.with_outbox };
     let mut preparation = Preparation::inspect_with(settings, (caller, extras), needs_repair).await?;
     preparation.review(settings).await?;
     preparation.check_obstacles()?;
     if options.is_dry_run {
         say!("{}", preparation.plan.to_string().trim_end());
+        if with_enqueue {
+            poll::add_enqueue(settings, true).await?;
+        }
         say!("-- dry run: nothing was changed");
         preparation.check_privileges()?;
         return Ok(Exit::Success);
@@ -48,6 +59,9 @@ async fn prepare(settings: &Settings, options: Init, extras: Extras) -> Outcome 
         say!("{created}");
     }
     let (applied, position) = preparation.apply(settings).await?;
+    if with_enqueue {
+        poll::add_enqueue(settings, false).await?;
+    }
     for unpublished in older_rows(settings, &applied) {
         say!("note: {unpublished}");
     }

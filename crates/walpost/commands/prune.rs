@@ -5,11 +5,14 @@ use std::time::Duration;
 
 use walpost_core::dlq::admin::State;
 use walpost_core::router::Input;
+use walpost_core::table::TableName;
+use walpost_core::time::Timestamp;
 use walpost_postgres::client::sql;
 use walpost_postgres::retention::Tally;
 
 use super::counted;
-use crate::backends::prune::{self, Pruned, Request, Settled, Target};
+use crate::backends::polled::Polled;
+use crate::backends::prune::{self, PolledTarget, Pruned, Request, Settled, Target};
 use crate::backends::setup::SetupError;
 use crate::backends::{dlq_admin, orphaned_dlq, slot_copy};
 use crate::config::Settings;
@@ -39,8 +42,29 @@ pub(crate) async fn prune(settings: Settings, options: Prune) -> Outcome {
     }
     let archive = options.archive.as_deref().or(settings.retention().archive.as_deref());
     let request = Request { older_than, by: options.by.as_deref(), archive };
-    run(&settings, request, options.is_agreed).await?;
+    match Polled::of(&settings) {
+        Some(polled) => run_polled(polled, request, options.is_agreed).await?,
+        None => run(&settings, request, options.is_agreed).await?,
+    }
+    if !options.is_agreed {
+        say!("dry run, nothing was changed; to apply, add --yes");
+    }
     Ok(Exit::Success)
+}
+
+async fn run_polled(polled: Polled<'_>, request: Request<'_>, is_agreed: bool) -> Result<(), SetupError> {
+    let target = PolledTarget::open(polled, request).await?;
+    let spinner = progress::wait("counting the expired rows");
+    let count = target.count().await?;
+    drop(spinner);
+    print_count(&polled.outbox.table, count, target.cutoff);
+    if is_agreed {
+        let bar = progress::start("removing rows", Some(count));
+        let rows = target.prune(polled.settings.retention(), |rows| bar.set_position(rows)).await?;
+        drop(bar);
+        print_removed(Pruned { rows, partitions: 0 }, request);
+    }
+    Ok(())
 }
 
 async fn run(settings: &Settings, request: Request<'_>, is_agreed: bool) -> Result<(), SetupError> {
@@ -61,23 +85,28 @@ async fn run(settings: &Settings, request: Request<'_>, is_agreed: bool) -> Resu
         print_tally(&target, &tally);
         if is_agreed {
             let bar = progress::start("removing rows", Some(tally.published.unsigned_abs()));
-            let Pruned { rows, partitions } = target.prune(&sql, settings, |done| bar.set_position(done.rows)).await?;
+            let pruned = target.prune(&sql, settings, |done| bar.set_position(done.rows)).await?;
             drop(bar);
-            let dropped = (partitions > 0).then(|| format!(", and dropped {}", counted(partitions, "partition")));
-            let archived = request.archive.map(|directory| format!(" after archiving them in {}", directory.display()));
-            say!("  removed {}{}{}", counted(rows, "row"), archived.unwrap_or_default(), dropped.unwrap_or_default());
+            print_removed(pruned, request);
         }
-    }
-    if !is_agreed {
-        say!("dry run, nothing was changed; to apply, add --yes");
     }
     Ok(())
 }
 
+fn print_count(table: &TableName, count: u64, cutoff: Option<Timestamp>) {
+    let age = cutoff.map(|cutoff| format!(" and older than {}", cutoff.to_rfc3339())).unwrap_or_default();
+    say!("{table}: {} to remove (published{age})", counted(count, "row"));
+}
+
+fn print_removed(Pruned { rows, partitions }: Pruned, request: Request<'_>) {
+    let dropped = (partitions > 0).then(|| format!(", and dropped {}", counted(partitions, "partition")));
+    let archived = request.archive.map(|directory| format!(" after archiving them in {}", directory.display()));
+    say!("  removed {}{}{}", counted(rows, "row"), archived.unwrap_or_default(), dropped.unwrap_or_default());
+}
+
 fn print_tally(target: &Target, tally: &Tally) {
     let rows = |count: i64| counted(count.unsigned_abs(), "row");
-    let age = target.cutoff().map(|cutoff| format!(" and older than {}", cutoff.to_rfc3339())).unwrap_or_default();
-    say!("{}: {} to remove (published{age})", target.name(), rows(tally.published));
+    print_count(target.name(), tally.published.unsigned_abs(), target.cutoff());
     let unproven = format!(
         "not proven to be published, because the relay has followed the table without a break only since {}; see docs/retention.md",
         target.period.since.to_rfc3339()

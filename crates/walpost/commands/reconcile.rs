@@ -7,9 +7,12 @@
 //! 3. Read the DLQ. An entry that is replayed later still counts as a dead letter.
 //! 4. Read the topics.
 //! 5. Read the slot's copy. Its events are in flight, and may or may not be among the rows and the records.
+//!
+//! Poll mode has no slot and no DLQ. Each row's status says whether it must be in the topics.
 
 mod buckets;
 mod matching;
+mod poll;
 mod publish;
 
 use std::collections::BTreeMap;
@@ -33,6 +36,8 @@ use walpost_postgres::snapshot::Scan;
 use walpost_postgres::wal::temporary::TemporarySlot;
 
 use super::counted;
+use crate::backends::dlq_admin::EventIds;
+use crate::backends::polled::Polled;
 use crate::backends::setup::SetupError;
 use crate::backends::tables::Readable;
 use crate::backends::{backfill, coverage, dlq_admin, patterns, slot_copy};
@@ -67,12 +72,18 @@ async fn run(settings: Settings, mut options: Reconcile) -> Result<Exit, SetupEr
     let (unknown_since, note) = unknown_since(settings, &options, repair::now(sql).await?);
     options.ignored.kinds.extend(unknown_since.is_none().then_some(Kind::Unknown));
     let options = &options;
-    let slot = slot_copy::create(sql, settings).await?;
+    let polled = Polled::of(settings);
+    let slot = if polled.is_none() { Some(slot_copy::create(sql, settings).await?) } else { None };
     let mut collector = Collector::new(sql, settings, options)?;
     collector.read_rows(tables, Some(options.since)).await?;
-    let dead_letters = dlq_admin::event_ids(settings, &[&State::OPEN[..], &[State::Dropped]].concat()).await?;
+    let dead_letters = match polled {
+        Some(_) => std::mem::take(&mut collector.dead_rows),
+        None => dlq_admin::event_ids(settings, &[&State::OPEN[..], &[State::Dropped]].concat()).await?,
+    };
     collector.read_topics(&mut reader, unknown_since.map_or(i64::MAX, Timestamp::unix_millis))?;
-    collector.read_slot(slot).await?;
+    if let Some(slot) = slot {
+        collector.read_slot(slot).await?;
+    }
     let matcher = Matcher { tables, topics: collector.topic_names(), dead_letters, options };
     let mut result = matcher.run(&mut collector.buckets)?;
     if result.report.count(Kind::Unknown) > 0 {
@@ -123,7 +134,11 @@ async fn open_tables(sql: &sql::Session, settings: &Settings, by: Option<&str>) 
         let message = "[backfilling] cannot reconcile: a backfill has not finished; let the relay finish it first";
         return Err(usage(message.to_owned()).into());
     }
-    let (publications, mut tables) = (coverage::publications(sql, settings).await?, Vec::new());
+    let mut tables = Vec::new();
+    let publications = match Polled::of(settings) {
+        Some(polled) => poll::check(polled, sql).await.map(|()| Vec::new())?,
+        None => coverage::publications(sql, settings).await?,
+    };
     for outbox in settings.outboxes().iter() {
         let refused = |message| CommandError::with_message(Exit::SourceRefused, message);
         let readable = Readable::open(sql, outbox, &publications).await?;
@@ -167,11 +182,20 @@ struct Collector<'a> {
     /// Each topic's number in entries, and the earliest timestamp that one of its records may have.
     topics: BTreeMap<Arc<str>, (u32, i64)>,
     buckets: Buckets,
+    /// In poll mode, the event IDs of the dead rows.
+    dead_rows: EventIds,
 }
 
 impl<'a> Collector<'a> {
     fn new(sql: &'a sql::Session, settings: &'a Settings, options: &'a Reconcile) -> Result<Self, CommandError> {
-        let mut collector = Self { sql, settings, options, topics: BTreeMap::new(), buckets: Buckets::new()? };
+        let mut collector = Self {
+            sql,
+            settings,
+            options,
+            topics: BTreeMap::new(),
+            buckets: Buckets::new()?,
+            dead_rows: EventIds::new(),
+        };
         for topic in compare::known_topics(settings, &options.topics) {
             collector.topic(&topic.into(), None);
         }
@@ -197,6 +221,7 @@ impl<'a> Collector<'a> {
             let id = &outbox.router.options().table_field_event_id;
             let id = readable.table.columns.iter().position(|column| column.name == *id);
             compare::route(&mut preview, self.sql, &readable.table.relation()).await?;
+            let polled = Polled::of(self.settings).and_then(|polled| poll::Columns::of(polled, &readable.table));
             let first = since.map(|since| since.before(self.options.margin).max(Timestamp::default()));
             let mut scan = Scan::open(connection, self.sql.endpoint(), &readable.table, first).await?;
             while let Some((time, insert)) = scan.next().await? {
@@ -208,7 +233,8 @@ impl<'a> Collector<'a> {
                 }
                 let Ok(Message::Insert(insert)) = Message::parse(&insert) else { continue };
                 let cell = |index: &usize| insert.new.cells.get(*index).copied().unwrap_or(Cell::Null);
-                let key = RowKey::of(readable.key.iter().map(cell));
+                let polled = polled.as_ref().map(|columns| columns.read(&insert.new.cells));
+                let key = polled.map_or_else(|| RowKey::of(readable.key.iter().map(cell)), |(key, _)| key);
                 let label = compare::label(id.as_ref().map(cell).and_then(|id| id.bytes()).unwrap_or_default());
                 let entry = match routed {
                     Ok(record) => {
@@ -222,6 +248,15 @@ impl<'a> Collector<'a> {
                         Entry { source: Source::BadRow { table }, fingerprint, topic: u32::MAX, label }
                     }
                 };
+                match polled.map(|(_, status)| status) {
+                    Some(poll::Status::Dead) => {
+                        self.dead_rows.entry(outbox.table.clone()).or_default().insert(entry.label.clone());
+                    }
+                    Some(poll::Status::Unsent) => {
+                        self.buckets.push(&Entry { source: Source::InFlight, ..entry.clone() })?;
+                    }
+                    Some(poll::Status::Sent) | None => {}
+                }
                 self.buckets.push(&entry)?;
             }
         }

@@ -89,6 +89,7 @@ impl Default for Fill {
 /// # Errors
 /// The database is unreachable, or the chosen option is not possible.
 pub async fn repair(settings: Settings, request: Repair) -> Outcome {
+    crate::backends::polled::require_wal(&settings, "walpost repair")?;
     LocalSet::new().run_until(run(settings, request)).await
 }
 

@@ -8,13 +8,14 @@ use walpost_core::protocol::lsn::Lsn;
 use walpost_postgres::ConnectionSettings;
 
 use super::{Outcome, check};
+use crate::backends::polled::{Polled, require_wal};
 use crate::backends::sink::AnySink;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
-use crate::runtime::retention;
 use crate::runtime::signals::Stop;
 use crate::runtime::supervisor::Supervisor;
 use crate::runtime::table_session::seed;
+use crate::runtime::{poll, retention};
 use crate::telemetry::clock::Clock;
 use crate::telemetry::health::Limits;
 use crate::telemetry::metrics::About;
@@ -40,6 +41,9 @@ pub async fn run(settings: Settings, until: Option<Lsn>) -> Outcome {
 }
 
 async fn relay(settings: Settings, until: Option<Lsn>) -> Outcome {
+    if until.is_some() {
+        require_wal(&settings, "--until")?;
+    }
     let clock = Clock::start();
     let source = settings.source();
     tracing::info!(
@@ -48,7 +52,7 @@ async fn relay(settings: Settings, until: Option<Lsn>) -> Outcome {
         relay = settings.name(),
         outboxes = settings.outbox_names(),
         source = describe_database(source.connection()),
-        slot = source.slot().as_str(),
+        slot = (!settings.is_polling()).then(|| source.slot().as_str()),
         sink = settings.sink().place(),
         "starting"
     );
@@ -57,7 +61,7 @@ async fn relay(settings: Settings, until: Option<Lsn>) -> Outcome {
     tokio::task::spawn_local(stall::tell(status.clone(), Limits::of(&settings)));
     start_http(&settings, &status)?;
     let stop = Stop::listen().map_err(|error| CommandError::because(Exit::Unexpected, error))?;
-    let sink = AnySink::open(&settings).map_err(|failure| CommandError::because(Exit::SinkRefused, failure))?;
+    let mut sink = AnySink::open(&settings).map_err(|failure| CommandError::because(Exit::SinkRefused, failure))?;
     retention::start(&settings, &status)?;
     let check_settings = settings.clone();
     let on_first_stream = move || {
@@ -67,6 +71,13 @@ async fn relay(settings: Settings, until: Option<Lsn>) -> Outcome {
             check::log_findings(&check_settings).await;
         });
     };
+    if let Some(polled) = Polled::of(&settings) {
+        let outcome = poll::run(polled, (&mut sink, stop), Recorder::new(status), on_first_stream).await;
+        sink.close(CLOSE_TIMEOUT).await;
+        return outcome.inspect(|_| {
+            tracing::info!(code = "stopped", "stopped; the outcomes of all rows that were read are stored");
+        });
+    }
     let supervisor = Supervisor::new(settings, until, sink, stop, clock, seed(), Recorder::new(status));
     let (sink, outcome) = supervisor.run(on_first_stream).await;
     sink.close(CLOSE_TIMEOUT).await;
@@ -98,8 +109,8 @@ fn start_http(settings: &Settings, status: &SharedStatus) -> Result<(), CommandE
         database: source.connection().database().into(),
         limits: Limits::of(settings),
     };
-    let probe = Probe::new(source.connection().clone(), source.slot().clone());
-    server::spawn(listener, status.clone(), about, probe)
+    let probe = (!settings.is_polling()).then(|| Probe::new(source.connection().clone(), source.slot().clone()));
+    server::spawn_with(listener, status.clone(), about, probe)
         .map_err(|error| CommandError::because(Exit::Unexpected, error))?;
     tracing::info!(code = "http_listening", %address, "serving /metrics, /livez and /readyz");
     Ok(())

@@ -43,6 +43,7 @@ pub(crate) struct Shadow {
 
 /// Watches both relays' events, and prints the comparison.
 pub(crate) async fn shadow(settings: Settings, options: Shadow) -> Outcome {
+    crate::backends::polled::require_wal(&settings, "walpost shadow")?;
     let tally = LocalSet::new().run_until(watch(&settings, &options)).await?;
     let (events, mut report) = (tally.events(), tally.into_report());
     if events == 0 {

@@ -5,6 +5,7 @@
 
 mod dlq;
 mod json;
+mod poll;
 mod relay;
 mod report;
 
@@ -23,6 +24,7 @@ use walpost_postgres::client::error::Error;
 use walpost_postgres::client::sql;
 
 use super::Outcome;
+use crate::backends::polled::Polled;
 use crate::backends::schema_check;
 use crate::config::Settings;
 use crate::exit::Exit;
@@ -80,6 +82,9 @@ struct Database {
 /// # Errors
 /// None at present: every failure is reported as a finding.
 pub async fn status(settings: Settings, format: StatusFormat) -> Outcome {
+    if let Some(polled) = Polled::of(&settings) {
+        return Ok(poll::status(polled, format).await);
+    }
     let (database, relay) = tokio::join!(query_database(&settings), relay::query(&settings));
     let database = database.map_err(|error| chain(&error));
     let findings = findings(&settings, &database, &relay);

@@ -57,19 +57,19 @@ macro_rules! section {
         }
     ) => {
         $(#[doc = $doc])+
-        pub(super) struct $name {
+        pub(in crate::config) struct $name {
             /// The position of the section's header.
             #[allow(dead_code, reason = "only some sections have errors that point at their header")]
-            pub(super) place: Option<Place>,
-            $( $(#[doc = $key_doc])+ pub(super) $key: Field<$kind>, )+
+            pub(in crate::config) place: Option<Place>,
+            $( $(#[doc = $key_doc])+ pub(in crate::config) $key: Field<$kind>, )+
         }
 
         impl $name {
-            fn names() -> Vec<&'static str> {
+            pub(in crate::config) fn names() -> Vec<&'static str> {
                 vec![$( key_name(stringify!($key)), )+]
             }
 
-            fn describe() -> Section {
+            pub(in crate::config) fn describe() -> Section {
                 Section {
                     header: $header,
                     doc: &[$( $doc, )+],
@@ -84,7 +84,7 @@ macro_rules! section {
             }
 
             /// Reads the keys of this section. An absent section (`table` is `None`) gets the defaults.
-            fn read(
+            pub(in crate::config) fn read(
                 table: Option<&DeTable<'_>>,
                 prefix: &str,
                 place: Option<Place>,
@@ -95,6 +95,10 @@ macro_rules! section {
         }
     };
 }
+
+pub(super) mod poll;
+
+use poll::{Layout, Mode, Poll};
 
 section! {
     /// These keys must come before the first section header, because TOML assigns every later key to a section.
@@ -129,6 +133,10 @@ choice! {
 section! {
     /// The PostgreSQL database that contains the outbox, and the replication slot that retains its WAL for the relay.
     "[source]" Source {
+        /// How the relay finds new events. `wal` follows a replication slot. `poll` queries the outbox table, and needs
+        /// no slot, no `wal_level` and no special role; it ignores the slot, the publication and `[checkpoint]`. See
+        /// `docs/polling.md`.
+        mode: Mode = Mode::Wal, "\"poll\"" | "\"wal\"";
         /// The connection string, in libpq's format: `postgres://user:password@host:port/database?sslmode=verify-full`.
         /// The forms `host=db dbname=app user=walpost` and `jdbc:postgresql://db/app` also work, and
         /// `docs/connecting.md` lists the parameters. Omitted parts come from libpq's environment variables (`PGHOST`,
@@ -204,6 +212,15 @@ section! {
         /// The prefix of the transactional `pg_logical_emit_message` calls to publish. A message's content is a JSON
         /// object whose members take the place of columns. By default, any role may emit messages.
         message_prefix: Option<Text> = None, "\"outbox\"" | "\"events\"";
+        /// The table layout that the router's defaults assume, and that `init --with-outbox` creates. Defaults to
+        /// `walpost` in poll mode and to `debezium` in WAL mode.
+        ///
+        /// - `debezium`: Debezium's columns and defaults, as listed under `outbox.router`.
+        /// - `walpost`: the table for polling. The `id` header is `message_id`, the key `aggregate_id`, the route
+        ///   `aggregate_type`, the timestamp `occurred_at`, and `headers_column` is `headers`. Unless you set
+        ///   `table.fields.additional.placement`, the columns `event_type`, `schema_version`, `correlation_id` and
+        ///   `causation_id` become headers if they exist.
+        layout: Option<Layout> = None, "\"walpost\"" | "\"debezium\"";
         /// A `json`, `jsonb` or `text` column that holds an object. Each member becomes a header: a string as it is,
         /// `null` as a null header, and any other value as JSON. A member named `id` is ignored. SQL NULL adds no
         /// headers, and any other value that is not an object makes a dead letter.
@@ -514,6 +531,7 @@ pub(super) struct File {
     pub(super) relay: Relay,
     pub(super) source: Source,
     pub(super) outboxes: Vec<Outbox>,
+    pub(super) poll: Poll,
     pub(super) checkpoint: Checkpoint,
     pub(super) sink: Sink,
     pub(super) dead_letter: DeadLetter,
@@ -526,9 +544,10 @@ pub(super) struct File {
 }
 
 impl File {
-    pub(super) const SECTIONS: [&'static str; 11] = [
+    pub(super) const SECTIONS: [&'static str; 12] = [
         "source",
         "outbox",
+        "poll",
         "checkpoint",
         "sink",
         "dead_letter",
@@ -557,6 +576,7 @@ impl File {
             relay: Relay::read(Some(root), "", None, reader),
             source: read_section!(Source, "source"),
             outboxes: outboxes(root, reader),
+            poll: read_section!(Poll, "poll"),
             checkpoint: read_section!(Checkpoint, "checkpoint"),
             sink: read_section!(Sink, "sink"),
             dead_letter: read_section!(DeadLetter, "dead_letter"),
@@ -593,6 +613,7 @@ pub fn manual() -> Vec<Section> {
         Relay::describe(),
         Source::describe(),
         Outbox::describe(),
+        Poll::describe(),
         Checkpoint::describe(),
         Sink::describe(),
         DeadLetter::describe(),

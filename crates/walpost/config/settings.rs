@@ -25,7 +25,7 @@ pub(crate) use retention::Retention;
 use walpost_core::dlq::{Keep, Policy};
 use walpost_core::protocol::lsn::Lsn;
 use walpost_postgres::wal::stream::{Engine, StreamSettings};
-use walpost_postgres::{ConnectionSettings, SlotName};
+use walpost_postgres::{ConnectionSettings, SlotName, poll};
 
 pub use super::raw::LogFormat;
 #[doc(hidden)]
@@ -37,6 +37,8 @@ pub struct Settings {
     name: String,
     source: Source,
     outboxes: OutboxSettings,
+    is_polling: bool,
+    poll: poll::Options,
     checkpoint: Checkpoint,
     sink: Sink,
     dead_letter: DeadLetter,
@@ -59,6 +61,16 @@ impl Settings {
     #[must_use]
     pub fn source(&self) -> &Source {
         &self.source
+    }
+
+    /// Returns whether `source.mode` is `poll`. There is then exactly one outbox, and it is a table.
+    pub(crate) fn is_polling(&self) -> bool {
+        self.is_polling
+    }
+
+    /// Returns the `[poll]` settings.
+    pub(crate) fn poll(&self) -> &poll::Options {
+        &self.poll
     }
 
     /// Returns the `[checkpoint]` settings.

@@ -12,7 +12,8 @@ use walpost_postgres::client::sql;
 use walpost_postgres::retention::oldest_running_xid;
 
 use crate::backends::dlq_admin::{self, EventIds};
-use crate::backends::prune::{self, Request, Settled};
+use crate::backends::polled::Polled;
+use crate::backends::prune::{self, PolledTarget, Request, Settled};
 use crate::backends::setup::SetupError;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
@@ -33,14 +34,26 @@ pub(crate) fn start(settings: &Settings, status: &SharedStatus) -> Result<(), Co
 async fn run(settings: &Settings, status: &SharedStatus, older_than: Duration) {
     let request = Request { older_than, by: None, archive: settings.retention().archive.as_deref() };
     loop {
-        while status.durable().is_none() {
+        while status.durable().is_none() && status.poll().is_none() {
             sleep(POLL_INTERVAL).await;
         }
-        if let Err(error) = round(settings, status, request).await {
+        let result = match Polled::of(settings) {
+            Some(polled) => polled_round(polled, request).await,
+            None => round(settings, status, request).await,
+        };
+        if let Err(error) = result {
             log_failure(&error.into());
         }
         sleep(settings.retention().interval).await;
     }
+}
+
+async fn polled_round(polled: Polled<'_>, request: Request<'_>) -> Result<(), SetupError> {
+    let rows = PolledTarget::open(polled, request).await?.prune(polled.settings.retention(), drop).await?;
+    if rows > 0 {
+        tracing::info!(code = "pruned", table = %polled.outbox.table, rows, partitions = 0, "removed published rows");
+    }
+    Ok(())
 }
 
 async fn round(settings: &Settings, status: &SharedStatus, request: Request<'_>) -> Result<(), SetupError> {

@@ -15,7 +15,7 @@ use walpost_postgres::admin::usage::{SlotUsage, Usage};
 use super::health::{Health, Limits, judge};
 use super::lag::behind;
 use super::process::{self, Process};
-use super::status::Snapshot;
+use super::status::{PollSnapshot, Snapshot};
 
 /// The media type of [`render`]'s text.
 pub const CONTENT_TYPE: &str = TEXT_FORMAT;
@@ -46,6 +46,7 @@ pub struct Facts<'a> {
     health: Health,
     process: Option<Process>,
     lossy_values: u64,
+    poll: Option<PollSnapshot>,
 }
 
 impl<'a> Facts<'a> {
@@ -53,12 +54,16 @@ impl<'a> Facts<'a> {
     #[must_use]
     pub fn new(snapshot: &'a Snapshot, about: &'a About, now: Moment, wall: Timestamp) -> Self {
         let health = judge(snapshot, now, about.limits);
-        Self { snapshot, about, now, wall, health, process: process::read(), lossy_values: 0 }
+        Self { snapshot, about, now, wall, health, process: process::read(), lossy_values: 0, poll: None }
     }
 
     /// Sets the number of values that records did not preserve.
     pub(super) fn with_lossy_values(self, lossy_values: u64) -> Self {
         Self { lossy_values, ..self }
+    }
+
+    pub(super) fn with_poll(self, poll: Option<PollSnapshot>) -> Self {
+        Self { poll, ..self }
     }
 
     /// Returns the result of the health check.

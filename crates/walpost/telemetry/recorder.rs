@@ -1,8 +1,11 @@
 //! Collects the event loop's counters without locking, and periodically copies them to the shared status.
 
+mod poll;
+
 use std::sync::Arc;
 use std::time::Duration;
 
+pub(crate) use poll::PollReport;
 use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::port::Refusal;
 use walpost_core::time::Moment;

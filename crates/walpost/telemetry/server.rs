@@ -53,11 +53,26 @@ pub fn bind(address: SocketAddr) -> io::Result<TcpListener> {
 /// # Errors
 /// Fails if the thread or its runtime cannot be created.
 pub fn spawn(listener: TcpListener, status: SharedStatus, about: About, probe: Probe) -> io::Result<()> {
+    spawn_with(listener, status, about, Some(probe))
+}
+
+/// Like [`spawn`], for a relay that may have no slot.
+pub(crate) fn spawn_with(
+    listener: TcpListener,
+    status: SharedStatus,
+    about: About,
+    probe: Option<Probe>,
+) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let serve = async move {
         match tokio::net::TcpListener::from_std(listener) {
             Ok(listener) => {
-                tokio::join!(probe.run(&status), accept(listener, Arc::new(Handler { status: status.clone(), about })));
+                let probe = async {
+                    if let Some(probe) = probe {
+                        probe.run(&status).await;
+                    }
+                };
+                tokio::join!(probe, accept(listener, Arc::new(Handler { status: status.clone(), about })));
             }
             Err(error) => tracing::error!(code = "http_listen_failed", %error, "cannot start the HTTP server"),
         }
@@ -120,7 +135,7 @@ impl Handler {
         }
         let snapshot = self.status.read();
         let facts = Facts::new(&snapshot, &self.about, self.status.clock().now(), wall_clock());
-        let facts = facts.with_lossy_values(self.status.lossy_values());
+        let facts = facts.with_lossy_values(self.status.lossy_values()).with_poll(self.status.poll());
         match path {
             "/metrics" => response(StatusCode::OK, metrics::CONTENT_TYPE, metrics::render(&facts)),
             "/livez" => match &facts.health().dead {

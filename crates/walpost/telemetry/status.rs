@@ -35,7 +35,16 @@ struct Shared {
     lossy_values: AtomicU64,
     /// While the relay streams: its durable position, and its number of open dead letters at that time.
     durable: Mutex<Option<(Lsn, u64)>>,
+    poll: Mutex<Option<PollSnapshot>>,
     snapshot: Mutex<Snapshot>,
+}
+
+/// The measurements that only poll mode has.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct PollSnapshot {
+    pub(super) leases: usize,
+    pub(super) fenced_writes: u64,
+    pub(super) retrying_rows: Option<u64>,
 }
 
 /// The start of a [`Phase::Reconnecting`] reason that stands for a running backfill. That enum is public and
@@ -180,8 +189,8 @@ impl SharedStatus {
         let stamp = AtomicU64::new(millis(now));
         let turned_at = AtomicU64::new(millis(now));
         let lossy_values = AtomicU64::new(0);
-        let (durable, snapshot) = (Mutex::default(), Mutex::new(snapshot));
-        Self { clock, shared: Arc::new(Shared { beat_at: stamp, turned_at, lossy_values, durable, snapshot }) }
+        let (durable, poll, snapshot) = (Mutex::default(), Mutex::default(), Mutex::new(snapshot));
+        Self { clock, shared: Arc::new(Shared { beat_at: stamp, turned_at, lossy_values, durable, poll, snapshot }) }
     }
 
     /// Returns the clock that all times in the status refer to.
@@ -229,6 +238,15 @@ impl SharedStatus {
 
     pub(super) fn set_durable(&self, durable: Option<(Lsn, u64)>) {
         *self.shared.durable.lock().unwrap_or_else(PoisonError::into_inner) = durable;
+    }
+
+    /// Returns the measurements of a relay that has started to poll.
+    pub(crate) fn poll(&self) -> Option<PollSnapshot> {
+        *self.shared.poll.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn set_poll(&self, poll: PollSnapshot) {
+        *self.shared.poll.lock().unwrap_or_else(PoisonError::into_inner) = Some(poll);
     }
 
     /// Records an iteration of a session's driver.

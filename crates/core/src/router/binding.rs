@@ -106,6 +106,14 @@ impl Binding {
         let last = [error_of(self.version.as_ref()), self.key.as_ref().err(), self.route.as_ref().err()];
         first.into_iter().flatten().chain(placed).chain(last.into_iter().flatten())
     }
+
+    /// Returns the names of the columns whose value the row's record does not preserve.
+    pub fn lossy_columns<'a>(
+        &'a self,
+        event: &super::event::Event<'a>,
+    ) -> impl Iterator<Item = &'a Arc<str>> + use<'a> {
+        self.checks.lossy_columns(event.cells, event.frame)
+    }
 }
 
 fn error_of<T>(slot: Option<&Slot<T>>) -> Option<&RowError> {

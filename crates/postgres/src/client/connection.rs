@@ -164,6 +164,7 @@ pub struct ConnectionSettings {
     pub(crate) require_auth: RequireAuth,
     /// Warnings about ignored environment variables, logged at the first connection.
     ignored: Vec<String>,
+    pub(crate) is_stateless: bool,
 }
 
 impl ConnectionSettings {
@@ -187,6 +188,7 @@ impl ConnectionSettings {
             tls_options: TlsOptions::default(),
             require_auth: RequireAuth::default(),
             ignored: Vec::new(),
+            is_stateless: false,
         }
     }
 
@@ -324,6 +326,13 @@ impl ConnectionSettings {
     #[must_use]
     pub fn application_name(&self) -> &str {
         &self.application_name
+    }
+
+    /// Makes SQL sessions keep no state on the server between transactions, so that they work through a pooler in
+    /// transaction mode. Only [`poll`](crate::poll), inspection and table scans support such sessions.
+    #[must_use]
+    pub fn stateless(self) -> Self {
+        Self { is_stateless: true, ..self }
     }
 
     /// Returns the configured server options, followed by walpost's own (`ours`), which therefore take precedence.

@@ -11,6 +11,7 @@
 //!
 //! A session never reconnects. Its owner opens a new one.
 
+mod pooled;
 mod transport;
 
 use std::fmt::Display;
@@ -27,6 +28,7 @@ use tokio_postgres::row::RowIndex;
 use tokio_postgres::types::{FromSql, ToSql};
 use tokio_postgres::{Client, Config, CopyOutStream, Row, RowStream};
 
+pub(crate) use self::pooled::TextRow;
 use crate::client::connection::{ChannelBinding, ConnectionSettings, Endpoint, TEXT_FORMS, attempt};
 use crate::client::error::{Error, Phase};
 
@@ -47,6 +49,8 @@ pub struct Session {
     endpoint: Endpoint,
     end: watch::Sender<Option<Arc<Error>>>,
     statement_timeout: Duration,
+    /// For a stateless session, the statement that applies its settings to one transaction.
+    local_settings: Option<String>,
 }
 
 /// Reports when a session has ended. It can outlive the session.
@@ -115,8 +119,11 @@ impl Session {
             };
             notify.send_replace(Some(Arc::new(error)));
         });
-        let session = Self { client, endpoint, end, statement_timeout };
-        session.undo_defaults().await?;
+        let local_settings = settings.is_stateless.then(|| pooled::local_settings(statement_timeout));
+        let session = Self { client, endpoint, end, statement_timeout, local_settings };
+        if !settings.is_stateless {
+            session.undo_defaults().await?;
+        }
         Ok(session)
     }
 
@@ -149,17 +156,27 @@ impl Session {
 
     /// Runs a statement and returns all of its rows.
     pub(crate) async fn query(&self, statement: &str, parameters: &[&(dyn ToSql + Sync)]) -> Result<Vec<Row>, Error> {
+        if self.local_settings.is_some() {
+            return self.query_unnamed(statement, parameters).await;
+        }
         self.with_timeout(self.client.query(statement, parameters)).await
     }
 
-    /// Runs a statement and returns its rows as they arrive. The session runs nothing else until all are read.
+    /// Runs a statement and returns its rows as they arrive. The session runs nothing else until all are read. A
+    /// stateless session must have [begun](Self::begin) a transaction.
     pub(crate) async fn stream(&self, statement: &str, parameters: &[&(dyn ToSql + Sync)]) -> Result<Results, Error> {
-        let rows = self.with_timeout(self.client.query_raw(statement, parameters.iter().copied())).await?;
+        let rows = match self.local_settings {
+            Some(_) => self.with_timeout(self.client.query_typed_raw(statement, pooled::typed(parameters))).await?,
+            None => self.with_timeout(self.client.query_raw(statement, parameters.iter().copied())).await?,
+        };
         Ok(Results(Box::pin(rows)))
     }
 
     /// Runs a statement that returns exactly one row.
     pub(crate) async fn query_one(&self, statement: &str, parameters: &[&(dyn ToSql + Sync)]) -> Result<Row, Error> {
+        if self.local_settings.is_some() {
+            return pooled::only(self.query_unnamed(statement, parameters).await?);
+        }
         self.with_timeout(self.client.query_one(statement, parameters)).await
     }
 
@@ -294,7 +311,11 @@ fn config(settings: &ConnectionSettings, statement_timeout: Duration) -> Config 
     // The fixed search_path keeps user-defined functions and operators from shadowing the built-in ones. JIT is off
     // because the planner overestimates some catalog queries and would spend 100 ms compiling a 1 ms query.
     let ours = format!("{TEXT_FORMS} -c statement_timeout={timeout} -c search_path=pg_catalog -c jit=off");
-    config.options(settings.options_with(&ours)).application_name(settings.application_name());
+    let options = settings.options_with(if settings.is_stateless { "" } else { &ours });
+    if !options.is_empty() {
+        config.options(options);
+    }
+    config.application_name(settings.application_name());
     config
 }
 

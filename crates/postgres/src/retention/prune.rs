@@ -66,7 +66,7 @@ pub struct Tally {
 }
 
 /// Rows that are about to be removed.
-pub struct Removed(Results);
+pub struct Removed(pub(crate) Results);
 
 impl Removed {
     /// Returns the next row as JSON. It is empty unless JSON was requested.

@@ -127,8 +127,9 @@ pub(super) async fn begin(session: &Session, snapshot: Option<&str>) -> Result<(
     let snapshot =
         snapshot.map(|name| format!("SET TRANSACTION SNAPSHOT {};", quote_literal(name))).unwrap_or_default();
     let statements = format!(
-        "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; {snapshot} SET LOCAL statement_timeout = 0; \
+        "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; {snapshot} {}; SET LOCAL statement_timeout = 0; \
          SET LOCAL lock_timeout = {}; SET LOCAL row_security = off; SET LOCAL tcp_user_timeout = 0",
+        session.local_settings(),
         STATEMENT_TIMEOUT.as_millis()
     );
     session.execute_batch(&statements).await

@@ -2,6 +2,8 @@
 
 use walpost_core::router::Input;
 use walpost_postgres::admin::setup::{Additions, Need, SetupSettings};
+use walpost_postgres::poll;
+use walpost_postgres::poll::setup::reference_table;
 
 use crate::config::Settings;
 
@@ -10,6 +12,7 @@ use crate::config::Settings;
 pub(crate) struct Extras {
     pub(crate) is_partitioned: bool,
     pub(crate) with_coverage: bool,
+    pub(crate) with_enqueue: bool,
     pub(crate) grant_to: Option<String>,
 }
 
@@ -26,6 +29,10 @@ impl Extras {
         } else if is_new && has_schema && settings.checkpoint().is_beside_the_slot() {
             additions.coverage = Need::Optional;
         }
+        let polling_tables = settings.outboxes().iter().filter(|outbox| settings.has_walpost_layout(&outbox.table));
+        additions.tables = polling_tables
+            .map(|outbox| (outbox.table.clone(), reference_table(outbox, &poll::Options::default())))
+            .collect();
         additions.needs_all_tables = settings.reads(Input::Pattern);
         (additions.is_partitioned, additions.grant_to) = (self.is_partitioned, self.grant_to);
         additions

@@ -134,7 +134,7 @@ pub(super) fn cells(entry: &DeadLetter) -> Option<Vec<NamedCell<'_>>> {
 }
 
 /// Formats a value on one line, truncated to `VALUE_BYTES`.
-fn value(bytes: Option<&[u8]>) -> String {
+pub(super) fn value(bytes: Option<&[u8]>) -> String {
     let Some(bytes) = bytes else { return "NULL".to_owned() };
     match bytes.get(..VALUE_BYTES) {
         Some(start) if bytes.len() > VALUE_BYTES => {

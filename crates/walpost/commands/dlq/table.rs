@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use unicode_width::UnicodeWidthChar as _;
 use walpost_core::dlq::admin::{Affected, Listed};
+use walpost_core::table::TableName;
 
 use crate::output::is_terminal_control;
 
@@ -17,6 +18,18 @@ const NAME_WIDTH: usize = 24;
 const KEY_END_WIDTH: usize = 7;
 
 const GAP: &str = "  ";
+
+/// The values in one row of the table.
+pub(super) struct Line<'a> {
+    pub(super) id: i64,
+    pub(super) state: &'a str,
+    pub(super) cause: &'a str,
+    pub(super) age: Option<Duration>,
+    pub(super) attempts: i64,
+    pub(super) outbox: &'a TableName,
+    pub(super) key: Option<&'a str>,
+    pub(super) reason: Option<&'a str>,
+}
 
 /// A table of dead letters that is printed page by page. Columns may widen between pages, but never shrink.
 #[derive(Debug)]
@@ -34,9 +47,23 @@ impl EntryTable {
 
     /// Returns the lines of the next page. The first page starts with the headings.
     pub(super) fn lines(&mut self, entries: &[Listed]) -> Vec<String> {
+        self.lines_of(entries.iter().map(|entry| Line {
+            id: entry.id,
+            state: &entry.state,
+            cause: &entry.cause,
+            age: Some(entry.age),
+            attempts: entry.attempts.into(),
+            outbox: &entry.outbox,
+            key: entry.key.as_deref(),
+            reason: entry.reason.as_deref(),
+        }))
+    }
+
+    /// Like [`lines`](Self::lines), for entries of either mode.
+    pub(super) fn lines_of<'a>(&mut self, entries: impl Iterator<Item = Line<'a>>) -> Vec<String> {
         let headings = ["ID", "STATE", "CAUSE", "AGE", "ATTEMPTS", "OUTBOX", "KEY", "REASON"];
         let headings = self.widths.is_empty().then(|| headings.map(str::to_owned).to_vec());
-        self.layout(headings.into_iter().chain(entries.iter().map(row)))
+        self.layout(headings.into_iter().chain(entries.map(|entry| row(&entry))))
     }
 
     fn layout(&mut self, rows: impl Iterator<Item = Vec<String>>) -> Vec<String> {
@@ -67,16 +94,16 @@ fn wrapped(text: &str) -> Vec<String> {
     lines
 }
 
-fn row(entry: &Listed) -> Vec<String> {
-    let reason = entry.reason.as_deref().unwrap_or("waits for an earlier entry with this key");
+fn row(entry: &Line<'_>) -> Vec<String> {
+    let reason = entry.reason.unwrap_or("waits for an earlier entry with this key");
     vec![
         entry.id.to_string(),
-        entry.state.clone(),
-        entry.cause.clone(),
-        age(entry.age),
+        entry.state.to_owned(),
+        entry.cause.to_owned(),
+        entry.age.map_or("-".to_owned(), age),
         entry.attempts.to_string(),
         cut(&printable(&entry.outbox.to_string()), NAME_WIDTH),
-        shortened(&printable(entry.key.as_deref().unwrap_or("-"))),
+        shortened(&printable(entry.key.unwrap_or("-"))),
         reason.to_owned(),
     ]
 }

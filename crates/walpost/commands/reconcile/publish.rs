@@ -15,6 +15,7 @@ use walpost_postgres::client::sql;
 use walpost_postgres::snapshot::{Cursor, Ordered, RowFilter, Selection, Time, place_of};
 
 use crate::backends::factory;
+use crate::backends::polled::Polled;
 use crate::backends::setup::SetupError;
 use crate::backends::sink::AnySink;
 use crate::backends::tables::Readable;
@@ -50,6 +51,9 @@ pub(super) async fn missing(
     if !is_agreed {
         say!("dry run, nothing was changed; to publish {}, add --yes", counted(total, "event"));
         return Ok(0);
+    }
+    if let Some(polled) = Polled::of(settings) {
+        return super::poll::requeue(polled, sql, &missing.remove(&0).unwrap_or_default()).await;
     }
     log::start(settings.log());
     let stop = Stop::listen().map_err(|error| CommandError::because(Exit::Unexpected, error))?;

@@ -29,7 +29,7 @@ pub(super) fn table(settings: &Settings, status: &Status) {
     }
 }
 
-fn endpoint(relay: &Readiness) -> String {
+pub(super) fn endpoint(relay: &Readiness) -> String {
     match relay {
         Readiness::NotQueried => "not queried, because http.listen is off or uses port 0".to_owned(),
         Readiness::Unreachable { address, reason } => format!("cannot reach {address} ({reason})"),

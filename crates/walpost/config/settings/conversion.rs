@@ -6,6 +6,7 @@
 mod checkpoint;
 mod dead_letter;
 mod outbox;
+mod poll;
 mod retention;
 mod source;
 
@@ -44,6 +45,7 @@ pub(in crate::config) fn from_file(
     let checkpoint = conversion.checkpoint(file, sink.as_ref(), name.as_deref());
     conversion.reject_postgres_dlq_with_transactions(file);
     let retry = conversion.retry(&file.retry);
+    let poll = conversion.poll(file, limits.zip(retry).zip(dead_letter.as_ref()).map(|((a, b), c)| (a, b, c)));
     let stop_timeout = conversion.millis(&file.stop.timeout_ms, 0, MAX_MILLIS);
     let http = conversion.http(&file.http);
     let log = conversion.log(&file.log);
@@ -51,6 +53,8 @@ pub(in crate::config) fn from_file(
         name: name?,
         source: source?,
         outboxes: outboxes?,
+        is_polling: file.source.mode.value == raw::poll::Mode::Poll,
+        poll: poll?,
         checkpoint: checkpoint?,
         sink: sink?,
         dead_letter: dead_letter?,

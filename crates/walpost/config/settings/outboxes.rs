@@ -21,12 +21,19 @@ pub(super) struct OutboxSettings {
     tables: Outboxes,
     backfills: Vec<Backfill>,
     time_columns: Vec<(TableName, String)>,
+    /// The tables with `layout = "walpost"`.
+    walpost_layouts: Vec<TableName>,
 }
 
 impl OutboxSettings {
-    pub(super) fn new(all: Vec<Outbox>, backfills: Vec<Backfill>, time_columns: Vec<(TableName, String)>) -> Self {
+    pub(super) fn new(
+        all: Vec<Outbox>,
+        backfills: Vec<Backfill>,
+        time_columns: Vec<(TableName, String)>,
+        walpost_layouts: Vec<TableName>,
+    ) -> Self {
         let tables = all.iter().filter(|outbox| outbox.input() == Input::Table).cloned().collect();
-        Self { all: all.into(), tables, backfills, time_columns }
+        Self { all: all.into(), tables, backfills, time_columns, walpost_layouts }
     }
 }
 
@@ -74,6 +81,11 @@ impl Settings {
         &self.outboxes.backfills
     }
 
+    /// Returns whether an outbox has the layout of the table for polling.
+    pub(crate) fn has_walpost_layout(&self, table: &TableName) -> bool {
+        self.outboxes.walpost_layouts.contains(table)
+    }
+
     /// Returns an outbox's `time_column`.
     pub(crate) fn time_column(&self, table: &TableName) -> Option<&str> {
         self.outboxes.time_columns.iter().find(|(name, _)| name == table).map(|(_, column)| column.as_str())
@@ -87,7 +99,7 @@ impl Settings {
 
     /// Returns these settings with an outbox for each of these tables that matches a pattern.
     pub(crate) fn with_matching(&self, tables: &[TableName]) -> Self {
-        let OutboxSettings { all, backfills, mut time_columns, .. } = self.outboxes.clone();
+        let OutboxSettings { all, backfills, mut time_columns, walpost_layouts, .. } = self.outboxes.clone();
         let mut all = all.to_vec();
         for (table, pattern) in tables.iter().filter_map(|table| Some((table, self.pattern_of(table)?))) {
             let mut extensions = pattern.router.extensions().clone();
@@ -97,6 +109,6 @@ impl Settings {
             all.extend(router.map(|router| Outbox { table: table.clone(), router }));
             time_columns.extend(self.time_column(&pattern.table).map(|column| (table.clone(), column.to_owned())));
         }
-        Self { outboxes: OutboxSettings::new(all, backfills, time_columns), ..self.clone() }
+        Self { outboxes: OutboxSettings::new(all, backfills, time_columns, walpost_layouts), ..self.clone() }
     }
 }

@@ -22,13 +22,13 @@ const LINES_PER_INTERVAL: u64 = 10;
 
 /// Warns about columns whose values the records do not preserve.
 #[derive(Debug, Default)]
-pub(super) struct LossLog {
+pub(crate) struct LossLog {
     /// The time of each column's last warning, and the values lost since.
     columns: BTreeMap<(TableName, Arc<str>), (Option<Moment>, u64)>,
 }
 
 impl LossLog {
-    pub(super) fn record(&mut self, values: LossyValues, now: Moment) {
+    pub(crate) fn record(&mut self, values: LossyValues, now: Moment) {
         for (key, count) in values {
             let (warned_at, values) = self.columns.entry(key.clone()).or_default();
             *values += count;

@@ -180,6 +180,18 @@ metrics! {
         of_stream(facts, to, |_| unread.map_or(0.0, |(_, since)| facts.seconds_since(*since)));
     };
 
+    /// In poll mode, the number of buckets that this instance has leased. The instances of a table share 16.
+    Gauge "walpost_poll_leases" [] = |facts, to| to.put_known(facts.poll.map(|poll| number(poll.leases as u64)));
+    /// In poll mode, batches that could not be marked because another instance had taken their bucket. Their rows are
+    /// published again.
+    Counter "walpost_poll_lost_leases_total" [] = |facts, to| {
+        to.put_known(facts.poll.map(|poll| number(poll.fenced_writes)));
+    };
+    /// In poll mode, the table's rows that have failed and wait for another attempt.
+    Gauge "walpost_poll_retrying_rows" [] = |facts, to| {
+        to.put_known(facts.poll.and_then(|poll| poll.retrying_rows).map(number));
+    };
+
     /// Times that an outbox was removed from its publication and added back, its publication was altered and restored,
     /// or either was recreated. Rows committed in between may have been skipped, unless the change was one transaction.
     Counter "walpost_publication_breaks_total" [] = |facts, to| {

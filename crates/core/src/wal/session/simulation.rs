@@ -24,7 +24,6 @@ mod exactly_once;
 mod idle;
 mod model;
 mod oracle;
-mod random;
 mod scenario;
 pub(super) mod server;
 pub(super) mod world;

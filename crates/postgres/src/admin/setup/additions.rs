@@ -1,5 +1,7 @@
 //! Adds the steps of optional features to a setup plan.
 
+use walpost_core::table::TableName;
+
 use super::plan::{OUTBOX_NAME, OUTBOX_TABLE};
 use super::{Difference, Facts, Plan, SetupSettings, Step, StepKind};
 use crate::admin::inspect;
@@ -42,6 +44,8 @@ pub struct Additions {
     pub coverage: Need,
     /// Whether new outbox tables are partitioned by day.
     pub is_partitioned: bool,
+    /// The outboxes that get another table than Debezium's if they are created, each with its SQL.
+    pub tables: Vec<(TableName, String)>,
     /// Whether the first publication must be FOR ALL TABLES.
     pub needs_all_tables: bool,
     /// The role that receives the relay's privileges.
@@ -95,6 +99,14 @@ impl Additions {
                 plan.lacks.extend((!state.may_create && plan.lacks.is_empty()).then(|| cannot_create(name, facts)));
             }
             tables.extend((is_wanted || exists).then_some(name));
+        }
+        for (table, sql) in &self.tables {
+            let plain = OUTBOX_TABLE.replace(OUTBOX_NAME, &quote_table(table));
+            let Some(step) = plan.steps.iter_mut().find(|step| step.sql == plain) else { continue };
+            step.sql.clone_from(sql);
+            plan.obstacles.extend(self.is_partitioned.then(|| {
+                format!("[config_conflict] cannot partition {table}, whose layout is \"walpost\"; omit --partitioned")
+            }));
         }
         if self.is_partitioned {
             partition(plan, settings, &mut state);

@@ -1,18 +1,31 @@
 //! Validates the `[[outbox]]` sections.
 
 use walpost_core::router::outbox::Outbox;
-use walpost_core::router::{Extensions, Input, Router};
+use walpost_core::router::{Extensions, Input, Options, Router};
 use walpost_core::table::TableName;
 use walpost_postgres::snapshot::Selection;
 
 use super::super::{Backfill, OutboxSettings, adapters};
 use super::{Conversion, pairs};
 use crate::config::field::Field;
+use crate::config::raw::poll::{Layout, Mode};
 use crate::config::raw::{self, Keep};
 use crate::config::table_name;
-use crate::config::value::{Properties, Text};
+use crate::config::value::{Properties, Property, Text};
 
 type Key = Field<Option<Text>>;
+
+const PLACEMENT: &str = "table.fields.additional.placement";
+
+/// The router options of the layout `walpost`. The last two apply only if the configuration sets no placement.
+const WALPOST_DEFAULTS: [(&str, &str); 6] = [
+    ("table.field.event.id", "message_id"),
+    ("table.field.event.key", "aggregate_id"),
+    ("route.by.field", "aggregate_type"),
+    ("table.field.event.timestamp", "occurred_at"),
+    (PLACEMENT, "event_type:header,schema_version:header,correlation_id:header,causation_id:header"),
+    ("table.field.additional.missing", "ignore"),
+];
 
 impl Conversion<'_> {
     pub(super) fn outboxes(&mut self, file: &raw::File) -> Option<OutboxSettings> {
@@ -26,7 +39,10 @@ impl Conversion<'_> {
         }
         let (mut seen, mut outboxes, mut backfills, mut time_columns) =
             (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        let mut walpost_layouts = Vec::new();
+        let default_layout = if file.source.mode.value == Mode::Poll { Layout::Walpost } else { Layout::Debezium };
         for section in &file.outboxes {
+            let layout = section.layout.value.unwrap_or(default_layout);
             let source = self.input(section, &mut seen);
             let input = source.as_ref().map_or(Input::Table, |(_, input)| *input);
             if input == Input::Messages && file.dead_letter.keep.value == Keep::Reference {
@@ -34,26 +50,34 @@ impl Conversion<'_> {
                               keep = \"row\" under [dead_letter]";
                 self.error(&section.message_prefix, reason);
             }
-            let (router, selection) = (self.router(section, input), self.backfill(&section.backfill, input));
+            let (router, selection) = (self.router(section, input, layout), self.backfill(&section.backfill, input));
             let (table, time_column) = (source.map(|(table, _)| table), self.column(&section.time_column));
             backfills.extend(table.clone().zip(selection).map(|(table, selection)| Backfill { table, selection }));
+            walpost_layouts.extend(table.clone().filter(|_| layout == Layout::Walpost));
             time_columns.extend(table.clone().zip(time_column));
             outboxes.push(table.zip(router).map(|(table, router)| Outbox { table, router }));
         }
-        Some(OutboxSettings::new(outboxes.into_iter().collect::<Option<_>>()?, backfills, time_columns))
+        Some(OutboxSettings::new(
+            outboxes.into_iter().collect::<Option<_>>()?,
+            backfills,
+            time_columns,
+            walpost_layouts,
+        ))
     }
 
-    fn router(&mut self, section: &raw::Outbox, input: Input) -> Option<Router> {
+    fn router(&mut self, section: &raw::Outbox, input: Input, layout: Layout) -> Option<Router> {
         let properties = &section.connect.value.0;
         let validation = adapters::connector(pairs(properties), &self.env.run_id());
         let connector = self.record(validation, &section.connect, properties);
         let properties = &section.router.value.0;
         // Validate the router even if its connector is invalid, so that all errors are reported at once.
-        let validation = adapters::router(pairs(properties), connector.clone().unwrap_or_default());
+        let options = layout_defaults(layout, properties).chain(pairs(properties));
+        let validation = adapters::router(options, connector.clone().unwrap_or_default());
         let router = self.record(validation, &section.router, properties).filter(|_| connector.is_some());
         let mut extensions = Extensions::default();
         extensions.input = input;
-        extensions.headers_column = self.column(&section.headers_column);
+        let default_headers = (layout == Layout::Walpost).then(|| "headers".to_owned());
+        extensions.headers_column = self.column(&section.headers_column).or(default_headers);
         extensions.schema_header = self.column(&section.schema_header);
         if extensions.schema_header.as_deref() == Some("id") {
             self.error(
@@ -135,7 +159,7 @@ impl Conversion<'_> {
     }
 
     /// Returns the values of a section whose keys are fixed. Each name comes with whether it is required.
-    fn options<const I: bool, const N: usize>(
+    pub(super) fn options<const I: bool, const N: usize>(
         &mut self,
         section: &Field<Properties<I>>,
         names: [(&str, bool); N],
@@ -163,4 +187,17 @@ impl Conversion<'_> {
         }
         Some(name.clone())
     }
+}
+
+/// Returns the layout's router options that the configuration does not set itself.
+fn layout_defaults(layout: Layout, properties: &[Property]) -> impl Iterator<Item = (&str, &str)> {
+    let current_name =
+        |name| Options::former().iter().find(|former| former.name == name).map_or(name, |former| former.now);
+    let is_set = move |option: &str| properties.iter().any(|property| current_name(property.name.as_str()) == option);
+    let count = match layout {
+        Layout::Debezium => 0,
+        Layout::Walpost if is_set(PLACEMENT) => WALPOST_DEFAULTS.len() - 2,
+        Layout::Walpost => WALPOST_DEFAULTS.len(),
+    };
+    WALPOST_DEFAULTS.into_iter().take(count).filter(move |(option, _)| !is_set(option))
 }

@@ -16,7 +16,8 @@ impl Conversion<'_> {
         let section = &file.retention;
         let age = section.older_than.value.as_ref().map(|text| Retention::parse_age(&text.value)).transpose();
         let older_than = age.map_err(|reason| self.error(&section.older_than, reason)).ok();
-        if section.older_than.is_set() && file.checkpoint.store.value == StoreKind::Slot {
+        let is_polling = file.source.mode.value == raw::poll::Mode::Poll;
+        if section.older_than.is_set() && !is_polling && file.checkpoint.store.value == StoreKind::Slot {
             let reason = "[config_conflict] with checkpoint.store = \"slot\", walpost cannot notice a recreated or \
                           advanced slot, so it cannot prove that a row was published; choose another store";
             self.error(&section.older_than, reason);

@@ -33,6 +33,8 @@ impl Conversion<'_> {
         name: Option<&str>,
     ) -> Option<Source> {
         let connection = self.connection(source, name.unwrap_or_default());
+        let is_polling = source.mode.value == raw::poll::Mode::Poll;
+        let connection = if is_polling { connection.map(ConnectionSettings::stateless) } else { connection };
         let publications = self.publications(&source.publication);
         let wal_sender_timeout = self.millis(&source.wal_sender_timeout_ms, 1000, MAX_GUC_MILLIS);
         Some(Source {

@@ -6,11 +6,11 @@
 use std::collections::VecDeque;
 
 use super::oracle::Oracle;
-use super::random::Random;
 use super::server::TOPICS;
 use crate::diagnostics::failure::{Class, Failure};
 use crate::port::{Delivery, Refusal, Ticket};
 use crate::record::Record;
+use crate::util::random::Random;
 
 const PARTITIONS_PER_TOPIC: usize = 2;
 pub(super) const PARTITIONS: usize = TOPICS.len() * PARTITIONS_PER_TOPIC;

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::oracle::{Defect, Event, Oracle};
-use super::random::Random;
 use super::server::TABLES;
 use crate::dlq::{
     Cause, Conclusion, DeadLetter, DeadLetterId, Inventory, Marked, OnBadRow, OnClosedRoute, Parked, ParkingKey,
@@ -12,6 +11,7 @@ use crate::dlq::{
 use crate::port::Ticket;
 use crate::position::{Identity, Place};
 use crate::protocol::pgoutput::Message;
+use crate::util::random::Random;
 
 /// A DLQ store that checks each dead letter against the oracle.
 #[derive(Debug, Default, Clone)]

@@ -21,7 +21,6 @@ use failures::{FailureHistory, Published};
 
 use super::dlq_store::{DlqStore, event_of};
 use super::oracle::Oracle;
-use super::random::Random;
 use super::scenario::random_settings;
 use super::server::{BadRates, Server, Stream};
 use super::world::{configured, describe, note};
@@ -33,6 +32,7 @@ use crate::port::{Delivery, Refusal, Ticket};
 use crate::position::{Progress, Timeline};
 use crate::protocol::lsn::Lsn;
 use crate::time::Moment;
+use crate::util::random::Random;
 use crate::wal::session::{
     Action, Bisection, Cause, End, Notice, Session, SessionError, Settings, Start, TransactionLimits,
 };

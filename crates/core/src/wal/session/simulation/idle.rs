@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use super::DAY;
 use super::broker::Faults;
-use super::random::Random;
 use super::scenario::Rates;
 use super::server::{BadRates, Server};
 use super::world::World;
 use crate::time::Moment;
+use crate::util::random::Random;
 use crate::wal::session::Settings;
 
 pub(super) const SEEDS: u64 = 3;

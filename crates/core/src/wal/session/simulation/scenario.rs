@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::random::Random;
 use crate::dlq::{OnBadRow, OnClosedRoute, Policy};
+use crate::util::random::Random;
 use crate::wal::feedback;
 use crate::wal::session::Settings;
 

@@ -6,7 +6,6 @@ use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
 
 use super::oracle::{Defect, Event, Oracle};
-use super::random::Random;
 use crate::position::{Identity, Timeline};
 use crate::protocol::frame::{Frame, Keepalive, StatusUpdate, XLogData};
 use crate::protocol::lsn::Lsn;
@@ -16,6 +15,7 @@ use crate::protocol::pgoutput::{
 };
 use crate::table::description::{ColumnDescription, Description, TypeDescription, TypeKind};
 use crate::time::Timestamp;
+use crate::util::random::Random;
 
 /// The tables of the publication. The first two are outboxes.
 pub(in crate::wal::session) const TABLES: [(u32, &str, &str); 4] = [

@@ -8,7 +8,6 @@ use super::broker::Broker;
 use super::dlq_store::{self, DlqStore, StoreAnswer, StoreCommand};
 use super::model::SessionModel;
 use super::oracle::{Defect, Oracle};
-use super::random::Random;
 use super::scenario::{Coverage, Rates, random_settings};
 use super::server::{Server, Stream, TABLES};
 use crate::diagnostics::failure::Class;
@@ -23,6 +22,7 @@ use crate::router::{Options, Router};
 use crate::table::TableName;
 use crate::table::description::Description;
 use crate::time::{Moment, Timestamp};
+use crate::util::random::Random;
 use crate::wal::session::{Action, Cause, End, Session, SessionError, Settings, Start};
 
 /// A session and all the simulated components around it.

@@ -5,12 +5,12 @@
 use std::collections::VecDeque;
 
 use super::super::oracle::Oracle;
-use super::super::random::Random;
 use super::super::server::TOPICS;
 use crate::diagnostics::failure::{Class, Failure};
 use crate::dlq::{Conclusion, DeadLetter, DeadLetterId};
 use crate::port::{Delivery, Refusal, Ticket};
 use crate::record::Record;
+use crate::util::random::Random;
 
 /// A sink with at most one open transaction.
 #[derive(Debug, Default)]

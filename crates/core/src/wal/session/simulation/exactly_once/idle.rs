@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use super::super::idle::{Background, GOOD, SEEDS};
-use super::super::random::Random;
 use super::World;
+use crate::util::random::Random;
 use crate::wal::session::{Settings, TransactionLimits};
 
 impl World {

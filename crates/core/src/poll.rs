@@ -1,0 +1,196 @@
+//! The decisions of a relay that polls its outbox table.
+//!
+//! A hash of its key puts each row into one of [`BUCKETS`] buckets. An instance leases buckets, and repeats three steps
+//! for each: read the first unsent rows in ID order, publish them, and write their outcomes. Every read starts at the
+//! beginning of the bucket, so it finds rows that committed late.
+//!
+//! [`Poller`] returns the database [`Request`]s and the records to publish, and the driver reports their results. The
+//! simulation checks these invariants:
+//!
+//! 1. A row is marked as sent only after the sink has acknowledged its record.
+//! 2. The first deliveries of a key are in ID order, apart from scheduled rows and rows that committed late.
+//! 3. Only a failure of its own record or topic counts against a row. An outage does not.
+//! 4. Once the faults end, every row is sent, dead, or parked behind a dead row.
+//!
+//! The order does not depend on the leases. An instance that lost a lease without noticing publishes the same rows in
+//! the same order as the new owner, so it can only add duplicates.
+
+mod batch;
+mod leases;
+mod poller;
+mod publisher;
+#[cfg(test)]
+mod simulation;
+
+use std::time::Duration;
+
+pub use poller::{Poller, Status};
+pub use publisher::Fatal;
+
+use crate::diagnostics::row_error::RowError;
+use crate::dlq::{OnBadRow, OnClosedRoute};
+use crate::port::Window;
+use crate::record::Record;
+
+/// The number of buckets. The table's indexes depend on it, so it cannot change.
+pub const BUCKETS: u8 = 16;
+
+/// The settings of a [`Poller`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Settings {
+    /// Whether the instance leases buckets, which keeps each key in order. Otherwise it claims rows.
+    pub is_ordered: bool,
+    /// The most rows that one read takes from a bucket.
+    pub batch_rows: usize,
+    /// The limits on the rows in memory. Each bucket gets an equal share.
+    pub limits: Window,
+    /// The duration of a lease or claim.
+    pub lease: Duration,
+    /// The time between two reads of an idle table.
+    pub idle_interval: Duration,
+    /// The number of failed attempts that makes a row dead.
+    pub max_attempts: u32,
+    /// The reaction to a row that can never be published.
+    pub on_bad_row: OnBadRow,
+    /// The reaction to a topic that accepts no records.
+    pub on_closed_route: OnClosedRoute,
+    /// The first delay of a backoff.
+    pub retry_initial: Duration,
+    /// The longest delay of a backoff.
+    pub retry_ceiling: Duration,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            is_ordered: true,
+            batch_rows: 500,
+            limits: Window::UNLIMITED,
+            lease: Duration::from_secs(10),
+            idle_interval: Duration::from_millis(250),
+            max_attempts: 20,
+            on_bad_row: OnBadRow::Park,
+            on_closed_route: OnClosedRoute::Hold,
+            retry_initial: Duration::from_millis(100),
+            retry_ceiling: Duration::from_secs(30),
+        }
+    }
+}
+
+/// Work for the database. At most one lease request, one read, and one write or sweep are outstanding at a time.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Request {
+    /// Give up these buckets, renew the other leases, and take free ones up to the instance's share. Answer with
+    /// [`Poller::leased`].
+    Lease(Vec<u8>),
+    /// Read rows. Answer with [`Poller::read`].
+    Read(Read),
+    /// Store the outcomes of each bucket whose token is still valid. Answer with [`Poller::written`].
+    Write(Vec<Outcomes>),
+    /// Release parked rows that nothing blocks any more. Answer with [`Poller::swept`].
+    Sweep,
+}
+
+/// A request for the first rows of some buckets that are due.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Read {
+    /// The buckets.
+    pub buckets: Vec<u8>,
+    /// The limits for each bucket. The row that crosses the byte limit is the last one.
+    pub limit: Window,
+}
+
+/// The result of [`Request::Lease`].
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Grant {
+    /// Each bucket that the instance holds, with its fencing token.
+    pub leases: Vec<(u8, i64)>,
+    /// The number of buckets that the instance should hold.
+    pub share: usize,
+}
+
+/// The rows that a read took from one bucket.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Rows {
+    /// The bucket.
+    pub bucket: u8,
+    /// The fencing token, if the read claimed the rows.
+    pub claim: Option<i64>,
+    /// The rows in ID order.
+    pub rows: Vec<Row>,
+    /// Their size in bytes.
+    pub bytes: usize,
+    /// Whether the bucket may have more rows that are due.
+    pub has_more: bool,
+}
+
+impl Rows {
+    /// Creates the result for a bucket without rows.
+    #[must_use]
+    pub fn new(bucket: u8) -> Self {
+        Self { bucket, claim: None, rows: Vec::new(), bytes: 0, has_more: false }
+    }
+}
+
+/// A row that is due.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Row {
+    /// Its ID.
+    pub id: i64,
+    /// A hash of its route and key, or `None` if its order does not matter.
+    pub key: Option<i64>,
+    /// The number of its failed attempts.
+    pub attempts: u32,
+    /// Its record, or `None` if an earlier row with the same key has failed or is parked.
+    pub record: Option<Result<Record, RowError>>,
+}
+
+impl Row {
+    /// Creates a row.
+    #[must_use]
+    pub fn new(id: i64, key: Option<i64>, attempts: u32, record: Option<Result<Record, RowError>>) -> Self {
+        Self { id, key, attempts, record }
+    }
+}
+
+/// What happened to the rows of one read of a bucket. Rows that are not listed stay unchanged.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Outcomes {
+    /// The bucket.
+    pub bucket: u8,
+    /// The fencing token under which the rows were read.
+    pub token: i64,
+    /// The rows that the sink acknowledged.
+    pub sent: Vec<i64>,
+    /// The rows to park behind an earlier row.
+    pub parked: Vec<i64>,
+    /// The rows that failed.
+    pub failed: Vec<Failed>,
+}
+
+impl Outcomes {
+    fn len(&self) -> usize {
+        self.sent.len() + self.parked.len() + self.failed.len()
+    }
+}
+
+/// A failed attempt to publish a row.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Failed {
+    /// The row's ID.
+    pub id: i64,
+    /// The number of its failed attempts, including this one. Writing it twice therefore does no harm.
+    pub attempts: u32,
+    /// The error message.
+    pub reason: String,
+    /// The delay before the next attempt, or `None` if the row is dead.
+    pub retry_after: Option<Duration>,
+}

@@ -1,0 +1,111 @@
+//! The rows of one bucket while they are being published.
+
+use std::collections::BTreeSet;
+
+use super::{Failed, Outcomes, Row};
+use crate::port::Ticket;
+use crate::record::Record;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum State {
+    Waiting,
+    InFlight,
+    /// The row has its outcome, or is left for a later read.
+    Finished,
+}
+
+#[derive(Debug)]
+pub(super) struct Entry {
+    pub(super) row: Row,
+    pub(super) state: State,
+    /// For a suspect of a bisection, the number of suspects that may be sent together. Otherwise 0.
+    pub(super) part_size: usize,
+}
+
+impl Entry {
+    pub(super) fn record(&self) -> Option<&Record> {
+        self.row.record.as_ref()?.as_ref().ok()
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Batch {
+    /// The ticket of the first entry. The others follow without gaps.
+    pub(super) first: Ticket,
+    pub(super) entries: Vec<Entry>,
+    /// No entry before this index is waiting.
+    pub(super) cursor: usize,
+    pub(super) unfinished: usize,
+    pub(super) bytes: usize,
+    /// The keys whose later rows must not be published. The next read finds those rows blocked, and parks them.
+    blocked_keys: BTreeSet<i64>,
+    pub(super) is_abandoned: bool,
+    /// Whether a row that had failed before was sent, so that parked rows may follow it.
+    pub(super) unblocks: bool,
+    pub(super) outcomes: Outcomes,
+}
+
+impl Batch {
+    pub(super) fn new(first: Ticket, (bucket, token): (u8, i64), rows: Vec<Row>, bytes: usize) -> Self {
+        Self {
+            first,
+            cursor: 0,
+            unfinished: rows.len(),
+            entries: rows.into_iter().map(|row| Entry { row, state: State::Waiting, part_size: 0 }).collect(),
+            bytes,
+            blocked_keys: BTreeSet::new(),
+            is_abandoned: false,
+            unblocks: false,
+            outcomes: Outcomes { bucket, token, ..Outcomes::default() },
+        }
+    }
+
+    pub(super) fn ticket(&self, index: usize) -> Ticket {
+        Ticket(self.first.0 + index as u64)
+    }
+
+    pub(super) fn index_of(&self, ticket: Ticket) -> Option<usize> {
+        let index = usize::try_from(ticket.0.checked_sub(self.first.0)?).ok()?;
+        (index < self.entries.len()).then_some(index)
+    }
+
+    /// Returns the index of the first waiting row that may be published or fail, and finishes the rows before it.
+    pub(super) fn next_waiting(&mut self) -> Option<usize> {
+        while let Some(Entry { row, state, .. }) = self.entries.get(self.cursor) {
+            if *state == State::Waiting {
+                if row.record.is_none() {
+                    self.outcomes.parked.push(row.id);
+                } else if !self.is_abandoned && row.key.is_none_or(|key| !self.blocked_keys.contains(&key)) {
+                    return Some(self.cursor);
+                }
+                self.finish(self.cursor);
+            }
+            self.cursor += 1;
+        }
+        None
+    }
+
+    pub(super) fn send_again(&mut self, index: usize) {
+        self.entries[index].state = State::Waiting;
+        self.cursor = self.cursor.min(index);
+    }
+
+    pub(super) fn sent(&mut self, index: usize) {
+        let row = &self.entries[index].row;
+        self.outcomes.sent.push(row.id);
+        self.unblocks |= row.attempts > 0;
+        self.finish(index);
+    }
+
+    pub(super) fn failed(&mut self, index: usize, failed: Failed, blocks_key: bool) {
+        self.blocked_keys.extend(self.entries[index].row.key.filter(|_| blocks_key));
+        self.outcomes.failed.push(failed);
+        self.finish(index);
+    }
+
+    fn finish(&mut self, index: usize) {
+        let entry = &mut self.entries[index];
+        (entry.state, entry.row.record) = (State::Finished, None);
+        self.unfinished -= 1;
+    }
+}

@@ -1,0 +1,81 @@
+//! Tracks the bucket leases of one instance by its own monotonic clock.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::Grant;
+use crate::time::Moment;
+
+/// The longest time between two lease requests. It is also how soon the instances notice each other.
+const RENEW_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Returns when to stop publishing under a lease or claim that was requested at `requested_at`. The margin lets the
+/// sink withdraw its records before another instance takes over.
+pub(super) fn valid_until(requested_at: Moment, lease: Duration) -> Moment {
+    requested_at.after(lease * 4 / 5)
+}
+
+#[derive(Debug)]
+pub(super) struct Leases {
+    duration: Duration,
+    tokens: BTreeMap<u8, i64>,
+    valid_until: Moment,
+    share: usize,
+    /// When the outstanding request was made.
+    requested_at: Option<Moment>,
+    next_at: Moment,
+}
+
+impl Leases {
+    pub(super) fn new(duration: Duration, now: Moment) -> Self {
+        Self { duration, tokens: BTreeMap::new(), valid_until: now, share: 0, requested_at: None, next_at: now }
+    }
+
+    /// Returns the token of a bucket whose rows may be published now.
+    pub(super) fn token(&self, bucket: u8, now: Moment) -> Option<i64> {
+        self.tokens.get(&bucket).copied().filter(|_| now < self.valid_until)
+    }
+
+    /// Returns the buckets to read, with their tokens. Buckets beyond the share only finish their batch.
+    pub(super) fn readable(&self, now: Moment) -> impl Iterator<Item = (u8, i64)> {
+        let count = if now < self.valid_until { self.share } else { 0 };
+        self.tokens.iter().map(|(bucket, token)| (*bucket, *token)).take(count)
+    }
+
+    pub(super) fn count(&self, now: Moment) -> usize {
+        if now < self.valid_until { self.tokens.len() } else { 0 }
+    }
+
+    /// Starts a request if one is due, and returns the buckets to give up.
+    pub(super) fn request(&mut self, now: Moment, is_idle: impl Fn(u8) -> bool) -> Option<Vec<u8>> {
+        let surplus = || self.tokens.keys().copied().skip(self.share);
+        let can_release = surplus().next().is_some() && surplus().all(&is_idle);
+        if self.requested_at.is_some() || (now < self.next_at && !can_release) {
+            return None;
+        }
+        let released: Vec<u8> = surplus().filter(|bucket| is_idle(*bucket)).collect();
+        self.tokens.retain(|bucket, _| !released.contains(bucket));
+        self.requested_at = Some(now);
+        Some(released)
+    }
+
+    /// Applies the result of a request, which is `None` if it failed.
+    pub(super) fn granted(&mut self, grant: Option<Grant>) {
+        let Some(requested_at) = self.requested_at.take() else { return };
+        self.next_at = requested_at.after(RENEW_INTERVAL.min(self.duration / 4));
+        if let Some(Grant { leases, share }) = grant {
+            (self.tokens, self.share) = (leases.into_iter().collect(), share);
+            self.valid_until = valid_until(requested_at, self.duration);
+        }
+    }
+
+    /// Forgets a lease that another instance has taken.
+    pub(super) fn lost(&mut self, bucket: u8, token: i64) {
+        self.tokens.retain(|held, current| (*held, *current) != (bucket, token));
+    }
+
+    /// Returns when the next request is due, and when the leases stop being valid.
+    pub(super) fn deadlines(&self) -> [Option<Moment>; 2] {
+        [self.requested_at.is_none().then_some(self.next_at), Some(self.valid_until)]
+    }
+}

@@ -1,0 +1,354 @@
+//! Schedules the reads, writes and lease requests of one instance.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use super::leases::{Leases, valid_until};
+use super::publisher::{Fatal, Publisher};
+use super::{BUCKETS, Grant, Outcomes, Read, Request, Rows, Settings};
+use crate::diagnostics::failure::Failure;
+use crate::port::{Delivery, Refusal, Ticket, Window};
+use crate::record::Record;
+use crate::time::Moment;
+use crate::util::backoff::Backoff;
+
+/// The shortest time between two reads that do not fill their batches, and between two offers to a full sink.
+const SHORT_WAIT: Duration = Duration::from_millis(4);
+
+/// The size of the first read. It doubles from there, because the size of the rows is not known yet.
+const FIRST_READ_ROWS: usize = 16;
+
+/// A write takes no further bucket beyond this many rows, so that the first buckets can be read again meanwhile.
+const WRITE_ROWS: usize = 2000;
+
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The pause after a sweep is at least this many times its duration, which grows with the number of parked rows.
+const SWEEP_PAUSE_FACTOR: u32 = 20;
+
+/// The longest delay after a failed statement.
+const RETRY_CEILING: Duration = Duration::from_secs(5);
+
+/// A bucket that must not be read, because the outcomes of its last read are not stored yet.
+#[derive(Debug)]
+struct Busy {
+    token: i64,
+    /// When the claim on its rows stops being valid, if the rows were claimed.
+    claimed_until: Option<Moment>,
+    has_more: bool,
+    unblocks: bool,
+}
+
+/// The outstanding request of the connection that writes.
+#[derive(Debug, Clone, Copy)]
+enum Writing {
+    /// This many outcomes from the front of the queue.
+    Outcomes(usize),
+    /// A sweep that started at this time.
+    Sweep(Moment),
+}
+
+/// The state of a [`Poller`], for status reports and metrics.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Status {
+    /// The number of buckets that the instance holds.
+    pub leases: usize,
+    /// The rows that were read and have no outcome yet, and the size of their batches.
+    pub pending: Window,
+    /// The number of records that the sink has not reported yet.
+    pub in_flight: usize,
+    /// The failure that is delaying all records.
+    pub outage: Option<Failure>,
+}
+
+/// The state machine of one polling instance. See the [module documentation](super).
+#[derive(Debug)]
+pub struct Poller {
+    settings: Settings,
+    leases: Leases,
+    publisher: Publisher,
+    busy: BTreeMap<u8, Busy>,
+    /// When the outstanding read was requested, and its buckets.
+    reading: Option<(Moment, Vec<u8>)>,
+    read_rows: usize,
+    next_read_at: Moment,
+    /// When the last read ended, and when the last row was seen.
+    read_at: Moment,
+    active_at: Moment,
+    read_backoff: Backoff,
+    unwritten: VecDeque<Outcomes>,
+    writing: Option<Writing>,
+    next_write_at: Moment,
+    next_sweep_at: Moment,
+    write_backoff: Backoff,
+    /// When to offer a record again that the sink had no room for.
+    offer_at: Option<Moment>,
+    is_sink_reachable: bool,
+    is_stopping: bool,
+}
+
+impl Poller {
+    /// Creates a poller that holds no lease. `seed` seeds the jitter of its retries.
+    #[must_use]
+    pub fn new(settings: Settings, seed: u64, now: Moment) -> Self {
+        let ceiling = settings.retry_ceiling.min(RETRY_CEILING);
+        let backoff = Backoff::new(settings.retry_initial.min(ceiling), ceiling, seed);
+        Self {
+            leases: Leases::new(settings.lease, now),
+            publisher: Publisher::new(settings.clone(), seed, now),
+            busy: BTreeMap::new(),
+            reading: None,
+            read_rows: FIRST_READ_ROWS,
+            next_read_at: now,
+            read_at: now,
+            active_at: now,
+            read_backoff: backoff.clone(),
+            unwritten: VecDeque::new(),
+            writing: None,
+            next_write_at: now,
+            next_sweep_at: now,
+            write_backoff: backoff,
+            offer_at: None,
+            is_sink_reachable: true,
+            is_stopping: false,
+            settings,
+        }
+    }
+
+    /// Offers the waiting records to `sink`, which behaves like [`Sink::publish`](crate::port::Sink::publish).
+    pub fn publish(&mut self, now: Moment, sink: impl FnMut(Ticket, &Record) -> Result<(), Refusal>) {
+        self.abandon_expired(now);
+        self.offer_at = self.publisher.publish(now, sink).then(|| now.after(SHORT_WAIT));
+    }
+
+    /// Handles a delivery report.
+    pub fn delivered(&mut self, delivery: Delivery, now: Moment) {
+        self.publisher.delivered(delivery, now);
+    }
+
+    /// Returns whether the sink must be reset now. Answer with [`sink_reset`](Self::sink_reset).
+    pub fn take_reset(&mut self, now: Moment) -> bool {
+        self.abandon_expired(now);
+        self.publisher.take_reset(now)
+    }
+
+    /// Handles the outcome of a reset.
+    pub fn sink_reset(&mut self, outcome: Result<(), Failure>, now: Moment) {
+        self.publisher.sink_reset(outcome, now);
+    }
+
+    /// Sets whether the sink is reachable. While it is not, the instance reads nothing and lets its leases expire, so
+    /// that an instance with a working connection can take over.
+    pub fn set_sink_reachable(&mut self, is_reachable: bool) {
+        self.is_sink_reachable = is_reachable;
+    }
+
+    /// Returns the next request for the database. Call it until it returns `None`.
+    pub fn next_request(&mut self, now: Moment) -> Option<Request> {
+        self.collect_finished(now);
+        if self.is_sink_reachable {
+            let is_idle = |bucket| !self.busy.contains_key(&bucket);
+            if let Some(released) = self.leases.request(now, is_idle) {
+                return Some(Request::Lease(released));
+            }
+        }
+        self.next_write(now).or_else(|| self.next_read(now))
+    }
+
+    /// Handles the result of a lease request, which is `None` if it failed.
+    pub fn leased(&mut self, grant: Option<Grant>) {
+        self.leases.granted(grant);
+    }
+
+    /// Handles the result of a read, which is `None` if it failed.
+    pub fn read(&mut self, result: Option<Vec<Rows>>, now: Moment) {
+        let Some((requested_at, buckets)) = self.reading.take() else { return };
+        self.read_at = now;
+        let Some(result) = result else {
+            self.busy.retain(|bucket, _| !buckets.contains(bucket));
+            (self.read_rows, self.next_read_at) = (1, now.after(self.read_backoff.next_wait()));
+            return;
+        };
+        self.read_backoff.reset();
+        self.resize_reads(&result);
+        let mut empty = buckets;
+        for Rows { bucket, claim, rows, bytes, has_more } in result {
+            let Some(busy) = self.busy.get_mut(&bucket).filter(|_| has_more || !rows.is_empty()) else { continue };
+            empty.retain(|other| *other != bucket);
+            (busy.has_more, busy.token) = (has_more, claim.unwrap_or(busy.token));
+            busy.claimed_until = claim.map(|_| valid_until(requested_at, self.settings.lease));
+            self.publisher.push((bucket, busy.token), rows, bytes);
+            self.active_at = now;
+        }
+        self.busy.retain(|bucket, _| !empty.contains(bucket));
+        // The longer the table has been quiet, the less often it is read.
+        let pause = (now.since(self.active_at) / 4).max(SHORT_WAIT).min(self.settings.idle_interval);
+        self.next_read_at = self.next_read_at.min(now.after(pause));
+    }
+
+    /// Handles the result of a write: the buckets whose token was no longer valid, or `None` if it failed.
+    pub fn written(&mut self, fenced: Option<&[u8]>, now: Moment) {
+        let Some(Writing::Outcomes(count)) = self.writing.take() else { return };
+        let Some(fenced) = fenced else {
+            self.next_write_at = now.after(self.write_backoff.next_wait());
+            return;
+        };
+        self.write_backoff.reset();
+        for Outcomes { bucket, token, .. } in self.unwritten.drain(..count).collect::<Vec<_>>() {
+            if fenced.contains(&bucket) {
+                self.leases.lost(bucket, token);
+            }
+            self.free(bucket, now);
+        }
+    }
+
+    /// Handles the result of a sweep: whether it released rows, or `None` if it failed.
+    pub fn swept(&mut self, has_released: Option<bool>, now: Moment) {
+        let Some(Writing::Sweep(started_at)) = self.writing.take() else { return };
+        if has_released == Some(true) {
+            (self.active_at, self.next_read_at) = (now, now);
+            self.next_sweep_at = now.after(now.since(started_at));
+        } else {
+            let cost = has_released.map(|_| now.since(started_at) * SWEEP_PAUSE_FACTOR).unwrap_or_default();
+            self.next_sweep_at = now.after(SWEEP_INTERVAL.max(cost));
+        }
+    }
+
+    /// Stops reading. The rows that were read are still published.
+    pub fn stop(&mut self) {
+        self.is_stopping = true;
+    }
+
+    /// Returns whether the poller has stopped reading, and has stored the outcomes of all rows.
+    #[must_use]
+    pub fn is_stopped(&self) -> bool {
+        self.is_stopping() && self.busy.is_empty()
+    }
+
+    /// Returns whether the poller has stopped reading, on request or because of a [fatal error](Self::fatal).
+    #[must_use]
+    pub fn is_stopping(&self) -> bool {
+        self.is_stopping || self.publisher.fatal.is_some()
+    }
+
+    /// Returns the failure that made the poller stop.
+    #[must_use]
+    pub fn fatal(&self) -> Option<&Fatal> {
+        self.publisher.fatal.as_ref()
+    }
+
+    /// Returns the next time after `now` at which the poller may have work, even if no result arrives.
+    #[must_use]
+    pub fn deadline(&self, now: Moment) -> Moment {
+        let timers = [self.next_read_at, self.next_write_at, self.next_sweep_at];
+        let optional = self.leases.deadlines().into_iter().chain([self.publisher.deadline(), self.offer_at]);
+        let claims = self.busy.values().map(|busy| busy.claimed_until);
+        let deadlines = optional.chain(claims).flatten().chain(timers);
+        deadlines.filter(|at| *at > now).fold(now.after(SWEEP_INTERVAL), Moment::min)
+    }
+
+    /// Returns the current state.
+    #[must_use]
+    pub fn status(&self, now: Moment) -> Status {
+        let batches = &self.publisher.batches;
+        let pending = Window {
+            records: batches.iter().map(|batch| batch.unfinished).sum(),
+            bytes: batches.iter().map(|batch| batch.bytes).sum(),
+        };
+        let outage = self.publisher.outage.clone().filter(|_| pending.records > 0);
+        Status { leases: self.leases.count(now), pending, in_flight: self.publisher.in_flight, outage }
+    }
+
+    fn abandon_expired(&mut self, now: Moment) {
+        for (bucket, busy) in &self.busy {
+            let is_leased = || self.leases.token(*bucket, now) == Some(busy.token);
+            if !busy.claimed_until.map_or_else(is_leased, |until| now < until) {
+                self.publisher.abandon(*bucket, now);
+            }
+        }
+    }
+
+    fn collect_finished(&mut self, now: Moment) {
+        while let Some(batch) = self.publisher.take_finished() {
+            let bucket = batch.outcomes.bucket;
+            self.busy.entry(bucket).and_modify(|busy| busy.unblocks = batch.unblocks);
+            match batch.outcomes.len() {
+                0 => self.free(bucket, now),
+                _ => self.unwritten.push_back(batch.outcomes),
+            }
+        }
+    }
+
+    /// Lets a bucket be read again.
+    fn free(&mut self, bucket: u8, now: Moment) {
+        let Some(Busy { has_more, unblocks, .. }) = self.busy.remove(&bucket) else { return };
+        self.active_at = now;
+        if self.read_backoff.tries() == 0 {
+            self.next_read_at = self.next_read_at.min(if has_more { now } else { self.read_at.after(SHORT_WAIT) });
+        }
+        if unblocks {
+            self.next_sweep_at = now;
+        }
+    }
+
+    fn next_write(&mut self, now: Moment) -> Option<Request> {
+        if self.writing.is_some() {
+            return None;
+        }
+        if now >= self.next_sweep_at && !self.is_stopping() {
+            self.writing = Some(Writing::Sweep(now));
+            return Some(Request::Sweep);
+        }
+        if now < self.next_write_at || self.unwritten.is_empty() {
+            return None;
+        }
+        let mut rows = 0;
+        let has_room = |outcomes: &&Outcomes| {
+            rows += outcomes.len();
+            rows - outcomes.len() < WRITE_ROWS
+        };
+        let outcomes: Vec<Outcomes> = self.unwritten.iter().take_while(has_room).cloned().collect();
+        self.writing = Some(Writing::Outcomes(outcomes.len()));
+        Some(Request::Write(outcomes))
+    }
+
+    fn next_read(&mut self, now: Moment) -> Option<Request> {
+        let can_publish = self.is_sink_reachable && self.publisher.is_open(now) && !self.is_stopping();
+        if self.reading.is_some() || now < self.next_read_at || !can_publish {
+            return None;
+        }
+        let mut buckets: Vec<(u8, i64)> = match self.settings.is_ordered {
+            true => self.leases.readable(now).collect(),
+            false => (0..BUCKETS).map(|bucket| (bucket, 0)).collect(),
+        };
+        buckets.retain(|(bucket, _)| !self.busy.contains_key(bucket));
+        if buckets.is_empty() {
+            return None;
+        }
+        let busy = |token| Busy { token, claimed_until: None, has_more: false, unblocks: false };
+        self.busy.extend(buckets.iter().map(|(bucket, token)| (*bucket, busy(*token))));
+        let buckets: Vec<u8> = buckets.into_iter().map(|(bucket, _)| bucket).collect();
+        self.reading = Some((now, buckets.clone()));
+        self.next_read_at = now.after(Duration::from_hours(24));
+        let limit = self.bucket_limit().within(Window { records: self.read_rows, bytes: usize::MAX });
+        Some(Request::Read(Read { buckets, limit }))
+    }
+
+    fn bucket_limit(&self) -> Window {
+        let share = |limit: usize| (limit / usize::from(BUCKETS)).max(1);
+        let Settings { limits, batch_rows, .. } = self.settings;
+        Window { records: share(limits.records).min(batch_rows), bytes: share(limits.bytes) }
+    }
+
+    /// Asks for as many rows next time as fit the byte limit, because the server sends the excess rows in vain.
+    fn resize_reads(&mut self, result: &[Rows]) {
+        let limit = self.bucket_limit();
+        let row_bytes = |rows: &Rows| rows.bytes.checked_div(rows.rows.len()).unwrap_or(0).max(1);
+        let fitting =
+            result.iter().filter(|rows| rows.has_more).map(|rows| limit.bytes.div_ceil(row_bytes(rows))).min();
+        if let Some(fitting) = fitting {
+            self.read_rows = fitting.min(self.read_rows * 2).min(limit.records);
+        }
+    }
+}

@@ -1,0 +1,327 @@
+//! Hands batches to the sink, and decides what a failed delivery means for each row.
+//!
+//! After a failed delivery, publishing stops until the sink is reset and has reported every record. The unacknowledged
+//! rows are then sent again in their order:
+//!
+//! - Kafka rejects a whole batch for one bad record. The rejected rows are suspects, and are sent in ever smaller parts
+//!   with nothing else in flight. A row is dead only if it fails alone.
+//! - A topic that rejects records is *closed*. Its rows fail without being sent, because Kafka's client needs seconds
+//!   to report a missing topic. One row at a time tests whether the topic has opened.
+//! - Any other failure is an outage. It delays the next attempt, and counts against no row.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::batch::{Batch, State};
+use super::{Failed, Row, Settings};
+use crate::diagnostics::failure::{Class, Failure};
+use crate::dlq::{OnBadRow, OnClosedRoute};
+use crate::port::{Delivery, Refusal, Ticket};
+use crate::record::Record;
+use crate::time::Moment;
+use crate::util::backoff::Backoff;
+
+/// The number of parts into which suspects are split. Each split costs a reset, and each part a round trip.
+const PARTS: usize = 10;
+
+/// How long a topic stays closed after a failure, before a row tests it.
+const CLOSED_FOR: Duration = Duration::from_secs(2);
+
+/// How long an untested topic is remembered as closed.
+const FORGET_AFTER: Duration = Duration::from_secs(60);
+
+/// A failure that stops the relay.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Fatal {
+    /// The row with this ID can never be published, and the policy is to stop.
+    Row(i64, String),
+    /// The sink has failed permanently.
+    Sink(Failure),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Flow {
+    /// Records are published from this time on.
+    Open(Moment),
+    /// The sink must be reset at this time.
+    ResetDue(Moment),
+    Resetting,
+    /// The sink was reset, and some reports are outstanding.
+    Collecting,
+}
+
+#[derive(Debug)]
+struct ClosedTopic {
+    reason: String,
+    /// The end of the period in which its rows fail. The period starts when publishing resumes.
+    until: Option<Moment>,
+    /// The record that is testing the topic.
+    probe: Option<Ticket>,
+}
+
+/// The position of an entry: the index of its batch, and its index in that batch.
+type Position = (usize, usize);
+
+#[derive(Debug)]
+pub(super) struct Publisher {
+    settings: Settings,
+    /// The batches in ticket order.
+    pub(super) batches: Vec<Batch>,
+    next_ticket: Ticket,
+    flow: Flow,
+    pub(super) in_flight: usize,
+    /// The number of records that the sink has accepted since it last had none, and the part size of the first.
+    group: (usize, usize),
+    new_suspects: Vec<Ticket>,
+    /// Whether a row or a topic explains the current reset, so that no backoff is needed.
+    is_explained: bool,
+    closed: BTreeMap<Arc<str>, ClosedTopic>,
+    backoff: Backoff,
+    seed: u64,
+    /// The last failure of the sink, until it acknowledges a record.
+    pub(super) outage: Option<Failure>,
+    pub(super) fatal: Option<Fatal>,
+}
+
+impl Publisher {
+    pub(super) fn new(settings: Settings, seed: u64, now: Moment) -> Self {
+        Self {
+            batches: Vec::new(),
+            next_ticket: Ticket(0),
+            flow: Flow::Open(now),
+            in_flight: 0,
+            group: (0, 0),
+            new_suspects: Vec::new(),
+            is_explained: false,
+            closed: BTreeMap::new(),
+            backoff: Backoff::new(settings.retry_initial, settings.retry_ceiling, seed),
+            seed,
+            outage: None,
+            fatal: None,
+            settings,
+        }
+    }
+
+    pub(super) fn push(&mut self, lease: (u8, i64), rows: Vec<Row>, bytes: usize) {
+        let batch = Batch::new(self.next_ticket, lease, rows, bytes);
+        self.next_ticket = batch.ticket(batch.entries.len());
+        self.batches.push(batch);
+    }
+
+    /// Stops publishing the rows of a bucket, and withdraws those in flight.
+    pub(super) fn abandon(&mut self, bucket: u8, now: Moment) {
+        let is_active = |batch: &&mut Batch| batch.outcomes.bucket == bucket && !batch.is_abandoned;
+        let Some(batch) = self.batches.iter_mut().find(is_active) else { return };
+        batch.is_abandoned = true;
+        if batch.entries.iter().any(|entry| entry.state == State::InFlight) {
+            self.require_reset(now);
+        }
+    }
+
+    /// Removes and returns a batch whose rows are all finished.
+    pub(super) fn take_finished(&mut self) -> Option<Batch> {
+        let is_finished = |batch: &mut Batch| batch.next_waiting().is_none() && batch.unfinished == 0;
+        let batch = self.batches.iter_mut().position(is_finished).map(|index| self.batches.remove(index))?;
+        if !batch.outcomes.sent.is_empty() && self.batches.iter().all(|other| other.first > batch.first) {
+            self.backoff.reset();
+        }
+        Some(batch)
+    }
+
+    pub(super) fn is_open(&self, now: Moment) -> bool {
+        matches!(self.flow, Flow::Open(from) if from <= now)
+    }
+
+    pub(super) fn deadline(&self) -> Option<Moment> {
+        match self.flow {
+            Flow::Open(at) | Flow::ResetDue(at) => Some(at),
+            Flow::Resetting | Flow::Collecting => None,
+        }
+    }
+
+    /// Offers records to the sink until it refuses one, or none may be sent. Returns whether the sink is full.
+    pub(super) fn publish(
+        &mut self,
+        now: Moment,
+        mut sink: impl FnMut(Ticket, &Record) -> Result<(), Refusal>,
+    ) -> bool {
+        let mut current = 0;
+        while self.is_open(now) && current < self.batches.len() {
+            let Some(index) = self.batches[current].next_waiting() else {
+                current += 1;
+                continue;
+            };
+            let (position, ticket) = ((current, index), self.batches[current].ticket(index));
+            if self.fails_unsent(position, now) {
+                continue;
+            }
+            let entry = &mut self.batches[current].entries[index];
+            if self.in_flight == 0 {
+                self.group = (0, entry.part_size);
+            } else if entry.part_size != self.group.1 || self.group.0 == entry.part_size {
+                break;
+            }
+            let Some(record) = entry.record() else { break };
+            match sink(ticket, record) {
+                Ok(()) => {
+                    self.closed.get_mut(&record.topic).into_iter().for_each(|topic| topic.probe = Some(ticket));
+                    entry.state = State::InFlight;
+                    self.in_flight += 1;
+                    self.group.0 += 1;
+                }
+                Err(Refusal::Full) => return true,
+                Err(Refusal::Failed(failure)) => self.refused(position, failure, now),
+            }
+        }
+        false
+    }
+
+    /// Fails a row that has no record or whose topic is closed. Returns whether it did.
+    fn fails_unsent(&mut self, position @ (batch, index): Position, now: Moment) -> bool {
+        let row = &self.batches[batch].entries[index].row;
+        let topic = match &row.record {
+            Some(Ok(record)) => self.closed.get_mut(&record.topic),
+            Some(Err(error)) => {
+                self.reject(position, error.reason.clone());
+                return true;
+            }
+            None => None,
+        };
+        let Some(topic) = topic else { return false };
+        let is_certain = now < *topic.until.get_or_insert(now.after(CLOSED_FOR));
+        if !is_certain && topic.probe.is_none() {
+            return false;
+        }
+        let is_last = row.attempts.saturating_add(1) >= self.settings.max_attempts
+            || self.settings.on_closed_route == OnClosedRoute::DeadLetter;
+        let (Settings { retry_initial, retry_ceiling, .. }, seed) =
+            (&self.settings, self.seed ^ row.id.cast_unsigned());
+        let mut backoff = Backoff::new(*retry_initial, *retry_ceiling, seed);
+        let delay = (0..=row.attempts.min(32)).map(|_| backoff.next_wait()).last().unwrap_or_default();
+        // No row uses up two attempts on one failure of its topic.
+        let retry_after = (!is_certain || !is_last).then_some(delay.max(CLOSED_FOR));
+        let reason = topic.reason.clone();
+        self.fail(position, reason, retry_after);
+        true
+    }
+
+    /// Handles a row that can never be published.
+    fn reject(&mut self, position @ (batch, index): Position, reason: String) {
+        if self.settings.on_bad_row == OnBadRow::Stop {
+            let batch = &mut self.batches[batch];
+            self.fatal.get_or_insert(Fatal::Row(batch.entries[index].row.id, reason));
+            batch.is_abandoned = true;
+        } else {
+            self.fail(position, reason, None);
+        }
+    }
+
+    fn fail(&mut self, (batch, index): Position, reason: String, retry_after: Option<Duration>) {
+        let batch = &mut self.batches[batch];
+        let Row { id, attempts, .. } = batch.entries[index].row;
+        let blocks_key = retry_after.is_some() || self.settings.on_bad_row != OnBadRow::DeadLetter;
+        batch.failed(index, Failed { id, attempts: attempts.saturating_add(1), reason, retry_after }, blocks_key);
+    }
+
+    fn refused(&mut self, position @ (batch, index): Position, failure: Failure, now: Moment) {
+        match failure.class {
+            Class::Row if self.in_flight == 0 => self.reject(position, failure.reason),
+            // The failure of a record in flight may be the real cause.
+            Class::Row => {
+                self.batches[batch].entries[index].part_size = 1;
+                self.group.1 = usize::MAX;
+            }
+            Class::Route => self.close_topic(position, failure.reason, now),
+            Class::Sink | Class::Withdrawn | Class::Configuration => {
+                self.sink_failed(failure);
+                self.require_reset(now);
+            }
+        }
+    }
+
+    pub(super) fn delivered(&mut self, Delivery { ticket, outcome }: Delivery, now: Moment) {
+        let find = |(at, batch): (usize, &Batch)| Some((at, batch.index_of(ticket)?));
+        let Some(position @ (batch, index)) = self.batches.iter().enumerate().find_map(find) else { return };
+        let entry = &self.batches[batch].entries[index];
+        let Some(record) = entry.record().filter(|_| entry.state == State::InFlight) else { return };
+        self.in_flight -= 1;
+        self.closed.get_mut(&record.topic).into_iter().for_each(|topic| topic.probe = None);
+        match outcome {
+            Ok(()) => {
+                self.closed.remove(&record.topic);
+                self.outage = None;
+                self.batches[batch].sent(index);
+            }
+            Err(failure) => {
+                self.batches[batch].send_again(index);
+                self.require_reset(now);
+                self.is_explained |= matches!(failure.class, Class::Row | Class::Route);
+                match failure.class {
+                    Class::Row if self.group.0 == 1 => self.reject(position, failure.reason),
+                    Class::Row => self.new_suspects.push(ticket),
+                    Class::Route => self.close_topic(position, failure.reason, now),
+                    Class::Sink | Class::Withdrawn | Class::Configuration => self.sink_failed(failure),
+                }
+            }
+        }
+        self.resume_if_collected(now);
+    }
+
+    fn close_topic(&mut self, (batch, index): Position, reason: String, now: Moment) {
+        let Some(record) = self.batches[batch].entries[index].record() else { return };
+        self.closed.retain(|_, topic| topic.until.is_none_or(|until| now.since(until) < FORGET_AFTER));
+        self.closed.insert(Arc::clone(&record.topic), ClosedTopic { reason, until: None, probe: None });
+    }
+
+    fn sink_failed(&mut self, failure: Failure) {
+        match failure.class {
+            Class::Configuration => {
+                self.batches.iter_mut().for_each(|batch| batch.is_abandoned = true);
+                self.fatal.get_or_insert(Fatal::Sink(failure));
+            }
+            Class::Sink => self.outage = Some(failure),
+            _ => {}
+        }
+    }
+
+    fn require_reset(&mut self, now: Moment) {
+        if let Flow::Open(_) = self.flow {
+            self.flow = Flow::ResetDue(now);
+        }
+    }
+
+    pub(super) fn take_reset(&mut self, now: Moment) -> bool {
+        let is_due = matches!(self.flow, Flow::ResetDue(at) if at <= now);
+        if is_due {
+            self.flow = Flow::Resetting;
+        }
+        is_due
+    }
+
+    pub(super) fn sink_reset(&mut self, outcome: Result<(), Failure>, now: Moment) {
+        self.flow = match outcome {
+            Ok(()) => Flow::Collecting,
+            Err(failure) => {
+                self.sink_failed(failure);
+                Flow::ResetDue(now.after(self.backoff.next_wait()))
+            }
+        };
+        self.resume_if_collected(now);
+    }
+
+    fn resume_if_collected(&mut self, now: Moment) {
+        if self.flow != Flow::Collecting || self.in_flight > 0 {
+            return;
+        }
+        let part_size = self.new_suspects.len().div_ceil(PARTS);
+        for ticket in self.new_suspects.drain(..) {
+            for batch in &mut self.batches {
+                batch.index_of(ticket).into_iter().for_each(|index| batch.entries[index].part_size = part_size);
+            }
+        }
+        let is_explained = std::mem::take(&mut self.is_explained);
+        self.flow = Flow::Open(if is_explained { now } else { now.after(self.backoff.next_wait()) });
+    }
+}

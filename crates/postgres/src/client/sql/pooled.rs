@@ -1,0 +1,133 @@
+//! Statements that work through a pooler in transaction mode, such as PgBouncer.
+//!
+//! Each transaction may run on another server connection there. A [stateless](crate::ConnectionSettings::stateless)
+//! session therefore sends no start-up options and prepares no named statement, and each transaction repeats the
+//! settings that other sessions set once.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use futures_core::Stream as _;
+use tokio_postgres::types::{ToSql, Type};
+use tokio_postgres::{Row, SimpleQueryMessage, SimpleQueryRow};
+
+use super::Session;
+use crate::client::connection::TEXT_FORMS;
+use crate::client::error::Error;
+
+type Parameter<'a> = &'a (dyn ToSql + Sync);
+
+/// The stores rely on this level, whatever the database's default is.
+const READ_COMMITTED: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED";
+
+/// Returns a statement that applies a session's usual settings until the end of the transaction.
+pub(super) fn local_settings(statement_timeout: Duration) -> String {
+    let others = format!(
+        "statement_timeout={} search_path=pg_catalog jit=off lock_timeout=0 idle_in_transaction_session_timeout=0",
+        statement_timeout.as_millis()
+    );
+    let settings = TEXT_FORMS.split(' ').chain(others.split(' ')).filter_map(|option| option.split_once('='));
+    let calls: Vec<_> =
+        settings.map(|(name, value)| format!("pg_catalog.set_config('{name}', '{value}', true)")).collect();
+    format!("SELECT {}", calls.join(", "))
+}
+
+/// Pairs each parameter with its type, which an unnamed statement needs in advance.
+pub(super) fn typed<'a>(parameters: &[Parameter<'a>]) -> Vec<(Parameter<'a>, Type)> {
+    let types = [Type::OID, Type::INT8, Type::INT4, Type::BOOL, Type::TEXT_ARRAY, Type::OID_ARRAY];
+    let type_of =
+        |value: Parameter<'_>| types.iter().find(|kind| value.to_sql_checked(kind, &mut BytesMut::new()).is_ok());
+    parameters.iter().map(|value| (*value, type_of(*value).cloned().unwrap_or(Type::TEXT))).collect()
+}
+
+impl Session {
+    /// Returns a statement to run at the start of a transaction. It is empty unless the session is stateless.
+    pub(crate) fn local_settings(&self) -> &str {
+        self.local_settings.as_deref().unwrap_or_default()
+    }
+
+    /// Begins a transaction with the session's settings.
+    pub(crate) async fn begin(&self) -> Result<(), Error> {
+        self.execute_batch(&format!("BEGIN; {READ_COMMITTED}; {}", self.local_settings())).await
+    }
+
+    /// Runs a query in its own transaction, as an unnamed statement.
+    pub(super) async fn query_unnamed(&self, statement: &str, parameters: &[Parameter<'_>]) -> Result<Vec<Row>, Error> {
+        self.begin().await?;
+        let rows = self.with_timeout(self.client.query_typed(statement, &typed(parameters))).await;
+        if !matches!(rows, Err(Error::Deadline { .. })) {
+            // After an error, this rolls back.
+            let committed = self.execute_batch("COMMIT").await;
+            return rows.and_then(|rows| committed.map(|()| rows));
+        }
+        rows
+    }
+
+    /// Runs statements as one transaction in one round trip, and passes each result row to `visit` as it arrives.
+    ///
+    /// The planner may use only plain index scans. An outbox swings between no backlog and a large one, so its
+    /// statistics often favour a plan that reads the whole table.
+    pub(crate) async fn visit(&self, statements: &str, mut visit: impl FnMut(TextRow)) -> Result<(), Error> {
+        let settings = self.local_settings.as_ref().map_or("SELECT NULL", String::as_str);
+        let text = format!(
+            "{READ_COMMITTED}; {settings}, pg_catalog.set_config('enable_seqscan', 'off', true), \
+             pg_catalog.set_config('enable_bitmapscan', 'off', true); {statements}"
+        );
+        self.with_timeout(async {
+            let mut messages = pin!(self.client.simple_query_raw(&text).await?);
+            let mut is_result = false;
+            while let Some(message) = poll_fn(|context| messages.as_mut().poll_next(context)).await.transpose()? {
+                // The first row is that of the settings.
+                if let SimpleQueryMessage::Row(row) = message
+                    && std::mem::replace(&mut is_result, true)
+                {
+                    visit(TextRow(row));
+                }
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    /// Like [`visit`](Self::visit), but collects the rows.
+    pub(crate) async fn text_rows(&self, statements: &str) -> Result<Vec<TextRow>, Error> {
+        let mut rows = Vec::new();
+        self.visit(statements, |row| rows.push(row)).await.map(|()| rows)
+    }
+
+    /// Like [`visit`](Self::visit), for statements that return one row.
+    pub(crate) async fn text_row(&self, statements: &str) -> Result<TextRow, Error> {
+        only(self.text_rows(statements).await?)
+    }
+}
+
+pub(super) fn only<T>(mut rows: Vec<T>) -> Result<T, Error> {
+    let count = rows.len();
+    rows.pop().filter(|_| count == 1).ok_or_else(|| Error::Unexpected { what: "a row count", value: count.to_string() })
+}
+
+/// A result row whose values have the text form of their types, as in pgoutput.
+pub(crate) struct TextRow(SimpleQueryRow);
+
+impl TextRow {
+    pub(crate) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Returns a value, or `None` for NULL.
+    pub(crate) fn text(&self, index: usize) -> Option<&str> {
+        self.0.try_get(index).ok().flatten()
+    }
+
+    pub(crate) fn is_true(&self, index: usize) -> bool {
+        self.text(index) == Some("t")
+    }
+
+    /// Parses a value that must not be NULL.
+    pub(crate) fn number<T: std::str::FromStr>(&self, index: usize) -> Result<T, Error> {
+        let text = self.text(index).unwrap_or("NULL");
+        text.parse().map_err(|_| Error::Unexpected { what: "a number", value: text.to_owned() })
+    }
+}

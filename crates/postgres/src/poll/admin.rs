@@ -1,0 +1,321 @@
+//! The statements behind `walpost status`, `dlq`, `prune` and `reconcile` in poll mode.
+
+use std::time::Duration;
+
+use walpost_core::dlq::admin::{CauseKind, Filter, State, TimeBound};
+use walpost_core::time::Timestamp;
+
+use super::sql::{Sql, array};
+use super::{Columns, PolledTable};
+use crate::client::error::Error;
+use crate::client::identifier::{quote_identifier, quote_literal};
+use crate::client::sql::{Session, TextRow};
+use crate::retention::Removed;
+
+/// Matches the messages that report a closed topic.
+const ROUTE_CODES: &str = r"'^\[(topic_missing|topic_not_authorized)\]'";
+
+/// The unsent rows and the instances of a table.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Summary {
+    /// Rows that can be published now, or are claimed.
+    pub pending: u64,
+    /// Rows whose scheduled time is in the future.
+    pub scheduled: u64,
+    /// Rows that wait for another attempt.
+    pub retrying: u64,
+    /// Rows that wait for an earlier row with the same key.
+    pub parked: u64,
+    /// Rows that wait for an operator.
+    pub dead: u64,
+    /// The age of the oldest row that is ready, if there is one and the table has a time column.
+    pub oldest_ready: Option<Duration>,
+    /// The name of each running instance, and the number of its leases.
+    pub instances: Vec<(String, u64)>,
+}
+
+/// A dead, retrying or parked row.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Blocking {
+    /// Its ID.
+    pub id: i64,
+    /// `waiting`, or `retrying` if the relay will try it again by itself.
+    pub state: String,
+    /// `row`, `route` or `parked`.
+    pub cause: String,
+    /// Its last error, unless it is parked.
+    pub reason: Option<String>,
+    /// The number of its failed attempts.
+    pub attempts: i64,
+    /// The value of the `id` header.
+    pub event_id: Option<String>,
+    /// The value that selects its topic.
+    pub route: Option<String>,
+    /// Its key.
+    pub key: Option<String>,
+    /// The time since its insert, if the table has a time column.
+    pub age: Option<Duration>,
+}
+
+/// The progress of a prune, which removes sent rows in ID order.
+#[derive(Debug)]
+pub struct Pruning<'a> {
+    session: &'a Session,
+    sql: &'a Sql,
+    is_prunable: String,
+    after_id: Option<i64>,
+}
+
+impl PolledTable {
+    /// Counts the unsent rows, and lists the instances.
+    ///
+    /// # Errors
+    /// A statement failed.
+    pub async fn summary(&self, session: &Session) -> Result<Summary, Error> {
+        let Sql { table, name, is_ready, is_timed, may_block, is_parked, columns, statuses, .. } = &self.sql;
+        let (Columns { status, attempt_count, next_attempt_at: next, .. }, dead) = (columns, &statuses.dead);
+        let count = |condition: String| format!("(SELECT count(*) FROM {table} WHERE {condition})");
+        let is_new = format!("{is_timed} AND coalesce({attempt_count}, 0) <= 0");
+        let is_claimed = match self.options.statuses.processing == self.options.statuses.pending {
+            true => "false".to_owned(),
+            false => format!("{status} = {}", statuses.processing),
+        };
+        let counts = [
+            format!(
+                "{} + {}",
+                count(is_ready.clone()),
+                count(format!("{is_new} AND ({next} <= now() OR {is_claimed})"))
+            ),
+            count(format!("{is_new} AND {next} > now() AND NOT {is_claimed}")),
+            count(format!("{is_timed} AND {attempt_count} > 0")),
+            count(format!("({may_block}) AND {is_parked}")),
+            count(format!("({may_block}) AND {status} = {dead}")),
+            self.sql.oldest_ready_age(self.time.as_deref()),
+        ];
+        let row = session.text_row(&format!("SELECT {}", counts.join(", "))).await?;
+        let instances = format!(
+            "SELECT instance, (SELECT count(*) FROM walpost.lease WHERE outbox = p.outbox AND owner = instance) \
+             FROM walpost.poller AS p WHERE outbox = {name} AND expires_at > now() ORDER BY 1"
+        );
+        let instance = |row: &TextRow| Ok((row.text(0).unwrap_or_default().to_owned(), row.number(1)?));
+        Ok(Summary {
+            pending: row.number(0)?,
+            scheduled: row.number(1)?,
+            retrying: row.number(2)?,
+            parked: row.number(3)?,
+            dead: row.number(4)?,
+            oldest_ready: seconds(&row, 5),
+            instances: session.text_rows(&instances).await?.iter().map(instance).collect::<Result<_, Error>>()?,
+        })
+    }
+
+    /// Returns whether the table has a column that gives the age of its rows.
+    #[must_use]
+    pub fn has_time(&self) -> bool {
+        self.time.is_some()
+    }
+
+    /// Lists the dead, retrying and parked rows that match a filter, in ID order. The filter's topic is ignored.
+    ///
+    /// # Errors
+    /// The statement failed.
+    pub async fn blocking(&self, session: &Session, filter: &Filter) -> Result<Vec<Blocking>, Error> {
+        let Sql { is_parked, is_timed, columns: Columns { id, attempt_count, last_error, .. }, .. } = &self.sql;
+        let options = self.outbox.router.options();
+        let labels = [&options.table_field_event_id, &options.route_by_field, &options.table_field_event_key];
+        let label = |name: &String| match self.shape.description.column(name) {
+            Some(_) => format!("left({}::text, 100)", quote_identifier(name)),
+            None => "NULL".to_owned(),
+        };
+        let age = self.time.as_ref().map_or("NULL".to_owned(), |time| {
+            format!("CASE WHEN isfinite({time}) THEN extract(epoch FROM now() - {time}) END")
+        });
+        let statement = format!(
+            "SELECT {id}, CASE WHEN {is_timed} THEN 'retrying' ELSE 'waiting' END, {}, \
+             CASE WHEN NOT ({is_parked}) IS TRUE THEN {last_error} END, coalesce({attempt_count}, 0), {}, {age} {}",
+            self.cause(),
+            labels.map(label).join(", "),
+            self.selected(filter)
+        );
+        let entry = |row: &TextRow| {
+            let text = |index| row.text(index).map(str::to_owned);
+            Ok(Blocking {
+                id: row.number(0)?,
+                state: text(1).unwrap_or_default(),
+                cause: text(2).unwrap_or_default(),
+                reason: text(3),
+                attempts: row.number(4)?,
+                event_id: text(5),
+                route: text(6),
+                key: text(7),
+                age: seconds(row, 8),
+            })
+        };
+        session.text_rows(&statement).await?.iter().map(entry).collect()
+    }
+
+    /// Counts the rows that match a filter: those that have failed, and those that are parked.
+    ///
+    /// # Errors
+    /// The statement failed.
+    pub async fn count_blocking(&self, session: &Session, filter: &Filter) -> Result<(u64, u64), Error> {
+        let statement = format!(
+            "SELECT count(*) FILTER (WHERE is_parked IS NOT TRUE), count(*) FILTER (WHERE is_parked) \
+             FROM (SELECT {} AS is_parked {}) AS selected",
+            self.sql.is_parked,
+            self.selected(filter)
+        );
+        let row = session.text_row(&statement).await?;
+        Ok((row.number(0)?, row.number(1)?))
+    }
+
+    /// Returns the name and the text of each column of a row, or nothing if no row has this ID.
+    ///
+    /// # Errors
+    /// The statement failed.
+    pub async fn row(&self, session: &Session, id: i64) -> Result<Vec<(String, Option<String>)>, Error> {
+        let names: Vec<&String> = self.shape.columns.iter().map(|column| &column.name).collect();
+        let list: Vec<String> = names.iter().map(|name| quote_identifier(name)).collect();
+        let select = format!("SELECT {} FROM {} WHERE {} = {id}", list.join(", "), self.sql.table, self.sql.columns.id);
+        let Some(row) = session.text_rows(&select).await?.pop() else { return Ok(Vec::new()) };
+        Ok(names.into_iter().zip(0..).map(|(name, index)| (name.clone(), row.text(index).map(str::to_owned))).collect())
+    }
+
+    /// Makes the dead and retrying rows that match a filter ready, and returns their number.
+    ///
+    /// # Errors
+    /// The statement failed.
+    pub async fn replay(&self, session: &Session, filter: &Filter) -> Result<u64, Error> {
+        let condition = format!("{} AND ({}) IS NOT TRUE", self.is_selected(filter), self.sql.is_parked);
+        self.make_ready(session, &condition).await
+    }
+
+    /// Makes these sent rows ready again, and returns their number.
+    ///
+    /// # Errors
+    /// The statement failed.
+    pub async fn requeue(&self, session: &Session, ids: &[i64]) -> Result<u64, Error> {
+        let Sql { columns: Columns { id, status, .. }, statuses, .. } = &self.sql;
+        let condition = format!("{id} = ANY ({}) AND {status} = {}", array(ids.iter().copied()), statuses.sent);
+        self.make_ready(session, &condition).await
+    }
+
+    /// Deletes the rows that match a filter, and returns their number.
+    ///
+    /// # Errors
+    /// The statement failed.
+    pub async fn drop_blocking(&self, session: &Session, filter: &Filter) -> Result<u64, Error> {
+        changed(session, &format!("DELETE FROM {} WHERE {}", self.sql.table, self.is_selected(filter))).await
+    }
+
+    /// Prepares the removal of the sent rows that are older than `cutoff`, or of all sent rows. Without a time column,
+    /// the age counts from when a row was sent.
+    #[must_use]
+    pub fn pruning<'a>(&'a self, session: &'a Session, cutoff: Option<Timestamp>) -> Pruning<'a> {
+        let Sql { columns: Columns { status, sent_at, .. }, statuses, .. } = &self.sql;
+        let time = self.time.as_ref().unwrap_or(sent_at);
+        let is_old = cutoff.map(|cutoff| format!(" AND {time} < timestamptz '{}'", cutoff.to_rfc3339()));
+        let is_prunable = format!("{status} = {}{}", statuses.sent, is_old.unwrap_or_default());
+        Pruning { session, sql: &self.sql, is_prunable, after_id: None }
+    }
+
+    async fn make_ready(&self, session: &Session, condition: &str) -> Result<u64, Error> {
+        let Sql { table, columns: Columns { status, attempt_count, next_attempt_at, .. }, statuses, .. } = &self.sql;
+        let pending = &statuses.pending;
+        let update = format!(
+            "UPDATE {table} SET {status} = {pending}, {attempt_count} = 0, {next_attempt_at} = NULL WHERE {condition}"
+        );
+        changed(session, &update).await
+    }
+
+    fn cause(&self) -> String {
+        let Sql { is_parked, columns: Columns { last_error, .. }, .. } = &self.sql;
+        format!("CASE WHEN {is_parked} THEN 'parked' WHEN {last_error} ~ {ROUTE_CODES} THEN 'route' ELSE 'row' END")
+    }
+
+    /// Returns a condition that still holds only for blocking rows if a relay changes one of them concurrently.
+    fn is_selected(&self, filter: &Filter) -> String {
+        let Sql { may_block, columns: Columns { id, .. }, .. } = &self.sql;
+        format!("{id} = ANY (ARRAY(SELECT {id} {})) AND ({may_block}) IS TRUE", self.selected(filter))
+    }
+
+    /// Returns the clauses that select the rows of a filter.
+    fn selected(&self, filter: &Filter) -> String {
+        let Sql { table, may_block, is_parked, columns: Columns { id, last_error, .. }, .. } = &self.sql;
+        let Filter { ids, outbox, topic: _, key, reason, causes, states, since, until, limit } = filter;
+        let mut conditions = vec![format!("({may_block})")];
+        let is_open = states.is_empty() || states.contains(&State::Waiting);
+        let is_possible = is_open && outbox.as_ref().is_none_or(|name| *name == self.outbox.table);
+        conditions.extend((!is_possible).then(|| "false".to_owned()));
+        conditions.extend((!ids.is_empty()).then(|| format!("{id} = ANY ({})", array(ids.iter().copied()))));
+        let key_column = quote_identifier(&self.outbox.router.options().table_field_event_key);
+        conditions.extend(key.as_ref().map(|key| format!("{key_column}::text = {}", quote_literal(key))));
+        conditions.extend(reason.as_ref().map(|part| {
+            format!("strpos(lower({last_error}), lower({})) > 0 AND ({is_parked}) IS NOT TRUE", quote_literal(part))
+        }));
+        let causes: Vec<String> = causes.iter().map(|cause| quote_literal(CauseKind::word(*cause))).collect();
+        conditions.extend((!causes.is_empty()).then(|| format!("{} IN ({})", self.cause(), causes.join(", "))));
+        for (bound, operator) in [(since, ">="), (until, "<")] {
+            let time = self.time.as_deref().unwrap_or("NULL");
+            conditions.extend(bound.map(|bound| match bound {
+                TimeBound::At(at) => format!("{time} {operator} timestamptz '{}'", at.to_rfc3339()),
+                TimeBound::Ago(age) => format!("{time} {operator} now() - interval '1 second' * {}", age.as_secs_f64()),
+            }));
+        }
+        let limit = limit.map(|limit| format!(" LIMIT {limit}")).unwrap_or_default();
+        // Sorting by an expression keeps the planner from walking the primary key through the sent rows.
+        format!("FROM {table} WHERE {} ORDER BY {id} + 0{limit}", conditions.join(" AND "))
+    }
+}
+
+impl Pruning<'_> {
+    /// Counts the rows to remove.
+    ///
+    /// # Errors
+    /// The statement failed.
+    pub async fn count(&self) -> Result<i64, Error> {
+        let count = format!("SELECT count(*) FROM {} WHERE {}", self.sql.table, self.is_prunable);
+        crate::client::sql::field(&self.session.query_one(&count, &[]).await?, 0)
+    }
+
+    /// Deletes the next `limit` rows, in a transaction that stays open until [`commit`](Self::commit). Returns `None` if
+    /// no rows are left.
+    ///
+    /// # Errors
+    /// The rows cannot be deleted. The session must not be used again.
+    pub async fn delete(&mut self, limit: u64, as_json: bool) -> Result<Option<Removed>, Error> {
+        let Sql { table, columns: Columns { id, .. }, .. } = self.sql;
+        let after = self.after_id.map(|after| format!(" AND {id} > {after}")).unwrap_or_default();
+        let rows = format!("FROM {table} AS walpost_row WHERE {}{after}", self.is_prunable);
+        let find = format!("SELECT max({id}) FROM (SELECT {id} {rows} ORDER BY {id} LIMIT {limit}) AS batch");
+        let Ok(last) = self.session.text_row(&find).await?.number(0) else { return Ok(None) };
+        self.after_id = Some(last);
+        let returned = if as_json { "row_to_json(walpost_row.*)::text" } else { "''::text" };
+        self.session.begin().await?;
+        self.session.execute_batch("SET LOCAL lock_timeout = '10s'").await?;
+        let deleted = self.session.stream(&format!("DELETE {rows} AND {id} <= {last} RETURNING {returned}"), &[]).await;
+        deleted.map(|rows| Some(Removed(rows)))
+    }
+
+    /// Commits a [deletion](Self::delete), all of whose rows must have been read.
+    ///
+    /// # Errors
+    /// The session has ended.
+    pub async fn commit(&self) -> Result<(), Error> {
+        self.session.execute_batch("COMMIT").await
+    }
+}
+
+/// Runs an UPDATE or a DELETE, and returns the number of its rows.
+async fn changed(session: &Session, statement: &str) -> Result<u64, Error> {
+    session
+        .text_row(&format!("WITH changed AS ({statement} RETURNING 1) SELECT count(*) FROM changed"))
+        .await?
+        .number(0)
+}
+
+fn seconds(row: &TextRow, index: usize) -> Option<Duration> {
+    Duration::try_from_secs_f64(row.number::<f64>(index).ok()?.max(0.0)).ok()
+}

@@ -1,0 +1,81 @@
+//! Takes, renews and gives up the leases of one instance, by the database's clock.
+
+use walpost_core::poll::{BUCKETS, Grant};
+
+use super::PolledTable;
+use super::sql::{after, array};
+use crate::client::error::Error;
+use crate::client::identifier::quote_literal;
+use crate::client::sql::Session;
+
+/// A running relay process.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Instance(String);
+
+impl Instance {
+    /// Creates an instance. No other process may ever have the same name.
+    #[must_use]
+    pub fn new(name: &str) -> Self {
+        Self(quote_literal(name))
+    }
+
+    /// Performs a [lease request](walpost_core::poll::Request::Lease).
+    ///
+    /// An expired lease that no other instance has taken is renewed, and keeps its token.
+    ///
+    /// # Errors
+    /// The statement failed.
+    pub async fn lease(&self, session: &Session, table: &PolledTable, released: &[u8]) -> Result<Grant, Error> {
+        let (me, outbox, settings) = (&self.0, &table.sql.name, &table.options.settings);
+        let (expiry, released) = (after(settings.lease), array(released.iter().copied()));
+        let shared = if settings.is_ordered { BUCKETS } else { 0 };
+        let statements = format!(
+            "INSERT INTO walpost.lease (outbox, bucket) SELECT {outbox}, b FROM generate_series(0, {BUCKETS} - 1) AS b
+             WHERE NOT EXISTS (SELECT FROM walpost.lease WHERE outbox = {outbox} AND bucket = b) ON CONFLICT DO NOTHING;
+             INSERT INTO walpost.poller VALUES ({outbox}, {me}, {expiry})
+             ON CONFLICT (outbox, instance) DO UPDATE SET expires_at = excluded.expires_at;
+             WITH share AS (
+                 SELECT {shared} / count(*) + (count(*) FILTER (WHERE instance < {me}) < {shared} % count(*))::int AS size
+                 FROM walpost.poller WHERE outbox = {outbox} AND expires_at > now()
+             ), renewed AS (
+                 UPDATE walpost.lease SET expires_at = {expiry}, owner = CASE WHEN bucket <> ALL ({released}) THEN owner END
+                 WHERE outbox = {outbox} AND owner = {me} RETURNING bucket, token, owner
+             ), taken AS (
+                 UPDATE walpost.lease SET expires_at = {expiry}, owner = {me}, token = token + 1
+                 WHERE outbox = {outbox} AND bucket = ANY (ARRAY(
+                     SELECT bucket FROM walpost.lease
+                     WHERE outbox = {outbox} AND (owner IS NULL OR (owner <> {me} AND expires_at <= now()))
+                     LIMIT greatest((SELECT size FROM share) - (SELECT count(owner) FROM renewed), 0)
+                     FOR UPDATE SKIP LOCKED))
+                 RETURNING bucket, token, owner
+             ), forgotten AS (
+                 DELETE FROM walpost.poller WHERE outbox = {outbox} AND instance = ANY (ARRAY(
+                     SELECT instance FROM walpost.poller
+                     WHERE outbox = {outbox} AND expires_at <= now() FOR UPDATE SKIP LOCKED))
+             )
+             SELECT size, bucket, token
+             FROM share LEFT JOIN (TABLE renewed UNION ALL TABLE taken) AS held ON owner IS NOT NULL"
+        );
+        let mut grant = Grant::default();
+        for row in session.text_rows(&statements).await? {
+            grant.share = row.number(0)?;
+            if row.text(1).is_some() {
+                grant.leases.push((row.number(1)?, row.number(2)?));
+            }
+        }
+        Ok(grant)
+    }
+
+    /// Gives up all leases, so that the other instances need not wait for their expiry.
+    ///
+    /// # Errors
+    /// The statement failed.
+    pub async fn leave(&self, session: &Session, table: &PolledTable) -> Result<(), Error> {
+        let (me, outbox) = (&self.0, &table.sql.name);
+        let statements = format!(
+            "DELETE FROM walpost.poller WHERE outbox = {outbox} AND instance = {me};
+             UPDATE walpost.lease SET owner = NULL WHERE outbox = {outbox} AND owner = {me}"
+        );
+        session.visit(&statements, drop).await
+    }
+}

@@ -1,0 +1,227 @@
+//! Reads or claims the rows that are due, and routes them.
+
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use walpost_core::poll::{Read, Row, Rows};
+use walpost_core::position::{Identity, NO_TIMELINE};
+use walpost_core::protocol::lsn::Lsn;
+use walpost_core::protocol::pgoutput::{Cell, Column, Relation};
+use walpost_core::record::Record;
+use walpost_core::router::event::Event;
+use walpost_core::router::{Binding, Routed};
+use walpost_core::table::description::{ColumnDescription, Description, TypeKind};
+use walpost_core::time::Timestamp;
+
+use super::sql::{Sql, after, buckets};
+use super::{Columns, PolledTable};
+use crate::client::error::Error;
+use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
+use crate::client::sql::{Session, TextRow};
+
+/// The fields of a result row. The row's own columns follow.
+const BUCKET: usize = 0;
+const IS_BLOCKED: usize = 1;
+const CLAIM: usize = 2;
+const ID: usize = 3;
+const KEY: usize = 4;
+const ATTEMPTS: usize = 5;
+const IS_TIMED: usize = 6;
+const FIELDS: usize = 7;
+
+/// The number of due rows that one statement makes ready in a bucket.
+const PROMOTED_ROWS: usize = 5000;
+
+/// Reads the rows of a table whose columns do not change.
+#[derive(Debug)]
+pub struct Reader {
+    table: PolledTable,
+    binding: Binding,
+    /// The columns that the router reads.
+    columns: Vec<String>,
+    /// The result of [`shape_query`](Self::shape_query) for the table that the router is bound to.
+    shape: String,
+    /// For each value that a record did not preserve, the name of its column.
+    lossy: Vec<Arc<str>>,
+}
+
+/// The rows of one bucket that have arrived so far.
+struct Partial {
+    rows: Rows,
+    timed: usize,
+}
+
+impl Reader {
+    /// Binds the router to the table.
+    #[must_use]
+    pub fn new(table: PolledTable) -> Self {
+        let (router, description) = (&table.outbox.router, &table.shape.description);
+        let placed = router.options().table_fields_additional_placement.iter().map(|placed| placed.column.as_str());
+        let version = router.options().table_field_event_schema_version.as_deref();
+        let wanted: Vec<&str> = router.required_columns().into_iter().chain(placed).chain(version).collect();
+        let read: Vec<_> = description.columns.iter().filter(|column| wanted.contains(&column.name.as_str())).collect();
+        let columns = read.iter().map(|column| Column {
+            flags: 0,
+            name: &column.name,
+            type_id: description.base_of(column.type_id),
+            type_modifier: column.type_modifier,
+        });
+        let name = &table.outbox.table;
+        let relation = Relation {
+            id: 0,
+            namespace: &name.schema,
+            name: &name.table,
+            replica_identity: b'd',
+            columns: columns.collect(),
+        };
+        let binding = router.bind(&relation, description);
+        drop(relation);
+        Self {
+            binding,
+            columns: read.iter().map(|column| quote_identifier(&column.name)).collect(),
+            shape: description.columns.iter().map(|column| shape_of(column, description)).collect(),
+            lossy: Vec::new(),
+            table,
+        }
+    }
+
+    /// Performs a [read request](walpost_core::poll::Request::Read). `now` is the timestamp of records that get none
+    /// from a column. Returns `None` if the table's columns have changed, so that the caller must create a new reader.
+    ///
+    /// # Errors
+    /// The statement failed.
+    pub async fn read(&mut self, session: &Session, read: &Read, now: Timestamp) -> Result<Option<Vec<Rows>>, Error> {
+        // The table stays locked against ALTER TABLE until the second statement has run.
+        let statements = format!("{}; {}", self.statement(read), self.shape_query());
+        let (mut partials, mut outcome, mut is_unchanged) = (Vec::new(), Ok(()), false);
+        let visit = |row: TextRow| match row.len() {
+            1 => is_unchanged = row.text(0) == Some(&self.shape),
+            _ if outcome.is_ok() => outcome = self.add(&row, &mut partials, read, now),
+            _ => {}
+        };
+        session.visit(&statements, visit).await.and(outcome)?;
+        // The index of timed rows has no ID order, so a part of them may lack a key's first row. Making them ready puts
+        // them in order, at the cost of another write.
+        for Partial { rows, .. } in partials.iter_mut().filter(|partial| partial.timed > read.limit.records) {
+            session.visit(&self.promote(rows.bucket), drop).await?;
+            *rows = Rows::new(rows.bucket);
+            rows.has_more = true;
+        }
+        Ok(is_unchanged.then(|| partials.into_iter().map(|partial| partial.rows).collect()))
+    }
+
+    /// Returns the column of each value that a record has not preserved since the last call.
+    pub fn take_lossy_values(&mut self) -> Vec<Arc<str>> {
+        std::mem::take(&mut self.lossy)
+    }
+
+    /// Adds a result row. They arrive bucket by bucket, in ID order.
+    fn add(&mut self, row: &TextRow, partials: &mut Vec<Partial>, read: &Read, now: Timestamp) -> Result<(), Error> {
+        let bucket = row.number(BUCKET)?;
+        if partials.last().is_none_or(|partial| partial.rows.bucket != bucket) {
+            partials.push(Partial { rows: Rows::new(bucket), timed: 0 });
+        }
+        let Some(Partial { rows, timed }) = partials.last_mut() else { return Ok(()) };
+        *timed += usize::from(row.is_true(IS_TIMED));
+        if rows.has_more {
+            return Ok(());
+        }
+        let id: i64 = row.number(ID)?;
+        let bytes: usize = (FIELDS..row.len()).filter_map(|index| row.text(index)).map(str::len).sum();
+        let record = (!row.is_true(IS_BLOCKED)).then(|| self.route(row, (id, bytes), now));
+        rows.rows.push(Row::new(id, row.number(KEY).ok(), row.number(ATTEMPTS).unwrap_or(0), record));
+        rows.claim = row.text(CLAIM).map(|_| row.number(CLAIM)).transpose()?;
+        rows.bytes += bytes + Record::OVERHEAD;
+        rows.has_more = rows.rows.len() >= read.limit.records || rows.bytes >= read.limit.bytes;
+        Ok(())
+    }
+
+    fn route(
+        &mut self,
+        row: &TextRow,
+        (id, bytes): (i64, usize),
+        now: Timestamp,
+    ) -> Result<Record, walpost_core::diagnostics::row_error::RowError> {
+        // The parts of the record are slices of one buffer.
+        let mut buffer = BytesMut::with_capacity(bytes);
+        let mut append = |text: &str| {
+            buffer.extend_from_slice(text.as_bytes());
+            buffer.len() - text.len()..buffer.len()
+        };
+        let ranges: Vec<_> = (FIELDS..row.len()).map(|index| row.text(index).map(&mut append)).collect();
+        let frame: Bytes = buffer.freeze();
+        let cell = |range: Option<std::ops::Range<usize>>| range.map_or(Cell::Null, |range| Cell::Text(&frame[range]));
+        let cells: Vec<Cell<'_>> = ranges.into_iter().map(cell).collect();
+        let identity = Identity { timeline: NO_TIMELINE, commit_lsn: Lsn::INVALID, ordinal: id.cast_unsigned() };
+        let event = Event { identity, commit_time: now, cells: &cells, frame: &frame };
+        let Routed::Record(record) = self.table.outbox.router.route(&mut self.binding, &event)?;
+        self.lossy.extend(self.binding.lossy_columns(&event).cloned());
+        Ok(record)
+    }
+
+    /// Returns the statement for a read.
+    #[must_use]
+    pub fn statement(&self, Read { buckets: wanted, limit, .. }: &Read) -> String {
+        let sql @ Sql { table, bucket, key, may_block, columns, .. } = &self.table.sql;
+        let Columns { id, status, attempt_count, next_attempt_at: next, claim_token, .. } = columns;
+        let (wanted, ready, due, count) =
+            (buckets(wanted.iter().copied()), sql.ready_rows(), sql.due_rows(), limit.records);
+        let cells: Vec<_> =
+            self.columns.iter().zip(0..).map(|(name, index)| format!("{name} AS walpost_{index}")).collect();
+        let cells = cells.join(", ");
+        if !self.table.options.settings.is_ordered {
+            let (processing, expiry) = (&sql.statuses.processing, after(self.table.options.settings.lease));
+            return format!(
+                "WITH claimed AS (
+                     UPDATE {table} SET {status} = {processing}, {next} = {expiry},
+                         {claim_token} = pg_current_xact_id()::text::int8
+                     WHERE {id} = ANY (ARRAY(SELECT walpost_id FROM {wanted}, LATERAL (
+                         SELECT * FROM (SELECT {id} AS walpost_id {due} LIMIT {count} FOR UPDATE SKIP LOCKED) AS due
+                         UNION ALL SELECT * FROM (SELECT {id} {ready} LIMIT {count} FOR UPDATE SKIP LOCKED) AS ready
+                         LIMIT {count}) AS picked))
+                     RETURNING {bucket}, false, {claim_token}, {id}, NULL, {attempt_count}, false, {cells}
+                 ) SELECT * FROM claimed ORDER BY 1, 4"
+            );
+        }
+        let fields = format!("{id} AS walpost_id, {key} AS walpost_key, {attempt_count}, {next} IS NOT NULL, {cells}");
+        let blocker = sql.blocking_rows(&format!("{key} BETWEEN walpost_key AND walpost_key"));
+        format!(
+            "SELECT walpost_bucket,
+                 CASE WHEN (SELECT true FROM {table} WHERE {may_block} ORDER BY {key}, {id} LIMIT 1)
+                 THEN (SELECT {id} {blocker} LIMIT 1) < walpost_id END,
+                 NULL, found.*
+             FROM {wanted}, LATERAL (
+                 (SELECT {fields} {ready} LIMIT {count}) UNION ALL (SELECT {fields} {due} LIMIT {count} + 1)
+                 ORDER BY walpost_id) AS found"
+        )
+    }
+
+    fn promote(&self, bucket: u8) -> String {
+        let sql @ Sql { table, columns: Columns { id, next_attempt_at, .. }, .. } = &self.table.sql;
+        format!(
+            "UPDATE {table} SET {next_attempt_at} = NULL WHERE {id} = ANY (ARRAY(SELECT walpost_id FROM {}, LATERAL (
+                 SELECT {id} AS walpost_id {} LIMIT {PROMOTED_ROWS} FOR UPDATE) AS due))",
+            buckets([bucket]),
+            sql.due_rows()
+        )
+    }
+
+    /// Returns a query for a text that changes with the name, type or enum labels of any column.
+    fn shape_query(&self) -> String {
+        format!(
+            "SELECT string_agg(concat_ws(' ', attname, atttypid, atttypmod, \
+                 (SELECT count(*) FROM pg_enum WHERE enumtypid = atttypid), ''), '' ORDER BY attnum) \
+             FROM pg_attribute WHERE attrelid = {}::regclass AND attnum > 0 AND NOT attisdropped",
+            quote_literal(&quote_table(&self.table.outbox.table))
+        )
+    }
+}
+
+/// Returns a column's part of the result of [`Reader::shape_query`].
+fn shape_of(column: &ColumnDescription, description: &Description) -> String {
+    let labels = match description.type_of(column.type_id).map(|described| &described.kind) {
+        Some(TypeKind::Enum { labels }) => labels.len(),
+        _ => 0,
+    };
+    format!("{} {} {} {labels} ", column.name, column.type_id, column.type_modifier)
+}

@@ -1,0 +1,301 @@
+//! Plans the reference table, or the columns and indexes that an existing table lacks.
+
+use walpost_core::connect::postgres_text::Kind;
+use walpost_core::diagnostics::finding::Finding;
+use walpost_core::router::outbox::Outbox;
+
+use super::super::sql::{Sql, kind_of};
+use super::super::{Columns, Options, Statuses};
+use super::{Plan, Target, table_grants};
+use crate::admin::inspect::{self, Table};
+use crate::client::error::Error;
+use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
+use crate::client::sql::Session;
+
+const REFERENCE: &str = include_str!("../../../../../migrations/0009_polling_outbox.sql");
+const REFERENCE_NAME: &str = r#""public"."outbox""#;
+
+/// The reference table's columns that describe an event.
+pub const REFERENCE_COLUMNS: [&str; 11] = [
+    "id",
+    "message_id",
+    "aggregate_type",
+    "aggregate_id",
+    "event_type",
+    "schema_version",
+    "payload",
+    "headers",
+    "correlation_id",
+    "causation_id",
+    "occurred_at",
+];
+
+/// The columns that the default router needs, and that can be added to a table because they have a default.
+const EVENT_COLUMNS: [(&str, &str); 3] = [
+    ("message_id", "uuid NOT NULL DEFAULT gen_random_uuid()"),
+    ("headers", "jsonb"),
+    ("occurred_at", "timestamptz NOT NULL DEFAULT now()"),
+];
+
+const AUTOVACUUM: &str =
+    "autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 50000, vacuum_index_cleanup = on";
+
+/// An index is recognized by the end of its name, so that the table can be renamed.
+const INDEX_SUFFIXES: [&str; 3] = ["_walpost_ready", "_walpost_timed", "_walpost_blocking"];
+
+/// Returns the statements that create the reference table and its indexes for an outbox.
+#[must_use]
+pub fn reference_table(outbox: &Outbox, options: &Options) -> String {
+    let table = REFERENCE.split("\n\n").next().unwrap_or_default().replace(REFERENCE_NAME, &quote_table(&outbox.table));
+    let indexes =
+        indexes(outbox, &Sql::new(outbox, options, None)).map(|(name, on)| format!("CREATE INDEX {name} {on}"));
+    format!("{table}\n{}", indexes.join(";\n"))
+}
+
+/// Returns the quoted name and the definition of each index.
+fn indexes(outbox: &Outbox, sql: &Sql) -> [(String, String); 3] {
+    let Sql { bucket, key, is_ready, is_timed, may_block, columns: Columns { id, next_attempt_at, .. }, .. } = sql;
+    let [ready, timed, blocking] = INDEX_SUFFIXES.map(|suffix| index_name(outbox, suffix));
+    let table = quote_table(&outbox.table);
+    [
+        (ready, format!("ON {table} ({bucket}, {id}) WHERE {is_ready}")),
+        (timed, format!("ON {table} ({bucket}, {next_attempt_at}) WHERE {is_timed}")),
+        (blocking, format!("ON {table} ({key}, {id}) WHERE {may_block}")),
+    ]
+}
+
+/// Shortens the table's name so that PostgreSQL, which keeps 63 bytes, does not cut the suffix off.
+fn index_name(outbox: &Outbox, suffix: &str) -> String {
+    let name = &outbox.table.table;
+    quote_identifier(&format!("{}{suffix}", &name[..name.floor_char_boundary(63 - suffix.len())]))
+}
+
+pub(super) fn create(plan: &mut Plan, outbox: &Outbox, options: &Options) {
+    let reference = Options::default();
+    let is_mapped = (&options.columns, &options.statuses) != (&reference.columns, &reference.statuses);
+    if is_mapped || !outbox.router.required_columns().iter().all(|column| REFERENCE_COLUMNS.contains(column)) {
+        let message = "[outbox_column_missing] the configuration names columns or status values that the reference \
+                       table would not have";
+        return plan.error(outbox, message, "remove those settings, or create the table yourself");
+    }
+    let reason = format!("creates the outbox table {} and its indexes", outbox.table);
+    plan.step(Target::Table, &reason, reference_table(outbox, options));
+}
+
+pub(super) async fn complete(
+    plan: &mut Plan,
+    session: &Session,
+    (outbox, options): (&Outbox, &Options),
+    shape: &Table,
+) -> Result<(), Error> {
+    if !matches!(shape.kind, 'r' | 'p') {
+        plan.error(outbox, "[outbox_not_a_table] it is a view or a foreign table", "set outbox.table to a table");
+        return Ok(());
+    }
+    add_columns(plan, outbox, options, shape);
+    let oid = format!(
+        "(SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace \
+         WHERE nspname::text = {} AND relname::text = {})",
+        quote_literal(&outbox.table.schema),
+        quote_literal(&outbox.table.table)
+    );
+    check_statuses(plan, session, (outbox, options), (shape, &oid)).await?;
+    add_indexes(plan, session, (outbox, options), (shape, &oid)).await?;
+    let delete = if options.deletes { "AND has_table_privilege(oid, 'DELETE')" } else { "" };
+    let facts = format!(
+        "SELECT has_schema_privilege(relnamespace, 'USAGE') AND has_table_privilege(oid, 'SELECT') \
+             AND has_any_column_privilege(oid, 'UPDATE') {delete}, \
+         row_security_active(oid), relkind = 'r' AND coalesce(reloptions::text, '') !~ 'autovacuum_vacuum_', \
+         (SELECT seqrelid::regclass FROM pg_depend JOIN pg_sequence ON seqrelid = objid \
+          JOIN pg_attribute ON attrelid = refobjid AND attnum = refobjsubid \
+          WHERE refobjid = c.oid AND attname::text = {} AND seqcache > 1 LIMIT 1) \
+         FROM pg_class c WHERE oid = {oid}",
+        quote_literal(&options.columns.id)
+    );
+    let (facts, subject) = (session.text_row(&facts).await?, format!("outbox {}", outbox.table));
+    if !facts.is_true(0) || facts.is_true(1) {
+        let role = quote_identifier(&inspect::role(session).await?.name);
+        let (message, remedy) = match facts.is_true(0) {
+            true => ("row-level security may hide rows from the role", format!("run ALTER ROLE {role} BYPASSRLS")),
+            false => (
+                "the role cannot read and change the table",
+                format!("as the owner, run: {}", table_grants(outbox, &role).join("; ")),
+            ),
+        };
+        plan.missing_privileges.push(Finding::error(&subject, format!("[outbox_update_denied] {message}"), remedy));
+    }
+    if facts.is_true(2) && shape.is_owned {
+        let sql = format!("ALTER TABLE {} SET ({AUTOVACUUM})", quote_table(&outbox.table));
+        plan.step(Target::Optional, "makes autovacuum run after 50,000 published rows, whatever the table's size", sql);
+    }
+    plan.findings.extend(facts.text(3).map(|sequence| {
+        let message = "[poll_sequence_cached] the ID sequence caches values, so events may be published out of order";
+        Finding::warning(&subject, message, format!("run ALTER SEQUENCE {sequence} CACHE 1"))
+    }));
+    Ok(())
+}
+
+/// Adds the missing columns, and reports those of a wrong type.
+fn add_columns(plan: &mut Plan, outbox: &Outbox, options: &Options, shape: &Table) {
+    type Accepts = fn(Kind) -> bool;
+    let Columns { id, status, attempt_count, next_attempt_at, last_error, sent_at, claim_token } = &options.columns;
+    let (integer, time): (Accepts, Accepts) =
+        (Kind::is_integer, |kind| matches!(kind, Kind::Timestamp | Kind::Timestamptz));
+    let status_type = format!("text NOT NULL DEFAULT {}", quote_literal(&options.statuses.pending));
+    let mut wanted: Vec<(&str, &str, &str, Accepts)> = vec![
+        ("id", id, "bigint GENERATED BY DEFAULT AS IDENTITY", integer),
+        ("status", status, &status_type, |kind| kind != Kind::Boolean),
+        ("attempt_count", attempt_count, "integer NOT NULL DEFAULT 0", integer),
+        ("next_attempt_at", next_attempt_at, "timestamptz", time),
+        ("last_error", last_error, "text", |kind| kind == Kind::Text),
+        ("sent_at", sent_at, "timestamptz", time),
+    ];
+    wanted.extend((!options.settings.is_ordered).then_some(("claim_token", &**claim_token, "bigint", integer)));
+    let column = |name: &str| shape.description.column(name);
+    let mut changes = Vec::new();
+    for (key, name, definition, accepts) in wanted {
+        match kind_of(shape, name) {
+            None => changes.push(format!("ADD COLUMN {} {definition}", quote_identifier(name))),
+            Some(kind) if accepts(kind) => {}
+            Some(_) => plan.error(
+                outbox,
+                &format!("[poll_column_type] column \"{name}\" has a type that poll mode cannot use as its {key}"),
+                &format!(
+                    "name a new column, as in {key} = \"walpost_{key}\" under [poll.columns]; walpost init adds it"
+                ),
+            ),
+        }
+    }
+    let required = outbox.router.required_columns();
+    let events = EVENT_COLUMNS.iter().filter(|(name, _)| required.contains(name) && column(name).is_none());
+    changes.extend(events.map(|(name, definition)| format!("ADD COLUMN {name} {definition}")));
+    let is_added = |name: &str| EVENT_COLUMNS.iter().any(|(added, _)| *added == name) || name == id;
+    for name in required.iter().filter(|name| column(name).is_none() && !is_added(name)) {
+        let message = format!("[outbox_column_missing] the table has no column \"{name}\", which the router needs");
+        plan.error(outbox, &message, "name the right column under [outbox.router], or choose another outbox.layout");
+    }
+    if column(next_attempt_at).is_some_and(|column| column.not_null) {
+        changes.push(format!("ALTER COLUMN {} DROP NOT NULL", quote_identifier(next_attempt_at)));
+    }
+    if column(id).is_some_and(|column| !column.not_null) {
+        changes.push(format!("ALTER COLUMN {} SET NOT NULL", quote_identifier(id)));
+    }
+    if !changes.is_empty() {
+        let sql = format!("ALTER TABLE {}\n    {}", quote_table(&outbox.table), changes.join(",\n    "));
+        plan.step(Target::Table, &format!("alters the columns of {} for polling", outbox.table), sql);
+    }
+    if column(status).is_none() {
+        let (table, status) = (quote_table(&outbox.table), quote_identifier(status));
+        let message = "[poll_rows_pending] the new status column makes all existing rows pending";
+        let remedy = format!(
+            "if some are already published, mark them before the first run: UPDATE {table} SET {status} = {} WHERE …",
+            quote_literal(&options.statuses.sent)
+        );
+        plan.findings.push(Finding::note(format!("outbox {}", outbox.table), message, remedy));
+    }
+}
+
+/// Reports the status values that the column's type or its CHECK constraints reject.
+async fn check_statuses(
+    plan: &mut Plan,
+    session: &Session,
+    (outbox, options): (&Outbox, &Options),
+    (shape, oid): (&Table, &str),
+) -> Result<(), Error> {
+    let name = &options.columns.status;
+    let Some(column) = shape.columns.iter().find(|column| column.name == *name) else { return Ok(()) };
+    let constraints = format!(
+        "SELECT coalesce(string_agg(pg_get_expr(conbin, conrelid), ' AND '), 'true') FROM pg_constraint \
+         JOIN pg_attribute ON attrelid = conrelid AND conkey = ARRAY[attnum] \
+         WHERE conrelid = {oid} AND contype = 'c' AND attname::text = {}",
+        quote_literal(name)
+    );
+    let constraints = session.text_row(&constraints).await?;
+    let Statuses { pending, processing, sent, dead } = &options.statuses;
+    for (key, value) in [("pending", pending), ("processing", processing), ("sent", sent), ("dead", dead)] {
+        // Ordered polling compares with this value, but never writes it.
+        let is_written = key != "processing" || !options.settings.is_ordered;
+        let is_allowed = constraints.text(0).filter(|_| is_written).unwrap_or("true");
+        let (value_sql, quoted) = (quote_literal(value), quote_identifier(name));
+        let test = format!(
+            "SELECT ({is_allowed}) IS NOT FALSE AND ({} OR {quoted}::text = {value_sql}) \
+             FROM (SELECT {value_sql}::{} AS {quoted}) AS candidate",
+            !is_written, column.type_name
+        );
+        match session.text_row(&test).await {
+            Ok(row) if row.is_true(0) => continue,
+            Err(error) if !error.sqlstate().is_some_and(|state| state.starts_with("22") || state == "23514") => {
+                return Err(error);
+            }
+            _ => {}
+        }
+        let alternative = if key == "processing" { " (it may equal pending)" } else { "" };
+        plan.error(
+            outbox,
+            &format!("[poll_status_invalid] the type or a constraint of column \"{name}\" rejects the value {value:?}"),
+            &format!("set {key} under [poll.statuses] to a value that the column accepts{alternative}"),
+        );
+    }
+    Ok(())
+}
+
+async fn add_indexes(
+    plan: &mut Plan,
+    session: &Session,
+    (outbox, options): (&Outbox, &Options),
+    (shape, oid): (&Table, &str),
+) -> Result<(), Error> {
+    // A unique index of a partitioned table must include the partition key, so the ID can only come first in one.
+    let is_partitioned = shape.kind == 'p';
+    let existing = format!(
+        "SELECT relname, indexrelid::regclass, indisvalid, attname::text = {} AND indpred IS NULL \
+             AND ({is_partitioned} OR (indisunique AND indnkeyatts = 1)) \
+         FROM pg_index JOIN pg_class ON oid = indexrelid \
+         LEFT JOIN pg_attribute ON attrelid = indrelid AND attnum = indkey[0] WHERE indrelid = {oid}",
+        quote_literal(&options.columns.id)
+    );
+    let existing = session.text_rows(&existing).await?;
+    let (sql, concurrently) =
+        (Sql::new(outbox, options, Some(shape)), if is_partitioned { "" } else { "CONCURRENTLY " });
+    let mut wanted: Vec<_> = INDEX_SUFFIXES.into_iter().zip(indexes(outbox, &sql)).map(|index| (index, "")).collect();
+    if !existing.iter().any(|index| index.is_true(2) && index.is_true(3)) {
+        let on = format!("ON {} ({})", quote_table(&outbox.table), sql.columns.id);
+        let unique = if is_partitioned { "" } else { "UNIQUE " };
+        wanted.insert(0, (("_walpost_id", (index_name(outbox, "_walpost_id"), on)), unique));
+    }
+    for ((suffix, (name, on)), unique) in wanted {
+        match existing.iter().find(|index| index.text(0).is_some_and(|name| name.ends_with(suffix))) {
+            Some(index) if index.is_true(2) && suffix != "_walpost_id" => continue,
+            Some(index) => {
+                let drop = format!("DROP INDEX {concurrently}{}", index.text(1).unwrap_or_default());
+                plan.step(Target::Index, &format!("drops the unusable index {name}"), drop);
+            }
+            None => {}
+        }
+        let create = format!("CREATE {unique}INDEX {concurrently}{name} {on}");
+        plan.step(Target::Index, &format!("creates the index {name}"), create);
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use walpost_core::router::{self, Router};
+    use walpost_core::table::TableName;
+
+    use super::*;
+
+    #[test]
+    fn reference_table_matches_its_migration() {
+        let pairs = [("table.field.event.key", "aggregate_id"), ("route.by.field", "aggregate_type")];
+        let router = Router::new(router::Options::from_pairs(pairs).unwrap().options).unwrap();
+        let outbox = Outbox { table: TableName { schema: "public".to_owned(), table: "outbox".to_owned() }, router };
+        let words = |sql: &str| {
+            let lines = sql.lines().filter(|line| !line.trim_start().starts_with("--"));
+            lines.flat_map(str::split_whitespace).collect::<Vec<_>>().join(" ")
+        };
+        assert_eq!(words(&reference_table(&outbox, &Options::default())) + ";", words(REFERENCE));
+        assert!(REFERENCE.contains(AUTOVACUUM));
+        assert!(REFERENCE_COLUMNS.iter().all(|column| REFERENCE.contains(&format!("\n    {column} "))));
+    }
+}

@@ -1,0 +1,163 @@
+//! Stores the outcomes of published rows, and releases parked rows.
+
+use std::time::Duration;
+
+use walpost_core::poll::{Failed, Outcomes};
+
+use super::sql::{Sql, after, array};
+use super::{Columns, PolledTable, Statuses};
+use crate::client::error::Error;
+use crate::client::identifier::quote_literal;
+use crate::client::sql::Session;
+
+/// The number of parked rows that one sweep releases.
+const RELEASED_ROWS: usize = 5000;
+
+/// The most characters that `last_error` gets.
+const REASON_CHARACTERS: usize = 2000;
+
+/// The result of a [sweep](walpost_core::poll::Request::Sweep).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Sweep {
+    /// The number of released rows. Unless it is 0, the next three numbers were not counted.
+    pub released: u64,
+    /// The number of dead rows.
+    pub dead: u64,
+    /// The number of parked rows.
+    pub parked: u64,
+    /// The number of rows that wait for another attempt.
+    pub retrying: u64,
+    /// The number of blocked keys.
+    pub blocked_keys: u64,
+    /// The age of the oldest row that is ready, if there is one and the table has a time column.
+    pub oldest_ready: Option<Duration>,
+}
+
+impl PolledTable {
+    /// Performs a [write request](walpost_core::poll::Request::Write), and returns the buckets whose lease has another
+    /// token by now. Repeating a write does no harm.
+    ///
+    /// # Errors
+    /// The statement failed.
+    pub async fn write(&self, session: &Session, outcomes: &[Outcomes]) -> Result<Vec<u8>, Error> {
+        let rows = session.text_rows(&self.write_statement(outcomes)).await?;
+        let valid = rows.iter().map(|row| row.number(0)).collect::<Result<Vec<u8>, _>>()?;
+        Ok(outcomes.iter().map(|outcomes| outcomes.bucket).filter(|bucket| !valid.contains(bucket)).collect())
+    }
+
+    fn write_statement(&self, outcomes: &[Outcomes]) -> String {
+        let Sql { table, name, is_open, columns, statuses: Statuses { pending, sent, dead, .. }, .. } = &self.sql;
+        let Columns { id, status, attempt_count, next_attempt_at: next, last_error, sent_at, claim_token } = columns;
+        let tokens = join(outcomes.iter().map(|outcomes| format!("({}, {})", outcomes.bucket, outcomes.token)));
+        // FOR KEY SHARE keeps other instances from taking the lease meanwhile, but does not block its renewal.
+        // `IS TRUE` keeps the planner from an index on the status.
+        let (fence, is_ours) = match self.options.settings.is_ordered {
+            true => (
+                format!(
+                    "SELECT bucket FROM walpost.lease WHERE outbox = {name} AND (bucket, token) IN ({tokens}) FOR KEY SHARE"
+                ),
+                format!("({is_open}) IS TRUE"),
+            ),
+            false => (
+                format!("SELECT column1 AS bucket FROM (VALUES {tokens}) AS claims"),
+                format!("({is_open} AND {claim_token} = ANY ({})) IS TRUE", array(outcomes.iter().map(|of| of.token))),
+            ),
+        };
+        let mut changes = Vec::new();
+        let mut change = |statement: String, ids: &dyn Fn(&Outcomes) -> Vec<i64>, join_condition: &str| {
+            let lists = outcomes.iter().map(|of| (of.bucket, ids(of))).filter(|(_, ids)| !ids.is_empty());
+            let lists = join(lists.map(|(bucket, ids)| format!("({bucket}, {})", array(ids))));
+            changes.extend((!lists.is_empty()).then(|| {
+                format!(
+                    ", change_{} AS ({statement} WHERE {join_condition}{is_ours} AND {id} = ANY (ARRAY(
+                         SELECT unnest(column2) FROM (VALUES {lists}) AS ids WHERE column1 IN (TABLE fence))))",
+                    changes.len()
+                )
+            }));
+        };
+        let mark = match self.options.deletes {
+            true => format!("DELETE FROM {table}"),
+            false => format!("UPDATE {table} SET {status} = {sent}, {sent_at} = now()"),
+        };
+        change(mark, &|of| of.sent.clone(), "");
+        change(format!("UPDATE {table} SET {next} = 'infinity'"), &|of| of.parked.clone(), "");
+        for (new_status, is_dead) in [(dead, true), (pending, false)] {
+            let is_wanted = |failed: &&Failed| failed.retry_after.is_none() == is_dead;
+            let failures =
+                join(outcomes.iter().flat_map(|of| &of.failed).filter(is_wanted).map(|failed| self.values(failed)));
+            let update = format!(
+                "UPDATE {table} SET {status} = {new_status}, {attempt_count} = walpost_attempts, \
+                 {last_error} = walpost_reason, {next} = walpost_next \
+                 FROM (VALUES {failures}) AS walpost_failed (walpost_id, walpost_attempts, walpost_reason, walpost_next)"
+            );
+            let ids = |of: &Outcomes| of.failed.iter().filter(is_wanted).map(|failed| failed.id).collect();
+            change(update, &ids, &format!("{id} = walpost_id AND "));
+        }
+        format!("WITH fence AS ({fence}){} TABLE fence", changes.concat())
+    }
+
+    /// Formats a failure so that any column of the right type and any database encoding can store it.
+    fn values(&self, failed: &Failed) -> String {
+        // The modifier of varchar(n) is n + 4.
+        let modifier =
+            self.shape.description.column(&self.options.columns.last_error).map(|column| column.type_modifier);
+        let length = modifier.and_then(|modifier| usize::try_from(modifier - 4).ok()).unwrap_or(REASON_CHARACTERS);
+        let mut reason = String::new();
+        for character in failed.reason.chars().take(length) {
+            match character {
+                ' '..='~' => reason.push(character),
+                _ => reason.extend(character.escape_default()),
+            }
+        }
+        reason.truncate(length);
+        let next = failed.retry_after.map_or("NULL::timestamptz".to_owned(), after);
+        format!("({}, {}, {}, {next})", failed.id, failed.attempts.min(i16::MAX as u32), quote_literal(&reason))
+    }
+
+    /// Releases the parked rows of each key whose first blocking row is parked, and counts the rows that remain.
+    ///
+    /// This needs no lease, because a row that stays parked still blocks the released rows after it.
+    ///
+    /// # Errors
+    /// The statement failed.
+    pub async fn sweep(&self, session: &Session) -> Result<Sweep, Error> {
+        let sql @ Sql { table, key, may_block, is_parked, columns, statuses, .. } = &self.sql;
+        let (Columns { id, status, next_attempt_at, .. }, dead) = (columns, &statuses.dead);
+        let head = |condition: &str| {
+            format!(
+                "SELECT {key} AS walpost_key, {is_parked} AS walpost_is_parked {} LIMIT 1",
+                sql.blocking_rows(condition)
+            )
+        };
+        let (first, next) = (head(&format!("{key} IS NOT NULL")), head(&format!("{key} > head.walpost_key")));
+        let parked = sql.blocking_rows(&format!("{key} BETWEEN walpost_key AND walpost_key AND {is_parked}"));
+        let statement = format!(
+            "WITH RECURSIVE head AS (({first}) UNION ALL SELECT next.* FROM head, LATERAL ({next}) AS next),
+             released AS (
+                 UPDATE {table} SET {next_attempt_at} = NULL WHERE {id} = ANY (ARRAY(
+                     SELECT walpost_id FROM head,
+                         LATERAL (SELECT {id} AS walpost_id {parked} LIMIT {RELEASED_ROWS} FOR UPDATE SKIP LOCKED) AS parked
+                     WHERE walpost_is_parked LIMIT {RELEASED_ROWS}))
+                 RETURNING 1)
+             SELECT (SELECT count(*) FROM released), count(*) FILTER (WHERE {status} = {dead}),
+                 count(*) FILTER (WHERE {is_parked}), count(*), (SELECT count(*) FROM head), {}
+             FROM {table} WHERE ({may_block}) AND NOT EXISTS (TABLE released)",
+            sql.oldest_ready_age(self.time.as_deref())
+        );
+        let row = session.text_row(&statement).await?;
+        let (dead, parked, all): (u64, u64, u64) = (row.number(1)?, row.number(2)?, row.number(3)?);
+        Ok(Sweep {
+            released: row.number(0)?,
+            dead,
+            parked,
+            retrying: all - dead - parked,
+            blocked_keys: row.number(4)?,
+            oldest_ready: row.number(5).ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok()),
+        })
+    }
+}
+
+fn join(items: impl Iterator<Item = String>) -> String {
+    items.collect::<Vec<_>>().join(", ")
+}

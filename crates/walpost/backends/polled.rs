@@ -1,0 +1,121 @@
+//! Inspects and opens the outbox table of poll mode.
+
+use std::time::Duration;
+
+use walpost_core::diagnostics::finding::{Finding, Severity};
+use walpost_core::router::outbox::Outbox;
+use walpost_postgres::Error as PostgresError;
+use walpost_postgres::admin::inspect;
+use walpost_postgres::client::identifier::quote_literal;
+use walpost_postgres::client::sql;
+use walpost_postgres::poll::setup::{Plan, Target};
+use walpost_postgres::poll::{Options, PolledTable};
+
+use crate::backends::setup::SetupError;
+use crate::backends::{schema_check, tables};
+use crate::config::Settings;
+use crate::exit::{CommandError, Exit};
+
+/// The timeout for each statement of a relay, and of the commands that read only unsent rows.
+pub(crate) const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The settings of a relay in poll mode.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Polled<'a> {
+    pub(crate) settings: &'a Settings,
+    pub(crate) outbox: &'a Outbox,
+    pub(crate) options: &'a Options,
+}
+
+impl<'a> Polled<'a> {
+    /// Returns `None` in WAL mode.
+    pub(crate) fn of(settings: &'a Settings) -> Option<Self> {
+        let outbox = settings.outboxes().first().filter(|_| settings.is_polling())?;
+        Some(Self { settings, outbox, options: settings.poll() })
+    }
+
+    pub(crate) async fn connect(self, timeout: Duration) -> Result<sql::Session, PostgresError> {
+        sql::Session::connect(self.settings.source().connection(), timeout).await
+    }
+
+    /// Plans the setup, and adds the router's errors that the plan would not fix.
+    pub(crate) async fn plan(self, sql: &sql::Session, with_outbox: bool) -> Result<Plan, PostgresError> {
+        let mut plan = Plan::new(sql, self.outbox, self.options, with_outbox).await?;
+        let Some(table) = &plan.table else { return Ok(plan) };
+        // The router can be bound only once the plan has added its columns.
+        if self.outbox.router.required_columns().iter().all(|name| table.description.column(name).is_some()) {
+            plan.findings.extend(schema_check::of_outbox(self.outbox, table, &[]));
+        }
+        Ok(plan)
+    }
+
+    /// Returns everything that `walpost check` reports about the database.
+    pub(crate) async fn findings(self, sql: &sql::Session) -> Result<Vec<Finding>, PostgresError> {
+        let mut findings = self.plan_findings(&self.plan(sql, false).await?, self.settings.source().may_create());
+        let (slot, database) = (self.settings.source().slot(), self.settings.source().connection().database());
+        let is_left = |state: &walpost_core::wal::startup::SlotState| {
+            state.active_pid.is_none() && state.database.as_deref() == Some(database)
+        };
+        if inspect::slot_state(sql, slot).await?.as_ref().is_some_and(is_left) {
+            let message = format!("[poll_slot_unused] poll mode does not read the slot {slot}, which retains WAL");
+            let remedy = format!(
+                "if WAL mode left it behind, run: SELECT pg_drop_replication_slot({})",
+                quote_literal(slot.as_str())
+            );
+            findings.push(Finding::warning("source.slot", message, remedy));
+        }
+        Ok(findings)
+    }
+
+    /// Opens the table, or fails with the reasons why a relay cannot poll it. `by` overrides its time column.
+    pub(crate) async fn open(self, sql: &sql::Session, by: Option<&str>) -> Result<PolledTable, SetupError> {
+        let plan = self.plan(sql, false).await?;
+        refuse_errors(&self.plan_findings(&plan, false))?;
+        let shape =
+            plan.table.ok_or(PostgresError::Unexpected { what: "the outbox table", value: "none".to_owned() })?;
+        let time = tables::time_column(self.settings, self.outbox, &shape, by).map(|time| time.map(str::to_owned));
+        let time = time.map_err(|message| CommandError::with_message(Exit::Usage, message))?;
+        Ok(PolledTable::new(self.outbox.clone(), self.options.clone(), shape, time.as_deref()))
+    }
+
+    /// Creates walpost's own tables, for `source.create`. Only `walpost init` changes the outbox table.
+    pub(crate) async fn create(self, sql: &sql::Session) -> Result<(), PostgresError> {
+        for step in self.plan(sql, false).await?.steps.iter().filter(|step| step.target == Target::Own) {
+            tracing::info!(code = "creating", sql = step.sql, reason = step.reason, "creating");
+            step.apply(sql).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the plan's findings, and an error if it has steps that a relay cannot run without.
+    fn plan_findings(self, plan: &Plan, may_create: bool) -> Vec<Finding> {
+        let all = plan.findings.iter().chain(&plan.missing_privileges);
+        let mut findings: Vec<Finding> = all.filter(|finding| finding.severity != Severity::Note).cloned().collect();
+        let is_needed = |target| target != Target::Optional && !(may_create && target == Target::Own);
+        if plan.table.is_some() && plan.steps.iter().any(|step| is_needed(step.target)) {
+            let message = "[poll_not_set_up] columns, indexes or lease tables for poll mode are missing";
+            let remedy = "run: walpost init (with --dry-run, it prints the SQL)";
+            findings.push(Finding::error(format!("outbox {}", self.outbox.table), message, remedy));
+        }
+        findings
+    }
+}
+
+/// Fails if any finding is an error.
+pub(crate) fn refuse_errors(findings: &[Finding]) -> Result<(), CommandError> {
+    let errors = findings.iter().filter(|finding| finding.severity == Severity::Error);
+    let errors: Vec<String> = errors.map(Finding::without_severity).collect();
+    if errors.is_empty() { Ok(()) } else { Err(CommandError::with_messages(Exit::SourceRefused, &errors)) }
+}
+
+/// Fails in poll mode, for a command or option that needs the WAL.
+pub(crate) fn require_wal(settings: &Settings, what: &str) -> Result<(), CommandError> {
+    if !settings.is_polling() {
+        return Ok(());
+    }
+    let message = format!(
+        "[needs_wal_mode] {what} works only in WAL mode, but source.mode is \"poll\"; to see the state of the table, \
+         run: walpost status"
+    );
+    Err(CommandError::with_message(Exit::Usage, message))
+}

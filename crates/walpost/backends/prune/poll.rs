@@ -1,0 +1,52 @@
+//! Prunes a polled table. Its status column proves that a row was published.
+
+use tokio::time::sleep;
+use walpost_core::time::Timestamp;
+use walpost_postgres::admin::repair;
+use walpost_postgres::client::sql;
+use walpost_postgres::poll::PolledTable;
+
+use super::archive::Archive;
+use super::{Request, consume};
+use crate::backends::polled::Polled;
+use crate::backends::setup::SetupError;
+use crate::config::settings::Retention;
+
+/// A polled table that may be pruned.
+#[derive(Debug)]
+pub(crate) struct PolledTarget {
+    sql: sql::Session,
+    table: PolledTable,
+    /// The time before which rows have expired, or `None` if all have.
+    pub(crate) cutoff: Option<Timestamp>,
+    archive: Option<Archive>,
+}
+
+impl PolledTarget {
+    pub(crate) async fn open(polled: Polled<'_>, request: Request<'_>) -> Result<Self, SetupError> {
+        let sql = polled.connect(sql::BULK_TIMEOUT).await?;
+        let (table, now) = (polled.open(&sql, request.by).await?, repair::now(&sql).await?);
+        super::require_delete(&sql, polled.outbox).await?;
+        let archive =
+            request.archive.map(|directory| Archive::open(directory, &polled.outbox.table, now)).transpose()?;
+        let cutoff = Some(now.before(request.older_than)).filter(|_| !request.older_than.is_zero());
+        Ok(Self { sql, table, cutoff, archive })
+    }
+
+    /// Counts the expired rows that were sent.
+    pub(crate) async fn count(&self) -> Result<u64, SetupError> {
+        Ok(self.table.pruning(&self.sql, self.cutoff).count().await?.unsigned_abs())
+    }
+
+    /// Removes the rows, and reports their number after each commit.
+    pub(crate) async fn prune(self, retention: &Retention, mut report: impl FnMut(u64)) -> Result<u64, SetupError> {
+        let (mut pruning, mut rows) = (self.table.pruning(&self.sql, self.cutoff), 0);
+        while let Some(removed) = pruning.delete(retention.batch_rows, self.archive.is_some()).await? {
+            rows += consume(removed, self.archive.as_ref()).await?;
+            pruning.commit().await?;
+            report(rows);
+            sleep(retention.pause).await;
+        }
+        Ok(rows)
+    }
+}

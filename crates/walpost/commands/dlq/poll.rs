@@ -1,0 +1,181 @@
+//! `walpost dlq` in poll mode, where the dead letters are rows of the outbox table.
+//!
+//! A replay or drop changes the rows at once. The relay then releases the rows that were parked behind them.
+
+use std::io::IsTerminal as _;
+
+use serde::Serialize;
+use walpost_core::dlq::admin::{Filter, Mark};
+use walpost_postgres::client::sql;
+use walpost_postgres::poll::{Blocking, PolledTable};
+
+use super::table::{EntryTable, Line};
+use super::{Dlq, DlqFormat, Marking, json, printable, show, summarize};
+use crate::backends::polled::{Polled, require_wal};
+use crate::backends::setup::SetupError;
+use crate::commands::counted;
+use crate::commands::hint::command;
+use crate::exit::{CommandError, Exit};
+use crate::output;
+
+/// The number of rows that a preview lists.
+const PREVIEW_ROWS: u32 = 20;
+
+/// One line of `dlq list --json`. The fields mean the same as in WAL mode.
+#[derive(Serialize)]
+struct Entry<'a> {
+    id: i64,
+    state: &'a str,
+    cause: &'a str,
+    reason: Option<&'a str>,
+    attempts: i64,
+    outbox: String,
+    event_id: Option<&'a str>,
+    route: Option<&'a str>,
+    key: Option<&'a str>,
+    /// With `dlq show`, each column's name and value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    row: Option<&'a [(String, Option<String>)]>,
+}
+
+struct Admin {
+    sql: sql::Session,
+    table: PolledTable,
+}
+
+pub(super) async fn dlq(polled: Polled<'_>, action: Dlq) -> Result<(), SetupError> {
+    let sql = polled.connect(sql::BULK_TIMEOUT).await?;
+    let admin = Admin { table: polled.open(&sql, None).await?, sql };
+    if let Dlq::List { filter, .. } | Dlq::Mark(Marking { filter, .. }) = &action {
+        if filter.topic.is_some() {
+            require_wal(polled.settings, "--topic")?;
+        }
+        if (filter.since.is_some() || filter.until.is_some()) && !admin.table.has_time() {
+            let message = "[time_column_needed] --since and --until need a time column; set outbox.time_column";
+            return Err(CommandError::with_message(Exit::Usage, message).into());
+        }
+    }
+    match action {
+        Dlq::List { filter, is_json } => admin.list(&filter, is_json).await,
+        Dlq::Show { id, form, .. } => admin.show(id, form).await,
+        Dlq::Mark(Marking { mark: Mark::Nothing, .. }) => Ok(require_wal(polled.settings, "dlq unmark")?),
+        Dlq::Mark(marking) => admin.change(&marking).await,
+    }
+}
+
+impl Admin {
+    async fn list(&self, filter: &Filter, is_json: bool) -> Result<(), SetupError> {
+        let rows = self.table.blocking(&self.sql, filter).await?;
+        if is_json {
+            rows.iter().for_each(|row| say!("{}", json::line(&self.entry(row))));
+            return Ok(());
+        }
+        self.print(&rows);
+        let (failed, parked) = self.table.count_blocking(&self.sql, &Filter { limit: None, ..filter.clone() }).await?;
+        summarize(u32::try_from(rows.len()).unwrap_or(u32::MAX), (failed + parked).cast_signed());
+        Ok(())
+    }
+
+    async fn show(&self, id: i64, form: DlqFormat) -> Result<(), SetupError> {
+        let found = self.find(&[id]).await?;
+        let columns = self.table.row(&self.sql, id).await?;
+        match form {
+            DlqFormat::Json => {
+                found.iter().for_each(|row| say!("{}", json::line(&Entry { row: Some(&columns), ..self.entry(row) })));
+            }
+            DlqFormat::Text => {
+                self.print(&found);
+                for (name, value) in &columns {
+                    say!("{}: {}", printable(name), show::value(value.as_deref().map(str::as_bytes)));
+                }
+            }
+            DlqFormat::Payload => {
+                let name = &self.table.outbox().router.options().table_field_event_payload;
+                let payload = columns.iter().find(|(column, _)| column == name).and_then(|(_, value)| value.as_deref());
+                let payload = payload.unwrap_or_default().as_bytes();
+                match std::io::stdout().is_terminal() {
+                    true => show::payload_for_terminal(payload).iter().for_each(|line| say!("{line}")),
+                    false => output::bytes(payload),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn change(&self, Marking { filter, mark, is_meant, .. }: &Marking) -> Result<(), SetupError> {
+        if !filter.ids.is_empty() {
+            self.find(&filter.ids).await?;
+        }
+        let (failed, parked) = self.table.count_blocking(&self.sql, filter).await?;
+        let drops = *mark == Mark::Drop;
+        let count = if drops { failed + parked } else { failed };
+        if count == 0 {
+            let parked = if parked > 0 {
+                "; a parked row follows once the failed row before it is replayed or dropped"
+            } else {
+                ""
+            };
+            say!("[dlq_no_match] no failed row matches{parked}; to list the rows, run: {}", command("dlq list"));
+        } else if !is_meant {
+            match drops {
+                true => say!("would delete {}, whose events would never be published:", counted(count, "row")),
+                false => say!("would replay {}, and then the rows parked behind them:", counted(count, "row")),
+            }
+            let limit = Some(filter.limit.map_or(PREVIEW_ROWS, |limit| limit.min(PREVIEW_ROWS)));
+            self.print(&self.table.blocking(&self.sql, &Filter { limit, ..filter.clone() }).await?);
+            say!("dry run, nothing was changed; to apply, add --yes");
+        } else if drops {
+            let count = self.table.drop_blocking(&self.sql, filter).await?;
+            say!(
+                "deleted {}; a running relay now publishes any rows that were parked behind them",
+                counted(count, "row")
+            );
+        } else {
+            let count = self.table.replay(&self.sql, filter).await?;
+            say!("{} pending again; to see any that fail again, run: {}", counted(count, "row"), command("dlq list"));
+        }
+        Ok(())
+    }
+
+    /// Returns the rows with these IDs. Fails unless all are dead, retrying or parked, so that a typo changes nothing.
+    async fn find(&self, ids: &[i64]) -> Result<Vec<Blocking>, SetupError> {
+        let found = self.table.blocking(&self.sql, &Filter { ids: ids.to_vec(), ..Filter::default() }).await?;
+        let Some(id) = ids.iter().find(|id| found.iter().all(|row| row.id != **id)) else { return Ok(found) };
+        let list = command("dlq list");
+        let message =
+            format!("[dlq_entry_not_found] no dead, retrying or parked row has the ID {id}; to list them, run: {list}");
+        Err(CommandError::with_message(Exit::Usage, message).into())
+    }
+
+    fn print(&self, rows: &[Blocking]) {
+        let outbox = &self.table.outbox().table;
+        let lines = rows.iter().map(|row| Line {
+            id: row.id,
+            state: &row.state,
+            cause: &row.cause,
+            age: row.age,
+            attempts: row.attempts,
+            outbox,
+            key: row.key.as_deref(),
+            reason: row.reason.as_deref(),
+        });
+        if !rows.is_empty() {
+            EntryTable::new(std::io::stdout().is_terminal()).lines_of(lines).iter().for_each(|line| say!("{line}"));
+        }
+    }
+
+    fn entry<'a>(&self, row: &'a Blocking) -> Entry<'a> {
+        Entry {
+            id: row.id,
+            state: &row.state,
+            cause: &row.cause,
+            reason: row.reason.as_deref(),
+            attempts: row.attempts,
+            outbox: self.table.outbox().table.to_string(),
+            event_id: row.event_id.as_deref(),
+            route: row.route.as_deref(),
+            key: row.key.as_deref(),
+            row: None,
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! `walpost init` in poll mode, and the function `walpost.enqueue` in both modes.
+
+use walpost_core::diagnostics::finding::Severity;
+use walpost_postgres::admin::inspect::{self, OutboxSubject};
+use walpost_postgres::admin::setup;
+use walpost_postgres::client::sql;
+use walpost_postgres::poll::setup::{REFERENCE_COLUMNS, Step, Target, enqueue_step, has_enqueue};
+
+use super::Init;
+use crate::backends::polled::{Polled, refuse_errors, require_wal};
+use crate::backends::setup::{Extras, SetupError, postgres_error};
+use crate::commands::hint;
+use crate::config::Settings;
+use crate::exit::{CommandError, Exit};
+
+pub(super) async fn prepare(polled: Polled<'_>, options: Init, extras: Extras) -> Result<(), SetupError> {
+    if extras.is_partitioned {
+        require_wal(polled.settings, "--partitioned")?;
+    }
+    // Building an index can take hours.
+    let sql = polled.connect(sql::BULK_TIMEOUT).await?;
+    let mut plan = polled.plan(&sql, options.with_outbox).await?;
+    if let Some(role) = &extras.grant_to {
+        plan.grant(&sql, polled.outbox, role).await?;
+    }
+    refuse_errors(&plan.findings)?;
+    let is_new = plan.table.is_none() && !has_enqueue(&sql).await?;
+    if extras.with_enqueue || is_new {
+        plan.steps.push(enqueue(&sql, polled.settings).await?);
+    }
+    if options.is_dry_run {
+        plan.steps.iter().for_each(print_sql);
+        plan.findings.iter().for_each(|finding| say!("-- note: {}", finding.without_severity()));
+        say!("-- dry run: nothing was changed");
+        return Ok(());
+    }
+    say!(
+        "{}",
+        if plan.steps.is_empty() { "the database is already set up" } else { "setting up the database; this command:" }
+    );
+    for step in &plan.steps {
+        say!("  - {}", step.reason);
+        apply(step, &sql).await?;
+    }
+    let mut remaining = polled.findings(&sql).await?;
+    remaining.extend(plan.findings.into_iter().filter(|finding| finding.severity == Severity::Note));
+    for finding in remaining.iter().filter(|finding| finding.severity != Severity::Error) {
+        say!("note: {}", finding.without_severity());
+    }
+    refuse_errors(&remaining)?;
+    say!("done; to start publishing, run: {}", hint::command("run"));
+    Ok(())
+}
+
+/// Creates `walpost.enqueue` in WAL mode, or prints its SQL.
+pub(super) async fn add_enqueue(settings: &Settings, is_dry_run: bool) -> Result<(), SetupError> {
+    let sql = sql::Session::connect(settings.source().connection(), crate::backends::polled::STATEMENT_TIMEOUT).await?;
+    let step = enqueue(&sql, settings).await?;
+    if is_dry_run {
+        print_sql(&step);
+        return Ok(());
+    }
+    say!("  - {}", step.reason);
+    apply(&step, &sql).await
+}
+
+/// Plans the function for the first outbox table, as it will be after the setup.
+async fn enqueue(sql: &sql::Session, settings: &Settings) -> Result<Step, SetupError> {
+    let Some(outbox) = settings.outboxes().first() else {
+        let message = "[enqueue_unsupported] walpost.enqueue needs an [[outbox]] with the key `table`";
+        return Err(CommandError::with_message(Exit::Usage, message).into());
+    };
+    let subject = OutboxSubject { table: outbox.table.clone(), columns: Vec::new() };
+    let found = inspect::inspect_table(sql, &subject).await?.found;
+    let schedule = settings.poll().columns.next_attempt_at.as_str();
+    let (table, mut new_columns) = match found {
+        Some(table) if settings.is_polling() => (Some(table), outbox.router.required_columns()),
+        Some(table) => (Some(table), Vec::new()),
+        None if settings.is_polling() || settings.has_walpost_layout(&outbox.table) => {
+            (None, REFERENCE_COLUMNS.to_vec())
+        }
+        None => (Some(setup::reference_table()), Vec::new()),
+    };
+    new_columns.extend((table.is_none() || settings.is_polling()).then_some(schedule));
+    let step = enqueue_step(sql, outbox, (table.as_ref(), &new_columns), schedule).await?;
+    Ok(step.map_err(|finding| CommandError::with_message(Exit::SourceRefused, finding.without_severity()))?)
+}
+
+async fn apply(step: &Step, sql: &sql::Session) -> Result<(), SetupError> {
+    let Err(error) = step.apply(sql).await else { return Ok(()) };
+    let remedy = match error.sqlstate() {
+        Some("42501") => "run this command with the owner's URL in the environment variable WALPOST_SOURCE__URL",
+        Some("55P03") => "an open transaction is using the table, so run this command again",
+        Some("23505" | "23502") if step.target != Target::Own => {
+            "set id under [poll.columns] to a unique or new column"
+        }
+        _ => return Err(postgres_error(&error).into()),
+    };
+    let cause = walpost_core::diagnostics::failure::chain(&error);
+    Err(CommandError::with_message(Exit::SourceRefused, format!("{cause}; {remedy}")).into())
+}
+
+fn print_sql(step: &Step) {
+    let alone = if step.target == Target::Index { " (run it outside a transaction)" } else { "" };
+    say!("-- This {}{alone}.", crate::commands::dlq::printable(&step.reason));
+    step.sql.trim_end().trim_end_matches(';').lines().for_each(|line| say!("{line}"));
+    say!(";\n");
+}

@@ -1,0 +1,106 @@
+//! `walpost status` in poll mode: the unsent rows, and the instances that share them.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+use serde_json::Value;
+use walpost_postgres::poll::Summary;
+
+use super::relay::{self, Readiness};
+use super::{StatusFormat, report};
+use crate::backends::polled::{Polled, STATEMENT_TIMEOUT};
+use crate::backends::setup::SetupError;
+use crate::commands::dlq::{age, printable};
+use crate::commands::hint::command;
+use crate::exit::{CommandError, Exit};
+
+/// The output of `--json`. The field names are a stable interface, and the first five are those of WAL mode.
+#[derive(Serialize)]
+struct Report<'a> {
+    relay: &'a str,
+    healthy: bool,
+    findings: &'a [String],
+    notes: &'a [String],
+    endpoint: Option<&'a Value>,
+    /// Null if the database cannot be queried.
+    poll: Option<Table<'a>>,
+}
+
+#[derive(Serialize)]
+struct Table<'a> {
+    pending: u64,
+    scheduled: u64,
+    retrying: u64,
+    parked: u64,
+    dead: u64,
+    oldest_pending_seconds: Option<f64>,
+    /// The number of buckets that each running instance holds.
+    instances: BTreeMap<&'a str, u64>,
+}
+
+pub(super) async fn status(polled: Polled<'_>, format: StatusFormat) -> Exit {
+    let query = async {
+        let sql = polled.connect(STATEMENT_TIMEOUT).await?;
+        Ok::<_, SetupError>(polled.open(&sql, None).await?.summary(&sql).await?)
+    };
+    let (summary, relay) = tokio::join!(query, relay::query(polled.settings));
+    let (summary, mut findings) = match summary {
+        Ok(summary) => (Some(summary), Vec::new()),
+        Err(error) => (None, CommandError::from(error).coded_messages()),
+    };
+    findings.extend(relay.reasons());
+    if findings.is_empty() && summary.as_ref().is_some_and(|summary| summary.instances.is_empty()) {
+        findings.push(format!(
+            "[poll_no_instance] no relay is polling {}, or none can reach its sink; check the relay's log, or run: {}",
+            polled.outbox.table,
+            command("run")
+        ));
+    }
+    match format {
+        StatusFormat::Table => print_table(polled, summary.as_ref(), &relay, &findings),
+        StatusFormat::Json => print_json(polled, summary.as_ref(), &relay, &findings),
+    }
+    if findings.is_empty() { Exit::Success } else { Exit::Unwell }
+}
+
+fn print_table(polled: Polled<'_>, summary: Option<&Summary>, relay: &Readiness, findings: &[String]) {
+    say!("relay:      {}, polling {}", polled.settings.name(), printable(&polled.outbox.table.to_string()));
+    say!("endpoint:   {}", report::endpoint(relay));
+    if let Some(Summary { pending, scheduled, retrying, parked, dead, oldest_ready, instances, .. }) = summary {
+        let oldest = oldest_ready.map(|oldest| format!(" (the oldest for {})", age(oldest))).unwrap_or_default();
+        say!(
+            "rows:       {pending} pending{oldest}, {scheduled} scheduled, {retrying} retrying, {dead} dead, {parked} parked"
+        );
+        for (name, leases) in instances {
+            let share = if polled.options.settings.is_ordered {
+                format!(", holds {leases} of 16 buckets")
+            } else {
+                String::new()
+            };
+            say!("instance:   {}{share}", printable(name));
+        }
+    }
+    findings.iter().for_each(|finding| say!("problem:    {}", printable(finding)));
+    let health = if findings.is_empty() { "healthy" } else { "unhealthy" };
+    match summary.is_some_and(|summary| summary.dead + summary.retrying > 0) {
+        true => say!("status:     {health}; some rows have failed, so run: {}", command("dlq list")),
+        false => say!("status:     {health}"),
+    }
+}
+
+fn print_json(polled: Polled<'_>, summary: Option<&Summary>, relay: &Readiness, findings: &[String]) {
+    let poll = summary.map(|summary| Table {
+        pending: summary.pending,
+        scheduled: summary.scheduled,
+        retrying: summary.retrying,
+        parked: summary.parked,
+        dead: summary.dead,
+        oldest_pending_seconds: summary.oldest_ready.map(|age| age.as_secs_f64()),
+        instances: summary.instances.iter().map(|(name, leases)| (name.as_str(), *leases)).collect(),
+    });
+    let endpoint = if let Readiness::Responded { response, .. } = relay { Some(response) } else { None };
+    let report =
+        Report { relay: polled.settings.name(), healthy: findings.is_empty(), findings, notes: &[], endpoint, poll };
+    // Converting to a `Value` sorts the keys.
+    say!("{}", serde_json::to_value(report).expect("all keys are strings"));
+}

@@ -1,0 +1,72 @@
+//! The keys of poll mode.
+
+use toml::de::DeTable;
+
+use super::{Key, Section, key_name};
+use crate::config::field::Field;
+use crate::config::finding::Place;
+use crate::config::reader::TomlReader;
+use crate::config::value::{Millis, Properties, Value, choice};
+
+choice! {
+    pub(in crate::config) enum Mode ("`\"wal\"` or `\"poll\"`") {
+        Wal = "wal",
+        Poll = "poll",
+    }
+}
+
+choice! {
+    pub(in crate::config) enum Layout ("`\"debezium\"` or `\"walpost\"`") {
+        Debezium = "debezium",
+        Walpost = "walpost",
+    }
+}
+
+choice! {
+    pub(in crate::config) enum Ordering ("`\"key\"` or `\"none\"`") {
+        Key = "key",
+        None = "none",
+    }
+}
+
+choice! {
+    pub(in crate::config) enum AfterPublish ("`\"mark\"` or `\"delete\"`") {
+        Mark = "mark",
+        Delete = "delete",
+    }
+}
+
+section! {
+    /// How the relay polls with `source.mode = "poll"`. WAL mode ignores this section. All instances that poll a table
+    /// must use the same `ordering`, `columns` and `statuses`. See `docs/polling.md`.
+    "[poll]" Poll {
+        /// Whether the events of a key stay in order.
+        ///
+        /// - `key`: each instance leases buckets of keys, and publishes each key's rows in ID order.
+        /// - `none`: instances claim single rows, and a failed row blocks nothing. This writes each row twice, so it is
+        ///   slower.
+        ordering: Ordering = Ordering::Key, "\"none\"" | "\"key\"";
+        /// What happens to a published row: `mark` sets its status to sent, and `delete` deletes it. Deleting is
+        /// faster, but leaves nothing for `walpost reconcile` to compare.
+        after_publish: AfterPublish = AfterPublish::Mark, "\"delete\"" | "\"mark\"";
+        /// The most rows that one read takes from each of the 16 buckets; at most 10,000. Each bucket is also limited
+        /// to a sixteenth of `[limits]`. Raise it for few keys and distant servers.
+        batch_rows: u64 = 500, "2000" | "500";
+        /// The duration of a lease or claim, from 1 second to 1 hour. The other instances wait this long before they
+        /// take over from one that crashed or froze. Keep it well above the time that Kafka needs for a batch.
+        lease_ms: Millis = Millis(10_000), "30000" | "10000";
+        /// The time between two reads of an idle table; at most a minute. It is the longest delay of the first event
+        /// after a pause. While events arrive, the relay reads every few milliseconds.
+        idle_interval_ms: Millis = Millis(250), "50" | "250";
+        /// The number of failed attempts that makes a row dead, when its topic is missing or denied; at most 10,000.
+        /// `[retry]` sets the delays, which are at least two seconds here. A broker outage counts against no row.
+        max_attempts: u64 = 20, "100" | "20";
+        /// The names of an existing table's state columns: `id`, `status`, `attempt_count`, `next_attempt_at`,
+        /// `last_error`, `sent_at` and `claim_token`. Each defaults to its key, and `walpost init` adds the missing
+        /// ones.
+        columns: Properties<true> = Properties::default(), "{ id = \"position\" }" | "{ id = \"id\" }";
+        /// The values of an existing status column: `pending`, `processing`, `sent` and `dead`. Each defaults to its
+        /// key. They must differ, except that `processing` may equal `pending`.
+        statuses: Properties<true> = Properties::default(), "{ pending = \"NEW\" }" | "{ pending = \"pending\" }";
+    }
+}

@@ -1,0 +1,103 @@
+//! Validates the `[poll]` section, and the keys that poll mode cannot honour.
+
+use walpost_core::port::Window;
+use walpost_postgres::poll::Options;
+
+use super::super::{DeadLetter, Limits, Retry};
+use super::Conversion;
+use crate::config::field::Field;
+use crate::config::raw::poll::{AfterPublish, Mode, Ordering};
+use crate::config::raw::{self, DlqStoreChoice, StoreKind};
+use crate::config::table_name::MAX_NAME_BYTES;
+use crate::config::value::Properties;
+
+const MAX_COUNT: u64 = 10_000;
+
+impl Conversion<'_> {
+    pub(super) fn poll(&mut self, file: &raw::File, shared: Option<(Limits, Retry, &DeadLetter)>) -> Option<Options> {
+        if file.source.mode.value == Mode::Poll {
+            self.reject_wal_features(file);
+        }
+        let (section, mut options) = (&file.poll, Options::default());
+        let lease = self.millis(&section.lease_ms, 1000, 3_600_000);
+        let idle_interval = self.millis(&section.idle_interval_ms, 1, 60_000);
+        let [batch_rows, max_attempts] = [&section.batch_rows, &section.max_attempts].map(|field| self.count(field));
+        let (columns, statuses) = (&mut options.columns, &mut options.statuses);
+        let names = [
+            ("id", &mut columns.id),
+            ("status", &mut columns.status),
+            ("attempt_count", &mut columns.attempt_count),
+            ("next_attempt_at", &mut columns.next_attempt_at),
+            ("last_error", &mut columns.last_error),
+            ("sent_at", &mut columns.sent_at),
+            ("claim_token", &mut columns.claim_token),
+        ];
+        self.map_names(&section.columns, names);
+        let values = [
+            ("pending", &mut statuses.pending),
+            ("processing", &mut statuses.processing),
+            ("sent", &mut statuses.sent),
+            ("dead", &mut statuses.dead),
+        ];
+        self.map_names(&section.statuses, values);
+        options.deletes = section.after_publish.value == AfterPublish::Delete;
+        let (settings, (limits, retry, dead_letter)) = (&mut options.settings, shared?);
+        settings.is_ordered = section.ordering.value == Ordering::Key;
+        (settings.lease, settings.idle_interval) = (lease?, idle_interval?);
+        (settings.batch_rows, settings.max_attempts) = (batch_rows?.into(), max_attempts?.into());
+        settings.limits = Window { records: limits.in_flight_records, bytes: limits.in_flight_bytes };
+        (settings.retry_initial, settings.retry_ceiling) = (retry.initial, retry.max);
+        settings.on_bad_row = dead_letter.policy.on_bad_row;
+        settings.on_closed_route = dead_letter.policy.on_closed_route;
+        Some(options)
+    }
+
+    fn count(&mut self, field: &Field<u64>) -> Option<u16> {
+        let count = u16::try_from(field.value).ok().filter(|_| (1..=MAX_COUNT).contains(&field.value));
+        if count.is_none() {
+            self.error(field, format!("[config_out_of_range] {} is out of range; use 1 to {MAX_COUNT}", field.value));
+        }
+        count
+    }
+
+    /// Replaces the names that a section sets, and checks that they all differ.
+    fn map_names<const N: usize>(&mut self, section: &Field<Properties<true>>, mut names: [(&str, &mut String); N]) {
+        let given = self.options(section, names.each_ref().map(|(key, _)| (*key, false)));
+        for ((key, name), given) in names.iter_mut().zip(given) {
+            let Some(given) = given else { continue };
+            if !(1..=MAX_NAME_BYTES).contains(&given.len()) || given.contains('\0') {
+                self.error(section, format!("{key} must have 1 to {MAX_NAME_BYTES} bytes, and no zero byte"));
+            }
+            **name = given;
+        }
+        for (index, (key, name)) in names.iter().enumerate() {
+            let same =
+                names[..index].iter().find(|other| other.1 == *name && (other.0, *key) != ("pending", "processing"));
+            if let Some((other, _)) = same {
+                self.error(section, format!("[config_conflict] {other} and {key} are both {name:?}; change one"));
+            }
+        }
+    }
+
+    fn reject_wal_features(&mut self, file: &raw::File) {
+        let conflict = |reason: &str| format!("[config_conflict] with source.mode = \"poll\", {reason}");
+        if let Some(second) = file.outboxes.get(1) {
+            let reason = conflict("a relay reads one table; run another relay for each further table");
+            self.findings.error("outbox[1]", second.place, reason);
+        }
+        for outbox in &file.outboxes {
+            for key in [&outbox.table_pattern, &outbox.message_prefix].into_iter().filter(|key| key.is_set()) {
+                self.error(key, conflict("an outbox must be one table; set table instead, or use WAL mode"));
+            }
+            if outbox.backfill.is_set() {
+                self.error(&outbox.backfill, conflict("every pending row is published anyway; remove this section"));
+            }
+        }
+        if file.checkpoint.store.value == StoreKind::Kafka {
+            self.error(&file.checkpoint.store, conflict("delivery is at least once; remove this key, or use WAL mode"));
+        }
+        if file.dead_letter.store.value == Some(DlqStoreChoice::Kafka) {
+            self.error(&file.dead_letter.store, conflict("dead rows stay in the outbox table; remove this key"));
+        }
+    }
+}

@@ -1,0 +1,212 @@
+//! The driver of poll mode. It connects a [`Poller`] to the sink and to three database sessions.
+//!
+//! An error that needs an operator ends the process only at the start. Later, every failed statement is retried, and
+//! `/readyz` reports it.
+
+mod database;
+mod report;
+
+use std::pin::pin;
+use std::time::Duration;
+
+use database::{Database, Response};
+use report::Reporter;
+use tokio::time::{sleep, sleep_until, timeout};
+use walpost_core::poll::{Fatal, Poller};
+use walpost_core::port::{Delivery, Sink as _};
+use walpost_core::time::Moment;
+use walpost_core::util::backoff::Backoff;
+use walpost_postgres::poll::PolledTable;
+
+use crate::backends::polled::{Polled, STATEMENT_TIMEOUT};
+use crate::backends::setup::{SetupError, postgres_error};
+use crate::backends::sink::AnySink;
+use crate::exit::{CommandError, Exit, Outcome};
+use crate::runtime::signals::Stop;
+use crate::runtime::table_session::seed;
+use crate::telemetry::clock::Clock;
+use crate::telemetry::recorder::Recorder;
+
+/// How long a stopping relay waits to give up its leases. They expire anyway.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Polls until a stop is requested or an error needs an operator. Calls `on_start` once the table is open.
+pub(crate) async fn run(
+    polled: Polled<'_>,
+    (sink, mut stop): (&mut AnySink, Stop),
+    mut recorder: Recorder,
+    on_start: impl FnOnce(),
+) -> Outcome {
+    let table = tokio::select! {
+        table = open(polled, &mut recorder) => table?,
+        () = stop.asked() => return Ok(Exit::Success),
+    };
+    let clock = recorder.status().clock();
+    let database = Database::start(polled.settings, table);
+    tracing::info!(code = "polling", instance = database.instance(), table = %polled.outbox.table, "polling");
+    on_start();
+    let mut driver = Driver {
+        poller: Poller::new(polled.options.settings.clone(), seed(), clock.now()),
+        reporter: Reporter::new(polled, recorder),
+        database,
+        clock,
+        stop,
+        stop_timeout: polled.settings.stop_timeout(),
+        stop_by: None,
+    };
+    let outcome = driver.run(sink).await;
+    driver.reporter.recorder.stopping();
+    if let Ok(Err(error)) = timeout(LEAVE_TIMEOUT, driver.database.leave()).await {
+        tracing::debug!(%error, "cannot give up the leases");
+    }
+    outcome
+}
+
+/// Opens the table, and retries while the database is unreachable.
+async fn open(polled: Polled<'_>, recorder: &mut Recorder) -> Result<PolledTable, CommandError> {
+    let retry = polled.settings.retry();
+    let mut backoff = Backoff::new(retry.initial(), retry.max(), seed());
+    loop {
+        let attempt = async {
+            let sql = polled.connect(STATEMENT_TIMEOUT).await?;
+            if polled.settings.source().may_create() {
+                polled.create(&sql).await?;
+            }
+            polled.open(&sql, None).await
+        };
+        let reason = match attempt.await {
+            Err(SetupError::Postgres(error)) if error.class().is_retried() => postgres_error(&error).to_string(),
+            result => return Ok(result?),
+        };
+        recorder.reconnecting("postgres", &reason);
+        let wait = backoff.next_wait();
+        let (tries, wait_ms) = (backoff.tries(), wait.as_millis());
+        tracing::warn!(code = "reconnecting", reason, tries, wait_ms, "retrying after a delay");
+        sleep(wait).await;
+    }
+}
+
+struct Driver {
+    poller: Poller,
+    reporter: Reporter,
+    database: Database,
+    clock: Clock,
+    stop: Stop,
+    stop_timeout: Duration,
+    /// When to give up on the remaining rows, once the poller is stopping.
+    stop_by: Option<Moment>,
+}
+
+impl Driver {
+    async fn run(&mut self, sink: &mut AnySink) -> Outcome {
+        let mut deliveries: Vec<Delivery> = Vec::new();
+        loop {
+            if let Some(failure) = sink.verdict() {
+                return Err(CommandError::because(sink.exit(), failure));
+            }
+            self.poller.set_sink_reachable(sink.away().is_none());
+            self.reporter.recorder.sink_unreachable(sink.away());
+            self.publish(sink);
+            if self.poller.take_reset(self.clock.now()) && self.reset(sink).await {
+                continue;
+            }
+            if !self.advance() {
+                return self.outcome(sink.exit());
+            }
+            tokio::select! {
+                () = sink.next_deliveries(&mut deliveries) => {
+                    let now = self.clock.now();
+                    for delivery in deliveries.drain(..) {
+                        self.reporter.delivered(&delivery);
+                        self.poller.delivered(delivery, now);
+                    }
+                }
+                () = self.next_event() => {}
+            }
+        }
+    }
+
+    fn publish(&mut self, sink: &mut AnySink) {
+        let mut has_published = false;
+        self.poller.publish(self.clock.now(), |ticket, record| {
+            has_published = true;
+            sink.publish(ticket, record).inspect_err(|refusal| self.reporter.recorder.refused(refusal))
+        });
+        // No further record follows until these are acknowledged and their bucket is read again.
+        if has_published {
+            sink.hurry();
+        }
+    }
+
+    /// Resets the sink, and keeps the leases meanwhile. Returns `false` if the relay must exit first.
+    async fn reset(&mut self, sink: &mut AnySink) -> bool {
+        let mut reset = pin!(sink.reset());
+        while self.advance() {
+            tokio::select! {
+                outcome = &mut reset => {
+                    self.reporter.reset(&outcome);
+                    self.poller.sink_reset(outcome, self.clock.now());
+                    return true;
+                }
+                () = self.next_event() => {}
+            }
+        }
+        false
+    }
+
+    /// Starts the database requests that are due. Returns `false` if the relay must exit.
+    fn advance(&mut self) -> bool {
+        let now = self.clock.now();
+        while let Some(request) = self.poller.next_request(now) {
+            self.reporter.requested(&request, now);
+            self.database.send(request);
+        }
+        self.reporter.turn(&self.poller, now);
+        if self.poller.is_stopping() {
+            self.stop_by.get_or_insert(now.after(self.stop_timeout));
+        }
+        !self.poller.is_stopped() && self.stop_by.is_none_or(|stop_by| now < stop_by)
+    }
+
+    /// Waits for a response, a timer or a stop request, and passes it to the poller. Cancel-safe.
+    async fn next_event(&mut self) {
+        let now = self.clock.now();
+        let wake_at =
+            [self.stop_by, self.reporter.deadline()].into_iter().flatten().fold(self.poller.deadline(now), Moment::min);
+        tokio::select! {
+            response = self.database.next() => self.respond(response),
+            () = self.stop.asked(), if !self.poller.is_stopping() => self.poller.stop(),
+            () = sleep_until(self.clock.instant_of(wake_at)) => {}
+        }
+    }
+
+    fn respond(&mut self, response: Response) {
+        let now = self.clock.now();
+        self.reporter.responded(&response, now);
+        match response {
+            Response::Leased(grant) => self.poller.leased(grant.ok()),
+            Response::Read(read) => self.poller.read(read.ok().map(|(rows, _)| rows), now),
+            Response::Written(_, fenced) => self.poller.written(fenced.as_deref().ok(), now),
+            Response::Swept(sweep) => self.poller.swept(sweep.ok().map(|sweep| sweep.released > 0), now),
+        }
+    }
+
+    fn outcome(&self, sink_exit: Exit) -> Outcome {
+        match self.poller.fatal() {
+            Some(Fatal::Sink(failure)) => Err(CommandError::because(sink_exit, failure.clone())),
+            Some(Fatal::Row(id, reason)) => {
+                let message = format!(
+                    "{reason}; the relay stopped at row {id} because dead_letter.on_bad_row is \"stop\", so correct or \
+                     delete that row, and start it again"
+                );
+                Err(CommandError::with_message(Exit::BadRow, message))
+            }
+            _ if self.poller.is_stopped() => Ok(Exit::Success),
+            _ => {
+                let message = "[stop_incomplete] stopped before all rows that were read were marked as sent; they \
+                               stay in the table, and will be published again";
+                Err(CommandError::with_message(Exit::ForcedStop, message))
+            }
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! Runs the poller's requests in three tasks, so that reads, writes and lease renewals do not wait for each other.
+
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::task::JoinHandle;
+use walpost_core::poll::{Grant, Outcomes, Read, Request, Rows};
+use walpost_postgres::Error as PostgresError;
+use walpost_postgres::client::sql::Session;
+use walpost_postgres::poll::{Instance, PolledTable, Reader, Sweep};
+
+use crate::backends::polled::{Polled, STATEMENT_TIMEOUT};
+use crate::backends::setup::SetupError;
+use crate::config::{Environment as _, Process, Settings};
+use crate::exit::CommandError;
+use crate::runtime::table_session::seed;
+use crate::telemetry::server::wall_clock;
+
+/// The result of a request. An error is its message.
+pub(super) enum Response {
+    Leased(Result<Grant, String>),
+    /// The rows, and the column of each value that their records do not preserve.
+    Read(Result<(Vec<Rows>, Vec<Arc<str>>), String>),
+    /// The outcomes, and the buckets among them that another instance has taken.
+    Written(Vec<Outcomes>, Result<Vec<u8>, String>),
+    Swept(Result<Sweep, String>),
+}
+
+struct Shared {
+    settings: Settings,
+    table: PolledTable,
+    instance: Instance,
+}
+
+pub(super) struct Database {
+    shared: Rc<Shared>,
+    name: String,
+    /// The tasks for leases, reads and writes.
+    workers: [(UnboundedSender<Request>, JoinHandle<Worker>); 3],
+    responses: UnboundedReceiver<Response>,
+}
+
+impl Database {
+    pub(super) fn start(settings: &Settings, table: PolledTable) -> Self {
+        let host = Process.read(Path::new("/proc/sys/kernel/hostname")).unwrap_or_default();
+        let name = format!("{}-{}-{:08x}", host.trim(), std::process::id(), seed() & 0xffff_ffff);
+        let shared = Rc::new(Shared { settings: settings.clone(), table, instance: Instance::new(&name) });
+        let (sender, responses) = unbounded_channel();
+        let workers = [(); 3].map(|()| {
+            let (requests, receiver) = unbounded_channel();
+            let worker = Worker { shared: Rc::clone(&shared), session: None, reader: None };
+            (requests, tokio::task::spawn_local(worker.run(receiver, sender.clone())))
+        });
+        Self { shared, name, workers, responses }
+    }
+
+    pub(super) fn instance(&self) -> &str {
+        &self.name
+    }
+
+    pub(super) fn send(&self, request: Request) {
+        let [leases, reads, writes] = &self.workers;
+        let (requests, _) = match request {
+            Request::Lease(_) => leases,
+            Request::Read(_) => reads,
+            _ => writes,
+        };
+        // A worker ends only when its sender is dropped.
+        let _ = requests.send(request);
+    }
+
+    /// Waits for the next response. Cancel-safe.
+    pub(super) async fn next(&mut self) -> Response {
+        match self.responses.recv().await {
+            Some(response) => response,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Gives up the leases, after any renewal that is still running.
+    pub(super) async fn leave(self) -> Result<(), PostgresError> {
+        let [(requests, task), ..] = self.workers;
+        drop(requests);
+        let Ok(Worker { session: Some(session), .. }) = task.await else { return Ok(()) };
+        self.shared.instance.leave(&session, &self.shared.table).await
+    }
+}
+
+/// One session, which is replaced after any error, because a failover may have made its server a standby.
+struct Worker {
+    shared: Rc<Shared>,
+    session: Option<Session>,
+    reader: Option<Reader>,
+}
+
+impl Worker {
+    async fn run(mut self, mut requests: UnboundedReceiver<Request>, responses: UnboundedSender<Response>) -> Self {
+        let shared = Rc::clone(&self.shared);
+        let Shared { table, instance, .. } = &*shared;
+        while let Some(request) = requests.recv().await {
+            let response = match request {
+                Request::Lease(released) => {
+                    Response::Leased(self.attempt(async |sql| Ok(instance.lease(sql, table, &released).await?)).await)
+                }
+                Request::Read(read) => {
+                    let mut reader = self.reader.take().unwrap_or_else(|| Reader::new(table.clone()));
+                    let rows =
+                        self.attempt(async |sql| read_rows(sql, &mut reader, &read, &shared.settings).await).await;
+                    let lossy = self.reader.insert(reader).take_lossy_values();
+                    Response::Read(rows.map(|rows| (rows, lossy)))
+                }
+                Request::Write(outcomes) => {
+                    let fenced = self.attempt(async |sql| Ok(table.write(sql, &outcomes).await?)).await;
+                    Response::Written(outcomes, fenced)
+                }
+                _ => Response::Swept(self.attempt(async |sql| Ok(table.sweep(sql).await?)).await),
+            };
+            // The driver may have stopped listening.
+            let _ = responses.send(response);
+        }
+        self
+    }
+
+    async fn attempt<T>(&mut self, work: impl AsyncFnOnce(&Session) -> Result<T, SetupError>) -> Result<T, String> {
+        let result = async {
+            let session = match self.session.take().filter(|session| !session.is_closed()) {
+                Some(session) => session,
+                None => Session::connect(self.shared.settings.source().connection(), STATEMENT_TIMEOUT).await?,
+            };
+            let result = work(&session).await?;
+            self.session = Some(session);
+            Ok::<_, SetupError>(result)
+        };
+        result.await.map_err(|error| CommandError::from(error).messages().join("; "))
+    }
+}
+
+/// Reads rows. If the table has changed, binds the router again, and leaves the rows for the next read.
+async fn read_rows(
+    sql: &Session,
+    reader: &mut Reader,
+    read: &Read,
+    settings: &Settings,
+) -> Result<Vec<Rows>, SetupError> {
+    const UNDEFINED_COLUMN: &str = "42703";
+    let error = match reader.read(sql, read, wall_clock()).await {
+        Ok(Some(rows)) => return Ok(rows),
+        Ok(None) => None,
+        Err(error) if error.sqlstate() == Some(UNDEFINED_COLUMN) => Some(error),
+        Err(error) => return Err(error.into()),
+    };
+    if let Some(polled) = Polled::of(settings) {
+        *reader = Reader::new(polled.open(sql, None).await?);
+    }
+    error.map_or(Ok(Vec::new()), |error| Err(error.into()))
+}

@@ -1,0 +1,205 @@
+//! Turns the events of poll mode into log lines, metrics and health.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use walpost_core::diagnostics::failure::{Class, Failure};
+use walpost_core::poll::{Outcomes, Poller, Request, Rows};
+use walpost_core::port::Delivery;
+use walpost_core::table::TableName;
+use walpost_core::time::Moment;
+use walpost_core::wal::session::LossyValues;
+
+use super::database::Response;
+use crate::backends::polled::Polled;
+use crate::runtime::driver::LossLog;
+use crate::telemetry::events;
+use crate::telemetry::recorder::{PollReport, Recorder};
+
+/// The shortest time between two updates of the shared status.
+const COPY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The number of failed rows that are logged one by one, and the sampling interval after that.
+const FAILED_ROW_LOG_LIMIT: u64 = 100;
+
+/// The time after which a statement that keeps failing is logged again.
+const LOG_INTERVAL: Duration = Duration::from_secs(30);
+
+#[derive(Debug, Clone, Copy)]
+enum Statement {
+    Lease,
+    Read,
+    Write,
+    Sweep,
+}
+
+#[derive(Debug, Default)]
+struct StatementState {
+    requested_at: Option<Moment>,
+    /// The error of the last attempt, and when it was logged.
+    failure: Option<(String, Moment)>,
+}
+
+pub(super) struct Reporter {
+    pub(super) recorder: Recorder,
+    table: TableName,
+    stalled_after: Duration,
+    report: PollReport,
+    statements: [StatementState; 4],
+    is_ordered: bool,
+    leases: usize,
+    failed_rows: u64,
+    has_logged_delivery: bool,
+    loss_log: LossLog,
+    next_copy_at: Option<Moment>,
+    is_copied: bool,
+}
+
+impl Reporter {
+    pub(super) fn new(polled: Polled<'_>, recorder: Recorder) -> Self {
+        Self {
+            recorder,
+            table: polled.outbox.table.clone(),
+            stalled_after: polled.settings.http().stalled_after(),
+            report: PollReport::default(),
+            statements: Default::default(),
+            is_ordered: polled.options.settings.is_ordered,
+            leases: 0,
+            failed_rows: 0,
+            has_logged_delivery: false,
+            loss_log: LossLog::default(),
+            next_copy_at: None,
+            is_copied: false,
+        }
+    }
+
+    /// Counts a delivery report. Only the first failure before a reset is logged, because a whole batch shares it.
+    pub(super) fn delivered(&mut self, delivery: &Delivery) {
+        let Err(failure) = &delivery.outcome else { return self.recorder.delivered() };
+        self.recorder.undelivered(failure);
+        if failure.class != Class::Withdrawn && !std::mem::replace(&mut self.has_logged_delivery, true) {
+            events::undelivered(failure);
+        }
+    }
+
+    pub(super) fn reset(&mut self, outcome: &Result<(), Failure>) {
+        self.recorder.reset(outcome.is_ok());
+        outcome.as_ref().err().into_iter().for_each(events::reset_failed);
+        self.has_logged_delivery = false;
+    }
+
+    pub(super) fn requested(&mut self, request: &Request, now: Moment) {
+        let statement = match request {
+            Request::Lease(_) => Statement::Lease,
+            Request::Read(_) => Statement::Read,
+            Request::Write(_) => Statement::Write,
+            _ => Statement::Sweep,
+        };
+        self.statements[statement as usize].requested_at = Some(now);
+    }
+
+    pub(super) fn responded(&mut self, response: &Response, now: Moment) {
+        let (statement, result) = match response {
+            Response::Leased(grant) => (Statement::Lease, grant.as_ref().map(|grant| self.leased(grant.leases.len()))),
+            Response::Read(read) => (Statement::Read, read.as_ref().map(|(rows, lossy)| self.read(rows, lossy, now))),
+            Response::Written(outcomes, fenced) => {
+                (Statement::Write, fenced.as_ref().map(|fenced| self.written(outcomes, fenced)))
+            }
+            Response::Swept(sweep) => (Statement::Sweep, sweep.as_ref().map(|sweep| self.report.swept(*sweep))),
+        };
+        let was_failing = self.statements.iter().any(|state| state.failure.is_some());
+        let last = std::mem::take(&mut self.statements[statement as usize]).failure;
+        let Err(reason) = result else {
+            if was_failing && self.statements.iter().all(|state| state.failure.is_none()) {
+                tracing::info!(code = "polling_resumed", "the database accepts all statements again");
+            }
+            return;
+        };
+        let others = self.statements.iter().filter_map(|state| state.failure.as_ref());
+        let logged = others.chain(&last).find(|(known, at)| known == reason && now.since(*at) < LOG_INTERVAL);
+        let logged_at = logged.map(|(_, at)| *at).unwrap_or_else(|| {
+            tracing::warn!(code = "poll_statement_failed", ?statement, reason, "a database statement failed; retrying");
+            now
+        });
+        self.statements[statement as usize].failure = Some((reason.clone(), logged_at));
+        self.report.failed_statements += 1;
+    }
+
+    /// Updates the shared status, if that is due.
+    pub(super) fn turn(&mut self, poller: &Poller, now: Moment) {
+        self.is_copied = self.next_copy_at.is_none_or(|at| now >= at);
+        if !self.is_copied {
+            return;
+        }
+        self.next_copy_at = Some(now.after(COPY_INTERVAL));
+        let waited = self.statements.iter().filter_map(|state| Some(now.since(state.requested_at?))).max();
+        let hang = waited.filter(|waited| *waited >= self.stalled_after).map(|waited| {
+            format!(
+                "[poll_statement_stalled] a statement has run for {} s; check for locks on {}",
+                waited.as_secs(),
+                self.table
+            )
+        });
+        let failure = self.statements.iter().find_map(|state| Some(state.failure.as_ref()?.0.clone()));
+        self.recorder.polled(poller, &self.report, failure.or(hang), now);
+    }
+
+    /// Returns when the shared status must be updated, if it is out of date.
+    pub(super) fn deadline(&self) -> Option<Moment> {
+        self.next_copy_at.filter(|_| !self.is_copied)
+    }
+
+    fn leased(&mut self, leases: usize) {
+        if std::mem::replace(&mut self.leases, leases) != leases {
+            tracing::info!(code = "leases_changed", leases, "this instance now holds {leases} of the 16 buckets");
+        }
+        // An instance without leases reads nothing, so no read would clear the failure.
+        if leases == 0 && self.is_ordered {
+            self.statements[Statement::Read as usize].failure = None;
+        }
+    }
+
+    fn read(&mut self, result: &[Rows], lossy: &[std::sync::Arc<str>], now: Moment) {
+        for record in result.iter().flat_map(|rows| &rows.rows).filter_map(|row| row.record.as_ref()?.as_ref().ok()) {
+            self.report.traffic.count(&self.table, record);
+        }
+        let mut values: LossyValues = BTreeMap::new();
+        lossy.iter().for_each(|column| *values.entry((self.table.clone(), column.clone())).or_default() += 1);
+        self.recorder.status().add_lossy_values(lossy.len() as u64);
+        self.loss_log.record(values, now);
+    }
+
+    fn written(&mut self, outcomes: &[Outcomes], fenced: &[u8]) {
+        for Outcomes { bucket, sent, parked, failed, .. } in outcomes {
+            if fenced.contains(bucket) {
+                self.report.fenced_writes += 1;
+                tracing::warn!(
+                    code = "lease_lost",
+                    bucket,
+                    duplicates = sent.len(),
+                    "another instance took over a bucket and publishes its last rows again; if this recurs, raise \
+                     poll.lease_ms"
+                );
+                continue;
+            }
+            self.report.parked_rows += parked.len() as u64;
+            for failed in failed {
+                self.report.dead_rows += u64::from(failed.retry_after.is_none());
+                self.failed_rows += 1;
+                if self.failed_rows > FAILED_ROW_LOG_LIMIT && !self.failed_rows.is_multiple_of(FAILED_ROW_LOG_LIMIT) {
+                    continue;
+                }
+                let (table, row, attempts, reason) = (&self.table, failed.id, failed.attempts, &failed.reason);
+                match failed.retry_after.map(|delay| delay.as_millis()) {
+                    Some(wait_ms) => tracing::warn!(
+                        code = "row_retrying", %table, row, attempts, wait_ms, reason, "cannot publish a row; retrying"
+                    ),
+                    None => tracing::warn!(
+                        code = "row_dead", %table, row, attempts, reason,
+                        "cannot publish a row, and marked it as dead; to inspect it, run: walpost dlq list"
+                    ),
+                }
+            }
+        }
+    }
+}
