@@ -125,7 +125,7 @@ fn install_all(steps: &mut Steps, versions: &[u32]) -> Result<()> {
 /// Installs the build tools, the servers and the given PostgreSQL versions.
 fn install_servers(versions: &[u32]) -> Result<()> {
     let others = if versions.is_empty() { &[][..] } else { &[Need::PostgresVersions] };
-    install(&[&[Need::Build, Need::Postgres, Need::Kafka], others].concat())?;
+    install(&[&[Need::Build, Need::Postgres, Need::PgBouncer, Need::Kafka], others].concat())?;
     versions.iter().try_for_each(|major| postgres_of(*major).map(drop))?;
     Ok(())
 }

@@ -22,6 +22,7 @@ mod install;
 mod jars;
 mod kafka;
 mod kdc;
+mod pgbouncer;
 mod ports;
 mod postgres;
 mod process;
@@ -43,6 +44,7 @@ pub use kafka::{Kafka, KafkaBuilder, KafkaEndpoint};
 #[cfg(feature = "clients")]
 pub use kafka::{KafkaUser, Operation, Resource, Right};
 pub use kdc::Kdc;
+pub use pgbouncer::PgBouncer;
 pub use postgres::{Authentication, Database, Postgres, PostgresBuilder, PostgresEndpoint, Row, Stop};
 #[cfg(feature = "clients")]
 pub(crate) use process::tail;

@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 
 use super::account::is_root;
 use super::jars::{DEBEZIUM, KAFKA, services_folder};
-use super::process::check;
+use super::process::run;
 use super::scratch::create_dir;
 use super::{Error, Result};
 
@@ -34,6 +34,8 @@ pub enum Need {
     Python,
     /// Valgrind, for instruction counts.
     Valgrind,
+    /// The PgBouncer connection pooler.
+    PgBouncer,
 }
 
 /// Installs any missing packages and jars.
@@ -94,6 +96,12 @@ pub(super) fn postgres_programs() -> Option<PathBuf> {
 pub(super) fn psql_program() -> PathBuf {
     let installed = installed_programs().map(|dir| dir.join("psql"));
     installed.filter(|program| program.is_file()).unwrap_or_else(|| "psql".into())
+}
+
+/// Returns the PgBouncer binary. Debian puts it in `/usr/sbin`, which is only on root's `PATH`.
+pub(super) fn pgbouncer_program() -> &'static Path {
+    let debian = Path::new("/usr/sbin/pgbouncer");
+    if debian.is_file() { debian } else { Path::new("pgbouncer") }
 }
 
 fn installed_programs() -> Option<PathBuf> {
@@ -171,6 +179,10 @@ fn missing_packages(needs: &[Need]) -> Vec<&'static str> {
                 require(python.is_ok_and(|status| status.success()), "python3-venv");
             }
             Need::Valgrind => require(is_program("valgrind"), "valgrind"),
+            Need::PgBouncer => {
+                require(pgbouncer_program().is_file() || is_program("pgbouncer"), "pgbouncer");
+                require(is_program("setpriv"), "util-linux");
+            }
             Need::Debezium => {
                 require(is_program("java"), "openjdk-17-jre-headless");
                 require(DEBEZIUM.are_downloaded() || is_program("mvn"), "maven");
@@ -218,6 +230,9 @@ fn install_packages(packages: &[&'static str], needs: &[Need]) -> Result<()> {
     if let Err(error) = installed {
         return fail(&format!("apt-get cannot install them ({error})"));
     }
+    if packages.contains(&"pgbouncer") {
+        disable_service(use_sudo, "pgbouncer")?;
+    }
     match missing_packages(needs) {
         none if none.is_empty() => Ok(()),
         packages => {
@@ -231,18 +246,27 @@ fn can_sudo() -> bool {
     status.is_ok_and(|status| status.success())
 }
 
-fn apt_get(use_sudo: bool, arguments: &[&str]) -> Result<()> {
+/// Stops and disables the system service that Debian starts when it installs a package. Both commands work with and
+/// without systemd.
+fn disable_service(use_sudo: bool, name: &str) -> Result<()> {
+    run(as_root(use_sudo, &["/usr/sbin/invoke-rc.d", name, "stop"]), &format!("invoke-rc.d {name} stop"))?;
+    run(as_root(use_sudo, &["/usr/sbin/update-rc.d", name, "disable"]), &format!("update-rc.d {name} disable"))?;
+    Ok(())
+}
+
+/// Returns a command that passes `arguments` to `env` as root.
+fn as_root(use_sudo: bool, arguments: &[&str]) -> Command {
     let mut command = Command::new(if use_sudo { "sudo" } else { "env" });
     if use_sudo {
         command.args(["-n", "env"]);
     }
+    command.args(arguments);
     command
-        .arg("DEBIAN_FRONTEND=noninteractive")
-        .args(["apt-get", "-q", "-o", "DPkg::Lock::Timeout=300"])
-        .args(arguments);
-    let what = format!("apt-get {}", arguments.join(" "));
-    let output = command.stdin(Stdio::null()).output().map_err(Error::io(format_args!("run {what}")))?;
-    check(&output, &what).map(drop)
+}
+
+fn apt_get(use_sudo: bool, arguments: &[&str]) -> Result<()> {
+    let apt_get = ["DEBIAN_FRONTEND=noninteractive", "apt-get", "-q", "-o", "DPkg::Lock::Timeout=300"];
+    run(as_root(use_sudo, &[&apt_get, arguments].concat()), &format!("apt-get {}", arguments.join(" "))).map(drop)
 }
 
 #[cfg(test)]

@@ -28,7 +28,7 @@ pub struct PostgresEndpoint {
 
 impl PostgresEndpoint {
     /// Creates the superuser's endpoint for a local test server.
-    pub(super) fn new(port: u16, password: Option<&str>) -> Self {
+    pub(in crate::servers) fn new(port: u16, password: Option<&str>) -> Self {
         let (user, host) = ("postgres".to_owned(), "127.0.0.1".to_owned());
         Self { user, password: password.map(escape), host, port, parameters: String::new() }
     }
