@@ -29,6 +29,7 @@ mod neighbours;
 mod outages;
 mod parity;
 mod parking;
+mod polling;
 mod postgres_faults;
 mod repair;
 mod rig;

@@ -118,7 +118,9 @@ impl Driver {
                     let now = self.clock.now();
                     for delivery in deliveries.drain(..) {
                         self.reporter.delivered(&delivery);
-                        self.poller.delivered(delivery, now);
+                        if let Some(record) = self.poller.delivered(delivery, now) {
+                            self.reporter.published(&record);
+                        }
                     }
                 }
                 () = self.next_event() => {}

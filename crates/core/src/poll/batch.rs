@@ -90,11 +90,14 @@ impl Batch {
         self.cursor = self.cursor.min(index);
     }
 
-    pub(super) fn sent(&mut self, index: usize) {
-        let row = &self.entries[index].row;
+    /// Finishes an acknowledged row, and returns its record.
+    pub(super) fn sent(&mut self, index: usize) -> Option<Record> {
+        let row = &mut self.entries[index].row;
+        let record = row.record.take()?.ok();
         self.outcomes.sent.push(row.id);
         self.unblocks |= row.attempts > 0;
         self.finish(index);
+        record
     }
 
     pub(super) fn failed(&mut self, index: usize, failed: Failed, blocks_key: bool) {

@@ -122,9 +122,9 @@ impl Poller {
         self.offer_at = self.publisher.publish(now, sink).then(|| now.after(SHORT_WAIT));
     }
 
-    /// Handles a delivery report.
-    pub fn delivered(&mut self, delivery: Delivery, now: Moment) {
-        self.publisher.delivered(delivery, now);
+    /// Handles a delivery report, and returns the record if it was acknowledged.
+    pub fn delivered(&mut self, delivery: Delivery, now: Moment) -> Option<Record> {
+        self.publisher.delivered(delivery, now)
     }
 
     /// Returns whether the sink must be reset now. Answer with [`sink_reset`](Self::sink_reset).

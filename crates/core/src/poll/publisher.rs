@@ -241,18 +241,19 @@ impl Publisher {
         }
     }
 
-    pub(super) fn delivered(&mut self, Delivery { ticket, outcome }: Delivery, now: Moment) {
+    /// Handles a delivery report, and returns the record if it was acknowledged.
+    pub(super) fn delivered(&mut self, Delivery { ticket, outcome }: Delivery, now: Moment) -> Option<Record> {
         let find = |(at, batch): (usize, &Batch)| Some((at, batch.index_of(ticket)?));
-        let Some(position @ (batch, index)) = self.batches.iter().enumerate().find_map(find) else { return };
+        let position @ (batch, index) = self.batches.iter().enumerate().find_map(find)?;
         let entry = &self.batches[batch].entries[index];
-        let Some(record) = entry.record().filter(|_| entry.state == State::InFlight) else { return };
+        let record = entry.record().filter(|_| entry.state == State::InFlight)?;
         self.in_flight -= 1;
         self.closed.get_mut(&record.topic).into_iter().for_each(|topic| topic.probe = None);
-        match outcome {
+        let acknowledged = match outcome {
             Ok(()) => {
                 self.closed.remove(&record.topic);
                 self.outage = None;
-                self.batches[batch].sent(index);
+                self.batches[batch].sent(index)
             }
             Err(failure) => {
                 self.batches[batch].send_again(index);
@@ -264,9 +265,11 @@ impl Publisher {
                     Class::Route => self.close_topic(position, failure.reason, now),
                     Class::Sink | Class::Withdrawn | Class::Configuration => self.sink_failed(failure),
                 }
+                None
             }
-        }
+        };
         self.resume_if_collected(now);
+        acknowledged
     }
 
     fn close_topic(&mut self, (batch, index): Position, reason: String, now: Moment) {

@@ -1,4 +1,4 @@
-//! Runs up to three pollers against a model of the table and the broker, with seeded faults. `POLL_SEED` repeats one
+//! Runs up to three pollers against a model of the table and the broker, with seeded faults. `WALPOST_SEED` repeats one
 //! run.
 
 mod broker;
@@ -127,14 +127,14 @@ fn run(seed: u64) -> Coverage {
 #[test]
 #[allow(clippy::disallowed_methods, reason = "the variable only selects the seed")]
 fn pollers_lose_nothing_and_keep_each_key_in_order() {
-    if let Ok(seed) = std::env::var("POLL_SEED") {
+    if let Ok(seed) = std::env::var("WALPOST_SEED") {
         run(seed.parse().unwrap());
         return;
     }
     let mut coverage = Coverage::new();
     for seed in 0..SEEDS {
         let result = std::panic::catch_unwind(|| run(seed));
-        assert!(result.is_ok(), "the run failed; repeat it with POLL_SEED={seed}");
+        assert!(result.is_ok(), "the run failed; repeat it with WALPOST_SEED={seed}");
         result.into_iter().flatten().for_each(|(situation, count)| *coverage.entry(situation).or_default() += count);
     }
     let expected = [

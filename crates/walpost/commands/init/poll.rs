@@ -103,6 +103,5 @@ async fn apply(step: &Step, sql: &sql::Session) -> Result<(), SetupError> {
 fn print_sql(step: &Step) {
     let alone = if step.target == Target::Index { " (run it outside a transaction)" } else { "" };
     say!("-- This {}{alone}.", crate::commands::dlq::printable(&step.reason));
-    step.sql.trim_end().trim_end_matches(';').lines().for_each(|line| say!("{line}"));
-    say!(";\n");
+    say!("{};\n", step.sql.trim_end().trim_end_matches(';'));
 }

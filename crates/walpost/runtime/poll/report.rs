@@ -1,11 +1,13 @@
 //! Turns the events of poll mode into log lines, metrics and health.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use walpost_core::diagnostics::failure::{Class, Failure};
-use walpost_core::poll::{Outcomes, Poller, Request, Rows};
+use walpost_core::poll::{Outcomes, Poller, Request};
 use walpost_core::port::Delivery;
+use walpost_core::record::Record;
 use walpost_core::table::TableName;
 use walpost_core::time::Moment;
 use walpost_core::wal::session::LossyValues;
@@ -82,6 +84,10 @@ impl Reporter {
         }
     }
 
+    pub(super) fn published(&mut self, record: &Record) {
+        self.report.traffic.count(&self.table, record);
+    }
+
     pub(super) fn reset(&mut self, outcome: &Result<(), Failure>) {
         self.recorder.reset(outcome.is_ok());
         outcome.as_ref().err().into_iter().for_each(events::reset_failed);
@@ -101,7 +107,7 @@ impl Reporter {
     pub(super) fn responded(&mut self, response: &Response, now: Moment) {
         let (statement, result) = match response {
             Response::Leased(grant) => (Statement::Lease, grant.as_ref().map(|grant| self.leased(grant.leases.len()))),
-            Response::Read(read) => (Statement::Read, read.as_ref().map(|(rows, lossy)| self.read(rows, lossy, now))),
+            Response::Read(read) => (Statement::Read, read.as_ref().map(|(_, lossy)| self.lost_values(lossy, now))),
             Response::Written(outcomes, fenced) => {
                 (Statement::Write, fenced.as_ref().map(|fenced| self.written(outcomes, fenced)))
             }
@@ -159,10 +165,7 @@ impl Reporter {
         }
     }
 
-    fn read(&mut self, result: &[Rows], lossy: &[std::sync::Arc<str>], now: Moment) {
-        for record in result.iter().flat_map(|rows| &rows.rows).filter_map(|row| row.record.as_ref()?.as_ref().ok()) {
-            self.report.traffic.count(&self.table, record);
-        }
+    fn lost_values(&mut self, lossy: &[Arc<str>], now: Moment) {
         let mut values: LossyValues = BTreeMap::new();
         lossy.iter().for_each(|column| *values.entry((self.table.clone(), column.clone())).or_default() += 1);
         self.recorder.status().add_lossy_values(lossy.len() as u64);

@@ -60,7 +60,7 @@ impl Instance {
         if deliveries.is_empty() && responses.is_empty() && now < self.wakes_at {
             return;
         }
-        deliveries.into_iter().for_each(|delivery| poller.delivered(delivery, now));
+        deliveries.into_iter().for_each(|delivery| drop(poller.delivered(delivery, now)));
         for (_, response) in responses {
             match response {
                 Response::Leased(grant) => poller.leased(grant),

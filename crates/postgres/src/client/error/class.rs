@@ -113,9 +113,9 @@ fn classify(phase: Phase, error: &ServerError) -> Class {
         "22023" => Class::NeedsOperator(
             "the server rejected a parameter: correct the options in source.url and the publication",
         ),
-        "08P01" if error.message.contains("startup parameter") => {
-            Class::NeedsOperator("the connection goes through a pooler: point source.url directly at PostgreSQL")
-        }
+        "08P01" if error.message.contains("startup parameter") => Class::NeedsOperator(
+            "the connection goes through a pooler: point source.url directly at PostgreSQL, or set source.mode = \"poll\"",
+        ),
         // idle_session_timeout, statement_timeout or cancel, serialization failure, deadlock, lock_timeout, read-only
         // after a failover
         "57P05" | "57014" | "40001" | "40P01" | "55P03" | "25006" => Class::Transient,

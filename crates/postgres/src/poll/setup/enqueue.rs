@@ -67,8 +67,9 @@ pub async fn enqueue_step(
             ));
         }
     }
-    let (name, columns, values) = (quote_table(&outbox.table), columns.join(", "), values.join(", "));
-    let insert = format!("{checks}    INSERT INTO {name} ({columns})\n    VALUES ({values});\n");
+    let (name, columns, values) = (quote_table(&outbox.table), columns.join(",\n        "), values.join(",\n        "));
+    let insert =
+        format!("{checks}    INSERT INTO {name} (\n        {columns}\n    ) VALUES (\n        {values}\n    );\n");
     if insert.contains("$enqueue$") {
         let message = "[enqueue_unsupported] the name of the table or of a column contains $enqueue$";
         return Ok(Err(Finding::error(format!("outbox {}", outbox.table), message, "insert into the table directly")));

@@ -1,0 +1,69 @@
+//! The SQL function `walpost.enqueue`.
+
+use walpost_testkit::servers::shared_postgres;
+
+use super::Polling;
+use crate::rig::{LIMIT, Rig, while_locked};
+
+#[test]
+fn migration_stores_every_argument_and_rejects_bad_ones() {
+    let database = shared_postgres().fresh_database("enqueue_migration").unwrap();
+    database.psql(include_str!("../../migrations/0009_polling_outbox.sql")).unwrap();
+    database.psql(include_str!("../../migrations/0011_enqueue.sql")).unwrap();
+    let generated = Polling::ready("enqueue_generated");
+    for database in [&database, &generated.database] {
+        let id = "00000000-0000-0000-0000-000000000001";
+        let call = format!(
+            "SELECT walpost.enqueue('t', 'k', 'E', '1', '{{}}', 2, 'co', 'ca', '{id}', '2099-01-01 00:00Z', true)"
+        );
+        assert_eq!(database.value(&call).unwrap(), id);
+        let columns = "concat_ws(' ', aggregate_type, aggregate_id, event_type, payload, headers, schema_version, \
+                       correlation_id, causation_id, message_id, next_attempt_at = '2099-01-01 00:00Z')";
+        assert_eq!(
+            database.value(&format!("SELECT {columns} FROM outbox")).unwrap(),
+            format!("t k E 1 {{}} 2 co ca {id} t")
+        );
+        for (arguments, error) in [
+            ("NULL, 'k', 'E', '1'", "aggregate_type must not be NULL or empty"),
+            ("'t', '', 'E', '1'", "aggregate_id must not be NULL or empty"),
+            ("'t', 'k', NULL, '1'", "event_type must not be NULL or empty"),
+            ("'t', 'k', 'E', NULL", "payload must not be NULL"),
+            ("'t', 'k', 'E', '1', '[]'", "headers must be a JSON object"),
+            ("'t', 'k', 'E', '1', not_before => 'infinity'", "finite"),
+            ("'t', 'k', 'E', to_jsonb(repeat('é', 500000))", "1000004 bytes, but the limit is 990000"),
+        ] {
+            let failure = database.psql(&format!("SELECT walpost.enqueue({arguments})")).unwrap_err().to_string();
+            assert!(failure.contains(error), "{arguments}: {failure}");
+        }
+        let large = "SET walpost.max_event_bytes = 2000000; SELECT walpost.enqueue('t', 'k', 'E', to_jsonb(repeat('é', 500000)))";
+        database.psql(large).unwrap();
+    }
+}
+
+#[test]
+fn lock_key_makes_only_writers_of_the_same_key_wait() {
+    let rig = Polling::ready("enqueue_lock");
+    let call = |key: &str| format!("SELECT walpost.enqueue('order', '{key}', 'E', '1', lock_key => true)");
+    while_locked(&rig.database, &call("a"), || {
+        rig.sql(&call("b"));
+        let failure = rig.database.psql(&format!("SET lock_timeout = 50; {}", call("a"))).unwrap_err();
+        assert!(failure.to_string().contains("lock timeout"), "{failure}");
+        // The waiting writer has not drawn its ID yet.
+        assert_eq!(rig.value("SELECT last_value FROM outbox_id_seq"), "2");
+    });
+}
+
+#[test]
+fn works_with_the_debezium_table_in_wal_mode() {
+    let mut rig = Rig::empty("enqueue_wal");
+    rig.add_table("public.outbox", "events", &[]);
+    rig.call(&["init", "--with-outbox", "--with-enqueue", "--dry-run"]).assert_said(0, &[r#""aggregateid""#]);
+    rig.call(&["init", "--with-outbox", "--with-enqueue"]).assert_success();
+    let id = rig.value(r#"SELECT walpost.enqueue('order', '7', 'Placed', '{"a": 1}')"#);
+    let failure = rig.database.psql("SELECT walpost.enqueue('order', '7', 'E', '1', not_before => now())").unwrap_err();
+    assert!(failure.to_string().contains("no column for not_before"), "{failure}");
+    let _relay = rig.start_streaming();
+    let mut consumer = rig.consumer();
+    let record = &consumer.read_count(1, LIMIT).unwrap()[0];
+    assert_eq!((record.id(), &*record.key_text(), &*record.value_text()), (Some(&*id), "7", r#"{"a": 1}"#));
+}

@@ -1,0 +1,119 @@
+//! Rows, topics and servers that fail.
+
+use walpost_testkit::relay::Says as _;
+use walpost_testkit::servers::{shared_kafka, shared_postgres};
+
+use super::{Polling, metric};
+use crate::rig::{LIMIT, PARTITIONS, breakable_kafka, eventually};
+
+const PARKED: &str = "next_attempt_at = 'infinity'";
+
+#[test]
+fn dead_row_blocks_only_its_key_until_it_is_replayed_or_dropped() {
+    let rig = Polling::ready("poll_dead");
+    shared_kafka().configure_topic(&rig.topic("order"), &[("max.message.bytes", "50000")]).unwrap();
+    rig.write(1, 300, 3);
+    // The router rejects row 4 of key k1, and the broker rejects row 8 of key k2 together with its batch.
+    rig.sql(
+        "UPDATE outbox SET headers = '\"secret\"' WHERE id = 4; UPDATE outbox SET payload = jsonb_build_array(8, \
+         (SELECT string_agg(md5(n::text), 'secret') FROM generate_series(1, 9000) AS n)) WHERE id = 8",
+    );
+    let relay = rig.start_polling();
+    rig.wait_for_count(PARKED, 98 + 97);
+    rig.wait_for_count("status = 'sent'", 103);
+    let dead = rig.sql("SELECT id, attempt_count, last_error FROM outbox WHERE status = 'dead' ORDER BY id");
+    assert!(dead[0][..2] == ["4", "1"] && dead[0][2].says("[headers_invalid]"), "{dead:?}");
+    assert!(dead[1][..2] == ["8", "1"] && dead[1][2].says("[record_too_large]"), "{dead:?}");
+    assert!(!format!("{dead:?}{}", relay.log()).contains("secret"));
+    eventually("the metric", || metric(&relay, "walpost_dead_letters_open", &[]) == Some(197.0));
+    rig.call(&["dlq", "list"]).assert_said(0, &["[headers_invalid]", "first 100 of 197"]);
+    let listed = rig.call(&["dlq", "list", "--cause", "row", "--key", "k2", "--json"]).output;
+    let listed: serde_json::Value = serde_json::from_str(&listed).unwrap();
+    assert_eq!((&listed["id"], &listed["state"], &listed["route"]), (&8.into(), &"waiting".into(), &"order".into()));
+    assert_eq!(rig.call(&["dlq", "show", "4", "--payload"]).output, "4");
+    rig.call(&["dlq", "drop", "8", "1", "--yes"]).assert_said(2, &["[dlq_entry_not_found]"]);
+    rig.call(&["dlq", "drop", "8"]).assert_said(0, &["dry run"]);
+    rig.wait_for_count("true", 300);
+    // A replay of the uncorrected row must keep the key blocked.
+    rig.call(&["dlq", "replay", "--key", "k1", "--yes"]).assert_success();
+    rig.wait_for_count(&format!("status = 'dead' OR {PARKED}"), 197);
+    rig.sql("UPDATE outbox SET headers = NULL");
+    rig.call(&["dlq", "replay", "--reason", "headers_invalid", "--yes"]).assert_success();
+    rig.call(&["dlq", "drop", "8", "--yes"]).assert_success();
+    rig.wait_until_all_sent();
+    rig.assert_in_order((1..=300).filter(|number| *number != 8));
+}
+
+#[test]
+fn other_policies_let_later_rows_overtake_or_stop_the_relay() {
+    let mut rig = Polling::ready("poll_policies");
+    rig.write(1, 5, 1);
+    rig.sql("UPDATE outbox SET headers = '[]' WHERE id = 3");
+    rig.stop_at_bad_rows();
+    rig.start().wait(LIMIT).unwrap().assert_said(7, &["[headers_invalid]", "row 3"]);
+    assert_eq!(rig.value("SELECT string_agg(id::text, ',' ORDER BY id) FROM outbox WHERE status = 'pending'"), "3,4,5");
+    rig.set("dead_letter", "on_bad_row", r#""dead_letter""#);
+    let _relay = rig.start_polling();
+    rig.wait_for_count("status = 'sent'", 4);
+    assert_eq!(rig.assert_in_order([1, 2, 4, 5]), 0);
+}
+
+#[test]
+fn missing_topic_is_retried_until_its_rows_are_dead_and_blocks_no_other_topic() {
+    let mut rig = Polling::ready("poll_topic");
+    rig.set("poll", "max_attempts", "2");
+    rig.set("sink.kafka", "topic.metadata.propagation.max.ms", "500");
+    rig.write(1, 40, 4);
+    rig.sql("UPDATE outbox SET aggregate_type = 'invoice' WHERE id <= 20");
+    let relay = rig.start_polling();
+    rig.wait_for_count("status = 'sent'", 20);
+    rig.wait_for_count("status = 'dead' AND attempt_count >= 2 AND last_error LIKE '[topic_missing]%'", 4);
+    rig.wait_for_count(&format!("{PARKED} AND attempt_count = 0"), 16);
+    assert!(relay.log().says("[row_retrying]"));
+    shared_kafka().create_topic(&rig.topic("invoice"), PARTITIONS).unwrap();
+    eventually("the replayed rows", || {
+        rig.call(&["dlq", "replay", "--cause", "route", "--state", "waiting", "--yes"]).assert_success();
+        rig.value("SELECT count(*) FROM outbox WHERE status <> 'sent'") == "0"
+    });
+    rig.assert_in_order(1..=40);
+}
+
+#[test]
+fn broker_outage_counts_against_no_row() {
+    let kafka = breakable_kafka();
+    let mut rig = Polling::empty_on(shared_postgres(), kafka.endpoint(), "poll_outage", &[]);
+    rig.set("poll", "max_attempts", "1");
+    rig.set("poll", "lease_ms", "2000");
+    rig.set("http", "stalled_after_ms", "1000");
+    rig.call(&["init", "--with-outbox"]).assert_success();
+    let relay = rig.start_polling();
+    rig.write(1, 100, 5);
+    rig.wait_until_all_sent();
+    kafka.sigstop().unwrap();
+    rig.write(101, 3000, 5);
+    eventually("the outage to show", || relay.get("/readyz", LIMIT).unwrap().body.says("[sink_unreachable]"));
+    // An instance that cannot publish leaves the buckets to others.
+    eventually("the leases to expire", || rig.value("SELECT max(expires_at) < now() FROM walpost.lease") == "t");
+    kafka.sigcont().unwrap();
+    rig.wait_until_all_sent();
+    rig.wait_for_count("attempt_count > 0 OR last_error IS NOT NULL", 0);
+    rig.assert_in_order(1..=3000);
+}
+
+#[test]
+fn failing_mark_is_reported_and_retried_without_publishing_again() {
+    let rig = Polling::ready("poll_mark");
+    let relay = rig.start_polling();
+    rig.sql("ALTER TABLE outbox ADD CONSTRAINT never CHECK (sent_at IS NULL)");
+    rig.write(1, 10, 1);
+    eventually("the failure to show", || relay.get("/readyz", LIMIT).unwrap().body.contains("never"));
+    assert_eq!(relay.get("/livez", LIMIT).unwrap().status, 200);
+    rig.sql(
+        "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = current_database() AND \
+         pid <> pg_backend_pid(); ALTER TABLE outbox DROP CONSTRAINT never",
+    );
+    rig.wait_until_all_sent();
+    eventually("the relay to be ready", || relay.get("/readyz", LIMIT).unwrap().status == 200);
+    assert!(relay.log().says("[poll_statement_failed]"));
+    assert_eq!(rig.assert_in_order(1..=10), 0);
+}

@@ -1,0 +1,62 @@
+//! Several instances, and their leases.
+
+use walpost_testkit::servers::{shared_kafka, shared_postgres};
+
+use super::{Polling, metric};
+use crate::rig::{LIMIT, eventually};
+
+const SHARES: &str = "SELECT string_agg(held::text, ',' ORDER BY held) FROM (SELECT count(*) AS held FROM walpost.lease \
+                      WHERE owner IS NOT NULL AND expires_at > now() GROUP BY owner) AS shares";
+
+#[test]
+fn instances_share_the_buckets_and_take_over_from_each_other() {
+    let mut rig = Polling::ready("poll_share");
+    rig.set("poll", "lease_ms", "3000");
+    let [first, second, third] = [(); 3].map(|()| rig.start_polling());
+    eventually("equal shares", || rig.value(SHARES) == "5,5,6");
+    rig.write(1, 3000, 200);
+    rig.wait_until_all_sent();
+    for relay in [&first, &second, &third] {
+        eventually("each to publish", || metric(relay, "walpost_delivered_records_total", &[]) > Some(300.0));
+    }
+    rig.write(3001, 6000, 200);
+    first.kill9().unwrap();
+    second.stop(LIMIT).unwrap().assert_success();
+    rig.wait_until_all_sent();
+    eventually("the last to hold all", || rig.value(SHARES) == "16");
+    rig.assert_in_order(1..=6000);
+}
+
+#[test]
+fn instance_that_lost_its_lease_cannot_mark_rows() {
+    let mut rig = Polling::ready("poll_fence");
+    rig.set("poll", "lease_ms", "600000");
+    let relay = rig.start_polling();
+    // The trigger holds back the marks, until another instance seems to have taken every bucket.
+    rig.sql(
+        "CREATE FUNCTION fail() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE ''not yet''; END'; \
+         CREATE TRIGGER fail BEFORE UPDATE ON outbox FOR EACH ROW EXECUTE FUNCTION fail()",
+    );
+    rig.write(1, 9, 1);
+    relay.wait_for_log("[poll_statement_failed]", LIMIT).unwrap();
+    rig.sql("UPDATE walpost.lease SET owner = 'other', token = token + 1; DROP TRIGGER fail ON outbox");
+    relay.wait_for_log("[lease_lost]", LIMIT).unwrap();
+    rig.wait_for_count("status = 'pending'", 9);
+    eventually("the metric", || metric(&relay, "walpost_poll_lost_leases_total", &[]) == Some(1.0));
+    rig.sql("UPDATE walpost.lease SET expires_at = now()");
+    rig.wait_until_all_sent();
+    assert_eq!(rig.assert_in_order(1..=9), 9);
+}
+
+#[test]
+fn lease_tables_of_format_1_open() {
+    let rig = Polling::empty_on(shared_postgres(), shared_kafka(), "poll_format", &[]);
+    rig.sql(include_str!("../formats/polling-1.sql"));
+    rig.call(&["check"]).assert_success();
+    let _relay = rig.start_polling();
+    rig.wait_for_count("status = 'sent'", 2);
+    rig.call(&["dlq", "replay", "--all", "--yes"]).assert_success();
+    rig.wait_until_all_sent();
+    assert_eq!(rig.assert_in_order(2..=4), 0);
+    assert_eq!(rig.value("SELECT token FROM walpost.lease WHERE bucket = 3"), "8");
+}
