@@ -11,6 +11,7 @@ use crate::rig::WALPOST;
 
 const DRAIN_METRICS: &[&str] =
     &["events_per_second", "cpu_us", "postgres_cpu_us", "peak_mb", "first_event_ms", "whole_seconds"];
+const POLL_METRICS: &[&str] = &["events_per_second", "cpu_us", "sessions_cpu_us"];
 const LATENCY_METRICS: &[&str] = &["p50_ms", "p99_ms", "p999_ms", "written_per_second"];
 
 /// Each workload that does not need valgrind, with its number of contestants and the metrics that each must report.
@@ -31,6 +32,11 @@ const WORKLOADS: &[(&str, usize, &[&str])] = &[
     ("other-wal-live", 1, &["cpu_percent", "slot_behind_seconds"]),
     ("network", 2, &["events_per_second", "peak_mb", "full_speed_ms"]),
     ("network-latency", 3, LATENCY_METRICS),
+    ("poll-drain", 3, POLL_METRICS),
+    ("poll-10-keys", 2, POLL_METRICS),
+    ("poll-sent-rows", 1, &["events_per_second", "peak_mb"]),
+    ("poll-latency", 2, LATENCY_METRICS),
+    ("poll-idle", 2, &["queries_per_second"]),
 ];
 
 #[test]
@@ -47,7 +53,8 @@ fn small_run_reports_every_metric_of_every_workload() {
     let (page, report) = (read("benchmarks.md"), read("benchmarks/figures.json").parse::<Value>().unwrap());
     let is_14 = page.contains("| PostgreSQL | 14.");
     for (name, contestants, figures) in WORKLOADS.iter().filter(|(name, ..)| *name != "shards" || !is_14) {
-        let contest = report["contests"].as_array().unwrap().iter().find(|contest| contest["workload"] == *name);
+        let mode = if name.starts_with("poll-") { &report["polling"] } else { &report };
+        let contest = mode["contests"].as_array().unwrap().iter().find(|contest| contest["workload"] == *name);
         let turns = contest.unwrap_or_else(|| panic!("{name} is missing"))["turns"].as_array().unwrap();
         assert_eq!(turns.len(), *contestants, "{name}");
         for turn in turns {
@@ -56,6 +63,7 @@ fn small_run_reports_every_metric_of_every_workload() {
         assert!(page.contains(&format!("| `{name}` ")), "{name}: {page}");
     }
     assert!(page.contains("### Columns") && page.contains("| slot lag s | maximum age"), "{page}");
+    assert!(page.contains("| to the textbook loop | "), "{page}");
     for chart in ["drain", "cpu", "memory", "latency"].map(|name| format!("benchmarks/{name}.svg")) {
         assert!(page.contains(&chart) && read(&chart).contains("walpost, Kafka"), "{chart}");
     }

@@ -29,15 +29,30 @@ pub(crate) enum Contestant {
     Debezium,
     /// Debezium tuned for the workload.
     DebeziumTuned,
+    /// walpost in poll mode, publishing to Kafka.
+    Poll,
+    /// The textbook claim-and-mark loop.
+    Textbook,
+    /// Four textbook loops on one table.
+    TextbookParallel,
+    /// namastack outbox, tuned, with a handler that publishes to Kafka.
+    Namastack,
 }
 
 impl Contestant {
+    /// Returns whether the contestant is another product, which runs only on request.
     pub(crate) fn is_peer(self) -> bool {
-        matches!(self, Self::Debezium | Self::DebeziumTuned)
+        matches!(self, Self::Debezium | Self::DebeziumTuned | Self::Namastack)
+    }
+
+    /// Returns whether the contestant polls the table instead of reading the WAL.
+    pub(crate) fn polls(self) -> bool {
+        matches!(self, Self::Poll | Self::Textbook | Self::TextbookParallel | Self::Namastack)
     }
 
     pub(crate) fn is_walpost(self) -> bool {
-        !self.is_peer() && !matches!(self, Self::PgRecvlogical | Self::Producer)
+        !self.is_peer()
+            && !matches!(self, Self::PgRecvlogical | Self::Producer | Self::Textbook | Self::TextbookParallel)
     }
 
     /// Returns whether the contestant publishes to Kafka.
@@ -59,6 +74,10 @@ impl fmt::Display for Contestant {
             Self::Reconcile => "walpost reconcile",
             Self::Debezium => "Debezium",
             Self::DebeziumTuned => "Debezium, tuned",
+            Self::Poll => "walpost, poll mode",
+            Self::Textbook => "textbook loop",
+            Self::TextbookParallel => "textbook, four workers",
+            Self::Namastack => "namastack",
         })
     }
 }

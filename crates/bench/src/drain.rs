@@ -18,7 +18,7 @@ use crate::setup::Setup;
 use crate::testbed::Testbed;
 
 /// The resolution of the broker's timestamps.
-const TIMESTAMP_RESOLUTION: Duration = Duration::from_millis(1);
+pub(crate) const TIMESTAMP_RESOLUTION: Duration = Duration::from_millis(1);
 /// The percentage of the backlog after which each round kills the contestant. It varies because the number of
 /// duplicates depends on the time since the last checkpoint. All values are below 50, so that even a contestant that
 /// resends everything has sent new events before the topics are read.

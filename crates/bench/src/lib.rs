@@ -1,4 +1,5 @@
 //! Benchmarks walpost against `pg_recvlogical`, a direct producer and Debezium, on the same servers in the same run.
+//! It compares poll mode with the textbook claim-and-mark loop and namastack outbox.
 //!
 //! Absolute numbers depend on the machine and its load, so contestants are compared within a round. A *turn* is one
 //! contestant's run of one workload, and a *round* gives each contestant one turn. `docs/benchmarks.md` describes the
@@ -15,6 +16,7 @@ mod network;
 mod options;
 mod outbox;
 mod peer;
+mod poll;
 mod report;
 mod running;
 mod setup;
@@ -35,13 +37,13 @@ use outbox::{Backlog, Outbox};
 use report::{Contest, Measurements, Report, Turn};
 use testbed::Testbed;
 use walpost_testkit::servers::install;
-use workload::{Pace, Plan, Shape, Task, Workload};
+use workload::{Pace, Plan, Rows, Shape, Task, Workload};
 
 /// The timeout for any operation or stall. A healthy run never reaches it.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// After a workload has run this long, only its minimum number of rounds is completed. This bounds the run time on a
-/// slow machine. Debezium's turns do not count.
+/// slow machine. The peers' turns do not count.
 const TIME_FOR_MORE_ROUNDS: Duration = Duration::from_secs(180);
 
 /// The number of drains after which the broker's CPU time per event stops falling.
@@ -55,9 +57,12 @@ const WARM_UP_DRAINS: usize = 10;
 /// fails, the others are still measured and written, but not published.
 pub fn run(options: &Options) -> Result<()> {
     let report = options.render.as_deref().map_or_else(|| measure(options), Report::read)?;
-    for directory in [Some(options.out()), options.publish.then(|| workspace().join("docs"))].into_iter().flatten() {
-        report.write(&directory)?;
-        println!("==> Wrote the results, page and charts to {}", directory.display());
+    report.write(&options.out())?;
+    println!("==> Wrote the results, page and charts to {}", options.out().display());
+    if options.publish {
+        let docs = workspace().join("docs");
+        report.publish(&docs)?;
+        println!("==> Published them in {}", docs.display());
     }
     Ok(())
 }
@@ -69,6 +74,8 @@ fn measure(options: &Options) -> Result<Report> {
     println!("==> Starting a temporary PostgreSQL server and Kafka broker");
     let testbed = Testbed::start(walpost, options.scale)?;
     let mut report = Report::new(options, &testbed)?;
+    let is_only_polling = options.plans().all(|plan| plan.workload.is_polling());
+    let warm_up = if is_only_polling { warm_up_for_polling } else { warm_up };
     warm_up(&testbed, options.scale.min(1.0)).context("cannot warm up the broker")?;
     let (mut failures, mut is_warm_for_network) = (Vec::new(), false);
     let mut was_steady = false;
@@ -115,6 +122,17 @@ fn warm_up(testbed: &Testbed, scale: f64) -> Result<()> {
     let turns = if scale < 0.1 { 2 } else { WARM_UP_DRAINS };
     for contestant in [Contestant::ExactlyOnce, Contestant::Kafka].into_iter().cycle().take(turns) {
         drain::whole(testbed, &backlog, contestant, None)?;
+    }
+    Ok(())
+}
+
+/// Warms up the broker for a run that has only polling workloads.
+fn warm_up_for_polling(testbed: &Testbed, scale: f64) -> Result<()> {
+    println!("==> Warming up the broker");
+    warm_up_for_small_requests(testbed, scale)?;
+    for _ in 0..2 {
+        let outbox = poll::table::create(testbed, Contestant::TextbookParallel)?;
+        poll::drain(testbed, &outbox, Rows::many_keys(scale), Contestant::TextbookParallel)?;
     }
     Ok(())
 }
@@ -166,6 +184,14 @@ fn run_workload(testbed: &Testbed, plan: &Plan, peer_rounds: usize) -> Result<Co
             let backlogs = instructions::Backlogs::load(testbed, events)?;
             rounds(&|contestant, _| backlogs.count(testbed, contestant))?
         }
+        Task::Poll(rows @ Rows { sent: 0, .. }) => {
+            rounds(&|contestant, _| poll::drain(testbed, &poll::table::create(testbed, contestant)?, rows, contestant))?
+        }
+        Task::Poll(rows) => {
+            let outbox = poll::table::create_with_sent_rows(testbed, rows.sent)?;
+            rounds(&|contestant, _| poll::drain(testbed, &outbox, rows, contestant))?
+        }
+        Task::Idle(seconds) => rounds(&|contestant, _| poll::idle(testbed, seconds, contestant))?,
     };
     Ok(Contest { workload: plan.workload, task: plan.task, network, turns })
 }

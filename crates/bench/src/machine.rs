@@ -21,16 +21,17 @@ const WALPOST_SETTINGS: &[&str] = &[
     "limits.in_flight_records",
     BUDGET,
 ];
+const POLL_SETTINGS: &[&str] = &["poll.ordering", "poll.after_publish", "poll.batch_rows", "poll.idle_interval_ms"];
 const BUDGET: &str = "limits.in_flight_bytes";
 
 /// Returns the name and description of each part of the environment.
-pub(crate) fn facts(testbed: &Testbed) -> Result<Vec<(String, String)>> {
+pub(crate) fn facts(testbed: &Testbed, is_polling: bool) -> Result<Vec<(String, String)>> {
     let java = output_of("java", &["--version"]).lines().next().unwrap_or_default().to_owned();
     let facts = [
         ("date", output_of("date", &["-u", "+%Y-%m-%d %H:%M UTC"])),
         ("commit", output_of("git", &["describe", "--always", "--dirty"])),
         ("machine", machine()),
-        ("walpost", walpost(testbed)),
+        ("walpost", walpost(testbed, if is_polling { POLL_SETTINGS } else { WALPOST_SETTINGS })),
         ("PostgreSQL", postgres(testbed)?),
         ("Java", java),
         ("Kafka", java_program(testbed.broker()?.pid(), &["kafka_"])),
@@ -79,10 +80,9 @@ fn postgres(testbed: &Testbed) -> Result<String> {
 }
 
 /// Describes walpost. It links the same librdkafka as this crate, because both use the workspace's lock file.
-fn walpost(testbed: &Testbed) -> String {
+fn walpost(testbed: &Testbed, keys: &[&str]) -> String {
     let reference = reference(testbed);
-    let defaults: Vec<_> =
-        WALPOST_SETTINGS.iter().filter_map(|&key| Some((key, default_of(&reference, key)?))).collect();
+    let defaults: Vec<_> = keys.iter().filter_map(|&key| Some((key, default_of(&reference, key)?))).collect();
     let (version, (_, librdkafka)) =
         (output_of(&testbed.walpost, &["--version"]), rdkafka::util::get_rdkafka_version());
     format!("{version}, librdkafka {librdkafka}; default settings, including {}", settings(&defaults))

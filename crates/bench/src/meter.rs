@@ -89,7 +89,7 @@ impl<'a> Meter<'a> {
         let pids = running.pids();
         self.sample(&pids);
         let (wall, after) = (self.since.elapsed(), CpuTimes::until_now(self.testbed)?);
-        let cpu = pids.into_iter().map(cpu_of).sum::<Result<Duration>>()?;
+        let cpu = running.cpu()?;
         let log = running.finish()?;
         self.testbed.wait_until_sessions_end()?;
         let postgres_cpu = CpuTimes::until_now(self.testbed)?.sessions.saturating_sub(self.before.sessions);

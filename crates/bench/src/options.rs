@@ -6,6 +6,7 @@ use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
+use clap::builder::PossibleValuesParser;
 use clap::{Parser, ValueEnum};
 use walpost_testkit::servers::Need;
 
@@ -15,16 +16,18 @@ use crate::workload::{Plan, Workload};
 use crate::workspace;
 
 const COMMAND: &str = "cargo xtask bench";
+/// The value of `--only` that selects all polling workloads.
+const POLL: &str = "poll";
 
 /// Benchmark walpost and write the results, a page and charts.
 #[derive(Clone, Debug, Parser)]
 pub struct Options {
-    /// Also measure Debezium, with default and tuned settings
+    /// Also measure Debezium, with default and tuned settings, and namastack outbox
     #[arg(long, conflicts_with = "contestants")]
     peers: bool,
     /// Run only these workloads
-    #[arg(long, value_delimiter = ',', value_name = "A,B")]
-    only: Vec<Workload>,
+    #[arg(long, value_delimiter = ',', value_name = "A,B", value_parser = workload_names())]
+    only: Vec<String>,
     /// Run only these contestants, in the workloads that include them
     #[arg(long, value_delimiter = ',', value_name = "A,B")]
     contestants: Vec<Contestant>,
@@ -37,7 +40,7 @@ pub struct Options {
     /// Number of rounds per workload
     #[arg(long, value_name = "N")]
     runs: Option<NonZeroUsize>,
-    /// Number of rounds that include Debezium
+    /// Number of rounds that include Debezium and namastack
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub(crate) peer_runs: usize,
     /// Multiply all sizes and durations by this factor
@@ -49,7 +52,7 @@ pub struct Options {
     /// Output directory [default: target/bench]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
-    /// Also write to docs/
+    /// Also write to docs/; the WAL and the polling results are replaced separately
     #[arg(long)]
     pub(crate) publish: bool,
     /// Render the page and charts from this results file instead of measuring
@@ -69,10 +72,14 @@ impl Options {
 
     /// Returns the plans of the selected workloads that have at least one contestant.
     pub(crate) fn plans(&self) -> impl Iterator<Item = Plan> {
-        let selected =
-            Workload::value_variants().iter().filter(|workload| self.only.is_empty() || self.only.contains(workload));
+        let selected = Workload::value_variants().iter().filter(|workload| self.selects(**workload));
         let plans = selected.flat_map(|workload| self.plans_of(*workload));
         plans.map(|plan| self.adjust(plan)).filter(|plan| !plan.contestants.is_empty())
+    }
+
+    fn selects(&self, workload: Workload) -> bool {
+        let matches = |name: &String| *name == workload.to_string() || (name == POLL && workload.is_polling());
+        self.only.is_empty() || self.only.iter().any(matches)
     }
 
     /// Returns a workload's plan, or one for each cell of its network grid.
@@ -101,7 +108,8 @@ impl Options {
     /// Returns the software that the run requires.
     pub(crate) fn needs(&self) -> Vec<Need> {
         let mut needs = vec![Need::Postgres, Need::Kafka];
-        needs.extend(self.plans().flat_map(|plan| plan.contestants).any(Contestant::is_peer).then_some(Need::Debezium));
+        let peers = self.plans().flat_map(|plan| plan.contestants).filter(|contestant| contestant.is_peer());
+        needs.extend(peers.map(|peer| if peer == Contestant::Namastack { Need::Namastack } else { Need::Debezium }));
         needs.extend(self.plans().any(|plan| plan.workload == Workload::Instructions).then_some(Need::Valgrind));
         needs
     }
@@ -123,7 +131,7 @@ impl Options {
         let words = [
             Some(COMMAND.to_owned()),
             self.peers.then(|| "--peers".to_owned()),
-            list("--only", &self.only),
+            (!self.only.is_empty()).then(|| format!("--only {}", self.only.join(","))),
             list("--contestants", &self.contestants),
             numbers("--round-trips", &self.round_trips),
             numbers("--partitions", &self.partitions),
@@ -139,6 +147,11 @@ impl Options {
 /// Returns a value's name on the command line.
 pub(crate) fn value_name(value: &impl ValueEnum) -> String {
     value.to_possible_value().expect("no value is hidden from the command line").get_name().to_owned()
+}
+
+fn workload_names() -> PossibleValuesParser {
+    let workloads = Workload::value_variants().iter().filter_map(ValueEnum::to_possible_value);
+    PossibleValuesParser::new(workloads.chain([POLL.into()]))
 }
 
 fn list(option: &str, values: &[impl ValueEnum]) -> Option<String> {
@@ -174,6 +187,15 @@ mod tests {
         {
             assert_eq!(parse(line).unwrap().needs().contains(&Need::Debezium), is_needed, "{line}");
         }
+    }
+
+    #[test]
+    fn poll_selects_the_polling_workloads_and_their_peer() {
+        let options = parse("--only poll --peers").unwrap();
+        let names: Vec<_> = options.plans().map(|plan| plan.workload.to_string()).collect();
+        assert_eq!(names, ["poll-drain", "poll-10-keys", "poll-sent-rows", "poll-latency", "poll-idle"]);
+        assert!(options.needs().contains(&Need::Namastack) && !options.needs().contains(&Need::Debezium));
+        assert!(!parse("--only poll").unwrap().needs().contains(&Need::Namastack));
     }
 
     #[test]

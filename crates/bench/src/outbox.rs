@@ -119,19 +119,21 @@ fn procedure(Shape { per_transaction, payload_bytes, topics, other_rows, .. }: S
     )
 }
 
-/// Returns SQL expressions for the [`COLUMNS`] of event `n`. Events cycle through 10,000 aggregates. A large payload
-/// consists of hashes, which neither PostgreSQL nor lz4 can compress.
+/// Returns SQL expressions for the [`COLUMNS`] of event `n`. Events cycle through 10,000 aggregates.
 pub(crate) fn row(payload_bytes: u32, topics: u32) -> String {
+    format!("'order' || n % {topics}, 'order-' || n % 10000, 'OrderPlaced', {}", payload(payload_bytes))
+}
+
+/// Returns the SQL expression for the payload of event `n`. A large payload consists of hashes, which neither
+/// PostgreSQL nor lz4 can compress.
+pub(crate) fn payload(payload_bytes: u32) -> String {
     let note = match payload_bytes {
         Shape::PAYLOAD_BYTES => "repeat('pearl ', 22)".to_owned(),
         bytes => format!(
             "(SELECT string_agg(encode(sha512(int4send(n) || int4send(part)), 'hex'), '') FROM generate_series(1, {bytes} / 128) AS part)"
         ),
     };
-    format!(
-        "'order' || n % {topics}, 'order-' || n % 10000, 'OrderPlaced',
-         jsonb_build_object('n', n, 'customer', 'customer-' || n % 977, 'total', 4711, 'note', {note})"
-    )
+    format!("jsonb_build_object('n', n, 'customer', 'customer-' || n % 977, 'total', 4711, 'note', {note})")
 }
 
 /// Parses an event's number from its payload. The number comes first, because `jsonb` sorts the shortest key first.

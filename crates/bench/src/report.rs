@@ -6,6 +6,7 @@ mod chart;
 mod metric;
 mod network;
 mod page;
+mod polling;
 mod spread;
 
 use std::collections::BTreeSet;
@@ -15,6 +16,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 pub(crate) use metric::{Measurements, Metric, milliseconds};
+use polling::Polling;
 use serde::{Deserialize, Serialize};
 use spread::Spread;
 pub(crate) use spread::number;
@@ -42,7 +44,10 @@ pub(crate) struct Report {
     peer: Option<String>,
     /// walpost's `limits.in_flight_bytes`.
     budget_bytes: u32,
+    /// The workloads of WAL mode.
     contests: Vec<Contest>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    polling: Option<Polling>,
 }
 
 /// The turns of one workload, in the order in which they ran.
@@ -65,14 +70,36 @@ pub(crate) struct Turn {
 
 impl Report {
     pub(crate) fn new(options: &Options, testbed: &Testbed) -> Result<Self> {
-        let (facts, budget_bytes) = (machine::facts(testbed)?, machine::budget_bytes(testbed)?);
-        Ok(Self { command: options.command_line(), facts, budget_bytes, ..Self::default() })
+        let (facts, budget_bytes) = (machine::facts(testbed, false)?, machine::budget_bytes(testbed)?);
+        let mut report = Self { command: options.command_line(), facts, budget_bytes, ..Self::default() };
+        if options.plans().any(|plan| plan.workload.is_polling()) {
+            let facts = machine::facts(testbed, true)?;
+            report.polling = Some(Polling { command: options.command_line(), facts, ..Polling::default() });
+        }
+        Ok(report)
     }
 
     pub(crate) fn add(&mut self, contest: Contest, testbed: &Testbed, so_far: Duration) {
         self.minutes = so_far.as_secs().div_ceil(60);
-        self.contests.push(contest);
         self.peer = testbed.peer.get().cloned();
+        match &mut self.polling {
+            Some(polling) if contest.workload.is_polling() => {
+                (polling.minutes, polling.peer) = (self.minutes, testbed.namastack.get().cloned());
+                polling.contests.push(contest);
+            }
+            _ => self.contests.push(contest),
+        }
+    }
+
+    /// Writes the report to `docs`. If it lacks the WAL or the polling results, the published ones stay.
+    pub(crate) fn publish(self, docs: &Path) -> Result<()> {
+        let figures = docs.join(DIRECTORY).join(FIGURES);
+        if figures.exists() { self.over(Self::read(&figures)?) } else { self }.write(docs)
+    }
+
+    fn over(mut self, mut published: Self) -> Self {
+        let polling = self.polling.take().or(published.polling.take());
+        Self { polling, ..if self.contests.is_empty() { published } else { self } }
     }
 
     pub(crate) fn read(path: &Path) -> Result<Self> {
@@ -144,7 +171,7 @@ mod tests {
     use crate::contestant::Contestant::{Kafka, Null, PgRecvlogical};
 
     /// Builds a contest from `(contestant, round, value)` triples of one metric.
-    fn contest(workload: Workload, metric: Metric, turns: &[(Contestant, usize, f64)]) -> Contest {
+    pub(super) fn contest(workload: Workload, metric: Metric, turns: &[(Contestant, usize, f64)]) -> Contest {
         let turn = |&(contestant, round, value)| Turn {
             contestant,
             round,
@@ -159,6 +186,23 @@ mod tests {
         let contest = contest(Workload::Singles, Metric::EventsPerSecond, &turns);
         assert_eq!(contest.ratio(Null, PgRecvlogical, Metric::EventsPerSecond).unwrap().show(2), "1.25 (0.50–2.00)");
         assert_eq!(contest.ratio(Null, Kafka, Metric::EventsPerSecond), None);
+    }
+
+    #[test]
+    fn publishing_replaces_only_the_measured_mode() {
+        let report = |command: &str, has_wal: bool, has_polling: bool| Report {
+            command: command.to_owned(),
+            contests: has_wal.then(|| contest(Workload::Singles, Metric::PeakMb, &[])).into_iter().collect(),
+            polling: has_polling.then(|| Polling { command: command.to_owned(), ..Polling::default() }),
+            ..Report::default()
+        };
+        for (has_wal, has_polling, expected) in
+            [(false, true, ["old", "new"]), (true, false, ["new", "old"]), (true, true, ["new", "new"])]
+        {
+            let merged = report("new", has_wal, has_polling).over(report("old", true, true));
+            assert_eq!(merged.contests.len(), 1);
+            assert_eq!([merged.command, merged.polling.unwrap().command], expected);
+        }
     }
 
     #[test]

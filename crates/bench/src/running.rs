@@ -10,7 +10,9 @@ use walpost_testkit::relay::Relay;
 use walpost_testkit::servers::{Debezium, Identity};
 
 use crate::TIMEOUT;
+use crate::meter::cpu_of;
 use crate::peer::Connector;
+use crate::poll::Poller;
 
 /// A running contestant. Dropping it kills its processes.
 pub(crate) enum Running {
@@ -20,6 +22,7 @@ pub(crate) enum Running {
     Peer(Box<Debezium>),
     /// Debezium in the shared worker, whose resource usage is not measured.
     Connector(#[expect(dead_code, reason = "dropping it deletes the connector")] Connector),
+    Poller(Box<Poller>),
 }
 
 /// A child process that is killed on drop.
@@ -32,10 +35,19 @@ pub(crate) struct Log(pub(crate) String);
 impl Running {
     pub(crate) fn pids(&self) -> Vec<u32> {
         match self {
-            Self::Baseline(Program(child)) => vec![child.id()],
+            Self::Baseline(program) => vec![program.pid()],
             Self::Relays(relays) => relays.iter().map(Relay::pid).collect(),
             Self::Peer(debezium) => debezium.identity().map(Identity::pid).into_iter().collect(),
             Self::Connector(_) => Vec::new(),
+            Self::Poller(poller) => poller.pid().into_iter().collect(),
+        }
+    }
+
+    /// Returns the contestant's CPU time so far.
+    pub(crate) fn cpu(&self) -> Result<Duration> {
+        match self {
+            Self::Poller(poller) => poller.cpu(),
+            _ => self.pids().into_iter().map(cpu_of).sum(),
         }
     }
 
@@ -45,15 +57,16 @@ impl Running {
             Self::Baseline(_) | Self::Connector(_) => String::new(),
             Self::Relays(relays) => relays.iter().map(Relay::log).collect(),
             Self::Peer(debezium) => debezium.log(),
+            Self::Poller(poller) => poller.log(),
         }
     }
 
-    /// Waits for the contestant to exit successfully, and returns its log. Debezium never exits, so it is killed.
+    /// Waits for the contestant to exit successfully, and returns its log. Debezium and pollers are killed instead.
     pub(crate) fn finish(self) -> Result<Log> {
         match self {
             Self::Baseline(program) => program.finish().map(Log),
             Self::Relays(relays) => relays.into_iter().map(finish).collect::<Result<_>>().map(Log),
-            Self::Peer(_) | Self::Connector(_) => Ok(Log::default()),
+            Self::Peer(_) | Self::Connector(_) | Self::Poller(_) => Ok(Log::default()),
         }
     }
 }
@@ -65,6 +78,10 @@ fn finish(relay: Relay) -> Result<String> {
 }
 
 impl Program {
+    pub(crate) fn pid(&self) -> u32 {
+        self.0.id()
+    }
+
     fn finish(mut self) -> Result<String> {
         let stderr = self.0.stderr.take().map(io::read_to_string).transpose()?.unwrap_or_default();
         let status = self.0.wait().context("cannot wait for a contestant")?;

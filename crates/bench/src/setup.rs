@@ -15,6 +15,7 @@ use crate::contestant::Contestant;
 use crate::network::Network;
 use crate::outbox::{Outbox, PUBLICATION, SHARDS, TABLE};
 use crate::peer::{self, Tuning};
+use crate::poll::{self, Poller};
 use crate::running::Running;
 use crate::testbed::Testbed;
 use crate::topics::Topics;
@@ -57,6 +58,7 @@ impl<'a> Setup<'a> {
         let mut setup = Self { testbed, outbox, contestant, network, name, topics, relays: Vec::new() };
         let publications: &[&str] = match contestant {
             Contestant::Producer => &[],
+            _ if contestant.polls() => &[],
             Contestant::TwoShards => &SHARDS,
             _ => &[PUBLICATION],
         };
@@ -65,6 +67,10 @@ impl<'a> Setup<'a> {
             if contestant.is_walpost() {
                 setup.relays.push(setup.prepare_relay(publication)?);
             }
+        }
+        if contestant == Contestant::Poll {
+            let config = poll::config(&outbox.database, &[("route.topic.replacement", &setup.route())]);
+            setup.relays.push(Walpost::new(&testbed.walpost, &config.kafka(&setup.bootstrap()))?);
         }
         testbed.wait_until_idle()?;
         Ok(setup)
@@ -115,6 +121,7 @@ impl<'a> Setup<'a> {
         Ok(match self.contestant {
             Contestant::Debezium => peer::start(self, Tuning::None)?,
             Contestant::DebeziumTuned => peer::start(self, tuning)?,
+            poller if poller.polls() => Running::Poller(Poller::start(self)?.into()),
             _ => Running::Relays(self.relays.iter().map(|relay| relay.begin(arguments)).collect::<Result<_, _>>()?),
         })
     }

@@ -23,6 +23,7 @@ use crate::joined;
 use crate::meter::{Load, peak_mb_of};
 use crate::network::Network;
 use crate::outbox::Outbox;
+use crate::poll::table;
 use crate::report::{Measurements, Metric};
 use crate::running::Running;
 use crate::setup::Setup;
@@ -40,12 +41,13 @@ pub(crate) fn turn(
     contestant: Contestant,
     network: Option<Network>,
 ) -> Result<Measurements> {
-    let outbox = Outbox::create(testbed)?;
+    let outbox = if contestant.polls() { table::create(testbed, contestant)? } else { Outbox::create(testbed)? };
     let setup = Setup::prepare(testbed, &outbox, contestant, network.map_or(1, Network::topics), network)?;
     let running = setup.follow()?;
     setup.wait_until_streaming().with_context(|| running.log())?;
     // Warm-up events are not measured.
-    let first = if matches!(running, Running::Peer(_)) { warm_up_peer(&setup, &running, pace)? } else { 0 };
+    let is_new_jvm = contestant.is_peer() && network.is_none();
+    let first = if is_new_jvm { warm_up_peer(&setup, &running, pace)? } else { 0 };
     let warm_up = pace.events / 4;
     let (topics, counted_from, pids) = (setup.topics()?, first + warm_up, running.pids());
     let traffic = Traffic::new(&setup, first, Pace { events: warm_up + pace.events, ..pace })?;
@@ -69,7 +71,7 @@ pub(crate) fn turn(
     })
 }
 
-/// Warms up Debezium's JVM and waits for it to catch up. Returns the number of events written.
+/// Warms up a peer's JVM and waits for it to catch up. Returns the number of events written.
 fn warm_up_peer(setup: &Setup<'_>, running: &Running, pace: Pace) -> Result<u32> {
     let burst = Pace::new(PEER_WARM_UP_PER_SECOND, pace.events.div_ceil(pace.per_second));
     let mut written = 0;
@@ -77,6 +79,10 @@ fn warm_up_peer(setup: &Setup<'_>, running: &Running, pace: Pace) -> Result<u32>
         Traffic::new(setup, written, pace)?.write()?;
         written += pace.events;
         setup.wait_for_records(running, written)?;
+        if setup.contestant.polls() {
+            // Autovacuum is off, and the warm-up's dead rows must not slow the peer's queries.
+            setup.outbox.database.psql("VACUUM ANALYZE")?;
+        }
     }
     Ok(written)
 }

@@ -43,6 +43,8 @@ pub(crate) struct Testbed {
     pub(crate) worker: OnceCell<Debezium>,
     /// Debezium's versions and settings, recorded when it first runs.
     pub(crate) peer: OnceCell<String>,
+    /// The same for namastack.
+    pub(crate) namastack: OnceCell<String>,
     idle_timeout: Duration,
 }
 
@@ -57,7 +59,7 @@ impl Testbed {
         let (postgres, kafka) = (postgres.fsync(true).start()?, kafka.start()?);
         delay.set_upstream(kafka.proxied_port().context("the broker has no listener for the proxy")?);
         let (worker, peer, idle_timeout) = (OnceCell::new(), OnceCell::new(), IDLE_TIMEOUT.mul_f64(scale));
-        Ok(Self { postgres, kafka, delay, walpost, worker, peer, idle_timeout })
+        Ok(Self { postgres, kafka, delay, walpost, worker, peer, namastack: OnceCell::new(), idle_timeout })
     }
 
     pub(crate) fn postmaster(&self) -> Result<Identity> {

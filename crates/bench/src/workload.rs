@@ -38,6 +38,12 @@ pub(crate) enum Workload {
     Network,
     NetworkLatency,
     Instructions,
+    PollDrain,
+    #[value(name = "poll-10-keys")]
+    PollTenKeys,
+    PollSentRows,
+    PollLatency,
+    PollIdle,
 }
 
 /// The definition of a workload for one run.
@@ -66,6 +72,20 @@ pub(crate) enum Task {
     Steady(Pace),
     /// Under callgrind, drain two backlogs that differ by this many events.
     Instructions(u32),
+    /// Drain a backlog by polling.
+    Poll(Rows),
+    /// Poll an empty table for this many seconds.
+    Idle(u32),
+}
+
+/// The contents of a polled table.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Rows {
+    pub(crate) events: u32,
+    /// Event `n` has key `n % keys`.
+    pub(crate) keys: u32,
+    /// The number of rows that were sent earlier. Only walpost's table can have them.
+    pub(crate) sent: u32,
 }
 
 /// The size and structure of a backlog.
@@ -90,6 +110,10 @@ pub(crate) struct Pace {
 }
 
 impl Workload {
+    pub(crate) fn is_polling(self) -> bool {
+        self.contestants().contains(&Contestant::Poll)
+    }
+
     pub(crate) fn plan(self, scale: f64) -> Plan {
         let (contestants, rounds) = (self.contestants(), self.rounds());
         Plan { workload: self, task: self.task(scale), network: None, contestants, rounds }
@@ -107,6 +131,7 @@ impl Workload {
     fn task(self, scale: f64) -> Task {
         let drain = |shape: Shape| Task::Drain(shape.scaled(scale));
         let steady = |pace: Pace| Task::Steady(pace.scaled(scale));
+        let rows = Rows::many_keys(scale);
         match self {
             Self::Singles => drain(Shape::singles(500_000)),
             Self::Fifties | Self::Table => drain(Shape::fifties(1_000_000)),
@@ -119,15 +144,22 @@ impl Workload {
             Self::Shards => Task::Shards(Shape::singles(150_000).scaled(scale)),
             Self::Kill => Task::Kill(Shape::singles(200_000).scaled(scale)),
             Self::Network => drain(Shape::fifties(400_000)),
-            Self::Latency | Self::NetworkLatency => steady(Pace::new(500, 8)),
+            Self::Latency | Self::NetworkLatency | Self::PollLatency => steady(Pace::new(500, 8)),
             Self::BusyLatency => steady(Pace::new(5_000, 6)),
             Self::OtherWalLive => steady(Pace { other_rows: 99, ..Pace::new(10, 20) }),
             Self::Instructions => Task::Instructions(scaled(20_000, scale)),
+            Self::PollDrain => Task::Poll(rows),
+            Self::PollTenKeys => Task::Poll(Rows { keys: 10, ..rows }),
+            Self::PollSentRows => Task::Poll(Rows { sent: scaled(10_000_000, scale), ..rows }),
+            Self::PollIdle => Task::Idle(scaled(6_000, scale).div_ceil(1_000)),
         }
     }
 
     fn contestants(self) -> Vec<Contestant> {
-        use Contestant::{Debezium, DebeziumTuned, ExactlyOnce, Kafka, Null, PgRecvlogical, Producer, TwoShards};
+        use Contestant::{
+            Debezium, DebeziumTuned, ExactlyOnce, Kafka, Namastack, Null, PgRecvlogical, Poll, Producer, Textbook,
+            TextbookParallel, TwoShards,
+        };
         match self {
             Self::Singles | Self::Fifties => vec![Null, Kafka, ExactlyOnce, PgRecvlogical, DebeziumTuned, Debezium],
             Self::Large | Self::OtherWal | Self::SomeTopics => vec![PgRecvlogical, Kafka],
@@ -141,13 +173,17 @@ impl Workload {
             Self::OtherWalLive => vec![Kafka],
             Self::Network => vec![Kafka, ExactlyOnce, DebeziumTuned, Debezium],
             Self::Instructions => vec![Null, Kafka],
+            Self::PollDrain => vec![Poll, Textbook, TextbookParallel, Namastack],
+            Self::PollTenKeys => vec![Poll, Textbook],
+            Self::PollSentRows => vec![Poll],
+            Self::PollLatency | Self::PollIdle => vec![Poll, Textbook, Namastack],
         }
     }
 
     fn rounds(self) -> RangeInclusive<usize> {
         match self {
             Self::Singles | Self::Fifties => 3..=5,
-            Self::Shards | Self::Latency => 3..=3,
+            Self::Shards | Self::Latency | Self::PollDrain | Self::PollTenKeys | Self::PollSentRows => 3..=3,
             Self::Network | Self::NetworkLatency | Self::Instructions => 1..=1,
             _ => 2..=2,
         }
@@ -189,6 +225,8 @@ impl fmt::Display for Task {
             Self::Kill(shape) => write!(f, "Recovery from kill -9: {shape}"),
             Self::Steady(pace) => pace.fmt(f),
             Self::Instructions(events) => write!(f, "Instructions per event, over {} events", number(*events, 0)),
+            Self::Poll(rows) => rows.fmt(f),
+            Self::Idle(seconds) => write!(f, "An empty table for {seconds} s"),
         }
     }
 }
@@ -228,6 +266,22 @@ impl fmt::Display for Shape {
             write!(f, ", across {} topics", self.topics)?;
         }
         write_others(f, self.other_rows, "rows")
+    }
+}
+
+impl Rows {
+    pub(crate) const MANY_KEYS: u32 = 10_000;
+
+    /// Returns the default backlog. The keys scale too, so that each has several events whose order can be checked.
+    pub(crate) fn many_keys(scale: f64) -> Self {
+        Self { events: scaled(100_000, scale), keys: scaled(Self::MANY_KEYS, scale), sent: 0 }
+    }
+}
+
+impl fmt::Display for Rows {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} events with {} keys", number(self.events, 0), number(self.keys, 0))?;
+        if self.sent == 0 { Ok(()) } else { write!(f, ", after {} sent rows", number(self.sent, 0)) }
     }
 }
 

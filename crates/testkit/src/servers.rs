@@ -38,7 +38,7 @@ pub use debezium::{Connectors, Task};
 pub use debezium::{Debezium, DebeziumBuilder};
 pub use disk::SmallDisk;
 pub use error::Error;
-pub use install::{Need, PROGRAMS_VARIABLE, kafka_tool};
+pub use install::{Need, PROGRAMS_VARIABLE, kafka_tool, namastack_class_path};
 pub use jars::services_folder;
 pub use kafka::{Kafka, KafkaBuilder, KafkaEndpoint};
 #[cfg(feature = "clients")]

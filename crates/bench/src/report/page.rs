@@ -12,6 +12,8 @@ use crate::workload::Task;
 
 const BEGIN: &str = "<!-- Begin generated results. Do not edit. -->";
 const END: &str = "<!-- End generated results. -->";
+const BEGIN_POLLING: &str = "<!-- Begin generated polling results. Do not edit. -->";
+const END_POLLING: &str = "<!-- End generated polling results. -->";
 
 /// The heading and description of the only column that is not a [`Metric`].
 const RATIO: (&str, &str) = (
@@ -21,10 +23,15 @@ const RATIO: (&str, &str) = (
 
 /// Returns the page with the report between its markers.
 pub(super) fn fill(page: &str, report: &Report) -> Result<String> {
-    let prose = page.split_once(BEGIN).and_then(|(before, rest)| Some((before, rest.split_once(END)?.1)));
+    let polling = report.polling.as_ref().map_or("There are no results yet.\n\n".to_owned(), ToString::to_string);
+    replace(&replace(page, BEGIN, END, &report.to_string())?, BEGIN_POLLING, END_POLLING, &polling)
+}
+
+fn replace(page: &str, begin: &str, end: &str, results: &str) -> Result<String> {
+    let prose = page.split_once(begin).and_then(|(before, rest)| Some((before, rest.split_once(end)?.1)));
     let (before, after) =
-        prose.with_context(|| format!("{PAGE} has no markers for the results; add `{BEGIN}` and `{END}`"))?;
-    Ok(format!("{before}{BEGIN}\n\n{report}{END}{after}"))
+        prose.with_context(|| format!("{PAGE} has no markers for the results; add `{begin}` and `{end}`"))?;
+    Ok(format!("{before}{begin}\n\n{results}{end}{after}"))
 }
 
 /// Formats the report as Markdown.
@@ -61,7 +68,7 @@ impl fmt::Display for Contest {
         let baseline = match self.task {
             Task::Drain(_) => Some(Contestant::PgRecvlogical),
             Task::Shards(_) => Some(Contestant::Kafka),
-            Task::Kill(_) | Task::Steady(_) | Task::Instructions(_) => None,
+            Task::Kill(_) | Task::Steady(_) | Task::Instructions(_) | Task::Poll(_) | Task::Idle(_) => None,
         };
         let name = format!("`{}`", self.workload);
         let mut headings = vec![name.as_str(), "rounds"];
@@ -102,7 +109,8 @@ mod tests {
 
     #[test]
     fn replaces_results_and_keeps_prose() {
-        let page = fill(&format!("before\n{BEGIN}\nolder\n{END}\nafter\n"), &Report::default()).unwrap();
+        let page = format!("before\n{BEGIN}\nolder\n{END}\n{BEGIN_POLLING}\nolder\n{END_POLLING}\nafter\n");
+        let page = fill(&page, &Report::default()).unwrap();
         assert!(page.starts_with("before\n") && page.ends_with("\nafter\n") && !page.contains("older"), "{page}");
         assert!(fill(BEGIN, &Report::default()).is_err());
     }

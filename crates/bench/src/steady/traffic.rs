@@ -11,17 +11,22 @@ use crate::contestant::Contestant;
 use crate::joined;
 use crate::network::Network;
 use crate::outbox::{COLUMNS, TABLE, row};
+use crate::poll::table;
 use crate::setup::Setup;
-use crate::workload::{Pace, Shape};
+use crate::workload::{Pace, Rows, Shape};
 
 /// The maximum transactions per second for one connection, because each commit waits for the disk.
 const MAX_RATE_PER_WRITER: u32 = 250;
 /// The delay before the schedule starts, so that all writers can connect.
 const LEAD: Duration = Duration::from_millis(300);
+/// The `FROM` item that supplies an event's number.
+const NUMBER: &str = "(SELECT $1::int AS n) AS event";
 
 /// A schedule of events to write.
 pub(super) struct Traffic {
     url: String,
+    /// The INSERT of one event into the contestant's outbox.
+    insert: String,
     /// The number of the first event.
     first: u32,
     pace: Pace,
@@ -60,14 +65,19 @@ impl Traffic {
             .then(|| client.create())
             .transpose()
             .context("cannot create a producer")?;
+        let topic_count = setup.network.map_or(1, Network::topics);
+        let insert = if setup.contestant.polls() {
+            table::insert(setup.contestant, Rows::MANY_KEYS, NUMBER) + " RETURNING 1"
+        } else {
+            insert_into(TABLE, topic_count)
+        };
         Ok(Self {
             url: setup.outbox.database.url(),
+            insert,
             first,
             pace,
             start: Instant::now() + LEAD,
-            topics: (0..setup.network.map_or(1, Network::topics))
-                .map(|topic| topics.name(&format!("order{topic}")))
-                .collect(),
+            topics: (0..topic_count).map(|topic| topics.name(&format!("order{topic}"))).collect(),
             producer,
         })
     }
@@ -97,14 +107,16 @@ impl Traffic {
 
     async fn write_share(&self, transactions: impl Iterator<Item = u32>) -> Result<Vec<InsertTimes>> {
         let client = connect(&self.url).await?;
-        let insert = client.prepare(&insert_into(TABLE, u32::try_from(self.topics.len())?)).await?;
-        let other = client.prepare(&insert_into("other", 1)).await?;
+        let insert = client.prepare(&self.insert).await?;
+        let other = if self.stride() > 1 { Some(client.prepare(&insert_into("other", 1)).await?) } else { None };
         let mut written = Vec::new();
         for transaction in transactions {
             tokio::time::sleep_until(self.due_of_transaction(transaction).into()).await;
             let number = self.first + transaction / self.stride();
-            if transaction % self.stride() > 0 {
-                client.execute(&other, &[&number.cast_signed()]).await.context("an INSERT failed")?;
+            if let Some(other) = &other
+                && transaction % self.stride() > 0
+            {
+                client.execute(other, &[&number.cast_signed()]).await.context("an INSERT failed")?;
                 continue;
             }
             let began = Instant::now();
@@ -122,6 +134,6 @@ impl Traffic {
 }
 
 fn insert_into(table: &str, topics: u32) -> String {
-    let event = format!("SELECT {} FROM (SELECT $1::int AS n) AS event", row(Shape::PAYLOAD_BYTES, topics));
+    let event = format!("SELECT {} FROM {NUMBER}", row(Shape::PAYLOAD_BYTES, topics));
     format!("INSERT INTO {table} ({COLUMNS}) {event} RETURNING aggregateid, payload::text")
 }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use super::account::is_root;
-use super::jars::{DEBEZIUM, KAFKA, services_folder};
+use super::jars::{DEBEZIUM, KAFKA, NAMASTACK, services_folder};
 use super::process::run;
 use super::scratch::create_dir;
 use super::{Error, Result};
@@ -36,6 +36,8 @@ pub enum Need {
     Valgrind,
     /// The PgBouncer connection pooler.
     PgBouncer,
+    /// namastack outbox, and a JDK to compile an application for it.
+    Namastack,
 }
 
 /// Installs any missing packages and jars.
@@ -45,7 +47,7 @@ pub(super) fn install_dependencies(needs: &[Need]) -> Result<()> {
     if !packages.is_empty() {
         install_packages(&packages, needs)?;
     }
-    for (need, jars) in [(Need::Kafka, &KAFKA), (Need::Debezium, &DEBEZIUM)] {
+    for (need, jars) in [(Need::Kafka, &KAFKA), (Need::Debezium, &DEBEZIUM), (Need::Namastack, &NAMASTACK)] {
         if needs.contains(&need) && !jars.are_downloaded() {
             jars.fetch()?;
         }
@@ -63,6 +65,15 @@ pub fn kafka_tool(class: &str) -> Result<Command> {
     let mut command = Command::new("java");
     command.args(java_arguments(SMALL_JVM, class)?);
     Ok(command)
+}
+
+/// Returns the class path of namastack outbox and its dependencies.
+///
+/// # Errors
+///
+/// [`Error::Io`] if the jars have not been downloaded. See [`install`](super::install()).
+pub fn namastack_class_path() -> Result<String> {
+    NAMASTACK.class_path()
 }
 
 /// JVM options that trade peak performance for fast startup and low memory use.
@@ -182,6 +193,10 @@ fn missing_packages(needs: &[Need]) -> Vec<&'static str> {
             Need::PgBouncer => {
                 require(pgbouncer_program().is_file() || is_program("pgbouncer"), "pgbouncer");
                 require(is_program("setpriv"), "util-linux");
+            }
+            Need::Namastack => {
+                require(is_program("javac") && is_program("jar"), "openjdk-17-jdk-headless");
+                require(NAMASTACK.are_downloaded() || is_program("mvn"), "maven");
             }
             Need::Debezium => {
                 require(is_program("java"), "openjdk-17-jre-headless");

@@ -42,6 +42,20 @@ pub(super) const DEBEZIUM: Jars = Jars {
     ],
 };
 
+/// namastack outbox with Spring Boot and the Kafka client. slf4j is pinned for the same reason as above.
+pub(super) const NAMASTACK: Jars = Jars {
+    name: "namastack",
+    version: "1.6.0",
+    size: "39 MB",
+    artifacts: &[
+        "org.springframework.boot:spring-boot-starter-jdbc:4.0.6",
+        "io.namastack:namastack-outbox-starter-jdbc:1.6.0",
+        "org.postgresql:postgresql:42.7.10",
+        "org.apache.kafka:kafka-clients:4.4.0",
+        "org.slf4j:slf4j-api:2.0.17",
+    ],
+};
+
 /// The log4j settings that all Java servers start with, which send the log to stdout.
 pub(super) const LOGGING_TO_CONSOLE: &str = "\
 status = error
