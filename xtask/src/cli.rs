@@ -60,6 +60,9 @@ pub(crate) enum Command {
         /// Publish to a real Kafka broker instead of standard output
         #[arg(long)]
         kafka: bool,
+        /// Run two relays in poll mode, and kill one of them
+        #[arg(long)]
+        poll: bool,
     },
     /// Run the formatting check, clippy, the docs build and all but the slow tests
     ///

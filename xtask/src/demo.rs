@@ -3,8 +3,11 @@
 //! A shop commits orders, each in one transaction with its outbox row, and rolls one order back. The demo kills the
 //! relay, commits more orders and restarts the relay. It fails unless every committed order arrives and the rolled-back
 //! order does not.
+//!
+//! In poll mode, two relays share the table, and the survivor takes over from the killed one.
 
 mod capture;
+mod leases;
 mod relay;
 mod shop;
 
@@ -35,9 +38,16 @@ pub(crate) enum Broker {
     Kafka,
 }
 
-pub(crate) fn run(broker: Broker) -> Result<()> {
+/// How the relay finds new rows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Mode {
+    Wal,
+    Poll,
+}
+
+pub(crate) fn run(broker: Broker, mode: Mode) -> Result<()> {
     let since = Instant::now();
-    let demo = Demo::prepare(broker)?;
+    let demo = Demo::prepare(broker, mode)?;
     let outcome = demo.run();
     if outcome.is_err() && interrupt::check().is_ok() {
         demo.show_logs();
@@ -50,17 +60,19 @@ pub(crate) fn run(broker: Broker) -> Result<()> {
 
 /// The servers and files of one run. Dropping it stops the servers and removes the files.
 struct Demo {
+    mode: Mode,
     postgres: Postgres,
     kafka: Option<Kafka>,
     scratch: Scratch,
 }
 
 impl Demo {
-    fn prepare(broker: Broker) -> Result<Self> {
+    fn prepare(broker: Broker, mode: Mode) -> Result<Self> {
         step("Building walpost");
         build(broker)?;
-        step("Starting a temporary PostgreSQL with wal_level=logical");
-        let postgres = Postgres::start()?;
+        let wal_level = if mode == Mode::Wal { "logical" } else { "replica" };
+        step(&format!("Starting a temporary PostgreSQL with wal_level={wal_level}"));
+        let postgres = Postgres::builder().setting("wal_level", wal_level).start()?;
         interrupt::check()?;
         let kafka = match broker {
             Broker::None => None,
@@ -70,33 +82,56 @@ impl Demo {
             }
         };
         interrupt::check()?;
-        Ok(Self { postgres, kafka, scratch: Scratch::new("demo")? })
+        Ok(Self { mode, postgres, kafka, scratch: Scratch::new("demo")? })
     }
 
     fn run(&self) -> Result<()> {
-        let mut shop = Shop::open(&self.postgres)?;
+        let mut shop = Shop::open(&self.postgres, self.mode)?;
         self.configure(&shop)?;
         let consumer = self.consumer()?;
 
         step("Starting the relay: walpost run");
         let mut relay = Relay::start(&self.scratch, None)?;
+        let second = (self.mode == Mode::Poll).then(|| self.start_second_relay(&relay)).transpose()?;
         step("Committing three orders, each with its outbox row in one transaction");
         shop.commit(3)?;
         step("Placing a fourth order and rolling it back");
         shop.roll_back()?;
         Self::wait_for_all(&shop, &mut relay, consumer.as_ref())?;
 
-        step("Killing the relay with SIGKILL");
-        let before = relay.kill()?;
-        step("Committing three more orders while the relay is down");
-        shop.commit(3)?;
-        step("Restarting the relay");
-        let mut relay = Relay::start(&self.scratch, Some(&before))?;
+        let mut relay = match second {
+            None => self.kill_and_restart(relay, &mut shop)?,
+            Some(second) => self.kill_and_wait_for_takeover(relay, &mut shop).map(|()| second)?,
+        };
         Self::wait_for_all(&shop, &mut relay, consumer.as_ref())?;
 
         step("Stopping the relay with SIGTERM");
         let output = relay.stop(TIMEOUT)?;
         verify(&shop, consumer.as_ref().unwrap_or(&output))
+    }
+
+    fn kill_and_restart(&self, relay: Relay, shop: &mut Shop<'_>) -> Result<Relay> {
+        step("Killing the relay with SIGKILL");
+        let before = relay.kill()?;
+        step("Committing three more orders while the relay is down");
+        shop.commit(3)?;
+        step("Restarting the relay");
+        Relay::start(&self.scratch, Some(&before))
+    }
+
+    fn start_second_relay(&self, first: &Relay) -> Result<Relay> {
+        step("Starting a second relay with the same configuration");
+        let second = Relay::start(&self.scratch, Some(first.capture()))?;
+        leases::wait_for_owners(&self.postgres, 2)?;
+        Ok(second)
+    }
+
+    fn kill_and_wait_for_takeover(&self, first: Relay, shop: &mut Shop<'_>) -> Result<()> {
+        step("Killing the first relay with SIGKILL");
+        first.kill()?;
+        step("Committing five more orders; those in the killed relay's buckets wait until its leases expire");
+        shop.commit(5)?;
+        leases::wait_for_owners(&self.postgres, 1)
     }
 
     fn configure(&self, shop: &Shop<'_>) -> Result<()> {
@@ -106,7 +141,7 @@ impl Demo {
                 format!("type = \"kafka\"\n\n[sink.kafka]\n\"bootstrap.servers\" = \"{}\"\n", kafka.bootstrap())
             }
         };
-        relay::write_configuration(&self.scratch, shop.url(), &sink)?;
+        relay::write_configuration(&self.scratch, self.mode, shop.url(), &sink)?;
         step("Preparing the database: walpost init --with-outbox");
         let mut init = walpost(&self.scratch, "init")?;
         let output = init.arg("--with-outbox").output().context("cannot run walpost init")?;

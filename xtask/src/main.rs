@@ -61,7 +61,10 @@ fn main() -> ExitCode {
 
 fn dispatch(command: Command) -> Result<()> {
     match command {
-        Command::Demo { kafka } => demo::run(if kafka { demo::Broker::Kafka } else { demo::Broker::None }),
+        Command::Demo { kafka, poll } => demo::run(
+            if kafka { demo::Broker::Kafka } else { demo::Broker::None },
+            if poll { demo::Mode::Poll } else { demo::Mode::Wal },
+        ),
         Command::Test { filters, full, all_versions, postgres } => {
             let versions: Vec<u32> = postgres_versions().filter(|_| all_versions).chain(postgres).collect();
             test::run(&as_strs(&filters), &versions, full)

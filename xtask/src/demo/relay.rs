@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use walpost_testkit::servers::{Identity, Scratch, Signal, dependent, wait_until};
 
+use super::Mode;
 use super::capture::Capture;
 
 /// A running relay and its captured standard output, which holds the records if the sink is `stdout`.
@@ -56,20 +57,21 @@ impl Relay {
 }
 
 /// Writes the relay's configuration file.
-pub(super) fn write_configuration(scratch: &Scratch, url: &str, sink: &str) -> Result<()> {
+pub(super) fn write_configuration(scratch: &Scratch, mode: Mode, url: &str, sink: &str) -> Result<()> {
+    let source = match mode {
+        Mode::Wal => "slot = \"walpost\"\npublication = \"walpost\"\n\n[checkpoint]\nstore = \"postgres\"",
+        // The short lease keeps the takeover quick.
+        Mode::Poll => "mode = \"poll\"\n\n[poll]\nlease_ms = 3000",
+    };
     let text = format!(
         r#"[source]
 url = "{url}"
-slot = "walpost"
-publication = "walpost"
+{source}
 
 [[outbox]]
 table = "public.outbox"
 [outbox.router]
 "route.topic.replacement" = "outbox.event.${{routedByValue}}"
-
-[checkpoint]
-store = "postgres"
 
 [http]
 listen = "127.0.0.1:0"

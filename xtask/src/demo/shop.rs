@@ -3,23 +3,26 @@
 use anyhow::Result;
 use walpost_testkit::servers::Postgres;
 
+use super::Mode;
+
 /// The orders database, and the orders written to it so far.
 pub(super) struct Shop<'a> {
     postgres: &'a Postgres,
+    mode: Mode,
     url: String,
     next: u32,
     committed: Vec<String>,
     rolled_back: Vec<String>,
 }
 
-const DATABASE: &str = "app";
+pub(super) const DATABASE: &str = "app";
 
 impl<'a> Shop<'a> {
-    pub(super) fn open(postgres: &'a Postgres) -> Result<Self> {
+    pub(super) fn open(postgres: &'a Postgres, mode: Mode) -> Result<Self> {
         postgres.psql("postgres", &format!("CREATE DATABASE {DATABASE}"))?;
         postgres.psql(DATABASE, "CREATE TABLE orders (id text PRIMARY KEY, item text NOT NULL)")?;
         let url = postgres.url(DATABASE);
-        Ok(Self { postgres, url, next: 1001, committed: Vec::new(), rolled_back: Vec::new() })
+        Ok(Self { postgres, mode, url, next: 1001, committed: Vec::new(), rolled_back: Vec::new() })
     }
 
     pub(super) fn url(&self) -> &str {
@@ -47,11 +50,15 @@ impl<'a> Shop<'a> {
     fn order(&mut self, end: &str) -> Result<String> {
         let order = format!("order-{}", self.next);
         self.next += 1;
+        let event = format!(r#"'order', '{order}', 'OrderPlaced', '{{"order": "{order}", "item": "a pearl"}}'"#);
+        let enqueue = match self.mode {
+            Mode::Wal => format!("INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ({event})"),
+            Mode::Poll => format!("SELECT walpost.enqueue({event})"),
+        };
         let script = format!(
             "BEGIN;
              INSERT INTO orders (id, item) VALUES ('{order}', 'a pearl');
-             INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload) VALUES
-               (gen_random_uuid(), 'order', '{order}', 'OrderPlaced', '{{\"order\": \"{order}\", \"item\": \"a pearl\"}}');
+             {enqueue};
              {end};"
         );
         self.postgres.psql(DATABASE, &script)?;
