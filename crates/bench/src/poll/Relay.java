@@ -19,7 +19,8 @@ public class Relay {
 
     public Relay(Environment environment) {
         var settings = Binder.get(environment).bind("producer", Bindable.mapOf(String.class, String.class)).get();
-        producer = new KafkaProducer<>(Map.<String, Object>copyOf(settings), new StringSerializer(), new StringSerializer());
+        var serializer = new StringSerializer();
+        producer = new KafkaProducer<>(Map.<String, Object>copyOf(settings), serializer, serializer);
         topic = environment.getRequiredProperty("topic");
     }
 

@@ -52,7 +52,8 @@ impl fmt::Display for Report {
                 grid => network::write(f, grid)?,
             }
         }
-        let turns = self.contests.iter().flat_map(|contest| &contest.turns);
+        let polling = self.polling.iter().flat_map(|polling| &polling.contests);
+        let turns = self.contests.iter().chain(polling).flat_map(|contest| &contest.turns);
         let metrics: BTreeSet<Metric> = turns.flat_map(|turn| turn.figures.known()).collect();
         let columns = metrics.into_iter().map(|metric| (metric.heading(), metric.description()));
         let rows = iter::once(RATIO).chain(columns).map(|(heading, meaning)| vec![heading.into(), meaning.into()]);
