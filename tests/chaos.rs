@@ -1,10 +1,10 @@
-//! Short runs of `cargo xtask chaos`, one with at-least-once and one with exactly-once delivery.
+//! Short runs of `cargo xtask chaos`, with at-least-once delivery, with exactly-once delivery, and in poll mode.
 //!
 //! Each listed fault is injected once. Meanwhile, bad rows are dead-lettered and then replayed or dropped.
 
 use std::time::Duration;
 
-use walpost_testkit::chaos::{Fault, Options, Outcome, PAUSE, Step, Store, run};
+use walpost_testkit::chaos::{Fault, Options, Outcome, PAUSE, Step, Store, poll, run};
 use walpost_testkit::checker::Repeats;
 use walpost_testkit::proxy::Cut;
 use walpost_testkit::servers::shared_postgres;
@@ -68,6 +68,27 @@ fn exactly_once_has_no_losses_or_duplicates() {
 fn exactly_once_survives_leader_and_coordinator_changes() {
     let faults = [Fault::ClusterLeaderKill, Fault::ClusterCoordinator];
     assert_run_passes(&faults, Store::Kafka, Repeats::Forbidden, 25 * PAUSE);
+}
+
+#[test]
+#[ignore = "slow: a minute of faults under load"]
+fn three_polling_relays_lose_nothing_and_keep_order() {
+    let faults = [
+        poll::Fault::BrokerFreezeRelayKill,
+        poll::Fault::BrokerFreezeRelayFreeze,
+        poll::Fault::RelayStop,
+        poll::Fault::LateCommit,
+        poll::Fault::PostgresKill,
+        poll::Fault::BrokerRestart,
+    ];
+    let options = poll::Options { program: WALPOST.as_str().into(), seed: 1, pause: 4 * poll::PAUSE };
+    let (pause, lasts) = (Duration::from_millis(100), Duration::from_millis(900));
+    // The dice select each relay in turn.
+    let steps = (1..).zip(faults).map(|(number, fault)| Step { number, fault, pause, lasts, dice: number });
+    let outcome = poll::run(&options, steps, Duration::from_secs(600), |event| println!("{event}")).unwrap();
+    assert!(outcome.is_good(), "{outcome}");
+    assert_eq!(outcome.injections.len(), faults.len());
+    assert!(outcome.duplicates > 0, "no fault hit rows in flight, so the run proves little: {outcome}");
 }
 
 /// The chaos checker allows duplicates by the proxy's count, so that count must be right against a real broker.

@@ -13,7 +13,7 @@ use crate::interrupt;
 use crate::steps::run_cargo;
 
 pub(crate) fn run(options: &[&str]) -> Result<()> {
-    install(&[Need::Build, Need::Postgres, Need::Kafka])?;
+    install(&[Need::Build, Need::Postgres, Need::PgBouncer, Need::Kafka])?;
     let (release, options): (Vec<&str>, Vec<&str>) = options.iter().partition(|option| **option == "--release");
     let profile = if release.is_empty() { "debug" } else { "release" };
     let build = [&["build", "--quiet", "--locked"], &*release].concat();

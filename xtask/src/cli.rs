@@ -33,7 +33,8 @@ Chaos options:
   --store postgres|file  Checkpoint store to use
   --exactly-once         Publish in Kafka transactions and allow no duplicates; excludes --store
   --cluster              Use three brokers, and inject the cluster faults
-  --pause-ms N           Pause between a writer's transactions [default: 4]
+  --poll                 Test three relays in poll mode; excludes --store, --exactly-once and --cluster
+  --pause-ms N           Pause between a writer's transactions [default: 4, or 10 with --poll]
   --release              Use optimized builds, which skip debug assertions
   --list                 List the faults and exit";
 

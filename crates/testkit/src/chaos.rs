@@ -30,6 +30,7 @@ mod fault;
 mod inject;
 mod operator;
 mod outcome;
+pub mod poll;
 mod probe;
 mod reader;
 mod refused_batches;

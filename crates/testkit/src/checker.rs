@@ -77,6 +77,14 @@ impl Cases {
     }
 }
 
+impl FromIterator<String> for Cases {
+    fn from_iter<I: IntoIterator<Item = String>>(descriptions: I) -> Self {
+        let mut cases = Self::default();
+        descriptions.into_iter().for_each(|description| cases.add(|| description));
+        cases
+    }
+}
+
 /// The result of a comparison.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Verdict {

@@ -4,13 +4,14 @@
 use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::str::FromStr;
 use std::time::Duration;
 
-use walpost_testkit::chaos::{Error, Fault, Options, PAUSE, Schedule, Store, faults_of, run};
+use walpost_testkit::chaos::{Error, Fault, Options, PAUSE, Schedule, Store, faults_of, poll, run};
 use walpost_testkit::checker::Repeats;
 
 const USAGE: &str = "usage: chaos WALPOST [--minutes N] [--seed S] [--faults A,B] \
-                     [--store postgres|file | --exactly-once] [--cluster] [--pause-ms N] [--list]";
+                     [--store postgres|file | --exactly-once] [--cluster] [--poll] [--pause-ms N] [--list]";
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -33,27 +34,57 @@ struct Args {
     program: PathBuf,
     minutes: u64,
     seed: Option<u64>,
-    faults: Vec<Fault>,
+    /// The names of the faults. Each mode has its own.
+    faults: Vec<String>,
     store: Option<Store>,
     repeats: Repeats,
-    pause: Duration,
+    pause: Option<Duration>,
+    is_poll: bool,
     is_cluster: bool,
     is_list: bool,
+}
+
+impl Args {
+    fn faults<F: FromStr<Err = String>>(&self) -> Result<Vec<F>, Error> {
+        self.faults.iter().map(|name| name.parse().map_err(Error::Options)).collect()
+    }
+
+    fn limit(&self) -> Duration {
+        Duration::from_secs(60 * self.minutes)
+    }
 }
 
 /// Runs the command and returns whether it passed.
 fn run_command(arguments: &[String]) -> Result<bool, Error> {
     let args = parse(arguments).map_err(Error::Options)?;
+    let seed = args.seed.unwrap_or_else(|| u64::from(std::process::id()));
+    if args.is_poll { run_poll(&args, seed) } else { run_wal(&args, seed) }
+}
+
+fn run_poll(args: &Args, seed: u64) -> Result<bool, Error> {
+    if args.is_list {
+        poll::Fault::ALL.iter().for_each(|fault| print_line(&format!("{fault:<26} {}", fault.what())));
+        return Ok(true);
+    }
+    let faults = if args.faults.is_empty() { poll::Fault::ALL.to_vec() } else { args.faults()? };
+    let options = poll::Options { program: args.program.clone(), seed, pause: args.pause.unwrap_or(poll::PAUSE) };
+    let outcome = poll::run(&options, Schedule::of_seed(seed, &faults), args.limit(), print_line)?;
+    print_line(&outcome.to_string());
+    if !outcome.is_good() {
+        save_logs(seed, &outcome.logs);
+    }
+    Ok(outcome.is_good())
+}
+
+fn run_wal(args: &Args, seed: u64) -> Result<bool, Error> {
     if args.is_list {
         Fault::ALL.iter().for_each(|fault| print_line(&format!("{fault:<26} {}", fault.what())));
         return Ok(true);
     }
-    let seed = args.seed.unwrap_or_else(|| u64::from(std::process::id()));
-    let store =
-        args.store.unwrap_or_else(|| if args.is_cluster { Store::Postgres } else { store_for(seed, &args.faults) });
+    let chosen = args.faults()?;
+    let store = args.store.unwrap_or_else(|| if args.is_cluster { Store::Postgres } else { store_for(seed, &chosen) });
     let possible = faults_of(store, args.is_cluster);
-    let (faults, impossible): (Vec<Fault>, Vec<Fault>) =
-        args.faults.iter().copied().partition(|fault| possible.contains(fault));
+    let (faults, impossible): (Vec<Fault>, Vec<Fault>) = chosen.into_iter().partition(|fault| possible.contains(fault));
     if let Some(fault) = impossible.first() {
         return Err(Error::Options(format!(
             "{fault} is not possible with these options. Checkpoint faults need --store file, and disk faults also need \
@@ -62,23 +93,27 @@ fn run_command(arguments: &[String]) -> Result<bool, Error> {
     }
     let faults = if faults.is_empty() { possible } else { faults };
     let options = Options {
-        program: args.program,
+        program: args.program.clone(),
         seed,
         store,
         is_cluster: args.is_cluster,
         repeats: args.repeats,
-        pause: args.pause,
+        pause: args.pause.unwrap_or(PAUSE),
     };
-    let outcome = run(&options, Schedule::of_seed(seed, &faults), Duration::from_secs(60 * args.minutes), print_line)?;
+    let outcome = run(&options, Schedule::of_seed(seed, &faults), args.limit(), print_line)?;
     print_line(&outcome.to_string());
     if !outcome.is_good() {
-        let path = std::env::temp_dir().join(format!("walpost-chaos-{seed}.log"));
-        match std::fs::write(&path, outcome.logs.join("\n\n")) {
-            Ok(()) => print_line(&format!("The relay's log is in {}", path.display())),
-            Err(error) => print_line(&format!("Cannot save the relay's log to {}: {error}", path.display())),
-        }
+        save_logs(seed, &outcome.logs);
     }
     Ok(outcome.is_good())
+}
+
+fn save_logs(seed: u64, logs: &[String]) {
+    let path = std::env::temp_dir().join(format!("walpost-chaos-{seed}.log"));
+    match std::fs::write(&path, logs.join("\n\n")) {
+        Ok(()) => print_line(&format!("The relay's log is in {}", path.display())),
+        Err(error) => print_line(&format!("Cannot save the relay's log to {}: {error}", path.display())),
+    }
 }
 
 /// Chooses the default checkpoint store. Without `--faults`, even seeds use a file and odd seeds use PostgreSQL. With
@@ -99,7 +134,8 @@ fn parse(arguments: &[String]) -> Result<Args, String> {
         faults,
         store: None,
         repeats,
-        pause: PAUSE,
+        pause: None,
+        is_poll: false,
         is_cluster: false,
         is_list: false,
     };
@@ -109,14 +145,18 @@ fn parse(arguments: &[String]) -> Result<Args, String> {
         match word {
             "--minutes" => args.minutes = number(value()?)?,
             "--seed" => args.seed = Some(number(value()?)?),
-            "--faults" => args.faults = value()?.split(',').map(str::parse).collect::<Result<_, _>>()?,
+            "--faults" => args.faults = value()?.split(',').map(str::to_owned).collect(),
             "--store" => args.store = Some(store(value()?)?),
             "--exactly-once" => args.repeats = Repeats::Forbidden,
-            "--pause-ms" => args.pause = Duration::from_millis(number(value()?)?),
+            "--pause-ms" => args.pause = Some(Duration::from_millis(number(value()?)?)),
+            "--poll" => args.is_poll = true,
             "--cluster" => args.is_cluster = true,
             "--list" => args.is_list = true,
             unknown => return Err(format!("unknown option {unknown}; {USAGE}")),
         }
+    }
+    if args.is_poll && (args.store.is_some() || args.is_cluster || args.repeats == Repeats::Forbidden) {
+        return Err("--store, --exactly-once and --cluster apply only to WAL mode; remove them or --poll".to_owned());
     }
     if args.repeats == Repeats::Forbidden && args.store.replace(Store::Kafka).is_some() {
         return Err("--exactly-once stores the checkpoint in Kafka; remove --store".to_owned());

@@ -1,8 +1,5 @@
 //! The faults that a run can inject, with their names and descriptions.
 
-use std::fmt;
-use std::str::FromStr;
-
 /// Defines the faults, their names and their descriptions from one list.
 macro_rules! faults {
     ($( $name:ident = $text:literal, $what:literal; )+) => {
@@ -32,8 +29,24 @@ macro_rules! faults {
                 }
             }
         }
+
+        impl std::fmt::Display for Fault {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.pad(self.name())
+            }
+        }
+
+        impl std::str::FromStr for Fault {
+            type Err = String;
+
+            fn from_str(text: &str) -> Result<Self, String> {
+                let found = Self::ALL.iter().copied().find(|fault| fault.name() == text);
+                found.ok_or_else(|| format!("unknown fault {text:?}; use --list to see all faults"))
+            }
+        }
     };
 }
+pub(super) use faults;
 
 faults! {
     RelayKill = "relay-kill", "kill -9 the relay while rows are pending";
@@ -103,21 +116,6 @@ impl Fault {
     #[must_use]
     pub fn needs_disk(self) -> bool {
         matches!(self, Self::CheckpointFull | Self::CheckpointFullRelayKill | Self::CheckpointReadOnly)
-    }
-}
-
-impl fmt::Display for Fault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(self.name())
-    }
-}
-
-impl FromStr for Fault {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let found = Self::ALL.iter().copied().find(|fault| fault.name() == text);
-        found.ok_or_else(|| format!("unknown fault {text:?}; use --list to see all faults"))
     }
 }
 

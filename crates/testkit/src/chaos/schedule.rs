@@ -7,11 +7,11 @@ use crate::workload::random::Random;
 
 /// One scheduled fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Step {
+pub struct Step<F = Fault> {
     /// The step's number in the run, starting at 1.
     pub number: u32,
     /// The fault to inject.
-    pub fault: Fault,
+    pub fault: F,
     /// The delay after the previous step.
     pub pause: Duration,
     /// The duration of the fault, if it is not instantaneous.
@@ -22,19 +22,19 @@ pub struct Step {
 
 /// An endless sequence of steps. Each fault occurs once before any fault occurs again.
 #[derive(Clone, Debug)]
-pub struct Schedule {
+pub struct Schedule<F = Fault> {
     random: Random,
-    faults: Vec<Fault>,
+    faults: Vec<F>,
     /// The faults that remain in the current round.
-    round: Vec<Fault>,
+    round: Vec<F>,
     number: u32,
     longest: Duration,
 }
 
-impl Schedule {
+impl<F: Copy> Schedule<F> {
     /// Creates the schedule for a seed.
     #[must_use]
-    pub fn of_seed(seed: u64, faults: &[Fault]) -> Self {
+    pub fn of_seed(seed: u64, faults: &[F]) -> Self {
         let random = Random::for_writer(seed, u32::MAX);
         Self { random, faults: faults.to_vec(), round: Vec::new(), number: 0, longest: Duration::from_secs(6) }
     }
@@ -51,10 +51,10 @@ impl Schedule {
     }
 }
 
-impl Iterator for Schedule {
-    type Item = Step;
+impl<F: Copy> Iterator for Schedule<F> {
+    type Item = Step<F>;
 
-    fn next(&mut self) -> Option<Step> {
+    fn next(&mut self) -> Option<Step<F>> {
         if self.round.is_empty() {
             self.round.clone_from(&self.faults);
         }
@@ -84,7 +84,7 @@ mod tests {
         let count = Fault::ALL.len();
         let first: Vec<_> = Schedule::of_seed(3, Fault::ALL).take(count).map(|step| step.fault).collect();
         assert!(Fault::ALL.iter().all(|fault| first.contains(fault)));
-        assert_eq!(Schedule::of_seed(3, &[]).next(), None);
+        assert_eq!(Schedule::<Fault>::of_seed(3, &[]).next(), None);
     }
 
     #[test]

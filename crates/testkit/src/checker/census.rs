@@ -7,7 +7,8 @@
 //! probability 2^-64.
 //!
 //! **Order**: for each topic and key, the first records must be on one partition, and their offsets must rise in commit
-//! order. Dead letters are checked against both the rows and the records (see [`Letters`]).
+//! order. A row without a sequence number may arrive at any offset. Dead letters are checked against both the rows and
+//! the records (see [`Letters`]).
 //!
 //! **Duplicates** are not errors in themselves. Each one must fall within a [`Window`].
 
@@ -248,7 +249,7 @@ impl Audit {
     }
 
     fn check_order(&mut self, row: &Expected, seen: Seen) {
-        if row.key.is_none() {
+        if row.key.is_none() || row.sequence.is_none() {
             return;
         }
         let previous = self.previous_of(row, seen.offset);
