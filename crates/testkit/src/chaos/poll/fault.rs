@@ -59,11 +59,9 @@ fn burst(run: &Run, step: Step<Fault>) -> Result<(), Error> {
 /// Kills, freezes or stops one relay. With a frozen broker, that relay is certain to have rows in flight.
 fn disturb_relay(run: &mut Run, step: Step<Fault>, freezes_broker: bool) -> Result<String, Error> {
     let number = step.dice as usize % RELAYS;
-    if freezes_broker {
-        run.stage.kafka.sigstop()?;
-    }
     burst(run, step)?;
     if freezes_broker {
+        run.stage.kafka.sigstop()?;
         sleep_for(SEND_TIME);
     }
     let is_freeze = matches!(step.fault, Fault::RelayFreeze | Fault::BrokerFreezeRelayFreeze);
