@@ -10,7 +10,7 @@ pub(crate) fn documented() -> BTreeSet<&'static str> {
     rows.filter_map(|row| row.split('`').next()).collect()
 }
 
-/// The Rust files under a directory, each without its unit tests.
+/// The Rust and SQL files under a directory, each without its unit tests.
 fn add_sources(directory: &Path, sources: &mut Vec<(PathBuf, String)>) {
     for path in fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()) {
         let name = path.file_stem().unwrap().to_string_lossy();
@@ -19,7 +19,7 @@ fn add_sources(directory: &Path, sources: &mut Vec<(PathBuf, String)>) {
         }
         if path.is_dir() {
             add_sources(&path, sources);
-        } else if path.extension().is_some_and(|extension| extension == "rs") {
+        } else if path.extension().is_some_and(|extension| extension == "rs" || extension == "sql") {
             let text = fs::read_to_string(&path).unwrap();
             let product = text.split("\nmod tests {").next().unwrap().to_owned();
             sources.push((path, product));
@@ -35,7 +35,8 @@ fn sources(directories: &[&str]) -> Vec<(PathBuf, String)> {
     sources
 }
 
-const PRODUCT: &[&str] = &["crates/core/src", "crates/postgres/src", "crates/kafka/src", "crates/walpost"];
+const PRODUCT: &[&str] =
+    &["crates/core/src", "crates/postgres/src", "crates/kafka/src", "crates/walpost", "crates/inbox"];
 
 /// The lowercase words that stand between `before` and `after`.
 fn words_between<'a>(text: &'a str, before: &'a str, after: &'a str) -> impl Iterator<Item = &'a str> {
@@ -49,7 +50,7 @@ fn words_between<'a>(text: &'a str, before: &'a str, after: &'a str) -> impl Ite
 fn every_code_in_the_source_is_documented() {
     let documented = documented();
     for (path, text) in sources(PRODUCT) {
-        let forms = [("\"[", "] "), ("code = \"", "\""), ("warn_once(\"", "\""), ("or_default(\"", "\"")];
+        let forms = [("\"[", "] "), ("'[", "] "), ("code = \"", "\""), ("warn_once(\"", "\""), ("or_default(\"", "\"")];
         for code in forms.into_iter().flat_map(|(before, after)| words_between(&text, before, after)) {
             assert!(documented.contains(code), "{}: add `{code}` to docs/codes.md", path.display());
         }

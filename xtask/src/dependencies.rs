@@ -16,7 +16,7 @@ pub(crate) fn run() -> Result<()> {
     if !program.exists() {
         install(&root.display().to_string())?;
     }
-    let arguments = ["--locked", "check", "bans", "licenses", "sources", "--hide-inclusion-graph"];
+    let arguments = ["--locked", "--workspace", "check", "bans", "licenses", "sources", "--hide-inclusion-graph"];
     let status = Command::new(&program).args(arguments).current_dir(workspace()).status();
     ensure!(status.context("cannot run cargo-deny")?.success(), "the dependencies break a rule in deny.toml");
     Ok(())
@@ -40,7 +40,8 @@ mod tests {
     /// Returns the names of the packages that are linked into a package, directly or indirectly.
     fn dependencies_of(package: &str) -> Vec<String> {
         let arguments = ["tree", "--locked", "--edges", "normal", "--prefix", "none", "--package", package];
-        let output = cargo().args(arguments).output().unwrap();
+        let features = if package == "walpost-inbox" { &["--all-features"][..] } else { &[] };
+        let output = cargo().args(arguments).args(features).output().unwrap();
         assert!(output.status.success(), "{output:?}");
         let tree = String::from_utf8(output.stdout).unwrap();
         tree.lines().skip(1).filter_map(|line| line.split(' ').next()).map(str::to_owned).collect()
@@ -59,6 +60,8 @@ mod tests {
         assert_eq!(workspace("walpost-kafka"), ["walpost-core"]);
         assert_eq!(workspace("walpost-postgres"), ["walpost-core"]);
         assert!(workspace("walpost-core").is_empty());
+        assert!(workspace("walpost-inbox").is_empty());
+        assert!(!dependencies_of("walpost-inbox").iter().any(|name| name.contains("kafka")));
         let core = dependencies_of("walpost-core");
         for io in ["async-std", "chrono", "log", "mio", "rustls", "smol", "socket2", "time", "tokio", "tracing"] {
             assert!(!core.iter().any(|name| name == io), "walpost-core depends on {io}");
