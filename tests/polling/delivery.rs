@@ -82,6 +82,20 @@ fn backlog_of_due_rows_is_published_in_id_order_whatever_their_times() {
 }
 
 #[test]
+fn row_that_became_due_while_the_read_waited_is_not_overtaken() {
+    let rig = Polling::ready("poll_clock");
+    let _relay = rig.start_polling();
+    // The read starts its transaction, waits for the lock, and only then takes its snapshot.
+    rig.sql(
+        "BEGIN; LOCK outbox; SELECT pg_sleep(1); \
+         INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload, next_attempt_at) \
+         VALUES ('order', 'k', 'E', '1', clock_timestamp()), ('order', 'k', 'E', '2', NULL); COMMIT",
+    );
+    rig.wait_until_all_sent();
+    assert_eq!(rig.assert_in_order(1..=2), 0);
+}
+
+#[test]
 fn work_is_linear_in_the_backlog_whatever_the_statistics_say() {
     const SENT: i64 = 40_000;
     const BACKLOG: i64 = 8_000;
@@ -120,8 +134,8 @@ fn unordered_instances_claim_each_row_once_and_take_over_expired_claims() {
     rig.set("poll", "lease_ms", "120000");
     rig.write(1, 4, 1);
     rig.sql(
-        "UPDATE outbox SET status = 'processing', claim_token = 1, next_attempt_at = now() - interval '1 s' WHERE id = 1; \
-         UPDATE outbox SET status = 'processing', claim_token = 1, next_attempt_at = now() + interval '1 h' WHERE id = 2; \
+        "UPDATE outbox SET status = 'processing', claim_token = 1, next_attempt_at = now() WHERE id = 1; \
+         UPDATE outbox SET status = 'processing', claim_token = 1, next_attempt_at = '2999-01-01' WHERE id = 2; \
          UPDATE outbox SET headers = '[]' WHERE id = 3",
     );
     let _relays = [rig.start_polling(), rig.start_polling()];

@@ -35,7 +35,8 @@ fn migration_stores_every_argument_and_rejects_bad_ones() {
             let failure = database.psql(&format!("SELECT walpost.enqueue({arguments})")).unwrap_err().to_string();
             assert!(failure.contains(error), "{arguments}: {failure}");
         }
-        let large = "SET walpost.max_event_bytes = 2000000; SELECT walpost.enqueue('t', 'k', 'E', to_jsonb(repeat('é', 500000)))";
+        let large = "SET walpost.max_event_bytes = 2000000; \
+            SELECT walpost.enqueue('t', 'k', 'E', to_jsonb(repeat('é', 500000)))";
         database.psql(large).unwrap();
     }
 }

@@ -117,3 +117,21 @@ fn failing_mark_is_reported_and_retried_without_publishing_again() {
     assert!(relay.log().says("[poll_statement_failed]"));
     assert_eq!(rig.assert_in_order(1..=10), 0);
 }
+
+#[test]
+fn trigger_that_skips_the_mark_causes_no_flood_of_duplicates() {
+    for (label, returned, after_publish) in [("poll_old", "OLD", r#""mark""#), ("poll_skip", "NULL", r#""delete""#)] {
+        let mut rig = Polling::ready(label);
+        rig.set("poll", "after_publish", after_publish);
+        rig.sql(&format!(
+            "CREATE FUNCTION skip() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN {returned}; END'; \
+             CREATE TRIGGER skip BEFORE UPDATE OR DELETE ON outbox FOR EACH ROW EXECUTE FUNCTION skip()"
+        ));
+        rig.write(1, 3, 1);
+        let relay = rig.start_polling();
+        eventually("the failure to show", || relay.get("/readyz", LIMIT).unwrap().body.says("[poll_mark_skipped]"));
+        rig.sql("DROP TRIGGER skip ON outbox");
+        rig.wait_until_all_sent();
+        assert_eq!(rig.assert_in_order(1..=3), 0);
+    }
+}

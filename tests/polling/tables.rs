@@ -48,7 +48,7 @@ fn table_with_its_own_names_and_enums_needs_only_the_printed_sql() {
 fn debezium_table_gets_an_order_column_and_keeps_its_records() {
     let mut rig = Polling::empty_on(shared_postgres(), shared_kafka(), "poll_debezium", &[]);
     rig.sql(include_str!("../../migrations/0002_outbox.sql"));
-    rig.call(&["init"]).assert_said(4, &["[outbox_column_missing] … aggregate_id", "[poll_column_type] … id"]);
+    rig.call(&["init"]).assert_said(4, &["[column_missing] … aggregate_id", "[poll_column_type] … id"]);
     rig.configure(|config| config.outbox_key("layout", r#""debezium""#).set("poll.columns", "id", r#""position""#));
     rig.call(&["init", "--with-enqueue"]).assert_said(0, &["[poll_rows_pending]"]);
     rig.sql("SELECT walpost.enqueue('order', 'k' || n % 2, 'E', to_jsonb(n)) FROM generate_series(1, 50) AS n");
@@ -63,7 +63,8 @@ fn partitioned_table_is_polled_and_a_constraint_on_the_status_is_reported() {
     let rig = Polling::empty_on(shared_postgres(), shared_kafka(), "poll_partitions", &[]);
     rig.sql(
         "CREATE TABLE outbox (id bigserial, aggregate_type text, aggregate_id text, event_type text, payload jsonb, \
-             status text DEFAULT 'pending' CONSTRAINT two CHECK (status IN ('pending', 'sent'))) PARTITION BY HASH (id); \
+             status text DEFAULT 'pending' CONSTRAINT two CHECK (status IN ('pending', 'sent'))) \
+         PARTITION BY HASH (id); \
          CREATE TABLE even PARTITION OF outbox FOR VALUES WITH (MODULUS 2, REMAINDER 0); \
          CREATE TABLE odd PARTITION OF outbox FOR VALUES WITH (MODULUS 2, REMAINDER 1)",
     );
@@ -75,4 +76,18 @@ fn partitioned_table_is_polled_and_a_constraint_on_the_status_is_reported() {
     let _relay = rig.start_polling();
     rig.wait_until_all_sent();
     assert_eq!(rig.assert_in_order(1..=500), 0);
+}
+
+#[test]
+fn settings_that_would_miss_or_damage_rows_are_reported() {
+    let mut rig = Polling::empty_on(shared_postgres(), shared_kafka(), "poll_hazards", &[]);
+    rig.sql(
+        "CREATE TABLE outbox (id serial, aggregate_type text, aggregate_id text, payload jsonb, status text); \
+         CREATE TABLE child () INHERITS (outbox)",
+    );
+    rig.call(&["init", "--dry-run"]).assert_said(0, &["SET DEFAULT 'pending'", "[outbox_inheritance_child]"]);
+    rig.sql("ALTER TABLE outbox ALTER status SET DEFAULT 'NEW'");
+    rig.call(&["init"]).assert_said(0, &["[poll_status_default] … NEW"]);
+    rig.set("poll.columns", "last_error", r#""aggregate_id""#);
+    rig.call(&["init"]).assert_said(4, &["[config_conflict] … aggregate_id"]);
 }

@@ -124,7 +124,7 @@ pub(crate) fn time_column<'a>(
 
 /// Returns the type of a column, if it exists.
 pub(crate) fn kind_of(shape: &inspect::Table, column: &str) -> Option<Kind> {
-    Some(Kind::of(shape.description.base_of(shape.description.column(column)?.type_id)))
+    shape.kind_of(column)
 }
 
 pub(crate) fn is_timestamp(shape: &inspect::Table, column: &str) -> bool {

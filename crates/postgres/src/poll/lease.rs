@@ -35,10 +35,12 @@ impl Instance {
              INSERT INTO walpost.poller VALUES ({outbox}, {me}, {expiry})
              ON CONFLICT (outbox, instance) DO UPDATE SET expires_at = excluded.expires_at;
              WITH share AS (
-                 SELECT {shared} / count(*) + (count(*) FILTER (WHERE instance < {me}) < {shared} % count(*))::int AS size
+                 SELECT {shared} / count(*)
+                     + (count(*) FILTER (WHERE instance < {me}) < {shared} % count(*))::int AS size
                  FROM walpost.poller WHERE outbox = {outbox} AND expires_at > now()
              ), renewed AS (
-                 UPDATE walpost.lease SET expires_at = {expiry}, owner = CASE WHEN bucket <> ALL ({released}) THEN owner END
+                 UPDATE walpost.lease SET expires_at = {expiry},
+                     owner = CASE WHEN bucket <> ALL ({released}) THEN owner END
                  WHERE outbox = {outbox} AND owner = {me} RETURNING bucket, token, owner
              ), taken AS (
                  UPDATE walpost.lease SET expires_at = {expiry}, owner = {me}, token = token + 1

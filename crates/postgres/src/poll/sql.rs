@@ -84,14 +84,21 @@ impl Sql {
     pub(super) fn ready_rows(&self) -> String {
         let Self { table, bucket, is_ready, columns: Columns { id, .. }, .. } = self;
         format!(
-            "FROM {table} WHERE {is_ready} AND {bucket} BETWEEN walpost_bucket AND walpost_bucket ORDER BY {bucket}, {id}"
+            "FROM {table} WHERE {is_ready} AND {bucket} BETWEEN walpost_bucket AND walpost_bucket \
+             ORDER BY {bucket}, {id}"
         )
     }
 
     /// Returns the clauses that select the rows of the bucket `walpost_bucket` whose time has come.
+    ///
+    /// The clock is read after the snapshot is taken. By `now()`, a visible row that its writer scheduled for its own
+    /// `now()` could seem not due yet, and its successor would overtake it.
     pub(super) fn due_rows(&self) -> String {
         let Self { table, bucket, is_timed, columns: Columns { next_attempt_at: next, .. }, .. } = self;
-        format!("FROM {table} WHERE {is_timed} AND {bucket} = walpost_bucket AND {next} <= now() ORDER BY {next}")
+        format!(
+            "FROM {table} WHERE {is_timed} AND {bucket} = walpost_bucket AND {next} <= (SELECT clock_timestamp()) \
+             ORDER BY {next}"
+        )
     }
 
     /// Returns the clauses that select blocking rows by key and ID. `condition` narrows them down.
@@ -128,12 +135,8 @@ pub(super) fn after(duration: std::time::Duration) -> String {
     format!("now() + interval '1 millisecond' * {}", duration.as_millis())
 }
 
-pub(super) fn kind_of(shape: &Table, column: &str) -> Option<Kind> {
-    Some(Kind::of(shape.description.base_of(shape.description.column(column)?.type_id)))
-}
-
 fn has_fixed_text(shape: &Table, column: &str) -> bool {
-    kind_of(shape, column).is_some_and(|kind| kind.is_integer() || matches!(kind, Kind::Text | Kind::Uuid))
+    shape.kind_of(column).is_some_and(|kind| kind.is_integer() || matches!(kind, Kind::Text | Kind::Uuid))
 }
 
 fn quoted_columns(columns: &Columns) -> Columns {

@@ -36,34 +36,52 @@ pub struct Sweep {
 
 impl PolledTable {
     /// Performs a [write request](walpost_core::poll::Request::Write), and returns the buckets whose lease has another
-    /// token by now. Repeating a write does no harm.
+    /// token by now. Returns `None` if a trigger or rule kept a row from being marked, because the next read would
+    /// publish that row again. Repeating a write does no harm.
     ///
     /// # Errors
     /// The statement failed.
-    pub async fn write(&self, session: &Session, outcomes: &[Outcomes]) -> Result<Vec<u8>, Error> {
+    pub async fn write(&self, session: &Session, outcomes: &[Outcomes]) -> Result<Option<Vec<u8>>, Error> {
         let rows = session.text_rows(&self.write_statement(outcomes)).await?;
         let valid = rows.iter().map(|row| row.number(0)).collect::<Result<Vec<u8>, _>>()?;
-        Ok(outcomes.iter().map(|outcomes| outcomes.bucket).filter(|bucket| !valid.contains(bucket)).collect())
+        let marked: usize = rows.first().map_or(Ok(0), |row| row.number(1))?;
+        let sent = || outcomes.iter().filter(|of| valid.contains(&of.bucket)).flat_map(|of| of.sent.iter().copied());
+        // The count is also short after a repeated write, and for rows that an operator has deleted.
+        if marked < sent().count() {
+            let (Sql { table, columns: Columns { id, .. }, .. }, is_ours) = (&self.sql, self.is_ours(outcomes));
+            let remains =
+                format!("SELECT EXISTS (SELECT FROM {table} WHERE {is_ours} AND {id} = ANY ({}))", array(sent()));
+            if session.text_row(&remains).await?.is_true(0) {
+                return Ok(None);
+            }
+        }
+        Ok(Some(outcomes.iter().map(|outcomes| outcomes.bucket).filter(|bucket| !valid.contains(bucket)).collect()))
+    }
+
+    /// Returns the condition that a row still awaits these outcomes. `IS TRUE` keeps the planner from an index on the
+    /// status.
+    fn is_ours(&self, outcomes: &[Outcomes]) -> String {
+        let Sql { is_open, columns: Columns { claim_token, .. }, .. } = &self.sql;
+        match self.options.settings.is_ordered {
+            true => format!("({is_open}) IS TRUE"),
+            false => {
+                format!("({is_open} AND {claim_token} = ANY ({})) IS TRUE", array(outcomes.iter().map(|of| of.token)))
+            }
+        }
     }
 
     fn write_statement(&self, outcomes: &[Outcomes]) -> String {
         let Sql { table, name, is_open, columns, statuses: Statuses { pending, sent, dead, .. }, .. } = &self.sql;
-        let Columns { id, status, attempt_count, next_attempt_at: next, last_error, sent_at, claim_token } = columns;
+        let Columns { id, status, attempt_count, next_attempt_at: next, last_error, sent_at, .. } = columns;
         let tokens = join(outcomes.iter().map(|outcomes| format!("({}, {})", outcomes.bucket, outcomes.token)));
         // FOR KEY SHARE keeps other instances from taking the lease meanwhile, but does not block its renewal.
-        // `IS TRUE` keeps the planner from an index on the status.
-        let (fence, is_ours) = match self.options.settings.is_ordered {
-            true => (
-                format!(
-                    "SELECT bucket FROM walpost.lease WHERE outbox = {name} AND (bucket, token) IN ({tokens}) FOR KEY SHARE"
-                ),
-                format!("({is_open}) IS TRUE"),
+        let fence = match self.options.settings.is_ordered {
+            true => format!(
+                "SELECT bucket FROM walpost.lease WHERE outbox = {name} AND (bucket, token) IN ({tokens}) FOR KEY SHARE"
             ),
-            false => (
-                format!("SELECT column1 AS bucket FROM (VALUES {tokens}) AS claims"),
-                format!("({is_open} AND {claim_token} = ANY ({})) IS TRUE", array(outcomes.iter().map(|of| of.token))),
-            ),
+            false => format!("SELECT column1 AS bucket FROM (VALUES {tokens}) AS claims"),
         };
+        let is_ours = self.is_ours(outcomes);
         let mut changes = Vec::new();
         let mut change = |statement: String, ids: &dyn Fn(&Outcomes) -> Vec<i64>, join_condition: &str| {
             let lists = outcomes.iter().map(|of| (of.bucket, ids(of))).filter(|(_, ids)| !ids.is_empty());
@@ -71,7 +89,8 @@ impl PolledTable {
             changes.extend((!lists.is_empty()).then(|| {
                 format!(
                     ", change_{} AS ({statement} WHERE {join_condition}{is_ours} AND {id} = ANY (ARRAY(
-                         SELECT unnest(column2) FROM (VALUES {lists}) AS ids WHERE column1 IN (TABLE fence))))",
+                         SELECT unnest(column2) FROM (VALUES {lists}) AS ids WHERE column1 IN (TABLE fence)))
+                     RETURNING {is_open} AS is_open)",
                     changes.len()
                 )
             }));
@@ -94,7 +113,12 @@ impl PolledTable {
             let ids = |of: &Outcomes| of.failed.iter().filter(is_wanted).map(|failed| failed.id).collect();
             change(update, &ids, &format!("{id} = walpost_id AND "));
         }
-        format!("WITH fence AS ({fence}){} TABLE fence", changes.concat())
+        let marked = match (outcomes.iter().all(|of| of.sent.is_empty()), self.options.deletes) {
+            (true, _) => "0",
+            (false, true) => "SELECT count(*) FROM change_0",
+            (false, false) => "SELECT count(*) FROM change_0 WHERE NOT is_open",
+        };
+        format!("WITH fence AS ({fence}){} SELECT bucket, ({marked}) FROM fence", changes.concat())
     }
 
     /// Formats a failure so that any column of the right type and any database encoding can store it.
@@ -137,7 +161,8 @@ impl PolledTable {
              released AS (
                  UPDATE {table} SET {next_attempt_at} = NULL WHERE {id} = ANY (ARRAY(
                      SELECT walpost_id FROM head,
-                         LATERAL (SELECT {id} AS walpost_id {parked} LIMIT {RELEASED_ROWS} FOR UPDATE SKIP LOCKED) AS parked
+                         LATERAL (SELECT {id} AS walpost_id {parked} LIMIT {RELEASED_ROWS}
+                             FOR UPDATE SKIP LOCKED) AS parked
                      WHERE walpost_is_parked LIMIT {RELEASED_ROWS}))
                  RETURNING 1)
              SELECT (SELECT count(*) FROM released), count(*) FILTER (WHERE {status} = {dead}),

@@ -94,6 +94,8 @@ async fn apply(step: &Step, sql: &sql::Session) -> Result<(), SetupError> {
         Some("23505" | "23502") if step.target != Target::Own => {
             "set id under [poll.columns] to a unique or new column"
         }
+        Some("42P07") => "another table has an index with that name, so rename that index",
+        Some("42P17") => "set table.field.event.key to a column of a text, integer or uuid type",
         _ => return Err(postgres_error(&error).into()),
     };
     let cause = walpost_core::diagnostics::failure::chain(&error);

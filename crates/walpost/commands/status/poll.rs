@@ -69,7 +69,8 @@ fn print_table(polled: Polled<'_>, summary: Option<&Summary>, relay: &Readiness,
     if let Some(Summary { pending, scheduled, retrying, parked, dead, oldest_ready, instances, .. }) = summary {
         let oldest = oldest_ready.map(|oldest| format!(" (the oldest for {})", age(oldest))).unwrap_or_default();
         say!(
-            "rows:       {pending} pending{oldest}, {scheduled} scheduled, {retrying} retrying, {dead} dead, {parked} parked"
+            "rows:       {pending} pending{oldest}, {scheduled} scheduled, {retrying} retrying, {dead} dead, \
+             {parked} parked"
         );
         for (name, leases) in instances {
             let share = if polled.options.settings.is_ordered {

@@ -14,7 +14,7 @@ use walpost_postgres::poll::{Instance, PolledTable, Reader, Sweep};
 use crate::backends::polled::{Polled, STATEMENT_TIMEOUT};
 use crate::backends::setup::SetupError;
 use crate::config::{Environment as _, Process, Settings};
-use crate::exit::CommandError;
+use crate::exit::{CommandError, Exit};
 use crate::runtime::table_session::seed;
 use crate::telemetry::server::wall_clock;
 
@@ -112,7 +112,8 @@ impl Worker {
                     Response::Read(rows.map(|rows| (rows, lossy)))
                 }
                 Request::Write(outcomes) => {
-                    let fenced = self.attempt(async |sql| Ok(table.write(sql, &outcomes).await?)).await;
+                    let fenced =
+                        self.attempt(async |sql| table.write(sql, &outcomes).await?.ok_or_else(mark_skipped)).await;
                     Response::Written(outcomes, fenced)
                 }
                 _ => Response::Swept(self.attempt(async |sql| Ok(table.sweep(sql).await?)).await),
@@ -135,6 +136,12 @@ impl Worker {
         };
         result.await.map_err(|error| CommandError::from(error).messages().join("; "))
     }
+}
+
+fn mark_skipped() -> SetupError {
+    let message = "[poll_mark_skipped] published rows stay unsent although the relay marked or deleted them; correct \
+                   the trigger or rule on the outbox that skips the change";
+    CommandError::with_message(Exit::SourceRefused, message).into()
 }
 
 /// Reads rows. If the table has changed, binds the router again, and leaves the rows for the next read.

@@ -76,10 +76,13 @@ impl Reporter {
     }
 
     /// Counts a delivery report. Only the first failure before a reset is logged, because a whole batch shares it.
+    /// A rejected batch is not logged, because its message may name a good record; the bad row is logged later.
     pub(super) fn delivered(&mut self, delivery: &Delivery) {
         let Err(failure) = &delivery.outcome else { return self.recorder.delivered() };
         self.recorder.undelivered(failure);
-        if failure.class != Class::Withdrawn && !std::mem::replace(&mut self.has_logged_delivery, true) {
+        if !matches!(failure.class, Class::Withdrawn | Class::Row)
+            && !std::mem::replace(&mut self.has_logged_delivery, true)
+        {
             events::undelivered(failure);
         }
     }

@@ -1,6 +1,7 @@
 //! Reads the outbox tables and walpost's own tables from the catalog.
 
 use tokio_postgres::Row;
+use walpost_core::connect::postgres_text::Kind;
 use walpost_core::table::TableName;
 use walpost_core::table::description::Description;
 use walpost_core::util::nearest::nearest;
@@ -44,6 +45,14 @@ pub struct Table {
     pub columns: Vec<TableColumn>,
     /// The details that a router needs in addition to the stream's `Relation` message.
     pub description: Description,
+}
+
+impl Table {
+    /// Returns the base type of a column, if the column exists.
+    #[must_use]
+    pub fn kind_of(&self, column: &str) -> Option<Kind> {
+        Some(Kind::of(self.description.base_of(self.description.column(column)?.type_id)))
+    }
 }
 
 /// A column of a [`Table`].

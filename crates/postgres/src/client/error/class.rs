@@ -114,7 +114,7 @@ fn classify(phase: Phase, error: &ServerError) -> Class {
             "the server rejected a parameter: correct the options in source.url and the publication",
         ),
         "08P01" if error.message.contains("startup parameter") => Class::NeedsOperator(
-            "the connection goes through a pooler: point source.url directly at PostgreSQL, or set source.mode = \"poll\"",
+            "the connection goes through a pooler: point source.url directly at PostgreSQL, or use poll mode",
         ),
         // idle_session_timeout, statement_timeout or cancel, serialization failure, deadlock, lock_timeout, read-only
         // after a failover

@@ -4,7 +4,6 @@ use walpost_core::connect::postgres_text::Kind;
 use walpost_core::diagnostics::finding::Finding;
 use walpost_core::router::outbox::Outbox;
 
-use super::super::sql::kind_of;
 use super::{Step, Target, in_own_schema};
 use crate::admin::inspect::Table;
 use crate::client::error::Error;
@@ -33,7 +32,7 @@ pub async fn enqueue_step(
     schedule: &str,
 ) -> Result<Result<Step, Finding>, Error> {
     let options = outbox.router.options();
-    let has = |name: &str| new_columns.contains(&name) || table.is_some_and(|table| kind_of(table, name).is_some());
+    let has = |name: &str| new_columns.contains(&name) || table.is_some_and(|table| table.kind_of(name).is_some());
     let event_type = if has("event_type") { "event_type" } else { &options.table_field_event_type };
     let arguments = [
         ("aggregate_type", options.route_by_field.as_str()),
@@ -50,13 +49,14 @@ pub async fn enqueue_step(
     let (mut checks, mut columns, mut values) = (String::new(), Vec::new(), Vec::new());
     for (argument, column) in arguments {
         let is_numbered =
-            argument == "message_id" && table.and_then(|table| kind_of(table, column)).is_some_and(Kind::is_integer);
+            argument == "message_id" && table.and_then(|table| table.kind_of(column)).is_some_and(Kind::is_integer);
         if has(column) && !is_numbered && !columns.contains(&quote_identifier(column)) {
             columns.push(quote_identifier(column));
             values.push(value(argument, column, table));
         } else if REQUIRED.contains(&argument) {
             let message = format!(
-                "[enqueue_unsupported] walpost.enqueue needs a column of its own for {argument}, but \"{column}\" is missing or unsuitable"
+                "[enqueue_unsupported] walpost.enqueue needs a column of its own for {argument}, but \"{column}\" is \
+                 missing or unsuitable"
             );
             let remedy = "name the column under [outbox.router], or insert into the table directly";
             return Ok(Err(Finding::error(format!("outbox {}", outbox.table), message, remedy)));
@@ -85,7 +85,7 @@ pub async fn enqueue_step(
 fn value(argument: &str, column: &str, table: Option<&Table>) -> String {
     let value = if argument == "schema_version" { "coalesce(schema_version, 1)" } else { argument };
     let Some(table) = table else { return value.to_owned() };
-    match (kind_of(table, column), table.columns.iter().find(|found| found.name == column)) {
+    match (table.kind_of(column), table.columns.iter().find(|found| found.name == column)) {
         (Some(Kind::Bytea), _) => format!("convert_to({value}::text, 'UTF8')"),
         (Some(Kind::Timestamp), _) => format!("{value} AT TIME ZONE 'UTC'"),
         // An explicit cast to varchar(n) would truncate a long value silently.

@@ -4,7 +4,7 @@ use walpost_core::connect::postgres_text::Kind;
 use walpost_core::diagnostics::finding::Finding;
 use walpost_core::router::outbox::Outbox;
 
-use super::super::sql::{Sql, kind_of};
+use super::super::sql::Sql;
 use super::super::{Columns, Options, Statuses};
 use super::{Plan, Target, table_grants};
 use crate::admin::inspect::{self, Table};
@@ -74,7 +74,7 @@ pub(super) fn create(plan: &mut Plan, outbox: &Outbox, options: &Options) {
     let reference = Options::default();
     let is_mapped = (&options.columns, &options.statuses) != (&reference.columns, &reference.statuses);
     if is_mapped || !outbox.router.required_columns().iter().all(|column| REFERENCE_COLUMNS.contains(column)) {
-        let message = "[outbox_column_missing] the configuration names columns or status values that the reference \
+        let message = "[column_missing] the configuration names columns or status values that the reference \
                        table would not have";
         return plan.error(outbox, message, "remove those settings, or create the table yourself");
     }
@@ -93,6 +93,7 @@ pub(super) async fn complete(
         return Ok(());
     }
     add_columns(plan, outbox, options, shape);
+    check_hazards(plan, outbox, options, shape);
     let oid = format!(
         "(SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace \
          WHERE nspname::text = {} AND relname::text = {})",
@@ -154,7 +155,7 @@ fn add_columns(plan: &mut Plan, outbox: &Outbox, options: &Options, shape: &Tabl
     let column = |name: &str| shape.description.column(name);
     let mut changes = Vec::new();
     for (key, name, definition, accepts) in wanted {
-        match kind_of(shape, name) {
+        match shape.kind_of(name) {
             None => changes.push(format!("ADD COLUMN {} {definition}", quote_identifier(name))),
             Some(kind) if accepts(kind) => {}
             Some(_) => plan.error(
@@ -171,11 +172,15 @@ fn add_columns(plan: &mut Plan, outbox: &Outbox, options: &Options, shape: &Tabl
     changes.extend(events.map(|(name, definition)| format!("ADD COLUMN {name} {definition}")));
     let is_added = |name: &str| EVENT_COLUMNS.iter().any(|(added, _)| *added == name) || name == id;
     for name in required.iter().filter(|name| column(name).is_none() && !is_added(name)) {
-        let message = format!("[outbox_column_missing] the table has no column \"{name}\", which the router needs");
+        let message = format!("[column_missing] the table has no column \"{name}\", which the router needs");
         plan.error(outbox, &message, "name the right column under [outbox.router], or choose another outbox.layout");
     }
     if column(next_attempt_at).is_some_and(|column| column.not_null) {
         changes.push(format!("ALTER COLUMN {} DROP NOT NULL", quote_identifier(next_attempt_at)));
+    }
+    if column(status).is_some_and(|column| column.default.is_none()) {
+        let pending = quote_literal(&options.statuses.pending);
+        changes.push(format!("ALTER COLUMN {} SET DEFAULT {pending}", quote_identifier(status)));
     }
     if column(id).is_some_and(|column| !column.not_null) {
         changes.push(format!("ALTER COLUMN {} SET NOT NULL", quote_identifier(id)));
@@ -192,6 +197,37 @@ fn add_columns(plan: &mut Plan, outbox: &Outbox, options: &Options, shape: &Tabl
             quote_literal(&options.statuses.sent)
         );
         plan.findings.push(Finding::note(format!("outbox {}", outbox.table), message, remedy));
+    }
+}
+
+/// Reports the shapes and settings with which the relay would miss or damage rows without any error.
+fn check_hazards(plan: &mut Plan, outbox: &Outbox, options: &Options, shape: &Table) {
+    let Columns { id, status, attempt_count, next_attempt_at, last_error, sent_at, claim_token } = &options.columns;
+    let written = [status, attempt_count, next_attempt_at, last_error, sent_at, claim_token];
+    if let Some(name) = written.iter().find(|name| outbox.router.required_columns().contains(&name.as_str())) {
+        let message = format!("[config_conflict] the relay would overwrite column \"{name}\", which the router reads");
+        plan.error(outbox, &message, "name another column under [poll.columns]");
+    }
+    let mut warn = |message: String, remedy: &str| {
+        plan.findings.push(Finding::warning(format!("outbox {}", outbox.table), message, remedy));
+    };
+    let pending = &options.statuses.pending;
+    let is_pending =
+        |default: &&str| default == pending || default.starts_with(&format!("'{}'", pending.replace('\'', "''")));
+    let default = shape.description.column(status).and_then(|column| column.default.as_deref());
+    if let Some(default) = default.filter(|default| !is_pending(default)) {
+        let message =
+            format!("[poll_status_default] new rows get the status {default}, but the relay reads only {pending:?}");
+        warn(message, "set pending under [poll.statuses], or change the column's default");
+    }
+    if let Some(child) = shape.heirs.first() {
+        let message =
+            format!("[outbox_inheritance_child] the relay does not read {child}, which inherits from the outbox");
+        warn(message, "run another relay for that table, or use declarative partitioning");
+    }
+    if shape.kind == 'p' && shape.identity != std::slice::from_ref(id) {
+        let message = format!("[poll_id_not_unique] nothing keeps column \"{id}\" unique across the partitions");
+        warn(message, "fill it from one sequence, because marking a row marks every row with its ID");
     }
 }
 
