@@ -58,7 +58,7 @@ enum Command {
     /// SIGTERM or SIGINT exits at once. No signal reloads the configuration. The relay creates nothing in the database
     /// unless source.create = true.
     Run(Run),
-    /// Create the publication, tables, slot and first checkpoint
+    /// Create the tables, and in WAL mode the publication and slot
     ///
     /// Creates whatever is missing, in this order: the publication, the checkpoint and dead-letter tables, the
     /// replication slot, and the first checkpoint. Existing objects are kept, so it is safe to run again, for example
@@ -90,14 +90,14 @@ enum Command {
     /// Remove old outbox rows that are proven to be published
     ///
     /// Without --yes, only counts the rows. Keeps every row that is unconfirmed, has an open DLQ entry, or may have
-    /// missed the stream. Works while the relay runs, and needs one free replication slot.
+    /// missed the stream. Works while the relay runs, and in WAL mode needs a free slot.
     /// Removed rows are unavailable to `repair --fill` and `reconcile`. See docs/retention.md.
     #[command(after_long_help = "Example:\n  walpost prune --older-than 7d --archive /srv/archive --yes")]
     Prune(tables::Prune),
     /// Compare the outbox tables with the topics; exits with 5 if they differ
     ///
     /// Reports missing, duplicated, unknown and altered events. Events that are in flight or in the DLQ are not
-    /// differences. Works while the relay runs, and needs one free replication slot. See docs/retention.md.
+    /// differences. Works while the relay runs, and in WAL mode needs a free slot. See docs/retention.md.
     #[cfg(feature = "kafka")]
     #[command(after_long_help = "Example:\n  walpost reconcile --since 1h")]
     Reconcile(compare::Reconcile),

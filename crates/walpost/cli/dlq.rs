@@ -74,6 +74,7 @@ pub(super) enum Dlq {
     ///
     /// Marks dead letters to be dropped. The relay then publishes the rows that are parked behind them, unless you drop
     /// those too, for example with --key. Without --yes, the command only shows a preview.
+    /// In poll mode, it deletes the outbox rows.
     #[command(mut_arg("state", state_help("waiting; with --id or --key also replay")))]
     Drop(Marking),
     /// Cancel replay or drop requests that the relay has not processed yet
