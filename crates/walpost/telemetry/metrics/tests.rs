@@ -89,7 +89,10 @@ fn page(snapshot: &Snapshot, seconds: u64) -> Page {
 
 #[test]
 fn full_snapshot_renders_every_metric() {
-    let page = page(&full_snapshot(), 100);
+    let (snapshot, about) = (full_snapshot(), about());
+    let poll = PollSnapshot { leases: 5, fenced_writes: 1, retrying_rows: Some(2) };
+    let facts = Facts::new(&snapshot, &about, at(100), Timestamp::default()).with_poll(Some(poll));
+    let page = Page::parse(&render(&facts)).unwrap();
     let shown: BTreeSet<&str> = page.samples.iter().map(|sample| sample.name.as_str()).collect();
     let defined: BTreeSet<&str> = METRICS.iter().map(|metric| metric.name).collect();
     assert_eq!((shown, METRICS.len()), (defined.clone(), defined.len()));
