@@ -160,8 +160,7 @@ impl Reader {
     }
 
     /// Returns the statement for a read.
-    #[must_use]
-    pub fn statement(&self, Read { buckets: wanted, limit, .. }: &Read) -> String {
+    fn statement(&self, Read { buckets: wanted, limit, .. }: &Read) -> String {
         let sql @ Sql { table, bucket, key, may_block, columns, .. } = &self.table.sql;
         let Columns { id, status, attempt_count, next_attempt_at: next, claim_token, .. } = columns;
         let (wanted, ready, due, count) =
