@@ -43,7 +43,9 @@ BEGIN
     IF lock_key THEN
         PERFORM pg_advisory_xact_lock(hashtext(aggregate_type), hashtext(aggregate_id));
     END IF;
-    message_id := coalesce(message_id, gen_random_uuid());
+    -- A UUID of version 7, which keeps new entries of the unique index together.
+    message_id := coalesce(message_id, (lpad(to_hex((extract(epoch FROM clock_timestamp()) * 1000)::bigint), 12, '0')
+        || '7' || right(gen_random_uuid()::text, 21))::uuid);
     -- The insert:
     INSERT INTO "public"."outbox" (aggregate_type, aggregate_id, event_type, payload, headers, schema_version,
         correlation_id, causation_id, message_id, next_attempt_at)

@@ -68,3 +68,23 @@ fn works_with_the_debezium_table_in_wal_mode() {
     let record = &consumer.read_count(1, LIMIT).unwrap()[0];
     assert_eq!((record.id(), &*record.key_text(), &*record.value_text()), (Some(&*id), "7", r#"{"a": 1}"#));
 }
+
+#[test]
+fn default_message_ids_are_time_ordered_uuids() {
+    let rig = Polling::ready("enqueue_uuid");
+    rig.write(1, 1, 1);
+    rig.sql("SELECT walpost.enqueue('order', 'k', 'E', '2')");
+    for row in rig.sql("SELECT message_id, (extract(epoch FROM occurred_at) * 1000)::bigint FROM outbox") {
+        let (id, inserted) = (row[0].replace('-', ""), row[1].parse::<i64>().unwrap());
+        assert!(&id[12..13] == "7" && "89ab".contains(&id[16..17]), "{id}");
+        assert!((0..60_000).contains(&(i64::from_str_radix(&id[..12], 16).unwrap() - inserted)), "{row:?}");
+    }
+}
+
+#[test]
+fn init_reports_that_the_function_belongs_to_another_table() {
+    let rig = Polling::ready("enqueue_second");
+    rig.sql("CREATE SCHEMA old; ALTER TABLE outbox SET SCHEMA old");
+    rig.call(&["init", "--with-outbox"]).assert_said(0, &["[enqueue_exists]"]);
+    rig.call(&["init", "--with-enqueue"]).assert_said(0, &["replaces the function"]);
+}

@@ -1,6 +1,6 @@
 //! `walpost init` in poll mode, and the function `walpost.enqueue` in both modes.
 
-use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::finding::{Finding, Severity};
 use walpost_postgres::admin::inspect::{self, OutboxSubject};
 use walpost_postgres::admin::setup;
 use walpost_postgres::client::sql;
@@ -27,6 +27,10 @@ pub(super) async fn prepare(polled: Polled<'_>, options: Init, extras: Extras) -
     let is_new = plan.table.is_none() && !has_enqueue(&sql).await?;
     if extras.with_enqueue || is_new {
         plan.steps.push(enqueue(&sql, polled.settings).await?);
+    } else if plan.table.is_none() {
+        let message = "[enqueue_exists] the function walpost.enqueue already exists, and may insert into another table";
+        let remedy = format!("to make it insert into this one, run: {}", hint::command("init --with-enqueue"));
+        plan.findings.push(Finding::note(format!("outbox {}", polled.outbox.table), message, remedy));
     }
     if options.is_dry_run {
         plan.steps.iter().for_each(print_sql);

@@ -77,7 +77,10 @@ pub async fn enqueue_step(
     let function = in_own_schema(session, FUNCTION).await?;
     let (start, rest) = function.split_once(INSERT[0]).unwrap_or_default();
     let end = rest.find(INSERT[1]).map_or("", |at| &rest[at..]);
-    let reason = format!("creates the function walpost.enqueue, which inserts into {}", outbox.table);
+    let reason = match has_enqueue(session).await? {
+        true => format!("replaces the function walpost.enqueue, so that all its callers insert into {}", outbox.table),
+        false => format!("creates the function walpost.enqueue, which inserts into {}", outbox.table),
+    };
     Ok(Ok(Step { target: Target::Optional, reason, sql: format!("{start}{insert}{end}") }))
 }
 
