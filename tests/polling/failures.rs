@@ -4,7 +4,7 @@ use walpost_testkit::relay::Says as _;
 use walpost_testkit::servers::{shared_kafka, shared_postgres};
 
 use super::{Polling, metric};
-use crate::rig::{LIMIT, PARTITIONS, breakable_kafka, eventually};
+use crate::rig::{LIMIT, PARTITIONS, breakable_kafka, eventually, while_locked};
 
 const PARKED: &str = "next_attempt_at = 'infinity'";
 
@@ -42,6 +42,22 @@ fn dead_row_blocks_only_its_key_until_it_is_replayed_or_dropped() {
     rig.call(&["dlq", "drop", "8", "--yes"]).assert_success();
     rig.wait_until_all_sent();
     rig.assert_in_order((1..=300).filter(|number| *number != 8));
+}
+
+#[test]
+fn locked_parked_row_keeps_its_successors_parked_without_rewriting_them() {
+    let rig = Polling::ready("poll_locked");
+    rig.write(1, 6, 2);
+    rig.sql(&format!("UPDATE outbox SET {PARKED}"));
+    let versions = "SELECT string_agg(xmin::text, ' ') FROM outbox WHERE id IN (3, 5)";
+    let (before, mut relay) = (rig.value(versions), None);
+    while_locked(&rig.database, "SELECT FROM outbox WHERE id = 1 FOR UPDATE", || {
+        relay = Some(rig.start_polling());
+        rig.wait_for_count("status = 'sent'", 3);
+        assert_eq!(rig.value(versions), before);
+    });
+    rig.wait_until_all_sent();
+    assert_eq!(rig.assert_in_order(1..=6), 0);
 }
 
 #[test]

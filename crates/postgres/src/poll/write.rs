@@ -141,7 +141,8 @@ impl PolledTable {
 
     /// Releases the parked rows of each key whose first blocking row is parked, and counts the rows that remain.
     ///
-    /// This needs no lease, because a row that stays parked still blocks the released rows after it.
+    /// This needs no lease, because a row that stays parked still blocks the released rows after it. A key whose first
+    /// row is locked is skipped, because the next read would only park its other rows again.
     ///
     /// # Errors
     /// The statement failed.
@@ -150,7 +151,7 @@ impl PolledTable {
         let (Columns { id, status, next_attempt_at, .. }, dead) = (columns, &statuses.dead);
         let head = |condition: &str| {
             format!(
-                "SELECT {key} AS walpost_key, {is_parked} AS walpost_is_parked {} LIMIT 1",
+                "SELECT {key} AS walpost_key, {id} AS walpost_first, {is_parked} AS walpost_is_parked {} LIMIT 1",
                 sql.blocking_rows(condition)
             )
         };
@@ -163,7 +164,9 @@ impl PolledTable {
                      SELECT walpost_id FROM head,
                          LATERAL (SELECT {id} AS walpost_id {parked} LIMIT {RELEASED_ROWS}
                              FOR UPDATE SKIP LOCKED) AS parked
-                     WHERE walpost_is_parked LIMIT {RELEASED_ROWS}))
+                     WHERE walpost_is_parked
+                         AND EXISTS (SELECT FROM {table} WHERE {id} = walpost_first FOR UPDATE SKIP LOCKED)
+                     LIMIT {RELEASED_ROWS}))
                  RETURNING 1)
              SELECT (SELECT count(*) FROM released), count(*) FILTER (WHERE {status} = {dead}),
                  count(*) FILTER (WHERE {is_parked}), count(*), (SELECT count(*) FROM head), {}
