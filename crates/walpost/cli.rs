@@ -42,7 +42,7 @@ Examples:
 
 For exit codes and JSON fields, run: walpost config cli";
 
-/// Publishes a PostgreSQL transactional outbox to Kafka, from the write-ahead log.
+/// Publishes a PostgreSQL transactional outbox to Kafka, from the write-ahead log or by polling.
 #[derive(Debug, Parser)]
 #[command(name = "walpost", version, propagate_version = true, after_long_help = EXAMPLES)]
 pub struct Cli {

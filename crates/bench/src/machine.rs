@@ -21,7 +21,7 @@ const WALPOST_SETTINGS: &[&str] = &[
     "limits.in_flight_records",
     BUDGET,
 ];
-const POLL_SETTINGS: &[&str] = &["poll.ordering", "poll.after_publish", "poll.batch_rows", "poll.idle_interval_ms"];
+const POLL_SETTINGS: &[&str] = &["poll.ordering", "poll.after_publish", "poll.idle_interval_ms"];
 const BUDGET: &str = "limits.in_flight_bytes";
 
 /// Returns the name and description of each part of the environment.

@@ -43,6 +43,9 @@ pub struct Settings {
     pub is_ordered: bool,
     /// The most rows that one read takes from a bucket.
     pub batch_rows: usize,
+    /// The factor by which a batch may exceed `batch_rows` while only a few buckets have a backlog. Those buckets then
+    /// share the rows that the others do not need.
+    pub batch_growth: usize,
     /// The limits on the rows in memory. Each bucket gets an equal share.
     pub limits: Window,
     /// The duration of a lease or claim.
@@ -66,6 +69,7 @@ impl Default for Settings {
         Self {
             is_ordered: true,
             batch_rows: 500,
+            batch_growth: 1,
             limits: Window::UNLIMITED,
             lease: Duration::from_secs(10),
             idle_interval: Duration::from_millis(250),

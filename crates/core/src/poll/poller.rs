@@ -1,6 +1,6 @@
 //! Schedules the reads, writes and lease requests of one instance.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use super::leases::{Leases, valid_until};
@@ -14,6 +14,10 @@ use crate::util::backoff::Backoff;
 
 /// The shortest time between two reads that do not fill their batches, and between two offers to a full sink.
 const SHORT_WAIT: Duration = Duration::from_millis(4);
+
+/// The shortest time between two reads of the other buckets while one has a backlog. Reading that bucket again
+/// includes them anyway.
+const BACKLOG_WAIT: Duration = Duration::from_millis(25);
 
 /// The size of the first read. It doubles from there, because the size of the rows is not known yet.
 const FIRST_READ_ROWS: usize = 16;
@@ -72,6 +76,8 @@ pub struct Poller {
     /// When the outstanding read was requested, and its buckets.
     reading: Option<(Moment, Vec<u8>)>,
     read_rows: usize,
+    /// The buckets whose last read filled its batch.
+    backlogged: BTreeSet<u8>,
     next_read_at: Moment,
     /// When the last read ended, and when the last row was seen.
     read_at: Moment,
@@ -100,6 +106,7 @@ impl Poller {
             busy: BTreeMap::new(),
             reading: None,
             read_rows: FIRST_READ_ROWS,
+            backlogged: BTreeSet::new(),
             next_read_at: now,
             read_at: now,
             active_at: now,
@@ -171,6 +178,8 @@ impl Poller {
             return;
         };
         self.read_backoff.reset();
+        self.backlogged.retain(|bucket| self.busy.contains_key(bucket) && !buckets.contains(bucket));
+        self.backlogged.extend(result.iter().filter(|rows| rows.has_more).map(|rows| rows.bucket));
         self.resize_reads(&result);
         let mut empty = buckets;
         for Rows { bucket, claim, rows, bytes, has_more } in result {
@@ -183,7 +192,8 @@ impl Poller {
         }
         self.busy.retain(|bucket, _| !empty.contains(bucket));
         // The longer the table has been quiet, the less often it is read.
-        let pause = (now.since(self.active_at) / 4).max(SHORT_WAIT).min(self.settings.idle_interval);
+        let shortest = if self.backlogged.is_empty() { SHORT_WAIT } else { BACKLOG_WAIT };
+        let pause = (now.since(self.active_at) / 4).max(shortest).min(self.settings.idle_interval);
         self.next_read_at = self.next_read_at.min(now.after(pause));
     }
 
@@ -337,8 +347,9 @@ impl Poller {
 
     fn bucket_limit(&self) -> Window {
         let share = |limit: usize| (limit / usize::from(BUCKETS)).max(1);
-        let Settings { limits, batch_rows, .. } = self.settings;
-        Window { records: share(limits.records).min(batch_rows), bytes: share(limits.bytes) }
+        let Settings { limits, batch_rows, batch_growth, .. } = self.settings;
+        let growth = usize::from(BUCKETS).checked_div(self.backlogged.len()).unwrap_or(1).min(batch_growth).max(1);
+        Window { records: share(limits.records).min(batch_rows.saturating_mul(growth)), bytes: share(limits.bytes) }
     }
 
     /// Asks for as many rows next time as fit the byte limit, because the server sends the excess rows in vain.
@@ -350,5 +361,31 @@ impl Poller {
         if let Some(fitting) = fitting {
             self.read_rows = fitting.min(self.read_rows * 2).min(limit.records);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the size that the reads settle at while this many buckets fill their batches.
+    fn batch_rows_with_backlog(buckets: u8, batch_growth: usize) -> usize {
+        let now = Moment::since_origin(Duration::ZERO);
+        let mut poller = Poller::new(Settings { is_ordered: false, batch_growth, ..Settings::default() }, 1, now);
+        let mut rows = 0;
+        for _ in 0..10 {
+            let Some(Request::Read(read)) = poller.next_read(now) else { panic!("no read is due") };
+            rows = read.limit.records;
+            poller.read(Some((0..buckets).map(|bucket| Rows { has_more: true, ..Rows::new(bucket) }).collect()), now);
+            poller.publish(now, |_, _| Ok(()));
+            poller.collect_finished(now);
+        }
+        rows
+    }
+
+    #[test]
+    fn few_backlogged_buckets_get_larger_batches() {
+        assert_eq!([16, 8, 4, 1].map(|buckets| batch_rows_with_backlog(buckets, 4)), [500, 1000, 2000, 2000]);
+        assert_eq!(batch_rows_with_backlog(1, 1), 500);
     }
 }

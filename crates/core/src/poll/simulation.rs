@@ -41,6 +41,7 @@ impl World {
         let settings = Settings {
             is_ordered: !random.one_in(5),
             batch_rows: random.pick(&[1, 5, 40]),
+            batch_growth: random.pick(&[1, 4]),
             limits: random.pick(&[Window::UNLIMITED, Window { records: 64, bytes: 4000 }]),
             lease: Duration::from_secs(random.pick(&[1, 4])),
             max_attempts: random.pick(&[2, 20]),

@@ -118,18 +118,15 @@ impl Admin {
             say!("[dlq_no_match] no failed row matches{parked}; to list the rows, run: {}", command("dlq list"));
         } else if !is_meant {
             match drops {
-                true => say!("would delete {}, whose events would never be published:", counted(count, "row")),
-                false => say!("would replay {}, and then the rows parked behind them:", counted(count, "row")),
+                true => say!("would delete {} without publishing:", counted(count, "row")),
+                false => say!("would replay {}, and then the parked rows with the same key:", counted(count, "row")),
             }
             let limit = Some(filter.limit.map_or(PREVIEW_ROWS, |limit| limit.min(PREVIEW_ROWS)));
             self.print(&self.table.blocking(&self.sql, &Filter { limit, ..filter.clone() }).await?);
             say!("dry run, nothing was changed; to apply, add --yes");
         } else if drops {
             let count = self.table.drop_blocking(&self.sql, filter).await?;
-            say!(
-                "deleted {}; a running relay now publishes any rows that were parked behind them",
-                counted(count, "row")
-            );
+            say!("deleted {}; a running relay now publishes any parked rows with the same key", counted(count, "row"));
         } else {
             let count = self.table.replay(&self.sql, filter).await?;
             say!("{} pending again; to see any that fail again, run: {}", counted(count, "row"), command("dlq list"));

@@ -50,8 +50,9 @@ section! {
         /// faster, but leaves nothing for `walpost reconcile` to compare.
         after_publish: AfterPublish = AfterPublish::Mark, "\"delete\"" | "\"mark\"";
         /// The most rows that one read takes from each of the 16 buckets; at most 10,000. Each bucket is also limited
-        /// to a sixteenth of `[limits]`. Raise it for few keys and distant servers.
-        batch_rows: u64 = 500, "2000" | "500";
+        /// to a sixteenth of `[limits]`. By default, a read takes 500 rows, and up to 2000 while only a few buckets
+        /// have a backlog. Raise it for distant servers.
+        batch_rows: Option<u64> = None, "2000" | "500";
         /// The duration of a lease or claim, from 1 second to 1 hour. The other instances wait this long before they
         /// take over from one that crashed or froze. Keep it well above the time that Kafka needs for a batch.
         lease_ms: Millis = Millis(10_000), "30000" | "10000";

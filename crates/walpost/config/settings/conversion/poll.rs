@@ -13,6 +13,9 @@ use crate::config::value::Properties;
 
 const MAX_COUNT: u64 = 10_000;
 
+/// Applies unless `batch_rows` is set. Larger batches gain little more.
+const BATCH_GROWTH: usize = 4;
+
 impl Conversion<'_> {
     pub(super) fn poll(&mut self, file: &raw::File, shared: Option<(Limits, Retry, &DeadLetter)>) -> Option<Options> {
         if file.source.mode.value == Mode::Poll {
@@ -21,7 +24,8 @@ impl Conversion<'_> {
         let (section, mut options) = (&file.poll, Options::default());
         let lease = self.millis(&section.lease_ms, 1000, 3_600_000);
         let idle_interval = self.millis(&section.idle_interval_ms, 1, 60_000);
-        let [batch_rows, max_attempts] = [&section.batch_rows, &section.max_attempts].map(|field| self.count(field));
+        let batch_rows = section.batch_rows.value.map(|rows| self.count(&section.batch_rows, rows));
+        let max_attempts = self.count(&section.max_attempts, section.max_attempts.value);
         let (columns, statuses) = (&mut options.columns, &mut options.statuses);
         let names = [
             ("id", &mut columns.id),
@@ -44,7 +48,11 @@ impl Conversion<'_> {
         let (settings, (limits, retry, dead_letter)) = (&mut options.settings, shared?);
         settings.is_ordered = section.ordering.value == Ordering::Key;
         (settings.lease, settings.idle_interval) = (lease?, idle_interval?);
-        (settings.batch_rows, settings.max_attempts) = (batch_rows?.into(), max_attempts?.into());
+        match batch_rows {
+            Some(rows) => settings.batch_rows = rows?.into(),
+            None => settings.batch_growth = BATCH_GROWTH,
+        }
+        settings.max_attempts = max_attempts?.into();
         settings.limits = Window { records: limits.in_flight_records, bytes: limits.in_flight_bytes };
         (settings.retry_initial, settings.retry_ceiling) = (retry.initial, retry.max);
         settings.on_bad_row = dead_letter.policy.on_bad_row;
@@ -52,10 +60,10 @@ impl Conversion<'_> {
         Some(options)
     }
 
-    fn count(&mut self, field: &Field<u64>) -> Option<u16> {
-        let count = u16::try_from(field.value).ok().filter(|_| (1..=MAX_COUNT).contains(&field.value));
+    fn count<T>(&mut self, field: &Field<T>, value: u64) -> Option<u16> {
+        let count = u16::try_from(value).ok().filter(|_| (1..=MAX_COUNT).contains(&value));
         if count.is_none() {
-            self.error(field, format!("[config_out_of_range] {} is out of range; use 1 to {MAX_COUNT}", field.value));
+            self.error(field, format!("[config_out_of_range] {value} is out of range; use 1 to {MAX_COUNT}"));
         }
         count
     }
