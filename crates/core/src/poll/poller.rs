@@ -178,7 +178,7 @@ impl Poller {
             return;
         };
         self.read_backoff.reset();
-        self.backlogged.retain(|bucket| self.busy.contains_key(bucket) && !buckets.contains(bucket));
+        self.backlogged.retain(|bucket| !buckets.contains(bucket));
         self.backlogged.extend(result.iter().filter(|rows| rows.has_more).map(|rows| rows.bucket));
         self.resize_reads(&result);
         let mut empty = buckets;
@@ -338,6 +338,8 @@ impl Poller {
         }
         let busy = |token| Busy { token, claimed_until: None, has_more: false, unblocks: false };
         self.busy.extend(buckets.iter().map(|(bucket, token)| (*bucket, busy(*token))));
+        // Every bucket that the instance still holds is busy now.
+        self.backlogged.retain(|bucket| self.busy.contains_key(bucket));
         let buckets: Vec<u8> = buckets.into_iter().map(|(bucket, _)| bucket).collect();
         self.reading = Some((now, buckets.clone()));
         self.next_read_at = now.after(Duration::from_hours(24));
@@ -387,5 +389,19 @@ mod tests {
     fn few_backlogged_buckets_get_larger_batches() {
         assert_eq!([16, 8, 4, 1].map(|buckets| batch_rows_with_backlog(buckets, 4)), [500, 1000, 2000, 2000]);
         assert_eq!(batch_rows_with_backlog(1, 1), 500);
+    }
+
+    #[test]
+    fn bucket_that_is_freed_during_a_read_still_counts_as_backlogged() {
+        let now = Moment::since_origin(Duration::ZERO);
+        let mut poller = Poller::new(Settings { is_ordered: false, batch_growth: 4, ..Settings::default() }, 1, now);
+        let full = |bucket| Rows { has_more: true, ..Rows::new(bucket) };
+        poller.next_read(now);
+        poller.read(Some((0..BUCKETS).map(full).collect()), now);
+        poller.free(0, now);
+        poller.next_read(now);
+        (1..BUCKETS).for_each(|bucket| poller.free(bucket, now));
+        poller.read(Some(vec![full(0)]), now);
+        assert_eq!(poller.bucket_limit().records, 500);
     }
 }
