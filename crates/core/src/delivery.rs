@@ -6,12 +6,16 @@
 //! |---|---|
 //! | [`ledger`] | keeps pending rows in order and advances the watermark |
 //! | `dispatcher` | decides whether to publish, dead-letter or hold the next row, and retries failures |
+//! | [`breaker`] | names the states of those retries |
+//! | [`throttle`] | applies the rate limits |
 //! | `bisection` | finds the bad records in a failed batch |
 //! | `dlq_tracker` | tracks parked keys, DLQ writes and replays |
 //! | `transaction` | tracks the open Kafka transaction in exactly-once mode |
 
 pub(crate) mod bisection;
+pub mod breaker;
 pub(crate) mod dispatcher;
 pub(crate) mod dlq_tracker;
 pub mod ledger;
+pub mod throttle;
 pub(crate) mod transaction;

@@ -3,4 +3,5 @@
 pub mod code;
 pub mod failure;
 pub mod finding;
+pub mod label;
 pub mod row_error;

@@ -29,6 +29,7 @@ pub mod record;
 pub mod router;
 pub mod table;
 pub mod time;
+pub mod trace;
 pub mod util;
 pub mod wal;
 

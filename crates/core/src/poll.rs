@@ -27,6 +27,8 @@ use std::time::Duration;
 pub use poller::{Poller, Status};
 pub use publisher::Fatal;
 
+use crate::delivery::throttle::RateLimit;
+use crate::diagnostics::label::EventLabel;
 use crate::diagnostics::row_error::RowError;
 use crate::dlq::{OnBadRow, OnClosedRoute};
 use crate::port::Window;
@@ -48,6 +50,8 @@ pub struct Settings {
     pub batch_growth: usize,
     /// The limits on the rows in memory. Each bucket gets an equal share.
     pub limits: Window,
+    /// The rate limits of this instance.
+    pub rate_limit: RateLimit,
     /// The duration of a lease or claim.
     pub lease: Duration,
     /// The time between two reads of an idle table.
@@ -71,6 +75,7 @@ impl Default for Settings {
             batch_rows: 500,
             batch_growth: 1,
             limits: Window::UNLIMITED,
+            rate_limit: RateLimit::default(),
             lease: Duration::from_secs(10),
             idle_interval: Duration::from_millis(250),
             max_attempts: 20,
@@ -153,13 +158,24 @@ pub struct Row {
     pub attempts: u32,
     /// Its record, or `None` if an earlier row with the same key has failed or is parked.
     pub record: Option<Result<Record, RowError>>,
+    /// Whether its writer scheduled it, so that its age is not the relay's delay.
+    pub is_scheduled: bool,
+    /// The label from its columns, if it could not be routed.
+    pub label: Option<Box<EventLabel>>,
 }
 
 impl Row {
     /// Creates a row.
     #[must_use]
     pub fn new(id: i64, key: Option<i64>, attempts: u32, record: Option<Result<Record, RowError>>) -> Self {
-        Self { id, key, attempts, record }
+        Self { id, key, attempts, record, is_scheduled: false, label: None }
+    }
+
+    /// Returns the values that identify its event.
+    #[must_use]
+    pub fn label(&self) -> EventLabel {
+        let record = self.record.as_ref().and_then(|record| record.as_ref().ok());
+        self.label.as_deref().cloned().unwrap_or_default().or(record)
     }
 }
 
@@ -197,4 +213,6 @@ pub struct Failed {
     pub reason: String,
     /// The delay before the next attempt, or `None` if the row is dead.
     pub retry_after: Option<Duration>,
+    /// The values that identify its event.
+    pub label: EventLabel,
 }

@@ -44,11 +44,12 @@ use self::topic::{Rename, Routes, uses_schema};
 use crate::connect::Value;
 use crate::diagnostics::row_error::RowError;
 use crate::dlq::RowLayout;
-use crate::protocol::pgoutput::{Message, Relation};
+use crate::protocol::pgoutput::{Cell, Message, Relation};
 use crate::record::{Header, Headers, Record};
 use crate::router::event::Event;
 use crate::table::TableName;
 use crate::table::description::Description;
+use crate::trace;
 use crate::util::options::OptionError;
 
 /// The result of routing a row.
@@ -132,7 +133,7 @@ impl Router {
         &self.options
     }
 
-    /// Returns the columns that every row needs, without duplicates, in the order in which the router checks them.
+    /// Returns the columns that the table must have, without duplicates, in the order in which the router checks them.
     #[must_use]
     pub fn required_columns(&self) -> Vec<&str> {
         let options = &self.options;
@@ -143,11 +144,18 @@ impl Router {
         columns.push(&options.table_field_event_id);
         columns.extend(additional.map(|placement| placement.column.as_str()));
         columns.extend(self.extensions.headers_column.as_deref());
+        columns.extend(self.extensions.trace_column.as_deref());
         columns.push(&options.table_field_event_key);
         columns.extend(self.routes.only_topic().is_none().then_some(options.route_by_field.as_str()));
         let mut seen = std::collections::BTreeSet::new();
         columns.retain(|column| seen.insert(*column));
         columns
+    }
+
+    /// Returns the columns that the router reads if they exist.
+    pub fn optional_columns(&self) -> impl Iterator<Item = &str> {
+        let placed = self.options.table_fields_additional_placement.iter().map(|placement| placement.column.as_str());
+        placed.chain(self.options.table_field_event_schema_version.as_deref())
     }
 
     /// Returns the topic if the options send every row to the same one.
@@ -270,6 +278,11 @@ impl Placements {
             }
             Placed::Headers(slot) => headers::append(present(slot)?, event, &mut self.headers)?,
             Placed::Constant(header) => self.headers.push(header.clone()),
+            Placed::Trace(index) => {
+                if let Some(Cell::Text(text)) = event.cells.get(*index) {
+                    trace::add_headers(text, &mut self.headers);
+                }
+            }
             Placed::Partition(slot) => self.partition = present(slot)?.partition(event)?,
             Placed::Envelope(slot) => self.fields.push(present(slot)?.value(event)?),
         }

@@ -24,6 +24,7 @@ pub(crate) use {admission::SPAN, replay::REPLAY_SPAN};
 
 use super::bisection::{Bisection, Part};
 use super::dlq_tracker::{DlqCommand, DlqTracker, KeyStatus};
+use super::throttle::Throttle;
 use crate::delivery::ledger::{Item, Ledger, Origin, Report};
 use crate::diagnostics::failure::Failure;
 use crate::dlq::{Cause, Conclusion, DeadLetter, DeadLetterId, Marked, Request};
@@ -45,7 +46,7 @@ pub(crate) struct Dispatcher<P> {
     overflow: Option<Item>,
     flow: Flow,
     backoff: Backoff,
-    /// Set while the sink's queue is full. Publishing resumes at this time, or earlier on a delivery report.
+    /// Set while the sink's queue is full or the rate limit is reached. Publishing resumes at this time, or earlier on a delivery report.
     full_until: Option<Moment>,
     /// The last delivery failure. Cleared when delivery recovers.
     stall_reason: Option<Failure>,
@@ -63,6 +64,7 @@ pub(crate) struct Dispatcher<P> {
     /// The part that is in flight or was sent last. `None` outside of a bisection.
     part: Option<Part>,
     pub(crate) stale_reports: u64,
+    pub(crate) throttle: Throttle,
 }
 
 /// A row that must be dead-lettered, but would exceed a DLQ limit.
@@ -108,6 +110,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
             bisection: Bisection::default(),
             part: None,
             stale_reports: 0,
+            throttle: Throttle::default(),
         }
     }
 
@@ -133,6 +136,21 @@ impl<P: Copy + Ord> Dispatcher<P> {
         if self.fatal_error.is_some() || self.full_until.is_some() {
             return None;
         }
+        if self.throttle.is_on() { self.next_throttled(now) } else { self.next_in_order(now) }
+    }
+
+    #[inline(never)]
+    fn next_throttled(&mut self, now: Moment) -> Option<Ticket> {
+        if self.may_publish() && self.ledger.has_waiting() {
+            self.full_until = self.throttle.wait_until(now);
+        }
+        let ticket = self.full_until.is_none().then(|| self.next_in_order(now))??;
+        self.ledger.record(ticket).into_iter().for_each(|record| self.throttle.charge(record, now));
+        Some(ticket)
+    }
+
+    #[inline]
+    fn next_in_order(&mut self, now: Moment) -> Option<Ticket> {
         while self.may_publish() {
             let ticket = self.ledger.next_waiting()?;
             match self.decide(ticket, now) {
@@ -214,7 +232,10 @@ impl<P: Copy + Ord> Dispatcher<P> {
             return;
         }
         match refusal {
-            Refusal::Full => self.full_until = Some(now.after(FULL_RETRY)),
+            Refusal::Full => {
+                self.full_until = Some(now.after(FULL_RETRY));
+                self.ledger.record(ticket).into_iter().for_each(|record| self.throttle.refund(record));
+            }
             Refusal::Failed(failure) => self.handle_failure(ticket, failure, was_alone, true, now),
         }
     }

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use super::leases::{Leases, valid_until};
 use super::publisher::{Fatal, Publisher};
-use super::{BUCKETS, Grant, Outcomes, Read, Request, Rows, Settings};
+use super::{BUCKETS, Grant, Outcomes, Read, Request, Row, Rows, Settings};
+use crate::delivery::breaker::Breaker;
 use crate::diagnostics::failure::Failure;
 use crate::port::{Delivery, Refusal, Ticket, Window};
 use crate::record::Record;
@@ -64,6 +65,10 @@ pub struct Status {
     pub in_flight: usize,
     /// The failure that is delaying all records.
     pub outage: Option<Failure>,
+    /// The state of the circuit breaker, apart from outages that have not failed a record yet.
+    pub breaker: Breaker,
+    /// How long records have waited for the rate limit.
+    pub rate_limited: Duration,
 }
 
 /// The state machine of one polling instance. See the [module documentation](super).
@@ -132,6 +137,12 @@ impl Poller {
     /// Handles a delivery report, and returns the record if it was acknowledged.
     pub fn delivered(&mut self, delivery: Delivery, now: Moment) -> Option<Record> {
         self.publisher.delivered(delivery, now)
+    }
+
+    /// Returns the row of a record that is in flight.
+    #[must_use]
+    pub fn row(&self, ticket: Ticket) -> Option<&Row> {
+        self.publisher.row(ticket)
     }
 
     /// Returns whether the sink must be reset now. Answer with [`sink_reset`](Self::sink_reset).
@@ -267,7 +278,13 @@ impl Poller {
             bytes: batches.iter().map(|batch| batch.bytes).sum(),
         };
         let outage = self.publisher.outage.clone().filter(|_| pending.records > 0);
-        Status { leases: self.leases.count(now), pending, in_flight: self.publisher.in_flight, outage }
+        let breaker = match outage {
+            None => Breaker::Closed,
+            Some(_) if self.publisher.is_open(now) => Breaker::HalfOpen,
+            Some(_) => Breaker::Open,
+        };
+        let (in_flight, rate_limited) = (self.publisher.in_flight, self.publisher.throttle.waited());
+        Status { leases: self.leases.count(now), pending, in_flight, outage, breaker, rate_limited }
     }
 
     fn abandon_expired(&mut self, now: Moment) {

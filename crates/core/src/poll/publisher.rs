@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use super::batch::{Batch, State};
 use super::{Failed, Row, Settings};
+use crate::delivery::throttle::Throttle;
 use crate::diagnostics::failure::{Class, Failure};
 use crate::dlq::{OnBadRow, OnClosedRoute};
 use crate::port::{Delivery, Refusal, Ticket};
@@ -80,6 +81,7 @@ pub(super) struct Publisher {
     closed: BTreeMap<Arc<str>, ClosedTopic>,
     backoff: Backoff,
     seed: u64,
+    pub(super) throttle: Throttle,
     /// The last failure of the sink, until it acknowledges a record.
     pub(super) outage: Option<Failure>,
     pub(super) fatal: Option<Fatal>,
@@ -98,6 +100,7 @@ impl Publisher {
             closed: BTreeMap::new(),
             backoff: Backoff::new(settings.retry_initial, settings.retry_ceiling, seed),
             seed,
+            throttle: Throttle::new(settings.rate_limit),
             outage: None,
             fatal: None,
             settings,
@@ -141,7 +144,8 @@ impl Publisher {
         }
     }
 
-    /// Offers records to the sink until it refuses one, or none may be sent. Returns whether the sink is full.
+    /// Offers records to the sink until it refuses one, or none may be sent. Returns whether the sink is full or
+    /// the rate limit is reached.
     pub(super) fn publish(
         &mut self,
         now: Moment,
@@ -164,8 +168,12 @@ impl Publisher {
                 break;
             }
             let Some(record) = entry.record() else { break };
+            if self.throttle.wait_until(now).is_some() {
+                return true;
+            }
             match sink(ticket, record) {
                 Ok(()) => {
+                    self.throttle.charge(record, now);
                     self.closed.get_mut(&record.topic).into_iter().for_each(|topic| topic.probe = Some(ticket));
                     entry.state = State::InFlight;
                     self.in_flight += 1;
@@ -221,8 +229,10 @@ impl Publisher {
     fn fail(&mut self, (batch, index): Position, reason: String, retry_after: Option<Duration>) {
         let batch = &mut self.batches[batch];
         let Row { id, attempts, .. } = batch.entries[index].row;
+        let label = batch.entries[index].row.label();
         let blocks_key = retry_after.is_some() || self.settings.on_bad_row != OnBadRow::DeadLetter;
-        batch.failed(index, Failed { id, attempts: attempts.saturating_add(1), reason, retry_after }, blocks_key);
+        let attempts = attempts.saturating_add(1);
+        batch.failed(index, Failed { id, attempts, reason, retry_after, label }, blocks_key);
     }
 
     fn refused(&mut self, position @ (batch, index): Position, failure: Failure, now: Moment) {
@@ -243,8 +253,7 @@ impl Publisher {
 
     /// Handles a delivery report, and returns the record if it was acknowledged.
     pub(super) fn delivered(&mut self, Delivery { ticket, outcome }: Delivery, now: Moment) -> Option<Record> {
-        let find = |(at, batch): (usize, &Batch)| Some((at, batch.index_of(ticket)?));
-        let position @ (batch, index) = self.batches.iter().enumerate().find_map(find)?;
+        let position @ (batch, index) = self.position_of(ticket)?;
         let entry = &self.batches[batch].entries[index];
         let record = entry.record().filter(|_| entry.state == State::InFlight)?;
         self.in_flight -= 1;
@@ -270,6 +279,14 @@ impl Publisher {
         };
         self.resume_if_collected(now);
         acknowledged
+    }
+
+    pub(super) fn row(&self, ticket: Ticket) -> Option<&Row> {
+        self.position_of(ticket).map(|(batch, index)| &self.batches[batch].entries[index].row)
+    }
+
+    fn position_of(&self, ticket: Ticket) -> Option<Position> {
+        self.batches.iter().enumerate().find_map(|(at, batch)| Some((at, batch.index_of(ticket)?)))
     }
 
     fn close_topic(&mut self, (batch, index): Position, reason: String, now: Moment) {

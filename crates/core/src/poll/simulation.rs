@@ -6,6 +6,7 @@ mod instance;
 mod table;
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU64;
 use std::time::Duration;
 
 use broker::Broker;
@@ -13,6 +14,7 @@ use instance::Instance;
 use table::{Defect, Table, TableRow};
 
 use super::Settings;
+use crate::delivery::throttle::RateLimit;
 use crate::dlq::{OnBadRow, OnClosedRoute};
 use crate::port::Window;
 use crate::time::Moment;
@@ -43,6 +45,7 @@ impl World {
             batch_rows: random.pick(&[1, 5, 40]),
             batch_growth: random.pick(&[1, 4]),
             limits: random.pick(&[Window::UNLIMITED, Window { records: 64, bytes: 4000 }]),
+            rate_limit: RateLimit { events: NonZeroU64::new(random.pick(&[0, 0, 300])), bytes: None },
             lease: Duration::from_secs(random.pick(&[1, 4])),
             max_attempts: random.pick(&[2, 20]),
             on_bad_row: random.pick(&[OnBadRow::Park, OnBadRow::Park, OnBadRow::DeadLetter]),

@@ -62,6 +62,8 @@ pub(super) enum Placed {
     /// A JSON object of headers.
     Headers(Slot<Column>),
     Constant(Header),
+    /// The index of the column with a trace context.
+    Trace(usize),
     Partition(Slot<Column>),
     Envelope(Slot<EnvelopeField>),
 }
@@ -77,6 +79,9 @@ impl Binding {
         placed.extend(extensions.schema_header.iter().map(|name| {
             Placed::Constant(Header { name: Arc::from(name.as_str()), value: Some(finder.schema.to_owned().into()) })
         }));
+        // No row fails because of its trace context, so only the startup checks report a missing column.
+        let is_trace = |name: &str| extensions.trace_column.as_deref() == Some(name);
+        placed.extend(relation.columns.iter().position(|column| is_trace(column.name)).map(Placed::Trace));
         let fields = placed.iter().filter_map(|placed| match placed {
             Placed::Envelope(Ok(field)) => Some(field),
             _ => None,
@@ -125,7 +130,7 @@ impl Placed {
         match self {
             Self::Header(_, slot) => slot.as_ref().err(),
             Self::Headers(slot) | Self::Partition(slot) => slot.as_ref().err(),
-            Self::Constant(_) => None,
+            Self::Constant(_) | Self::Trace(_) => None,
             Self::Envelope(slot) => slot.as_ref().err(),
         }
     }

@@ -21,6 +21,8 @@ pub struct Extensions {
     pub input: Input,
     /// The column that holds a JSON object, each member of which becomes a header.
     pub headers_column: Option<String>,
+    /// The column that holds a trace context, which becomes the headers `traceparent` and `tracestate`.
+    pub trace_column: Option<String>,
     /// The name of the header that holds the name of the table's schema.
     pub schema_header: Option<String>,
     /// The regex and the replacement of a Kafka Connect `RegexRouter`, which renames the routed topic.

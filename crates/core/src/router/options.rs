@@ -89,12 +89,10 @@ impl Options {
                 "it applies only to envelopes, and no column has the envelope placement",
             ),
             (
-                "tracing.span.context.field",
-                self.tracing_span_context_field != default.tracing_span_context_field,
-                NO_TRACES,
+                "tracing.with.context.field.only",
+                !self.tracing_with_context_field_only,
+                "walpost traces only rows that have a trace context",
             ),
-            ("tracing.operation.name", self.tracing_operation_name != default.tracing_operation_name, NO_TRACES),
-            ("tracing.with.context.field.only", !self.tracing_with_context_field_only, NO_TRACES),
             (
                 "table.json.payload.null.behavior",
                 unexpanded && self.table_json_payload_null_behavior != default.table_json_payload_null_behavior,
@@ -116,10 +114,6 @@ impl Options {
         ineffective.map(|(name, _, why)| format!("{name} has no effect: {why}")).collect()
     }
 }
-
-/// Debezium also creates no spans unless OpenTelemetry is on its class path.
-const NO_TRACES: &str =
-    "walpost creates no spans; place the column in a header, so that consumers can continue the trace";
 
 const NEEDS_EXPANSION: &str = "it applies only when \"table.expand.json.payload\" is true";
 

@@ -75,6 +75,7 @@ pub use crate::delivery::bisection::Bisection;
 use crate::delivery::dispatcher::Dispatcher;
 use crate::delivery::dlq_tracker::DlqTracker;
 use crate::delivery::ledger::Ledger;
+use crate::delivery::throttle::{RateLimit, Throttle};
 use crate::delivery::transaction::SinkTransaction;
 pub use crate::delivery::transaction::TransactionLimits;
 use crate::diagnostics::failure::Failure;
@@ -165,6 +166,11 @@ impl Session {
     /// [`Settings`] apply in any case.
     pub fn set_window(&mut self, window: Window) {
         self.dispatcher.set_window(window);
+    }
+
+    /// Limits the rate at which records are published.
+    pub fn set_rate_limit(&mut self, limit: RateLimit) {
+        self.dispatcher.throttle = Throttle::new(limit);
     }
 
     /// Returns whether the session cannot publish more until the sink reports earlier records. The driver then calls

@@ -1,4 +1,4 @@
-//! Reads how much WAL a slot retains, and what holds it back. The results are for monitoring only.
+//! Reads how much WAL a slot retains, and what holds it back. The results serve the metrics and the guard.
 //!
 //! Every role can run the query, but one column needs `pg_monitor` or `pg_read_all_stats`. Without these, the server
 //! hides when other roles' transactions started, so the oldest visible transaction may not be the oldest.
@@ -70,6 +70,22 @@ impl Usage {
     pub fn unconfirmed(&self) -> Option<u64> {
         Some(self.flushed.bytes_since(self.slot.as_ref()?.confirmed?))
     }
+}
+
+/// Ends the walsender of a slot and drops the slot, if it is a `pgoutput` slot of this database that retains at least
+/// `bytes` of WAL. Returns whether it did.
+///
+/// # Errors
+/// The role lacks a privilege, a relay acquired the slot again first, or the session has ended.
+pub async fn drop_slot_if_retaining(session: &Session, slot: &SlotName, bytes: u64) -> Result<bool, Error> {
+    const SLOT: &str = "FROM pg_replication_slots WHERE slot_name = $1 AND database = current_database() \
+                        AND plugin = 'pgoutput' AND pg_current_wal_flush_lsn() - restart_lsn >= $2::int8";
+    // One statement, because the relay reconnects within a fraction of a second.
+    let statement = format!(
+        "WITH ended AS MATERIALIZED (SELECT slot_name, pg_terminate_backend(active_pid, 3000) {SLOT}) \
+         SELECT pg_drop_replication_slot(slot_name) FROM ended"
+    );
+    Ok(!session.query(&statement, &[&slot.as_str(), &i64::try_from(bytes).unwrap_or(i64::MAX)]).await?.is_empty())
 }
 
 /// Reads the current WAL usage of a slot.

@@ -111,6 +111,21 @@ impl PolledTable {
         })
     }
 
+    /// Counts the rows that are ready, due, claimed or waiting for a retry.
+    ///
+    /// # Errors
+    /// The statement failed.
+    pub async fn count_pending(&self, session: &Session) -> Result<u64, Error> {
+        let Sql { table, is_ready, is_timed, columns, statuses, .. } = &self.sql;
+        let Columns { status, attempt_count, next_attempt_at: next, .. } = columns;
+        let count = format!(
+            "SELECT (SELECT count(*) FROM {table} WHERE {is_ready}) + (SELECT count(*) FROM {table} \
+             WHERE {is_timed} AND ({next} <= now() OR {attempt_count} > 0 OR {status} <> {}))",
+            statuses.pending
+        );
+        session.text_row(&count).await?.number(0)
+    }
+
     /// Returns whether the table has a column that gives the age of its rows.
     #[must_use]
     pub fn has_time(&self) -> bool {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use walpost_core::diagnostics::label::EventLabel;
 use walpost_core::poll::{Read, Row, Rows};
 use walpost_core::position::{Identity, NO_TIMELINE};
 use walpost_core::protocol::lsn::Lsn;
@@ -56,9 +57,7 @@ impl Reader {
     #[must_use]
     pub fn new(table: PolledTable) -> Self {
         let (router, description) = (&table.outbox.router, &table.shape.description);
-        let placed = router.options().table_fields_additional_placement.iter().map(|placed| placed.column.as_str());
-        let version = router.options().table_field_event_schema_version.as_deref();
-        let wanted: Vec<&str> = router.required_columns().into_iter().chain(placed).chain(version).collect();
+        let wanted: Vec<&str> = router.required_columns().into_iter().chain(router.optional_columns()).collect();
         let read: Vec<_> = description.columns.iter().filter(|column| wanted.contains(&column.name.as_str())).collect();
         let columns = read.iter().map(|column| Column {
             flags: 0,
@@ -78,7 +77,7 @@ impl Reader {
         drop(relation);
         Self {
             binding,
-            columns: read.iter().map(|column| quote_identifier(&column.name)).collect(),
+            columns: read.iter().map(|column| column.name.clone()).collect(),
             shape: description.columns.iter().map(|column| shape_of(column, description)).collect(),
             lossy: Vec::new(),
             table,
@@ -129,11 +128,22 @@ impl Reader {
         let id: i64 = row.number(ID)?;
         let bytes: usize = (FIELDS..row.len()).filter_map(|index| row.text(index)).map(str::len).sum();
         let record = (!row.is_true(IS_BLOCKED)).then(|| self.route(row, (id, bytes), now));
-        rows.rows.push(Row::new(id, row.number(KEY).ok(), row.number(ATTEMPTS).unwrap_or(0), record));
+        let mut found = Row::new(id, row.number(KEY).ok(), row.number(ATTEMPTS).unwrap_or(0), record);
+        found.is_scheduled = row.is_true(IS_TIMED) && found.attempts == 0;
+        found.label = matches!(found.record, Some(Err(_))).then(|| Box::new(self.label(row)));
+        rows.rows.push(found);
         rows.claim = row.text(CLAIM).map(|_| row.number(CLAIM)).transpose()?;
         rows.bytes += bytes + Record::OVERHEAD;
         rows.has_more = rows.rows.len() >= read.limit.records || rows.bytes >= read.limit.bytes;
         Ok(())
+    }
+
+    fn label(&self, row: &TextRow) -> EventLabel {
+        let columns = self.columns.iter().zip(FIELDS..);
+        let named: Vec<_> = columns.filter_map(|(name, at)| Some((name.as_str(), row.text(at)?.as_bytes()))).collect();
+        let value = |wanted: &str| named.iter().find(|(name, _)| *name == wanted).map(|(_, value)| *value);
+        let options = self.table.outbox.router.options();
+        EventLabel::new(value(&options.table_field_event_id), value(&options.table_field_event_key), &named)
     }
 
     fn route(
@@ -165,8 +175,8 @@ impl Reader {
         let Columns { id, status, attempt_count, next_attempt_at: next, claim_token, .. } = columns;
         let (wanted, ready, due, count) =
             (buckets(wanted.iter().copied()), sql.ready_rows(), sql.due_rows(), limit.records);
-        let cells: Vec<_> =
-            self.columns.iter().zip(0..).map(|(name, index)| format!("{name} AS walpost_{index}")).collect();
+        let cell = |(index, name): (usize, &String)| format!("{} AS walpost_{index}", quote_identifier(name));
+        let cells: Vec<_> = self.columns.iter().enumerate().map(cell).collect();
         let cells = cells.join(", ");
         if !self.table.options.settings.is_ordered {
             let (processing, expiry) = (&sql.statuses.processing, after(self.table.options.settings.lease));

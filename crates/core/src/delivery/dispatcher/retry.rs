@@ -12,6 +12,7 @@
 //! continues across sessions.
 
 use super::{Dispatcher, HeldRow, Part};
+use crate::delivery::breaker::Breaker;
 use crate::delivery::ledger::{Item, Origin};
 use crate::diagnostics::failure::{Class, Failure};
 use crate::dlq::{Cause, DeadLetterId, OnBadRow, OnClosedRoute};
@@ -80,6 +81,14 @@ impl<P: Copy + Ord> Dispatcher<P> {
     /// Returns whether a reset is due or running, or its reports are still outstanding.
     pub(crate) fn is_resetting(&self) -> bool {
         matches!(self.flow, Flow::Resetting { .. } | Flow::ResetFailed { .. } | Flow::Collecting { .. })
+    }
+
+    pub(crate) fn breaker(&self) -> Breaker {
+        match (self.stall_reason.as_ref().map(|failure| failure.class), self.flow) {
+            (_, Flow::Normal) | (None | Some(Class::Row | Class::Withdrawn), _) => Breaker::Closed,
+            (_, Flow::Retrying { .. }) => Breaker::HalfOpen,
+            _ => Breaker::Open,
+        }
     }
 
     /// Returns whether the sink must be reset before another session uses it.

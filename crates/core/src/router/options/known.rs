@@ -148,15 +148,15 @@ pub(super) static KNOWN: &[KnownOption<Options>] = &[
         name: "tracing.span.context.field",
         kind: "column",
         default: Some("tracingspancontext"),
-        doc: "The column that holds the trace context. walpost creates no spans and does not read this column, so \
-              place it in a header instead. (Debezium reads it only if OpenTelemetry is on its class path.)",
+        doc: "The column in which Debezium finds the trace context. walpost reads only `outbox.trace_column`, which \
+              the importer sets from this option.",
         set: |options, value| column(value).map(|to| options.tracing_span_context_field = to),
     },
     KnownOption {
         name: "tracing.operation.name",
         kind: "string",
         default: Some("debezium-read"),
-        doc: "The span name. It has no effect, because walpost creates no spans.",
+        doc: "The name of the span for publishing an event. The first outbox with a `trace_column` decides.",
         set: |options, value| {
             options.tracing_operation_name = value.to_owned();
             Ok(())
@@ -166,8 +166,8 @@ pub(super) static KNOWN: &[KnownOption<Options>] = &[
         name: "tracing.with.context.field.only",
         kind: "boolean",
         default: Some("true"),
-        doc: "Whether to trace only rows that have a trace context. It has no effect, because walpost creates no \
-              spans. (Debezium documents `false` as the default but uses `true`.)",
+        doc: "Whether to trace only rows that have a trace context. walpost always behaves as with `true`. \
+              (Debezium documents `false` as the default but uses `true`.)",
         set: |options, value| boolean(value).map(|to| options.tracing_with_context_field_only = to),
     },
 ];

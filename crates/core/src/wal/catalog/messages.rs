@@ -36,14 +36,14 @@ pub(crate) type Commit = (Identity, Timestamp);
 
 impl MessageRouter {
     pub(super) fn new(outbox: &Outbox) -> Self {
-        let (router, options) = (&outbox.router, outbox.router.options());
+        let router = &outbox.router;
         let required = router.required_columns();
-        let placed = options.table_fields_additional_placement.iter().map(|placement| placement.column.as_str());
         let mut columns: Vec<(String, bool)> = Vec::new();
-        for name in required.iter().copied().chain(placed).chain(options.table_field_event_schema_version.as_deref()) {
+        for name in required.iter().copied().chain(router.optional_columns()) {
             if columns.iter().all(|(known, _)| known != name) {
-                let is_headers = router.extensions().headers_column.as_deref() == Some(name);
-                columns.push((name.to_owned(), required.contains(&name) && !is_headers));
+                let optional = [&router.extensions().headers_column, &router.extensions().trace_column];
+                let is_optional = optional.iter().any(|column| column.as_deref() == Some(name));
+                columns.push((name.to_owned(), required.contains(&name) && !is_optional));
             }
         }
         let typed = columns.iter().map(|(name, _)| (name.as_str(), type_of(name, outbox)));

@@ -1,9 +1,15 @@
 //! Read-only views of a session, for status reports and metrics.
 
+use std::time::Duration;
+
 use super::{Cause, Counters, Phase, Session};
+use crate::delivery::breaker::Breaker;
 use crate::delivery::dlq_tracker::Counts;
-use crate::delivery::ledger::Load;
+use crate::delivery::ledger::{Item, Load, Origin};
 use crate::diagnostics::failure::Failure;
+use crate::diagnostics::label::EventLabel;
+use crate::dlq;
+use crate::port::Ticket;
 use crate::protocol::lsn::Lsn;
 use crate::time::{Moment, Timestamp};
 use crate::wal::traffic::Traffic;
@@ -149,6 +155,40 @@ impl Session {
     #[must_use]
     pub fn stall_reason(&self) -> Option<&Failure> {
         self.dispatcher.stall_reason()
+    }
+
+    /// Returns the state of the circuit breaker, apart from outages that have not failed a record yet.
+    #[must_use]
+    pub fn breaker(&self) -> Breaker {
+        self.dispatcher.breaker()
+    }
+
+    /// Returns how long records have waited for the rate limit.
+    #[must_use]
+    pub fn rate_limited(&self) -> Duration {
+        self.dispatcher.throttle.waited()
+    }
+
+    /// Returns the commit time of a pending row. A replay has none.
+    #[must_use]
+    pub fn commit_time(&self, ticket: Ticket) -> Option<Timestamp> {
+        match &self.dispatcher.ledger.item(ticket)?.origin {
+            Origin::Log(row) => Some(row.commit_time),
+            Origin::Letter(_) => None,
+        }
+    }
+
+    /// Returns the label of a row or replay that is not settled.
+    #[must_use]
+    pub fn label(&self, ticket: Ticket) -> EventLabel {
+        let Some(Item { identity, made, origin }) = self.dispatcher.ledger.item(ticket) else {
+            return EventLabel::default();
+        };
+        let of_row = match origin {
+            Origin::Log(row) => EventLabel::of_dead_letter(&row.to_dead_letter(*identity, dlq::Cause::Parked, None)),
+            Origin::Letter(_) => EventLabel::default(),
+        };
+        of_row.or(made.as_ref().ok())
     }
 
     /// Returns the counts of routed rows by outbox and topic.
