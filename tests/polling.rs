@@ -5,6 +5,7 @@ mod delivery;
 mod enqueue;
 mod failures;
 mod instances;
+mod monitoring;
 mod switching;
 mod tables;
 

@@ -55,8 +55,8 @@ enum Command {
     /// Publish outbox events until stopped
     ///
     /// On SIGTERM, SIGINT or SIGHUP, the relay delivers its pending records, writes a checkpoint and exits. A second
-    /// SIGTERM or SIGINT exits at once. No signal reloads the configuration. The relay creates nothing in the database
-    /// unless source.create = true.
+    /// SIGTERM or SIGINT exits at once. SIGUSR1 toggles debug logging. No signal reloads the
+    /// configuration. The relay creates nothing in the database unless source.create = true.
     Run(Run),
     /// Create the tables, and in WAL mode the publication and slot
     ///

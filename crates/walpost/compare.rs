@@ -12,6 +12,7 @@ use serde::Serialize;
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::diagnostics::row_error::RowError;
 use walpost_core::record::Record;
+use walpost_core::trace::{TRACEPARENT, TraceParent};
 use walpost_core::wal::preview::Preview;
 use walpost_kafka::{Consumed, ReadError, TopicReader};
 use walpost_postgres::Error as PostgresError;
@@ -24,6 +25,9 @@ use crate::exit::{CommandError, Exit};
 
 /// Differs between two runs of the same relay.
 const RUN_ID_HEADER: &str = "__debezium.context.runId";
+
+/// The position of the trace ID in a `traceparent`.
+const TRACE_ID: std::ops::Range<usize> = 3..35;
 
 /// A part of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -120,9 +124,14 @@ pub(crate) fn label(id: &[u8]) -> String {
     String::from_utf8_lossy(&id[..id.len().min(400)]).chars().take(100).collect()
 }
 
-/// Returns the headers without the values that are expected to differ.
+/// Returns the headers without the values that are expected to differ. Of a trace context, only the trace ID counts,
+/// because a relay that exports spans names a new one each time.
 pub(crate) fn comparable<'a>(headers: &[Header<'a>]) -> Vec<Header<'a>> {
-    headers.iter().map(|&(name, value)| (name, value.filter(|_| name != RUN_ID_HEADER))).collect()
+    let stable = |(name, value): Header<'a>| match value {
+        Some(value) if name == TRACEPARENT && TraceParent::parse(value).is_some() => value.get(TRACE_ID),
+        value => value.filter(|_| name != RUN_ID_HEADER),
+    };
+    headers.iter().map(|&header| (header.0, stable(header))).collect()
 }
 
 fn hashes(key: Option<&[u8]>, value: Option<&[u8]>, headers: &[Header<'_>]) -> [u64; 3] {

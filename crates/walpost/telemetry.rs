@@ -1,4 +1,4 @@
-//! The relay's log, metrics and health endpoints.
+//! The relay's log, metrics, traces and health endpoints.
 //!
 //! The event loop publishes its [`status`] and never waits for a reader. The HTTP [`server`] and the slot [`probe`] run
 //! on a separate thread, so they keep working when the loop is stuck or the stream is down.
@@ -8,12 +8,15 @@
 //! reports.
 
 pub(crate) mod clock;
+pub(crate) mod event_log;
 pub mod events;
+pub(crate) mod guard;
 pub mod health;
 mod horizon;
 pub mod lag;
 pub(crate) mod lock_wait;
 pub mod log;
+pub(crate) mod measurements;
 pub mod metrics;
 pub mod probe;
 mod process;
@@ -22,3 +25,4 @@ pub mod reference;
 pub mod server;
 pub mod stall;
 pub mod status;
+pub(crate) mod traces;

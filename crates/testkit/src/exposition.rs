@@ -107,10 +107,13 @@ impl PageParser {
             None => (series, BTreeMap::new()),
             Some((name, rest)) => (name, labels(rest)?),
         };
-        if !is_name(name, true) || name != self.current || !self.page.kinds.contains_key(name) {
+        let kind = self.page.kinds.get(&self.current).map(String::as_str);
+        let suffixes = if kind == Some("histogram") { &["_bucket", "_sum", "_count"][..] } else { &[""] };
+        let is_in_family = name.strip_prefix(&self.current).is_some_and(|suffix| suffixes.contains(&suffix));
+        if !is_name(name, true) || !is_in_family || kind.is_none() {
             return Err("sample does not follow its TYPE".into());
         }
-        if self.page.kinds[name] == "counter" && value < 0.0 {
+        if kind == Some("counter") && value < 0.0 {
             return Err("counter is negative".into());
         }
         if !self.series.insert(format!("{name}{labels:?}")) {

@@ -171,7 +171,10 @@ impl Walpost {
         let mut command = Command::new("setpriv");
         command.args(["--pdeathsig=KILL", "--"]).arg(&self.program).args(arguments).arg("-c").arg(self.file());
         for (name, _) in std::env::vars_os() {
-            if name.to_str().is_some_and(|name| name.starts_with("PG") || name.starts_with("WALPOST")) {
+            if name
+                .to_str()
+                .is_some_and(|name| ["PG", "WALPOST", "OTEL_", "NOTIFY_"].iter().any(|start| name.starts_with(start)))
+            {
                 // These could point the relay at the developer's own servers.
                 command.env_remove(name);
             }

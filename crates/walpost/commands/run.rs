@@ -15,13 +15,15 @@ use crate::exit::{CommandError, Exit};
 use crate::runtime::signals::Stop;
 use crate::runtime::supervisor::Supervisor;
 use crate::runtime::table_session::seed;
-use crate::runtime::{poll, retention};
+use crate::runtime::{guard, poll, retention, systemd};
 use crate::telemetry::clock::Clock;
 use crate::telemetry::health::Limits;
+use crate::telemetry::log::instance;
 use crate::telemetry::metrics::About;
 use crate::telemetry::probe::Probe;
 use crate::telemetry::recorder::Recorder;
 use crate::telemetry::status::SharedStatus;
+use crate::telemetry::traces::Exporter;
 use crate::telemetry::{server, stall};
 
 /// How long to wait for the sink to close.
@@ -50,6 +52,7 @@ async fn relay(settings: Settings, until: Option<Lsn>) -> Outcome {
         code = "starting",
         version = env!("CARGO_PKG_VERSION"),
         relay = settings.name(),
+        instance = instance(),
         outboxes = settings.outbox_names(),
         source = describe_database(source.connection()),
         slot = (!settings.is_polling()).then(|| source.slot().as_str()),
@@ -63,6 +66,10 @@ async fn relay(settings: Settings, until: Option<Lsn>) -> Outcome {
     let stop = Stop::listen().map_err(|error| CommandError::because(Exit::Unexpected, error))?;
     let mut sink = AnySink::open(&settings).map_err(|failure| CommandError::because(Exit::SinkRefused, failure))?;
     retention::start(&settings, &status)?;
+    start_guard(&settings, &status);
+    tokio::task::spawn_local(systemd::notify(status.clone(), Limits::of(&settings), stop.clone()));
+    let mut recorder = Recorder::new(status.clone());
+    let exporter = Exporter::start(&settings, &status, &mut recorder.tracer);
     let check_settings = settings.clone();
     let on_first_stream = move || {
         let check_settings = check_settings.clone();
@@ -72,19 +79,29 @@ async fn relay(settings: Settings, until: Option<Lsn>) -> Outcome {
         });
     };
     if let Some(polled) = Polled::of(&settings) {
-        let outcome = poll::run(polled, (&mut sink, stop), Recorder::new(status), on_first_stream).await;
-        sink.close(CLOSE_TIMEOUT).await;
+        let outcome = poll::run(polled, (&mut sink, stop), recorder, on_first_stream).await;
+        tokio::join!(sink.close(CLOSE_TIMEOUT), exporter.finish());
         return outcome.inspect(|_| {
             tracing::info!(code = "stopped", "stopped; the outcomes of all rows that were read are stored");
         });
     }
-    let supervisor = Supervisor::new(settings, until, sink, stop, clock, seed(), Recorder::new(status));
+    let supervisor = Supervisor::new(settings, until, sink, stop, clock, seed(), recorder);
     let (sink, outcome) = supervisor.run(on_first_stream).await;
-    sink.close(CLOSE_TIMEOUT).await;
+    tokio::join!(sink.close(CLOSE_TIMEOUT), exporter.finish());
     if outcome.is_ok() {
         tracing::info!(code = "stopped", "stopped; all received rows are published or dead-lettered, and checkpointed");
     }
     outcome
+}
+
+/// Starts the guard. Its measurements of the slot otherwise come from the HTTP server's thread.
+fn start_guard(settings: &Settings, status: &SharedStatus) {
+    tokio::task::spawn_local(guard::run(settings.clone(), status.clone()));
+    if settings.guard().max.is_some() && !settings.is_polling() && settings.http().listen().is_none() {
+        let (source, status) = (settings.source(), status.clone());
+        let probe = Probe::new(source.connection().clone(), source.slot().clone());
+        tokio::task::spawn_local(async move { probe.run(&status).await });
+    }
 }
 
 /// Formats the database's hosts and name for the log.

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use dlq::DlqStatus;
 use relay::Readiness;
+use walpost_core::diagnostics::code;
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::diagnostics::finding::Finding;
 use walpost_core::position::Checkpoint;
@@ -29,6 +30,7 @@ use crate::backends::schema_check;
 use crate::config::Settings;
 use crate::exit::Exit;
 use crate::telemetry::events;
+use crate::telemetry::guard::{Assessment, Backlog};
 
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -161,7 +163,17 @@ fn findings(settings: &Settings, database: &Result<Database, String>, relay: &Re
         Err(reason) => findings.push(format!("[database_unavailable] cannot query the database: {reason}")),
     }
     findings.extend(relay.reasons());
+    let retained = database.as_ref().ok().and_then(|database| database.usage.retained());
+    findings.extend(guard_warning(settings, relay, Backlog::Wal, retained));
     findings
+}
+
+/// Returns the guard's warning. The relay's own is preferred, because it has an estimate of the time left.
+fn guard_warning(settings: &Settings, relay: &Readiness, backlog: Backlog, amount: Option<u64>) -> Option<String> {
+    let own = Assessment::new(settings.guard(), backlog, amount?)?.warning()?;
+    let Readiness::Responded { response, .. } = relay else { return Some(own) };
+    let mut warnings = response["warnings"].as_array().into_iter().flatten().filter_map(|warning| warning.as_str());
+    Some(warnings.find(|warning| code::split(warning).0 == code::split(&own).0).unwrap_or(&own).to_owned())
 }
 
 fn add_database_findings(settings: &Settings, database: &Database, relay: &Readiness, findings: &mut Vec<String>) {

@@ -97,8 +97,10 @@ macro_rules! section {
 }
 
 pub(super) mod poll;
+mod protection;
 
 use poll::{Layout, Mode, Poll};
+pub(super) use protection::{Guard, Limits};
 
 section! {
     /// These keys must come before the first section header, because TOML assigns every later key to a section.
@@ -225,6 +227,10 @@ section! {
         /// `null` as a null header, and any other value as JSON. A member named `id` is ignored. SQL NULL adds no
         /// headers, and any other value that is not an object makes a dead letter.
         headers_column: Option<Text> = None, "\"headers\"" | "\"metadata\"";
+        /// A column that holds the writer's trace context: a W3C `traceparent`, a JSON object with `traceparent` and
+        /// `tracestate`, or Debezium's properties text. They become headers. NULL and malformed values add none. See
+        /// `docs/tracing.md`.
+        trace_column: Option<Text> = None, "\"trace_context\"" | "\"tracingspancontext\"";
         /// The name of a header that holds the name of the table's schema. Use it with `table_pattern`.
         schema_header: Option<Text> = None, "\"tenant\"" | "\"schema\"";
         /// The timestamp column that holds a row's insert time, for pruning and reconciliation. Defaults to the
@@ -454,21 +460,6 @@ section! {
 }
 
 section! {
-    /// Upper limits on the pending records, which walpost has read but the sink has not acknowledged. They bound the
-    /// relay's memory use. walpost reads only as far ahead as the sink needs. That is 5,000 records, plus up to
-    /// 27,500 for many partitions (60 for each), plus up to 7,500 for distant brokers. While a partition has no leader,
-    /// it uses the whole limit.
-    "[limits]" Limits {
-        /// The maximum number of pending records. Each uses about 1.5 kB of memory in addition to its data. Raise it if
-        /// a backlog spans thousands of partitions, or to keep other partitions going longer while one has no leader.
-        in_flight_records: u64 = 50_000, "500" | "50000";
-        /// The maximum total size of the pending records. A single record above this size is sent alone. Raise it
-        /// together with `in_flight_records`, and lower it to save memory.
-        in_flight_bytes: Size = Size::mib(32), "\"64MiB\"" | "\"32MiB\"";
-    }
-}
-
-section! {
     /// The backoff between retries of a failed operation. The delay doubles after each attempt, with jitter, and the
     /// relay retries forever.
     "[retry]" Retry {
@@ -537,6 +528,7 @@ pub(super) struct File {
     pub(super) dead_letter: DeadLetter,
     pub(super) retention: Retention,
     pub(super) limits: Limits,
+    pub(super) guard: Guard,
     pub(super) retry: Retry,
     pub(super) stop: Stop,
     pub(super) http: Http,
@@ -544,7 +536,7 @@ pub(super) struct File {
 }
 
 impl File {
-    pub(super) const SECTIONS: [&'static str; 12] = [
+    pub(super) const SECTIONS: [&'static str; 13] = [
         "source",
         "outbox",
         "poll",
@@ -553,6 +545,7 @@ impl File {
         "dead_letter",
         "retention",
         "limits",
+        "guard",
         "retry",
         "stop",
         "http",
@@ -582,6 +575,7 @@ impl File {
             dead_letter: read_section!(DeadLetter, "dead_letter"),
             retention: read_section!(Retention, "retention"),
             limits: read_section!(Limits, "limits"),
+            guard: read_section!(Guard, "guard"),
             retry: read_section!(Retry, "retry"),
             stop: read_section!(Stop, "stop"),
             http: read_section!(Http, "http"),
@@ -619,6 +613,7 @@ pub fn manual() -> Vec<Section> {
         DeadLetter::describe(),
         Retention::describe(),
         Limits::describe(),
+        Guard::describe(),
         Retry::describe(),
         Stop::describe(),
         Http::describe(),

@@ -6,6 +6,7 @@
 mod adapters;
 mod conversion;
 mod files;
+mod guard;
 mod outboxes;
 mod retention;
 mod rotation;
@@ -19,9 +20,11 @@ use std::time::Duration;
 pub use adapters::KafkaSettings;
 pub(super) use conversion::from_file;
 pub(crate) use conversion::password_of;
+pub(crate) use guard::Guard;
 pub(crate) use outboxes::Backfill;
 use outboxes::OutboxSettings;
 pub(crate) use retention::Retention;
+use walpost_core::delivery::throttle::RateLimit;
 use walpost_core::dlq::{Keep, Policy};
 use walpost_core::protocol::lsn::Lsn;
 use walpost_postgres::wal::stream::{Engine, StreamSettings};
@@ -44,6 +47,7 @@ pub struct Settings {
     dead_letter: DeadLetter,
     retention: Retention,
     limits: Limits,
+    guard: Guard,
     retry: Retry,
     stop_timeout: Duration,
     http: Http,
@@ -100,6 +104,11 @@ impl Settings {
     #[must_use]
     pub fn limits(&self) -> Limits {
         self.limits
+    }
+
+    /// Returns the `[guard]` settings.
+    pub(crate) fn guard(&self) -> Guard {
+        self.guard
     }
 
     /// Returns the retry backoff.
@@ -388,9 +397,14 @@ impl DeadLetter {
 pub struct Limits {
     in_flight_records: usize,
     in_flight_bytes: usize,
+    rate: RateLimit,
 }
 
 impl Limits {
+    pub(crate) fn rate(&self) -> RateLimit {
+        self.rate
+    }
+
     /// Returns the maximum number of records in flight. It is at least one.
     #[must_use]
     pub fn in_flight_records(&self) -> usize {

@@ -14,7 +14,7 @@ mod report;
 mod sink_operation;
 mod throttled_log;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
 use std::pin::Pin;
 
@@ -26,7 +26,7 @@ use throttled_log::ConclusionLog;
 pub(crate) use throttled_log::LossLog;
 use tokio::time::{Sleep, sleep_until};
 use walpost_core::diagnostics::failure::Failure;
-use walpost_core::port::{Source, TransactionalSink};
+use walpost_core::port::{Source, Ticket, TransactionalSink};
 use walpost_core::protocol::frame::Frame;
 use walpost_core::wal::session::{Cause, End, Session};
 
@@ -102,6 +102,7 @@ where
         batch: Vec::new(),
         frames: VecDeque::new(),
         failures: 0,
+        failed_attempts: BTreeMap::new(),
         dead_letter_count: 0,
         conclusion_log: ConclusionLog::default(),
         loss_log: LossLog::default(),
@@ -129,6 +130,8 @@ struct Driver<'a, S: Source> {
     frames: VecDeque<Frame>,
     /// The number of failed deliveries since the last sink reset, excluding withdrawn records.
     failures: u64,
+    /// The number of failed deliveries of each pending record that has any, for its log lines.
+    failed_attempts: BTreeMap<Ticket, u32>,
     /// The number of rows dead-lettered in this session, for limiting log output.
     dead_letter_count: u64,
     conclusion_log: ConclusionLog,

@@ -3,6 +3,7 @@
 //! An error that needs an operator ends the process only at the start. Later, every failed statement is retried, and
 //! `/readyz` reports it.
 
+mod backlog;
 mod database;
 mod report;
 
@@ -25,7 +26,10 @@ use crate::exit::{CommandError, Exit, Outcome};
 use crate::runtime::signals::Stop;
 use crate::runtime::table_session::seed;
 use crate::telemetry::clock::Clock;
+use crate::telemetry::log::instance;
 use crate::telemetry::recorder::Recorder;
+use crate::telemetry::server::wall_clock;
+use crate::telemetry::traces;
 
 /// How long a stopping relay waits to give up its leases. They expire anyway.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -42,8 +46,11 @@ pub(crate) async fn run(
         () = stop.asked() => return Ok(Exit::Success),
     };
     let clock = recorder.status().clock();
+    if polled.settings.http().listen().is_some() || polled.settings.guard().max.is_some() {
+        tokio::task::spawn_local(backlog::count(polled.settings.clone(), table.clone(), recorder.status().clone()));
+    }
     let database = Database::start(polled.settings, table);
-    tracing::info!(code = "polling", instance = database.instance(), table = %polled.outbox.table, "polling");
+    tracing::info!(code = "polling", instance = instance(), table = %polled.outbox.table, "polling");
     on_start();
     let mut driver = Driver {
         poller: Poller::new(polled.options.settings.clone(), seed(), clock.now()),
@@ -115,9 +122,9 @@ impl Driver {
             }
             tokio::select! {
                 () = sink.next_deliveries(&mut deliveries) => {
-                    let now = self.clock.now();
+                    let (now, wall) = (self.clock.now(), wall_clock());
                     for delivery in deliveries.drain(..) {
-                        self.reporter.delivered(&delivery);
+                        self.reporter.delivered(&delivery, self.poller.row(delivery.ticket), wall);
                         if let Some(record) = self.poller.delivered(delivery, now) {
                             self.reporter.published(&record);
                         }
@@ -132,7 +139,8 @@ impl Driver {
         let mut has_published = false;
         self.poller.publish(self.clock.now(), |ticket, record| {
             has_published = true;
-            sink.publish(ticket, record).inspect_err(|refusal| self.reporter.recorder.refused(refusal))
+            let recorder = &mut self.reporter.recorder;
+            traces::publish(&mut recorder.tracer, sink, ticket, record).inspect_err(|refusal| recorder.refused(refusal))
         });
         // No further record follows until these are acknowledged and their bucket is read again.
         if has_published {

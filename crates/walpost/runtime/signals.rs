@@ -1,4 +1,4 @@
-//! Handles the signals that stop the relay.
+//! Handles the signals that stop the relay, and SIGUSR1, which toggles debug logging.
 //!
 //! The first SIGTERM or SIGINT drains in-flight records, and a second one exits immediately. SIGHUP only ever starts a
 //! drain, because a closing terminal often sends it twice. It stays ignored if the parent process ignored it (`nohup`).
@@ -9,6 +9,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 
 use crate::exit::Exit;
+use crate::telemetry::log;
 
 /// A handle that reports whether a stop was requested. Clones share the same state.
 #[derive(Debug, Clone)]
@@ -24,11 +25,16 @@ impl Stop {
         let mut terminate = signal(SignalKind::terminate())?;
         let mut interrupt = signal(SignalKind::interrupt())?;
         let mut hangup = if ignores_hangups() { None } else { Some(signal(SignalKind::hangup())?) };
+        let mut toggle = signal(SignalKind::user_defined1())?;
         tokio::task::spawn_local(async move {
             loop {
                 let name = tokio::select! {
                     _ = terminate.recv() => "SIGTERM",
                     _ = interrupt.recv() => "SIGINT",
+                    _ = toggle.recv() => {
+                        log::toggle_debug();
+                        continue;
+                    }
                     () = next_hangup(&mut hangup) => {
                         if !sender.send_replace(true) {
                             tracing::info!(

@@ -66,6 +66,7 @@ pub(crate) async fn publish(
     context: Context<'_, impl Future<Output = ()>>,
 ) -> (Driven<PostgresError>, bool) {
     let Context { settings, status, mut stop, server_gone } = context;
+    session.set_rate_limit(settings.limits().rate());
     let is_complete = Cell::new(false);
     let stop = async {
         tokio::select! {

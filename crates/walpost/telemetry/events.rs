@@ -4,9 +4,10 @@ use std::sync::Once;
 use std::time::Duration;
 
 use walpost_core::diagnostics::code;
-use walpost_core::diagnostics::failure::{Class, Failure};
+use walpost_core::diagnostics::failure::Failure;
 use walpost_core::diagnostics::finding::{Finding, Severity};
-use walpost_core::dlq::{Cause, Conclusion, DeadLetter, DeadLetterId};
+use walpost_core::diagnostics::label::EventLabel;
+use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId};
 use walpost_core::port::Refusal;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::record::Record;
@@ -19,6 +20,8 @@ use walpost_core::wal::session::{End, Notice, Session};
 use walpost_core::wal::startup::StartState;
 use walpost_postgres::admin::inspect::LateMember;
 use walpost_postgres::admin::preflight::Change;
+
+use super::event_log;
 
 /// Appends the remedy, if there is one, to an error message.
 #[must_use]
@@ -148,7 +151,7 @@ pub fn finding(finding: &Finding) {
     }
 }
 
-/// Logs a failed delivery.
+/// Logs a failure that concerns no single event, such as that of a Kafka transaction.
 pub fn undelivered(failure: &Failure) {
     tracing::warn!(
         code = "record_retried",
@@ -163,20 +166,10 @@ pub fn more_undelivered(records: u64) {
     tracing::warn!(code = "records_retried", records, "more records failed delivery; retrying in order");
 }
 
-/// Logs a record that the sink rejected.
+/// Logs a record that the sink rejected, as its first attempt.
 pub fn refused(record: &Record, refusal: &Refusal) {
-    match refusal {
-        Refusal::Full => {}
-        // The failure that caused the withdrawal is logged.
-        Refusal::Failed(failure) if failure.class == Class::Withdrawn => {}
-        Refusal::Failed(failure) => tracing::warn!(code = "record_refused",
-            class = ?failure.class,
-            topic = &*record.topic,
-            commit_lsn = %record.identity.commit_lsn,
-            ordinal = record.identity.ordinal,
-            reason = failure.reason,
-            "the sink rejected a record"
-        ),
+    if let Refusal::Failed(failure) = refusal {
+        event_log::refused((&record.topic, record.identity), failure, &(EventLabel::of_record(record), 1));
     }
 }
 
@@ -185,40 +178,14 @@ pub fn reset_failed(failure: &Failure) {
     tracing::warn!(code = "sink_reset_failed", reason = failure.reason, "cannot reset the sink; retrying");
 }
 
-/// How many dead letters per connection are logged individually, and the sampling interval after that.
-const DEAD_LETTER_LOG_LIMIT: u64 = 100;
-
 /// Logs the `count`th row dead-lettered on this connection. After the first hundred, only every hundredth is logged.
 pub fn set_aside(entry: &DeadLetter, count: u64) {
-    if count > DEAD_LETTER_LOG_LIMIT && !count.is_multiple_of(DEAD_LETTER_LOG_LIMIT) {
-        return;
-    }
-    let reason = match &entry.cause {
-        Cause::Row(reason) | Cause::Route(reason) => reason.as_str(),
-        Cause::Parked => "[dlq_parked] parked behind an earlier dead letter with the same key",
-    };
-    tracing::warn!(code = "row_dead_lettered",
-        table = %entry.table,
-        commit_lsn = %entry.identity.commit_lsn,
-        ordinal = entry.identity.ordinal,
-        id = entry.event_id.as_deref(),
-        reason,
-        set_aside = count,
-        "moved a row to the DLQ; to inspect it, run: walpost dlq list"
-    );
+    event_log::dead_lettered(entry, count, 0);
 }
 
 /// Logs the outcome of a marked dead letter.
 pub fn concluded(id: DeadLetterId, conclusion: &Conclusion) {
-    match conclusion {
-        Conclusion::Sent => tracing::info!(code = "dlq_entry_sent", letter = id.0, "replayed a dead letter"),
-        Conclusion::Dropped => {
-            tracing::info!(code = "dlq_entry_dropped", letter = id.0, "dropped a dead letter");
-        }
-        Conclusion::Returned(reason) => {
-            tracing::warn!(code = "dlq_replay_failed", letter = id.0, reason, "the replay of a dead letter failed");
-        }
-    }
+    event_log::concluded(id, conclusion, EventLabel::default());
 }
 
 /// Logs that replay and drop requests cannot be read. Publishing continues.

@@ -3,7 +3,10 @@
 //! walpost never logs a payload or a secret. Some libraries log statement parameters at `debug`, so libraries are
 //! limited to `info` and above regardless of the configuration.
 
+use std::hash::{BuildHasher as _, RandomState};
 use std::io::IsTerminal;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{LazyLock, OnceLock};
 
 use tracing::{Metadata, Subscriber};
 use tracing_subscriber::filter::filter_fn;
@@ -11,30 +14,64 @@ use tracing_subscriber::fmt::{self, MakeWriter};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
-use tracing_subscriber::{Layer, Registry};
+use tracing_subscriber::{Layer, Registry, reload};
 
 use crate::config::log_filter::{OURS, env_filter};
 pub use crate::config::log_filter::{VARIABLE, check};
 use crate::config::settings::{Log, LogFormat};
 
+/// Switches between the configured filter and another, and returns the filter that now applies.
+type Toggle = Box<dyn Fn() -> Option<String> + Send + Sync>;
+
+static TOGGLE: OnceLock<Toggle> = OnceLock::new();
+
 /// Installs the global log subscriber. Only the first call has an effect.
 pub fn start(log: &Log) {
     let has_colours = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|no| no.is_empty());
-    if let Some(subscriber) = subscriber(log, std::io::stderr, has_colours) {
-        let _ = subscriber.try_init();
+    if let Some((subscriber, toggle)) = subscriber(log, std::io::stderr, has_colours)
+        && subscriber.try_init().is_ok()
+    {
+        TOGGLE.get_or_init(|| toggle);
     }
 }
 
+/// Turns debug logging on, or restores the configured filter. If that already includes it, switches to `info` instead.
+pub(crate) fn toggle_debug() {
+    if let Some(filter) = TOGGLE.get().and_then(|toggle| toggle()) {
+        tracing::warn!(
+            code = "log_level_changed",
+            filter,
+            "SIGUSR1: changed the log level; send it again to undo this"
+        );
+    }
+}
+
+/// Returns the name of this process in log lines, spans and leases: its host, its PID and a random suffix.
+pub(crate) fn instance() -> &'static str {
+    static NAME: LazyLock<String> = LazyLock::new(|| {
+        let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+        format!("{}-{}-{:08x}", host.trim(), std::process::id(), RandomState::new().hash_one(()) & 0xffff_ffff)
+    });
+    &NAME
+}
+
 /// Builds the subscriber. Returns `None` if the filter is invalid, which [`check`] has ruled out.
-fn subscriber<W>(log: &Log, writer: W, has_colours: bool) -> Option<impl Subscriber + Send + Sync>
+fn subscriber<W>(log: &Log, writer: W, has_colours: bool) -> Option<(impl Subscriber + Send + Sync + use<W>, Toggle)>
 where
     W: for<'w> MakeWriter<'w> + Send + Sync + 'static,
 {
     let filter = env_filter(log.filter()).ok()?;
+    let has_debug = log.filter().trim().parse::<tracing::Level>().is_ok_and(|level| level >= tracing::Level::DEBUG);
+    let filters = [log.filter(), if has_debug { "info" } else { "debug" }].map(str::to_owned);
+    let ((filter, handle), is_toggled) = (reload::Layer::new(filter), AtomicBool::new(false));
+    let toggle = move || {
+        let filter = &filters[usize::from(!is_toggled.fetch_not(Ordering::Relaxed))];
+        handle.reload(env_filter(filter).ok()?).ok().map(|()| filter.clone())
+    };
     let layer = layer::<Registry, W>(log.format(), writer, has_colours);
     // Use global filters. A per-layer filter remembers that it rejected a library's `enabled` check, and then drops our
     // next event.
-    Some(tracing_subscriber::registry().with(layer).with(filter).with(filter_fn(is_safe_to_log)))
+    Some((tracing_subscriber::registry().with(layer).with(filter).with(filter_fn(is_safe_to_log)), Box::new(toggle)))
 }
 
 fn layer<S, W>(format: LogFormat, writer: W, has_colours: bool) -> Box<dyn Layer<S> + Send + Sync>
@@ -86,7 +123,7 @@ mod tests {
     fn capture(section: &str, emit: impl FnOnce()) -> String {
         let buffer = Buffer::default();
         let writer = buffer.clone();
-        let subscriber = subscriber(&log(section), move || writer.clone(), false).unwrap();
+        let subscriber = subscriber(&log(section), move || writer.clone(), false).unwrap().0;
         tracing::subscriber::with_default(subscriber, emit);
         let bytes = buffer.0.lock().unwrap().clone();
         String::from_utf8(bytes).unwrap()
@@ -113,7 +150,7 @@ mod tests {
     /// This matters for performance, because rdkafka has two such log statements per record.
     #[test]
     fn events_below_level_are_disabled_at_call_site() {
-        assert_eq!(subscriber(&log(""), std::io::sink, false).unwrap().max_level_hint(), Some(LevelFilter::INFO));
+        assert_eq!(subscriber(&log(""), std::io::sink, false).unwrap().0.max_level_hint(), Some(LevelFilter::INFO));
     }
 
     #[test]

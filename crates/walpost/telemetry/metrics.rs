@@ -3,6 +3,7 @@
 //! A metric with an unknown value is omitted rather than reported as 0. Counters start at 0 with the process.
 
 mod catalogue;
+pub(super) mod latency;
 
 use std::sync::Arc;
 
@@ -12,16 +13,22 @@ use prometheus::{TEXT_FORMAT, TextEncoder};
 use walpost_core::time::{Moment, Timestamp};
 use walpost_postgres::admin::usage::{SlotUsage, Usage};
 
+use super::guard::Assessment;
 use super::health::{Health, Limits, judge};
 use super::lag::behind;
+use super::measurements::Measurements;
 use super::process::{self, Process};
-use super::status::{PollSnapshot, Snapshot};
+use super::server::wall_clock;
+use super::status::{PollSnapshot, SharedStatus, Snapshot};
 
 /// The media type of [`render`]'s text.
 pub const CONTENT_TYPE: &str = TEXT_FORMAT;
 
 /// Slot measurements older than this are omitted.
-const STALE_AFTER: std::time::Duration = std::time::Duration::from_secs(30);
+pub(crate) const STALE_AFTER: std::time::Duration = std::time::Duration::from_secs(30);
+
+/// A count of pending rows that is older than this is omitted. A large table is counted less often than a slot is read.
+pub(crate) const COUNT_STALE_AFTER: std::time::Duration = std::time::Duration::from_secs(600);
 
 /// The relay's identity and health thresholds.
 #[derive(Debug, Clone)]
@@ -47,6 +54,7 @@ pub struct Facts<'a> {
     process: Option<Process>,
     lossy_values: u64,
     poll: Option<PollSnapshot>,
+    measurements: Measurements,
 }
 
 impl<'a> Facts<'a> {
@@ -54,16 +62,15 @@ impl<'a> Facts<'a> {
     #[must_use]
     pub fn new(snapshot: &'a Snapshot, about: &'a About, now: Moment, wall: Timestamp) -> Self {
         let health = judge(snapshot, now, about.limits);
-        Self { snapshot, about, now, wall, health, process: process::read(), lossy_values: 0, poll: None }
+        let (process, measurements) = (process::read(), Measurements::default());
+        Self { snapshot, about, now, wall, health, process, lossy_values: 0, poll: None, measurements }
     }
 
-    /// Sets the number of values that records did not preserve.
-    pub(super) fn with_lossy_values(self, lossy_values: u64) -> Self {
-        Self { lossy_values, ..self }
-    }
-
-    pub(super) fn with_poll(self, poll: Option<PollSnapshot>) -> Self {
-        Self { poll, ..self }
+    /// Collects all current inputs. `snapshot` must come from `status`.
+    pub(crate) fn of(status: &SharedStatus, snapshot: &'a Snapshot, about: &'a About) -> Self {
+        let facts = Self::new(snapshot, about, status.clock().now(), wall_clock());
+        let measurements = status.measurements().clone();
+        Self { lossy_values: status.lossy_values(), poll: status.poll(), measurements, ..facts }
     }
 
     /// Returns the result of the health check.
@@ -83,6 +90,36 @@ impl<'a> Facts<'a> {
     pub fn usage(&self) -> Option<&Usage> {
         let (usage, at) = self.snapshot.server.usage.as_ref()?;
         (self.now.since(*at) < STALE_AFTER).then_some(usage)
+    }
+
+    /// Returns the age of the oldest event that is not settled. While the relay cannot see it, this is an upper bound.
+    pub(crate) fn oldest_pending_seconds(&self) -> Option<f64> {
+        let age =
+            |time: Option<Timestamp>| time.and_then(|time| self.wall.since(time)).unwrap_or_default().as_secs_f64();
+        let seen = match self.poll {
+            Some(poll) => poll.oldest_ready?,
+            None => self.snapshot.last.as_ref().and_then(|view| view.oldest_unsettled),
+        };
+        Some(self.behind_seconds()?.max(age(seen)))
+    }
+
+    /// Returns the number of events that are not settled. In WAL mode, those that were not received are estimated.
+    pub(crate) fn pending_events(&self) -> Option<f64> {
+        if let Some((rows, counted_at)) = self.measurements.pending_rows {
+            return (self.now.since(counted_at) < COUNT_STALE_AFTER).then(|| number(rows));
+        }
+        let view = self.behind_seconds().and(self.snapshot.last.as_ref())?;
+        let unreceived = self.usage().map_or(0, |usage| usage.flushed.bytes_since(view.received));
+        Some(number(view.owed.records as u64 + self.measurements.publishing.density.events_in(unreceived)))
+    }
+
+    pub(crate) fn circuit_breaker(&self) -> &'static str {
+        self.measurements.publishing.breaker.name()
+    }
+
+    /// Returns the problems that leave the relay ready. Each starts with its code.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        self.measurements.guard.iter().filter_map(Assessment::warning).collect()
     }
 
     fn slot(&self) -> Option<&SlotUsage> {
@@ -161,7 +198,8 @@ impl Values<'_> {
 /// Renders all metrics in the Prometheus text format.
 #[must_use]
 pub fn render(facts: &Facts<'_>) -> String {
-    let families: Vec<_> = METRICS.iter().filter_map(|metric| family(metric, facts)).collect();
+    let mut families: Vec<_> = METRICS.iter().filter_map(|metric| family(metric, facts)).collect();
+    families.push(latency::family(&facts.measurements.publishing.latency));
     let mut text = String::new();
     // The encoder rejects only a family without a name or without samples.
     if TextEncoder::new().encode_utf8(&families, &mut text).is_err() {

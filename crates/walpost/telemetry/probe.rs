@@ -31,7 +31,7 @@ impl Probe {
     }
 
     /// Polls forever and stores the results in the shared status.
-    pub(super) async fn run(self, status: &SharedStatus) {
+    pub(crate) async fn run(self, status: &SharedStatus) {
         let mut session = None;
         loop {
             match self.query(&mut session).await {

@@ -6,13 +6,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub(crate) use poll::PollReport;
+use walpost_core::delivery::breaker::Breaker;
 use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::port::Refusal;
-use walpost_core::time::Moment;
+use walpost_core::time::{Moment, Timestamp};
 use walpost_core::wal::session::{Counters, Session, View};
 use walpost_core::wal::traffic::Traffic;
 
+use super::measurements::Publishing;
 use super::status::{BACKFILLING, DlqSnapshot, Phase, SharedStatus, StreamSnapshot, Totals};
+use super::traces::Tracer;
 
 /// How often a running event loop updates the shared status.
 const COPY_INTERVAL: Duration = Duration::from_millis(100);
@@ -37,6 +40,10 @@ pub struct Recorder {
     checkpointed_at: Option<Moment>,
     sink_outage: Option<(String, Moment)>,
     unreadable_requests: Option<(Option<Arc<str>>, Moment)>,
+    publishing: Publishing,
+    past_rate_limited: Duration,
+    /// Set if spans are exported.
+    pub(crate) tracer: Option<Tracer>,
 }
 
 impl Recorder {
@@ -56,6 +63,9 @@ impl Recorder {
             checkpointed_at: None,
             sink_outage: None,
             unreadable_requests: None,
+            publishing: Publishing::default(),
+            past_rate_limited: Duration::ZERO,
+            tracer: None,
         }
     }
 
@@ -76,6 +86,11 @@ impl Recorder {
     /// Counts a record that the sink acknowledged.
     pub fn delivered(&mut self) {
         self.totals.delivered += 1;
+    }
+
+    /// Records the latency of a record that the sink acknowledged.
+    pub(crate) fn latency(&mut self, committed: Timestamp, acknowledged: Timestamp) {
+        self.publishing.latency.observe(committed, acknowledged);
     }
 
     /// Counts a failed delivery.
@@ -141,6 +156,8 @@ impl Recorder {
         let now = self.status.clock().now();
         self.copy(session, now);
         self.past = sum(self.past, session.counters());
+        self.past_rate_limited += session.rate_limited();
+        self.tracer.iter_mut().for_each(Tracer::forget_open);
         self.past_traffic.absorb(session.traffic());
         self.status.lock().traffic = Arc::from(self.past_traffic.flows());
         self.stream = None;
@@ -157,6 +174,11 @@ impl Recorder {
     pub fn reconnecting(&mut self, cause: &'static str, reason: &str) {
         *self.totals.reconnects.entry(cause).or_default() += 1;
         self.status.lock().totals.clone_from(&self.totals);
+        // In exactly-once mode, a failing broker ends the session, and the pause is the one between two connections.
+        if cause == "sink" || cause == "transaction" {
+            self.publishing.set_breaker(Breaker::Open);
+            self.status.measurements().publishing.clone_from(&self.publishing);
+        }
         self.enter(Phase::Reconnecting(reason.to_owned()));
     }
 
@@ -190,6 +212,9 @@ impl Recorder {
             std::mem::replace(&mut self.delivered_before, self.totals.delivered) != self.totals.delivered;
         let stream = next_snapshot(self.stream.as_ref(), view, has_acknowledged, self.checkpoint_due_since, now);
         self.totals.counters = sum(self.past, stream.view.counters);
+        self.stream.iter().for_each(|before| self.publishing.density.observe(&before.view, &stream.view));
+        self.publishing.rate_limited = self.past_rate_limited + session.rate_limited();
+        self.copy_publishing(session.breaker(), stream.view.owed.records > 0 && !has_acknowledged);
         if self.traffic_copied_at.is_none_or(|copied_at| now.since(copied_at) >= TRAFFIC_INTERVAL) {
             self.traffic_copied_at = Some(now);
             let mut all = self.past_traffic.clone();
@@ -208,6 +233,19 @@ impl Recorder {
         snapshot.link = Some(stream.clone());
         drop(snapshot);
         self.stream = Some(stream);
+    }
+
+    /// Updates the shared measurements. `retries` is the breaker's state by the failed records alone. An unreachable
+    /// broker opens it too, and it stays half open while the records from that time are unacknowledged.
+    fn copy_publishing(&mut self, retries: Breaker, awaits_acknowledgement: bool) {
+        self.publishing.set_breaker(match retries {
+            _ if self.sink_outage.is_some() => Breaker::Open,
+            Breaker::Closed if awaits_acknowledgement && self.publishing.breaker != Breaker::Closed => {
+                Breaker::HalfOpen
+            }
+            retries => retries,
+        });
+        self.status.measurements().publishing.clone_from(&self.publishing);
     }
 }
 

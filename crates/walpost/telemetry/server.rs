@@ -134,8 +134,7 @@ impl Handler {
             return response;
         }
         let snapshot = self.status.read();
-        let facts = Facts::new(&snapshot, &self.about, self.status.clock().now(), wall_clock());
-        let facts = facts.with_lossy_values(self.status.lossy_values()).with_poll(self.status.poll());
+        let facts = Facts::of(&self.status, &snapshot, &self.about);
         match path {
             "/metrics" => response(StatusCode::OK, metrics::CONTENT_TYPE, metrics::render(&facts)),
             "/livez" => match &facts.health().dead {
@@ -156,6 +155,8 @@ impl Handler {
             "state": health.state,
             "reasons": health.unready,
             "behind_seconds": facts.behind_seconds(),
+            "circuit_breaker": facts.circuit_breaker(),
+            "warnings": facts.warnings(),
         });
         let code = if health.is_ready() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
         response(code, "application/json", format!("{body}\n"))

@@ -8,13 +8,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use walpost_core::protocol::lsn::Lsn;
-use walpost_core::time::Moment;
+use walpost_core::time::{Moment, Timestamp};
 use walpost_core::wal::session::{Counters, View};
 use walpost_core::wal::traffic::Flow;
 use walpost_postgres::admin::usage::Usage;
 
 use super::clock::Clock;
 use super::horizon::Horizon;
+use super::measurements::Measurements;
 
 /// How often the event loop's thread records a heartbeat.
 const BEAT_INTERVAL: Duration = Duration::from_secs(1);
@@ -36,6 +37,7 @@ struct Shared {
     /// While the relay streams: its durable position, and its number of open dead letters at that time.
     durable: Mutex<Option<(Lsn, u64)>>,
     poll: Mutex<Option<PollSnapshot>>,
+    measurements: Mutex<Measurements>,
     snapshot: Mutex<Snapshot>,
 }
 
@@ -45,6 +47,9 @@ pub(crate) struct PollSnapshot {
     pub(super) leases: usize,
     pub(super) fenced_writes: u64,
     pub(super) retrying_rows: Option<u64>,
+    /// The time of the oldest row that was ready at the last sweep, if there was one. `None` before the first sweep.
+    #[allow(clippy::option_option, reason = "an unknown age is not an empty table")]
+    pub(super) oldest_ready: Option<Option<Timestamp>>,
 }
 
 /// The start of a [`Phase::Reconnecting`] reason that stands for a running backfill. That enum is public and
@@ -190,7 +195,9 @@ impl SharedStatus {
         let turned_at = AtomicU64::new(millis(now));
         let lossy_values = AtomicU64::new(0);
         let (durable, poll, snapshot) = (Mutex::default(), Mutex::default(), Mutex::new(snapshot));
-        Self { clock, shared: Arc::new(Shared { beat_at: stamp, turned_at, lossy_values, durable, poll, snapshot }) }
+        let measurements = Mutex::default();
+        let shared = Shared { beat_at: stamp, turned_at, lossy_values, durable, poll, measurements, snapshot };
+        Self { clock, shared: Arc::new(shared) }
     }
 
     /// Returns the clock that all times in the status refer to.
@@ -247,6 +254,10 @@ impl SharedStatus {
 
     pub(super) fn set_poll(&self, poll: PollSnapshot) {
         *self.shared.poll.lock().unwrap_or_else(PoisonError::into_inner) = Some(poll);
+    }
+
+    pub(crate) fn measurements(&self) -> MutexGuard<'_, Measurements> {
+        self.shared.measurements.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records an iteration of a session's driver.

@@ -7,12 +7,13 @@ use serde_json::Value;
 use walpost_postgres::poll::Summary;
 
 use super::relay::{self, Readiness};
-use super::{StatusFormat, report};
+use super::{StatusFormat, guard_warning, report};
 use crate::backends::polled::{Polled, STATEMENT_TIMEOUT};
 use crate::backends::setup::SetupError;
 use crate::commands::dlq::{age, printable};
 use crate::commands::hint::command;
 use crate::exit::{CommandError, Exit};
+use crate::telemetry::guard::Backlog;
 
 /// The output of `--json`. The field names are a stable interface, and the first five are those of WAL mode.
 #[derive(Serialize)]
@@ -56,6 +57,8 @@ pub(super) async fn status(polled: Polled<'_>, format: StatusFormat) -> Exit {
             command("run")
         ));
     }
+    let pending = summary.as_ref().map(|summary| summary.pending + summary.retrying);
+    findings.extend(guard_warning(polled.settings, &relay, Backlog::Rows, pending));
     match format {
         StatusFormat::Table => print_table(polled, summary.as_ref(), &relay, &findings),
         StatusFormat::Json => print_json(polled, summary.as_ref(), &relay, &findings),

@@ -42,7 +42,9 @@ pub(super) fn endpoint(relay: &Readiness) -> String {
             let state = response["state"].as_str().unwrap_or("unknown");
             let lag = response["behind_seconds"].as_f64();
             let lag = lag.map(|seconds| format!(", lag {seconds:.1} s")).unwrap_or_default();
-            format!("{address}: {ready}, {state}{lag}")
+            let breaker = response["circuit_breaker"].as_str().map(|state| state.replace('_', " "));
+            let breaker = breaker.map(|state| format!(", circuit breaker {}", printable(&state))).unwrap_or_default();
+            format!("{address}: {ready}, {state}{lag}{breaker}")
         }
     }
 }

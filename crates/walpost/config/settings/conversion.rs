@@ -7,6 +7,7 @@ mod checkpoint;
 mod dead_letter;
 mod outbox;
 mod poll;
+mod protection;
 mod retention;
 mod source;
 
@@ -15,13 +16,13 @@ use std::time::Duration;
 pub(crate) use source::password_of;
 
 use super::adapters::{Issue, Validation};
-use super::{Http, KafkaSettings, Limits, Log, Retry, Settings, Sink, adapters, files};
+use super::{Http, KafkaSettings, Log, Retry, Settings, Sink, adapters, files};
 use crate::config::environment::Environment;
 use crate::config::field::Field;
 use crate::config::finding::Findings;
 use crate::config::raw::{self, SinkKind};
 use crate::config::table_name::MAX_NAME_BYTES;
-use crate::config::value::{Millis, Property, Size, Text};
+use crate::config::value::{Millis, Property, Text};
 use crate::config::{log_filter, spelling};
 
 /// The upper bound for durations: one year.
@@ -39,6 +40,7 @@ pub(in crate::config) fn from_file(
     let source = conversion.source(&file.source, slot, name.as_deref());
     let outboxes = conversion.outboxes(file);
     let limits = conversion.limits(&file.limits);
+    let guard = conversion.guard(file);
     let sink = conversion.sink(file);
     let retention = conversion.retention(file);
     let dead_letter = conversion.dead_letter(file, sink.as_ref());
@@ -60,6 +62,7 @@ pub(in crate::config) fn from_file(
         dead_letter: dead_letter?,
         retention: retention?,
         limits: limits?,
+        guard: guard?,
         retry: retry?,
         stop_timeout: stop_timeout?,
         http: http?,
@@ -158,19 +161,6 @@ impl Conversion<'_> {
         let reason = format!("{name:?} is not a valid topic name; use 1 to 249 letters, digits, `.`, `_` or `-`");
         self.error(field, reason);
         None
-    }
-
-    fn limits(&mut self, limits: &raw::Limits) -> Option<Limits> {
-        let records = self.at_least_one(&limits.in_flight_records).and_then(|count| usize::try_from(count).ok());
-        let Size(bytes) = limits.in_flight_bytes.value;
-        if bytes == 0 {
-            self.error(
-                &limits.in_flight_bytes,
-                "[config_out_of_range] the limit must be at least 1 byte; use \"16MiB\" if unsure",
-            );
-            return None;
-        }
-        Some(Limits { in_flight_records: records?, in_flight_bytes: usize::try_from(bytes).ok()? })
     }
 
     fn retry(&mut self, retry: &raw::Retry) -> Option<Retry> {

@@ -18,6 +18,8 @@ fn prerequisites(section: &str, key: &str) -> &'static [(&'static str, &'static 
         ("[dead_letter]", "store") => {
             &[("[sink]", "type = \"kafka\""), ("[sink]", "kafka.\"bootstrap.servers\" = \"127.0.0.1:9092\"")]
         }
+        ("[guard]", "max_pending_rows") => &[("[source]", "mode = \"poll\"")],
+        ("[guard]", "drop_slot") => &[("[guard]", "rows_are_kept = true"), ("[guard]", "max_retained_wal = \"1GiB\"")],
         ("[sink]", "kafka") => &[("[sink]", "type = \"kafka\"")],
         ("[sink]", "topic_creation") => prerequisites("[dead_letter]", "store"),
         _ => &[],
@@ -113,7 +115,10 @@ fn documented_defaults_match_omitted_keys() {
     for section in raw::manual() {
         for key in section.keys.iter().filter(|key| key.default != "none") {
             let text = sample(&section, key, &key.default).replace("postgres://u@h/d", "postgres://walpost@db/app");
-            assert_eq!(parse_fake(&text).unwrap().settings, minimal, "{} {}", section.header, key.name);
+            let omitted = text.replace(&format!("{} = {}\n", key.name, key.default), "");
+            let expected =
+                if key.name == "drop_slot" { parse_fake(&omitted).unwrap().settings } else { minimal.clone() };
+            assert_eq!(parse_fake(&text).unwrap().settings, expected, "{} {}", section.header, key.name);
             count += 1;
         }
     }

@@ -19,6 +19,12 @@ fn rejects_invalid_sections() {
         ("[retention]\nolder_than = \"7\"", "such as 7d"),
         ("[retention]\nolder_than = \"7d\"\n[checkpoint]\nstore = \"slot\"", "cannot prove"),
         ("[retention]\nbatch_rows = 0", "1 to 100000"),
+        ("[limits]\nevents_per_second = 0", "for no limit"),
+        ("[guard]\nwarn_percent = 101", "1 to 100"),
+        ("[guard]\ndrop_slot = true\nmax_retained_wal = \"1GiB\"", "rows_are_kept = true"),
+        ("[guard]\ndrop_slot = true\nrows_are_kept = true\nmax_retained_wal = 50", "at least 64MiB"),
+        ("[guard]\ndrop_slot = true\nrows_are_kept = true\n[checkpoint]\nstore = \"slot\"", "cannot be filled"),
+        ("[[outbox]]\nmessage_prefix = \"a\"\n[guard]\ndrop_slot = true\nrows_are_kept = true", "only in the WAL"),
         ("[sink]\ntype = \"null\"\n[sink.topic_creation]", "does not apply"),
     ] {
         let errors = parse_fake(&with("", sections)).map(drop).unwrap_err();

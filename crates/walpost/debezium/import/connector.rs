@@ -229,6 +229,12 @@ fn outboxes(
                 draft.check("Debezium ignores case in table names; spell the name as it is in the database.");
             }
             draft.raw("table", &tables::as_sql(table));
+            if let Some(column) = &routing.trace_column {
+                draft.check(
+                    "Debezium adds trace headers only under an OpenTelemetry agent; remove this key if it had none.",
+                );
+                draft.raw("trace_column", column);
+            }
             routing.section.write("[outbox.router]", index == 0, draft);
             routing.rename.iter().for_each(|rename| rename.write("[outbox.regex_router]", index == 0, draft));
             if let Some(mode) = &snapshot_mode {

@@ -20,6 +20,8 @@ pub(super) struct Routing {
     pub(super) section: Section,
     pub(super) predicate: Predicate,
     pub(super) rename: Option<Section>,
+    /// The column with the trace context, if any `tracing.*` option shows that the connector traces.
+    pub(super) trace_column: Option<String>,
 }
 
 /// A parsed transformation chain.
@@ -107,8 +109,16 @@ fn routing(
         used.push(format!("{name}."));
         Predicate::new(class, pattern, is_negated, prefix, delimiter)
     });
+    let trace_column = trace_column(&own, draft);
     import_options(alias, own, version, &mut section, draft);
-    Routing { section, predicate, rename: None }
+    Routing { section, predicate, rename: None, trace_column }
+}
+
+/// Returns the column that `tracing.*` options select, if there are any such options.
+fn trace_column(own: &OptionMap, draft: &mut Draft) -> Option<String> {
+    own.iter().find(|(name, _)| name.starts_with("tracing."))?;
+    let default = Options::default().tracing_span_context_field;
+    with_references(own.get("tracing.span.context.field").unwrap_or(&default).trim(), draft)
 }
 
 /// Imports the router's options, in the order of Debezium's documentation.

@@ -101,6 +101,19 @@ fn import_json_for(options: &str, purpose: Purpose) -> Imported {
 }
 
 #[test]
+fn tracing_options_set_the_trace_column() {
+    for (options, column) in [
+        (r#", "transforms.outbox.tracing.span.context.field": "context""#, Some("context")),
+        (r#", "transforms.outbox.tracing.operation.name": "read""#, Some("tracingspancontext")),
+        ("", None),
+    ] {
+        let loaded = crate::config::parse(&import_json(options).toml, false, &environment()).unwrap();
+        let router = &loaded.settings.outboxes().first().unwrap().router;
+        assert_eq!(router.extensions().trace_column.as_deref(), column);
+    }
+}
+
+#[test]
 fn snapshot_becomes_a_backfill_only_for_a_first_start() {
     let timestamp = r#","transforms.outbox.table.field.event.timestamp":"at""#;
     for (options, purpose, order_by) in [

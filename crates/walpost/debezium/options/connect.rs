@@ -194,7 +194,7 @@ pub(super) const TRANSFORMS: Group = Group {
         "io.debezium.transforms.GeometryFormatTransformer", "", "3.4" .. "", Decide:
             "walpost publishes payloads unchanged.";
         "io.debezium.transforms.tracing.ActivateTracingSpan", "", "1.4" .. "", Cannot:
-            "next to the router it does the same as the router's tracing options.";
+            "set `trace_column` in `[[outbox]]` instead.";
         "io.debezium.connector.postgresql.transforms.DecodeLogicalDecodingMessageContent", "", "3.0" .. "", Decide:
             "replace `table` with `message_prefix` in `[[outbox]]`, which reads the same messages.";
         "io.debezium.connector.postgresql.transforms.timescaledb.TimescaleDb", "", "2.4" .. "", Cannot:

@@ -3,6 +3,8 @@
 //! Nothing here blocks. Slow work goes to a background task or is returned as a [sink
 //! operation](super::sink_operation).
 
+use std::sync::Arc;
+
 use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId};
 use walpost_core::port::{Refusal, Source, Ticket, TransactionalSink};
 use walpost_core::position::Progress;
@@ -13,7 +15,7 @@ use walpost_core::wal::session::Action;
 use super::Driver;
 use super::dlq_writer::Request;
 use super::sink_operation::SinkOperation;
-use crate::telemetry::events;
+use crate::telemetry::{event_log, events, traces};
 
 impl<S: Source> Driver<'_, S> {
     /// Feeds frames to the session and performs its actions. Stops at a sink operation that must be awaited.
@@ -39,9 +41,13 @@ impl<S: Source> Driver<'_, S> {
         while let Some(action) = self.session.poll(now) {
             match action {
                 Action::Publish(ticket, record) => {
-                    let accepted = sink.as_deref_mut().map_or(Err(Refusal::Full), |sink| sink.publish(ticket, record));
-                    if let Err(refusal) = accepted {
-                        events::refused(record, &refusal);
+                    let publish = |sink| traces::publish(&mut self.recorder.tracer, sink, ticket, record);
+                    if let Err(refusal) = sink.as_deref_mut().map_or(Err(Refusal::Full), publish) {
+                        if let Refusal::Failed(failure) = &refusal {
+                            let (topic, identity) = (Arc::clone(&record.topic), record.identity);
+                            let attempts = self.count_failure(ticket, failure);
+                            event_log::refused((&topic, identity), failure, &(self.session.label(ticket), attempts));
+                        }
                         self.recorder.refused(&refusal);
                         self.session.refused(ticket, refusal, now);
                     }
@@ -84,17 +90,17 @@ impl<S: Source> Driver<'_, S> {
                 Ok(is_new) => is_new,
                 Err(refusal) => return self.on_dlq_write_refused(refusal, now),
             };
-            self.log_dead_letter(&entry);
+            self.log_dead_letter(ticket, &entry);
             self.session.dead_lettered(ticket, is_new);
         } else {
-            self.log_dead_letter(&entry);
+            self.log_dead_letter(ticket, &entry);
             self.request(Request::SetAside(ticket, entry));
         }
     }
 
-    fn log_dead_letter(&mut self, entry: &DeadLetter) {
+    fn log_dead_letter(&mut self, ticket: Ticket, entry: &DeadLetter) {
         self.dead_letter_count += 1;
-        events::set_aside(entry, self.dead_letter_count);
+        event_log::dead_lettered(entry, self.dead_letter_count, self.failed_attempts.remove(&ticket).unwrap_or(0));
     }
 
     /// Records the outcome of a marked entry, in the open Kafka transaction or through the DLQ writer.

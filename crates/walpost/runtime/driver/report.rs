@@ -2,13 +2,14 @@
 
 use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::dlq::Marked;
-use walpost_core::port::{Delivery, Source};
+use walpost_core::port::{Delivery, Source, Ticket};
 
 use super::checkpointer::StoreFailure;
 use super::describer::{self, DescribeError};
 use super::dlq_writer::{DlqWriter, Failed, UnreadableRequests};
 use super::{Driver, dlq_writer};
-use crate::telemetry::events;
+use crate::telemetry::server::wall_clock;
+use crate::telemetry::{event_log, events};
 
 /// How many failed deliveries are logged individually between sink resets. When a topic disappears, all its in-flight
 /// records fail at once.
@@ -52,28 +53,49 @@ impl<S: Source> Driver<'_, S> {
     }
 
     pub(super) fn apply_reports(&mut self, deliveries: &mut Vec<Delivery>) {
-        let now = self.clock.now();
+        let (now, wall) = (self.clock.now(), wall_clock());
         for delivery in deliveries.drain(..) {
+            let ticket = delivery.ticket;
+            let committed = self.session.commit_time(ticket);
+            if let Some(tracer) = &mut self.recorder.tracer {
+                tracer.finish(&delivery, (committed, wall), || self.session.label(ticket));
+            }
             match &delivery.outcome {
                 Ok(()) => {
+                    let failures =
+                        if self.failed_attempts.is_empty() { None } else { self.failed_attempts.remove(&ticket) };
+                    event_log::published(|| (self.session.label(ticket), failures.unwrap_or(0) + 1));
                     events::delivered(now);
                     self.recorder.delivered();
+                    if let Some(committed) = committed {
+                        self.recorder.latency(committed, wall);
+                    }
                 }
-                Err(failure) => self.record_failure(failure),
+                Err(failure) => self.record_failure(ticket, failure),
             }
             self.session.delivery_reported(delivery, now);
         }
     }
 
-    fn record_failure(&mut self, failure: &Failure) {
+    fn record_failure(&mut self, ticket: Ticket, failure: &Failure) {
         self.recorder.undelivered(failure);
+        let attempts = self.count_failure(ticket, failure);
         // Withdrawn records are not logged. They failed only because of a reset or an earlier failure.
         if failure.class != Class::Withdrawn {
             self.failures += 1;
             if self.failures <= FAILURE_LOG_LIMIT {
-                events::undelivered(failure);
+                event_log::retried(failure, &(self.session.label(ticket), attempts));
             }
         }
+    }
+
+    /// Counts a failed delivery against its record, and returns the record's count. Withdrawn records and replays are
+    /// not counted.
+    pub(super) fn count_failure(&mut self, ticket: Ticket, failure: &Failure) -> u32 {
+        if failure.class == Class::Withdrawn || self.session.commit_time(ticket).is_none() {
+            return 1;
+        }
+        *self.failed_attempts.entry(ticket).and_modify(|count| *count = count.saturating_add(1)).or_insert(1)
     }
 
     /// Stops the session cleanly when the sink reports a fatal error, without waiting for a record to fail.
@@ -130,6 +152,7 @@ impl<S: Source> Driver<'_, S> {
             events::marks_read_again();
         }
         let has_found = !marked.is_empty();
+        self.conclusion_log.expect(&marked);
         self.session.replay(marked);
         match self.dlq_writer.as_mut().filter(|_| has_found) {
             // The session still wants entries, so it already knew all that the poll returned. Back off.

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use walpost_core::dlq::{Conclusion, DeadLetterId};
+use walpost_core::diagnostics::label::EventLabel;
+use walpost_core::dlq::{Conclusion, DeadLetterId, Marked};
 use walpost_core::table::TableName;
 use walpost_core::time::Moment;
 use walpost_core::wal::session::LossyValues;
 
-use crate::telemetry::events;
+use crate::telemetry::event_log;
 
 /// The shortest time between two warnings about the same column.
 const LOSS_INTERVAL: Duration = Duration::from_secs(60);
@@ -19,6 +20,8 @@ const SUMMARY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How many dead letters get their own line in each [`SUMMARY_INTERVAL`].
 const LINES_PER_INTERVAL: u64 = 10;
+
+const MAX_LABELS: usize = 5000;
 
 /// Warns about columns whose values the records do not preserve.
 #[derive(Debug, Default)]
@@ -54,9 +57,20 @@ pub(super) struct ConclusionLog {
     sent: u64,
     dropped: u64,
     failed: u64,
+    /// The labels of the marked dead letters that have no outcome yet.
+    labels: BTreeMap<DeadLetterId, EventLabel>,
 }
 
 impl ConclusionLog {
+    /// Keeps the labels of a poll's dead letters for their log lines.
+    pub(super) fn expect(&mut self, marked: &[Marked]) {
+        self.labels.extend(marked.iter().map(|marked| (marked.id, EventLabel::of_dead_letter(&marked.letter))));
+        // A cancelled replay has no outcome, so its label would stay.
+        while self.labels.len() > MAX_LABELS {
+            self.labels.pop_last();
+        }
+    }
+
     pub(super) fn record(&mut self, id: DeadLetterId, conclusion: &Conclusion, now: Moment) {
         self.tick(now);
         self.started_at.get_or_insert(now);
@@ -65,8 +79,9 @@ impl ConclusionLog {
             Conclusion::Dropped => self.dropped += 1,
             Conclusion::Returned(_) => self.failed += 1,
         }
+        let label = self.labels.remove(&id).unwrap_or_default();
         if self.total() <= LINES_PER_INTERVAL {
-            events::concluded(id, conclusion);
+            event_log::concluded(id, conclusion, label);
         }
     }
 
@@ -88,7 +103,7 @@ impl ConclusionLog {
                 "processed marked dead letters; `walpost dlq list` shows those that are still open"
             );
         }
-        *self = Self::default();
+        *self = Self { labels: std::mem::take(&mut self.labels), ..Self::default() };
     }
 
     fn total(&self) -> u64 {

@@ -1,6 +1,5 @@
 //! Runs the poller's requests in three tasks, so that reads, writes and lease renewals do not wait for each other.
 
-use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -13,9 +12,9 @@ use walpost_postgres::poll::{Instance, PolledTable, Reader, Sweep};
 
 use crate::backends::polled::{Polled, STATEMENT_TIMEOUT};
 use crate::backends::setup::SetupError;
-use crate::config::{Environment as _, Process, Settings};
+use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
-use crate::runtime::table_session::seed;
+use crate::telemetry::log;
 use crate::telemetry::server::wall_clock;
 
 /// The result of a request. An error is its message.
@@ -36,7 +35,6 @@ struct Shared {
 
 pub(super) struct Database {
     shared: Rc<Shared>,
-    name: String,
     /// The tasks for leases, reads and writes.
     workers: [(UnboundedSender<Request>, JoinHandle<Worker>); 3],
     responses: UnboundedReceiver<Response>,
@@ -44,20 +42,14 @@ pub(super) struct Database {
 
 impl Database {
     pub(super) fn start(settings: &Settings, table: PolledTable) -> Self {
-        let host = Process.read(Path::new("/proc/sys/kernel/hostname")).unwrap_or_default();
-        let name = format!("{}-{}-{:08x}", host.trim(), std::process::id(), seed() & 0xffff_ffff);
-        let shared = Rc::new(Shared { settings: settings.clone(), table, instance: Instance::new(&name) });
+        let shared = Rc::new(Shared { settings: settings.clone(), table, instance: Instance::new(log::instance()) });
         let (sender, responses) = unbounded_channel();
         let workers = [(); 3].map(|()| {
             let (requests, receiver) = unbounded_channel();
             let worker = Worker { shared: Rc::clone(&shared), session: None, reader: None };
             (requests, tokio::task::spawn_local(worker.run(receiver, sender.clone())))
         });
-        Self { shared, name, workers, responses }
-    }
-
-    pub(super) fn instance(&self) -> &str {
-        &self.name
+        Self { shared, workers, responses }
     }
 
     pub(super) fn send(&self, request: Request) {

@@ -5,16 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use walpost_core::diagnostics::failure::{Class, Failure};
-use walpost_core::poll::{Outcomes, Poller, Request};
+use walpost_core::poll::{Failed, Outcomes, Poller, Request, Row};
 use walpost_core::port::Delivery;
 use walpost_core::record::Record;
 use walpost_core::table::TableName;
-use walpost_core::time::Moment;
+use walpost_core::time::{Moment, Timestamp};
 use walpost_core::wal::session::LossyValues;
 
 use super::database::Response;
 use crate::backends::polled::Polled;
 use crate::runtime::driver::LossLog;
+use crate::telemetry::event_log::{self, about};
 use crate::telemetry::events;
 use crate::telemetry::recorder::{PollReport, Recorder};
 
@@ -77,13 +78,24 @@ impl Reporter {
 
     /// Counts a delivery report. Only the first failure before a reset is logged, because a whole batch shares it.
     /// A rejected batch is not logged, because its message may name a good record; the bad row is logged later.
-    pub(super) fn delivered(&mut self, delivery: &Delivery) {
-        let Err(failure) = &delivery.outcome else { return self.recorder.delivered() };
+    pub(super) fn delivered(&mut self, delivery: &Delivery, row: Option<&Row>, now: Timestamp) {
+        let record = row.and_then(|row| row.record.as_ref()?.as_ref().ok());
+        let written = record.and_then(|record| Timestamp::from_unix_micros(record.timestamp_ms.checked_mul(1000)?));
+        let written = written.filter(|_| row.is_some_and(|row| !row.is_scheduled));
+        let event = || row.map(|row| (row.label(), row.attempts.saturating_add(1))).unwrap_or_default();
+        if let Some(tracer) = &mut self.recorder.tracer {
+            tracer.finish(delivery, (written, now), || event().0);
+        }
+        let Err(failure) = &delivery.outcome else {
+            event_log::published(event);
+            written.into_iter().for_each(|written| self.recorder.latency(written, now));
+            return self.recorder.delivered();
+        };
         self.recorder.undelivered(failure);
         if !matches!(failure.class, Class::Withdrawn | Class::Row)
             && !std::mem::replace(&mut self.has_logged_delivery, true)
         {
-            events::undelivered(failure);
+            event_log::retried(failure, &event());
         }
     }
 
@@ -195,17 +207,23 @@ impl Reporter {
                 if self.failed_rows > FAILED_ROW_LOG_LIMIT && !self.failed_rows.is_multiple_of(FAILED_ROW_LOG_LIMIT) {
                     continue;
                 }
-                let (table, row, attempts, reason) = (&self.table, failed.id, failed.attempts, &failed.reason);
-                match failed.retry_after.map(|delay| delay.as_millis()) {
-                    Some(wait_ms) => tracing::warn!(
-                        code = "row_retrying", %table, row, attempts, wait_ms, reason, "cannot publish a row; retrying"
-                    ),
-                    None => tracing::warn!(
-                        code = "row_dead", %table, row, attempts, reason,
-                        "cannot publish a row, and marked it as dead; to inspect it, run: walpost dlq list"
-                    ),
-                }
+                log_failed_row(&self.table, failed);
             }
         }
+    }
+}
+
+fn log_failed_row(table: &TableName, failed: &Failed) {
+    let Failed { id: row, attempts, reason, retry_after, label, .. } = failed;
+    let attempt = &(label.clone(), *attempts);
+    match retry_after.map(|delay| delay.as_millis()) {
+        Some(wait_ms) => about!(
+            warn, target: module_path!(), attempt, code = "row_retrying", %table, row, attempts, wait_ms, reason,
+            "cannot publish a row; retrying"
+        ),
+        None => about!(
+            warn, target: module_path!(), attempt, code = "row_dead", %table, row, attempts, reason,
+            "cannot publish a row, and marked it as dead; to inspect it, run: walpost dlq list"
+        ),
     }
 }

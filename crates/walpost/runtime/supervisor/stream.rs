@@ -41,6 +41,7 @@ impl Supervisor {
             beginning,
             self.clock.now(),
         );
+        session.set_rate_limit(self.settings.limits().rate());
         self.recorder.streaming(&session);
         let (driven, gap, conflict) = self.drive(&mut session, stream, workers, &sql).await;
         let is_fenced = self.sink.is_fenced();

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use walpost_core::delivery::breaker::Breaker;
 use walpost_core::diagnostics::failure::Class;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::wal::session::View;
@@ -73,6 +74,12 @@ metrics! {
     /// unreceived WAL, and the time since the stream went down. 0 when nothing is pending and the server has no more
     /// WAL. Omitted while another relay holds the slot.
     Gauge "walpost_behind_seconds" [] = |facts, to| to.put_known(facts.behind_seconds());
+    /// Age in seconds of the oldest pending event, or 0 if there is none. While the relay cannot see that event, it is
+    /// the upper bound that `walpost_behind_seconds` gives. Poll mode takes the oldest row that is ready.
+    Gauge "walpost_oldest_pending_age_seconds" [] = |facts, to| to.put_known(facts.oldest_pending_seconds());
+    /// Events that are neither published nor dead-lettered. Poll mode counts the table's rows that are due or being
+    /// retried. WAL mode adds an estimate for the WAL that it has not received, from the events per byte of recent WAL.
+    Gauge "walpost_pending_events" [] = |facts, to| to.put_known(facts.pending_events());
     /// Commit time of the last settled transaction, as a Unix timestamp. An old value is normal for an idle outbox.
     Gauge "walpost_last_settled_commit_time_seconds" [] = |facts, to| {
         let micros = facts.snapshot.last.as_ref().and_then(|view| view.last_settled).map(|time| time.unix_micros());
@@ -117,6 +124,21 @@ metrics! {
     /// failed), `configuration`. These records are retried.
     Counter "walpost_undelivered_records_total" ["class"] = |facts, to| {
         from_zero(to, &FAILURE_CLASSES.map(class_label), &facts.snapshot.totals.undelivered);
+    };
+    /// Failed deliveries, each of which leads to a retry or a dead letter. It is the sum of the classes above.
+    Counter "walpost_retries_total" [] = |facts, to| to.put(number(facts.snapshot.totals.undelivered.values().sum()));
+    /// 1 for the circuit breaker's current state and 0 for the others: `closed`, `open` (the broker is failing) or
+    /// `half_open` (retried records are probing it).
+    Gauge "walpost_circuit_breaker_state" ["state"] = |facts, to| {
+        one_of(to, &[Breaker::Closed, Breaker::Open, Breaker::HalfOpen].map(Breaker::name), facts.circuit_breaker());
+    };
+    /// Times that the circuit breaker left the state `closed`.
+    Counter "walpost_circuit_breaker_opened_total" [] = |facts, to| {
+        to.put(number(facts.measurements.publishing.breaker_openings));
+    };
+    /// Seconds for which records waited for the rate limits in `[limits]`.
+    Counter "walpost_rate_limited_seconds_total" [] = |facts, to| {
+        to.put(facts.measurements.publishing.rate_limited.as_secs_f64());
     };
     /// Times that the sink applied backpressure, because its queue was full or it was waiting for a partition's first
     /// record or for the last batch. A steady increase is normal under load.
@@ -254,6 +276,22 @@ metrics! {
     };
     /// Failed queries for the slot and server metrics.
     Counter "walpost_slot_query_failures_total" [] = |facts, to| to.put(number(facts.snapshot.server.failures));
+
+    /// 1 while the retained WAL or the pending rows are at or above the warning level of `[guard]`, otherwise 0.
+    Gauge "walpost_guard_exceeded" [] = |facts, to| {
+        to.put(f64::from(u8::from(facts.measurements.guard.as_ref().is_some_and(|guard| guard.is_exceeded))));
+    };
+    /// Estimated seconds until the maximum of `[guard]` is reached. Omitted while the backlog is not growing.
+    Gauge "walpost_guard_seconds_left" [] = |facts, to| {
+        to.put_known(facts.measurements.guard.as_ref().and_then(|guard| Some(guard.time_left?.as_secs_f64())));
+    };
+    /// Spans by outcome: `exported`, or `dropped` because the queue was full or the receiver failed. Omitted unless
+    /// spans are exported.
+    Counter "walpost_spans_total" ["outcome"] = |facts, to| {
+        let Some(spans) = facts.measurements.spans else { return };
+        to.of(&["exported"], number(spans.exported));
+        to.of(&["dropped"], number(spans.dropped));
+    };
 
     /// Resident memory of the process in bytes.
     Gauge "process_resident_memory_bytes" [] = |facts, to| {

@@ -13,6 +13,7 @@ use walpost_testkit::exposition::Page;
 
 use super::*;
 use crate::telemetry::clock::Clock;
+use crate::telemetry::guard::Backlog;
 use crate::telemetry::reference;
 use crate::telemetry::status::{DlqSnapshot, Phase, SharedStatus, StreamSnapshot};
 
@@ -90,10 +91,15 @@ fn page(snapshot: &Snapshot, seconds: u64) -> Page {
 #[test]
 fn full_snapshot_renders_every_metric() {
     let (snapshot, about) = (full_snapshot(), about());
-    let poll = PollSnapshot { leases: 5, fenced_writes: 1, retrying_rows: Some(2) };
-    let facts = Facts::new(&snapshot, &about, at(100), Timestamp::default()).with_poll(Some(poll));
+    let poll = PollSnapshot { leases: 5, fenced_writes: 1, retrying_rows: Some(2), oldest_ready: Some(None) };
+    let mut facts = Facts { poll: Some(poll), ..Facts::new(&snapshot, &about, at(100), Timestamp::default()) };
+    let time_left = Some(Duration::ZERO);
+    facts.measurements.guard =
+        Some(Assessment { backlog: Backlog::Rows, amount: 1, max: 1, is_exceeded: true, time_left });
+    facts.measurements.spans = Some(Default::default());
     let page = Page::parse(&render(&facts)).unwrap();
-    let shown: BTreeSet<&str> = page.samples.iter().map(|sample| sample.name.as_str()).collect();
+    let mut shown: BTreeSet<&str> = page.samples.iter().map(|sample| sample.name.as_str()).collect();
+    shown.retain(|name| !name.starts_with(latency::NAME));
     let defined: BTreeSet<&str> = METRICS.iter().map(|metric| metric.name).collect();
     assert_eq!((shown, METRICS.len()), (defined.clone(), defined.len()));
     for metric in METRICS {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use walpost_core::delivery::ledger::Load;
 use walpost_core::poll::Poller;
 use walpost_core::protocol::lsn::Lsn;
-use walpost_core::time::Moment;
+use walpost_core::time::{Moment, Timestamp};
 use walpost_core::wal::session::{Counters, View};
 use walpost_core::wal::traffic::Traffic;
 use walpost_postgres::poll::Sweep;
@@ -23,6 +23,8 @@ pub(crate) struct PollReport {
     pub(crate) fenced_writes: u64,
     pub(crate) failed_statements: u64,
     sweep: Option<Sweep>,
+    /// The time of the oldest row that was ready at the last sweep.
+    oldest_ready: Option<Timestamp>,
 }
 
 impl PollReport {
@@ -30,7 +32,7 @@ impl PollReport {
     pub(crate) fn swept(&mut self, sweep: Sweep) {
         let kept = self.sweep.get_or_insert(sweep);
         *kept = if sweep.released == 0 { sweep } else { *kept };
-        kept.oldest_ready = sweep.oldest_ready;
+        self.oldest_ready = sweep.oldest_ready.map(|age| wall_clock().before(age));
     }
 }
 
@@ -50,7 +52,7 @@ impl Recorder {
             confirmed: Lsn::INVALID,
             owed: Load { records: status.pending.records, bytes: status.pending.bytes },
             out: status.in_flight,
-            oldest_unsettled: report.sweep.and_then(|sweep| Some(wall_clock().before(sweep.oldest_ready?))),
+            oldest_unsettled: report.oldest_ready,
             last_settled: None,
             counters: self.totals.counters,
             wants_frames: false,
@@ -63,11 +65,14 @@ impl Recorder {
         let has_acknowledged =
             std::mem::replace(&mut self.delivered_before, self.totals.delivered) != self.totals.delivered;
         self.stream = Some(next_snapshot(self.stream.as_ref(), view, has_acknowledged, None, now));
+        self.publishing.rate_limited = status.rate_limited;
+        self.copy_publishing(status.breaker, status.pending.records > 0 && !has_acknowledged);
         let retrying_rows = report.sweep.map(|sweep| sweep.retrying);
         self.status.set_poll(PollSnapshot {
             leases: status.leases,
             fenced_writes: report.fenced_writes,
             retrying_rows,
+            oldest_ready: report.sweep.map(|_| report.oldest_ready),
         });
         let mut snapshot = self.status.lock();
         if snapshot.link.is_some() {

@@ -78,6 +78,7 @@ impl Conversion<'_> {
         extensions.input = input;
         let default_headers = (layout == Layout::Walpost).then(|| "headers".to_owned());
         extensions.headers_column = self.column(&section.headers_column).or(default_headers);
+        extensions.trace_column = self.column(&section.trace_column);
         extensions.schema_header = self.column(&section.schema_header);
         if extensions.schema_header.as_deref() == Some("id") {
             self.error(
@@ -87,6 +88,12 @@ impl Conversion<'_> {
         }
         let [regex, replacement] = self.options(&section.regex_router, [("regex", true), ("replacement", true)]);
         extensions.regex_router = regex.zip(replacement);
+        if let Some(option) = properties.iter().find(|option| option.name == "tracing.span.context.field")
+            && extensions.trace_column.is_none()
+        {
+            let reason = format!("this option has no effect; set trace_column = {:?} in [[outbox]]", option.value);
+            self.findings.warn(format!("{}.{:?}", section.router.key, option.name), option.place, reason);
+        }
         let extended = router?.with_extensions(extensions);
         extended.map_err(|error| self.error(&section.regex_router, error.to_string())).ok()
     }

@@ -54,6 +54,7 @@ impl Conversion<'_> {
         }
         settings.max_attempts = max_attempts?.into();
         settings.limits = Window { records: limits.in_flight_records, bytes: limits.in_flight_bytes };
+        settings.rate_limit = limits.rate;
         (settings.retry_initial, settings.retry_ceiling) = (retry.initial, retry.max);
         settings.on_bad_row = dead_letter.policy.on_bad_row;
         settings.on_closed_route = dead_letter.policy.on_closed_route;

@@ -1,0 +1,95 @@
+//! Validates the `[limits]` and `[guard]` sections.
+
+use std::num::NonZeroU64;
+
+use walpost_core::delivery::throttle::RateLimit;
+
+use super::super::{Guard, Limits};
+use super::Conversion;
+use crate::config::field::Field;
+use crate::config::raw::poll::Mode;
+use crate::config::raw::{self, StoreKind};
+use crate::config::value::Size;
+
+/// A healthy slot retains one or two WAL segments, so a lower maximum would drop it.
+const MIN_DROPPED_BYTES: u64 = 64 << 20;
+
+impl Conversion<'_> {
+    pub(super) fn limits(&mut self, limits: &raw::Limits) -> Option<Limits> {
+        let mut rate = RateLimit::default();
+        rate.events = self.positive(&limits.events_per_second, limits.events_per_second.value);
+        rate.bytes = self.positive(&limits.bytes_per_second, limits.bytes_per_second.value.map(|Size(bytes)| bytes));
+        let records = self.at_least_one(&limits.in_flight_records);
+        let Size(bytes) = limits.in_flight_bytes.value;
+        if bytes == 0 {
+            self.error(
+                &limits.in_flight_bytes,
+                "[config_out_of_range] the limit must be at least 1 byte; use \"16MiB\" if unsure",
+            );
+            return None;
+        }
+        // Reading more than two seconds ahead of the rate would only delay a stop.
+        let within = |limit: u64, rate: Option<NonZeroU64>| {
+            usize::try_from(rate.map_or(limit, |rate| limit.min(rate.get().saturating_mul(2)))).ok()
+        };
+        Some(Limits {
+            in_flight_records: within(records?, rate.events)?,
+            in_flight_bytes: within(bytes, rate.bytes)?,
+            rate,
+        })
+    }
+
+    pub(super) fn guard(&mut self, file: &raw::File) -> Option<Guard> {
+        let section = &file.guard;
+        let wal = self.positive(&section.max_retained_wal, section.max_retained_wal.value.map(|Size(bytes)| bytes));
+        let rows = self.positive(&section.max_pending_rows, section.max_pending_rows.value);
+        let is_polling = file.source.mode.value == Mode::Poll;
+        match (is_polling, wal, rows) {
+            (true, Some(_), None) => {
+                self.warn(&section.max_retained_wal, "this key has no effect in poll mode; set max_pending_rows");
+            }
+            (false, None, Some(_)) => {
+                self.warn(&section.max_pending_rows, "this key has no effect in WAL mode; set max_retained_wal");
+            }
+            _ => {}
+        }
+        if let Some(obstacle) = drop_obstacle(file).filter(|_| section.drop_slot.value) {
+            self.error(&section.drop_slot, format!("[config_conflict] {obstacle}"));
+        }
+        let warn_percent = u8::try_from(section.warn_percent.value).ok().filter(|percent| (1..=100).contains(percent));
+        if warn_percent.is_none() {
+            self.error(&section.warn_percent, "[config_out_of_range] use a percentage from 1 to 100");
+        }
+        Some(Guard {
+            max: if is_polling { rows } else { wal }.map(NonZeroU64::get),
+            warn_percent: warn_percent?,
+            drops_slot: section.drop_slot.value,
+            rows_are_kept: section.rows_are_kept.value,
+        })
+    }
+
+    fn positive<T>(&mut self, field: &Field<T>, value: Option<u64>) -> Option<NonZeroU64> {
+        if value == Some(0) {
+            self.error(field, "[config_out_of_range] the limit must be at least 1; for no limit, remove the key");
+        }
+        NonZeroU64::new(value?)
+    }
+}
+
+/// Returns why the guard must not drop the slot with this configuration.
+fn drop_obstacle(file: &raw::File) -> Option<&'static str> {
+    Some(if file.source.mode.value == Mode::Poll {
+        "poll mode has no slot; remove this key"
+    } else if file.outboxes.iter().any(|outbox| outbox.message_prefix.is_set()) {
+        "logical messages exist only in the WAL, so dropping the slot would lose them; remove this key"
+    } else if file.checkpoint.store.value == StoreKind::Slot {
+        "with checkpoint.store = \"slot\", the gap cannot be filled; choose another store"
+    } else if !file.guard.rows_are_kept.value {
+        "the gap can be filled only from rows that still exist; if nothing deletes unpublished outbox rows, set \
+         rows_are_kept = true"
+    } else if file.guard.max_retained_wal.value.is_none_or(|Size(bytes)| bytes < MIN_DROPPED_BYTES) {
+        "dropping the slot needs a max_retained_wal of at least 64MiB; set it, as in max_retained_wal = \"50GiB\""
+    } else {
+        return None;
+    })
+}

@@ -1,0 +1,19 @@
+//! The validated `[guard]` section.
+
+/// When to warn about the backlog, and whether to drop the slot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Guard {
+    /// The most retained WAL in bytes, or in poll mode the most pending rows. `None` turns the guard off.
+    pub(crate) max: Option<u64>,
+    pub(crate) warn_percent: u8,
+    /// Set only in WAL mode, with a maximum, and if a fill can publish the gap.
+    pub(crate) drops_slot: bool,
+    pub(crate) rows_are_kept: bool,
+}
+
+impl Guard {
+    /// Returns whether this much retained WAL, or this many pending rows, call for a warning.
+    pub(crate) fn warns_at(&self, amount: u64) -> bool {
+        self.max.is_some_and(|max| u128::from(amount) * 100 >= u128::from(max) * u128::from(self.warn_percent))
+    }
+}

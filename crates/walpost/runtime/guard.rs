@@ -1,0 +1,103 @@
+//! Watches the backlog as `[guard]` says: it warns, and on request drops the slot to save the server's disk.
+//!
+//! It works from the measurements in the shared status, so it continues while the stream is down.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+use walpost_core::diagnostics::code;
+use walpost_core::diagnostics::failure::chain;
+use walpost_core::time::Moment;
+use walpost_postgres::admin::usage::drop_slot_if_retaining;
+use walpost_postgres::client::sql;
+
+use crate::config::Settings;
+use crate::telemetry::guard::{Assessment, Backlog, Growth};
+use crate::telemetry::metrics::{COUNT_STALE_AFTER, STALE_AFTER};
+use crate::telemetry::status::SharedStatus;
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The time after which a warning is logged again.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
+
+const STATEMENT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Runs forever. Returns at once if the guard is off.
+pub(crate) async fn run(settings: Settings, status: SharedStatus) {
+    let Some(max) = settings.guard().max else { return };
+    let (mut growth, mut measured_at, mut logged) = (Growth::default(), None, None);
+    loop {
+        sleep(CHECK_INTERVAL).await;
+        let Some((mut assessment, at)) = measure(&settings, &status) else {
+            status.measurements().guard = None;
+            continue;
+        };
+        if measured_at.replace(at) == Some(at) {
+            continue;
+        }
+        assessment.time_left = growth.time_left((at, assessment.amount), assessment.max);
+        log(&assessment, at, &mut logged);
+        let must_drop = settings.guard().drops_slot && assessment.amount >= max && growth.is_growing();
+        status.measurements().guard = Some(assessment);
+        if must_drop {
+            drop_slot(&settings, max).await;
+        }
+    }
+}
+
+/// Returns the latest measurement and its time, unless it is stale.
+fn measure(settings: &Settings, status: &SharedStatus) -> Option<(Assessment, Moment)> {
+    let now = status.clock().now();
+    if settings.is_polling() {
+        let (rows, at) = status.measurements().pending_rows.filter(|(_, at)| now.since(*at) < COUNT_STALE_AFTER)?;
+        return Some((Assessment::new(settings.guard(), Backlog::Rows, rows)?, at));
+    }
+    let (usage, at) = status.lock().server.usage.clone().filter(|(_, at)| now.since(*at) < STALE_AFTER)?;
+    let mut assessment = Assessment::new(settings.guard(), Backlog::Wal, usage.retained()?)?;
+    if let Some(safe) = usage.slot?.safe_bytes {
+        assessment.max = assessment.max.min(assessment.amount.saturating_add_signed(safe));
+    }
+    Some((assessment, at))
+}
+
+/// Logs the start and the end of a warning, and repeats it. `logged` has the time of the last line, and whether it had
+/// an estimate.
+fn log(assessment: &Assessment, now: Moment, logged: &mut Option<(Moment, bool)>) {
+    let Some(warning) = assessment.warning() else {
+        if logged.take().is_some() {
+            tracing::info!(code = "guard_cleared", "the backlog is below the guard's warning level again");
+        }
+        return;
+    };
+    let seconds_left = assessment.time_left.map(|left| left.as_secs());
+    if logged
+        .is_none_or(|(at, had_estimate)| now.since(at) >= LOG_INTERVAL || (seconds_left.is_some() && !had_estimate))
+    {
+        *logged = Some((now, seconds_left.is_some()));
+        let (code, message) = code::split(&warning);
+        tracing::warn!(code, amount = assessment.amount, max = assessment.max, seconds_left, "{message}");
+    }
+}
+
+/// Drops the slot. The relay then finds it missing when it reconnects, and exits.
+async fn drop_slot(settings: &Settings, max: u64) {
+    let (source, slot) = (settings.source(), settings.source().slot().as_str());
+    // This comes first, because the relay may exit before the statement has returned.
+    tracing::error!(
+        code = "guard_dropping_slot",
+        slot,
+        "dropping the slot, because it retains guard.max_retained_wal; to publish the gap from the outbox tables once \
+         the cause is fixed, run: walpost repair --fill"
+    );
+    let dropped = async {
+        let session = sql::Session::connect(source.connection(), STATEMENT_TIMEOUT).await?;
+        drop_slot_if_retaining(&session, source.slot(), max).await
+    };
+    let reason = match dropped.await {
+        Ok(true) => return,
+        Ok(false) => "it retains less now, or is not a pgoutput slot of this database".to_owned(),
+        Err(error) => chain(&error),
+    };
+    tracing::error!(code = "guard_drop_failed", slot, reason, "did not drop the slot; retrying if it still grows");
+}

@@ -1,0 +1,101 @@
+//! The log lines about one event. All carry the same fields, and none carries the payload.
+
+use walpost_core::diagnostics::failure::{Class, Failure};
+use walpost_core::diagnostics::label::EventLabel;
+use walpost_core::dlq::{Cause, Conclusion, DeadLetter, DeadLetterId};
+use walpost_core::position::Identity;
+
+/// How many dead letters per connection are logged individually, and the sampling interval after that.
+const DEAD_LETTER_LOG_LIMIT: u64 = 100;
+
+/// An event's label, and the number of attempts to publish it, including the current one.
+pub(crate) type Attempt = (EventLabel, u32);
+
+/// Logs a line with the fields of an [`Attempt`], followed by its own fields and message.
+macro_rules! about {
+    ($level:ident, target: $target:expr, $attempt:expr, code = $code:literal, $($rest:tt)+) => {{
+        let (label, attempt_count): &$crate::telemetry::event_log::Attempt = $attempt;
+        tracing::$level!(
+            target: $target,
+            code = $code,
+            message_id = label.message_id,
+            aggregate_id = label.aggregate_id,
+            correlation_id = label.correlation_id,
+            event_type = label.event_type,
+            attempt_count,
+            instance = $crate::telemetry::log::instance(),
+            $($rest)+
+        );
+    }};
+    // Log filters may name the target, so these lines share that of the other log events.
+    ($level:ident, $($rest:tt)+) => { about!($level, target: "walpost::telemetry::events", $($rest)+) };
+}
+
+pub(crate) use about;
+
+/// Logs an acknowledged record. This is at the level `trace`, so that SIGUSR1 is safe on a busy relay.
+#[inline]
+pub(crate) fn published(attempt: impl FnOnce() -> Attempt) {
+    #[cold]
+    fn log(attempt: &Attempt) {
+        about!(trace, attempt, code = "event_published", "published an event");
+    }
+    if tracing::level_filters::LevelFilter::current() >= tracing::Level::TRACE {
+        log(&attempt());
+    }
+}
+
+pub(crate) fn retried(Failure { class, reason }: &Failure, attempt: &Attempt) {
+    about!(warn, attempt, code = "record_retried", ?class, reason, "cannot deliver a record; retrying in order");
+}
+
+/// Logs a record that the sink rejected, unless it was withdrawn, because the cause of that has its own line.
+pub(crate) fn refused((topic, identity): (&str, Identity), Failure { class, reason }: &Failure, attempt: &Attempt) {
+    if *class != Class::Withdrawn {
+        let Identity { commit_lsn, ordinal, .. } = identity;
+        about!(
+            warn, attempt, code = "record_refused", ?class, topic, %commit_lsn, ordinal, reason,
+            "the sink rejected a record"
+        );
+    }
+}
+
+/// Logs the `count`th row dead-lettered on this connection, after this many failed deliveries.
+pub(crate) fn dead_lettered(entry: &DeadLetter, count: u64, failures: u32) {
+    if count > DEAD_LETTER_LOG_LIMIT && !count.is_multiple_of(DEAD_LETTER_LOG_LIMIT) {
+        return;
+    }
+    let (reason, attempts) = match &entry.cause {
+        Cause::Row(reason) | Cause::Route(reason) => (reason.as_str(), failures.max(1)),
+        Cause::Parked => ("[dlq_parked] parked behind an earlier dead letter with the same key", failures),
+    };
+    about!(warn, &(EventLabel::of_dead_letter(entry), attempts), code = "row_dead_lettered",
+        table = %entry.table,
+        commit_lsn = %entry.identity.commit_lsn,
+        ordinal = entry.identity.ordinal,
+        id = entry.event_id.as_deref(),
+        reason,
+        set_aside = count,
+        "moved a row to the DLQ; to inspect it, run: walpost dlq list"
+    );
+}
+
+/// Logs the outcome of a marked dead letter. A replay counts as one attempt.
+pub(crate) fn concluded(DeadLetterId(id): DeadLetterId, conclusion: &Conclusion, label: EventLabel) {
+    match conclusion {
+        Conclusion::Sent => about!(info, &(label, 1), code = "dlq_entry_sent", letter = id, "replayed a dead letter"),
+        Conclusion::Dropped => {
+            about!(info, &(label, 0), code = "dlq_entry_dropped", letter = id, "dropped a dead letter");
+        }
+        Conclusion::Returned(reason) => {
+            about!(
+                warn,
+                &(label, 1),
+                code = "dlq_replay_failed",
+                letter = id,
+                reason,
+                "the replay of a dead letter failed"
+            );
+        }
+    }
+}

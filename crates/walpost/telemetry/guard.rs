@@ -1,0 +1,101 @@
+//! Compares the backlog with the limits of `[guard]`, and estimates the time until it reaches the maximum.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use indicatif::{HumanBytes, HumanCount, HumanDuration};
+use walpost_core::time::Moment;
+
+use crate::config::settings::Guard;
+
+/// The period from which the growth rate is taken.
+const WINDOW: Duration = Duration::from_secs(300);
+
+/// What the guard measures.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Backlog {
+    /// Bytes of retained WAL.
+    Wal,
+    Rows,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Assessment {
+    pub(crate) backlog: Backlog,
+    pub(crate) amount: u64,
+    /// The configured maximum, or the amount at which the server may invalidate the slot if that is lower.
+    pub(crate) max: u64,
+    /// Whether the amount has reached the warning level.
+    pub(crate) is_exceeded: bool,
+    /// Set while the amount is growing.
+    pub(crate) time_left: Option<Duration>,
+}
+
+impl Assessment {
+    /// Assesses one measurement. Returns `None` if the guard is off.
+    pub(crate) fn new(guard: Guard, backlog: Backlog, amount: u64) -> Option<Self> {
+        Some(Self { backlog, amount, max: guard.max?, is_exceeded: guard.warns_at(amount), time_left: None })
+    }
+
+    /// Returns the warning, which starts with its code.
+    pub(crate) fn warning(&self) -> Option<String> {
+        let &Self { backlog, amount, max, is_exceeded, time_left } = self;
+        let state = match backlog {
+            Backlog::Wal => format!(
+                "[guard_retained_wal] the slot retains {} of WAL, and the maximum is {}",
+                HumanBytes(amount),
+                HumanBytes(max)
+            ),
+            Backlog::Rows => format!(
+                "[guard_pending_rows] the outbox has {} pending rows, and the maximum is {}",
+                HumanCount(amount),
+                HumanCount(max)
+            ),
+        };
+        let outlook = match time_left.filter(|_| amount < max) {
+            Some(left) => format!("; at the current rate, the time left is about {}", HumanDuration(left)),
+            None => String::new(),
+        };
+        is_exceeded.then(|| format!("{state}{outlook}; see \"The guard warns\" in docs/runbook.md"))
+    }
+}
+
+/// The recent measurements. Growth counts from the lowest of them, because retained WAL falls in steps.
+#[derive(Debug, Default)]
+pub(crate) struct Growth(VecDeque<(Moment, u64)>);
+
+impl Growth {
+    /// Returns whether the last measurement is above the one before it.
+    pub(crate) fn is_growing(&self) -> bool {
+        let mut amounts = self.0.iter().rev().map(|(_, amount)| amount);
+        amounts.next().zip(amounts.next()).is_some_and(|(last, before)| last > before)
+    }
+
+    /// Adds a measurement, and returns the time until the amount reaches `max` if it has grown.
+    pub(crate) fn time_left(&mut self, (at, amount): (Moment, u64), max: u64) -> Option<Duration> {
+        while self.0.len() > 1 && self.0.front().is_some_and(|(first, _)| at.since(*first) > WINDOW) {
+            self.0.pop_front();
+        }
+        self.0.push_back((at, amount));
+        let (since, lowest) = self.0.iter().rev().min_by_key(|(_, amount)| *amount).copied()?;
+        let grown = u128::from(amount - lowest);
+        let millis = (u128::from(max.saturating_sub(amount)) * at.since(since).as_millis()).checked_div(grown)?;
+        Some(Duration::from_millis(u64::try_from(millis).unwrap_or(u64::MAX)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn time_left_follows_the_growth_since_the_lowest_recent_amount() {
+        let mut growth = Growth::default();
+        let measurements = [(0, 500), (10, 500), (20, 600), (30, 100), (40, 200), (400, 200), (410, 1200)];
+        let left = measurements.map(|(second, amount)| {
+            let at = Moment::since_origin(Duration::from_secs(second));
+            growth.time_left((at, amount), 1000).map(|left| left.as_secs())
+        });
+        assert_eq!(left, [None, None, Some(40), None, Some(80), None, Some(0)]);
+    }
+}

@@ -1,0 +1,128 @@
+//! The measurements that both modes share, apart from those in the public [`Snapshot`](super::status::Snapshot).
+
+use std::time::Duration;
+
+use walpost_core::delivery::breaker::Breaker;
+use walpost_core::time::{Moment, Timestamp};
+use walpost_core::wal::session::View;
+
+use super::guard::Assessment;
+
+/// The upper bounds of the latency histogram's buckets, in microseconds.
+pub(super) const LATENCY_BOUNDS: [u64; 16] = {
+    const SECOND: u64 = 1_000_000;
+    [
+        1_000,
+        2_500,
+        5_000,
+        10_000,
+        25_000,
+        50_000,
+        100_000,
+        250_000,
+        500_000,
+        SECOND,
+        2_500_000,
+        5 * SECOND,
+        10 * SECOND,
+        60 * SECOND,
+        300 * SECOND,
+        3600 * SECOND,
+    ]
+};
+
+/// The number of events over which [`Density`] averages, roughly.
+const DENSITY_EVENTS: u64 = 100_000;
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Measurements {
+    pub(super) publishing: Publishing,
+    /// In poll mode, the table's pending rows, and when they were counted.
+    pub(crate) pending_rows: Option<(u64, Moment)>,
+    /// Set while the guard is on and has a current measurement.
+    pub(crate) guard: Option<Assessment>,
+    /// Set while spans are exported.
+    pub(super) spans: Option<SpanCounts>,
+}
+
+/// The measurements that the event loop takes.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Publishing {
+    pub(super) latency: Latency,
+    pub(super) breaker: Breaker,
+    pub(super) breaker_openings: u64,
+    pub(super) rate_limited: Duration,
+    pub(super) density: Density,
+}
+
+impl Publishing {
+    pub(super) fn set_breaker(&mut self, breaker: Breaker) {
+        self.breaker_openings += u64::from(self.breaker == Breaker::Closed && breaker != Breaker::Closed);
+        self.breaker = breaker;
+    }
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct SpanCounts {
+    pub(super) exported: u64,
+    pub(super) dropped: u64,
+}
+
+/// A histogram of the time from commit to acknowledgement.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Latency {
+    /// The count of each bucket alone. The last bucket has no upper bound.
+    pub(super) counts: [u64; LATENCY_BOUNDS.len() + 1],
+    pub(super) sum_micros: u128,
+}
+
+impl Latency {
+    /// Counts an acknowledgement. A commit that seems to be later, because the clocks differ, counts as no delay.
+    pub(super) fn observe(&mut self, committed: Timestamp, acknowledged: Timestamp) {
+        let micros = acknowledged.postgres_micros().saturating_sub(committed.postgres_micros()).max(0).cast_unsigned();
+        self.counts[LATENCY_BOUNDS.partition_point(|bound| *bound < micros)] += 1;
+        self.sum_micros += u128::from(micros);
+    }
+}
+
+/// How many events the recent WAL held, for estimating how many are in the WAL that has not been received.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Density {
+    events: u64,
+    bytes: u64,
+}
+
+impl Density {
+    /// Adds the progress between two views of one session.
+    pub(super) fn observe(&mut self, before: &View, after: &View) {
+        self.events += after.counters.events.saturating_sub(before.counters.events);
+        self.bytes += after.received.bytes_since(before.received);
+        if self.events > 2 * DENSITY_EVENTS {
+            (self.events, self.bytes) = (self.events / 2, self.bytes / 2);
+        }
+    }
+
+    /// Returns the likely number of events in this much WAL.
+    pub(super) fn events_in(self, bytes: u64) -> u64 {
+        // The position may not move during a large transaction, but no insert takes less WAL than this.
+        const SMALLEST_INSERT: u128 = 64;
+        let events = u128::from(self.events);
+        let estimate = (u128::from(bytes) * events).checked_div(u128::from(self.bytes).max(events * SMALLEST_INSERT));
+        estimate.and_then(|estimate| u64::try_from(estimate).ok()).unwrap_or(0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn latency_buckets_include_their_upper_bound() {
+        let (mut latency, at) = (Latency::default(), Timestamp::from_postgres_micros);
+        for micros in [-5, 1_000, 1_001, i64::MAX] {
+            latency.observe(at(0), at(micros));
+        }
+        assert_eq!((latency.counts[0], latency.counts[1], latency.counts[16]), (2, 1, 1));
+        assert_eq!(latency.sum_micros, 2_001 + u128::from(i64::MAX.cast_unsigned()));
+    }
+}

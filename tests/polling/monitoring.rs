@@ -1,0 +1,55 @@
+//! The metrics, log lines, traces, rate limit and guard in poll mode.
+
+use std::time::{Duration, Instant};
+
+use serde_json::json;
+use walpost_testkit::relay::Says as _;
+
+use super::Polling;
+use crate::diagnosis::event_fields;
+use crate::rig::eventually;
+use crate::telemetry::{value, wait_for_status, wait_for_value};
+
+#[test]
+fn backlog_behind_a_rate_limit_shows_in_the_metrics_and_the_guard() {
+    let mut rig = Polling::ready("poll_backlog");
+    rig.set("limits", "events_per_second", "5");
+    rig.set("guard", "max_pending_rows", "10000");
+    rig.write(1, 2000, 50);
+    rig.sql("UPDATE outbox SET occurred_at = now() - interval '2 hours'");
+    rig.sql("SELECT walpost.enqueue('order', 'k', 'E', '0', not_before => '2999-01-01') FROM generate_series(1, 5000)");
+    let (started, relay) = (Instant::now(), rig.start_polling());
+    eventually("the count", || (1500.0..=2000.0).contains(&value(&relay, "walpost_pending_events", &[])));
+    eventually("the age", || value(&relay, "walpost_oldest_pending_age_seconds", &[]) >= 7200.0);
+    rig.write(2001, 6000, 50);
+    wait_for_status(&rig, &relay, "the warning", |report| {
+        report["endpoint"]["warnings"].to_string().contains("the time left is about")
+            && report["findings"].to_string().says("[guard_pending_rows]")
+    });
+    let delivered = value(&relay, "walpost_commit_to_ack_seconds_count", &[]);
+    assert!(delivered <= 5.0 * started.elapsed().as_secs_f64() + 2.0, "{delivered}");
+    assert!(value(&relay, "walpost_rate_limited_seconds_total", &[]) > 0.0);
+    rig.sql("DELETE FROM outbox");
+    for name in ["walpost_pending_events", "walpost_oldest_pending_age_seconds", "walpost_guard_exceeded"] {
+        wait_for_value(&relay, name, &[], 0.0);
+    }
+    relay.stop(Duration::from_secs(60)).unwrap().assert_success();
+}
+
+#[test]
+fn lines_identify_the_row_and_the_context_becomes_a_header() {
+    const PARENT: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
+    let mut rig = Polling::ready("poll_fields");
+    rig.set("log", "format", r#""json""#);
+    rig.configure(|config| config.outbox_key("trace_column", r#""headers""#));
+    let relay = rig.start();
+    let bad = rig.value("SELECT walpost.enqueue('no topic', 'a', 'Placed', '\"secret\"', correlation_id => 'c1')");
+    assert_eq!(event_fields(&relay, "row_dead", &bad), json!(["a", "c1", "Placed", 1]));
+    rig.sql(&format!(r#"SELECT walpost.enqueue('order', 'b', 'Paid', '1', '{{"traceparent": "{PARENT}"}}')"#));
+    rig.sql("SELECT walpost.enqueue('order', 'b', 'Paid', '2', not_before => now())");
+    wait_for_value(&relay, "walpost_delivered_records_total", &[], 2.0);
+    assert_eq!(value(&relay, "walpost_commit_to_ack_seconds_count", &[]), 1.0);
+    let record = &rig.records()[0];
+    assert_eq!(record.headers.iter().filter(|(name, _)| name == "traceparent").count(), 1);
+    assert!(record.header("traceparent") == Some(PARENT) && !relay.log().contains("secret"));
+}
