@@ -22,7 +22,7 @@ fn rig(label: &str) -> (Rig, String) {
     let mut rig = Rig::empty(label);
     rig.sql(
         "CREATE TABLE events (id serial PRIMARY KEY, aggregateid text DEFAULT 'k', type text DEFAULT 'Placed', \
-         payload text DEFAULT 'secret', trace text)",
+         payload text DEFAULT 'secret', trace text, created_at timestamptz DEFAULT now())",
     );
     let topic = rig.add_table("public.events", "events", &[]);
     rig.configure(|config| config.outbox_key("trace_column", r#""trace""#));
@@ -78,9 +78,9 @@ fn silent_receiver_delays_no_event_and_reconcile_ignores_span_ids() {
     assert!(parents.len() == 500 && parents.iter().all(|parent| parent.contains(TRACE) && parent != PARENT));
     eventually("dropped spans", || value(&relay, "walpost_spans_total", &[("outcome", "dropped")]) >= 960.0);
     relay.stop(LIMIT).unwrap().assert_success();
-    rig.call(&["reconcile", "--json"]).assert_said(0, &[r#""matching":500"#]);
+    rig.call(&["reconcile", "--since", "1h", "--json"]).assert_said(0, &[r#""matching":500"#]);
     rig.sql("UPDATE events SET trace = replace(trace, '0af7', '1af7') WHERE id = 1");
-    rig.call(&["reconcile", "--json"]).assert_said(5, &[r#""altered":1"#]);
+    rig.call(&["reconcile", "--since", "1h", "--json"]).assert_said(5, &[r#""altered":1"#]);
 }
 
 #[test]

@@ -34,6 +34,9 @@ class Handler(BaseHTTPRequestHandler):
         self.end_headers()
         Handler.is_first = False
 
+    def log_request(self, code: int | str = "-", size: int | str = "-") -> None:
+        """Keeps the test's output free of an access log."""
+
     def print_spans(self, request: ExportTraceServiceRequest) -> None:
         for resource in request.resource_spans:
             for span in (span for scope in resource.scope_spans for span in scope.spans):

@@ -233,7 +233,7 @@ fn outboxes(
                 draft.check(
                     "Debezium adds trace headers only under an OpenTelemetry agent; remove this key if it had none.",
                 );
-                draft.raw("trace_column", column);
+                draft.key("trace_column", column);
             }
             routing.section.write("[outbox.router]", index == 0, draft);
             routing.rename.iter().for_each(|rename| rename.write("[outbox.regex_router]", index == 0, draft));

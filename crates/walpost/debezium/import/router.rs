@@ -109,16 +109,18 @@ fn routing(
         used.push(format!("{name}."));
         Predicate::new(class, pattern, is_negated, prefix, delimiter)
     });
-    let trace_column = trace_column(&own, draft);
+    let trace_column = trace_column(&own);
     import_options(alias, own, version, &mut section, draft);
     Routing { section, predicate, rename: None, trace_column }
 }
 
 /// Returns the column that `tracing.*` options select, if there are any such options.
-fn trace_column(own: &OptionMap, draft: &mut Draft) -> Option<String> {
+fn trace_column(own: &OptionMap) -> Option<String> {
     own.iter().find(|(name, _)| name.starts_with("tracing."))?;
     let default = Options::default().tracing_span_context_field;
-    with_references(own.get("tracing.span.context.field").unwrap_or(&default).trim(), draft)
+    let column = own.get("tracing.span.context.field").unwrap_or(&default).trim();
+    // For a reference, loading the file warns that the key is missing.
+    (!column.is_empty() && !has_reference(column)).then(|| column.to_owned())
 }
 
 /// Imports the router's options, in the order of Debezium's documentation.

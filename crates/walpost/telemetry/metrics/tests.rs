@@ -173,7 +173,8 @@ fn omits_unknown_and_stale_metrics() {
 #[test]
 fn reference_lists_every_metric() {
     let table = reference::render();
-    assert_eq!(table.lines().count(), METRICS.len() + 2);
+    assert_eq!(table.lines().count(), METRICS.len() + 3);
+    assert!(table.contains(latency::NAME));
     assert!(METRICS.iter().all(|metric| table.contains(&format!("| `{}` |", metric.name))), "{table}");
 }
 
