@@ -1,5 +1,5 @@
 //! Checks the most verbose log and the output of every command for leaks. Secrets never appear, payloads appear only in
-//! `walpost dlq show`, and keys appear only in the `walpost dlq` commands.
+//! `walpost dlq show`, and with `log.event_keys = false` keys appear only in the `walpost dlq` commands.
 
 use walpost_testkit::relay::{Config, Ended, Relay, Walpost, toml_string};
 
@@ -38,6 +38,7 @@ fn with_passwords(label: &str) -> (Rig, String) {
     set_source_url(&mut rig, &url);
     log_in(&mut rig, "walpost", "SCRAM-SHA-512", "pearl-of-kafka");
     rig.configure(|config| config.set("sink.kafka", "debug", r#""all""#).set("log", "level", VERBOSE_LOG));
+    rig.configure(|config| config.set("log", "event_keys", "false"));
     (rig, url)
 }
 

@@ -514,6 +514,8 @@ section! {
         /// `info,walpost_kafka=debug`. Use `debug` for troubleshooting. The environment variable `WALPOST_LOG`
         /// overrides it. Other libraries never log below `info`, because those messages may contain query parameters.
         level: Text = Text::from("info"), "\"debug\"" | "\"info\"";
+        /// Whether log lines about an event show its key as `aggregate_id`. Turn it off if keys are personal data.
+        event_keys: bool = true, "false" | "true";
     }
 }
 

@@ -466,9 +466,14 @@ impl Http {
 pub struct Log {
     format: LogFormat,
     filter: String,
+    has_event_keys: bool,
 }
 
 impl Log {
+    pub(crate) fn has_event_keys(&self) -> bool {
+        self.has_event_keys
+    }
+
     /// Returns the format of log lines.
     #[must_use]
     pub fn format(&self) -> LogFormat {

@@ -19,7 +19,7 @@ macro_rules! about {
             target: $target,
             code = $code,
             message_id = label.message_id,
-            aggregate_id = label.aggregate_id,
+            aggregate_id = label.aggregate_id.as_ref().filter(|_| $crate::telemetry::log::has_event_keys()),
             correlation_id = label.correlation_id,
             event_type = label.event_type,
             attempt_count,

@@ -25,6 +25,8 @@ type Toggle = Box<dyn Fn() -> Option<String> + Send + Sync>;
 
 static TOGGLE: OnceLock<Toggle> = OnceLock::new();
 
+static HAS_EVENT_KEYS: AtomicBool = AtomicBool::new(false);
+
 /// Installs the global log subscriber. Only the first call has an effect.
 pub fn start(log: &Log) {
     let has_colours = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|no| no.is_empty());
@@ -32,7 +34,13 @@ pub fn start(log: &Log) {
         && subscriber.try_init().is_ok()
     {
         TOGGLE.get_or_init(|| toggle);
+        HAS_EVENT_KEYS.store(log.has_event_keys(), Ordering::Relaxed);
     }
+}
+
+/// Returns whether log lines may show an event's key.
+pub(crate) fn has_event_keys() -> bool {
+    HAS_EVENT_KEYS.load(Ordering::Relaxed)
 }
 
 /// Turns debug logging on, or restores the configured filter. If that already includes it, switches to `info` instead.

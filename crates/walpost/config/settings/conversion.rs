@@ -219,7 +219,7 @@ impl Conversion<'_> {
             return None;
         }
         let filter = variable.unwrap_or(level);
-        Some(Log { format: log.format.value, filter })
+        Some(Log { format: log.format.value, filter, has_event_keys: log.event_keys.value })
     }
 
     fn millis(&mut self, field: &Field<Millis>, min: u64, max: u64) -> Option<Duration> {
