@@ -64,7 +64,10 @@ fn outage_opens_the_breaker_and_shows_the_backlog() {
 
 #[test]
 fn bad_row_leaves_the_breaker_closed() {
-    let rig = Rig::ready("breaker_row", &["public.outbox"]);
+    let mut rig = Rig::with_tables("breaker_row", &["public.outbox"]);
+    // Here the row also aborts a transaction and ends the session.
+    rig.keep_all_in_kafka();
+    rig.init();
     rig.limit_records(5000);
     let relay = rig.start_streaming();
     rig.sql(

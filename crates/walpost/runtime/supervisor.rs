@@ -22,6 +22,7 @@ use std::time::Duration;
 use decide::{AttemptEnd, Decision, decide};
 use progress::LastSession;
 use tokio::time::{Instant, sleep};
+use walpost_core::delivery::breaker::Breaker;
 use walpost_core::port::Ticket;
 use walpost_core::position::Identity;
 use walpost_core::protocol::lsn::Lsn;
@@ -136,6 +137,9 @@ impl Supervisor {
             let ending = self.attempt(&on_first_stream).await;
             let cause = ending.metric_label();
             let is_fenced = matches!(ending, AttemptEnd::Fenced(_));
+            if ending.is_broker_failure() {
+                self.recorder.set_breaker(Breaker::Open);
+            }
             match self.retry_login(&ending).unwrap_or_else(|| decide(ending, self.relay())) {
                 Decision::End(outcome) => {
                     self.recorder.stopping();

@@ -174,12 +174,14 @@ impl Recorder {
     pub fn reconnecting(&mut self, cause: &'static str, reason: &str) {
         *self.totals.reconnects.entry(cause).or_default() += 1;
         self.status.lock().totals.clone_from(&self.totals);
-        // In exactly-once mode, a failing broker ends the session, and the pause is the one between two connections.
-        if cause == "sink" || cause == "transaction" {
-            self.publishing.set_breaker(Breaker::Open);
-            self.status.measurements().publishing.clone_from(&self.publishing);
-        }
         self.enter(Phase::Reconnecting(reason.to_owned()));
+    }
+
+    /// Sets the circuit breaker's state between two sessions. In exactly-once mode, a failing broker ends the session,
+    /// so the pause is the one before the next.
+    pub(crate) fn set_breaker(&mut self, breaker: Breaker) {
+        self.publishing.set_breaker(breaker);
+        self.status.measurements().publishing.clone_from(&self.publishing);
     }
 
     /// Records the progress of a backfill.
@@ -189,6 +191,7 @@ impl Recorder {
 
     /// Records that another process holds the slot.
     pub fn standing_by(&mut self, reason: &str) {
+        self.set_breaker(Breaker::Closed);
         self.enter(Phase::StandingBy(reason.to_owned()));
     }
 
@@ -238,14 +241,13 @@ impl Recorder {
     /// Updates the shared measurements. `retries` is the breaker's state by the failed records alone. An unreachable
     /// broker opens it too, and it stays half open while the records from that time are unacknowledged.
     fn copy_publishing(&mut self, retries: Breaker, awaits_acknowledgement: bool) {
-        self.publishing.set_breaker(match retries {
+        self.set_breaker(match retries {
             _ if self.sink_outage.is_some() => Breaker::Open,
             Breaker::Closed if awaits_acknowledgement && self.publishing.breaker != Breaker::Closed => {
                 Breaker::HalfOpen
             }
             retries => retries,
         });
-        self.status.measurements().publishing.clone_from(&self.publishing);
     }
 }
 

@@ -112,6 +112,14 @@ impl AttemptEnd {
             },
         }
     }
+
+    /// Returns whether a Kafka transaction failed because of the broker or a topic, and not because of one record.
+    pub(super) fn is_broker_failure(&self) -> bool {
+        let (Self::Transaction(failure) | Self::Session { cause: Cause::Aborted(_, failure), .. }) = self else {
+            return false;
+        };
+        matches!(failure.class, DeliveryClass::Sink | DeliveryClass::Route)
+    }
 }
 
 impl From<SetupError> for AttemptEnd {
