@@ -33,15 +33,14 @@ macro_rules! about {
 
 pub(crate) use about;
 
-/// Logs an acknowledged record. This is at the level `trace`, so that SIGUSR1 is safe on a busy relay.
-#[inline]
+/// Returns whether every published event is logged. That takes the level `trace`, so that SIGUSR1 is safe under load.
+pub(crate) fn logs_published() -> bool {
+    tracing::level_filters::LevelFilter::current() >= tracing::Level::TRACE
+}
+
 pub(crate) fn published(attempt: impl FnOnce() -> Attempt) {
-    #[cold]
-    fn log(attempt: &Attempt) {
-        about!(trace, attempt, code = "event_published", "published an event");
-    }
-    if tracing::level_filters::LevelFilter::current() >= tracing::Level::TRACE {
-        log(&attempt());
+    if logs_published() {
+        about!(trace, &attempt(), code = "event_published", "published an event");
     }
 }
 

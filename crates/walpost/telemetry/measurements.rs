@@ -1,5 +1,6 @@
 //! The measurements that both modes share, apart from those in the public [`Snapshot`](super::status::Snapshot).
 
+use std::ops::Range;
 use std::time::Duration;
 
 use walpost_core::delivery::breaker::Breaker;
@@ -74,14 +75,27 @@ pub(super) struct Latency {
     /// The count of each bucket alone. The last bucket has no upper bound.
     pub(super) counts: [u64; LATENCY_BOUNDS.len() + 1],
     pub(super) sum_micros: u128,
+    /// The last bucket that was used and its range, because the next record nearly always falls into it too.
+    last: (usize, Range<u64>),
 }
 
 impl Latency {
     /// Counts an acknowledgement. A commit that seems to be later, because the clocks differ, counts as no delay.
     pub(super) fn observe(&mut self, committed: Timestamp, acknowledged: Timestamp) {
-        let micros = acknowledged.postgres_micros().saturating_sub(committed.postgres_micros()).max(0).cast_unsigned();
-        self.counts[LATENCY_BOUNDS.partition_point(|bound| *bound < micros)] += 1;
+        let micros =
+            u64::try_from(acknowledged.postgres_micros().wrapping_sub(committed.postgres_micros())).unwrap_or(0);
+        if micros < self.last.1.start || micros >= self.last.1.end {
+            self.find_bucket(micros);
+        }
+        self.counts[self.last.0] += 1;
         self.sum_micros += u128::from(micros);
+    }
+
+    #[inline(never)]
+    fn find_bucket(&mut self, micros: u64) {
+        let index = LATENCY_BOUNDS.partition_point(|bound| *bound < micros);
+        let end_of = |index: usize| LATENCY_BOUNDS.get(index).map_or(u64::MAX, |bound| bound + 1);
+        self.last = (index, index.checked_sub(1).map_or(0, end_of)..end_of(index));
     }
 }
 
@@ -119,10 +133,10 @@ mod tests {
     #[test]
     fn latency_buckets_include_their_upper_bound() {
         let (mut latency, at) = (Latency::default(), Timestamp::from_postgres_micros);
-        for micros in [-5, 1_000, 1_001, i64::MAX] {
+        for micros in [1_001, 1_000, -5, 1_001, i64::MAX] {
             latency.observe(at(0), at(micros));
         }
-        assert_eq!((latency.counts[0], latency.counts[1], latency.counts[16]), (2, 1, 1));
-        assert_eq!(latency.sum_micros, 2_001 + u128::from(i64::MAX.cast_unsigned()));
+        assert_eq!((latency.counts[0], latency.counts[1], latency.counts[16]), (2, 2, 1));
+        assert_eq!(latency.sum_micros, 3_002 + u128::from(i64::MAX.cast_unsigned()));
     }
 }

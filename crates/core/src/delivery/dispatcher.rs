@@ -31,7 +31,7 @@ use crate::dlq::{Cause, Conclusion, DeadLetter, DeadLetterId, Marked, Request};
 use crate::port::{Delivery, Refusal, Ticket, Window};
 use crate::position::Identity;
 use crate::record::Record;
-use crate::time::Moment;
+use crate::time::{Moment, Timestamp};
 use crate::util::backoff::Backoff;
 
 /// Moves items from the ledger to the sink or the DLQ. `P` is the source's position type.
@@ -136,21 +136,9 @@ impl<P: Copy + Ord> Dispatcher<P> {
         if self.fatal_error.is_some() || self.full_until.is_some() {
             return None;
         }
-        if self.throttle.is_on() { self.next_throttled(now) } else { self.next_in_order(now) }
-    }
-
-    #[inline(never)]
-    fn next_throttled(&mut self, now: Moment) -> Option<Ticket> {
-        if self.may_publish() && self.ledger.has_waiting() {
-            self.full_until = self.throttle.wait_until(now);
+        if self.throttle.is_on() && self.must_wait_for_rate_limit(now) {
+            return None;
         }
-        let ticket = self.full_until.is_none().then(|| self.next_in_order(now))??;
-        self.ledger.record(ticket).into_iter().for_each(|record| self.throttle.charge(record, now));
-        Some(ticket)
-    }
-
-    #[inline]
-    fn next_in_order(&mut self, now: Moment) -> Option<Ticket> {
         while self.may_publish() {
             let ticket = self.ledger.next_waiting()?;
             match self.decide(ticket, now) {
@@ -168,6 +156,14 @@ impl<P: Copy + Ord> Dispatcher<P> {
             }
         }
         None
+    }
+
+    #[inline(never)]
+    fn must_wait_for_rate_limit(&mut self, now: Moment) -> bool {
+        if self.may_publish() && self.ledger.has_waiting() {
+            self.full_until = self.throttle.wait_until(now);
+        }
+        self.full_until.is_some()
     }
 
     /// Dispatches the next replay ahead of a held or waiting row.
@@ -240,18 +236,20 @@ impl<P: Copy + Ord> Dispatcher<P> {
         }
     }
 
-    /// Handles a delivery report.
-    pub(crate) fn delivery_reported(&mut self, delivery: Delivery, now: Moment) {
+    /// Handles a delivery report. Returns the commit time if it acknowledges a row that is not a replay.
+    pub(crate) fn delivery_reported(&mut self, delivery: Delivery, now: Moment) -> Option<Timestamp> {
         let Delivery { ticket, outcome } = delivery;
         let was_alone = self.is_alone(ticket);
-        let sent = self.ledger.item(ticket).map(|item| (item.identity, item.replay_id()));
+        let item = self.ledger.item(ticket);
+        let sent = item.map(|item| (item.identity, item.replay_id()));
+        let committed = item.and_then(Item::commit_time).filter(|_| outcome.is_ok());
         let report = match &outcome {
             Ok(()) => self.ledger.acknowledge(ticket),
             Err(_) => self.ledger.requeue(ticket),
         };
         if report == Report::Stale {
             self.stale_reports += 1;
-            return;
+            return None;
         }
         self.full_until = None;
         match outcome {
@@ -269,6 +267,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
             }
         }
         self.admit_overflow();
+        committed
     }
 
     /// Returns when the next timer expires, if one is running.
@@ -372,6 +371,9 @@ impl<P: Copy + Ord> Dispatcher<P> {
             first.get_or_insert(ticket);
         }
         self.ledger.mark_in_flight(ticket);
+        if self.throttle.is_on() {
+            self.ledger.record(ticket).into_iter().for_each(|record| self.throttle.charge(record));
+        }
         Some(ticket)
     }
 

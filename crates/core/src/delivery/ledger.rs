@@ -71,6 +71,14 @@ impl Item {
         }
     }
 
+    /// Returns the commit time if the item is a row from the WAL.
+    pub(crate) fn commit_time(&self) -> Option<Timestamp> {
+        match &self.origin {
+            Origin::Log(row) => Some(row.commit_time),
+            Origin::Letter(_) => None,
+        }
+    }
+
     fn is_from_wal(&self) -> bool {
         matches!(self.origin, Origin::Log(_))
     }

@@ -47,6 +47,7 @@ impl Throttle {
     /// Returns until when a record that is ready must wait, and counts that time.
     pub(crate) fn wait_until(&mut self, now: Moment) -> Option<Moment> {
         if self.paid_at <= now {
+            self.paid_at = self.paid_at.max(Moment::since_origin(now.elapsed().saturating_sub(BURST)));
             return None;
         }
         if self.wait_end <= now {
@@ -57,10 +58,10 @@ impl Throttle {
         Some(self.wait_end)
     }
 
-    /// Counts a record that was offered to the sink.
-    pub(crate) fn charge(&mut self, record: &Record, now: Moment) {
-        let earliest = Moment::since_origin(now.elapsed().saturating_sub(BURST));
-        self.paid_at = self.paid_at.max(earliest).after(self.cost(record));
+    /// Counts a record that [`wait_until`](Self::wait_until) has just let pass.
+    #[inline(never)]
+    pub(crate) fn charge(&mut self, record: &Record) {
+        self.paid_at = self.paid_at.after(self.cost(record));
     }
 
     /// Takes back the charge for a record that the sink had no room for.
@@ -107,9 +108,9 @@ mod tests {
             match throttle.wait_until(now) {
                 Some(until) => now = until,
                 None => {
-                    throttle.charge(&record, now);
+                    throttle.charge(&record);
                     throttle.refund(&record);
-                    throttle.charge(&record, now);
+                    throttle.charge(&record);
                     count += 1;
                 }
             }

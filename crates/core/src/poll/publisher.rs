@@ -173,7 +173,7 @@ impl Publisher {
             }
             match sink(ticket, record) {
                 Ok(()) => {
-                    self.throttle.charge(record, now);
+                    self.throttle.charge(record);
                     self.closed.get_mut(&record.topic).into_iter().for_each(|topic| topic.probe = Some(ticket));
                     entry.state = State::InFlight;
                     self.in_flight += 1;

@@ -85,7 +85,7 @@ use crate::protocol::frame::Frame;
 use crate::protocol::lsn::Lsn;
 use crate::router::outbox::Outboxes;
 use crate::table::description::Description;
-use crate::time::Moment;
+use crate::time::{Moment, Timestamp};
 use crate::util::backoff::Backoff;
 use crate::wal::feedback::Feedback;
 pub use crate::wal::resume::Start;
@@ -239,14 +239,21 @@ impl Session {
 
     /// Passes on a delivery report from the sink.
     pub fn delivery_reported(&mut self, delivery: Delivery, now: Moment) {
+        self.delivery_timed(delivery, now);
+    }
+
+    /// Like [`delivery_reported`](Self::delivery_reported), but returns the commit time of an acknowledged row. A replay
+    /// has none.
+    pub fn delivery_timed(&mut self, delivery: Delivery, now: Moment) -> Option<Timestamp> {
         let failed = self.transactional_failure(&delivery);
-        self.dispatcher.delivery_reported(delivery, now);
+        let committed = self.dispatcher.delivery_reported(delivery, now);
         self.end_on_fatal_error(now);
         if let Some((identity, failure)) = failed {
             self.abort(identity, failure, now);
         }
         self.abort_failed_transaction(now);
         self.check_invariants();
+        committed
     }
 
     /// Answers an [`Action::Describe`] of this session. The description must have been read after the request. An

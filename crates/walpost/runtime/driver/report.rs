@@ -3,6 +3,7 @@
 use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::dlq::Marked;
 use walpost_core::port::{Delivery, Source, Ticket};
+use walpost_core::time::Timestamp;
 
 use super::checkpointer::StoreFailure;
 use super::describer::{self, DescribeError};
@@ -54,26 +55,33 @@ impl<S: Source> Driver<'_, S> {
 
     pub(super) fn apply_reports(&mut self, deliveries: &mut Vec<Delivery>) {
         let (now, wall) = (self.clock.now(), wall_clock());
+        let follows_records = self.recorder.tracer.is_some() || event_log::logs_published();
         for delivery in deliveries.drain(..) {
-            let ticket = delivery.ticket;
-            let committed = self.session.commit_time(ticket);
-            if let Some(tracer) = &mut self.recorder.tracer {
-                tracer.finish(&delivery, (committed, wall), || self.session.label(ticket));
+            if follows_records || !self.failed_attempts.is_empty() {
+                self.follow_record(&delivery, wall);
             }
             match &delivery.outcome {
                 Ok(()) => {
-                    let failures =
-                        if self.failed_attempts.is_empty() { None } else { self.failed_attempts.remove(&ticket) };
-                    event_log::published(|| (self.session.label(ticket), failures.unwrap_or(0) + 1));
                     events::delivered(now);
                     self.recorder.delivered();
-                    if let Some(committed) = committed {
-                        self.recorder.latency(committed, wall);
-                    }
                 }
-                Err(failure) => self.record_failure(ticket, failure),
+                Err(failure) => self.record_failure(delivery.ticket, failure),
             }
-            self.session.delivery_reported(delivery, now);
+            if let Some(committed) = self.session.delivery_timed(delivery, now) {
+                self.recorder.latency(committed, wall);
+            }
+        }
+    }
+
+    /// Ends a record's spans. If it was acknowledged, also logs that and forgets its failures.
+    #[inline(never)]
+    fn follow_record(&mut self, delivery @ &Delivery { ticket, .. }: &Delivery, now: Timestamp) {
+        if let Some(tracer) = &mut self.recorder.tracer {
+            tracer.finish(delivery, (self.session.commit_time(ticket), now), || self.session.label(ticket));
+        }
+        if delivery.outcome.is_ok() {
+            let failures = self.failed_attempts.remove(&ticket).unwrap_or(0);
+            event_log::published(|| (self.session.label(ticket), failures.saturating_add(1)));
         }
     }
 

@@ -172,10 +172,7 @@ impl Session {
     /// Returns the commit time of a pending row. A replay has none.
     #[must_use]
     pub fn commit_time(&self, ticket: Ticket) -> Option<Timestamp> {
-        match &self.dispatcher.ledger.item(ticket)?.origin {
-            Origin::Log(row) => Some(row.commit_time),
-            Origin::Letter(_) => None,
-        }
+        self.dispatcher.ledger.item(ticket)?.commit_time()
     }
 
     /// Returns the label of a row or replay that is not settled.
