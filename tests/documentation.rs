@@ -1,6 +1,6 @@
 //! Checks the docs and the container files against the program: commands, links, settings and examples.
 //!
-//! These tests do not build or run a container.
+//! These tests do not build or run a container; `packages::image` does.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -14,7 +14,7 @@ use walpost::config::reference;
 use crate::config::TempDir;
 use crate::rig::WALPOST;
 
-fn root() -> &'static Path {
+pub(crate) fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
@@ -48,7 +48,7 @@ fn code_spans(text: &str) -> Vec<&str> {
 
 /// Asserts that `walpost config check` accepts a configuration without warnings.
 #[track_caller]
-fn assert_valid(config: &str, source: &str) {
+pub(crate) fn assert_valid(config: &str, source: &str) {
     let directory = TempDir::new();
     let path = directory.write("walpost.toml", config);
     fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();

@@ -28,6 +28,7 @@ mod kafka_client;
 mod limits;
 mod neighbours;
 mod outages;
+mod packages;
 mod parity;
 mod parking;
 mod polling;

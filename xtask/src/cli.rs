@@ -128,12 +128,8 @@ pub(crate) enum Command {
         #[arg(value_name = "OPTION", trailing_var_arg = true, allow_hyphen_values = true)]
         options: Vec<String>,
     },
-    /// Build the release archive and its checksum in target/dist, and smoke-test it
-    Dist {
-        /// Do not unpack the archive and test it against real servers
-        #[arg(long)]
-        no_smoke: bool,
-    },
+    /// Build the release archive, the Debian package, the SBOM and their checksums, and smoke-test them
+    Dist(crate::dist::Options),
     /// Check that the simulation detects deliberate bugs in the core crate
     Mutants,
     /// Fuzz the parsers of external input

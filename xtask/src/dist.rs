@@ -1,168 +1,156 @@
-//! `cargo xtask dist`: builds the release archive and smoke-tests it.
+//! `cargo xtask dist`: builds the release archive, the Debian package and the SBOM, and smoke-tests them.
 //!
-//! The archive holds the binary, shell completions, man pages, documentation and third-party licence notices. A
-//! checksum file accompanies it. OpenSSL, zlib, zstd, LZ4 and librdkafka are linked statically. The C library is linked
-//! dynamically, because a static glibc cannot resolve names through NSS and a musl toolchain may be unavailable. The
-//! command prints the minimum glibc version.
+//! OpenSSL, zlib, zstd, LZ4 and librdkafka are linked statically. The C library is linked dynamically, because a static
+//! glibc cannot resolve names through NSS and a musl toolchain may be unavailable. The command prints the minimum glibc
+//! version.
 //!
-//! Packing the same binary always yields a byte-identical archive. The smoke tests run the unpacked binary against real
-//! servers, so they test exactly the file that ships.
+//! Packing the same binary at the same commit yields byte-identical files. The smoke tests run the unpacked binary
+//! against real servers, so they test exactly the file that ships.
 
+mod archive;
+mod components;
+mod debian;
+mod files;
 mod linkage;
 mod notices;
+mod sbom;
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
-use walpost_testkit::servers::{Need, Scratch, install};
+use walpost_testkit::servers::{Need, Scratch, install, is_root};
 
-use crate::steps::{run_cargo, workspace};
+use self::files::{output_of, text_of};
+use crate::steps::{cargo, host, run_cargo, workspace};
 use crate::{interrupt, test};
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// The cargo features of a release build.
 const FEATURES: &str = "vendored,msk-iam";
 
-/// The smoke tests: TLS and SASL connections, every compression codec, delivery, completions and man pages. They fail
-/// if a library was not linked in.
+/// The test that publishes events from PostgreSQL to Kafka.
+const DELIVERY: &str = "committed_events_arrive_once";
+
+/// The smoke tests: TLS and SASL connections, every compression codec, delivery, completions, man pages and the
+/// archive's contents. They fail if a library was not linked in.
 const SMOKE: &[&str] = &[
     "events_arrive_by_sasl_over_tls",
     "oidc_tokens_are_renewed",
     "events_arrive_by_every_codec",
     "every_sslmode",
-    "committed_events_arrive_once",
+    DELIVERY,
     "completions_and_manual_pages",
+    "packages::archive::",
 ];
 
-/// Project files to include in the archive.
-const DOCUMENTS: &[&str] = &["README.md", "CHANGELOG.md", "LICENSE-APACHE", "LICENSE-MIT"];
+/// The smoke tests that run in a container.
+const SMOKE_AS_ROOT: &[&str] = &["packages::debian::", "packages::image::"];
 
-const SHELLS: &[(&str, &str)] = &[("bash", "walpost.bash"), ("zsh", "_walpost"), ("fish", "walpost.fish")];
-
-/// Builds the archive and optionally runs the smoke tests.
-pub(crate) fn run(run_smoke_tests: bool) -> Result<()> {
-    step("Building walpost for release, with vendored OpenSSL");
-    install(&[Need::Build, Need::Vendored])?;
-    let program = build()?;
-    let linked = linkage::inspect(&program)?;
-    step(&format!("The binary requires only {} and glibc {} or newer", linked.libraries.join(", "), linked.glibc));
-    let name = format!("walpost-{}-{}", env!("CARGO_PKG_VERSION"), host()?);
-    let directory = workspace().join("target/dist");
-    let archive = pack(&program, &directory, &name)?;
-    let checksum = write_checksum(&archive)?;
-    step(&format!("Wrote {} ({} bytes) and {}", relative(&archive), size(&archive)?, relative(&checksum)));
-    if run_smoke_tests {
-        step("Unpacking the archive and testing it against real servers");
-        smoke_test(&archive, &checksum, &name)?;
-    }
-    Ok(())
+/// The options of `cargo xtask dist`. The doc comments on the fields are their help text.
+#[derive(Debug, PartialEq, Eq, clap::Args)]
+pub(crate) struct Options {
+    /// Do not test the packages against real servers
+    #[arg(long)]
+    no_smoke: bool,
+    /// Package this binary instead of building one; --features must name the features that it was built with
+    #[arg(long, value_name = "PATH")]
+    binary: Option<PathBuf>,
+    /// The binary's cargo features, which determine the SBOM and the licence notices
+    #[arg(long, value_name = "A,B", default_value = FEATURES)]
+    features: String,
+    /// Output directory [default: target/dist]
+    #[arg(long, value_name = "DIR")]
+    out: Option<PathBuf>,
+    /// Also install the last commit with `cargo install --locked --git`, and relay events with that binary
+    #[arg(long, value_name = "PROFILE", num_args = 0..=1, default_missing_value = "release")]
+    cargo_install: Option<String>,
 }
 
-fn build() -> Result<PathBuf> {
+/// Builds the packages and runs the requested tests.
+pub(crate) fn run(options: &Options) -> Result<()> {
+    install(&[Need::Packaging])?;
+    let program = match &options.binary {
+        Some(program) => std::path::absolute(program)?,
+        None => build(&options.features)?,
+    };
+    check_binary(&program, &options.features)?;
+    let directory = std::path::absolute(options.out.clone().unwrap_or_else(|| workspace().join("target/dist")))?;
+    let name = format!("walpost-{VERSION}-{}", host()?);
+    let archive = pack(&program, &options.features, &directory, &name)?;
+    if !options.no_smoke {
+        smoke_test(&archive, &directory, &name)?;
+    }
+    options.cargo_install.as_deref().map_or(Ok(()), test_cargo_install)
+}
+
+fn build(features: &str) -> Result<PathBuf> {
+    step(&format!("Building walpost for release, with the features {features:?}"));
+    install(&[Need::Build, Need::Vendored])?;
     // Use a separate target directory, because vendored OpenSSL rebuilds every crate that depends on it.
     let target = workspace().join("target/vendored");
-    let arguments = ["build", "--quiet", "--locked", "--release", "--package", "walpost", "--features", FEATURES];
+    let arguments = ["build", "--quiet", "--locked", "--release", "--package", "walpost", "--features", features];
     run_cargo(&arguments, &[("CARGO_TARGET_DIR", &target.display().to_string())])?;
     Ok(target.join("release/walpost"))
 }
 
-/// Returns the host's target triple.
-fn host() -> Result<String> {
-    let output = Command::new("rustc").arg("-vV").output().context("cannot run rustc")?;
-    let text = String::from_utf8_lossy(&output.stdout);
-    let host = text.lines().find_map(|line| line.strip_prefix("host: "));
-    host.map(str::to_owned).context("`rustc -vV` printed no host triple")
+/// Checks that the binary has the version and the linkage that the packages will claim.
+fn check_binary(program: &Path, features: &str) -> Result<()> {
+    let version = text_of(Command::new(program).arg("--version"))?;
+    ensure!(version == format!("walpost {VERSION}"), "{} is {version:?}, not walpost {VERSION}", program.display());
+    let linked = linkage::inspect(program)?;
+    linked.check(features.split([',', ' ']).any(|feature| feature == "vendored"))?;
+    step(&format!("The binary requires {} and glibc {} or newer", linked.libraries.join(", "), linked.glibc));
+    Ok(())
 }
 
-/// Stages the release files in `directory` and returns the path of the archive.
-fn pack(program: &Path, directory: &Path, name: &str) -> Result<PathBuf> {
-    let staged = directory.join(name);
-    if staged.exists() {
-        fs::remove_dir_all(&staged).with_context(|| format!("cannot clear {}", staged.display()))?;
-    }
-    for subdirectory in ["completions", "man", "docs"] {
-        let subdirectory = staged.join(subdirectory);
-        fs::create_dir_all(&subdirectory).with_context(|| format!("cannot create {}", subdirectory.display()))?;
-    }
-    let binary = staged.join("walpost");
-    output_of("strip", Command::new("strip").arg("-o").arg(&binary).arg(program))?;
-    for (shell, file) in SHELLS {
-        let script = output_of("walpost completions", Command::new(&binary).args(["completions", shell]))?;
-        write(&staged.join("completions").join(file), &script)?;
-    }
-    output_of("walpost man", Command::new(&binary).arg("man").arg(staged.join("man")))?;
-    for document in DOCUMENTS {
-        copy(&workspace().join(document), &staged.join(document))?;
-    }
-    for entry in fs::read_dir(workspace().join("docs")).context("cannot read docs")?.flatten() {
-        if entry.path().extension().is_some_and(|extension| extension == "md") {
-            copy(&entry.path(), &staged.join("docs").join(entry.file_name()))?;
-        }
-    }
-    write(&staged.join("NOTICES"), notices::collect()?.as_bytes())?;
+/// Writes each artifact and its checksum file to `directory`, and returns the path of the archive.
+fn pack(program: &Path, features: &str, directory: &Path, name: &str) -> Result<PathBuf> {
+    let components = components::linked(features)?;
+    let scratch = Scratch::new("dist")?;
+    let staged = scratch.path().join(name);
+    archive::stage(program, &components, &staged)?;
+    let sbom = directory.join(format!("{name}.cdx.json"));
+    files::copy(&staged.join(archive::SBOM), &sbom)?;
     let archive = directory.join(format!("{name}.tar.gz"));
-    let mut tar = Command::new("tar");
-    tar.args(["--sort=name", "--owner=0", "--group=0", "--numeric-owner", "--mtime=@0", "--mode=go=rX,u+rw,a-s"]);
-    // `gzip -n` omits the input's name and timestamp.
-    tar.args(["--use-compress-program", "gzip -9n", "-cf"]).arg(&archive).arg("-C").arg(directory).arg(name);
-    output_of("tar", &mut tar)?;
+    archive::pack(scratch.path(), name, &archive)?;
+    let package = debian::build(&staged, directory)?;
+    for artifact in [&archive, &package, &sbom] {
+        let file = artifact.file_name().context("an artifact has no file name")?;
+        let line = output_of(Command::new("sha256sum").arg(file).current_dir(directory))?;
+        files::write(&artifact.with_added_extension("sha256"), &line)?;
+        let shown = artifact.strip_prefix(workspace()).unwrap_or(artifact).display();
+        step(&format!("Wrote {shown} ({} bytes) and its checksum", artifact.metadata()?.len()));
+    }
     Ok(archive)
 }
 
-/// Writes the archive's checksum file, in the format that `sha256sum -c` reads.
-fn write_checksum(archive: &Path) -> Result<PathBuf> {
-    let directory = archive.parent().context("the archive has no parent directory")?;
-    let name = archive.file_name().context("the archive has no name")?;
-    let line = output_of("sha256sum", Command::new("sha256sum").arg(name).current_dir(directory))?;
-    let checksum = PathBuf::from(format!("{}.sha256", archive.display()));
-    write(&checksum, &line)?;
-    Ok(checksum)
-}
-
-/// Verifies the checksum, unpacks the archive and runs the smoke tests on its binary.
-fn smoke_test(archive: &Path, checksum: &Path, name: &str) -> Result<()> {
+/// Unpacks the archive and runs the smoke tests on its binary and on the packages in `directory`.
+fn smoke_test(archive: &Path, directory: &Path, name: &str) -> Result<()> {
+    step("Testing the packages against real servers");
     let scratch = Scratch::new("dist")?;
-    for file in [archive, checksum] {
-        copy(file, &scratch.path().join(file.file_name().context("the path has no file name")?))?;
+    output_of(Command::new("tar").arg("-xf").arg(archive).arg("-C").arg(scratch.path()))?;
+    let as_root = if is_root()? { SMOKE_AS_ROOT } else { &[] };
+    test::on_program(&scratch.path().join(name).join("walpost"), Some(directory), &[SMOKE, as_root].concat())?;
+    if as_root.is_empty() {
+        step("The Debian package and the image were NOT tested, because buildah needs root");
     }
-    let sums = checksum.file_name().context("the path has no file name")?;
-    output_of("sha256sum -c", Command::new("sha256sum").arg("-c").arg(sums).current_dir(scratch.path()))?;
-    output_of("tar", Command::new("tar").arg("-xf").arg(archive).arg("-C").arg(scratch.path()))?;
-    let program = scratch.path().join(name).join("walpost");
-    let version = output_of("walpost --version", Command::new(&program).arg("--version"))?;
-    ensure!(
-        String::from_utf8_lossy(&version).trim() == format!("walpost {}", env!("CARGO_PKG_VERSION")),
-        "the binary in the archive reports the wrong version: {}",
-        String::from_utf8_lossy(&version).trim()
-    );
-    test::on_program(&program, SMOKE)
+    Ok(())
 }
 
-/// Runs a command and returns its standard output. Fails if the command does.
-fn output_of(name: &str, command: &mut Command) -> Result<Vec<u8>> {
-    interrupt::check()?;
-    let output = command.output().with_context(|| format!("cannot run {name}"))?;
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "{name} failed ({}): {}", output.status, stderr.trim());
-    Ok(output.stdout)
-}
-
-fn copy(from: &Path, to: &Path) -> Result<()> {
-    fs::copy(from, to).with_context(|| format!("cannot copy {} to {}", from.display(), to.display())).map(drop)
-}
-
-fn write(path: &Path, bytes: &[u8]) -> Result<()> {
-    fs::write(path, bytes).with_context(|| format!("cannot write {}", path.display()))
-}
-
-fn size(path: &Path) -> Result<u64> {
-    Ok(fs::metadata(path).with_context(|| format!("cannot stat {}", path.display()))?.len())
-}
-
-/// Formats a path relative to the workspace root.
-fn relative(path: &Path) -> String {
-    path.strip_prefix(workspace()).unwrap_or(path).display().to_string()
+/// Installs the last commit from a file URL into a temporary directory, and relays events with that binary.
+fn test_cargo_install(profile: &str) -> Result<()> {
+    step("Installing the last commit with `cargo install --locked --git`");
+    install(&[Need::Build])?;
+    let root = Scratch::new("install")?;
+    let url = format!("file://{}", workspace().display());
+    let mut command = cargo();
+    command.args(["install", "--quiet", "--locked", "--git", &url, "walpost", "--profile", profile]);
+    command.arg("--root").arg(root.path()).arg("--target-dir").arg(workspace().join("target/install"));
+    let status = interrupt::run(command.current_dir(root.path()))?;
+    ensure!(status.success(), "`cargo install --locked --git {url} walpost` failed: {status}");
+    test::on_program(&root.path().join("bin/walpost"), None, &[DELIVERY])
 }
 
 fn step(text: &str) {

@@ -78,7 +78,7 @@ fn dispatch(command: Command) -> Result<()> {
         Command::Chaos { options } => chaos::run(&as_strs(&options)),
         Command::Conformance(Conformance::Record { cases, out }) => conformance::record(&cases, &out),
         Command::Handover { options } => handover::run(&as_strs(&options)),
-        Command::Dist { no_smoke } => dist::run(!no_smoke),
+        Command::Dist(options) => dist::run(&options),
         Command::Mutants => mutants::run(),
         Command::Fuzz { targets, seconds } => fuzz::run(&targets, seconds),
         Command::Sanitize { filters } => sanitize::run(&as_strs(&filters)),

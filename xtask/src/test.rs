@@ -55,13 +55,13 @@ pub(crate) fn run(filters: &[&str], versions: &[u32], is_full: bool) -> Result<(
     steps.ensure_passed()
 }
 
-/// Runs integration tests against a binary that was built elsewhere.
-pub(crate) fn on_program(program: &Path, filters: &[&str]) -> Result<()> {
+/// Runs integration tests against a binary that was built elsewhere, and against the `packages` made from it.
+pub(crate) fn on_program(program: &Path, packages: Option<&Path>, filters: &[&str]) -> Result<()> {
     let mut steps = Steps::default();
     install_all(&mut steps, &[])?;
     let program = program.display().to_string();
     let kafka = start_kafka(&mut steps)?;
-    let target = Target { program: Some(&program), ..Target::default() };
+    let target = Target { program: Some(&program), packages, ..Target::default() };
     test(&kafka, target, INTEGRATION, &[WITH_SLOW, filters].concat())
 }
 
@@ -179,6 +179,8 @@ struct Target<'a> {
     postgres: Option<PathBuf>,
     /// The walpost binary.
     program: Option<&'a str>,
+    /// The output directory of `cargo xtask dist`.
+    packages: Option<&'a Path>,
 }
 
 /// Runs tests against the shared broker. The test programs start their own PostgreSQL servers.
@@ -187,6 +189,7 @@ fn test(kafka: &Kafka, target: Target<'_>, arguments: &[&str], filters: &[&str])
     let directory = target.postgres.map(|directory| directory.display().to_string());
     environment.extend(directory.as_deref().map(|directory| (PROGRAMS_VARIABLE, directory)));
     environment.extend(target.program.map(|program| ("WALPOST_BINARY", program)));
+    environment.extend(target.packages.and_then(Path::to_str).map(|directory| ("WALPOST_DIST", directory)));
     let threads = threads().to_string();
     if std::env::var_os(THREADS_VARIABLE).is_none() {
         environment.push((THREADS_VARIABLE, &threads));

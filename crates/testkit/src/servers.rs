@@ -13,6 +13,7 @@
 //! Nothing is supervised: a server that has exited stays down until the test restarts it.
 
 mod account;
+mod buildah;
 mod certificates;
 mod daemon;
 mod debezium;
@@ -31,7 +32,8 @@ mod shared;
 mod versions;
 mod wait;
 
-pub use account::temporary_folder;
+pub use account::{is_root, temporary_folder};
+pub use buildah::{Buildah, Container};
 pub use certificates::{Certificates, ClientCertificate};
 #[cfg(feature = "clients")]
 pub use debezium::{Connectors, Task};

@@ -18,15 +18,26 @@ pub(super) struct Linkage {
     pub(super) glibc: String,
 }
 
-/// Reads the requirements with `readelf`, which ships with the linker. Fails if a non-system library is required.
+impl Linkage {
+    /// Checks that a binary with the `vendored` feature needs only system libraries, and that any other binary needs
+    /// the system's OpenSSL. Otherwise the SBOM would be wrong.
+    pub(super) fn check(&self, is_vendored: bool) -> Result<()> {
+        let others: Vec<_> = self.libraries.iter().filter(|name| !SYSTEM_LIBRARIES.contains(&name.as_str())).collect();
+        let hint = "--features must name the features that it was built with";
+        if is_vendored {
+            ensure!(others.is_empty(), "the binary requires libraries that some systems lack: {others:?}; {hint}");
+        } else {
+            ensure!(others.iter().any(|name| name.starts_with("libssl.")), "the binary contains OpenSSL; {hint}");
+        }
+        Ok(())
+    }
+}
+
+/// Reads the requirements with `readelf`, which ships with the linker.
 pub(super) fn inspect(program: &Path) -> Result<Linkage> {
     let output = Command::new("readelf").args(["-dV", "-W"]).arg(program).output().context("cannot run readelf")?;
     ensure!(output.status.success(), "readelf cannot read {}", program.display());
-    let linkage = parse(&String::from_utf8_lossy(&output.stdout))?;
-    let unexpected: Vec<&String> =
-        linkage.libraries.iter().filter(|library| !SYSTEM_LIBRARIES.contains(&library.as_str())).collect();
-    ensure!(unexpected.is_empty(), "the binary requires libraries that some systems lack: {unexpected:?}");
-    Ok(linkage)
+    parse(&String::from_utf8_lossy(&output.stdout))
 }
 
 fn parse(listing: &str) -> Result<Linkage> {
@@ -62,6 +73,14 @@ mod tests {
         let linkage = parse(listing).unwrap();
         assert_eq!(linkage.libraries, ["libc.so.6", "libm.so.6"]);
         assert_eq!(linkage.glibc, "2.34");
+    }
+
+    #[test]
+    fn linkage_must_match_the_vendored_feature() {
+        for (library, is_vendored) in [("libc.so.6", true), ("libssl.so.3", false)] {
+            let linkage = Linkage { libraries: vec![library.to_owned()], glibc: "2.34".to_owned() };
+            assert!(linkage.check(is_vendored).is_ok() && linkage.check(!is_vendored).is_err(), "{library}");
+        }
     }
 
     #[test]

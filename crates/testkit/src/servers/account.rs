@@ -45,7 +45,11 @@ impl Account {
 }
 
 /// Returns whether this process runs as root, based on the owner of `/proc/self`.
-pub(super) fn is_root() -> Result<bool> {
+///
+/// # Errors
+///
+/// [`Error::Io`] if `/proc` is not mounted.
+pub fn is_root() -> Result<bool> {
     Ok(fs::metadata("/proc/self").map_err(Error::io("stat /proc/self"))?.uid() == 0)
 }
 

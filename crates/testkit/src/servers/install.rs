@@ -20,6 +20,14 @@ pub enum Need {
     Build,
     /// Compiling OpenSSL from source, whose configure script needs Perl.
     Vendored,
+    /// Building the Debian package: `dpkg-deb`, `dpkg-shlibdeps` and `strip`.
+    Packaging,
+    /// buildah, which builds and runs containers.
+    Buildah,
+    /// debootstrap, which creates the containers' base system.
+    Debootstrap,
+    /// `systemd-analyze`, which checks unit files.
+    SystemdAnalyze,
     /// A PostgreSQL server and its client.
     Postgres,
     /// PostgreSQL versions other than the system's. See [`postgres_of`](super::postgres_of).
@@ -160,6 +168,10 @@ fn missing_packages(needs: &[Need]) -> Vec<&'static str> {
                 require(Path::new("/usr/include/openssl/ssl.h").is_file() || has_openssl_by_pkg_config(), "libssl-dev");
             }
             Need::Vendored => require(has_perl_modules(), "perl"),
+            Need::Packaging => require(["dpkg-shlibdeps", "strip"].into_iter().all(is_program), "dpkg-dev"),
+            Need::Buildah => require(is_program("buildah"), "buildah"),
+            Need::Debootstrap => require(Path::new("/usr/sbin/debootstrap").is_file(), "debootstrap"),
+            Need::SystemdAnalyze => require(is_program("systemd-analyze"), "systemd"),
             Need::Postgres => {
                 require(postgres_programs().is_some(), "postgresql");
                 require(is_program("psql"), "postgresql-client");

@@ -1,0 +1,51 @@
+//! Builds the unchanged Dockerfile on stand-in base images, and runs the result.
+
+use std::path::Path;
+
+use serde_json::Value;
+use walpost_testkit::servers::Buildah;
+
+use super::{CONFIG, assert_relays, assert_stripped};
+use crate::documentation::{read, root};
+use crate::rig::WALPOST;
+
+/// Installs a `cargo` that compiles nothing, and puts the binary under test where a release build would.
+const STAND_IN_CARGO: &str = r"printf '#!/bin/sh\ntest -f Cargo.lock && install -D /prebuilt target/release/walpost\n' \
+    >/usr/local/bin/cargo
+chmod +x /usr/local/bin/cargo";
+
+/// Creates images with the names that the Dockerfile's `FROM` lines use.
+fn create_base_images(buildah: &Buildah) {
+    let dockerfile = read("Dockerfile");
+    let bases: Vec<_> = dockerfile.lines().filter_map(|line| line.strip_prefix("FROM ")?.split(' ').next()).collect();
+    let [rust, debian] = bases[..] else { panic!("expected two stages: {bases:?}") };
+    let base = buildah.debian().unwrap();
+    base.commit(debian).unwrap();
+    base.copy(Path::new(&*WALPOST), "/prebuilt").unwrap();
+    base.shell(STAND_IN_CARGO).unwrap();
+    base.commit(rust).unwrap();
+}
+
+#[test]
+#[ignore = "slow: builds the container image"]
+fn image_relays_events_as_a_numeric_user() {
+    let buildah = Buildah::new().unwrap_or_else(|error| panic!("{error}"));
+    create_base_images(&buildah);
+    buildah.call(&["build", "--pull-never", "--network=host", "--tag=walpost", root().to_str().unwrap()]).unwrap();
+
+    let image: Value = serde_json::from_str(&buildah.call(&["inspect", "--type=image", "walpost"]).unwrap()).unwrap();
+    let settings = &image["OCIv1"]["config"];
+    assert_eq!(settings["User"], "65532:65532");
+    let container = buildah.container("walpost").unwrap();
+    assert_eq!(container.shell("echo $(id -u):$(id -g)").unwrap(), "65532:65532");
+    container.shell("touch /var/lib/walpost/checkpoint; test -s /etc/ssl/certs/ca-certificates.crt").unwrap();
+    assert_stripped(&container.root().unwrap().join("usr/local/bin/walpost"));
+
+    // `buildah run` applies the image's user and environment, but not its entry point and command.
+    let words = ["Entrypoint", "Cmd"].into_iter().flat_map(|key| settings[key].as_array().unwrap());
+    let command: Vec<&str> = words.map(|word| word.as_str().unwrap()).collect();
+    assert_relays("image", |config, until| {
+        let volume = format!("--volume={}:{CONFIG}:ro", config.display());
+        container.run(&[&volume], &[&command, until].concat()).unwrap();
+    });
+}

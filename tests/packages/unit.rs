@@ -1,0 +1,45 @@
+//! The systemd unit and its example configuration in `deploy/systemd`.
+
+use std::fs;
+use std::process::Command;
+
+use walpost::exit::Exit;
+use walpost_testkit::servers::{Need, Scratch, install};
+
+use super::{output_of, setting};
+use crate::documentation::{assert_valid, read};
+use crate::rig::WALPOST;
+
+const UNIT: &str = "deploy/systemd/walpost.service";
+
+/// The highest exposure that `systemd-analyze security` may report, on its scale from 0 to 100.
+const MAX_EXPOSURE: u32 = 20;
+
+#[test]
+fn example_configuration_is_valid() {
+    assert_valid(&read("deploy/systemd/walpost.toml"), "deploy/systemd/walpost.toml");
+}
+
+#[test]
+fn unit_restarts_unless_an_operator_must_act() {
+    let not_failures_of_run = [Exit::Success, Exit::Findings, Exit::Unwell];
+    let temporary =
+        [Exit::Unexpected, Exit::OutputClosed, Exit::ForcedStop, Exit::Unreachable, Exit::SlotBusy, Exit::InRecovery];
+    let permanent = Exit::ALL.iter().filter(|exit| !not_failures_of_run.contains(exit) && !temporary.contains(exit));
+    let codes: Vec<String> = permanent.map(|exit| exit.code().to_string()).collect();
+    assert_eq!(setting(&read(UNIT), "RestartPreventExitStatus"), codes.join(" "));
+}
+
+#[test]
+#[ignore = "slow: installs systemd-analyze"]
+fn systemd_accepts_the_unit_and_rates_it_as_hardened() {
+    install(&[Need::SystemdAnalyze]).unwrap();
+    let directory = Scratch::new("unit").unwrap();
+    let unit = directory.path().join("walpost.service");
+    // `verify` checks that the program exists.
+    fs::write(&unit, read(UNIT).replace("/usr/local/bin/walpost", &WALPOST)).unwrap();
+    // Without `--recursive-errors`, an unknown key does not fail the check.
+    output_of(Command::new("systemd-analyze").args(["verify", "--man=no", "--recursive-errors=no"]).arg(&unit));
+    let threshold = format!("--threshold={MAX_EXPOSURE}");
+    output_of(Command::new("systemd-analyze").args(["security", "--offline=true", &threshold]).arg(&unit));
+}

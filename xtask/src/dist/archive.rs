@@ -1,0 +1,57 @@
+//! Builds the release archive: the binary, shell completions, man pages, documentation, licence notices and the SBOM.
+
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::Result;
+
+use super::components::Component;
+use super::files::{copy, create_parent, output_of, write};
+use super::{notices, sbom};
+use crate::steps::workspace;
+
+/// The name of the SBOM inside the packages.
+pub(super) const SBOM: &str = "sbom.cdx.json";
+
+/// The documentation, and the files and directories that it links to.
+pub(super) const DOCUMENTS: &[&str] = &[
+    "README.md",
+    "CHANGELOG.md",
+    "CONTRIBUTING.md",
+    "LICENSE-APACHE",
+    "LICENSE-MIT",
+    "deploy",
+    "docs",
+    "examples",
+    "migrations",
+    "tests/conformance/README.md",
+];
+
+const SHELLS: &[(&str, &str)] = &[("bash", "walpost.bash"), ("zsh", "_walpost"), ("fish", "walpost.fish")];
+
+/// Writes the archive's files to the new directory `staged`.
+pub(super) fn stage(program: &Path, components: &[Component], staged: &Path) -> Result<()> {
+    let binary = staged.join("walpost");
+    create_parent(&binary)?;
+    output_of(Command::new("strip").arg("-o").arg(&binary).arg(program))?;
+    for (shell, file) in SHELLS {
+        let script = output_of(Command::new(&binary).args(["completions", shell]))?;
+        write(&staged.join("completions").join(file), script)?;
+    }
+    create_parent(&staged.join("man/walpost.1"))?;
+    output_of(Command::new(&binary).arg("man").arg(staged.join("man")))?;
+    for document in DOCUMENTS {
+        copy(&workspace().join(document), &staged.join(document))?;
+    }
+    write(&staged.join("NOTICES"), notices::render(components)?)?;
+    write(&staged.join(SBOM), format!("{:#}\n", sbom::render(components)?))
+}
+
+/// Packs the directory `name` in `parent` into `archive`.
+pub(super) fn pack(parent: &Path, name: &str, archive: &Path) -> Result<()> {
+    let mut tar = Command::new("tar");
+    tar.args(["--sort=name", "--owner=0", "--group=0", "--numeric-owner", "--mtime=@0", "--mode=go=rX,u+rw,a-s"]);
+    // `gzip -n` omits the input's name and timestamp.
+    tar.args(["--use-compress-program", "gzip -9n", "-cf"]).arg(archive).arg("-C").arg(parent).arg(name);
+    output_of(&mut tar).map(drop)
+}
