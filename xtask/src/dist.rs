@@ -30,8 +30,8 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The cargo features of a release build.
 const FEATURES: &str = "vendored,msk-iam";
 
-/// The test that publishes events from PostgreSQL to Kafka.
-const DELIVERY: &str = "committed_events_arrive_once";
+/// A test that publishes events from PostgreSQL to Kafka. It must tolerate the warnings that a new broker causes.
+const DELIVERY: &str = "rows_committed_before_the_relay_starts_arrive";
 
 /// The smoke tests: TLS and SASL connections, every compression codec, delivery, completions, man pages and the
 /// archive's contents. They fail if a library was not linked in.

@@ -1,7 +1,8 @@
 //! Lists the software in the binary: the linked crates, and the C libraries that some of them compile from source.
 //!
 //! The list comes from `cargo tree`, which resolves features as a build of walpost does. `cargo metadata` supplies only
-//! the details, because its graph also has the features and dependencies of tests.
+//! the details, because its graph also has the features and dependencies of tests. A crate is listed even if the
+//! linker discards all of its code.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
