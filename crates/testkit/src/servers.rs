@@ -27,8 +27,10 @@ mod pgbouncer;
 mod ports;
 mod postgres;
 mod process;
+mod prometheus;
 mod scratch;
 mod shared;
+mod tools;
 mod versions;
 mod wait;
 
@@ -51,8 +53,10 @@ pub use postgres::{Authentication, Database, Postgres, PostgresBuilder, Postgres
 #[cfg(feature = "clients")]
 pub(crate) use process::tail;
 pub use process::{Identity, Signal, dependent, signal_group, spawn_dependent};
+pub use prometheus::Prometheus;
 pub use scratch::{Scratch, sweep};
 pub use shared::{KAFKA_VARIABLE, POSTGRES_VARIABLE, shared_kafka, shared_postgres};
+pub use tools::Tool;
 pub use versions::{postgres_of, postgres_versions};
 pub use wait::{Patience, wait_until};
 

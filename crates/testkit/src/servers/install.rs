@@ -268,6 +268,11 @@ fn install_packages(packages: &[&'static str], needs: &[Need]) -> Result<()> {
     }
 }
 
+/// Runs `apt-get update`.
+pub(super) fn update_package_lists() -> Result<()> {
+    apt_get(!is_root()?, &["update"])
+}
+
 fn can_sudo() -> bool {
     let status = Command::new("sudo").args(["-n", "true"]).stdin(Stdio::null()).stderr(Stdio::null()).status();
     status.is_ok_and(|status| status.success())

@@ -1,0 +1,108 @@
+//! Installs command-line tools from conda-forge, PyPI or Debian, each into its own directory.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use super::install::{install_dependencies, lock, update_package_lists};
+use super::process::run;
+use super::scratch::{create_dir, write_file};
+use super::{Error, Need, Result, Scratch, services_folder};
+
+/// A program that checks the files in `deploy/` or the configuration schema.
+#[derive(Clone, Copy, Debug)]
+pub struct Tool {
+    source: Source,
+    package: &'static str,
+    program: &'static str,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Source {
+    /// This version from conda-forge.
+    Conda(&'static str),
+    /// This version from PyPI.
+    PyPi(&'static str),
+    /// Debian's package. It is only unpacked, because installing it would start a service on all interfaces.
+    Debian,
+}
+
+impl Tool {
+    /// The Prometheus server.
+    pub(super) const PROMETHEUS: Self = Self::new(Source::Debian, "prometheus");
+    /// Checks and tests Prometheus rules.
+    pub const PROMTOOL: Self = Self { program: "promtool", ..Self::PROMETHEUS };
+    /// Lints and renders Helm charts.
+    pub const HELM: Self = Self { program: "helm", ..Self::new(Source::Conda("4.2.0"), "kubernetes-helm") };
+    /// Parses Compose files, which needs no Docker daemon.
+    pub const COMPOSE: Self = Self::new(Source::Conda("5.5.1"), "docker-compose");
+    /// Validates manifests against the Kubernetes schemas that it bundles.
+    pub const KUBERNETES_VALIDATE: Self = Self::new(Source::PyPi("1.37.0"), "kubernetes-validate");
+    /// Validates TOML against a JSON Schema. Even Better TOML is built on it.
+    pub const TAPLO: Self = Self::new(Source::PyPi("0.9.3"), "taplo");
+
+    const fn new(source: Source, package: &'static str) -> Self {
+        Self { source, package, program: package }
+    }
+
+    /// Returns a command for the program, and installs it first if necessary.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the installation does. Packages from conda-forge need `micromamba` on the `PATH`.
+    pub fn command(self) -> Result<Command> {
+        self.path().map(Command::new)
+    }
+
+    pub(super) fn path(self) -> Result<PathBuf> {
+        let (version, programs) = match self.source {
+            Source::Conda(version) | Source::PyPi(version) => (version, "bin"),
+            Source::Debian => ("debian", "usr/bin"),
+        };
+        let root = services_folder().join(format!("{}-{version}", self.package));
+        // Written last, so that an interrupted installation is repeated.
+        let marker = root.join("installed");
+        if !marker.exists() {
+            if matches!(self.source, Source::PyPi(_)) {
+                install_dependencies(&[Need::Python])?;
+            }
+            let _lock = lock()?;
+            // Another test may have installed it while this one waited for the lock.
+            if !marker.exists() {
+                eprintln!("installing {}", self.package);
+                self.install(&root)?;
+                write_file(&marker, "")?;
+            }
+        }
+        Ok(root.join(programs).join(self.program))
+    }
+
+    fn install(self, root: &Path) -> Result<()> {
+        let package = self.package;
+        match self.source {
+            Source::Conda(version) => {
+                let create = ["create", "-q", "-y", "-c", "conda-forge", &format!("{package}=={version}"), "-p"];
+                call("micromamba", |micromamba| micromamba.args(create).arg(root))
+            }
+            Source::PyPi(version) => {
+                call("python3", |python| python.args(["-m", "venv"]).arg(root))?;
+                call(root.join("bin/pip"), |pip| pip.args(["install", "--quiet", &format!("{package}=={version}")]))
+            }
+            Source::Debian => {
+                let downloads = Scratch::new("download")?;
+                let download = || call("apt-get", |apt| apt.args(["download", package]).current_dir(downloads.path()));
+                download().or_else(|_| update_package_lists().and_then(|()| download()))?;
+                create_dir(root)?;
+                let files = fs::read_dir(downloads.path()).map_err(Error::io("list the downloaded packages"))?;
+                files.flatten().try_for_each(|deb| call("dpkg-deb", |dpkg| dpkg.arg("-x").arg(deb.path()).arg(root)))
+            }
+        }
+    }
+}
+
+/// Runs a program with the arguments that `prepare` adds.
+fn call(program: impl AsRef<Path>, prepare: impl FnOnce(&mut Command) -> &mut Command) -> Result<()> {
+    let mut command = Command::new(program.as_ref());
+    let what = format!("{:?}", prepare(&mut command));
+    run(command, &what).map(drop)
+}
