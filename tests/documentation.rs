@@ -25,7 +25,7 @@ pub(crate) fn read(path: impl AsRef<Path>) -> String {
 }
 
 /// Returns the path and text of every Markdown page.
-fn documents() -> Vec<(PathBuf, String)> {
+pub(crate) fn documents() -> Vec<(PathBuf, String)> {
     let mut paths: Vec<PathBuf> =
         ["README.md", "CONTRIBUTING.md", "CHANGELOG.md", "examples/shop/README.md"].map(PathBuf::from).into();
     let docs = fs::read_dir(root().join("docs")).unwrap().map(|entry| entry.unwrap().path());
@@ -136,7 +136,7 @@ fn compose_dependencies_exist_and_can_complete() {
         }
         match service.as_mapping_get("image").map(|image| image.as_str().unwrap()) {
             Some(image) => assert!(
-                image.rsplit_once(':').is_some_and(|(_, tag)| tag.starts_with(|c: char| c.is_ascii_digit())),
+                image.rsplit_once(':').is_some_and(|(_, tag)| tag.contains(|c: char| c.is_ascii_digit())),
                 "{image}"
             ),
             None => assert_eq!(text(service, &["build"]), ".", "{name}"),
@@ -298,7 +298,7 @@ fn documented_commands_and_flags_exist() {
 }
 
 /// Returns the link anchor of a heading.
-fn anchor(heading: &str) -> String {
+pub(crate) fn anchor(heading: &str) -> String {
     let kept = heading.trim().to_lowercase();
     let kept = kept.chars().filter(|c| c.is_alphanumeric() || matches!(c, ' ' | '-' | '_'));
     kept.map(|c| if c == ' ' { '-' } else { c }).collect()

@@ -13,6 +13,7 @@ mod codes;
 mod commands;
 mod compat;
 mod config;
+mod config_schema;
 mod crash;
 mod dead_letters;
 mod delivery;

@@ -268,6 +268,9 @@ enum Config {
     Check(ConfigFile),
     /// Print the configuration reference as Markdown
     Reference,
+    /// Print a JSON Schema of the configuration, for editors
+    #[command(after_long_help = "Example:\n  walpost config schema > walpost.schema.json")]
+    Schema,
     /// Print the command-line reference, with exit codes, as Markdown
     Cli,
     /// Print the metrics reference as Markdown
@@ -338,6 +341,7 @@ fn perform(command: Command) -> Exit {
         Command::Config(Config::New(new)) => finish(commands::config_new(new.into_options())),
         Command::Config(Config::Check(config)) => check_config(&config.path),
         Command::Config(Config::Reference) => print(&config::reference::render()),
+        Command::Config(Config::Schema) => print(&config::schema::render()),
         Command::Completions { shell } => write_out(&commands::completions(Cli::command(), shell)),
         Command::Man { folder } => finish(async move { commands::man(Cli::command(), &folder) }),
         Command::Config(Config::Cli) => print(&reference::render(Cli::command())),

@@ -16,6 +16,7 @@ mod overrides;
 pub mod raw;
 mod reader;
 pub mod reference;
+pub(crate) mod schema;
 pub mod settings;
 pub(crate) mod spelling;
 pub(crate) mod table_name;

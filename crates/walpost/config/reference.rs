@@ -20,6 +20,10 @@ prints one line per error, up to 100. An unknown key is an error.
 `-c` may come before or after the subcommand, and `-c -` reads standard input. The file must be smaller than 1 MiB, and
 may be UTF-8 or UTF-16, with or without a byte order mark. The same applies to each `${file:…}`.
 
+For completion and validation in an editor, run `walpost config schema > walpost.schema.json` and make
+`#:schema ./walpost.schema.json` the first line of the file. Taplo and Even Better TOML then check names and types,
+while `walpost config check` also checks ranges and conflicts.
+
 This minimal configuration prints records to standard output:
 
 ```toml
@@ -142,7 +146,7 @@ fn render_options<O>(page: &mut String, known: &[KnownOption<O>]) {
 }
 
 /// Joins the wrapped lines of a doc comment, so that each paragraph or list item is one line of Markdown.
-fn markdown(doc: &[&str]) -> String {
+pub(super) fn markdown(doc: &[&str]) -> String {
     let mut text = String::new();
     for line in doc.iter().map(|line| line.trim()) {
         if line.is_empty() {
