@@ -4,6 +4,9 @@
 #     values (gen_random_uuid(), 'Order', '1', 'OrderCreated', '{\"total\": 10}')"
 #   docker compose exec kafka /opt/kafka/bin/kafka-console-consumer.sh --bootstrap-server kafka:9092 \
 #     --topic outbox.event.Order --from-beginning --property print.key=true --property print.headers=true
+#
+# `docker compose --profile monitoring up --build` adds Prometheus (http://127.0.0.1:9090) and Grafana
+# (http://127.0.0.1:3000).
 name: walpost
 
 services:
@@ -69,6 +72,28 @@ services:
       init: { condition: service_completed_successfully }
       topics: { condition: service_completed_successfully }
 
+  prometheus:
+    profiles: [monitoring]
+    image: prom/prometheus:v3.5.0
+    ports: ["127.0.0.1:9090:9090"]
+    volumes:
+      - ./deploy/prometheus:/etc/prometheus:ro
+
+  grafana:
+    profiles: [monitoring]
+    image: grafana/grafana:12.1.0
+    ports: ["127.0.0.1:3000:3000"]
+    environment:
+      # Read-only access without a login, and no admin account with a default password.
+      GF_AUTH_ANONYMOUS_ENABLED: "true"
+      GF_AUTH_DISABLE_LOGIN_FORM: "true"
+      GF_SECURITY_DISABLE_INITIAL_ADMIN_CREATION: "true"
+      GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /etc/grafana/dashboards/walpost.json
+    volumes:
+      - ./deploy/grafana/provisioning/datasources:/etc/grafana/provisioning/datasources:ro
+      - ./deploy/grafana/provisioning/dashboards:/etc/grafana/provisioning/dashboards:ro
+      - ./deploy/grafana/dashboards:/etc/grafana/dashboards:ro
+
 configs:
   walpost:
     content: |
@@ -85,3 +110,6 @@ configs:
 
       [sink.kafka]
       "bootstrap.servers" = "kafka:9092"
+
+      [http]
+      listen = "0.0.0.0:9464"

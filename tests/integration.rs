@@ -17,6 +17,7 @@ mod config_schema;
 mod crash;
 mod dead_letters;
 mod delivery;
+mod deploy;
 mod describing;
 mod diagnosis;
 mod documentation;

@@ -1,0 +1,51 @@
+{{- define "walpost.name" -}}
+{{- $name := contains "walpost" .Release.Name | ternary .Release.Name (printf "%s-walpost" .Release.Name) -}}
+{{- $name | trunc 63 | trimSuffix "-" -}}
+{{- end -}}
+
+{{- define "walpost.selector" -}}
+app.kubernetes.io/name: walpost
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end -}}
+
+{{- define "walpost.labels" -}}
+{{ include "walpost.selector" . }}
+app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+{{- end -}}
+
+{{/* The port of config.http.listen. */}}
+{{- define "walpost.port" -}}
+{{- $listen := dig "http" "listen" "" .Values.config | toString -}}
+{{- if not (regexMatch `^(0\.0\.0\.0|\[::\]|\*)?:[1-9][0-9]*$` $listen) -}}
+{{- fail (printf "the probes cannot reach config.http.listen %q; use 0.0.0.0:PORT or [::]:PORT" $listen) -}}
+{{- end -}}
+{{- splitList ":" $listen | last -}}
+{{- end -}}
+
+{{/*
+Renders .table as TOML. .path is the prefix of its subtables' names. Helm's toToml can write 5000 as 5000.0, which the
+relay rejects, so the values are written as JSON, which spells strings, numbers, booleans and lists like TOML.
+*/}}
+{{- define "walpost.toml" -}}
+{{- $subtables := "" -}}
+{{- range $key, $value := .table -}}
+  {{- $name := print $.path (regexMatch "^[A-Za-z0-9_-]+$" $key | ternary $key (toJson $key)) -}}
+  {{- if kindIs "map" $value -}}
+    {{- $body := include "walpost.toml" (dict "table" $value "path" (print $name ".")) -}}
+    {{- $subtables = printf "%s\n[%s]\n%s" $subtables $name $body -}}
+  {{- else if and (kindIs "slice" $value) (kindIs "map" (first $value)) -}}
+    {{- range $value -}}
+      {{- $body := include "walpost.toml" (dict "table" . "path" (print $name ".")) -}}
+      {{- $subtables = printf "%s\n[[%s]]\n%s" $subtables $name $body -}}
+    {{- end -}}
+  {{- else if not (kindIs "invalid" $value) -}}
+    {{- printf "%s = %s\n" (trimPrefix $.path $name) (toRawJson $value) -}}
+  {{- end -}}
+{{- end -}}
+{{- $subtables -}}
+{{- end -}}
+
+{{- define "walpost.config" -}}
+{{- include "walpost.toml" (dict "table" .Values.config "path" "") | trim -}}
+{{- end -}}

@@ -1,0 +1,87 @@
+image:
+  # The image that you built from the Dockerfile and pushed.
+  repository: walpost
+  # Defaults to the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# In WAL mode, one replica publishes and the others stand by. In poll mode, up to 16 replicas share the work.
+replicaCount: 2
+
+# The content of walpost.toml; see docs/configuration.md. It is stored in a ConfigMap, so keep passwords out of it.
+config:
+  source: {}
+  #   mode: wal
+  #   url: postgres://walpost@postgres:5432/app?sslmode=verify-full
+  outbox:
+    - table: public.outbox
+  sink:
+    type: kafka
+    # kafka:
+    #   bootstrap.servers: kafka:9092
+  http:
+    # The probes and the PodMonitor use this port. Use "[::]:9464" in an IPv6 cluster.
+    listen: "0.0.0.0:9464"
+  log:
+    format: json
+
+secret:
+  # An existing Secret. Its keys appear as files in /run/secrets/walpost, for settings such as source.password_file.
+  name: ""
+  # Environment variables, each with the key of the Secret that holds its value. A change takes effect at a restart.
+  env: {}
+  #   PGPASSWORD: postgres-password
+  #   WALPOST_SINK__KAFKA__SASL_PASSWORD: kafka-password
+  #   WALPOST_HTTP__TOKEN: http-token
+
+# Further entries for the container's env and volumeMounts, and for the pod's volumes.
+extraEnv: []
+extraVolumeMounts: []
+extraVolumes: []
+
+# Raise the memory limit together with config.limits.
+resources:
+  requests: { cpu: 100m, memory: 128Mi }
+  limits: { memory: 512Mi }
+
+# Keep it longer than config.stop.timeout_ms.
+terminationGracePeriodSeconds: 60
+# A rollout keeps the old pod until the new one has been ready for this long. The relay exits on a fatal error at
+# startup, so such an error stops the rollout.
+minReadySeconds: 15
+
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  # Lets the relay read the Secret's files, which are not world-readable.
+  fsGroup: 65532
+  seccompProfile: { type: RuntimeDefault }
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: { drop: [ALL] }
+
+# An existing service account, such as one with a cloud role. The relay does not use the Kubernetes API.
+serviceAccountName: ""
+podAnnotations: {}
+podLabels: {}
+priorityClassName: ""
+nodeSelector: {}
+tolerations: []
+# By default, the replicas prefer different nodes.
+affinity: {}
+
+# These two need the Prometheus Operator. Give them the labels that your Prometheus selects.
+podMonitor:
+  # Scrapes every replica, including standbys. Sends the token if secret.env has WALPOST_HTTP__TOKEN.
+  enabled: false
+  labels: {}
+  interval: 15s
+prometheusRule:
+  # The rules cover every relay that Prometheus scrapes, so enable them in one release only.
+  enabled: false
+  labels: {}
+  # Alerts to omit, for example to replace them with rules that have other thresholds.
+  exclude: []

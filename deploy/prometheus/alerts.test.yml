@@ -1,0 +1,343 @@
+# Unit tests for alerts.yml: `promtool test rules alerts.test.yml`. Series have one sample a minute.
+rule_files: [alerts.yml]
+evaluation_interval: 1m
+
+tests:
+  - name: a takeover is quiet, and two unready instances fire
+    interval: 1m
+    input_series:
+      - { series: 'walpost_ready{job="orders", instance="a"}', values: 1x4 0x15 }
+      - { series: 'walpost_ready{job="orders", instance="b"}', values: 0x5 1x4 0x9 }
+      - { series: 'walpost_ready{job="invoices", instance="a"}', values: 1x20 }
+    alert_rule_test:
+      - { alertname: WalpostNobodyPublishes, eval_time: 8m, exp_alerts: [] }
+      - { alertname: WalpostNobodyPublishes, eval_time: 12m, exp_alerts: [] }
+      - alertname: WalpostNobodyPublishes
+        eval_time: 13m
+        exp_alerts: &NobodyPublishes
+          - exp_labels: { severity: critical, job: orders }
+            exp_annotations:
+              summary: No instance of orders is ready
+              runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#no-relay-is-ready
+
+  - name: a relay that vanishes fires while another one is ready
+    interval: 1m
+    input_series:
+      - { series: 'walpost_ready{job="orders", instance="a"}', values: 1x4 stale }
+      - { series: 'walpost_ready{job="invoices", instance="a"}', values: 1x60 }
+    alert_rule_test:
+      - { alertname: WalpostNobodyPublishes, eval_time: 6m, exp_alerts: [] }
+      - { alertname: WalpostNobodyPublishes, eval_time: 7m, exp_alerts: *NobodyPublishes }
+      - { alertname: WalpostNobodyPublishes, eval_time: 60m, exp_alerts: *NobodyPublishes }
+
+  - name: lag fires once for all polling instances
+    interval: 1m
+    input_series:
+      - { series: 'walpost_behind_seconds{job="orders", instance="a"}', values: 60x4 61x9 }
+      - { series: 'walpost_behind_seconds{job="orders", instance="b"}', values: 0x4 70x9 }
+    alert_rule_test:
+      - { alertname: WalpostBehind, eval_time: 6m, exp_alerts: [] }
+      - alertname: WalpostBehind
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: orders }
+            exp_annotations:
+              summary: orders is lagging; see /readyz for the cause
+              runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#events-are-late
+
+  - name: a pending event grows old
+    interval: 1m
+    input_series:
+      - { series: 'walpost_oldest_pending_age_seconds{job="orders", instance="a"}', values: 0+60x20 }
+    alert_rule_test:
+      - { alertname: WalpostPendingEventOld, eval_time: 17m, exp_alerts: [] }
+      - alertname: WalpostPendingEventOld
+        eval_time: 18m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: orders }
+            exp_annotations:
+              summary: An event of orders has been pending for more than 15 minutes
+              runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#events-are-late
+
+  - name: slow events fire, while fast and idle relays are quiet
+    interval: 1m
+    input_series:
+      - { series: 'walpost_commit_to_ack_seconds_bucket{job="orders", instance="a", le="5"}', values: 0+90x30 }
+      - { series: 'walpost_commit_to_ack_seconds_bucket{job="orders", instance="a", le="10"}', values: 0+100x30 }
+      - { series: 'walpost_commit_to_ack_seconds_bucket{job="orders", instance="a", le="+Inf"}', values: 0+100x30 }
+      - { series: 'walpost_commit_to_ack_seconds_bucket{job="fast", instance="a", le="5"}', values: 0+999x30 }
+      - { series: 'walpost_commit_to_ack_seconds_bucket{job="fast", instance="a", le="10"}', values: 0+1000x30 }
+      - { series: 'walpost_commit_to_ack_seconds_bucket{job="fast", instance="a", le="+Inf"}', values: 0+1000x30 }
+      - { series: 'walpost_commit_to_ack_seconds_bucket{job="idle", instance="a", le="5"}', values: 7x30 }
+      - { series: 'walpost_commit_to_ack_seconds_bucket{job="idle", instance="a", le="10"}', values: 9x30 }
+      - { series: 'walpost_commit_to_ack_seconds_bucket{job="idle", instance="a", le="+Inf"}', values: 9x30 }
+    alert_rule_test:
+      - { alertname: WalpostHighLatency, eval_time: 15m, exp_alerts: [] }
+      - alertname: WalpostHighLatency
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: orders }
+            exp_annotations:
+              summary: The 99th percentile latency of orders is above 5 seconds
+              runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#events-are-late
+
+  - name: the breaker stays open or half open
+    interval: 1m
+    input_series:
+      - { series: 'walpost_circuit_breaker_state{job="orders", instance="a", state="closed"}', values: 1 0 1 1 0 0 0 }
+      - { series: 'walpost_circuit_breaker_state{job="orders", instance="a", state="open"}', values: 0 1 0 0 1 0 1 }
+      - series: 'walpost_circuit_breaker_state{job="orders", instance="a", state="half_open"}'
+        values: 0 0 0 0 0 1 0
+    alert_rule_test:
+      - { alertname: WalpostCircuitBreakerOpen, eval_time: 3m, exp_alerts: [] }
+      - { alertname: WalpostCircuitBreakerOpen, eval_time: 5m, exp_alerts: [] }
+      - alertname: WalpostCircuitBreakerOpen
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: orders, instance: a, state: closed }
+            exp_annotations:
+              summary: a of orders has paused delivery to Kafka
+              runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#the-circuit-breaker-is-open
+
+  - name: constant retries fire, and a burst is quiet
+    interval: 1m
+    input_series:
+      - { series: 'walpost_retries_total{job="orders", instance="a"}', values: 0+3x30 }
+      - { series: 'walpost_retries_total{job="burst", instance="a"}', values: 0 500x30 }
+    alert_rule_test:
+      - { alertname: WalpostRetries, eval_time: 15m, exp_alerts: [] }
+      - alertname: WalpostRetries
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: orders }
+            exp_annotations:
+              summary: orders has been retrying deliveries for 15 minutes
+              runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#kafka-is-down
+
+  - name: an instance mostly waits for the rate limit
+    interval: 1m
+    input_series:
+      - { series: 'walpost_rate_limited_seconds_total{job="orders", instance="a"}', values: 0+55x40 }
+      - { series: 'walpost_rate_limited_seconds_total{job="orders", instance="b"}', values: 0+25x40 }
+    alert_rule_test:
+      - { alertname: WalpostRateLimited, eval_time: 30m, exp_alerts: [] }
+      - alertname: WalpostRateLimited
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: orders, instance: a }
+            exp_annotations:
+              summary: a of orders mostly waits for a rate limit in [limits]
+              runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#events-are-late
+
+  - name: rows are held
+    interval: 1m
+    input_series:
+      - { series: 'walpost_held_seconds{job="orders", instance="a", class="route"}', values: _ 0+60x5 }
+    alert_rule_test:
+      - { alertname: WalpostHeld, eval_time: 2m, exp_alerts: [] }
+      - alertname: WalpostHeld
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: orders, instance: a, class: route }
+            exp_annotations:
+              summary: orders holds all events after a failure of class route
+              runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#delivery-is-held
+
+  - name: frequent reconnects fire until they stop
+    interval: 1m
+    input_series:
+      - { series: 'walpost_reconnects_total{job="orders", instance="a", cause="postgres"}', values: 0+1x10 10x30 }
+      - { series: 'walpost_reconnects_total{job="orders", instance="a", cause="sink"}', values: 0x40 }
+    alert_rule_test:
+      - { alertname: WalpostReconnects, eval_time: 3m, exp_alerts: [] }
+      - alertname: WalpostReconnects
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: orders, instance: a, cause: postgres }
+            exp_annotations:
+              summary: a of orders keeps reconnecting (postgres)
+              runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#the-relay-keeps-reconnecting
+      - { alertname: WalpostReconnects, eval_time: 30m, exp_alerts: [] }
+
+  - name: dead letters fire once for all polling instances
+    interval: 1m
+    input_series:
+      - { series: 'walpost_dead_letters_open{job="orders", instance="a"}', values: 0 1 0 }
+      - { series: 'walpost_dead_letters_open{job="orders", instance="b"}', values: 0 1 0 }
+    alert_rule_test:
+      - { alertname: WalpostDeadLetters, eval_time: 0m, exp_alerts: [] }
+      - alertname: WalpostDeadLetters
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: orders }
+            exp_annotations:
+              summary: orders has open dead letters
+              runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#dead-letters-appear
+      - { alertname: WalpostDeadLetters, eval_time: 2m, exp_alerts: [] }
+
+  - name: the guard's limit is exceeded
+    interval: 1m
+    input_series:
+      - { series: 'walpost_guard_exceeded{job="orders", instance="a"}', values: 0 0 1x5 }
+      - { series: 'walpost_guard_exceeded{job="orders", instance="b"}', values: 0x7 }
+    alert_rule_test:
+      - { alertname: WalpostGuardExceeded, eval_time: 3m, exp_alerts: [] }
+      - alertname: WalpostGuardExceeded
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: orders }
+            exp_annotations:
+              summary: The retained WAL or the pending rows of orders exceed the limit in [guard]
+              runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#the-guard-warns
+
+  - name: the guard's estimate falls below an hour
+    interval: 1m
+    input_series:
+      - { series: 'walpost_guard_seconds_left{job="orders", instance="a"}', values: 3720-60x10 }
+    alert_rule_test:
+      - { alertname: WalpostGuardRunningOut, eval_time: 7m, exp_alerts: [] }
+      - alertname: WalpostGuardRunningOut
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: orders }
+            exp_annotations:
+              summary: The guard of orders estimates that less than an hour is left
+              runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#the-guard-warns
+
+  - name: the slot nears its limit, recovers, and is then dropped
+    interval: 1m
+    input_series:
+      - { series: 'walpost_slot_safe_bytes{job="orders", instance="a"}', values: 2e9 9e8 2e9 stale }
+      - { series: 'walpost_slot_wal_status{job="orders", instance="a", status="reserved"}', values: 1 1 1 0 }
+      - { series: 'walpost_slot_wal_status{job="orders", instance="a", status="missing"}', values: 0 0 0 1 }
+    alert_rule_test:
+      - { alertname: WalpostSlotNearItsLimit, eval_time: 0m, exp_alerts: [] }
+      - alertname: WalpostSlotNearItsLimit
+        eval_time: 1m
+        exp_alerts: &SlotNearItsLimit
+          - exp_labels: { severity: critical, job: orders }
+            exp_annotations:
+              summary: The slot of orders is close to max_slot_wal_keep_size, lost or missing
+              runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#wal-grows
+      - { alertname: WalpostSlotNearItsLimit, eval_time: 2m, exp_alerts: [] }
+      - { alertname: WalpostSlotNearItsLimit, eval_time: 3m, exp_alerts: *SlotNearItsLimit }
+
+  - name: the slot retains much WAL
+    interval: 1m
+    input_series:
+      - { series: 'walpost_slot_retained_bytes{job="orders", instance="a"}', values: 19e9x4 21e9x15 }
+    alert_rule_test:
+      - { alertname: WalpostRetainedWal, eval_time: 14m, exp_alerts: [] }
+      - alertname: WalpostRetainedWal
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: orders }
+            exp_annotations:
+              summary: The slot of orders retains 21GB of WAL
+              runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#wal-grows
+
+  - name: a transaction stays open
+    interval: 1m
+    input_series:
+      - { series: 'walpost_server_oldest_writer_seconds{job="orders", instance="a"}', values: 3600 3660 }
+    alert_rule_test:
+      - { alertname: WalpostOldWriter, eval_time: 0m, exp_alerts: [] }
+      - alertname: WalpostOldWriter
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: orders }
+            exp_annotations:
+              summary: A transaction on the server of orders has been open for more than an hour
+              runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#wal-grows
+
+  - name: a checkpoint is overdue
+    interval: 1m
+    input_series:
+      - { series: 'walpost_checkpoint_due_seconds{job="orders", instance="a"}', values: 0+60x5 }
+    alert_rule_test:
+      - { alertname: WalpostCheckpointNotWritten, eval_time: 1m, exp_alerts: [] }
+      - alertname: WalpostCheckpointNotWritten
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: orders, instance: a }
+            exp_annotations:
+              summary: orders cannot write its checkpoint
+              runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#checkpoints-fail
+
+  - name: a publication break fires for an hour
+    interval: 1m
+    input_series:
+      - { series: 'walpost_publication_breaks_total{job="orders", instance="a"}', values: 0x4 1x70 }
+    alert_rule_test:
+      - { alertname: WalpostPublicationBroke, eval_time: 4m, exp_alerts: [] }
+      - alertname: WalpostPublicationBroke
+        eval_time: 5m
+        exp_alerts: &PublicationBroke
+          - exp_labels: { severity: critical, job: orders }
+            exp_annotations:
+              summary: orders may have skipped rows; its log names the outbox
+              runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#events-are-missing
+      - { alertname: WalpostPublicationBroke, eval_time: 60m, exp_alerts: *PublicationBroke }
+      - { alertname: WalpostPublicationBroke, eval_time: 70m, exp_alerts: [] }
+
+  - name: slot metrics are absent and then old, and a polling relay is quiet
+    interval: 1m
+    input_series:
+      - { series: 'walpost_live{job="orders", instance="a"}', values: 1x10 }
+      - { series: 'walpost_slot_figures_age_seconds{job="orders", instance="a"}', values: _ _ _ 2 2 62+60x5 }
+      - { series: 'walpost_live{job="polling", instance="a"}', values: 1x10 }
+      - { series: 'walpost_poll_leases{job="polling", instance="a"}', values: 16x10 }
+    alert_rule_test:
+      - alertname: WalpostSlotMetricsStale
+        eval_time: 2m
+        exp_alerts: &SlotMetricsStale
+          - exp_labels: { severity: warning, job: orders, instance: a }
+            exp_annotations:
+              summary: a of orders cannot query its slot, so the WAL alerts cannot fire
+              runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#slot-metrics-are-stale
+      - { alertname: WalpostSlotMetricsStale, eval_time: 6m, exp_alerts: [] }
+      - { alertname: WalpostSlotMetricsStale, eval_time: 7m, exp_alerts: *SlotMetricsStale }
+
+  - name: buckets have no instance, and a relay without ordering is quiet
+    interval: 1m
+    input_series:
+      - { series: 'walpost_poll_leases{job="orders", instance="a"}', values: 8x15 }
+      - { series: 'walpost_poll_leases{job="orders", instance="b"}', values: 8x4 0x10 }
+      - { series: 'walpost_poll_leases{job="unordered", instance="a"}', values: 0x15 }
+    alert_rule_test:
+      - { alertname: WalpostBucketsUnleased, eval_time: 9m, exp_alerts: [] }
+      - alertname: WalpostBucketsUnleased
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: orders }
+            exp_annotations:
+              summary: The instances of orders poll only 8 of the 16 buckets
+              runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#a-polled-table-does-not-drain
+
+  - name: leases are lost repeatedly
+    interval: 1m
+    input_series:
+      - { series: 'walpost_poll_lost_leases_total{job="orders", instance="a"}', values: 0+1x10 }
+    alert_rule_test:
+      - { alertname: WalpostLeasesLost, eval_time: 3m, exp_alerts: [] }
+      - alertname: WalpostLeasesLost
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: orders }
+            exp_annotations:
+              summary: orders loses leases and publishes rows twice; raise poll.lease_ms
+              runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#consumers-see-duplicates
+
+  - name: rows keep failing
+    interval: 1m
+    input_series:
+      - { series: 'walpost_poll_retrying_rows{job="orders", instance="a"}', values: 0 0 3x10 }
+    alert_rule_test:
+      - { alertname: WalpostRowsRetrying, eval_time: 6m, exp_alerts: [] }
+      - alertname: WalpostRowsRetrying
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: orders }
+            exp_annotations:
+              summary: Rows of orders keep failing, and may become dead letters
+              runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#a-polled-table-does-not-drain

@@ -1,0 +1,184 @@
+# Alert rules for walpost in WAL mode and in poll mode. Test them with `promtool test rules alerts.test.yml`.
+#
+# Give each relay its own Prometheus job, shared by all its instances. Most rules aggregate by job, because a takeover
+# moves the work to another instance, and because several instances report the same slot or table.
+groups:
+  - name: walpost
+    rules:
+      - alert: WalpostNobodyPublishes
+        # A standby is never ready, so one ready instance is enough. The second term covers a relay that is no longer
+        # scraped, for a day. For a relay that may never have started, add absent(walpost_ready{job="…"}).
+        expr: |-
+          max by (job) (walpost_ready) == 0
+          or (max by (job) (last_over_time(walpost_ready[1d])) unless max by (job) (walpost_ready))
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "No instance of {{ $labels.job }} is ready"
+          runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#no-relay-is-ready
+
+      - alert: WalpostBehind
+        expr: max by (job) (walpost_behind_seconds) > 60
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} is lagging; see /readyz for the cause"
+          runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#events-are-late
+
+      - alert: WalpostPendingEventOld
+        expr: max by (job) (walpost_oldest_pending_age_seconds) > 900
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "An event of {{ $labels.job }} has been pending for more than 15 minutes"
+          runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#events-are-late
+
+      - alert: WalpostHighLatency
+        expr: histogram_quantile(0.99, sum by (job, le) (rate(walpost_commit_to_ack_seconds_bucket[5m]))) > 5
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The 99th percentile latency of {{ $labels.job }} is above 5 seconds"
+          runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#events-are-late
+
+      - alert: WalpostCircuitBreakerOpen
+        # The breaker alternates between open and half_open during an outage.
+        expr: walpost_circuit_breaker_state{state="closed"} == 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} of {{ $labels.job }} has paused delivery to Kafka"
+          runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#the-circuit-breaker-is-open
+
+      - alert: WalpostRetries
+        expr: sum by (job) (rate(walpost_retries_total[5m])) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} has been retrying deliveries for 15 minutes"
+          runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#kafka-is-down
+
+      - alert: WalpostRateLimited
+        expr: rate(walpost_rate_limited_seconds_total[5m]) > 0.5
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} of {{ $labels.job }} mostly waits for a rate limit in [limits]"
+          runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#events-are-late
+
+      - alert: WalpostHeld
+        expr: max by (job, instance, class) (walpost_held_seconds) > 60
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.job }} holds all events after a failure of class {{ $labels.class }}"
+          runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#delivery-is-held
+
+      - alert: WalpostReconnects
+        expr: increase(walpost_reconnects_total[15m]) > 5
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} of {{ $labels.job }} keeps reconnecting ({{ $labels.cause }})"
+          runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#the-relay-keeps-reconnecting
+
+      - alert: WalpostDeadLetters
+        expr: max by (job) (walpost_dead_letters_open) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} has open dead letters"
+          runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#dead-letters-appear
+
+      - alert: WalpostGuardExceeded
+        expr: max by (job) (walpost_guard_exceeded) == 1
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "The retained WAL or the pending rows of {{ $labels.job }} exceed the limit in [guard]"
+          runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#the-guard-warns
+
+      - alert: WalpostGuardRunningOut
+        expr: min by (job) (walpost_guard_seconds_left) < 3600
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "The guard of {{ $labels.job }} estimates that less than an hour is left"
+          runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#the-guard-warns
+
+  - name: walpost-wal
+    rules:
+      - alert: WalpostSlotNearItsLimit
+        # Adjust the threshold to max_slot_wal_keep_size.
+        expr: |-
+          min by (job) (walpost_slot_safe_bytes) < 1e9
+          or max by (job) (walpost_slot_wal_status{status=~"unreserved|lost|missing"}) == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "The slot of {{ $labels.job }} is close to max_slot_wal_keep_size, lost or missing"
+          runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#wal-grows
+
+      - alert: WalpostRetainedWal
+        # Adjust the threshold to the disk. Without max_slot_wal_keep_size, retained WAL can fill it.
+        expr: max by (job) (walpost_slot_retained_bytes) > 20e9
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The slot of {{ $labels.job }} retains {{ $value | humanize }}B of WAL"
+          runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#wal-grows
+
+      - alert: WalpostOldWriter
+        # An open transaction makes the slot retain WAL, even if the relay is healthy.
+        expr: max by (job) (walpost_server_oldest_writer_seconds) > 3600
+        labels: { severity: warning }
+        annotations:
+          summary: "A transaction on the server of {{ $labels.job }} has been open for more than an hour"
+          runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#wal-grows
+
+      - alert: WalpostCheckpointNotWritten
+        expr: walpost_checkpoint_due_seconds > 60
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} cannot write its checkpoint"
+          runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#checkpoints-fail
+
+      - alert: WalpostPublicationBroke
+        expr: sum by (job) (increase(walpost_publication_breaks_total[1h])) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.job }} may have skipped rows; its log names the outbox"
+          runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#events-are-missing
+
+      - alert: WalpostSlotMetricsStale
+        # A polling relay has no slot metrics.
+        expr: |-
+          walpost_slot_figures_age_seconds > 60
+          or (walpost_live unless on (job, instance) (walpost_slot_figures_age_seconds or walpost_poll_leases))
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} of {{ $labels.job }} cannot query its slot, so the WAL alerts cannot fire"
+          runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#slot-metrics-are-stale
+
+  - name: walpost-poll
+    rules:
+      - alert: WalpostBucketsUnleased
+        # With poll.ordering = "none", there are no leases. WalpostNobodyPublishes covers the loss of all instances.
+        expr: sum by (job) (walpost_poll_leases) > 0 < 16
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The instances of {{ $labels.job }} poll only {{ $value }} of the 16 buckets"
+          runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#a-polled-table-does-not-drain
+
+      - alert: WalpostLeasesLost
+        expr: sum by (job) (increase(walpost_poll_lost_leases_total[15m])) > 5
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} loses leases and publishes rows twice; raise poll.lease_ms"
+          runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#consumers-see-duplicates
+
+      - alert: WalpostRowsRetrying
+        expr: max by (job) (walpost_poll_retrying_rows) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Rows of {{ $labels.job }} keep failing, and may become dead letters"
+          runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#a-polled-table-does-not-drain

@@ -1,0 +1,53 @@
+//! The Prometheus alert rules.
+
+use serde_json::Value;
+use walpost_testkit::servers::Tool;
+
+use super::{ALERTS, assert_metrics_exist, items, output_of, yaml};
+use crate::documentation::{anchor, read};
+
+const UNIT_TESTS: &str = "deploy/prometheus/alerts.test.yml";
+
+fn rules() -> Vec<Value> {
+    let file = &yaml(&read(ALERTS))[0];
+    let rules: Vec<Value> = items(&file["groups"]).flat_map(|group| items(&group["rules"])).cloned().collect();
+    assert!(rules.len() > 10, "only {} rules", rules.len());
+    rules
+}
+
+#[test]
+fn alerts_read_existing_metrics() {
+    for rule in rules() {
+        assert_metrics_exist(rule["expr"].as_str().unwrap());
+    }
+}
+
+#[test]
+fn alerts_link_to_runbook_entries() {
+    let runbook = read("docs/runbook.md");
+    let url = |heading| format!("{}/blob/main/docs/runbook.md#{}", env!("CARGO_PKG_REPOSITORY"), anchor(heading));
+    let entries: Vec<String> = runbook.lines().filter_map(|line| line.strip_prefix("## ")).map(url).collect();
+    for rule in rules() {
+        let link = &rule["annotations"]["runbook_url"];
+        assert!(entries.iter().any(|entry| link == entry), "{}: {link}", rule["alert"]);
+    }
+}
+
+#[test]
+fn every_alert_fires_and_stays_quiet_in_a_unit_test() {
+    let file = &yaml(&read(UNIT_TESTS))[0];
+    let checks: Vec<&Value> = items(&file["tests"]).flat_map(|test| items(&test["alert_rule_test"])).collect();
+    for rule in rules() {
+        let own = checks.iter().filter(|check| check["alertname"] == rule["alert"]);
+        let fires: Vec<bool> = own.map(|check| items(&check["exp_alerts"]).next().is_some()).collect();
+        assert!(fires.contains(&true) && fires.contains(&false), "{}: {fires:?}", rule["alert"]);
+    }
+}
+
+#[test]
+#[ignore = "slow: installs Prometheus"]
+fn promtool_accepts_the_configuration_and_passes_the_unit_tests() {
+    let promtool = |arguments: &[&str]| output_of(Tool::PROMTOOL.command().unwrap().args(arguments));
+    promtool(&["check", "config", "--lint-fatal", "deploy/prometheus/prometheus.yml"]);
+    promtool(&["test", "rules", UNIT_TESTS]);
+}

@@ -1,0 +1,160 @@
+//! The Helm chart. It is rendered and validated, but not installed in a cluster.
+
+use std::process::Command;
+
+use serde_json::{Value, json};
+use walpost_testkit::servers::Tool;
+
+use super::{ALERTS, items, output_of, yaml};
+use crate::config::TempDir;
+use crate::documentation::{assert_valid, blocks, read};
+
+const CHART: &str = "deploy/helm/walpost";
+
+/// Sets every value that the example in the docs leaves out, and every type of configuration value.
+const POLLING: &str = r#"
+replicaCount: 3
+config:
+  name: orders
+  source: { mode: poll, url: "postgres://app@postgres/app", create: true, publication: [a, b] }
+  outbox:
+    - table: '"Order"."Outbox"'
+      router: { route.topic.replacement: "orders.${routedByValue}" }
+  sink:
+    kafka: { bootstrap.servers: "kafka:9092" }
+    topic_creation: { default.partitions: 6 }
+  limits: { in_flight_records: 5000, in_flight_bytes: 67108864 }
+  http: { listen: "[::]:8080" }
+  log: { level: null }
+image: { tag: "1.2" }
+imagePullSecrets: [{ name: registry }]
+extraEnv: [{ name: PGAPPNAME, value: orders }]
+extraVolumeMounts: [{ name: ca, mountPath: /etc/ca }]
+extraVolumes: [{ name: ca, configMap: { name: ca } }]
+serviceAccountName: orders
+podAnnotations: { team: orders }
+podLabels: { team: orders }
+priorityClassName: high
+nodeSelector: { pool: general }
+tolerations: [{ key: dedicated, operator: Exists }]
+affinity: { podAntiAffinity: {} }
+podMonitor: { enabled: true, labels: { release: prometheus } }
+prometheusRule: { enabled: true, labels: { release: prometheus }, exclude: [WalpostRetainedWal] }
+"#;
+
+fn documented_values() -> String {
+    let page = read("docs/deploy.md");
+    blocks(page.split("## Kubernetes").nth(1).unwrap(), "yaml")[0].to_owned()
+}
+
+fn helm(arguments: &[&str]) -> Command {
+    let mut helm = Tool::HELM.command().unwrap();
+    helm.args(arguments);
+    helm
+}
+
+/// The objects of a release.
+struct Release(Vec<Value>);
+
+impl Release {
+    /// Renders a chart, and asserts that Helm, the Kubernetes schemas and the relay accept the result.
+    fn checked(chart: &str, values: &str) -> Self {
+        let directory = TempDir::new();
+        let values = directory.write("values.yaml", values);
+        output_of(&mut helm(&["lint", "--strict", chart, "-f", &values]));
+        let release = Self(yaml(&output_of(&mut helm(&["template", "orders", chart, "-f", &values]))));
+        // The validator has no schemas for the Prometheus Operator's resources.
+        let built_in = release.0.iter().filter(|object| object["apiVersion"] != "monitoring.coreos.com/v1");
+        let manifests: Vec<String> = built_in.map(Value::to_string).collect();
+        let manifests = directory.write("manifests.yaml", &manifests.join("\n---\n"));
+        output_of(Tool::KUBERNETES_VALIDATE.command().unwrap().args(["--strict", &manifests]));
+        assert_valid(release.config(), CHART);
+        release
+    }
+
+    #[track_caller]
+    fn object(&self, kind: &str) -> &Value {
+        self.0.iter().find(|object| object["kind"] == kind).unwrap_or_else(|| panic!("no {kind}"))
+    }
+
+    fn config(&self) -> &str {
+        self.object("ConfigMap")["data"]["walpost.toml"].as_str().unwrap()
+    }
+
+    fn pod(&self) -> &Value {
+        &self.object("Deployment")["spec"]["template"]
+    }
+
+    fn container(&self) -> &Value {
+        &self.pod()["spec"]["containers"][0]
+    }
+}
+
+#[test]
+#[ignore = "slow: installs Helm and kubernetes-validate"]
+fn documented_values_give_a_hardened_relay_whose_standby_counts_as_ready() {
+    let release = Release::checked(CHART, &documented_values());
+    let (pod, container) = (release.pod(), release.container());
+    for probe in ["livenessProbe", "readinessProbe"] {
+        assert_eq!(container[probe]["httpGet"], json!({ "path": "/livez", "port": "http" }));
+    }
+    assert_eq!(container["ports"], json!([{ "name": "http", "containerPort": 9464 }]));
+    assert_eq!(pod["spec"]["securityContext"]["runAsUser"], 65532);
+    assert_eq!(container["securityContext"]["readOnlyRootFilesystem"], true);
+
+    let token = json!({ "name": "orders-walpost", "key": "token" });
+    let variable = json!({ "name": "WALPOST_HTTP__TOKEN", "valueFrom": { "secretKeyRef": token } });
+    assert!(items(&container["env"]).any(|entry| *entry == variable), "{container}");
+    let monitor = &release.object("PodMonitor")["spec"];
+    assert_eq!(monitor["podMetricsEndpoints"][0]["authorization"]["credentials"], token);
+    for (label, value) in monitor["selector"]["matchLabels"].as_object().unwrap() {
+        assert_eq!(&pod["metadata"]["labels"][label], value);
+    }
+    assert_eq!(release.object("PrometheusRule")["spec"], yaml(&read(ALERTS))[0]);
+}
+
+#[test]
+#[ignore = "slow: installs Helm and kubernetes-validate"]
+fn packaged_chart_renders_poll_mode_with_every_value() {
+    let directory = TempDir::new();
+    output_of(helm(&["package", CHART, "--destination"]).arg(directory.path()));
+    let package = std::fs::read_dir(directory.path()).unwrap().next().unwrap().unwrap().path();
+    let release = Release::checked(package.to_str().unwrap(), POLLING);
+    assert_eq!(release.object("Deployment")["spec"]["replicas"], 3);
+    assert_eq!(release.container()["readinessProbe"]["httpGet"]["path"], "/readyz");
+    assert_eq!(release.container()["ports"][0]["containerPort"], 8080);
+    assert_eq!(release.pod()["spec"]["serviceAccountName"], "orders");
+    for line in ["in_flight_bytes = 67108864", r#""route.topic.replacement" = "orders.${routedByValue}""#] {
+        assert!(release.config().contains(line), "{}", release.config());
+    }
+    assert!(release.object("PodMonitor")["spec"]["podMetricsEndpoints"][0].get("authorization").is_none());
+    let rules = release.object("PrometheusRule").to_string();
+    assert!(rules.contains("WalpostOldWriter") && !rules.contains("WalpostRetainedWal"), "{rules}");
+}
+
+#[test]
+#[ignore = "slow: installs Helm"]
+fn configuration_change_replaces_the_pods() {
+    let pod = |setting| Release(yaml(&output_of(&mut helm(&["template", CHART, "--set", setting])))).pod().clone();
+    assert_ne!(pod("config.log.level=info"), pod("config.log.level=debug"));
+}
+
+#[test]
+#[ignore = "slow: installs Helm"]
+fn values_that_cannot_work_are_rejected() {
+    for (setting, message) in [
+        ("config.http.listen=127.0.0.1:9464", "the probes cannot reach"),
+        ("config.http.listen=off", "the probes cannot reach"),
+        ("secret.env.PGPASSWORD=password", "secret.env needs secret.name"),
+        ("replicas=3", "replicas"),
+    ] {
+        let output = helm(&["template", CHART, "--set", setting]).output().unwrap();
+        let errors = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && errors.contains(message), "{setting}: {errors}");
+    }
+}
+
+#[test]
+fn chart_has_the_version_of_the_relay() {
+    assert_eq!(yaml(&read(format!("{CHART}/Chart.yaml")))[0]["appVersion"], env!("CARGO_PKG_VERSION"));
+}
