@@ -175,7 +175,7 @@ tests:
               runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#dead-letters-appear
       - { alertname: WalpostDeadLetters, eval_time: 2m, exp_alerts: [] }
 
-  - name: the guard's limit is exceeded
+  - name: the guard's warning level is reached
     interval: 1m
     input_series:
       - { series: 'walpost_guard_exceeded{job="orders", instance="a"}', values: 0 0 1x5 }
@@ -187,13 +187,16 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: orders }
             exp_annotations:
-              summary: The retained WAL or the pending rows of orders exceed the limit in [guard]
+              summary: The retained WAL or the pending rows of orders reached the warning level of [guard]
               runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#the-guard-warns
 
-  - name: the guard's estimate falls below an hour
+  - name: the guard's estimate falls below an hour, which is quiet below the warning level
     interval: 1m
     input_series:
       - { series: 'walpost_guard_seconds_left{job="orders", instance="a"}', values: 3720-60x10 }
+      - { series: 'walpost_guard_exceeded{job="orders", instance="a"}', values: 1x10 }
+      - { series: 'walpost_guard_seconds_left{job="burst", instance="a"}', values: 600x10 }
+      - { series: 'walpost_guard_exceeded{job="burst", instance="a"}', values: 0x10 }
     alert_rule_test:
       - { alertname: WalpostGuardRunningOut, eval_time: 7m, exp_alerts: [] }
       - alertname: WalpostGuardRunningOut

@@ -92,11 +92,12 @@ groups:
         for: 2m
         labels: { severity: warning }
         annotations:
-          summary: "The retained WAL or the pending rows of {{ $labels.job }} exceed the limit in [guard]"
+          summary: "The retained WAL or the pending rows of {{ $labels.job }} reached the warning level of [guard]"
           runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#the-guard-warns
 
       - alert: WalpostGuardRunningOut
-        expr: min by (job) (walpost_guard_seconds_left) < 3600
+        # Below the warning level, a burst of writes can give a short estimate that means nothing.
+        expr: min by (job) (walpost_guard_seconds_left) < 3600 and max by (job) (walpost_guard_exceeded) == 1
         for: 5m
         labels: { severity: critical }
         annotations:
